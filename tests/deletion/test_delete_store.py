@@ -32,7 +32,7 @@ def listed(requests, tenant="t"):
     return [(each.request, each.state) for each in requests.list(tenant)]
 
 
-def test_requests_are_listed_as_they_were_made(requests):
+def test_requests_are_listed_in_order_of_creation(requests):
     """Oldest first, and each tenant has its own."""
     first = create(requests)
     second = create(requests, '{app="a"} |= "x"', at=1)
@@ -45,14 +45,14 @@ def test_requests_are_listed_as_they_were_made(requests):
 
 
 def test_another_process_lists_the_same(objects, requests):
-    """Nothing is known only to the process that took the request."""
+    """No state is private to the process that accepted the request."""
     request = create(requests)
 
     assert listed(DeleteStore(objects)) == [(request, RequestState.RECEIVED)]
 
 
-def test_a_cancelled_request_is_gone(requests):
-    """Also if it is called processed later."""
+def test_a_cancelled_request_is_not_listed(requests):
+    """This holds even if it is marked as processed later."""
     request = create(requests)
     requests.mark("t", request.id, RequestState.CANCELLED)
     requests.mark("t", request.id, RequestState.PROCESSED)
@@ -61,7 +61,7 @@ def test_a_cancelled_request_is_gone(requests):
     assert requests.find("t", request.id) is None
 
 
-def test_a_processed_request_says_so(requests):
+def test_a_processed_request_is_listed_as_processed(requests):
     """It stays in force, so that late entries do not bring its lines back."""
     request = create(requests)
     requests.mark("t", request.id, RequestState.PROCESSED)
@@ -71,7 +71,7 @@ def test_a_processed_request_says_so(requests):
 
 
 def test_a_damaged_request_is_an_error_until_it_is_cancelled(objects, requests):
-    """Nobody knows what it deletes, so no answer could be trusted."""
+    """It is unknown what it deletes, so no query result could be trusted."""
     request = create(requests)
     [key] = objects.list("t/deletes/")
     objects.put(key, b"{")
@@ -83,7 +83,7 @@ def test_a_damaged_request_is_an_error_until_it_is_cancelled(objects, requests):
 
 
 def test_requests_are_bounded(requests, monkeypatch):
-    """Every query looks at them all."""
+    """Every query checks all of them."""
     monkeypatch.setattr(store_module, "REQUESTS_MAX", 1)
     create(requests)
 
@@ -91,8 +91,8 @@ def test_requests_are_bounded(requests, monkeypatch):
         create(requests)
 
 
-def test_a_file_is_read_back_or_refused(requests):
-    """Files of a later version, or with a query that is none, are no requests."""
+def test_a_request_file_round_trips_and_a_broken_one_is_rejected(requests):
+    """That includes files of a later version and files with an invalid query."""
     data = encode_request(create(requests))
 
     assert encode_request(decode_request(data)) == data
@@ -109,7 +109,7 @@ def test_a_file_is_read_back_or_refused(requests):
             decode_request(broken)
 
 
-def test_request_made_with_a_clock_ahead_does_not_date_later_ones(requests):
+def test_request_dated_in_the_future_does_not_shift_later_timestamps(requests):
     create(requests, at=365 * 86_400)
 
     later = create(requests, at=5)

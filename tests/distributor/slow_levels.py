@@ -1,4 +1,4 @@
-"""The level of one line, in the plainest way: what the fast kernels must equal."""
+"""Reference implementation of level detection; the fast kernels must match it."""
 
 import json
 

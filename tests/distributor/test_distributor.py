@@ -1,4 +1,4 @@
-"""Pushes through a distributor: what is stored, and what the client is told."""
+"""Pushes through a distributor: stored entries and responses to the client."""
 
 import asyncio
 import json
@@ -32,7 +32,7 @@ HOUR_NS = 3_600_000_000_000
 
 
 class FakeIngester:
-    """Keeps what it is given; refuses what it is told to."""
+    """Records pushed batches; responds with the configured rejections and discards."""
 
     def __init__(self):
         self.batches = []
@@ -44,7 +44,7 @@ class FakeIngester:
         return PushResult(self.rejected, self.discards)
 
     def rows(self):
-        """Return (labels, ns, line, metadata without the level) of what is kept."""
+        """Return (labels, ns, line, metadata without the level) of each stored row."""
         return [
             (
                 batch.streams[batch.stream[row]].text,
@@ -69,7 +69,7 @@ class FakeIngester:
 
 
 class Store:
-    """A distributor over a fake ingester and a clock that stands still."""
+    """A distributor with a fake ingester and a manual clock."""
 
     def __init__(self, **limits):
         self.ingester = FakeIngester()
@@ -87,7 +87,7 @@ class Store:
         asyncio.run(self.distributor.push(tenant, batch_of(*streams)))
 
     def refusal(self, *streams, tenant="t"):
-        """Return (status, text) of a push that is refused."""
+        """Return (status, message) of a push that is rejected."""
         with pytest.raises(RequestRejected) as caught:
             self.push(*streams, tenant=tenant)
         return caught.value.status, str(caught.value)
@@ -146,7 +146,7 @@ def test_an_accepted_push_is_stored_with_service_name_and_level():
     assert store.ingester.levels() == ["warn"]
 
 
-def test_a_stream_without_labels_is_of_an_unknown_service():
+def test_a_stream_without_labels_gets_the_name_unknown_service():
     store = Store()
 
     store.push(({}, [(NOW_NS, "x")]))
@@ -287,7 +287,7 @@ def test_a_stream_without_labels_is_of_an_unknown_service():
         ),
     ],
 )
-def test_a_broken_rule_is_told_in_lokis_words(limits, labels, entry, reason, text):
+def test_validation_errors_have_lokis_messages(limits, labels, entry, reason, text):
     store = Store(**limits)
 
     assert store.refusal((labels, [entry])) == (400, text)
@@ -295,7 +295,7 @@ def test_a_broken_rule_is_told_in_lokis_words(limits, labels, entry, reason, tex
     assert store.discarded(reason) == 1
 
 
-def test_the_rest_of_a_push_is_stored_though_it_is_answered_400():
+def test_valid_entries_are_stored_although_the_response_is_400():
     store = Store(max_line_size=5)
 
     status, text = store.refusal(
@@ -308,7 +308,7 @@ def test_the_rest_of_a_push_is_stored_though_it_is_answered_400():
     assert [row[2] for row in store.ingester.rows()] == ["short", "fine"]
 
 
-def test_an_ingester_does_not_hear_of_refused_or_empty_streams():
+def test_rejected_and_empty_streams_are_not_sent_to_the_ingester():
     store = Store(enforced_labels=["app"])
 
     store.refusal(
@@ -328,11 +328,11 @@ def test_equal_messages_are_counted_and_different_ones_joined():
     text = "max entry size '1' bytes exceeded for stream '{}' while adding an entry "
     text = text.format(stream) + "with length '%d' bytes"
 
-    _, told = store.refusal(
+    _, message = store.refusal(
         ({"app": "a"}, [(NOW_NS, "22"), (NOW_NS, "333"), (NOW_NS, "22")])
     )
 
-    assert told == f"2 errors like: {text % 2}; 1 errors like: {text % 3}"
+    assert message == f"2 errors like: {text % 2}; 1 errors like: {text % 3}"
 
 
 def test_an_entry_that_breaks_two_rules_is_refused_once():
@@ -345,7 +345,7 @@ def test_an_entry_that_breaks_two_rules_is_refused_once():
     assert store.discarded("line_too_long") is None
 
 
-def test_a_thousand_different_errors_make_a_short_answer():
+def test_error_message_is_truncated_for_a_thousand_different_errors():
     store = Store(max_line_size=1)
     entries = [(NOW_NS, "x" * (2 + i)) for i in range(1000)]
 
@@ -414,7 +414,7 @@ def test_a_push_over_the_rate_is_refused_whole():
     assert store.ingester.rows() == []
 
 
-def test_the_bucket_fills_with_time():
+def test_the_token_bucket_refills_over_time():
     store = Store(ingestion_rate_mb=1, ingestion_burst_size_mb=1)
     push = ({"app": "a"}, [(NOW_NS + i, "x" * 200_000) for i in range(4)])
     store.push(push)
@@ -427,7 +427,7 @@ def test_the_bucket_fills_with_time():
     assert len(store.ingester.rows()) == 8
 
 
-def test_long_lines_are_cut_where_the_tenant_wants_it():
+def test_long_lines_are_truncated_if_the_tenant_enables_it():
     store = Store(
         max_line_size=10,
         max_line_size_truncate=True,
@@ -439,7 +439,7 @@ def test_long_lines_are_cut_where_the_tenant_wants_it():
     assert [row[2] for row in store.ingester.rows()] == ["012345[..]", "01234[..]"]
 
 
-def test_equal_times_are_moved_apart_where_the_tenant_wants_it():
+def test_duplicate_timestamps_are_incremented_if_the_tenant_enables_it():
     store = Store(increment_duplicate_timestamp=True)
 
     store.push(
@@ -460,7 +460,7 @@ def test_metadata_names_become_label_names():
 
 
 @pytest.mark.parametrize("others", [0, 100], ids=["columns", "rest"])
-def test_runs_of_signs_in_metadata_names_become_one_underscore(others):
+def test_runs_of_symbols_in_metadata_names_become_one_underscore(others):
     names = {"a..b": "a_b", "c[0].d": "c_0_d", "e__f": "e_f", "__g--h__": "__g_h__"}
     names = {f"n{n}": f"n{n}" for n in range(others)} | names | {"é.i\n": "_i_"}
     store = Store()
@@ -481,8 +481,8 @@ def test_an_empty_metadata_name_is_refused():
     )
 
 
-def test_label_set_that_stands_twice_is_sent_twice():
-    """Each place is answered for itself; the ingester makes one stream of them."""
+def test_label_set_repeated_in_a_push_is_sent_twice():
+    """Each occurrence gets its own result; the ingester merges them into one stream."""
     store = Store()
 
     store.push(({"app": "a"}, [(NOW_NS, "x")]), ({"app": "a"}, [(NOW_NS, "y")]))
@@ -505,7 +505,7 @@ def test_label_set_that_stands_twice_is_sent_twice():
         ({"app": "a"}, {"other": "info"}, "debug"),
     ],
 )
-def test_a_level_that_is_given_needs_no_look_at_the_line(labels, metadata, level):
+def test_level_in_labels_or_metadata_overrides_the_line(labels, metadata, level):
     store = Store()
 
     store.push((labels, [(NOW_NS, "level=debug", metadata)]))
@@ -513,7 +513,7 @@ def test_a_level_that_is_given_needs_no_look_at_the_line(labels, metadata, level
     assert store.ingester.levels() == [level]
 
 
-def test_no_level_is_discovered_where_the_tenant_does_not_want_it():
+def test_no_level_is_discovered_if_the_tenant_disables_it():
     store = Store(discover_log_levels=False)
 
     store.push(({"app": "a"}, [(NOW_NS, "level=debug")]))
@@ -521,7 +521,7 @@ def test_no_level_is_discovered_where_the_tenant_does_not_want_it():
     assert not store.ingester.batches[0][1].metadata
 
 
-def test_what_an_ingester_refuses_is_told():
+def test_ingester_rejections_reach_the_client():
     store = Store()
     store.ingester.rejected = {0: LimitExceeded("slow down"), 1: ValidationFailed("no")}
     push = [({"app": app}, [(NOW_NS, "x")]) for app in "abc"]
@@ -532,8 +532,8 @@ def test_what_an_ingester_refuses_is_told():
     )
 
 
-def test_refusal_says_how_many_entries_and_how_many_are_stored():
-    """Whether a push was refused in whole decides if some senders try again."""
+def test_rejection_counts_the_rejected_and_the_stored_entries():
+    """Some senders retry depending on whether the whole push was rejected."""
     store = Store(reject_old_samples=True)
     two_of_three = [(NOW_NS, "new"), (1, "old"), (2, "old")]
     with pytest.raises(RequestRejected) as by_rule:
@@ -550,7 +550,7 @@ def test_refusal_says_how_many_entries_and_how_many_are_stored():
     assert counts == [(2, 1), (3, 0)]
 
 
-def test_trouble_of_an_ingester_is_ours_and_may_be_tried_again():
+def test_ingester_failure_is_a_retryable_server_error():
     store = Store()
     store.ingester.rejected = {0: LimitExceeded("slow"), 1: Unavailable("disk")}
 
@@ -558,8 +558,8 @@ def test_trouble_of_an_ingester_is_ours_and_may_be_tried_again():
         store.push(*[({"app": app}, [(NOW_NS, "x")]) for app in "ab"])
 
 
-def test_a_large_push_is_stored_in_parts_and_answered_as_one():
-    """Others have their turn between them; each fault is told and counted once."""
+def test_a_large_push_is_stored_in_parts_and_gets_one_response():
+    """Other pushes run between the parts; each error is reported and counted once."""
     store = Store(max_line_size=5)
     lines = [(NOW_NS + row, "x") for row in range(2 * PART_ROWS_MAX)]
     lines[7] = lines[-7] = NOW_NS, "123456"
@@ -584,7 +584,7 @@ def test_a_large_push_over_the_rate_is_refused_whole():
     assert (status, store.ingester.batches) == (429, [])
 
 
-def test_retry_of_a_refused_body_is_refused_undecoded_until_it_would_pass():
+def test_retry_of_a_rate_limited_body_is_rejected_undecoded_until_it_fits():
     store = Store(ingestion_rate_mb=1, ingestion_burst_size_mb=2, max_line_size=0)
     decoded = []
 
@@ -626,7 +626,7 @@ def test_a_push_without_entries_is_fine_and_stores_nothing():
     assert store.ingester.batches == []
 
 
-def test_changed_limits_count_for_streams_seen_before():
+def test_changed_limits_apply_to_streams_seen_before():
     store = Store()
     store.push(({"app": "a"}, [(NOW_NS, "x")]))
     store.distributor._overrides = StaticOverrides(
@@ -638,7 +638,7 @@ def test_changed_limits_count_for_streams_seen_before():
     assert (status, text[:30]) == (400, "missing required labels 'team'")
 
 
-async def test_simulated_latency_delays_the_answer_and_not_the_entries():
+async def test_simulated_latency_delays_the_response_but_not_the_entries():
     store = Store(simulated_push_latency="30d")
     batch = batch_of(({"app": "a"}, [(NOW_NS, "x")]))
     pushing = asyncio.create_task(store.distributor.push("t", batch))
@@ -663,7 +663,7 @@ def test_simulated_latency_does_not_delay_a_refusal():
     assert status == 400
 
 
-def test_what_is_received_is_counted_before_validation():
+def test_received_entries_are_counted_before_validation():
     store = Store(max_line_size=5)
 
     store.refusal(({"app": "a"}, [(NOW_NS, "123456", {"k": "v"}), (NOW_NS, "x")]))
@@ -677,7 +677,7 @@ def test_what_is_received_is_counted_before_validation():
 
 
 @pytest.mark.parametrize("push_format", ["loki", "otlp"])
-def test_what_the_ingester_refused_is_counted(push_format):
+def test_entries_discarded_by_the_ingester_are_counted(push_format):
     store = Store()
     store.ingester.discards = (Discard("stream_limit", 3, 70),)
     batch = batch_of(({"app": "a"}, [(NOW_NS, "x")]))

@@ -25,19 +25,19 @@ def batch_of(*lines, streams=(PLAIN,), stream=None, metadata=()):
 
 
 def found(batch, **wanted):
-    """Return the metadata that comes of it."""
-    made = GenericFields().with_fields(batch, wanted)
-    return {name: values.to_pylist() for name, values in made.metadata.items()}
+    """Return the metadata after adding the wanted fields."""
+    result = GenericFields().with_fields(batch, wanted)
+    return {name: values.to_pylist() for name, values in result.metadata.items()}
 
 
-def test_values_come_of_json_and_logfmt_lines():
+def test_values_are_extracted_from_json_and_logfmt_lines():
     batch = batch_of('{"id":7,"o":{"id":"x"}}', "id=8 o=9", "neither", "")
 
     assert found(batch, f=["id"]) == {"f": ["7", "8", None, None]}
     assert found(batch, f=["o.id"]) == {"f": ["x", None, None, None]}
 
 
-def test_sources_are_asked_in_order():
+def test_sources_are_tried_in_order():
     batch = batch_of('{"b":"2"}', '{"b":"2","a":"1"}', "b=2 a=1", "a= b=2")
 
     assert found(batch, f=["a", "b"]) == {"f": ["2", "1", "1", "2"]}
@@ -54,22 +54,22 @@ def test_labels_come_before_metadata_and_metadata_before_lines():
     assert found(batch, trace=["trace_id"])["trace"] == ["of the labels", "m", "line"]
 
 
-def test_metadata_of_that_name_stays():
+def test_existing_metadata_is_not_overwritten():
     batch = batch_of("id=1", "id=1", metadata=[("f", ["mine", None])])
 
     assert found(batch, f=["id"]) == {"f": ["mine", "1"]}
 
 
-def test_fields_that_nobody_has_leave_no_column():
+def test_fields_that_no_entry_has_add_no_column():
     assert found(batch_of("x=1", "{}"), f=["y"], g=[]) == {}
 
 
 @pytest.mark.parametrize("source", ["user-id", "a b", "[", ""])
-def test_names_that_are_no_path_are_keys(source):
+def test_source_that_is_not_a_valid_path_is_used_as_a_key(source):
     assert found(batch_of(f'{{"{source}":1}}'), f=[source]) == {"f": ["1"]}
 
 
-def test_names_to_which_no_path_leads_are_not_there():
+def test_source_that_cannot_be_written_as_a_path_is_not_found():
     assert found(batch_of('{"q\\"":1}'), f=['q"']) == {}
 
 

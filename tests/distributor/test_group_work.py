@@ -1,4 +1,4 @@
-"""A push in a group gets what it would get alone, whatever its neighbours are."""
+"""A push gets the same result in a group as alone, whatever the other pushes are."""
 
 import gzip
 import json
@@ -90,7 +90,7 @@ def body_of(rng, form):
 
 
 def described(result):
-    """Return all that the distributor uses of a result."""
+    """Return the parts of a result that the distributor uses."""
     if isinstance(result, Exception):
         return type(result), str(result)
     batch = result.joined.batch_of(result.position, result.position + 1)
@@ -141,7 +141,7 @@ def test_tenants_that_differ_only_in_their_rates_share_a_batch():
     assert (first.refusals, second.refusals.entries_count) == (None, 1)
 
 
-def test_entries_of_a_tenant_have_no_name_or_byte_of_another():
+def test_batch_of_a_tenant_contains_no_names_or_bytes_of_another():
     pushes = [
         json_push("t", ("own", {"mine": "1"})),
         json_push("u", ("secret", {"theirs": "secret", "mine": "secret"})),
@@ -183,7 +183,7 @@ def test_body_that_is_large_once_decompressed_is_left_to_the_caller():
     assert (type(small.result), apart.result) == (Prepared, None)
 
 
-def test_group_takes_only_some_bodies_that_cannot_be_decompressed():
+def test_corrupt_compressed_bodies_per_group_are_limited():
     broken = push_body_of(b"no gzip", LOKI, content_encoding="gzip")
 
     outcomes = GroupWork().run([QueuedPush("t", broken, DEFAULTS, 0)] * 99)
@@ -204,7 +204,7 @@ def test_body_with_more_rows_than_a_part_is_only_decoded():
 
 
 def assert_as_alone(pushes):
-    """Return the results of a group, which must be those of its pushes alone."""
+    """Assert that a group's results equal those of its pushes alone; return them."""
     together = [described(outcome.result) for outcome in GroupWork().run(pushes)]
     assert together == [described(GroupWork().run([p])[0].result) for p in pushes]
     return together
@@ -271,7 +271,7 @@ def test_large_body_is_not_joined():
     assert [len(each.joined) for each in results] == [2, 1, 2]
 
 
-def test_lines_of_a_blocked_tenant_are_discarded_as_they_came():
+def test_lines_of_a_blocked_tenant_are_discarded_without_truncation():
     limits = Limits.from_mapping(
         {"max_line_size": 30, "max_line_size_truncate": True}
         | {"block_ingestion_until": "2100-01-01T00:00:00Z"}

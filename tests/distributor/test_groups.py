@@ -1,4 +1,4 @@
-"""Groups of pushes: when they start, who is in them, and what each push gets."""
+"""Push groups: when they start, which pushes they contain, and each push's result."""
 
 import asyncio
 import threading
@@ -55,7 +55,7 @@ class Recorder:
         )
         return asyncio.wait_for(asyncio.gather(*waiting), 10)
 
-    def among(self, clients):
+    def with_clients(self, clients):
         stack = ExitStack()
         for _ in range(clients):
             stack.enter_context(self.groups.in_progress())
@@ -73,10 +73,10 @@ def long_wait(monkeypatch):
     [(1, 1, 1), (2, 1, 1), (6, 3, 1), (500, ENOUGH_PUSHES, 1), (500, 1, ENOUGH_BYTES)],
 )
 async def test_group_starts_once_it_has_enough(clients, count, size_bytes):
-    """That is half of the pushes in progress; a single client never waits."""
+    """Half of the pushes in progress are enough, so a single client never waits."""
     recorder, pushes = Recorder(), [f"t{n}" for n in range(count)]
 
-    with recorder.among(clients):
+    with recorder.with_clients(clients):
         assert await recorder.submit(*pushes, size_bytes=size_bytes) == pushes
 
     assert recorder.seen == [pushes]
@@ -85,7 +85,7 @@ async def test_group_starts_once_it_has_enough(clients, count, size_bytes):
 async def test_idle_clients_wait_for_a_few_others():
     recorder, pushes = Recorder(), [f"t{n}" for n in range(FEW_PUSHES)]
 
-    with recorder.among(2):
+    with recorder.with_clients(2):
         first = asyncio.ensure_future(recorder.submit(pushes[0], idle_s=1e6))
         await asyncio.sleep(3 * groups.WAIT_S_MAX)
         await recorder.submit(*pushes[1:], idle_s=1e6)
@@ -97,7 +97,7 @@ async def test_idle_clients_wait_for_a_few_others():
 async def test_busy_client_ends_the_wait_of_idle_ones():
     recorder = Recorder()
 
-    with recorder.among(2):
+    with recorder.with_clients(2):
         await asyncio.gather(recorder.submit("t1", idle_s=1e6), recorder.submit("u1"))
 
     assert recorder.seen == [["t1", "u1"]]
@@ -111,7 +111,7 @@ async def test_busy_client_ends_the_wait_of_idle_ones():
 async def test_wait_of_an_idle_client_is_bounded(clients, idle_s, options):
     recorder = Recorder(**options)
 
-    with recorder.among(clients):
+    with recorder.with_clients(clients):
         assert await recorder.submit("t1", idle_s=idle_s) == ["t1"]
 
 
@@ -119,7 +119,7 @@ async def test_wait_of_an_idle_client_is_bounded(clients, idle_s, options):
 async def test_waits_can_be_turned_off():
     recorder = Recorder(wait_s_max=0)
 
-    with recorder.among(100):
+    with recorder.with_clients(100):
         await recorder.submit("t1", "t2", idle_s=1e6)
 
     assert recorder.seen == [["t1"], ["t2"]]
@@ -142,7 +142,7 @@ async def test_cancelled_pushes_leave_their_queue():
 
 async def test_wait_may_end_without_a_push():
     recorder = Recorder()
-    with recorder.among(10):
+    with recorder.with_clients(10):
         recorder.groups.submit("t", "t1", 1).cancel()
         await asyncio.sleep(2 * groups.WAIT_S_MAX)
 
@@ -154,7 +154,7 @@ async def test_wait_may_end_without_a_push():
 async def test_group_does_not_wait_for_ever():
     recorder = Recorder()
 
-    with recorder.among(10):
+    with recorder.with_clients(10):
         await recorder.submit("t1", "u1")
 
     assert recorder.seen == [["t1", "u1"]]
@@ -164,7 +164,7 @@ async def test_group_does_not_wait_for_ever():
 async def test_clients_that_have_left_are_not_waited_for(monkeypatch):
     monkeypatch.setattr(groups, "PEAK_S", 0.01)
     recorder = Recorder()
-    with recorder.among(4):
+    with recorder.with_clients(4):
         await recorder.submit("t1", "t2")
     await asyncio.sleep(0.03)
 
@@ -182,7 +182,7 @@ async def test_tenants_take_turns_also_if_a_group_ends_early():
     assert recorder.seen == [["t0"], ["u1", "v1"], ["t1", "u2"], ["t2", "t3"]]
 
 
-async def test_failure_of_the_work_reaches_its_pushes_and_no_later_ones():
+async def test_error_in_a_group_fails_its_pushes_but_not_later_ones():
     queue = PushGroups(lambda pushes: [1 / push for push in pushes])
 
     with pytest.raises(ZeroDivisionError):
@@ -191,7 +191,7 @@ async def test_failure_of_the_work_reaches_its_pushes_and_no_later_ones():
 
 
 class Store:
-    """A distributor whose ingester records its batches and responds as it is told."""
+    """A distributor whose ingester records batches and gives a preset response."""
 
     def __init__(self, response=None, **limits):
         self.batches, self.response = [], response or PushResult()
@@ -304,7 +304,7 @@ async def test_failure_of_the_disk_reaches_every_push():
     assert [type(error) for error in errors] == [DurabilityFailed] * 2
 
 
-async def test_push_whose_client_left_stops_no_other():
+async def test_cancelled_push_does_not_affect_the_rest_of_its_group():
     store = Store()
 
     _, error = await store.together(push_of((A, "x")), push_of((B, "y")), cancelled=0)

@@ -1,4 +1,4 @@
-"""Pushed entries that are hidden at once are counted and logged; no push waits."""
+"""Pushed entries that a tombstone hides are counted and logged; no push waits."""
 
 import asyncio
 import threading
@@ -30,8 +30,10 @@ async def store(monkeypatch):
     )
     clock.advance(HOUR_NS)
     overrides = StaticOverrides(Limits.from_mapping({"retention_period": "7d"}))
-    removals = ActiveTombstones(requests, overrides, clock)
-    sink = HiddenEntries(FakeIngester(), removals, DistributorMetrics(registry), clock)
+    tombstones = ActiveTombstones(requests, overrides, clock)
+    sink = HiddenEntries(
+        FakeIngester(), tombstones, DistributorMetrics(registry), clock
+    )
     logged = []
     log = SimpleNamespace(warning=lambda _, **fields: logged.append(fields))
     monkeypatch.setattr(hidden, "log", log)
@@ -78,7 +80,7 @@ async def test_ordinary_push_causes_no_work(store):
     assert not store.sink._waiting
 
 
-async def test_silent_bucket_delays_no_push_and_fills_no_memory(store, monkeypatch):
+async def test_hanging_bucket_delays_no_push_and_bounds_memory(store, monkeypatch):
     monkeypatch.setattr(hidden, "WAITING_BYTES_MAX", 3 * hidden.PUSH_BYTES_MIN)
     ends, listings = threading.Event(), []
 

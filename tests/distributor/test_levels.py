@@ -1,4 +1,4 @@
-"""Levels: Loki's cases, and the fast kernels against the plain function."""
+"""Level detection: Loki's cases, and the kernels against the reference."""
 
 import pyarrow as pa
 import pytest
@@ -63,7 +63,7 @@ def test_the_level_of_a_line(line, level):
     assert levels_of([line]) == [level]
 
 
-def test_lines_of_one_batch_do_not_see_each_other():
+def test_lines_of_one_batch_do_not_affect_each_other():
     """Words, keys, quotes and escapes end with their line."""
     lines = [line for line, _ in CASES]
     lines += ["trailing \\", '"level=info', 'x"', "level=info", "lev", "el=warn", "inf"]
@@ -72,13 +72,13 @@ def test_lines_of_one_batch_do_not_see_each_other():
     assert levels_of(lines[::-1]) == [level_of(line) for line in lines[::-1]]
 
 
-PIECES = [
+TOKENS = [
     "level", "LEVEL", "Level", "severity", "lvl", "log.level", "SeverityText", "sever",
     "info", "inf", "WARN", "warning", "err", "error", "critical", "information", "trc",
     "informations", "x", "=", "=", "=", " ", " ", '"', '"', "\\", "\t", "\n", ":", ",",
     "{", "}", "[", "]", "é", "'", "|", "",
 ]  # fmt: skip
-logfmt_lines = st.lists(st.sampled_from(PIECES), max_size=14).map("".join)
+logfmt_lines = st.lists(st.sampled_from(TOKENS), max_size=14).map("".join)
 
 
 def is_json(line):
@@ -87,7 +87,7 @@ def is_json(line):
 
 @settings(max_examples=80, deadline=None)
 @given(st.lists(logfmt_lines.filter(lambda line: not is_json(line)), max_size=8))
-def test_fast_and_slow_agree_on_lines_that_are_no_json(lines):
+def test_fast_and_slow_agree_on_non_json_lines(lines):
     assert levels_of(lines) == [level_of(line) for line in lines]
 
 
@@ -99,13 +99,13 @@ plain_lines = st.tuples(
 
 @settings(max_examples=80, deadline=None)
 @given(st.lists(plain_lines.filter(lambda line: not is_json(line)), max_size=12))
-def test_a_level_is_found_in_its_place_as_by_a_search(lines):
-    behind = "x" * 200  # lines are only asked for places with some text behind them
+def test_fast_and_slow_agree_on_a_level_after_a_common_prefix(lines):
+    padding = "x" * 200  # so that no tested line is at the end of the buffer
 
-    assert levels_of([*lines, behind]) == [*map(level_of, lines), "unknown"]
+    assert levels_of([*lines, padding]) == [*map(level_of, lines), "unknown"]
 
 
-words = st.sampled_from([*PIECES, *NAMES])
+words = st.sampled_from([*TOKENS, *NAMES])
 documents = st.recursive(
     st.one_of(words, st.integers(0, 3), st.none()),
     lambda inner: st.one_of(

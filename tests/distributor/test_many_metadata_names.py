@@ -1,4 +1,4 @@
-"""An entry is stored alike, however many metadata names others in its push have."""
+"""An entry is stored the same however many metadata names the rest of its push has."""
 
 from dataclasses import replace
 
@@ -25,7 +25,7 @@ def wide(count):
 
 
 def pushed(count, pairs):
-    """Return a decoded push: an entry with so many names, and one with the pairs."""
+    """Return a decoded push: an entry with `count` names, and one with the pairs."""
     every = wide(count) + pairs
     rows = np.array([0] * count + [1] * len(pairs))
     names, values = (
@@ -43,7 +43,7 @@ def stored(batch, **limits):
 
 
 def pairs_of(batch, row):
-    """Return the metadata of a row, with any name that it has twice."""
+    """Return the metadata pairs of a row, including duplicate names."""
     rest = batch.metadata_rest and batch.metadata_rest[row].as_py()
     return sorted([*rows_of(batch)[row][3].items(), *(rest or ())])
 
@@ -69,7 +69,7 @@ def test_levels_and_repeated_names(count, pairs, expected):
     assert pairs_of(batch, 0) == sorted([*wide(count), ("detected_level", "unknown")])
     assert len(batch.metadata) <= METADATA_COLUMNS_MAX
     assert batch.metadata["detected_level"].null_count == 0
-    part = stored(pushed(count, pairs).slice(1, 2))  # as of a large push
+    part = stored(pushed(count, pairs).slice(1, 2))  # like a part of a large push
     assert pairs_of(part, 0) == sorted(expected.items())
 
 
@@ -87,13 +87,13 @@ def test_generic_fields_come_from_metadata_before_the_line(count):
 
 
 @pytest.mark.parametrize("count", COUNTS)
-def test_a_level_does_not_count_as_metadata_that_is_too_large(count):
+def test_a_level_does_not_count_toward_the_metadata_size_limit(count):
     batch = pushed(count, [("detected_level", "x" * 2_000)])
 
     assert len(stored(batch, max_structured_metadata_size="1KB")) == 2
 
 
-def test_a_repeated_entry_is_one_whether_its_name_had_a_column_or_not():
+def test_duplicate_is_dropped_whether_its_metadata_is_in_a_column_or_the_map():
     entry = APP, NOW, "line"
     streams = batch_of([entry]).streams
     in_column = batch_of([(*entry, {"user": "1"})], streams=streams)
@@ -104,7 +104,7 @@ def test_a_repeated_entry_is_one_whether_its_name_had_a_column_or_not():
     assert len(unique) == 1
 
 
-def test_levels_keep_their_column_when_batches_have_too_many_together():
+def test_levels_keep_their_column_when_concat_exceeds_the_column_limit():
     first = batch_of([(APP, NOW, "a", dict(wide(METADATA_COLUMNS_MAX)))])
     second = batch_of([(APP, NOW, "b", {"detected_level": "x"})], streams=first.streams)
 

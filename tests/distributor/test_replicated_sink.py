@@ -1,4 +1,4 @@
-"""Replicated pushes: answered at quorum, whoever hangs, fails or refuses."""
+"""Replicated pushes return at quorum, even if a replica hangs, fails or rejects."""
 
 import asyncio
 
@@ -53,18 +53,18 @@ class Cluster:
         return await self.sink.push("t", batch_of(rows))
 
 
-async def test_every_row_is_with_three_of_five_instances():
+async def test_every_row_is_stored_on_three_of_five_instances():
     cluster = Cluster(5)
     await cluster.push()
     await cluster.sink.stop()
 
-    held = [row for i in cluster.ingesters for row in i.held("t")]
-    assert len(set(held)) == 20
-    assert all(held.count(row) == 3 for row in set(held))
+    stored = [row for i in cluster.ingesters for row in i.held("t")]
+    assert len(set(stored)) == 20
+    assert all(stored.count(row) == 3 for row in set(stored))
 
 
-async def test_push_is_answered_without_the_slowest():
-    """One instance that hangs costs no time."""
+async def test_push_does_not_wait_for_the_slowest_replica():
+    """One hanging instance adds no latency."""
     cluster = Cluster()
     cluster.ingesters[1].hangs = True
 
@@ -80,24 +80,24 @@ async def test_push_fails_when_two_of_three_fail():
         await cluster.push()
 
 
-async def test_push_fails_at_once_where_too_few_instances_are_there():
+async def test_push_fails_at_once_with_too_few_live_instances():
     with pytest.raises(QuorumNotReached, match="at least 2 live replicas required"):
         await Cluster(1).push()
 
 
-async def test_what_a_majority_refuses_is_refused():
-    """Rules of the ingesters reach the client as they do from one."""
+async def test_stream_rejected_by_a_majority_is_rejected():
+    """The client gets the same error as from a single ingester."""
     cluster = Cluster()
     for ingester in cluster.ingesters[:2]:
         ingester.answer = PushResult({3: LimitExceeded("too fast")})
-    answer = await cluster.push()
+    response = await cluster.push()
 
-    assert list(answer.rejected) == [3]
-    assert isinstance(answer.rejected[3], LimitExceeded)
+    assert list(response.rejected) == [3]
+    assert isinstance(response.rejected[3], LimitExceeded)
 
 
-async def test_instance_with_too_much_unanswered_counts_as_failed():
-    """What hangs takes a bounded amount of memory."""
+async def test_instance_with_too_many_inflight_bytes_counts_as_failed():
+    """Pushes to a hanging instance use a bounded amount of memory."""
     cluster = Cluster(inflight_bytes_max=100)
     cluster.ingesters[0].hangs = True
     row = [({"app": "a"}, 1, "x" * 80)]
@@ -110,14 +110,14 @@ async def test_instance_with_too_much_unanswered_counts_as_failed():
     assert failures == 1
 
 
-async def test_break_in_a_client_is_a_failure_of_that_instance():
+async def test_unexpected_client_error_counts_as_a_failure_of_that_instance():
     cluster = Cluster()
     cluster.ingesters[0].error = ZeroDivisionError()
 
     assert await cluster.push() == PushResult()
 
 
-def test_tokens_are_those_of_the_streams():
+def test_cached_tokens_equal_computed_tokens():
     streams = [LabelSet.of(labels) for labels in STREAMS]
     cache = TokenCache()
     wanted = [token_of("t", labels) for labels in streams]
@@ -128,30 +128,30 @@ def test_tokens_are_those_of_the_streams():
 
 
 def limited(*discards):
-    """Return an answer that refuses the streams of some discards."""
+    """Return a response that rejects the streams of these discards."""
     return PushResult({d.stream: LimitExceeded("too many") for d in discards}, discards)
 
 
-async def test_what_replicas_discard_is_told_once():
+async def test_discards_of_all_replicas_are_reported_once():
     """A quorum that refused a stream refused the same entries of it."""
     cluster = Cluster()
     for ingester in cluster.ingesters:
         ingester.answer = limited(Discard("stream_limit", 3, 70, 4))
 
-    answer = await cluster.push()
+    response = await cluster.push()
 
-    assert list(answer.rejected) == [4]
-    assert answer.discards == (Discard("stream_limit", 3, 70, 4),)
+    assert list(response.rejected) == [4]
+    assert response.discards == (Discard("stream_limit", 3, 70, 4),)
 
 
-async def test_what_one_replica_alone_discards_is_not_discarded():
-    """The quorum stored it."""
+async def test_discard_by_a_single_replica_is_not_reported():
+    """A quorum stored the entries."""
     cluster = Cluster()
     cluster.ingesters[1].answer = limited(Discard("stream_limit", 3, 70, 4))
 
-    answer = await cluster.push()
+    response = await cluster.push()
 
-    assert answer == PushResult()
+    assert response == PushResult()
 
 
 @pytest.mark.parametrize("enabled", [True, False])
@@ -163,9 +163,11 @@ async def test_busy_stream_is_spread_until_it_is_quiet_again(enabled):
     cluster = Cluster(6, busy=BusyStreams(overrides, lambda: now[0]))
 
     def holders(start):
-        held = [[r for r in i.held("t") if r[2][0] == start] for i in cluster.ingesters]
-        assert sum(map(len, held)) == 3 * 60
-        return sum(len(rows) >= 10 for rows in held)
+        stored = [
+            [r for r in i.held("t") if r[2][0] == start] for i in cluster.ingesters
+        ]
+        assert sum(map(len, stored)) == 3 * 60
+        return sum(len(rows) >= 10 for rows in stored)
 
     for start, size, pause_s in (("b", 500, 0.1), ("l", 1, 5)):
         for n in range(60):

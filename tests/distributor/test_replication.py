@@ -1,4 +1,4 @@
-"""Replication: which instance gets what, and when a push is decided."""
+"""Replication: which instance gets which rows, and when a push's outcome is decided."""
 
 from itertools import product
 
@@ -63,7 +63,7 @@ def test_part_has_the_rows_of_the_streams_that_its_instance_owns():
 
 
 def test_parts_keep_positions_of_streams():
-    """So that an answer about a part is an answer about the push."""
+    """So stream indices in the response to a part are valid for the whole push."""
     batch = batch_of(2, [1, 1])
     [part] = route(batch, np.array([0, 0], np.uint32), table_of(1, rf=1)).parts
 
@@ -71,14 +71,14 @@ def test_parts_keep_positions_of_streams():
     assert part.streams.tolist() == [False, True]
 
 
-def test_whole_push_is_not_copied_where_everyone_gets_it_all():
+def test_batch_is_not_copied_if_every_instance_gets_all_rows():
     batch = batch_of(2, [0, 1])
     routes = route(batch, np.array([0, 150], np.uint32), table_of(3))
 
     assert all(part.batch is batch for part in routes.parts)
 
 
-def test_every_row_goes_to_as_many_instances_as_the_factor_says():
+def test_every_row_goes_to_replication_factor_instances():
     instances = joined(7, tokens_count=16)
     table = build_table(instances, replication_factor=3, zone_aware=False)
     tokens = np.random.default_rng(1).integers(0, 2**32, 500, dtype=np.uint32)
@@ -106,7 +106,7 @@ def test_quorum_does_not_wait_for_the_slowest():
     assert tracker.fail(c, DOWN) is QuorumOutcome.REACHED
 
 
-def test_two_failures_of_three_lose_the_push():
+def test_two_failures_of_three_fail_the_push():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     tracker.fail(a, DOWN)
@@ -115,8 +115,8 @@ def test_two_failures_of_three_lose_the_push():
     assert "i0: down, i1: down" in str(tracker.error())
 
 
-def test_error_names_each_instance_once_and_says_who_is_not_there():
-    """Of three replicas the ring has two; one of these was lost."""
+def test_error_names_each_instance_once_and_counts_missing_replicas():
+    """The ring has two of the three replicas, and one of those is lost."""
     tracker, (a, _) = tracked(routed([0, 50], [0, 1], count=2))
 
     assert tracker.fail(a, InstanceLost("i0", "timed out")) is QuorumOutcome.LOST
@@ -126,7 +126,7 @@ def test_error_names_each_instance_once_and_says_who_is_not_there():
     )
 
 
-def test_majority_that_refuses_makes_a_rejection():
+def test_refusal_by_a_majority_is_a_rejection():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     tracker.ack(a, {0: REFUSED})
@@ -159,7 +159,7 @@ def test_one_refusal_of_two_is_a_rejection_if_both_have_the_other_entries(
     assert found is outcome
 
 
-def test_neither_majority_is_ours_to_answer_for():
+def test_outcome_without_any_majority_is_a_server_error():
     """One stored, one refused, one down: the client should push again."""
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
@@ -178,7 +178,7 @@ def test_instance_that_refuses_the_whole_push_refuses_its_streams():
     assert set(tracker.refusals) == {0, 1}
 
 
-def test_trouble_of_ours_in_an_answer_is_a_failure():
+def test_server_error_in_a_response_counts_as_a_failure():
     tracker, (a, b, _) = tracked(routed([0], [0]))
 
     tracker.ack(a, {0: DOWN})
@@ -186,7 +186,7 @@ def test_trouble_of_ours_in_an_answer_is_a_failure():
 
 
 def test_each_stream_needs_its_own_quorum():
-    """Two instances that are down lose the streams that both own, and so the push."""
+    """With disjoint replica sets, the push is pending until both have a quorum."""
     routes = routed([0, 300], [0, 1], count=6)
     tracker, parts = tracked(routes)
     by_id = {part.instance.instance_id: part for part in parts}
@@ -206,7 +206,7 @@ def test_rejection_waits_until_the_other_streams_are_decided():
     assert tracker.refusals == {0: REFUSED}
 
 
-def test_streams_without_rows_need_no_answer():
+def test_streams_without_rows_need_no_acknowledgement():
     routes = routed([0, 150], [0], count=6, rf=1)
     tracker, parts = tracked(routes, rf=1)
 
@@ -248,7 +248,7 @@ def test_majority_of_live_replicas_is_enough_and_one_fewer_is_not(factor, quorum
 
 
 @pytest.mark.parametrize("answers", list(product("arf", repeat=3)))
-def test_outcome_is_what_the_majority_did(answers):
+def test_outcome_follows_the_majority(answers):
     """Every way in which three replicas can answer (ack, refuse, fail)."""
     tracker, parts = tracked(routed([0], [0]))
     for part, kind in zip(parts, answers, strict=True):

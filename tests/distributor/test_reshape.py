@@ -1,4 +1,4 @@
-"""What pushes undergo before they are stored: names and values of their metadata."""
+"""Metadata names and values are normalised before a push is stored."""
 
 from fakes.entry_batches import batch_of, rows_of
 
@@ -8,7 +8,7 @@ A = {"app": "a"}
 
 
 def test_metadata_without_a_value_is_not_stored():
-    """Neither in columns nor among the names beyond them; other values stay."""
+    """This holds for columns and for the overflow map; other values are retained."""
     batch = batch_of(
         [
             (A, 1, "x", {"e": "", "f": "1"}, {"r1": "", "r2": "2"}),
@@ -27,8 +27,8 @@ def test_metadata_without_a_value_is_not_stored():
     assert list(stored.metadata) == ["f"]
 
 
-def test_value_under_either_of_two_names_that_become_one_is_kept():
-    """An empty value does not stand in the way of the other name's."""
+def test_nonempty_value_wins_when_two_names_normalise_to_the_same():
+    """An empty value under one name does not hide the value under the other."""
     batch = batch_of([(A, 1, "x", {"a.b": "", "a_b": "1"})])
 
     assert rows_of(with_plain_names(batch)) == [(A, 1, "x", {"a_b": "1"}, {})]

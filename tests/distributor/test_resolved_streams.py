@@ -1,4 +1,4 @@
-"""What is known of streams is kept while they are pushed, and then forgotten."""
+"""Resolved streams are cached while they receive pushes, and expire afterwards."""
 
 from loki_py.base.runtime.generations import GENERATION_S
 from loki_py.config.limits import Limits
@@ -10,8 +10,8 @@ def labels(name):
     return LabelSet.of({"app": name})
 
 
-class Sleeper:
-    """A clock that is put forward."""
+class FakeClock:
+    """A clock that the test advances."""
 
     now_s = 0.0
 
@@ -19,8 +19,8 @@ class Sleeper:
         return self.now_s
 
 
-def test_streams_that_are_pushed_stay_and_others_go():
-    clock = Sleeper()
+def test_pushed_streams_stay_cached_and_idle_ones_expire():
+    clock = FakeClock()
     resolver, limits = StreamResolver(clock), Limits()
     often, gone = labels("often"), labels("gone")
     first, before = resolver.resolve([often, gone], limits)
@@ -33,8 +33,8 @@ def test_streams_that_are_pushed_stay_and_others_go():
     assert resolver.resolve([gone], limits)[0] is not before
 
 
-def test_equal_label_sets_have_one_result_whenever_they_came():
-    clock = Sleeper()
+def test_equal_label_sets_share_one_result_across_cache_generations():
+    clock = FakeClock()
     resolver, limits = StreamResolver(clock), Limits()
     old = labels("web")
     resolver.resolve([old], limits)

@@ -1,4 +1,4 @@
-"""A rate for all distributors together is divided among those that live."""
+"""A global rate limit is divided among the live distributors."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from loki_py.errors import IngestionRateExceeded
     ("strategy", "live", "share_bytes"),
     [("global", 0, 60), ("global", 1, 60), ("global", 3, 20), ("local", 3, 60)],
 )
-def test_rate_is_shared_by_the_live_and_by_one_at_least(strategy, live, share_bytes):
+def test_global_rate_is_divided_by_live_distributors(strategy, live, share_bytes):
     limiter = RateLimiter()
     limiter.distributors_count = lambda: live
     limits = Limits.model_construct(

@@ -1,4 +1,4 @@
-"""Who has not pushed for long leaves nothing behind."""
+"""Metrics and rate limit state of the least recently active tenants are evicted."""
 
 from prometheus_client import CollectorRegistry
 
@@ -7,7 +7,7 @@ from loki_py.distributor import metrics, rate_limits
 
 
 def test_metrics_show_the_tenants_that_pushed_last(monkeypatch):
-    """One that comes back counts from 0 again."""
+    """The counters of an evicted tenant restart at 0."""
     monkeypatch.setattr("loki_py.base.runtime.metrics.TENANTS_MAX", 2)
     registry = CollectorRegistry()
     counted = metrics.DistributorMetrics(registry)
@@ -27,8 +27,8 @@ def test_metrics_show_the_tenants_that_pushed_last(monkeypatch):
     assert shown == {"a", "c"}
 
 
-def test_rates_are_kept_of_the_tenants_that_pushed_last(monkeypatch):
-    """The bucket of a tenant that goes on pushing is not forgotten."""
+def test_rate_state_is_retained_for_the_tenants_that_pushed_last(monkeypatch):
+    """The token bucket of a tenant that keeps pushing is not evicted."""
     monkeypatch.setattr(rate_limits, "TENANTS_MAX", 2)
     limiter = rate_limits.RateLimiter()
     limits = Limits.model_construct(ingestion_rate_bytes=1, ingestion_burst_bytes=10)

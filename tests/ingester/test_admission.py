@@ -1,4 +1,4 @@
-"""Admission: which entries of a push are taken, and why others are not."""
+"""Admission: which entries of a push are accepted, and why others are rejected."""
 
 import numpy as np
 import pyarrow as pa
@@ -41,7 +41,7 @@ def rules(**changes):
 
 
 def push(table, batch, **changes):
-    """Admit a push and note its times, as the service does on append."""
+    """Admit a push and record its timestamps, as the service does on append."""
     result = admit("t", batch, table, rules(**changes), now_ns=NOW)
     if result.accepted is not None:
         runs = runs_of(result.accepted.stream, result.accepted.timestamp_ns)
@@ -92,7 +92,7 @@ def test_idle_streams_do_not_count_as_active():
     assert result.rejected == {}
 
 
-def test_entry_behind_the_window_is_refused_with_both_times():
+def test_entry_older_than_the_window_is_rejected_with_both_timestamps():
     """The window is measured from the newest entry the stream ever had."""
     table = TenantStreams()
     push(table, batch_of((0, 0, "new")))
@@ -111,7 +111,7 @@ def test_entry_behind_the_window_is_refused_with_both_times():
 
 
 def test_newer_entry_of_the_same_push_moves_the_window():
-    """Entries are judged in order: what came before counts, what follows not."""
+    """Entries are checked in order, so only preceding entries move the window."""
     table = TenantStreams()
     rows = ((0, -4000, "first"), (0, 0, "newest"), (0, -3999, "late"))
 
@@ -120,7 +120,7 @@ def test_newer_entry_of_the_same_push_moves_the_window():
     assert result.accepted.line.to_pylist() == ["first", "newest"]
 
 
-def test_no_window_takes_every_order():
+def test_without_a_window_any_order_is_accepted():
     """With a window of 0 an entry may be of any age."""
     table = TenantStreams()
     push(table, batch_of((0, 0, "new")))
@@ -130,14 +130,14 @@ def test_no_window_takes_every_order():
     assert result.rejected == {}
 
 
-def test_time_sharding_takes_every_order():
+def test_time_sharding_accepts_any_order():
     limits = Limits.from_mapping({"shard_streams": {"time_sharding_enabled": True}})
     batch = batch_of((0, 0, "new"), (0, -9_000, "old"))
 
     assert push(TenantStreams(), batch, window_ns=SECOND, limits=limits).rejected == {}
 
 
-def test_idle_stream_takes_an_older_file_and_has_a_window_again():
+def test_idle_stream_accepts_older_entries_and_restarts_its_window():
     table = TenantStreams()
     push(table, batch_of((0, 0, "today")), window_ns=SECOND)
     refused = []
@@ -217,7 +217,7 @@ def test_table_grows_without_losing_streams(size):
 
 
 def test_refs_of_removed_streams_are_used_again():
-    """A stream that nothing holds is forgotten after its idle time."""
+    """A stream without local entries is removed after its idle time."""
     table = TenantStreams()
     table.add_all([A], now_ns=NOW - 100)
     table.add_all([B], now_ns=NOW)
@@ -237,8 +237,8 @@ def test_held_streams_are_never_removed():
     assert table.find_all([A.text])[0] == ref
 
 
-def test_label_set_that_stands_twice_is_one_stream():
-    """It is created once, and entries of both places follow one another."""
+def test_label_set_repeated_in_a_push_is_one_stream():
+    """It is created once, and all occurrences share one out-of-order window."""
     table = TenantStreams()
     rows = ((0, -4000, "first"), (1, 0, "newest"), (2, -3999, "late"))
 
@@ -250,8 +250,8 @@ def test_label_set_that_stands_twice_is_one_stream():
     assert list(result.rejected) == [2]
 
 
-def test_places_of_one_stream_share_its_rate():
-    """Each place is granted or refused what the ones before it left."""
+def test_occurrences_of_one_stream_share_its_rate_limit():
+    """Each occurrence can use only the tokens that the earlier ones left."""
     table = TenantStreams()
     limits = Limits.from_mapping(
         {"per_stream_rate_limit": 10, "per_stream_rate_limit_burst": 10}
@@ -265,8 +265,8 @@ def test_places_of_one_stream_share_its_rate():
     assert table.tokens[0] == 0
 
 
-def test_refused_stream_moves_no_window_of_another():
-    """What was over the limit of streams is nobody's newest entry."""
+def test_rejected_stream_does_not_move_the_window_of_another():
+    """Entries over the stream limit do not count as any stream's newest entry."""
     table = TenantStreams()
     rows = ((1, 0, "over"), (0, -4000, "old"))
 

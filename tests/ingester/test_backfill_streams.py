@@ -1,4 +1,4 @@
-"""The bound on streams that imports bring holds, and stops no import for good."""
+"""The limit on imported streams is enforced, but never blocks an import permanently."""
 
 import os
 
@@ -27,7 +27,7 @@ def packs_count(cell):
 
 
 @pytest.mark.parametrize("is_flushed", [False, True])
-async def test_backfill_at_the_limit_makes_room_and_goes_on(tmp_path, is_flushed):
+async def test_backfill_at_the_limit_makes_room_and_continues(tmp_path, is_flushed):
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         for part in range(3):

@@ -1,4 +1,4 @@
-"""A disk keeps its id, and the ingester knows since when it has unflushed entries."""
+"""A disk keeps its id, and the ingester knows the age of its unflushed entries."""
 
 import pytest
 from test_ingester_service import SECOND, Cell

@@ -1,4 +1,4 @@
-"""Files of an ingester: whole or not there, and never much behind the disk."""
+"""Durable writes: files are complete or absent, and unsynced bytes are bounded."""
 
 import errno
 import os
@@ -12,7 +12,7 @@ BUFFER = bytes(UNSYNCED_BYTES_MAX // 4 + 1)
 
 
 def test_large_file_is_synced_while_it_is_written(tmp_path):
-    """The WAL's next sync never waits for more than the bound, and one buffer."""
+    """The WAL's next sync waits for at most the bound plus one buffer."""
     path = tmp_path / "1.blocks"
     synced_bytes = []
 
@@ -29,8 +29,8 @@ def test_large_file_is_synced_while_it_is_written(tmp_path):
 
 
 @pytest.mark.parametrize("what", ["sync", "sync_names"])
-def test_file_that_can_not_be_synced_is_not_there(tmp_path, what):
-    """Neither under its name nor beside it; the failure is told."""
+def test_failed_sync_leaves_no_file(tmp_path, what):
+    """Neither the file nor a temporary file remains, and the error is raised."""
 
     def refuse(_):
         raise OSError(errno.EIO, "no")

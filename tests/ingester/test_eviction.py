@@ -1,4 +1,4 @@
-"""Local copies leave the ingester on request, and nothing is lost with them."""
+"""The ingester evicts local copies on request without losing entries."""
 
 import asyncio
 import struct
@@ -28,8 +28,8 @@ def files_with_secret(cell):
 
 
 @pytest.mark.parametrize("where", ["head", "block file", "hot tier", "dropped part"])
-async def test_one_call_leaves_the_text_in_packs_only(tmp_path, where):
-    """The tenant that shares the file is flushed too, whatever is to be retained."""
+async def test_one_eviction_leaves_the_line_only_in_packs(tmp_path, where):
+    """A tenant that shares the file is flushed too, regardless of the retain period."""
     cell = Cell(tmp_path, chunk_retain_ns=0 if where == "dropped part" else DAY_NS)
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch(SECRET))
@@ -50,7 +50,7 @@ async def test_one_call_leaves_the_text_in_packs_only(tmp_path, where):
         assert entries_flushed(cell) == 1 + len(THREE)
 
 
-async def test_files_of_other_times_and_tenants_stay(tmp_path):
+async def test_files_of_other_time_ranges_and_tenants_are_not_evicted(tmp_path):
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch(*THREE))
@@ -90,7 +90,7 @@ async def test_entries_that_are_handed_over_later_are_evicted_too(tmp_path):
         assert files_with_secret(cell) == []
 
 
-async def test_nothing_goes_while_the_bucket_refuses(tmp_path):
+async def test_nothing_is_evicted_while_the_bucket_is_unavailable(tmp_path):
     cell = Cell(tmp_path)
     bucket, cell.store = cell.store, AwayStore()
     async with cell.ingester() as ingester:
@@ -104,7 +104,7 @@ async def test_nothing_goes_while_the_bucket_refuses(tmp_path):
         assert entries_flushed(cell) == 1
 
 
-async def test_file_that_cannot_be_deleted_is_not_reported_gone(tmp_path, monkeypatch):
+async def test_undeletable_file_is_not_reported_as_evicted(tmp_path, monkeypatch):
     cell, unlink = Cell(tmp_path), Path.unlink
 
     def refusing(path, **options):
@@ -131,7 +131,7 @@ async def block_file_with_secret(cell):
 
 
 async def test_damaged_files_are_emptied_after_the_delay(tmp_path):
-    """A restart does not forget that, and queries still say what is missing."""
+    """The request survives a restart, and queries still report the missing data."""
     cell = Cell(tmp_path)
     cell.settings = {"erase_delay_ns": 60 * SECOND}
     path = await block_file_with_secret(cell)
@@ -151,7 +151,7 @@ async def test_damaged_files_are_emptied_after_the_delay(tmp_path):
         assert len(ingester._blocks.missing) == 1
 
 
-async def test_intact_file_that_was_set_aside_is_never_emptied(tmp_path):
+async def test_intact_quarantined_file_is_never_emptied(tmp_path):
     cell = Cell(tmp_path)
     path = await block_file_with_secret(cell)
     aside = path.rename(path.with_suffix(".blocks.damaged"))
@@ -175,7 +175,7 @@ async def test_block_file_of_a_newer_release_is_named_and_left_alone(tmp_path):
     assert list(path.parent.iterdir()) == [path]
 
 
-async def test_dropped_copies_stay_gone_and_a_backfill_stays(tmp_path):
+async def test_dropped_copies_stay_dropped_and_unflushed_entries_remain(tmp_path):
     cell = Cell(tmp_path)
     end_ns = cell.clock.time_ns + 10 * SECOND
     async with cell.ingester() as ingester:
@@ -216,7 +216,7 @@ async def test_idle_store_keeps_no_copy_for_more_than_a_day(tmp_path):
 
 
 @pytest.mark.parametrize("days_off", [-5, 400])
-async def test_flush_lies_under_the_day_of_its_newest_entry(tmp_path, days_off):
+async def test_flush_keys_use_the_day_of_the_newest_entry(tmp_path, days_off):
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch((0, -3 * 86_400, "old"), (1, 0, "new")))
@@ -234,7 +234,7 @@ async def test_flush_lies_under_the_day_of_its_newest_entry(tmp_path, days_off):
 async def test_cancelled_call_does_not_let_two_threads_delete_the_same_files(
     tmp_path, monkeypatch
 ):
-    """A compactor that goes away cancels its call, but not the thread."""
+    """A compactor that disconnects cancels its call, but not the thread."""
     cell, began, gate = Cell(tmp_path), threading.Semaphore(0), threading.Event()
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch(SECRET))

@@ -1,4 +1,4 @@
-"""A flush that fails leaves entries where they are, and nothing else behind."""
+"""A failed flush retains its entries and leaves no temporary files."""
 
 import errno
 import io
@@ -20,7 +20,7 @@ from loki_py.ingester.flusher import (
 
 
 class AwayStore(MemoryStore):
-    """An object store that takes nothing while it is away."""
+    """An object store that rejects uploads while `is_away` is set."""
 
     is_away = True
 
@@ -30,8 +30,8 @@ class AwayStore(MemoryStore):
         super().put(key, data)
 
 
-async def test_flushes_while_the_store_is_away_do_not_fill_the_disk(tmp_path):
-    """However often they are tried: what is put together to be sent is removed."""
+async def test_flushes_during_a_store_outage_do_not_fill_the_disk(tmp_path):
+    """The temporary pack file is removed after every attempt."""
     cell = Cell(tmp_path)
     cell.store = AwayStore()
     async with cell.ingester() as ingester:
@@ -48,8 +48,8 @@ async def test_flushes_while_the_store_is_away_do_not_fill_the_disk(tmp_path):
     assert len(cell.flushed) == 1
 
 
-async def test_full_disk_needs_no_room_to_be_flushed(tmp_path):
-    """What fills it can leave it: packs are put together in memory then."""
+async def test_flush_works_on_a_full_disk(tmp_path):
+    """Packs are then built in memory, so that the disk can be emptied."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch(*THREE))
@@ -62,7 +62,7 @@ async def test_full_disk_needs_no_room_to_be_flushed(tmp_path):
 
 
 class FullFile(io.FileIO):
-    """A file on a disk with so much room."""
+    """A file on a disk with `room_bytes` of free space."""
 
     def __init__(self, path, room_bytes):
         super().__init__(path, "w")
@@ -76,10 +76,10 @@ class FullFile(io.FileIO):
 
 
 @pytest.mark.parametrize("room_bytes", [0, 5_000])
-async def test_flush_that_meets_a_full_disk_goes_on_in_memory(
+async def test_flush_continues_in_memory_when_the_disk_fills_up(
     tmp_path, monkeypatch, room_bytes
 ):
-    """From where the pack began; what others wrote meanwhile fills a disk too."""
+    """It restarts the pack; other writers may fill the disk during a flush."""
     monkeypatch.setattr(
         "loki_py.ingester.flusher.slices_of.__kwdefaults__", {"slice_bytes": 900}
     )
@@ -108,8 +108,8 @@ async def test_flush_that_meets_a_full_disk_goes_on_in_memory(
 
 
 @pytest.mark.parametrize("is_cut", [False, True], ids=["changed", "cut"])
-async def test_damaged_block_keeps_nothing_else_from_being_flushed(tmp_path, is_cut):
-    """No later try could read it: what waits for it would fill the disk one day."""
+async def test_damaged_block_does_not_block_other_flushes(tmp_path, is_cut):
+    """No retry could read it, and entries waiting for it would fill the disk."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch((0, 1, "a needle in the hay")))
@@ -142,7 +142,7 @@ def lines_of_packs(cell):
 async def test_packs_are_bounded_where_metadata_outweighs_lines(
     tmp_path, monkeypatch, is_full
 ):
-    """What a full disk has no room for is as much as both together."""
+    """The size limit counts lines and metadata together, also on a full disk."""
     monkeypatch.setattr(
         "loki_py.ingester.flusher.slices_of.__kwdefaults__", {"slice_bytes": 10_000}
     )
@@ -162,8 +162,8 @@ async def test_packs_are_bounded_where_metadata_outweighs_lines(
     assert max(sizes) < 30_000
 
 
-async def test_flush_whose_record_finds_no_room_is_done(tmp_path):
-    """It is not tried for ever; the next start does it once more."""
+async def test_flush_succeeds_if_the_disk_is_too_full_for_its_record(tmp_path):
+    """It is not retried forever; it is repeated once after the next start."""
     cell = Cell(tmp_path)
 
     def write_record(_):
@@ -182,16 +182,16 @@ async def test_flush_whose_record_finds_no_room_is_done(tmp_path):
     assert len(cell.flushed) == 2
 
 
-async def test_flushes_go_on_whatever_broke_one_of_them(tmp_path):
-    """It is counted and tried again; others are flushed, and dropped in time."""
+async def test_unexpected_error_in_one_flush_does_not_stop_the_others(tmp_path):
+    """It is counted and retried; other tenants are flushed and dropped on time."""
     cell = Cell(tmp_path, pack_bytes_target=1, hot_tier_bytes_max=0)
     async with cell.ingester() as ingester:
-        whole = ingester._flusher.flush
+        real_flush = ingester._flusher.flush
 
         def flush(tenant, *args, **kwargs):
             if tenant == "broken":
                 raise ZeroDivisionError
-            return whole(tenant, *args, **kwargs)
+            return real_flush(tenant, *args, **kwargs)
 
         ingester._flusher.flush = flush
         for tenant in ("broken", "whole"):
@@ -204,13 +204,13 @@ async def test_flushes_go_on_whatever_broke_one_of_them(tmp_path):
         assert await rows_of(ingester, tenant="whole") == []
         assert await rows_of(ingester, tenant="broken") == expected(cell, *THREE)
         assert ingester._metrics.flush_failures._value.get() == 2
-        ingester._flusher.flush = whole
+        ingester._flusher.flush = real_flush
         await ingester._flushes.flush_due()
     assert [tenant for tenant, _, _ in cell.flushed] == ["whole", "broken"]
 
 
 async def cut(ingester):
-    """Make a block file of what was pushed, and flush none of it."""
+    """Cut the pushed entries into a block file without flushing them."""
     ingester._cutter.seal()
     await ingester._cutter.drained()
 

@@ -1,4 +1,4 @@
-"""Flush records: round trip, the format page, and every changed byte."""
+"""Flush records: round trip, the documented example, and corruption of any byte."""
 
 import re
 
@@ -21,11 +21,11 @@ FILE = encode_record(RECORD)
 
 
 def test_record_is_read_back():
-    """What was written is what is read."""
+    """Decoding returns the encoded record."""
     assert decode_record(FILE) == RECORD
 
 
-def test_page_shows_what_the_writer_makes():
+def test_documented_example_matches_the_writer():
     """The example on the format page is the record above, byte for byte."""
     page = (FORMATS / "flushed.md").read_text()
     shown = re.search(r"```json flush-record\n(.*?\n)```", page, re.DOTALL)
@@ -44,7 +44,7 @@ def test_changed_byte_is_noticed(place):
 
 
 def test_unknown_version_is_refused():
-    """A record of another version is not guessed."""
+    """The layout of another version is not guessed."""
     other = FlushRecord(
         **{**{f: getattr(RECORD, f) for f in RECORD.__struct_fields__}, "version": 3}
     )
@@ -53,7 +53,7 @@ def test_unknown_version_is_refused():
         decode_record(encode_record(other))
 
 
-def test_record_of_version_1_proves_nothing():
+def test_record_of_version_1_is_ignored():
     body = b'{"version":1,"ulid":"u","tenant":"t","generations":[1],"packs":[]}'
 
     assert decode_record(b"%08x %s\n" % (crc32c(body), body)) is None

@@ -1,4 +1,4 @@
-"""Handing over: small chunks go to others, and what is refused is uploaded."""
+"""Handover: small chunks go to other ingesters, and rejected ones are uploaded."""
 
 import numpy as np
 import pytest
@@ -21,7 +21,7 @@ MANY = ((1, 1, "other"), *((0, n, "lines") for n in range(4)))
 
 
 class FakeSuccessors:
-    """Keep what they are given; `refused` streams they do not take."""
+    """Record the pushed batches, and reject the `refused` streams."""
 
     def __init__(self, *, chunk_bytes_max=1_000, refused=(), refuses_from=0):
         self.sink = self
@@ -56,7 +56,7 @@ class FakeSuccessors:
 
 
 def uploaded(cell):
-    """Label texts and entries of each chunk that was uploaded."""
+    """Return the labels and the entry count of each uploaded chunk."""
     return sorted(
         (index.labels[series].as_py(), entries)
         for _, _, data in cell.flushed
@@ -77,8 +77,8 @@ async def test_small_chunks_go_to_others_and_nothing_is_uploaded(tmp_path):
     assert cell.flushed == []
 
 
-async def test_what_was_handed_over_is_not_flushed_after_a_restart(tmp_path):
-    """Others have it, and flush it with what is theirs."""
+async def test_handed_over_entries_are_not_flushed_after_a_restart(tmp_path):
+    """The successors flush them together with their own entries."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch(*THREE))
@@ -90,8 +90,8 @@ async def test_what_was_handed_over_is_not_flushed_after_a_restart(tmp_path):
     assert cell.flushed == []
 
 
-async def test_large_chunks_are_uploaded_beside_small_ones_that_go(tmp_path):
-    """The bound is one of a stream; each entry goes one way only."""
+async def test_large_chunks_are_uploaded_and_small_ones_handed_over(tmp_path):
+    """The size limit is per stream; no entry is both uploaded and handed over."""
     cell = Cell(tmp_path)
     successors = FakeSuccessors(chunk_bytes_max=10)
     async with cell.ingester() as ingester:
@@ -104,7 +104,7 @@ async def test_large_chunks_are_uploaded_beside_small_ones_that_go(tmp_path):
     assert uploaded(cell) == [(A.text, 4)]
 
 
-async def test_chunk_is_as_large_as_its_lines_in_all_files(tmp_path):
+async def test_chunk_size_is_summed_over_all_block_files(tmp_path):
     cell = Cell(tmp_path)
     successors = FakeSuccessors(chunk_bytes_max=20)
     for line in ("seven 1", "seven 2"):
@@ -121,7 +121,7 @@ async def test_chunk_is_as_large_as_its_lines_in_all_files(tmp_path):
 
 @pytest.mark.parametrize("refuses_from", [0, 1], ids=["at once", "in the middle"])
 async def test_chunks_that_others_refuse_are_uploaded_whole(tmp_path, refuses_from):
-    """With the entries that were taken already; the other chunk stays taken."""
+    """That includes entries already accepted; the other chunk stays handed over."""
     cell = Cell(tmp_path)
     successors = FakeSuccessors(refused=(A,), refuses_from=refuses_from)
     async with cell.ingester() as ingester:
@@ -135,8 +135,8 @@ async def test_chunks_that_others_refuse_are_uploaded_whole(tmp_path, refuses_fr
     assert expected(cell, THREE[1])[0] in successors.rows()
 
 
-async def test_chunk_that_was_refused_is_offered_no_more(tmp_path):
-    """It is uploaded whole: what else of it is sent would be for nothing."""
+async def test_rejected_chunk_is_not_offered_again(tmp_path):
+    """It is uploaded whole, so sending more of it would be wasted."""
     cell = Cell(tmp_path)
     successors = FakeSuccessors(refused=(A,))
     for line in ("one", "two", "three"):
@@ -152,7 +152,7 @@ async def test_chunk_that_was_refused_is_offered_no_more(tmp_path):
 
 
 async def test_chunks_are_counted_as_sent_once_the_rest_is_uploaded(tmp_path):
-    """Where the upload fails they are sent again, and are no more than they were."""
+    """If the upload fails they are sent again, but counted only once."""
     cell = Cell(tmp_path)
     cell.store = AwayStore()
     async with cell.ingester() as ingester:
@@ -166,8 +166,8 @@ async def test_chunks_are_counted_as_sent_once_the_rest_is_uploaded(tmp_path):
     assert uploaded(cell) == [(A.text, 4)]
 
 
-async def test_chunks_are_uploaded_if_no_quorum_takes_them(tmp_path):
-    """What some of the next owners stored is uploaded too."""
+async def test_chunks_are_uploaded_if_no_quorum_accepts_them(tmp_path):
+    """That includes entries that some of the next owners have stored."""
     cell = Cell(tmp_path)
     successors = FakeSuccessors()
     successors.error = QuorumNotReached("two are down")
@@ -178,8 +178,8 @@ async def test_chunks_are_uploaded_if_no_quorum_takes_them(tmp_path):
     assert uploaded(cell) == [(A.text, 2), (B.text, 1)]
 
 
-async def test_next_owners_take_chunks_like_pushes():
-    """All of them have every entry, as after a push; one may be away."""
+async def test_handover_is_replicated_like_a_push():
+    """Every reachable replica gets every entry; one replica may be down."""
     instances = joined(3)
     ingesters = {i.instance_id: FakeIngester() for i in instances}
     away = ingesters["ingester-1"]
@@ -200,25 +200,25 @@ async def test_next_owners_take_chunks_like_pushes():
         inflight_bytes_max=1 << 20,
     )
     rows = [({"app": str(n)}, n, f"line {n}") for n in range(9)]
-    answer = await sink.push("t", batch_of(rows))
+    response = await sink.push("t", batch_of(rows))
     await sink.stop()
 
-    assert answer == PushResult()
+    assert response == PushResult()
     assert [len(i.taken_over) for i in ingesters.values()] == [1, 0, 1]
     assert {len(batch) for i in ingesters.values() for _, batch in i.taken_over} == {9}
 
 
-async def test_what_is_taken_over_survives_a_kill(tmp_path):
+async def test_taken_over_entries_survive_a_kill(tmp_path):
     cell = Cell(tmp_path)
     async with cell.ingester(stop=False) as ingester:
-        answer = await ingester.take_over("t", cell.batch(*THREE))
+        response = await ingester.take_over("t", cell.batch(*THREE))
     async with cell.ingester() as ingester:
         assert await rows_of(ingester) == expected(cell, *THREE)
-    assert answer.rejected == {}
+    assert response.rejected == {}
 
 
-async def test_rates_and_times_do_not_hold_for_what_is_taken_over(tmp_path):
-    """They were checked where it was pushed; the limit on streams holds."""
+async def test_take_over_skips_the_rate_and_timestamp_checks(tmp_path):
+    """The original push was checked; the stream limit still applies."""
     cell = Cell(tmp_path)
     limits = Limits.model_construct(
         stream_rate_bytes=1, stream_burst_bytes=1, streams_global_max=1
@@ -226,16 +226,16 @@ async def test_rates_and_times_do_not_hold_for_what_is_taken_over(tmp_path):
     async with cell.ingester() as ingester:
         ingester._overrides = StaticOverrides(limits)
         for rows in ([(0, 9_000, "new")], [(0, 0, "old, and more than a byte")]):
-            answer = await ingester.take_over("t", cell.batch(*rows, streams=(A,)))
-            assert answer.rejected == {}
-        answer = await ingester.take_over("t", cell.batch((0, 1, "x"), streams=(B,)))
+            response = await ingester.take_over("t", cell.batch(*rows, streams=(A,)))
+            assert response.rejected == {}
+        response = await ingester.take_over("t", cell.batch((0, 1, "x"), streams=(B,)))
 
         assert len(await rows_of(ingester)) == 2
-    assert isinstance(answer.rejected[0], LimitExceeded)
+    assert isinstance(response.rejected[0], LimitExceeded)
 
 
-async def test_tails_do_not_see_what_is_taken_over(tmp_path):
-    """They saw it when it was pushed."""
+async def test_tails_do_not_see_taken_over_entries(tmp_path):
+    """Tails saw these entries when they were first pushed."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         following = ingester.tail("t", ())

@@ -27,7 +27,7 @@ def rows_by_batch(head):
 
 
 def test_long_batches_are_not_copied():
-    """They lie where they came from: in a body, or in the log that is replayed."""
+    """They stay in their original buffer: a request body or a replayed WAL segment."""
     long = ["x" * LONG_BYTES]
 
     head = head_of(long, *[["a", "b"]] * 30, long, ["c"])
@@ -43,7 +43,7 @@ def test_query_finds_short_batches_as_one_in_order():
     assert batch.line.to_pylist() == [f"line {n}" for n in range(UNMERGED_MAX + 5)]
 
 
-def test_cut_takes_short_batches_as_they_are():
+def test_cut_gets_short_batches_unmerged():
     head = head_of(["a"], ["b"])
 
     assert [len(batch) for batch in head.held(merged=False).after(0)] == [1, 1]
@@ -56,7 +56,7 @@ def test_short_batches_do_not_pile_up_without_queries():
     assert len(head._open._batches) == 1
 
 
-def test_merged_batches_and_sections_are_of_bounded_bytes():
+def test_merged_batches_and_sections_are_bounded_in_bytes():
     per_section = 4 * SECTION_BYTES // LONG_BYTES
 
     head = head_of(*[["x" * (LONG_BYTES // 4)]] * (per_section + 5))

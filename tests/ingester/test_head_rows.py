@@ -1,4 +1,4 @@
-"""Sections of heads: each wanted entry is found once, and closed ones have keys."""
+"""Head sections: each matching entry is found once; closed ones have cache keys."""
 
 import random
 
@@ -110,7 +110,7 @@ def test_sections_sort_in_order_of_arrival_in_spite_of_late_rows(newest_first):
     ]
 
 
-def test_only_closed_sections_have_keys_and_these_last():
+def test_only_closed_sections_have_cache_keys_and_the_keys_are_stable():
     before = [each.cache_key for each in in_order(9).fragments()]
 
     after = [each.cache_key for each in in_order(13).fragments(start_ns=15)]
@@ -121,7 +121,7 @@ def test_only_closed_sections_have_keys_and_these_last():
 
 
 def test_scope_changes_only_the_key_of_the_section_that_it_cuts():
-    """Replicas differ in their last seconds, which move on with each refresh."""
+    """Replicas differ in their last seconds, and that range moves with each refresh."""
     first, second, _ = in_order(9).fragments()
     scope = Scope(np.ones(APPS, np.bool_), ((FIRST_NS, 55),))
 
@@ -132,7 +132,7 @@ def test_scope_changes_only_the_key_of_the_section_that_it_cuts():
     assert max(row[1] for row in rows_of(cut)) == 53
 
 
-def test_rows_after_the_first_ones_continue_where_a_reader_has_stopped():
+def test_after_returns_the_rows_following_a_row_count():
     filled = in_order(9)
     times = [row[1] for row in filled.rows]
 

@@ -1,4 +1,4 @@
-"""Flushed block files: how many stay, and what a start takes from those that do."""
+"""Flushed block files: how many are retained, and how they are used after a restart."""
 
 import os
 
@@ -13,7 +13,7 @@ from loki_py.model.matchers import Matcher, MatchType
 
 
 async def test_small_flushed_files_are_bounded_by_their_number(tmp_path, monkeypatch):
-    """They would never fill the hot tier by their bytes."""
+    """Small files would never reach the hot tier's byte limit."""
     monkeypatch.setattr(hot_tier, "HOT_FILES_MIN", 5)
     cell = Cell(tmp_path, hot_tier_bytes_max=1 << 20)
     async with cell.ingester() as ingester:
@@ -33,8 +33,8 @@ def entries_flushed(cell):
     return sum(file.chunks["entries"].sum() for file in files)
 
 
-async def test_what_was_dropped_is_not_flushed_again_after_a_restart(tmp_path):
-    """Its file stays for the sake of another tenant."""
+async def test_dropped_entries_are_not_flushed_again_after_a_restart(tmp_path):
+    """Their file is retained because another tenant has entries in it."""
     cell = Cell(tmp_path, hot_tier_bytes_max=0)
     async with cell.ingester() as ingester:
         await ingester.push("other", cell.batch(*THREE))
@@ -54,10 +54,10 @@ async def test_what_was_dropped_is_not_flushed_again_after_a_restart(tmp_path):
 
 
 @pytest.mark.parametrize("left_bytes", [100, -100])
-async def test_block_file_that_is_cut_while_it_is_mapped_fails_its_queries(
+async def test_block_file_truncated_while_mapped_fails_its_queries(
     tmp_path, left_bytes
 ):
-    """They say which file; the process and other tenants go on."""
+    """The error names the file; the process and other tenants are unaffected."""
     cell = Cell(tmp_path)
     long = [(0, second, f"{second}" * 50_000) for second in range(10)]
     async with cell.ingester() as ingester:
@@ -72,8 +72,8 @@ async def test_block_file_that_is_cut_while_it_is_mapped_fails_its_queries(
         assert await rows_of(ingester, tenant="other") == expected(cell, *THREE)
 
 
-async def test_tenant_without_streams_is_forgotten_until_it_is_back(tmp_path):
-    """Tenants that come and go for years cost nothing; who follows one stays."""
+async def test_tenant_without_streams_is_forgotten_until_it_pushes_again(tmp_path):
+    """Departed tenants use no memory, but their tails keep working."""
     cell = Cell(tmp_path, hot_tier_bytes_max=0)
     async with cell.ingester() as ingester:
         tail = ingester.tail("t", (Matcher("app", MatchType.EQUAL, A.get("app")),))

@@ -1,4 +1,4 @@
-"""RangeDigests of an ingester: of exactly what a selection found, wherever it lies."""
+"""An ingester's range digests cover exactly a selection, whether in heads or files."""
 
 import contextlib
 from dataclasses import replace
@@ -45,124 +45,124 @@ async def started(folder):
         await ingester.stop()
 
 
-async def told(ingester, scan=ALL):
-    return shown(await ingester.select("t", scan))
+async def select_digests(ingester, scan=ALL):
+    return digests_in(await ingester.select("t", scan))
 
 
-def shown(selection):
-    """Return the cells as (labels, slice, count, total), sorted."""
+def digests_in(selection):
+    """Return the digests as (labels, slice, count, total), sorted."""
     return listed(selection.range_digests(DIGESTS_MAX), selection.streams)
 
 
-def listed(cells, streams):
-    rows = zip(cells.stream, cells.slice, cells.count, cells.total, strict=True)
+def listed(digests, streams):
+    rows = zip(digests.stream, digests.slice, digests.count, digests.total, strict=True)
     return sorted((streams[s].text, int(k), int(n), int(t)) for s, k, n, t in rows)
 
 
-def of(rows):
+def expected_digests(rows):
     batch = batch_of(rows)
     return listed(range_digests_of(batch), batch.streams)
 
 
-async def test_cells_of_heads_and_files_are_the_same(tmp_path, monkeypatch):
-    """Replicas that were sealed at other moments compare equal."""
+async def test_digests_of_heads_and_files_are_equal(tmp_path, monkeypatch):
+    """Replicas that were sealed at different times compare equal."""
     monkeypatch.setattr(module, "ROWS_PER_DIGEST", 1)
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS[:30]))
         await ingester.push("t", batch_of(ROWS[30:]))
-        in_head = await told(ingester)
+        in_head = await select_digests(ingester)
     async with started(tmp_path) as ingester:
-        in_file = await told(ingester)
-        again = await told(ingester)
+        in_file = await select_digests(ingester)
+        again = await select_digests(ingester)
 
-    assert in_head == in_file == again == of(ROWS)
+    assert in_head == in_file == again == expected_digests(ROWS)
 
 
-async def test_cells_are_those_of_the_moment_of_the_selection(tmp_path):
-    """What comes between a selection and its cells is not counted, nor twice."""
+async def test_digests_reflect_the_time_of_the_selection(tmp_path):
+    """Entries pushed after a selection are not in its digests; none counts twice."""
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS[:10]))
         early = await ingester.select("t", ALL)
         await ingester.push("t", batch_of(ROWS[10:]))
         late = await ingester.select("t", ALL)
 
-        assert shown(late) == of(ROWS)
-        assert shown(early) == of(ROWS[:10])
-        assert shown(late) == of(ROWS)
+        assert digests_in(late) == expected_digests(ROWS)
+        assert digests_in(early) == expected_digests(ROWS[:10])
+        assert digests_in(late) == expected_digests(ROWS)
 
 
-async def test_cells_are_known_to_be_counted_until_more_comes(tmp_path, monkeypatch):
-    """What is counted and little is told without a thread."""
-    counted = []
+async def test_digests_count_as_cached_until_the_next_push(tmp_path, monkeypatch):
+    """Cached digests are returned without a thread, unless there are too many."""
+    is_cached = []
 
-    async def look(ingester):
-        counted.append((await ingester.select("t", ALL)).are_digests_cached)
-        await told(ingester)
-        counted.append((await ingester.select("t", ALL)).are_digests_cached)
+    async def record_cache_state(ingester):
+        is_cached.append((await ingester.select("t", ALL)).are_digests_cached)
+        await select_digests(ingester)
+        is_cached.append((await ingester.select("t", ALL)).are_digests_cached)
 
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS[:30]))
-        await look(ingester)
+        await record_cache_state(ingester)
         await ingester.push("t", batch_of(ROWS[30:]))
-        await look(ingester)
+        await record_cache_state(ingester)
     async with started(tmp_path) as ingester:
-        await look(ingester)
+        await record_cache_state(ingester)
         monkeypatch.setattr(module, "INLINE_DIGESTS_MAX", 1)
-        await look(ingester)
+        await record_cache_state(ingester)
 
-    assert counted == [False, True, False, True, False, True, False, False]
+    assert is_cached == [False, True, False, True, False, True, False, False]
 
 
-async def test_heads_without_entries_need_no_counting(tmp_path):
+async def test_empty_head_does_not_invalidate_cached_digests(tmp_path):
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS))
         await ingester.flush()
-        await told(ingester)
+        await select_digests(ingester)
         await ingester.push("other", batch_of(ROWS))
 
         assert (await ingester.select("t", ALL)).are_digests_cached
 
 
 async def test_file_of_few_rows_has_long_slices(tmp_path):
-    """What is kept is little against what it is about, and comes to the same."""
+    """Cached digests stay small relative to the rows, and have the same sums."""
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS))
     async with started(tmp_path) as ingester:
         selection = await ingester.select("t", ALL)
-        cells = selection.range_digests(DIGESTS_MAX)
+        digests = selection.range_digests(DIGESTS_MAX)
 
-    whole = range_digests_of(batch_of(ROWS)).coarser(cells.shift)
-    assert len(cells) <= len(ROWS) // module.ROWS_PER_DIGEST
-    assert listed(cells, selection.streams) == listed(whole, batch_of(ROWS).streams)
+    whole = range_digests_of(batch_of(ROWS)).coarser(digests.shift)
+    assert len(digests) <= len(ROWS) // module.ROWS_PER_DIGEST
+    assert listed(digests, selection.streams) == listed(whole, batch_of(ROWS).streams)
 
 
 @pytest.mark.parametrize("few_max", [0, 64])
-async def test_only_streams_of_the_scan_have_cells(tmp_path, monkeypatch, few_max):
+async def test_only_streams_of_the_scan_have_digests(tmp_path, monkeypatch, few_max):
     monkeypatch.setattr(module, "FEW_STREAMS_MAX", few_max)
     monkeypatch.setattr(module, "ROWS_PER_DIGEST", 1)
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS))
         only_b = replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, "b"),))
-        in_head = await told(ingester, only_b)
+        in_head = await select_digests(ingester, only_b)
     async with started(tmp_path) as ingester:
-        in_file = await told(ingester, only_b)
+        in_file = await select_digests(ingester, only_b)
 
-    assert in_head == in_file == of([row for row in ROWS if row[0] == B])
+    assert in_head == in_file == expected_digests([row for row in ROWS if row[0] == B])
 
 
-async def test_only_slices_of_the_scan_have_cells(tmp_path):
-    """One that the scan cuts is counted whole: so it is on all replicas."""
+async def test_only_slices_of_the_scan_have_digests(tmp_path):
+    """A slice that the scan partly covers is counted whole, as on every replica."""
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS))
         middle_ns = ROWS[40][1]
-        found = await told(ingester, replace(ALL, end_ns=middle_ns))
+        found = await select_digests(ingester, replace(ALL, end_ns=middle_ns))
 
     last = (middle_ns - 1) >> 33
-    assert found == of([row for row in ROWS if row[1] >> 33 <= last])
+    assert found == expected_digests([row for row in ROWS if row[1] >> 33 <= last])
 
 
-async def test_damaged_block_leaves_no_cells(tmp_path):
-    """Nobody takes for equal what cannot be looked at."""
+async def test_damaged_block_yields_no_digests(tmp_path):
+    """Unreadable data must not be considered equal to another replica's."""
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of([(A, CLOCK.time_ns, "a needle in the hay")]))
     path = next((tmp_path / "blocks").glob("*.blocks"))
@@ -173,15 +173,19 @@ async def test_damaged_block_leaves_no_cells(tmp_path):
         assert found.range_digests(DIGESTS_MAX) is None
 
 
-async def test_cells_that_are_not_kept_are_worked_out_anew(tmp_path, monkeypatch):
+async def test_uncached_digests_are_recomputed(tmp_path, monkeypatch):
     monkeypatch.setattr(module, "CACHED_DIGESTS_MAX", 1)
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS))
 
-        assert await told(ingester) == await told(ingester) == of(ROWS)
+        assert (
+            await select_digests(ingester)
+            == await select_digests(ingester)
+            == expected_digests(ROWS)
+        )
 
 
-async def test_kept_cells_follow_streams_times_and_new_files(tmp_path, monkeypatch):
+async def test_digest_cache_respects_streams_times_and_new_files(tmp_path, monkeypatch):
     monkeypatch.setattr(module, "ROWS_PER_DIGEST", 1)
     a, b = (replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, v),)) for v in "ab")
     edge_ns = ROWS[30][1] >> SHIFT_MIN << SHIFT_MIN
@@ -191,6 +195,10 @@ async def test_kept_cells_follow_streams_times_and_new_files(tmp_path, monkeypat
             await ingester.flush()
             late = [row for row in ROWS[:count:2] if row[1] >= edge_ns]
 
-            assert await told(ingester, replace(a, start_ns=edge_ns)) == of(late)
-            assert await told(ingester, a) == of(ROWS[:count:2])
-            assert await told(ingester, b) == of(ROWS[1:count:2])
+            assert await select_digests(
+                ingester, replace(a, start_ns=edge_ns)
+            ) == expected_digests(late)
+            assert await select_digests(ingester, a) == expected_digests(ROWS[:count:2])
+            assert await select_digests(ingester, b) == expected_digests(
+                ROWS[1:count:2]
+            )

@@ -32,20 +32,20 @@ ALL = Scan((Matcher("app", MatchType.REGEXP, ".+"),), 0, 2**62)
 
 
 class Cell:
-    """One ingester's folders, store and clock, over several starts of it."""
+    """One ingester's folders, store and clock, shared across its restarts."""
 
     def __init__(self, folder, **changes):
         self.folder = folder
         self.store = MemoryStore()
         self.clock = ManualClock()
-        self.config = dataclasses_like(Config().ingester, **changes)
+        self.config = with_changes(Config().ingester, **changes)
         self.disk = None
         self.settings = {}
         self.flushed = []
 
     @contextlib.asynccontextmanager
     async def ingester(self, *, stop=True):
-        made = Ingester(
+        ingester = Ingester(
             IngesterSettings(
                 "ingester-0",
                 self.config,
@@ -60,13 +60,13 @@ class Cell:
             metrics=IngesterMetrics(CollectorRegistry()),
             disk=self.disk,
         )
-        made.on_flushed(lambda *told: self.flushed.append(told))
-        await made.start()
+        ingester.on_flushed(lambda *args: self.flushed.append(args))
+        await ingester.start()
         try:
-            yield made
+            yield ingester
         finally:
             if stop:
-                await made.stop()
+                await ingester.stop()
 
     def batch(self, *rows, streams=(A, B), **metadata):
         """Rows are (stream position, seconds from the clock's start, line)."""
@@ -80,17 +80,17 @@ class Cell:
         )
 
 
-def dataclasses_like(section, **changes):
+def with_changes(section, **changes):
     return section.model_copy(update=changes)
 
 
 async def rows_of(ingester, scan=ALL, tenant="t"):
-    """All entries that the ingester answers with, as sorted tuples."""
+    """Return all entries that the ingester selects, as sorted tuples."""
     stats = ReadStats()
     rows = []
     selection = await ingester.select(tenant, scan)
-    for unit in selection.fragments:
-        batch = await asyncio.to_thread(unit.read, scan.columns, stats)
+    for fragment in selection.fragments:
+        batch = await asyncio.to_thread(fragment.read, scan.columns, stats)
         rows += [
             (batch.streams[s].text, t, line)
             for s, t, line in zip(
@@ -113,12 +113,12 @@ THREE = ((0, 1, "one"), (1, 1, "two"), (0, 2, "three"))
 
 
 async def test_pushed_entries_are_read_back(tmp_path):
-    """What a push stored is what a scan returns, by stream and time."""
+    """A scan returns the pushed entries, filtered by stream and time."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
-        answer = await ingester.push("t", cell.batch(*THREE))
+        response = await ingester.push("t", cell.batch(*THREE))
 
-        assert answer.rejected == {}
+        assert response.rejected == {}
         assert await rows_of(ingester) == expected(cell, *THREE)
         only_a = dataclasses.replace(
             ALL, matchers=(Matcher("app", MatchType.EQUAL, "a"),)
@@ -129,8 +129,8 @@ async def test_pushed_entries_are_read_back(tmp_path):
 
 
 @pytest.mark.parametrize("is_cut", [False, True], ids=["head", "block"])
-async def test_chunks_that_a_scan_passes_over_are_counted(tmp_path, is_cut):
-    """What is of another time counts as that, whatever its stream."""
+async def test_chunks_skipped_by_a_scan_are_counted(tmp_path, is_cut):
+    """A chunk outside the time range counts as `outside_time`, whatever its stream."""
     cell = Cell(tmp_path)
     only_a = dataclasses.replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, "a"),))
     late = dataclasses.replace(ALL, start_ns=cell.clock.time_ns + 2 * SECOND)
@@ -174,8 +174,8 @@ async def test_stop_cuts_heads_so_that_nothing_is_replayed(tmp_path):
         assert await rows_of(ingester) == expected(cell, *THREE)
 
 
-async def test_wal_brings_back_what_a_crash_left(tmp_path):
-    """Entries that were only in heads are there after a start without a stop."""
+async def test_wal_restores_entries_after_a_crash(tmp_path):
+    """Entries that were only in heads are replayed after an unclean shutdown."""
     cell = Cell(tmp_path)
     async with cell.ingester(stop=False) as ingester:
         await ingester.push("t", cell.batch(*THREE, trace=["x", None, "z"]))
@@ -186,21 +186,21 @@ async def test_wal_brings_back_what_a_crash_left(tmp_path):
         assert sorted(batch.metadata["trace"].to_pylist(), key=str) == [None, "x", "z"]
 
 
-async def test_replay_with_small_heads_cuts_on_the_way(tmp_path):
-    """A WAL larger than the heads may be is replayed through block files."""
+async def test_replay_cuts_block_files_when_heads_are_full(tmp_path):
+    """A WAL larger than the head size limit is replayed into block files."""
     cell = Cell(tmp_path)
     rows = [(0, i, f"line {i}" * 10) for i in range(200)]
     async with cell.ingester(stop=False) as ingester:
         for row in rows:
             await ingester.push("t", cell.batch(row))
 
-    cell.config = dataclasses_like(cell.config, head_bytes_max=1000)
+    cell.config = with_changes(cell.config, head_bytes_max=1000)
     async with cell.ingester() as ingester:
         assert len(list((tmp_path / "blocks").glob("*.blocks"))) > 2
         assert await rows_of(ingester) == expected(cell, *rows)
 
 
-async def test_generations_are_cut_by_size_and_wal_segments_go(tmp_path):
+async def test_generations_are_cut_by_size_and_wal_segments_deleted(tmp_path):
     """Heads over the bound move to a block file, and their segments are deleted."""
     cell = Cell(tmp_path, head_bytes_max=2000)
     rows = [(i % 2, i, f"line {i}" * 10) for i in range(100)]
@@ -209,7 +209,7 @@ async def test_generations_are_cut_by_size_and_wal_segments_go(tmp_path):
             await ingester.push("t", cell.batch(row))
 
         assert await rows_of(ingester) == expected(cell, *rows)
-        while len(list((tmp_path / "wal").glob("*.wal"))) > 1:  # noqa: ASYNC110 - the disk tells nobody
+        while len(list((tmp_path / "wal").glob("*.wal"))) > 1:  # noqa: ASYNC110 - no event for it
             await asyncio.sleep(0.01)
 
 
@@ -226,7 +226,7 @@ async def test_duplicates_are_stored_once(tmp_path):
 
 
 async def test_flush_writes_a_pack_and_an_index_that_names_it(tmp_path):
-    """After a flush the store holds both, listeners know, and reading goes on."""
+    """The store has both, listeners are notified, and the entries stay readable."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch(*THREE))
@@ -255,7 +255,7 @@ async def test_flushed_files_stay_hot_over_a_restart(tmp_path):
 
 
 async def test_no_hot_tier_leaves_nothing_on_local_disk(tmp_path):
-    """With a hot tier of 0 bytes flushed files and their records go at once."""
+    """With a hot tier of 0 bytes, flushed files and records are deleted at once."""
     cell = Cell(tmp_path, hot_tier_bytes_max=0)
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch(*THREE))
@@ -267,7 +267,7 @@ async def test_no_hot_tier_leaves_nothing_on_local_disk(tmp_path):
 
 
 async def test_half_dropped_flush_is_not_used_after_a_restart(tmp_path):
-    """If one file of a flush is gone, the others are not read: the pack is."""
+    """If one file of a flush is missing, queries read the pack, not the other files."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch((0, 1, "first")))
@@ -307,7 +307,7 @@ async def test_failed_fsync_is_never_acknowledged(tmp_path):
 
 
 async def test_push_after_stop_is_refused(tmp_path):
-    """A stopping ingester takes nothing that it could lose."""
+    """A stopping ingester must not accept entries that it could lose."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         pass
@@ -317,7 +317,7 @@ async def test_push_after_stop_is_refused(tmp_path):
 
 
 class SlowStore(MemoryStore):
-    """An object store to which every object takes a while."""
+    """An object store in which each upload advances the clock by 20 seconds."""
 
     def __init__(self, clock):
         super().__init__()
@@ -328,8 +328,8 @@ class SlowStore(MemoryStore):
         self._clock.advance(20 * SECOND)
 
 
-async def test_files_stay_from_the_end_of_their_flush(tmp_path):
-    """However long it took: others have had the time to see what it wrote."""
+async def test_retain_period_starts_at_the_end_of_the_flush(tmp_path):
+    """However long the flush took, queriers get the full period to discover it."""
     cell = Cell(tmp_path, hot_tier_bytes_max=0, chunk_retain_ns=35 * SECOND)
     cell.store = SlowStore(cell.clock)
     rows = expected(cell, *THREE)
@@ -346,7 +346,7 @@ async def test_files_stay_from_the_end_of_their_flush(tmp_path):
 
 
 async def test_large_stream_is_flushed_in_slices_of_time(tmp_path, monkeypatch):
-    """A stream larger than a slice is sorted piece by piece into one order."""
+    """A stream larger than a slice is sorted slice by slice, and ends up in order."""
     monkeypatch.setattr(
         "loki_py.ingester.flusher.slices_of.__kwdefaults__", {"slice_bytes": 500}
     )
@@ -368,7 +368,7 @@ async def test_large_stream_is_flushed_in_slices_of_time(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("pattern", ["*.blocks", "*.flushed"])
-async def test_changed_local_file_is_set_aside_and_the_rest_served(tmp_path, pattern):
+async def test_corrupt_file_is_quarantined_and_the_rest_served(tmp_path, pattern):
     """A damaged footer or flush record does not keep the ingester from starting."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
@@ -403,8 +403,8 @@ async def test_damaged_block_is_named_and_others_are_read(tmp_path):
             await rows_of(ingester)
 
 
-async def test_many_middling_pushes_are_merged_in_bounded_work(tmp_path):
-    """Pieces that cannot be merged any further are left as they are."""
+async def test_many_medium_pushes_are_merged_in_bounded_work(tmp_path):
+    """Batches that cannot be merged any further are left as they are."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         for second in range(70):
@@ -412,22 +412,22 @@ async def test_many_middling_pushes_are_merged_in_bounded_work(tmp_path):
             await ingester.push("t", cell.batch(*rows))
 
         selection = await ingester.select("t", ALL)
-        assert sum(unit.rows_max for unit in selection.fragments) == 70 * 9_000
+        assert sum(fragment.rows_max for fragment in selection.fragments) == 70 * 9_000
 
 
-async def test_disk_is_as_full_as_df_says(tmp_path, monkeypatch):
-    """What the filesystem keeps back for root is not used."""
+async def test_disk_usage_matches_df(tmp_path, monkeypatch):
+    """Space that the filesystem reserves for root does not count as available."""
     cell = Cell(tmp_path, disk_ratio_max=0.9)
 
-    def look_at(ingester, **usage):
+    def tick_with(ingester, **usage):
         with monkeypatch.context() as patch:
             patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(**usage))
             ingester._tick()
 
     async with cell.ingester(stop=False) as ingester:
-        look_at(ingester, total=100, used=84, free=11)
+        tick_with(ingester, total=100, used=84, free=11)
         assert ingester._disk_trouble == ""
-        look_at(ingester, total=100, used=90, free=5)
+        tick_with(ingester, total=100, used=90, free=5)
         assert "94.7% full" in ingester._disk_trouble
         await ingester.stop()
 

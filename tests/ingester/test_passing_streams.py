@@ -1,4 +1,4 @@
-"""Streams that come and go leave nothing behind."""
+"""Stream churn does not leak memory."""
 
 from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.labels import LabelSet
@@ -16,15 +16,15 @@ def labels_of(minute):
     ]
 
 
-def test_tables_do_not_grow_with_streams_that_are_gone():
-    """Refs and the places of label values are used again."""
+def test_tables_do_not_grow_with_removed_streams():
+    """Refs and the slots of label values are reused."""
     table = TenantStreams()
     for minute in range(MINUTES):
         table.add_all(labels_of(minute), now_ns=minute)
         table.remove_unused(appended_before_ns=minute - IDLE_MINUTES)
         table.select(ONE_POD, start_ns=0, end_ns=1)
 
-    held_max = (IDLE_MINUTES + 2) * NEW_EACH
+    size_max = (IDLE_MINUTES + 2) * NEW_EACH
     assert len(table) == (IDLE_MINUTES + 1) * NEW_EACH
-    assert table.capacity <= held_max
-    assert len(table.index._columns["pod"]._values) <= held_max
+    assert table.capacity <= size_max
+    assert len(table.index._columns["pod"]._values) <= size_max

@@ -14,7 +14,7 @@ SERIES = SeriesRecord("t", np.zeros(1, np.uint32), ['{app="a"}'])
 
 
 def segment(number, entries_count, *, is_intact=True):
-    """Yield what a replay finds in a segment."""
+    """Yield the records that replaying a segment produces."""
     yield SERIES
     for second in range(entries_count):
         line = pa.array(["x" * LINE_BYTES], pa.large_string())
@@ -24,7 +24,7 @@ def segment(number, entries_count, *, is_intact=True):
 
 
 def generations_of(*segments):
-    """Return of each generation its entries, its whole and its partial segments."""
+    """Return (entries, whole segments, partial segments) for each generation."""
     sealed = []
 
     def full(generation):
@@ -44,7 +44,7 @@ def generations_of(*segments):
 
 
 def test_a_full_generation_ends_with_its_segment():
-    """Cut, it covers the segment, and nothing of that is replayed another time."""
+    """Once cut, it covers the whole segment, which is then never replayed again."""
     assert generations_of(segment(4, 2), segment(5, 3), segment(6, 1)) == [
         (2, [4], []),
         (3, [5], []),
@@ -59,8 +59,8 @@ def test_small_segments_share_a_generation():
     ]
 
 
-def test_a_segment_of_larger_heads_is_left_behind_in_parts():
-    """No block file names it: after a crash all of it is replayed again."""
+def test_a_segment_written_with_larger_heads_is_sealed_in_parts():
+    """No block file covers it, so after a crash all of it is replayed again."""
     each = UNCUT_HEADS_MAX * 2
 
     assert generations_of(segment(1, 2 * each + 1)) == [

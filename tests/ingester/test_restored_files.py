@@ -1,4 +1,4 @@
-"""No entry is lost when local files vanish, return, or get a number that was used."""
+"""No entry is lost when local files vanish, are restored, or reuse a number."""
 
 import shutil
 
@@ -38,7 +38,7 @@ async def crashed_after(cell, *lines):
 
 
 async def stored_lines(cell, tenant="t"):
-    """Return what is in packs after a start and a flush."""
+    """Return the lines in packs after a start and a flush."""
     async with cell.ingester() as ingester:
         await ingester.flush()
     lines = set()
@@ -54,7 +54,7 @@ def only(cell, pattern):
     return path
 
 
-def spoil(path, text):
+def corrupt(path, text):
     path.write_bytes(path.read_bytes().replace(text, b"?" * len(text)))
 
 
@@ -131,13 +131,13 @@ async def test_segment_is_replayed_if_its_block_file_is_damaged(tmp_path):
     data = segment.read_bytes()
     await stopped_after(cell)
     segment.write_bytes(data)
-    spoil(only(cell, "blocks/*.blocks"), b"precious")
+    corrupt(only(cell, "blocks/*.blocks"), b"precious")
 
     assert await stored_lines(cell) == {"precious"}
 
 
 @pytest.mark.parametrize("fault", ["cut", "damaged"])
-async def test_whole_segment_is_replayed_after_a_poorer_copy_of_it(tmp_path, fault):
+async def test_intact_segment_is_replayed_after_a_broken_copy(tmp_path, fault):
     cell = Cell(tmp_path)
     await crashed_after(cell, "first", "second")
     segment = only(cell, "wal/*.wal")
@@ -155,7 +155,7 @@ async def test_whole_segment_is_replayed_after_a_poorer_copy_of_it(tmp_path, fau
 async def test_damaged_wal_is_a_warning_until_the_quarantine_is_emptied(tmp_path):
     cell = Cell(tmp_path)
     await crashed_after(cell, "first", "second")
-    spoil(only(cell, "wal/*.wal"), b"second")
+    corrupt(only(cell, "wal/*.wal"), b"second")
     await stopped_after(cell)
     copy = only(cell, "wal/quarantine/*")
 
@@ -172,14 +172,14 @@ async def test_damaged_wal_is_a_warning_until_the_quarantine_is_emptied(tmp_path
 async def test_block_file_that_a_flush_found_damaged_can_be_restored(
     tmp_path, is_running
 ):
-    """Another tenant keeps the file, so a record of the flush would stay too."""
+    """Another tenant retains the file, so a flush record would be retained too."""
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         await push(cell, ingester, "precious")
         await push(cell, ingester, "unharmed", "other")
     block = only(cell, "blocks/*.blocks")
     backup = shutil.copy(block, tmp_path / "backup")
-    spoil(block, b"precious")
+    corrupt(block, b"precious")
 
     async with cell.ingester() as ingester:
         await ingester._flushes.flush("t", FlushReason.FORCED)
@@ -211,7 +211,7 @@ async def test_intact_segment_that_replaces_a_damaged_one_is_not_deleted(tmp_pat
     await crashed_after(cell, "first", "second")
     segment = only(cell, "wal/*.wal")
     backup = shutil.copy(segment, tmp_path / "backup")
-    spoil(segment, b"second")
+    corrupt(segment, b"second")
 
     async with cell.ingester():
         backup.replace(segment)
@@ -219,11 +219,11 @@ async def test_intact_segment_that_replaces_a_damaged_one_is_not_deleted(tmp_pat
     assert await stored_lines(cell) == {"first", "second"}
 
 
-async def test_segment_without_a_readable_entry_goes_at_once(tmp_path):
+async def test_segment_without_a_readable_entry_is_quarantined_at_once(tmp_path):
     cell = Cell(tmp_path)
     await crashed_after(cell, "secret")
     segment = only(cell, "wal/*.wal")
-    spoil(segment, b"sec")
+    corrupt(segment, b"sec")
 
     async with cell.ingester():
         assert not segment.exists()
@@ -232,13 +232,13 @@ async def test_segment_without_a_readable_entry_goes_at_once(tmp_path):
 
 
 @pytest.mark.parametrize("is_flushed", [True, False])
-async def test_file_in_which_a_query_finds_damage_is_given_up(tmp_path, is_flushed):
+async def test_file_is_dropped_after_a_query_finds_damage(tmp_path, is_flushed):
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
         await push(cell, ingester, "precious")
         if is_flushed:
             await ingester.flush()
-    spoil(only(cell, "blocks/*.blocks"), b"precious")
+    corrupt(only(cell, "blocks/*.blocks"), b"precious")
 
     async with cell.ingester() as ingester:
         with pytest.raises(DataUnreadable):

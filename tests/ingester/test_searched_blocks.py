@@ -1,4 +1,4 @@
-"""Blocks searched before rows are read: the same entries, less work."""
+"""Searching blocks before reading rows gives the same entries with less work."""
 
 import types
 from dataclasses import replace
@@ -27,7 +27,7 @@ STREAMS = tuple(
     )
 )
 ROWS = 5000
-"""Of each stream, so that a block of them is worth searching."""
+"""Rows per stream: enough to make a block worth searching."""
 
 
 def line_of(stream, row):
@@ -48,8 +48,8 @@ def file_of_streams():
         {"row": pa.array([str(r % 9) for r in range(len(lines))], pa.large_string())},
     )
     header = BlockFileHeader("i-0", generation=1, segment_max=1)
-    made = encode_block_file(header, [("t", batch)], block_bytes=150_000)
-    return b"".join(map(bytes, made))
+    buffers = encode_block_file(header, [("t", batch)], block_bytes=150_000)
+    return b"".join(map(bytes, buffers))
 
 
 DATA = file_of_streams()
@@ -62,7 +62,7 @@ def local_of(tmp_path, data):
     )
 
 
-def units(
+def fragments_of(
     tmp_path, *, data=DATA, local=None, streams=(0, 1, 2, 3), start_ns=0, end_ns=ROWS
 ):
     local = local or local_of(tmp_path, data)
@@ -83,21 +83,23 @@ def units(
     ]
 
 
-def holding(batches, text):
+def rows_containing(batches, text):
     return [row for batch in batches for row in rows_of(batch) if text in row[2]]
 
 
 @pytest.mark.parametrize("streams", [(0, 1, 2, 3), (0, 2), (3,)])
 @pytest.mark.parametrize("times", [(0, ROWS), (4000, 4400), (0, 4322), (4322, ROWS)])
 @pytest.mark.parametrize("in_place", [True, False])
-def test_what_is_sought_is_found_as_without_search(tmp_path, streams, times, in_place):
-    mine = units(tmp_path, streams=streams, start_ns=times[0], end_ns=times[1])
+def test_search_finds_the_same_rows_as_a_full_read(tmp_path, streams, times, in_place):
+    fragments = fragments_of(
+        tmp_path, streams=streams, start_ns=times[0], end_ns=times[1]
+    )
     columns = Columns(in_place=in_place, search=search_for("needle"))
 
-    found = [unit.read(columns, ReadStats()) for unit in mine]
+    found = [fragment.read(columns, ReadStats()) for fragment in fragments]
 
-    whole = [unit.read(Columns(), ReadStats()) for unit in mine]
-    assert holding(found, "needle") == holding(whole, "needle")
+    whole = [fragment.read(Columns(), ReadStats()) for fragment in fragments]
+    assert rows_containing(found, "needle") == rows_containing(whole, "needle")
     if times == (0, ROWS):
         assert sum(map(len, found)) < sum(map(len, whole)) / 4
 
@@ -105,38 +107,40 @@ def test_what_is_sought_is_found_as_without_search(tmp_path, streams, times, in_
 @pytest.mark.parametrize("streams", [(0, 1, 2, 3), (0, 2), (3,)])
 @pytest.mark.parametrize("times", [(0, ROWS), (3_000, 3_900), (5_000, 6_000)])
 @pytest.mark.parametrize("in_place", [True, False])
-def test_a_shorter_text_is_sought_once_the_longer_one_is_common(
+def test_a_shorter_string_is_searched_once_the_longer_one_is_common(
     tmp_path, streams, times, in_place
 ):
-    mine = units(tmp_path, streams=streams, start_ns=times[0], end_ns=times[1])
+    fragments = fragments_of(
+        tmp_path, streams=streams, start_ns=times[0], end_ns=times[1]
+    )
     search = search_for("some line", "is 3")
-    units(tmp_path)[0].read(Columns(search=search), ReadStats())
+    fragments_of(tmp_path)[0].read(Columns(search=search), ReadStats())
     columns = Columns(in_place=in_place, search=search)
     stats, plain = ReadStats(), ReadStats()
 
-    found = [unit.read(columns, stats) for unit in mine]
+    found = [fragment.read(columns, stats) for fragment in fragments]
 
-    whole = [unit.read(Columns(), plain) for unit in mine]
+    whole = [fragment.read(Columns(), plain) for fragment in fragments]
     if times == (0, ROWS):
         rows = [row for batch in found for row in rows_of(batch)]
-        assert rows == holding(whole, "some line that is 3")
+        assert rows == rows_containing(whole, "some line that is 3")
     else:
-        assert holding(found, "is 3") == holding(whole, "is 3")
+        assert rows_containing(found, "is 3") == rows_containing(whole, "is 3")
     assert (stats.block_rows, stats.block_bytes) == (
         plain.block_rows,
         plain.block_bytes,
     )
 
 
-def test_blocks_without_it_are_searched_and_not_read(tmp_path):
-    (unit,) = units(tmp_path)
+def test_blocks_without_a_match_are_searched_but_not_read(tmp_path):
+    (fragment,) = fragments_of(tmp_path)
     stats, plain = ReadStats(), ReadStats()
 
-    batch = unit.read(Columns(search=search_for("needle of é")), stats)
+    batch = fragment.read(Columns(search=search_for("needle of é")), stats)
 
-    unit.read(Columns(), plain)
-    assert len(holding([batch], "needle")) == 4
-    assert 0 < stats.blocks_without < stats.blocks_searched == len(unit.part.blocks)
+    fragment.read(Columns(), plain)
+    assert len(rows_containing([batch], "needle")) == 4
+    assert 0 < stats.blocks_without < stats.blocks_searched == len(fragment.part.blocks)
     assert (stats.block_rows, stats.block_bytes) == (
         plain.block_rows,
         plain.block_bytes,
@@ -144,12 +148,12 @@ def test_blocks_without_it_are_searched_and_not_read(tmp_path):
 
 
 @pytest.mark.parametrize("times", [(0, 2_500), (4_000, 4_400), (6_000, 6_001)])
-def test_only_lines_in_time_are_searched(tmp_path, times):
-    """What is counted as read is what reading without search counts."""
+def test_only_lines_in_the_time_range_are_searched(tmp_path, times):
+    """The read statistics equal those of a read without search."""
     found, plain = ReadStats(), ReadStats()
-    for unit in units(tmp_path, start_ns=times[0], end_ns=times[1]):
-        unit.read(Columns(search=search_for("needle")), found)
-        unit.read(Columns(), plain)
+    for fragment in fragments_of(tmp_path, start_ns=times[0], end_ns=times[1]):
+        fragment.read(Columns(search=search_for("needle")), found)
+        fragment.read(Columns(), plain)
 
     assert (found.block_rows, found.block_bytes) == (
         plain.block_rows,
@@ -157,9 +161,9 @@ def test_only_lines_in_time_are_searched(tmp_path, times):
     )
 
 
-def test_blocks_without_a_row_in_time_are_nothing(tmp_path):
-    """Runs say when streams have entries, not that they have some in between."""
-    (whole,) = units(tmp_path)
+def test_blocks_without_a_row_in_the_time_range_yield_no_rows(tmp_path):
+    """A run gives a stream's time bounds; it may have no entries between them."""
+    (whole,) = fragments_of(tmp_path)
     cut = replace(whole, part=replace(whole.part, min_ns=9_000, is_cut=True))
 
     batch = cut.read(Columns(search=search_for("x")), ReadStats())
@@ -167,55 +171,55 @@ def test_blocks_without_a_row_in_time_are_nothing(tmp_path):
     assert len(batch) == 0
 
 
-def test_nothing_is_a_batch_without_rows(tmp_path):
-    (unit,) = units(tmp_path)
+def test_search_without_a_match_returns_an_empty_batch(tmp_path):
+    (fragment,) = fragments_of(tmp_path)
     stats = ReadStats()
 
-    batch = unit.read(Columns(search=search_for("not there")), stats)
+    batch = fragment.read(Columns(search=search_for("not there")), stats)
 
     assert len(batch) == len(batch.line) == 0
-    assert batch.streams is unit.streams
+    assert batch.streams is fragment.streams
     assert stats.blocks_without == stats.blocks_searched
 
 
-def test_what_is_everywhere_is_not_sought_again(tmp_path):
-    (unit,) = units(tmp_path)
+def test_string_in_almost_every_line_is_not_searched_again(tmp_path):
+    (fragment,) = fragments_of(tmp_path)
     stats = ReadStats()
     search = search_for("some line")
 
-    batch = unit.read(Columns(search=search), stats)
+    batch = fragment.read(Columns(search=search), stats)
 
     assert search.needle_for(STREAMS, ()) is None
     assert len(batch) == len(STREAMS) * ROWS
     assert stats.blocks_searched == 0
 
 
-def test_the_longest_of_several_texts_is_sought(tmp_path):
-    (unit,) = units(tmp_path)
+def test_the_longest_of_several_strings_is_searched(tmp_path):
+    (fragment,) = fragments_of(tmp_path)
 
-    batch = unit.read(Columns(search=search_for("needle", "1 needle")), ReadStats())
+    batch = fragment.read(Columns(search=search_for("needle", "1 needle")), ReadStats())
 
-    assert "1 needle of é" in {row[2] for row in holding([batch], "needle")}
-    assert len(holding([batch], "needle")) < len(STREAMS)
+    assert "1 needle of é" in {row[2] for row in rows_containing([batch], "needle")}
+    assert len(rows_containing([batch], "needle")) < len(STREAMS)
 
 
 def test_damage_is_noticed_where_lines_are_only_searched(tmp_path):
     at = DATA.index(b"2 some line that is 77 ")
     damaged = bytearray(DATA)
     damaged[at] ^= 1
-    (unit,) = units(tmp_path, data=bytes(damaged))
+    (fragment,) = fragments_of(tmp_path, data=bytes(damaged))
 
     with pytest.raises(DataUnreadable, match=r"block \d+ of 1\.blocks is damaged"):
-        unit.read(Columns(search=search_for("needle")), ReadStats())
+        fragment.read(Columns(search=search_for("needle")), ReadStats())
 
 
 @pytest.mark.parametrize("spans", [ALWAYS, ((10, 20), (4_000, 4_500))])
 @pytest.mark.parametrize("mine", [(1, 0, 1), (0, 1, 0), (1, 1, 1), (0, 0, 0)])
-def test_share_of_a_unit_has_the_rows_of_the_share(tmp_path, mine, spans):
-    (unit,) = units(tmp_path, streams=(0, 2, 3), start_ns=15)
-    share = Scope(np.array(mine, np.bool_), spans)
+def test_restricted_fragment_has_the_rows_of_its_scope(tmp_path, mine, spans):
+    (fragment,) = fragments_of(tmp_path, streams=(0, 2, 3), start_ns=15)
+    scope = Scope(np.array(mine, np.bool_), spans)
 
-    shared = unit.restrict(share)
+    restricted = fragment.restrict(scope)
 
-    found = rows_of(shared.read(Columns(), ReadStats())) if shared else []
-    assert found == rows_of(share.rows_of(unit.read(Columns(), ReadStats())))
+    found = rows_of(restricted.read(Columns(), ReadStats())) if restricted else []
+    assert found == rows_of(scope.rows_of(fragment.read(Columns(), ReadStats())))

@@ -16,7 +16,7 @@ from loki_py.scan.spec import Columns, ReadStats, Scan
 
 @pytest.fixture
 async def head(tmp_path):
-    """Yield a head's part in a scan, and a scope on both sides of that scan."""
+    """Yield a head fragment, and a scope that covers only times outside its scan."""
     cell = Cell(tmp_path)
     now_ns = cell.clock.now_ns()
     before, inside, after = (
@@ -29,7 +29,7 @@ async def head(tmp_path):
         yield fragment, Scope(np.ones(1, np.bool_), (before, after))
 
 
-async def test_scope_around_the_scan_has_nothing_of_a_head(head):
+async def test_scope_outside_the_scan_leaves_no_fragment(head):
     fragment, scope = head
 
     assert fragment.restrict(scope) is None

@@ -1,4 +1,4 @@
-"""Canonical label texts: what a label set prints is read back as it was."""
+"""Canonical label strings: a printed label set parses back to itself."""
 
 import pytest
 from hypothesis import given
@@ -24,6 +24,6 @@ def test_printed_labels_are_read_back(labels):
     ["", "{", 'app="a"', '{app="a}', '{app="a",b="c"}', "{app=a}", '{"a"="b"}',
      '{app="\\q"}', '{b="1", a="2" }'],
 )  # fmt: skip
-def test_text_that_no_label_set_prints_is_refused(text):
+def test_non_canonical_string_is_rejected(text):
     with pytest.raises(CorruptData):
         labels_of_canonical(text)

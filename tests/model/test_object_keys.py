@@ -23,8 +23,8 @@ def test_pack_and_index_keys_are_laid_out_as_documented():
 
 
 @given(st.text(min_size=1, max_size=20), st.text(min_size=1, max_size=20))
-def test_key_of_any_names_is_valid_and_tells_them(tenant, writer):
-    """Slashes, dots and control characters of a tenant stay inside its part."""
+def test_key_is_valid_for_any_names_and_decodes_to_them(tenant, writer):
+    """Slashes, dots and control characters of a tenant stay in its path segment."""
     tenant, writer = (
         text.encode(errors="replace").decode() for text in (tenant, writer)
     )
@@ -38,14 +38,14 @@ def test_key_of_any_names_is_valid_and_tells_them(tenant, writer):
 
 
 @pytest.mark.parametrize("tenant", ["..", ".", "../x", ".unfinished", "a/packs"])
-def test_tenant_cannot_leave_its_part(tenant):
+def test_tenant_cannot_escape_its_path_segment(tenant):
     prefix = prefix_of(tenant, "packs")
 
     assert prefix.count("/") == 2
     assert not prefix.startswith(".")
 
 
-def test_ulid_is_the_one_of_the_specification():
+def test_ulid_matches_the_specification():
     # The specification's example: 01ARYZ6S41 is 1469918176385 milliseconds.
     assert ulid_of(1_469_918_176_385_000_000, bytes(10)) == "01ARYZ6S41" + "0" * 16
     assert ulid_of(0, b"\xff" * 10) == "0" * 10 + "Z" * 16

@@ -46,28 +46,28 @@ def runs_of(stream, oldest, newest):
     return StreamRuns(np.array(stream, np.uint32), np.array(oldest), np.array(newest))
 
 
-def test_a_deletion_takes_its_streams_and_its_time():
-    """Entries of other streams, and from the end on, stay."""
-    removals = Tombstones((Tombstone(equal("app", "api"), 10, 20),))
+def test_a_deletion_covers_only_its_streams_and_time_range():
+    """The end of the range is exclusive."""
+    tombstones = Tombstones((Tombstone(equal("app", "api"), 10, 20),))
     batch = batch_of((0, 9, ""), (0, 10, ""), (0, 19, ""), (0, 20, ""), (1, 15, ""))
 
-    kept = removals.over(STREAMS).live(batch)
+    live = tombstones.over(STREAMS).live(batch)
 
-    assert kept.tolist() == [True, False, False, True, True]
+    assert live.tolist() == [True, False, False, True, True]
 
 
 def test_a_filter_decides_by_line():
-    """Only entries that pass the filter go, and only such are tested."""
-    removal = Tombstone(equal("app", "api"), 10, 20, '|= "secret"', has_secret)
+    """Only entries in the deletion's streams that match the filter are deleted."""
+    tombstone = Tombstone(equal("app", "api"), 10, 20, '|= "secret"', has_secret)
     batch = batch_of((0, 12, "my secret"), (0, 13, "open"), (1, 12, "a secret"))
 
-    kept = Tombstones((removal,)).over(STREAMS).live(batch)
+    live = Tombstones((tombstone,)).over(STREAMS).live(batch)
 
-    assert kept.tolist() == [False, True, True]
+    assert live.tolist() == [False, True, True]
 
 
-def test_retention_of_the_highest_priority_counts():
-    """Of equal priorities the shorter period; without a match the tenant's own."""
+def test_retention_with_the_highest_priority_wins():
+    """The shorter period breaks ties; without a match, the tenant's period applies."""
     retention = Retention(
         72,
         (
@@ -86,14 +86,14 @@ def test_an_entry_expires_when_it_is_older_than_its_period():
     retention = Retention(0, (StreamRetention(equal("env", "dev"), 30),))
     batch = batch_of((0, 1, ""), (1, 69, ""), (1, 70, ""), (2, 69, ""))
 
-    kept = Tombstones((), retention, now_ns=100).over(STREAMS).live(batch)
+    live = Tombstones((), retention, now_ns=100).over(STREAMS).live(batch)
 
-    assert kept.tolist() == [True, False, True, False]
+    assert live.tolist() == [True, False, True, False]
 
 
-def test_runs_tell_what_is_touched_and_what_is_gone():
-    """A run with a filtered deletion is touched, and never known to be gone."""
-    removals = Tombstones(
+def test_runs_are_classified_as_touched_or_fully_deleted():
+    """A filtered deletion touches a run, but is never known to delete all of it."""
+    tombstones = Tombstones(
         (
             Tombstone(equal("app", "api"), 10, 20),
             Tombstone(equal("team", "x"), 10, 20, "f", has_secret),
@@ -103,14 +103,14 @@ def test_runs_tell_what_is_touched_and_what_is_gone():
     )
     runs = runs_of([0, 0, 0, 1, 1, 2], [10, 15, 20, 1, 10, 12], [19, 20, 30, 4, 30, 13])
 
-    over = removals.over(STREAMS)
+    over = tombstones.over(STREAMS)
 
     assert over.touched(runs).tolist() == [True, True, False, True, False, True]
     assert over.gone(runs).tolist() == [True, False, False, True, False, False]
 
 
-def test_deletions_that_meet_cover_a_run_together():
-    """In whatever order they were made; a gap leaves something."""
+def test_adjacent_deletions_cover_a_run_together():
+    """Their order does not matter; with a gap between them, the run is not covered."""
     later, earlier = (
         Tombstone(equal("app", "api"), 15, 20),
         Tombstone(equal("app", "api"), 10, 15),
@@ -122,12 +122,12 @@ def test_deletions_that_meet_cover_a_run_together():
     assert not Tombstones((apart, earlier)).over(STREAMS).gone(runs).any()
 
 
-def test_removals_outside_the_time_are_left_out():
-    """What a query cannot meet costs it nothing, and equal ones are equal."""
-    removal = Tombstone(equal("app", "api"), 10, 20)
-    removals = Tombstones((removal,), Retention(50), now_ns=55)
+def test_tombstones_outside_the_time_range_are_left_out():
+    """Irrelevant tombstones cost a query nothing, and equal sets compare equal."""
+    tombstone = Tombstone(equal("app", "api"), 10, 20)
+    tombstones = Tombstones((tombstone,), Retention(50), now_ns=55)
 
-    assert removals.within(start_ns=20, end_ns=30) == NO_TOMBSTONES
-    assert removals.within(start_ns=19, end_ns=30) == Tombstones((removal,))
+    assert tombstones.within(start_ns=20, end_ns=30) == NO_TOMBSTONES
+    assert tombstones.within(start_ns=19, end_ns=30) == Tombstones((tombstone,))
     assert not NO_TOMBSTONES
-    assert removals.within(start_ns=4, end_ns=5)
+    assert tombstones.within(start_ns=4, end_ns=5)

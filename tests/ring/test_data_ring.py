@@ -1,4 +1,4 @@
-"""A ring of those who keep data: nobody who holds any is overlooked."""
+"""The data ring: reads never overlook an instance that holds data."""
 
 import asyncio
 
@@ -29,7 +29,7 @@ async def ring(kv):
 
 async def until(condition):
     async with asyncio.timeout(5):
-        while not condition():  # noqa: ASYNC110  # the twin has no event for it
+        while not condition():  # noqa: ASYNC110  # MemoryKv has no event for it
             await asyncio.sleep(0)
 
 
@@ -49,7 +49,7 @@ def ids(instances):
     return [i.instance_id for i in instances]
 
 
-async def test_living_holder_is_asked_and_not_missing(kv, ring):
+async def test_live_holder_is_queried_and_not_missing(kv, ring):
     await claim(kv, "a")
     await register(kv, instance("a", tokens=[1]))
     await until(lambda: ring.holders and ring.ring.instances)
@@ -59,7 +59,7 @@ async def test_living_holder_is_asked_and_not_missing(kv, ring):
 
 
 async def test_holder_without_an_entry_is_missing(kv, ring):
-    """An entry goes with its lease; what was on the disk did not."""
+    """The ring entry expires with its lease, but the data is still on the disk."""
     await claim(kv, "a")
     leaving = instance("a", tokens=[1], state=InstanceState.LEAVING)
     await register(kv, leaving, instance("b", tokens=[2]))
@@ -71,8 +71,8 @@ async def test_holder_without_an_entry_is_missing(kv, ring):
     assert ids(ring.unhealthy()) == ["a"]
 
 
-async def test_holder_that_starts_anew_is_missing_once(kv, ring):
-    """PENDING with tokens is missing as an instance already."""
+async def test_restarting_holder_is_listed_as_missing_only_once(kv, ring):
+    """A PENDING instance with tokens already counts as missing."""
     await claim(kv, "a")
     pending = instance("a", tokens=[1], state=InstanceState.PENDING)
     await register(kv, pending)
@@ -81,7 +81,7 @@ async def test_holder_that_starts_anew_is_missing_once(kv, ring):
     assert ids(ring.read_set().missing) == ["a"]
 
 
-async def test_released_holder_is_not_missed(kv, ring):
+async def test_released_holder_is_not_missing(kv, ring):
     await claim(kv, "a")
     await until(lambda: ring.holders)
     await ring.writes.release(instance("a"))

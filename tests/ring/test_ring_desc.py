@@ -1,4 +1,4 @@
-"""Ring entries: what is written comes back, what is damaged or newer is refused."""
+"""Ring entries round-trip; damaged entries and newer versions are rejected."""
 
 import json
 
@@ -47,7 +47,7 @@ def test_entry_comes_back_as_it_was_written(desc):
     assert decode_instance(encode_instance(desc)) == desc
 
 
-def test_written_text_is_the_documented_one():
+def test_encoded_entry_matches_the_documented_example():
     """Other versions of this program read exactly what docs/formats/ring.md shows."""
     page = (FORMATS / "ring.md").read_text()
     example = page.partition("```json ring-entry\n")[2].partition("\n```")[0]
@@ -70,7 +70,7 @@ def test_unknown_fields_are_ignored():
     assert decode_instance(changed(color="blue")) == ONE
 
 
-def test_unknown_version_is_refused_by_its_number():
+def test_unknown_version_is_rejected_with_both_numbers():
     with pytest.raises(UnknownVersion, match="version 2; this program knows 1"):
         decode_instance(changed(version=2, tokens="of another shape"))
 
@@ -94,7 +94,7 @@ def test_damaged_entry_is_refused(fields):
 
 
 @pytest.mark.parametrize("cut", range(len(encode_instance(ONE))))
-def test_cut_entry_is_refused(cut):
+def test_truncated_entry_is_rejected(cut):
     with pytest.raises(CorruptData):
         decode_instance(encode_instance(ONE)[:cut])
 

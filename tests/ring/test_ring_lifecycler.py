@@ -1,4 +1,4 @@
-"""The lifecycler: coming, living, leaving, and a store that goes away."""
+"""The lifecycler: joining, heartbeats, leaving, and outages of the store."""
 
 import asyncio
 
@@ -28,8 +28,8 @@ def kv(clock):
 
 
 @pytest.fixture
-def born(kv, clock):
-    """Return what makes the process of an instance."""
+def spawn(kv, clock):
+    """Return a factory of lifecyclers, each standing for a new process."""
 
     def make(name="ingester-0", *, path=None, address="here:1"):
         clock.advance(1)
@@ -40,7 +40,7 @@ def born(kv, clock):
 
 
 async def written(kv, name="ingester-0"):
-    """Return the instance as others see it, None where they do not."""
+    """Return the instance as others see it, or None if it has no entry."""
     entry = (await kv.read(SETTINGS.instances_prefix)).entries.get(
         SETTINGS.instance_key(name)
     )
@@ -64,8 +64,8 @@ async def states_seen(kv, during):
     return [decode_instance(c.entry.value).state for c in changes]
 
 
-async def test_new_instance_registers_as_pending_without_tokens(born, kv):
-    lifecycler = born()
+async def test_new_instance_registers_as_pending_without_tokens(spawn, kv):
+    lifecycler = spawn()
     await lifecycler.beat()
 
     assert (await written(kv)).state is InstanceState.PENDING
@@ -73,8 +73,8 @@ async def test_new_instance_registers_as_pending_without_tokens(born, kv):
     assert "PENDING" in lifecycler.reason_not_ready()
 
 
-async def test_joining_instance_is_seen_joining_and_then_active(born, kv):
-    lifecycler = born()
+async def test_joining_instance_is_seen_joining_and_then_active(spawn, kv):
+    lifecycler = spawn()
     await lifecycler.beat()
     lifecycler.join()
 
@@ -85,8 +85,8 @@ async def test_joining_instance_is_seen_joining_and_then_active(born, kv):
     assert lifecycler.reason_not_ready() is None
 
 
-async def test_leaving_instance_keeps_its_tokens_and_is_not_ready(born, kv):
-    lifecycler = await joined(born())
+async def test_leaving_instance_keeps_its_tokens_and_is_not_ready(spawn, kv):
+    lifecycler = await joined(spawn())
     tokens = lifecycler.desc.tokens
 
     lifecycler.leave()
@@ -97,16 +97,16 @@ async def test_leaving_instance_keeps_its_tokens_and_is_not_ready(born, kv):
     assert "leaving" in lifecycler.reason_not_ready()
 
 
-async def test_stopped_instance_is_gone(born, kv):
-    lifecycler = await joined(born())
+async def test_stopped_instance_is_removed_from_the_ring(spawn, kv):
+    lifecycler = await joined(spawn())
 
     await lifecycler.stop()
 
     assert await written(kv) is None
 
 
-async def test_heartbeat_moves_and_keeps_the_entry(born, kv, clock):
-    lifecycler = await joined(born())
+async def test_heartbeat_updates_the_timestamp_and_renews_the_entry(spawn, kv, clock):
+    lifecycler = await joined(spawn())
     for _ in range(20):
         clock.advance(60 * NS_PER_S)
         await lifecycler.beat()
@@ -114,42 +114,42 @@ async def test_heartbeat_moves_and_keeps_the_entry(born, kv, clock):
     assert (await written(kv)).heartbeat_ns == clock.now_ns()
 
 
-async def test_silent_instance_is_forgotten_without_an_operator(born, kv, clock):
-    await joined(born())
+async def test_silent_instance_is_forgotten_without_an_operator(spawn, kv, clock):
+    await joined(spawn())
 
     clock.advance((SETTINGS.lease_s + 1) * NS_PER_S)
 
     assert await written(kv) is None
 
 
-async def test_restarted_instance_takes_its_tokens_from_the_ring(born, kv):
-    tokens = (await joined(born())).desc.tokens
+async def test_restarted_instance_takes_its_tokens_from_the_ring(spawn, kv):
+    tokens = (await joined(spawn())).desc.tokens
 
-    again = await joined(born())
+    again = await joined(spawn())
 
     assert again.desc.tokens == tokens == (await written(kv)).tokens
 
 
-async def test_forgotten_instance_takes_its_tokens_from_its_file(born, tmp_path):
+async def test_forgotten_instance_takes_its_tokens_from_its_file(spawn, tmp_path):
     path = tmp_path / "tokens.json"
-    first = await joined(born(path=path))
+    first = await joined(spawn(path=path))
     await first.stop()
-    await joined(born("ingester-1"))
+    await joined(spawn("ingester-1"))
 
-    again = await joined(born(path=path))
+    again = await joined(spawn(path=path))
 
     assert again.desc.tokens == first.desc.tokens
 
 
 async def test_returning_instance_shows_its_tokens_while_it_reads_its_disk(
-    born, kv, tmp_path
+    spawn, kv, tmp_path
 ):
     """So that readers know that it may hold entries."""
     path = tmp_path / "tokens.json"
-    first = await joined(born(path=path))
+    first = await joined(spawn(path=path))
     await first.stop()
 
-    await born(path=path).beat()
+    await spawn(path=path).beat()
 
     assert (await written(kv)).state is InstanceState.PENDING
     assert (await written(kv)).tokens == first.desc.tokens
@@ -158,20 +158,20 @@ async def test_returning_instance_shows_its_tokens_while_it_reads_its_disk(
 @pytest.mark.parametrize(
     "text", ["", "{", '{"version":2,"tokens":[1]}', '{"version":1,"tokens":[-1]}']
 )
-async def test_damaged_tokens_file_costs_only_the_place(born, tmp_path, text):
+async def test_damaged_tokens_file_leads_to_new_tokens(spawn, tmp_path, text):
     path = tmp_path / "tokens.json"
     path.write_text(text)
 
-    lifecycler = await joined(born(path=path))
+    lifecycler = await joined(spawn(path=path))
 
     assert len(lifecycler.desc.tokens) == TOKENS_COUNT
 
 
-async def test_tokens_taken_meanwhile_are_replaced(born, clock):
+async def test_tokens_taken_meanwhile_are_replaced(spawn, clock):
     """Two instances never have a token in common."""
-    first = await joined(born())
+    first = await joined(spawn())
     clock.advance((SETTINGS.lease_s + 1) * NS_PER_S)
-    thief = born("thief")
+    thief = spawn("thief")
     thief.desc = type(thief.desc)(
         "thief", "there:1", InstanceState.PENDING, tokens=first.desc.tokens[:3]
     )
@@ -184,8 +184,8 @@ async def test_tokens_taken_meanwhile_are_replaced(born, clock):
     assert len(first.desc.tokens) == TOKENS_COUNT
 
 
-async def test_store_away_stops_nothing_and_is_made_up_for(born, kv, clock):
-    lifecycler = await joined(born())
+async def test_instance_stays_ready_in_an_outage_and_registers_again(spawn, kv, clock):
+    lifecycler = await joined(spawn())
     tokens = lifecycler.desc.tokens
     kv.is_reachable = False
     for _ in range(3):
@@ -202,9 +202,9 @@ async def test_store_away_stops_nothing_and_is_made_up_for(born, kv, clock):
     assert (await written(kv)).tokens == tokens
 
 
-async def test_start_while_the_store_is_away_is_told_in_readiness(born, kv):
+async def test_start_during_a_store_outage_is_reported_in_readiness(spawn, kv):
     kv.is_reachable = False
-    lifecycler = born()
+    lifecycler = spawn()
     await lifecycler.start()
     lifecycler.join()
 
@@ -214,8 +214,8 @@ async def test_start_while_the_store_is_away_is_told_in_readiness(born, kv):
     await lifecycler.stop()
 
 
-async def test_entry_forgotten_by_an_operator_comes_back_if_we_live(born, kv):
-    lifecycler = await joined(born())
+async def test_live_instance_registers_again_after_it_was_forgotten(spawn, kv):
+    lifecycler = await joined(spawn())
     await kv.delete(SETTINGS.instance_key("ingester-0"))
 
     await lifecycler.beat()
@@ -223,8 +223,8 @@ async def test_entry_forgotten_by_an_operator_comes_back_if_we_live(born, kv):
     assert (await written(kv)) == lifecycler.desc
 
 
-async def test_write_whose_answer_was_lost_is_recognised_as_ours(born, kv):
-    lifecycler = await joined(born())
+async def test_write_whose_response_was_lost_is_recognised_as_ours(spawn, kv):
+    lifecycler = await joined(spawn())
     key = SETTINGS.instance_key("ingester-0")
     await kv.write({key: encode_instance(lifecycler.desc)}, lease=lifecycler._lease)
 
@@ -233,9 +233,9 @@ async def test_write_whose_answer_was_lost_is_recognised_as_ours(born, kv):
     assert lifecycler.reason_not_ready() is None
 
 
-async def test_second_process_with_one_id_supersedes_the_first(born, kv):
-    first = await joined(born())
-    await joined(born(address="there:2"))
+async def test_second_process_with_one_id_supersedes_the_first(spawn, kv):
+    first = await joined(spawn())
+    await joined(spawn(address="there:2"))
 
     with pytest.raises(InstanceSuperseded, match="used by another process, at there:2"):
         await first.beat()
@@ -246,10 +246,10 @@ async def test_second_process_with_one_id_supersedes_the_first(born, kv):
     assert first.reason_not_ready() == "ingester ring: superseded"
 
 
-async def test_entry_of_an_earlier_start_from_a_snapshot_is_replaced(born, kv):
-    await joined(born())
+async def test_entry_of_an_earlier_start_from_a_snapshot_is_replaced(spawn, kv):
+    await joined(spawn())
     snapshot = kv.snapshot()
-    second = await joined(born(address="there:2"))
+    second = await joined(spawn(address="there:2"))
 
     kv.restore(snapshot)
     await second.beat()
@@ -258,20 +258,20 @@ async def test_entry_of_an_earlier_start_from_a_snapshot_is_replaced(born, kv):
     assert second.reason_not_ready() is None
 
 
-async def test_instance_that_gave_up_its_tokens_starts_without(born, kv, tmp_path):
-    """Or readers would miss it while it starts, although it holds nothing."""
-    first = await joined(born(path=tmp_path / "tokens"))
+async def test_instance_that_gave_up_its_tokens_starts_without(spawn, kv, tmp_path):
+    """Otherwise reads would count it as missing at startup, although it has no data."""
+    first = await joined(spawn(path=tmp_path / "tokens"))
     await first.give_up_tokens()
     assert await written(kv) is None
 
-    await born(path=tmp_path / "tokens").beat()
+    await spawn(path=tmp_path / "tokens").beat()
 
     assert (await written(kv)).tokens == ()
 
 
-async def test_superseded_process_leaves_the_entry_of_the_other(born, kv):
-    first = await joined(born())
-    await joined(born(address="there:2"))
+async def test_superseded_process_leaves_the_entry_of_the_other(spawn, kv):
+    first = await joined(spawn())
+    await joined(spawn(address="there:2"))
     with pytest.raises(InstanceSuperseded):
         await first.beat()
 
@@ -280,9 +280,9 @@ async def test_superseded_process_leaves_the_entry_of_the_other(born, kv):
     assert (await written(kv)).address == "there:2"
 
 
-async def test_five_that_join_at_once_choose_one_after_the_other(born):
-    """Nobody's tokens are chosen from a ring in which another one is missing."""
-    five = [born(f"ingester-{n}") for n in range(5)]
+async def test_five_concurrent_joiners_choose_tokens_one_at_a_time(spawn):
+    """No instance chooses its tokens from a ring that lacks an earlier choice."""
+    five = [spawn(f"ingester-{n}") for n in range(5)]
 
     await asyncio.gather(*(joined(lifecycler) for lifecycler in five))
 
@@ -291,22 +291,22 @@ async def test_five_that_join_at_once_choose_one_after_the_other(born):
     assert all(i.desc.state is InstanceState.ACTIVE for i in five)
 
 
-async def test_instance_of_a_newer_program_stops_us_from_choosing_tokens(born, kv):
-    """Tokens chosen without knowing all others could be another's."""
-    await joined(born("ingester-9"))
+async def test_instance_of_a_newer_program_stops_us_from_choosing_tokens(spawn, kv):
+    """Tokens chosen without knowing all other tokens could collide with them."""
+    await joined(spawn("ingester-9"))
     key = SETTINGS.instance_key("ingester-9")
-    there = await written(kv, "ingester-9")
-    newer = encode_instance(there).replace(b":1,", b":7,", 1)
+    desc = await written(kv, "ingester-9")
+    newer = encode_instance(desc).replace(b":1,", b":7,", 1)
     await kv.write({key: newer})
-    lifecycler = born()
+    lifecycler = spawn()
     await lifecycler.start()
 
     assert "version 7" in lifecycler.reason_not_ready()
     await lifecycler.stop()
 
 
-async def test_running_task_beats_at_once_when_it_shall_join(born, kv):
-    lifecycler = born()
+async def test_running_task_heartbeats_at_once_after_join(spawn, kv):
+    lifecycler = spawn()
     await lifecycler.start()
     watch = kv.watch(SETTINGS.instances_prefix, after_revision=1)
 

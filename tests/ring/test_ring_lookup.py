@@ -1,4 +1,4 @@
-"""Lookups: the first different instances clockwise, for any ring."""
+"""Lookups: the first distinct instances clockwise, for any ring."""
 
 import sys
 from dataclasses import replace
@@ -21,7 +21,7 @@ def names(found):
 
 
 def slow_owners(instances, token, rf, *, zone_aware):
-    """The rule, word by word: walk clockwise and take who is new."""
+    """Reference implementation: walk clockwise, taking each new instance or zone."""
     ring = sorted((t, i.instance_id, i) for i in instances for t in i.tokens)
     walk = [i for t, _, i in ring if t > token] + [i for t, _, i in ring if t <= token]
     chosen, domains = [], set()
@@ -56,7 +56,7 @@ def test_replicas_are_different_instances():
     assert names(found.owners_of(9)) == ["a", "b"]
 
 
-def test_replicas_are_in_different_zones_where_zones_count():
+def test_replicas_are_in_different_zones_if_zone_aware():
     instances = [
         instance("a", tokens=[10], zone="x"),
         instance("b", tokens=[20], zone="x"),
@@ -82,7 +82,7 @@ def test_empty_ring_owns_nothing():
 
 
 def test_token_of_two_instances_belongs_to_the_first_id():
-    """Two who chose the same token are told apart alike everywhere."""
+    """Every process resolves a token collision in the same way."""
     a, b = instance("a", tokens=[10]), instance("b", tokens=[10, 20])
 
     assert names(table(a, b, rf=1).owners_of(0)) == ["a"]
@@ -96,7 +96,7 @@ rings = st.dictionaries(
 
 
 @given(rings, st.integers(0, 41), st.integers(1, 4), st.booleans())
-def test_table_agrees_with_the_rule_word_by_word(ring, token, rf, zone_aware):
+def test_table_agrees_with_the_reference_implementation(ring, token, rf, zone_aware):
     instances = [instance(n, tokens=sorted(t), zone=z) for n, (t, z) in ring.items()]
 
     found = table(*instances, rf=rf, zone_aware=zone_aware)
@@ -108,7 +108,7 @@ def test_table_agrees_with_the_rule_word_by_word(ring, token, rf, zone_aware):
 
 @given(rings.filter(bool), st.integers(0, 41), st.integers(1, 3))
 def test_instance_that_is_left_out_is_replaced_by_the_next(ring, token, rf):
-    """All others of a replica set stay when one of them goes."""
+    """The rest of a replica set is unchanged when one member is removed."""
     instances = [instance(n, tokens=sorted(t)) for n, (t, _) in ring.items()]
     before = names(table(*instances, rf=rf).owners_of(token))
     gone = before[0] if before else None
@@ -119,7 +119,7 @@ def test_instance_that_is_left_out_is_replaced_by_the_next(ring, token, rf):
     assert after[: len(before) - 1] == before[1:]
 
 
-def test_table_is_kept_while_only_heartbeats_move():
+def test_table_is_cached_while_only_heartbeats_change():
     cache = TableCache(replication_factor=3, zone_aware=False)
     first = cache.table_of([instance("a", tokens=[1], seen_s=1)])
 
@@ -127,8 +127,8 @@ def test_table_is_kept_while_only_heartbeats_move():
     assert cache.table_of([instance("a", tokens=[2], seen_s=2)]) is not first
 
 
-def test_table_shows_an_instance_that_started_anew_as_it_is_now():
-    """Else pushes would go on calling the process that is gone."""
+def test_table_is_rebuilt_when_an_instance_restarts():
+    """Otherwise pushes would keep calling the old process."""
     cache = TableCache(replication_factor=3, zone_aware=False)
     before = replace(instance("a", tokens=[1]), started_ns=1)
     after = replace(before, started_ns=2)

@@ -1,4 +1,4 @@
-"""The mirror of a ring: who is in it, and how old, whatever happens to the store."""
+"""The ring mirror: membership and heartbeat ages, across outages and restores."""
 
 from dataclasses import replace
 
@@ -15,7 +15,7 @@ SETTINGS = RingSettings("ingester", heartbeat_timeout_ns=60 * NS_PER_S)
 
 
 class Mirrored:
-    """A store that is written by hand, and its mirror."""
+    """A store that the test writes directly, and its mirror."""
 
     def __init__(self, *names, settings=SETTINGS):
         self.settings, self.clock = settings, ManualClock()
@@ -67,14 +67,14 @@ class Mirrored:
         ]
 
 
-def test_ring_holds_what_was_read():
+def test_ring_contains_the_loaded_instances():
     ring = Mirrored("a", "b")
 
     assert ring.mirror.is_loaded
     assert ring.writable() == ["a", "b"]
 
 
-def test_changes_of_a_watch_are_taken_over():
+def test_changes_from_a_watch_are_applied():
     ring = Mirrored("a", "b")
 
     ring.mirror.apply([ring.put("c"), ring.delete("a")])
@@ -92,7 +92,7 @@ def test_silent_instance_becomes_unhealthy_and_is_forgotten_later():
     assert ring.names() == ["a"]
 
 
-def test_full_read_is_no_heartbeat():
+def test_full_read_does_not_count_as_a_heartbeat():
     ring = Mirrored("a", "b")
 
     for _ in range(7):
@@ -102,7 +102,7 @@ def test_full_read_is_no_heartbeat():
     assert ring.writable() == ["a"]
 
 
-def test_one_long_silence_makes_nobody_unhealthy():
+def test_one_long_pause_makes_no_instance_unhealthy():
     """The store or this process hung; the other heartbeats arrive in a moment."""
     ring = Mirrored("a", "b")
     ring.beat("a", for_s=25)
@@ -113,7 +113,7 @@ def test_one_long_silence_makes_nobody_unhealthy():
     assert ring.writable() == ["a", "b"]
 
 
-def test_nobody_ages_while_the_store_refuses_all_writes():
+def test_no_instance_ages_while_the_store_refuses_all_writes():
     ring = Mirrored("a", "b")
 
     for _ in range(100):
@@ -122,7 +122,7 @@ def test_nobody_ages_while_the_store_refuses_all_writes():
     assert ring.writable() == ["a", "b"]
 
 
-def test_full_read_drops_who_is_gone():
+def test_full_read_drops_deleted_instances():
     ring = Mirrored("a", "b")
 
     ring.delete("b")
@@ -131,7 +131,7 @@ def test_full_read_drops_who_is_gone():
     assert ring.writable() == ["a"]
 
 
-def test_nobody_ages_while_the_store_is_away():
+def test_no_instance_ages_while_the_store_is_unreachable():
     ring = Mirrored("a", "b")
 
     ring.mirror.away()
@@ -194,7 +194,7 @@ def test_holder_that_was_released_during_an_outage_is_gone_after_it():
 
 
 def restored(settings, *, bump=0):
-    """Since the snapshot, `moved` has moved, `left` has left, and `new` has come."""
+    """After the snapshot, `moved` changed address, `left` left, and `new` joined."""
     ring = Mirrored("same", "moved", "left", settings=settings)
     snapshot = ring.revision + bump, dict(ring.entries)
     ring.clock.advance(NS_PER_S)
@@ -226,7 +226,7 @@ def test_holder_keys_are_corrected_until_the_store_has_them_right():
     assert ring.corrections() == []
 
 
-def test_unknown_marker_in_a_snapshot_is_believed():
+def test_unknown_marker_in_a_snapshot_is_retained():
     ring = Mirrored("a", settings=SETTINGS.of_holders)
     ring.mirror.apply([ring.put("b~1", repair=Repair("forgotten", 0, ("a",)))])
     snapshot = ring.revision, dict(ring.entries)
@@ -239,7 +239,7 @@ def test_unknown_marker_in_a_snapshot_is_believed():
     assert (ring.names(), ring.corrections()) == (["a", "b~1"], [])
 
 
-def test_entry_of_a_newer_program_keeps_the_last_known_and_is_reported():
+def test_entry_of_a_newer_version_is_reported_and_the_old_entry_retained():
     ring = Mirrored("a")
 
     ring.mirror.apply([ring.put_bytes("a", b'{"version":7}')])
@@ -249,7 +249,7 @@ def test_entry_of_a_newer_program_keeps_the_last_known_and_is_reported():
     assert ring.writable() == ["a"]
 
 
-def test_refusal_ends_when_the_entry_can_be_read_again():
+def test_error_is_cleared_when_the_entry_is_readable_again():
     ring = Mirrored("a")
     ring.mirror.apply([ring.put_bytes("a", b"{")])
 

@@ -58,10 +58,10 @@ class Cluster:
 
     async def instance(self, name, path=None):
         own = OwnInstance(name, f"{name}:9095", tokens_count=16)
-        made = Lifecycler(self.store(), RING, own, clock=CLOCK, tokens_path=path)
-        await self.run(made)
-        made.join()
-        return made
+        lifecycler = Lifecycler(self.store(), RING, own, clock=CLOCK, tokens_path=path)
+        await self.run(lifecycler)
+        lifecycler.join()
+        return lifecycler
 
     async def watcher(self):
         return await self.run(RingWatcher(self.store(), RING, clock=CLOCK))
@@ -72,7 +72,7 @@ class Cluster:
         return service
 
     async def crash(self, lifecycler):
-        """As `kill -9`: nothing is said to anybody any more."""
+        """Stop it as `kill -9` would, without deregistering."""
         self._running.remove(lifecycler)
         lifecycler._task.cancel()
 
@@ -109,7 +109,7 @@ def names_in(watcher):
 
 
 async def joined(watcher, *instances):
-    """Wait for both sides: a watcher may see a write before its writer is answered."""
+    """Wait for both sides: a watcher may see a write before the writer's response."""
     await until(
         lambda: (
             not any(each.reason_not_ready() for each in instances)
@@ -139,7 +139,7 @@ async def test_crashed_instance_becomes_unhealthy_and_is_forgotten(cluster):
     await until(lambda: set(watcher.ring.instances) == {"b"})
 
 
-async def test_entry_of_a_crashed_instance_goes_with_its_lease(cluster):
+async def test_entry_of_a_crashed_instance_expires_with_its_lease(cluster):
     watcher, a = await cluster.watcher(), await cluster.instance("a")
     await joined(watcher, a)
     kv = cluster.store()
@@ -159,7 +159,7 @@ async def test_entry_of_a_crashed_instance_goes_with_its_lease(cluster):
 
 
 async def test_instance_cut_off_from_etcd_alone_serves_and_comes_back(cluster, etcd):
-    """Others forget it meanwhile; its place is its own again afterwards."""
+    """Others forget it in the meantime; afterwards it has the same tokens."""
     wire = Forwarder(etcd.port)
     await wire.open()
     watcher, b = await cluster.watcher(), await cluster.instance("b")
@@ -180,7 +180,7 @@ async def test_instance_cut_off_from_etcd_alone_serves_and_comes_back(cluster, e
 
 
 async def test_five_that_join_at_once_share_evenly(cluster):
-    """Each chooses from a ring in which all others that chose already are."""
+    """Each chooses tokens from a ring that includes all earlier choices."""
     watcher = await cluster.watcher()
 
     five = await asyncio.gather(*(cluster.instance(f"i{n}") for n in range(5)))
@@ -191,7 +191,7 @@ async def test_five_that_join_at_once_share_evenly(cluster):
     assert max(shares_of(tokens).values()) < 0.25
 
 
-async def test_killed_etcd_stops_nothing(cluster, etcd):
+async def test_ring_keeps_working_while_etcd_is_killed(cluster, etcd):
     watcher = await cluster.watcher()
     a, b = await cluster.instance("a"), await cluster.instance("b")
     await joined(watcher, a, b)
@@ -214,7 +214,7 @@ async def test_killed_etcd_stops_nothing(cluster, etcd):
 
 
 async def test_etcd_that_lost_its_data_gets_the_ring_back(cluster, etcd):
-    """Nobody ever sees a ring from which all vanished."""
+    """The watcher never sees the instances vanish from the ring."""
     watcher = await cluster.watcher()
     instances = [await cluster.instance(name) for name in "abc"]
     await joined(watcher, *instances)
@@ -248,7 +248,7 @@ async def test_frozen_etcd_blocks_no_call_beyond_its_deadline(cluster, etcd):
 
 
 async def test_change_of_server_ends_the_calls_that_are_still_connecting(cluster, etcd):
-    """A keep-alive that went on waiting would end the heartbeats for good."""
+    """A keep-alive that kept waiting would stop the heartbeats permanently."""
     kv = cluster.store()
     etcd.pause()
     calls = kv.keep_alive(1), kv.read("/a"), anext(kv.watch("/a", after_revision=1))
@@ -261,7 +261,7 @@ async def test_change_of_server_ends_the_calls_that_are_still_connecting(cluster
     assert [type(error) for error in errors] == [KvUnavailable] * 3
 
 
-async def test_frozen_etcd_stops_nothing(cluster, etcd):
+async def test_ring_keeps_working_while_etcd_is_frozen(cluster, etcd):
     watcher = await cluster.watcher()
     a = await cluster.instance("a")
     await joined(watcher, a)
@@ -276,8 +276,9 @@ async def test_frozen_etcd_stops_nothing(cluster, etcd):
     assert a.reason_not_ready() is None
 
 
-async def test_process_started_without_etcd_says_so_until_it_is_there(cluster, etcd):
-    await cluster.store().write({"/etcd/is/up": b""})  # killed earlier, it stays down
+async def test_process_is_not_ready_until_etcd_is_reachable(cluster, etcd):
+    # Wait until etcd is up: if it is killed earlier, it stays down.
+    await cluster.store().write({"/etcd/is/up": b""})
     etcd.kill()
     watcher, a = await cluster.watcher(), await cluster.instance("a")
 
@@ -289,7 +290,7 @@ async def test_process_started_without_etcd_says_so_until_it_is_there(cluster, e
     assert watcher.reason_not_ready() is None
 
 
-async def test_restarted_instance_takes_its_place_back(cluster, tmp_path):
+async def test_restarted_instance_gets_its_tokens_back(cluster, tmp_path):
     path = tmp_path / "tokens.json"
     watcher = await cluster.watcher()
     a = await cluster.instance("a", path)
@@ -304,7 +305,7 @@ async def test_restarted_instance_takes_its_place_back(cluster, tmp_path):
     assert again.desc.tokens == a.desc.tokens
 
 
-async def test_next_endpoint_serves_where_the_first_does_not(etcd, tmp_path):
+async def test_next_endpoint_is_used_if_the_first_fails(etcd, tmp_path):
     nobody = EtcdServer(tmp_path / "nobody").endpoint
     endpoints = (nobody, etcd.endpoint)
     kv = EtcdKv(EtcdConfig(endpoints=endpoints, call_ns_max=CALL_NS_MAX))
@@ -349,7 +350,7 @@ async def test_user_signs_in_and_signs_in_again(etcd):
 
 
 def make_certificate(folder):
-    """Return the paths of a certificate for 127.0.0.1, of its own authority."""
+    """Return the paths of a self-signed certificate for 127.0.0.1 and its key."""
     certificate, key = folder / "cert.pem", folder / "key.pem"
     subprocess.run(
         [

@@ -1,4 +1,4 @@
-"""Reads: how many may be missing before an acknowledged entry could be."""
+"""Reads: how many instances may be missing before an acknowledged entry could be."""
 
 from dataclasses import replace
 
@@ -32,11 +32,11 @@ def test_quorum_is_the_smallest_majority(count, quorum):
 
 
 @pytest.mark.parametrize("replication_factor", range(1, 8))
-def test_losing_as_many_as_tolerated_leaves_one_of_a_quorum(replication_factor):
+def test_tolerated_losses_leave_at_least_one_member_of_a_quorum(replication_factor):
     assert lost_domains_max(replication_factor) < quorum_of(replication_factor)
 
 
-def test_read_without_one_of_three_is_whole():
+def test_read_without_one_of_three_is_complete():
     tracker = tracker_of(five()[:3])
 
     assert tracker.answer("i0") is ReadOutcome.PENDING
@@ -52,7 +52,7 @@ def test_read_does_not_wait_for_the_slowest():
     assert tracker.answer("i3") is ReadOutcome.WHOLE
 
 
-def test_read_without_two_is_lost_and_says_which():
+def test_read_without_two_fails_and_names_them():
     tracker = tracker_of(five()[:2], missing=five()[2:3])
 
     assert tracker.fail("i0", OSError("refused")) is ReadOutcome.LOST
@@ -67,7 +67,7 @@ def test_single_replica_tolerates_no_loss():
     assert tracker.fail("i1", OSError()) is ReadOutcome.LOST
 
 
-def test_whole_zone_may_be_lost_where_zones_count():
+def test_whole_zone_may_be_lost_if_zone_aware():
     tracker = tracker_of(five(zones="xyz"), zone_aware=True)
 
     tracker.fail("i0", OSError())
@@ -85,14 +85,14 @@ def test_instances_of_two_zones_may_not_be_lost():
 
 
 def test_one_instance_alone_must_answer():
-    """With factor 3 and one instance, the tolerated loss is not all there is."""
+    """With factor 3 and a single instance, its loss is not tolerated."""
     tracker = tracker_of(five()[:1])
 
     assert tracker.outcome is ReadOutcome.PENDING
     assert tracker.answer("i0") is ReadOutcome.WHOLE
 
 
-def test_readers_ask_all_that_may_hold_entries():
+def test_read_set_includes_all_instances_that_may_hold_entries():
     ring = ring_of(
         instance("active", tokens=[1], seen_s=90),
         instance("leaving", tokens=[2], seen_s=90, state=InstanceState.LEAVING),
@@ -109,7 +109,7 @@ def test_readers_ask_all_that_may_hold_entries():
     assert [i.instance_id for i in found.missing] == ["back", "silent"]
 
 
-def test_nobody_to_ask_is_never_an_empty_answer():
+def test_read_without_instances_fails_instead_of_returning_nothing():
     empty = tracker_of([])
     assert empty.outcome is ReadOutcome.LOST
     assert empty.reason_lost() == "empty ring"
@@ -126,7 +126,7 @@ def test_nobody_to_ask_is_never_an_empty_answer():
         (InstanceState.PENDING, {"disk_id": "one", "started_ns": 2}, True),
     ],
 )
-def test_holder_is_asked_once_its_own_disk_is_read(state, holder, is_asked):
+def test_holder_is_queried_once_it_has_loaded_its_own_disk(state, holder, is_asked):
     entry = replace(instance("a", state=state), disk_id="one", started_ns=2)
 
     found = read_set(
@@ -140,7 +140,7 @@ def holding(each, *placement):
     return replace(each, holding=Holding(Placement(*placement)))
 
 
-def test_instance_with_unreplicated_entries_cannot_be_done_without():
+def test_instance_with_unreplicated_entries_is_required():
     asked = five()[:3]
     instances = ReadSet(tuple(asked), (), holders={"i2": holding(asked[2], 1)})
     without_i1, without_i2 = (ReadTracker(instances, 3, False) for _ in range(2))
@@ -151,7 +151,7 @@ def test_instance_with_unreplicated_entries_cannot_be_done_without():
     assert "written with a replication factor of 1" in without_i2.reason_lost()
 
 
-def test_zone_cannot_be_done_without_if_its_entries_were_written_without_zones():
+def test_zone_is_required_if_its_entries_were_written_without_zones():
     asked = five(zones="xyz")
     holders = {each.instance_id: holding(each, 3, False) for each in asked}
     tracker = ReadTracker(ReadSet(tuple(asked), (), holders=holders), 3, True)

@@ -61,7 +61,7 @@ def test_ten_instances_share_streams_evenly(replication_factor):
 
 @pytest.mark.parametrize("count", range(2, 16))
 def test_any_number_of_instances_shares_streams_evenly(count):
-    """Growing one by one never leaves the even share, for one copy or three."""
+    """Load stays even as instances join one by one, with one replica or three."""
     instances = joined(count)
 
     assert np.abs(loads_of(instances, 1) - 1).max() <= 0.05
@@ -77,7 +77,7 @@ def test_nine_instances_in_three_zones_share_streams_evenly():
 
 
 def test_joining_moves_no_more_than_its_share():
-    """The new one takes 1/n of the streams, and nothing moves between others."""
+    """The new instance takes 1/n of the streams, and none move between the others."""
     before = owner_names(ten())
     after = owner_names(joined(11, first=ten()))
 
@@ -87,7 +87,7 @@ def test_joining_moves_no_more_than_its_share():
 
 
 @pytest.mark.parametrize("leaver", range(10))
-def test_leaving_moves_only_what_the_leaver_had(leaver):
+def test_leaving_moves_only_the_streams_of_the_leaver(leaver):
     left = [i for n, i in enumerate(ten()) if n != leaver]
     before, after = owner_names(ten()), owner_names(left)
 
@@ -103,16 +103,16 @@ def test_load_of_a_leaver_is_spread_over_all_others(leaver):
     assert np.abs(loads_of(left, 3) - 1).max() <= EVEN_RATIO_MAX + 0.05
 
 
-def test_copies_that_move_when_one_joins_are_few():
-    """Of three copies of each stream, one in n + 1 moves, not all."""
+def test_joining_moves_few_replicas():
+    """Only one in n + 1 of all replicas moves, at replication factor 3."""
     before, after = table(ten(), 3), table(joined(11, first=ten()), 3)
     old_names = np.array([i.instance_id for i in before.instances])
     new_names = np.array([i.instance_id for i in after.instances])
     olds = old_names[before.replicas_of(stream_tokens())]
     news = new_names[after.replicas_of(stream_tokens())]
 
-    kept = (news[:, :, None] == olds[:, None, :]).any(axis=2)
-    assert (~kept).mean() <= 1 / 11 + 0.05
+    unmoved = (news[:, :, None] == olds[:, None, :]).any(axis=2)
+    assert (~unmoved).mean() <= 1 / 11 + 0.05
 
 
 def test_choice_depends_on_its_arguments_only():
@@ -143,13 +143,13 @@ def test_tokens_are_new_ascending_and_as_many_as_asked(peers, count):
 
 
 def test_crowded_ring_still_has_tokens_for_a_new_instance():
-    """Intervals of one token can not be cut; others are found."""
+    """Intervals of one token cannot be split, so other intervals are used."""
     peers = {"a": range(300), "b": range(2**32 - 300, 2**32)}
 
     assert len(choose_tokens("new", count=128, peers=peers)) == 128
 
 
-def test_old_tokens_come_back():
+def test_previous_tokens_are_reclaimed():
     old = ten()[3].tokens
 
     assert claim_tokens(
@@ -170,7 +170,7 @@ def test_old_tokens_that_others_took_are_replaced():
     assert not taken & set(claimed)
 
 
-def test_shares_of_the_ring_add_up_to_all_of_it():
+def test_shares_of_the_ring_add_up_to_one():
     shares = shares_of({i.instance_id: i.tokens for i in ten()})
 
     assert sum(shares.values()) == pytest.approx(1)

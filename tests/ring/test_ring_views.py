@@ -1,4 +1,4 @@
-"""Which reads an ingester refuses for their knowledge of the holder keys."""
+"""An ingester rejects reads from callers with an outdated view of the holder keys."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from loki_py.ring.views import LAG_NS_MAX, Views
 
 
 def views_of(*digests):
-    """They change at the time 0, at the revisions 10, 20 and so on."""
+    """Return views that change at time 0, at revisions 10, 20 and so on."""
     views = Views()
     for number, digest in enumerate(digests, start=1):
         views.note(digest, 10 * number, now_ns=0)
@@ -14,7 +14,7 @@ def views_of(*digests):
 
 
 @pytest.mark.parametrize("is_away", [False, True])
-def test_reader_that_lacks_a_change_is_refused_once_a_watch_would_have_told_it(is_away):
+def test_reader_that_lacks_a_change_is_rejected_after_the_allowed_lag(is_away):
     stamp, ours = views_of("a").stamp(is_away=is_away), views_of("a", "b")
 
     assert not ours.is_outdated(stamp, now_ns=LAG_NS_MAX - 1)
@@ -29,7 +29,7 @@ def test_ingester_that_has_just_started_allows_no_lag():
     assert ours.is_outdated(stamp, now_ns=0)
 
 
-def test_ingester_that_is_behind_refuses_nobody_for_that():
+def test_lagging_ingester_does_not_reject_a_newer_reader():
     stamp = views_of("a", "b").stamp(is_away=False)
 
     assert not views_of("a").is_outdated(stamp, now_ns=LAG_NS_MAX)
@@ -42,7 +42,7 @@ def test_equal_keys_are_current_at_any_revision(is_away):
     assert not views_of("b", "a", "a").is_outdated(stamp, now_ns=LAG_NS_MAX)
 
 
-def test_reader_without_etcd_is_refused_also_if_the_revisions_began_again():
+def test_reader_without_etcd_is_rejected_even_if_revisions_restarted():
     stamp = views_of("a", "b", "c").stamp(is_away=True)
 
     assert views_of("d").is_outdated(stamp, now_ns=LAG_NS_MAX)

@@ -1,4 +1,4 @@
-"""The watcher: a snapshot that follows the store, and outlives its absence."""
+"""The watcher: a ring snapshot that follows the store and survives its outages."""
 
 import asyncio
 
@@ -39,9 +39,9 @@ async def register(kv, *names):
 
 
 async def until(condition):
-    """Let other tasks run until it is so."""
+    """Let other tasks run until the condition holds."""
     async with asyncio.timeout(5):
-        while not condition():  # noqa: ASYNC110  # the twin has no event for it
+        while not condition():  # noqa: ASYNC110  # MemoryKv has no event for it
             await asyncio.sleep(0)
 
 
@@ -70,7 +70,7 @@ async def test_change_is_followed(kv, watcher):
     await watcher.stop()
 
 
-async def test_last_snapshot_serves_while_the_store_is_away(kv, watcher, clock):
+async def test_last_snapshot_is_used_during_a_store_outage(kv, watcher, clock):
     await register(kv, "a")
     await watcher.start()
 
@@ -83,7 +83,7 @@ async def test_last_snapshot_serves_while_the_store_is_away(kv, watcher, clock):
     await watcher.stop()
 
 
-async def test_start_while_the_store_is_away_is_told_in_readiness(kv, watcher):
+async def test_start_during_a_store_outage_is_reported_in_readiness(kv, watcher):
     kv.is_reachable = False
     await watcher.start()
 
@@ -102,7 +102,7 @@ async def test_other_rings_are_not_seen(kv, watcher):
     assert names_in(watcher) == []
 
 
-async def test_tables_follow_who_is_writable(kv, watcher):
+async def test_write_table_follows_the_writable_instances(kv, watcher):
     await register(kv, "a", "b")
     await watcher.load()
     before = watcher.write_table()
@@ -114,7 +114,7 @@ async def test_tables_follow_who_is_writable(kv, watcher):
     assert [i.instance_id for i in watcher.write_table().instances] == ["b"]
 
 
-async def test_entry_that_can_not_be_read_is_told_in_readiness(kv, watcher):
+async def test_unreadable_entry_is_reported_in_readiness(kv, watcher):
     await kv.write({SETTINGS.instance_key("a"): b'{"version":7}'})
     await watcher.load()
 
@@ -135,5 +135,5 @@ async def test_compacted_history_leads_to_a_full_read(kv, watcher):
 
 
 @pytest.mark.parametrize("failures", [1, 5, 10_000])
-def test_pauses_between_tries_are_bounded(failures):
+def test_retry_backoff_is_bounded(failures):
     assert 0 < backoff_s(failures) <= BACKOFF_S_MAX

@@ -1,4 +1,4 @@
-"""Push bodies written by hand, so that decoders are not tested by themselves."""
+"""An independent encoder of push bodies, so decoders are not tested by themselves."""
 
 import json
 
@@ -76,7 +76,7 @@ def json_body(streams):
 
 
 def rows_of(batch):
-    """Return what a batch says, one (labels, ns, line, metadata) per row."""
+    """Return one (labels, ns, line, metadata) per row of a batch."""
     columns = {name: values.to_pylist() for name, values in batch.metadata.items()}
     rest = [()] * len(batch)
     if batch.metadata_rest is not None:

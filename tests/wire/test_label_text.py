@@ -1,4 +1,4 @@
-"""Label texts: the grammar and Prometheus' errors."""
+"""Label strings: the grammar and Prometheus' error messages."""
 
 import pytest
 from hypothesis import given
@@ -34,7 +34,7 @@ def test_a_printed_label_set_parses_to_itself(labels):
         ('{a="",b="1"}', '{b="1"}'),
     ],
 )
-def test_texts_that_are_labels(text, printed):
+def test_valid_label_strings_are_parsed(text, printed):
     assert parse_labels(text).text == printed
 
 
@@ -58,7 +58,7 @@ def test_texts_that_are_labels(text, printed):
         (r'{a="\z"}', "1:4: parse error: unknown escape sequence U+007A 'z'"),
     ],
 )
-def test_texts_that_are_none_are_told_where(text, reason):
+def test_parse_errors_give_the_position(text, reason):
     with pytest.raises(RequestRejected) as caught:
         parse_labels(text)
 
@@ -75,12 +75,12 @@ def test_texts_that_are_none_are_told_where(text, reason):
     ],
     ids=["braces", "backslashes", "pairs", "unterminated"],
 )
-def test_a_hostile_text_is_refused_in_linear_time(text):
+def test_a_hostile_string_is_rejected_in_linear_time(text):
     with pytest.raises(RequestRejected):
         parse_labels(text)
 
 
-def test_the_cache_keeps_what_is_used_and_stays_small():
+def test_the_cache_retains_used_keys_and_stays_bounded():
     cache = LabelCache(keys_max=2)
     often = LabelSet.of({"a": "b"})
     cache.put(b"often", often)
@@ -93,8 +93,8 @@ def test_the_cache_keeps_what_is_used_and_stays_small():
     assert cache.find(b"9") is not None
 
 
-def test_the_cache_forgets_streams_that_went():
-    """What is used stays, however old it is."""
+def test_the_cache_evicts_unused_streams():
+    """A key that is still in use is retained, however old it is."""
     now_s = 0
     cache = LabelCache(clock=lambda: now_s)
     cache.put(b"gone", LabelSet.of({"a": "gone"}))

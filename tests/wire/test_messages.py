@@ -1,4 +1,4 @@
-"""Messages: what was sent is what is read; what is broken or newer is refused."""
+"""Messages round-trip; broken messages and newer versions are rejected."""
 
 import msgspec
 import numpy as np
@@ -53,23 +53,23 @@ def test_batch_is_read_as_it_was_written():
     assert back.metadata["m"].to_pylist() == ["1", None, ""]
 
 
-def test_slice_of_a_batch_takes_only_its_own_streams_along():
+def test_slice_of_a_batch_is_sent_with_only_its_own_streams():
     back = arrived(pushed(batch_of(ROWS).slice(1, 2)))
 
     assert back.streams == [LabelSet.of(ODD)]
     assert rows_of(back) == rows_of(batch_of(ROWS[1:2]))
 
 
-def test_columns_lie_where_numpy_wants_them():
+def test_payload_is_aligned_for_numpy():
     """The payload is used in place; nothing is copied to align it."""
-    asked, payload = decode_message(pushed(batch_of(ROWS)), PushRequest)
+    request, payload = decode_message(pushed(batch_of(ROWS)), PushRequest)
 
-    assert asked.batch.rows == 3
+    assert request.batch.rows == 3
     assert np.frombuffer(payload, np.uint8).ctypes.data % 8 == 0
 
 
 def test_unknown_fields_are_ignored():
-    """An older program reads what a newer one added."""
+    """An older program can read messages to which a newer one added fields."""
 
     class Newer(msgspec.Struct):
         session: str
@@ -79,7 +79,7 @@ def test_unknown_fields_are_ignored():
 
 
 def test_matchers_are_sent_as_name_operator_and_value():
-    """They are values of the model, whose fields must not change the format."""
+    """Matchers are model classes; changing their fields must not change the format."""
     matcher = Matcher("a", MatchType.REGEXP, "b")
     assert matcher.matches("b")
 
@@ -103,8 +103,8 @@ def test_foreign_bytes_are_refused():
         decode_message(b"HTTP/1.1 200", Done)
 
 
-def test_message_that_is_cut_anywhere_is_refused():
-    """No cut is taken for a whole push."""
+def test_truncated_message_never_decodes_to_the_whole_push():
+    """It is rejected, or at least differs, wherever it is truncated."""
     data = pushed(batch_of(ROWS))
     whole = rows_of(arrived(data))
     for cut in range(len(data)):
@@ -116,8 +116,8 @@ def test_message_that_is_cut_anywhere_is_refused():
 
 
 @pytest.mark.parametrize("rows", [slice(0, 300), slice(17, 211)], ids=["all", "part"])
-def test_large_batches_arrive_as_small_ones_do(rows):
-    """Columns that begin in the middle of theirs, with nulls and further names."""
+def test_large_batches_and_their_slices_round_trip(rows):
+    """Covers columns that start at an offset in their buffers, and null metadata."""
     large = batch_of(
         [({"app": str(n % 3)}, n, "x" * (n * 7 % 1_000)) for n in range(300)],
         metadata={"m": [None if n % 4 else str(n) for n in range(300)]},
@@ -129,7 +129,7 @@ def test_large_batches_arrive_as_small_ones_do(rows):
     assert found.metadata["m"].to_pylist() == sent.metadata["m"].to_pylist()
 
 
-def test_rows_of_streams_that_are_not_there_are_refused():
+def test_rows_that_refer_to_unknown_streams_are_rejected():
     batch = batch_of(ROWS)
     shape, columns = encode_batch(batch, batch.stream)
 
@@ -141,7 +141,7 @@ def test_rows_of_streams_that_are_not_there_are_refused():
         )
 
 
-def test_header_that_promises_other_rows_is_refused():
+def test_header_with_a_wrong_row_count_is_rejected():
     batch = batch_of(ROWS)
     shape, columns = encode_batch(batch, batch.stream)
 

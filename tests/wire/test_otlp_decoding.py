@@ -1,4 +1,4 @@
-"""OTLP bodies: what becomes of resources, scopes and records, in both encodings."""
+"""OTLP bodies: how resources, scopes and records are decoded, in both encodings."""
 
 import base64
 import gzip
@@ -24,8 +24,8 @@ JSON, PROTO = "application/json", "application/x-protobuf"
 TRACE, SPAN = "0af7651916cd43dd8448eb211c80319c", "00f067aa0ba902b7"
 
 
-def texts(**values):
-    """Return attributes whose values are texts."""
+def strings(**values):
+    """Return attributes with string values."""
     return [{"key": k, "value": {"stringValue": v}} for k, v in values.items()]
 
 
@@ -74,7 +74,7 @@ def decode(body, content_type=JSON, *, encoding="", rules=None, bytes_max=1 << 2
 
 
 def entries(message, **options):
-    """Return what both encodings of a message decode to, which must be the same."""
+    """Return the rows of a message; assert that both encodings give the same."""
     as_json, as_proto = (
         [
             (str(labels), ns, line, metadata)
@@ -103,7 +103,7 @@ def test_resource_attributes_become_labels_and_the_rest_metadata():
                 "severityNumber": 9,
                 "severityText": "INFO",
                 "body": {"stringValue": "a line"},
-                "attributes": texts(**{"http.method": "GET"}),
+                "attributes": strings(**{"http.method": "GET"}),
                 "droppedAttributesCount": 2,
                 "flags": 1,
                 "traceId": TRACE,
@@ -111,9 +111,9 @@ def test_resource_attributes_become_labels_and_the_rest_metadata():
                 "eventName": "login",
             }
         ],
-        resource=texts(**{"service.name": "shop", "host.name": "h1"}),
+        resource=strings(**{"service.name": "shop", "host.name": "h1"}),
         scope={"name": "lib", "version": "1.2", "droppedAttributesCount": 3}
-        | {"attributes": texts(kind="x")},
+        | {"attributes": strings(kind="x")},
     )
 
     [(labels, ns, line, metadata)] = entries(message)
@@ -138,7 +138,7 @@ def test_resource_attributes_become_labels_and_the_rest_metadata():
     }
 
 
-def test_record_without_time_gets_the_observed_time_and_else_the_present():
+def test_record_without_time_gets_the_observed_time_or_else_now():
     records = [{"observedTimeUnixNano": "5"}, {}, {"timeUnixNano": "6"}]
 
     found = entries(request(records))
@@ -181,7 +181,7 @@ def test_record_without_time_gets_the_observed_time_and_else_the_present():
         ({}, ""),
     ],
 )
-def test_body_is_text_and_what_is_nested_is_json(value, text):
+def test_body_becomes_a_string_and_nested_values_become_json(value, text):
     [(_, _, line, _)] = entries(request([{"timeUnixNano": "1", "body": value}]))
 
     assert line == text
@@ -195,7 +195,7 @@ def test_maps_in_attributes_are_flattened_and_lists_are_json():
                 {
                     "key": "b",
                     "value": {
-                        "kvlistValue": {"values": texts(c="deep")},
+                        "kvlistValue": {"values": strings(c="deep")},
                     },
                 },
                 {
@@ -205,7 +205,7 @@ def test_maps_in_attributes_are_flattened_and_lists_are_json():
             ]
         }
     }
-    attributes = [{"key": "m", "value": nested}, *texts(z="last")]
+    attributes = [{"key": "m", "value": nested}, *strings(z="last")]
     flat = {"m_a": "1", "m_b_c": "deep", "m_l": "[true]"}
 
     [(labels, _, _, metadata)] = entries(
@@ -222,7 +222,7 @@ def test_maps_in_attributes_are_flattened_and_lists_are_json():
     )
 
 
-def test_rules_of_the_tenant_decide_what_becomes_of_attributes():
+def test_tenant_rules_decide_how_attributes_are_stored():
     rules = {
         "resource_attributes": {
             "ignore_defaults": True,
@@ -242,14 +242,14 @@ def test_rules_of_the_tenant_decide_what_becomes_of_attributes():
         {
             "timeUnixNano": str(number),
             "severityText": "WARN",
-            "attributes": texts(secret="s", kept="k", **team),
+            "attributes": strings(secret="s", kept="k", **team),
         }
         for number, team in [(1, {"team.name": "a"}), (2, {}), (3, {"team.name": "a"})]
     ]
     message = request(
         records,
-        resource=texts(**{"service.name": "shop", "zone": "z1", "xyz": "1"}),
-        scope={"attributes": texts(gone="1")},
+        resource=strings(**{"service.name": "shop", "zone": "z1", "xyz": "1"}),
+        scope={"attributes": strings(gone="1")},
     )
     metadata = {"kept": "k", "service.name": "shop"}
 
@@ -262,7 +262,7 @@ def test_rules_of_the_tenant_decide_what_becomes_of_attributes():
 
 def test_every_resource_has_its_own_stream_and_metadata():
     groups = [
-        request([{"timeUnixNano": str(number)}], resource=texts(**resource))
+        request([{"timeUnixNano": str(number)}], resource=strings(**resource))
         for number, resource in [
             (1, {"service.name": "a", "host": "h1"}),
             (2, {"service.name": "b"}),
@@ -279,11 +279,11 @@ def test_every_resource_has_its_own_stream_and_metadata():
 
 
 def test_many_names_keep_their_values():
-    attributes = texts(**{f"name{number}": str(number) for number in range(120)})
+    attributes = strings(**{f"name{number}": str(number) for number in range(120)})
 
     [(_, _, _, metadata)] = entries(
         request(
-            [{"timeUnixNano": "1", "attributes": attributes}], resource=texts(h="1")
+            [{"timeUnixNano": "1", "attributes": attributes}], resource=strings(h="1")
         )
     )
 
@@ -348,8 +348,8 @@ def test_ids_of_wrong_length_or_digits_are_refused(field):
 
 def test_truncated_and_damaged_protobuf_is_refused_or_decodes():
     message = request(
-        [{"timeUnixNano": "1", "attributes": texts(a="b"), "traceId": TRACE}],
-        resource=texts(c="d"),
+        [{"timeUnixNano": "1", "attributes": strings(a="b"), "traceId": TRACE}],
+        resource=strings(c="d"),
     )
     body = bodies_of(message)[1][1]
 
@@ -364,7 +364,7 @@ def test_truncated_and_damaged_protobuf_is_refused_or_decodes():
 
 
 def proto_request(*records, resource=b"", scope=b""):
-    """Return a body of records and a resource, all of them bytes."""
+    """Return a request body built from encoded records, resource and scope."""
     scopes = push_bodies.field(1, scope)
     scopes += b"".join(push_bodies.field(2, record) for record in records)
     groups = push_bodies.field(1, resource) + push_bodies.field(2, scopes)
@@ -376,8 +376,8 @@ def proto_pair(name, value):
     return push_bodies.field(1, name) + push_bodies.field(2, text)
 
 
-def test_bytes_that_are_no_utf8_become_replacement_characters():
-    """Wherever a text stands; neighbours stay as they are."""
+def test_invalid_utf8_becomes_replacement_characters():
+    """This holds for every string field; adjacent values are unchanged."""
     attribute = proto_pair(b"k\xe9y", b"Z\xfcrich")
     nested = push_bodies.field(6, push_bodies.field(1, attribute))
     deep = push_bodies.field(1, b"m") + push_bodies.field(2, nested)
@@ -404,16 +404,16 @@ def test_bytes_that_are_no_utf8_become_replacement_characters():
 
 
 @pytest.mark.parametrize("character", [b"\xe9", rb"\ud83d"])
-def test_json_with_a_character_that_is_none_is_taken(character):
+def test_json_with_an_invalid_character_is_accepted(character):
     message = request(
         [
             {
                 "timeUnixNano": "1",
                 "body": {"stringValue": "X"},
-                "attributes": texts(X="X"),
+                "attributes": strings(X="X"),
             }
         ],
-        resource=texts(**{"service.name": "X"}),
+        resource=strings(**{"service.name": "X"}),
     )
     body = json.dumps(message).encode().replace(b"X", character)
 
@@ -436,12 +436,12 @@ def test_json_with_a_character_that_is_none_is_taken(character):
         ),
     ],
 )
-def test_protobuf_of_something_else_is_refused(body, told):
+def test_protobuf_of_another_message_type_is_rejected(body, told):
     assert refusal(body, PROTO) == (400, f"proto: {told}")
 
 
 @pytest.mark.parametrize("length", [2**31, 2**56 - 1, 2**63 - 1, 2**64 - 1])
-def test_lengths_that_no_body_has_are_refused(length):
+def test_impossibly_large_lengths_are_rejected(length):
     record = b"\x2a" + push_bodies.varint(length) + b"rest"
     scope = push_bodies.field(2, record)
     body = push_bodies.field(1, push_bodies.field(2, scope))
@@ -449,7 +449,7 @@ def test_lengths_that_no_body_has_are_refused(length):
     assert refusal(body, PROTO) == (400, "proto: illegal or truncated field")
 
 
-def test_record_of_endless_fields_is_refused():
+def test_record_with_too_many_fields_is_rejected():
     record = b"\x10\x01" * 2_001
     scope = push_bodies.field(2, record)
     body = push_bodies.field(1, push_bodies.field(2, scope))
@@ -501,7 +501,7 @@ def random_record(rng):
 
 @pytest.mark.parametrize("seed", range(30))
 def test_random_records_are_the_same_in_both_encodings(seed):
-    """Small records and scopes also exceed the room of the kernel's first try."""
+    """Small records and scopes also overflow the buffers of the kernel's first pass."""
     rng = random.Random(seed)
     scopes = [
         [

@@ -1,4 +1,4 @@
-"""OTLP JSON in every form of protobuf's JSON mapping, by the official reader of it."""
+"""OTLP JSON in every form of protobuf's JSON mapping, against the official parser."""
 
 import copy
 import functools
@@ -85,7 +85,7 @@ def rows(body, content_type="application/json"):
 
 
 def official(body):
-    """Return the rows of a body that protobuf's own reader has read."""
+    """Return the rows of a body as parsed by protobuf's own JSON parser."""
     message = ExportLogsServiceRequest()
     json_format.ParseDict(body, message)
     return rows(message.SerializeToString(), PROTO)
@@ -98,33 +98,33 @@ def refusal(body):
 
 
 def read(reader, body):
-    """Return what a reader makes of a body, as text; None where it refuses it."""
+    """Return a reader's result as a string, or None if it rejects the body."""
     try:
         return str(reader(body))
     except (json_format.ParseError, ValidationFailed):
         return None
 
 
-def places(value, place=()):
-    """Yield where each member and each item of a body is."""
+def paths_in(value, place=()):
+    """Yield the path of each object member and array item in a body."""
     items = value.items() if isinstance(value, dict) else enumerate(value)
     for name, inner in items:
         yield (*place, name)
         if isinstance(inner, dict | list):
-            yield from places(inner, (*place, name))
+            yield from paths_in(inner, (*place, name))
 
 
 def replaced(place, value):
     body = copy.deepcopy(BODY)
-    holder = body
+    parent = body
     for name in place[:-1]:
-        holder = holder[name]
-    holder[place[-1]] = value
+        parent = parent[name]
+    parent[place[-1]] = value
     return body
 
 
 def respelled(value):
-    """Return a body with the names of the .proto files."""
+    """Return the body with the snake_case field names of the .proto files."""
     if isinstance(value, list):
         return [respelled(each) for each in value]
     if not isinstance(value, dict):
@@ -141,10 +141,10 @@ def record_of(**members):
 
 
 def is_misread(place, value):
-    """Return whether protobuf's reader for Python takes what the mapping refuses.
+    """Return whether protobuf's Python parser accepts a value that the mapping forbids.
 
-    It takes texts and lists for messages, booleans for numbers and anything for
-    base64, and rounds the numbers of enumerations.
+    It accepts strings and lists as messages, booleans as numbers and anything as
+    base64, and it rounds enum numbers.
     """
     before = functools.reduce(operator.getitem, place, BODY)
     if isinstance(before, dict):
@@ -157,10 +157,10 @@ def is_misread(place, value):
     return any(value is each or value == each for each in odd.get(place[-1], ()))
 
 
-def is_taken_beyond_the_mapping(place, value):
-    """Return whether we take more than the mapping has.
+def is_our_extension(place, value):
+    """Return whether we accept a value that the mapping does not define.
 
-    That is null in arrays, unsigned integers of 64 bits, and unknown severities.
+    These are null in arrays, unsigned 64-bit integers, and unknown severities.
     """
     return (
         (place[-2:] == ("values", 0) and value is None)
@@ -169,10 +169,10 @@ def is_taken_beyond_the_mapping(place, value):
     )
 
 
-@pytest.mark.parametrize("place", list(places(BODY)), ids=lambda p: str(p[-1]))
-def test_whatever_stands_in_a_place_is_read_or_refused_as_officially(place):
+@pytest.mark.parametrize("place", list(paths_in(BODY)), ids=lambda p: str(p[-1]))
+def test_any_value_in_any_field_is_handled_as_by_the_official_parser(place):
     for value in OTHERS:
-        if is_misread(place, value) or is_taken_beyond_the_mapping(place, value):
+        if is_misread(place, value) or is_our_extension(place, value):
             continue
         body = replaced(place, value)
 
@@ -190,13 +190,13 @@ def test_whatever_stands_in_a_place_is_read_or_refused_as_officially(place):
         ("loud", None),
     ],
 )
-def test_severities_may_be_names_and_unknown_ones_are_none(severity, number):
+def test_severities_may_be_names_and_unknown_ones_are_dropped(severity, number):
     [(_, _, _, metadata)] = rows(record_of(severityNumber=severity, severityText="x"))
 
     assert metadata.get("severity_number") == number
 
 
-def test_names_of_the_proto_files_mean_the_same():
+def test_snake_case_field_names_are_equivalent():
     body = copy.deepcopy(BODY)
     record = body["resourceLogs"][0]["scopeLogs"][0]["logRecords"][0]
     record |= {"traceId": TRACE, "spanId": SPAN.upper()}
@@ -207,7 +207,7 @@ def test_names_of_the_proto_files_mean_the_same():
     assert rows({"resourceLogs": respelled(body)["resource_logs"]}) == usual
 
 
-def test_names_within_texts_stay_as_they_are():
+def test_field_names_inside_strings_are_not_rewritten():
     text = '{"time_unix_nano": "1", "x\\\\": "trace_id":'
     body = respelled(record_of(body={"stringValue": text}, severityText="trace_id"))
 
@@ -227,13 +227,13 @@ def test_times_are_exact_in_every_form(time, form):
     assert rows(body.encode())[0][1] == 1_795_210_739_000_000_001
 
 
-def test_members_of_unknown_names_are_ignored():
+def test_unknown_fields_are_ignored():
     body = copy.deepcopy(BODY)
     expected = rows(body)
-    for place in list(places(BODY)):
-        holder = functools.reduce(operator.getitem, place, body)
-        if isinstance(holder, dict):
-            holder["newer"] = {"deep": [1]}
+    for place in list(paths_in(BODY)):
+        parent = functools.reduce(operator.getitem, place, body)
+        if isinstance(parent, dict):
+            parent["newer"] = {"deep": [1]}
 
     assert rows(body | {"newer": 1}) == expected
 
@@ -247,7 +247,7 @@ def test_members_of_unknown_names_are_ignored():
         (record_of(body={"text": "lost"}), f"at `{RECORD}.body`"),
     ],
 )
-def test_object_that_would_lose_lines_unread_is_refused(body, told):
+def test_object_with_only_unknown_fields_is_rejected(body, told):
     status, text = refusal(body)
 
     assert status == 400
@@ -270,7 +270,7 @@ def test_object_that_would_lose_lines_unread_is_refused(body, told):
         ),
     ],
 )
-def test_refusal_names_the_place(name, value, told):
+def test_error_names_the_json_path(name, value, told):
     assert refusal(record_of(**{name: value})) == (
         400,
         f"json: {told} - at `{RECORD}.{name}`",
@@ -294,6 +294,6 @@ def test_large_double_has_its_shortest_digits_as_in_go():
     assert rows(body)[0][2] == "123456789012345670000"
 
 
-def test_empty_record_is_one():
+def test_empty_record_is_valid():
     """All fields of a message may be left out."""
     assert [row[1:3] for row in rows(record_of())] == [(NOW_NS, "")]

@@ -1,4 +1,4 @@
-"""Answers to exports: what a protobuf runtime reads in them."""
+"""OTLP export responses, as decoded by the protobuf runtime."""
 
 import pytest
 from google.rpc.error_details_pb2 import RetryInfo
@@ -18,7 +18,7 @@ def test_status_is_read_as_google_rpc_status(size):
 
 
 @pytest.mark.parametrize("after_ns", [0, 1, 1_000_000_000, 90_000_000_001])
-def test_time_to_try_again_is_read_as_retry_info(after_ns):
+def test_retry_delay_is_read_as_retry_info(after_ns):
     found = Status.FromString(encode_status("x", code=8, retry_after_ns=after_ns))
 
     info = RetryInfo()

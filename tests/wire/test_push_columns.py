@@ -1,4 +1,4 @@
-"""Bodies decoded as columns: what objects would say, or nothing."""
+"""The column decoder agrees with the object decoder, or declines the body."""
 
 import json
 
@@ -13,11 +13,11 @@ from loki_py.wire.push_columns import columns_of
 from loki_py.wire.push_json import JsonDecoder
 
 DECODER = JsonDecoder(LabelCache())
-PIECES = [
+TOKENS = [
     '"', "\\", "\n", "\t", "/", "[", "]", "{", "}", ",", ":", " ", "x", "é", "\u2028",
     '"],["', '":[["', '","', "1700000000000000001", '{"stream":{', '"]]},{"stream":{',
 ]  # fmt: skip
-texts = st.lists(st.sampled_from(PIECES), max_size=6).map("".join)
+texts = st.lists(st.sampled_from(TOKENS), max_size=6).map("".join)
 stamps = st.integers(-(2**63) + 1, 2**63 - 1).map(str)
 labels = st.dictionaries(st.sampled_from("abc"), texts | st.just("v"), max_size=2)
 entries = st.tuples(stamps, texts) | st.tuples(stamps, texts, labels)
@@ -42,7 +42,7 @@ def rows_of(batch):
 
 
 def decoded(body):
-    """Return the rows of a body, or what is said of a bad one."""
+    """Return the rows of a body, or the error message for an invalid one."""
     try:
         return rows_of(DECODER.decode(body))
     except LokiError as error:
@@ -59,7 +59,7 @@ def by_columns(body):
     return None if columns_of([body], "json") is None else decoded(body)
 
 
-def test_escapes_mean_what_they_say():
+def test_json_escapes_are_decoded():
     line = r"\"\\\/\b\f\n\r\t\u00e9\u20ac\ud83d\ude00"
     body = b'{"streams":[{"stream":{},"values":[["-7","%s"]]}]}' % line.encode()
 
@@ -68,7 +68,7 @@ def test_escapes_mean_what_they_say():
 
 @settings(max_examples=100, deadline=None)
 @given(streams, st.booleans(), st.booleans())
-def test_every_honest_body_becomes_columns_that_say_the_same(found, spaced, ascii_only):
+def test_valid_body_decodes_the_same_in_both_decoders(found, spaced, ascii_only):
     body = body_of(found, spaced=spaced, ascii_only=ascii_only)
 
     assert by_columns(body) == by_objects(body)
@@ -77,7 +77,7 @@ def test_every_honest_body_becomes_columns_that_say_the_same(found, spaced, asci
 @settings(max_examples=150, deadline=None)
 @given(streams, st.booleans(), st.integers(0), st.sampled_from(b'"\\[]{},: 19x\n\xff'))
 @example(PLAIN, False, 100, ord('"'))
-def test_a_body_with_a_wrong_byte_is_never_taken_for_a_good_one(found, spaced, at, by):
+def test_corrupted_body_is_declined_or_decoded_as_by_objects(found, spaced, at, by):
     body = bytearray(body_of(found, spaced=spaced))
     body[at % len(body)] = by
 

@@ -1,4 +1,4 @@
-"""Push bodies: what Loki accepts, its texts for the rest, and hostile bodies."""
+"""Push bodies: what Loki accepts, its error messages, and hostile bodies."""
 
 import gzip
 import json
@@ -63,8 +63,8 @@ def test_values_that_loki_accepts(text, rows):
     assert decoded == [('{a="b"}', *row) for row in rows]
 
 
-def test_a_large_body_means_the_same_as_a_small_one():
-    """Metadata of a large body takes another way to the same columns."""
+def test_a_large_body_decodes_like_a_small_one():
+    """The metadata columns and the error for invalid metadata are the same."""
     long = "x" * (5 << 20)
     small = decode(values('[["1","x",{"k":"v"}],["2","y"]]'))
     large = decode(values('[["1","' + long + '",{"k":"v"}],["2","y"]]'))
@@ -102,13 +102,13 @@ NOT_NUMBER = (
     ],
 )
 def test_values_that_loki_refuses(text, reason):
-    status, told = refusal(values(text))
+    status, message = refusal(values(text))
 
     assert status == 400
-    assert told.startswith(PREFIX + reason)
+    assert message.startswith(PREFIX + reason)
 
 
-def test_bytes_that_are_no_utf8_become_replacement_characters():
+def test_invalid_utf8_becomes_replacement_characters():
     """In lines, label values and structured metadata; the rest stays as it is."""
     entry = '["1","a\xffb\xff\xffc",{"k":"\xe9"}]'
     body = values(f"[{entry}]").replace('"b"', '"\xfc"').encode("latin-1")
@@ -136,8 +136,8 @@ def test_bytes_that_are_no_utf8_become_replacement_characters():
         (r"\ud83d\n", "\ufffd\n"),
     ],
 )
-def test_half_an_emoji_becomes_a_replacement_character(escaped, text):
-    """Writers of JSON escape each half; a text cut between them has one."""
+def test_lone_surrogate_becomes_a_replacement_character(escaped, text):
+    """JSON writers escape each half of a pair; a string cut between them has one."""
     line = '["1","' + escaped + '",{"k":"' + escaped + '"}]'
     body = values("[" + line + ',["2","\\ud83d\\ude80 é"]]').replace(
         '"b"', f'"{escaped}"'
@@ -173,7 +173,7 @@ def test_labels_of_json(labels, text):
         ('{"1a":"c"}', "1:2: parse error: unexpected character inside braces: '1'"),
     ],
 )
-def test_names_that_are_no_label_names_are_refused(labels, reason):
+def test_invalid_label_names_are_rejected(labels, reason):
     body = '{"streams":[{"stream":' + labels + ',"values":[["1","x"]]}]}'
 
     assert refusal(body) == (400, "couldn't parse labels: " + reason)
@@ -182,7 +182,7 @@ def test_names_that_are_no_label_names_are_refused(labels, reason):
 @pytest.mark.parametrize(
     "body", ["{}", '{"streams":[]}', '{"streams":null}', '{"other":1}']
 )
-def test_a_body_without_streams_is_told_so(body):
+def test_a_body_without_streams_is_rejected_with_422(body):
     assert refusal(body) == (
         422,
         "error at least one valid stream is required for ingestion",
@@ -226,7 +226,7 @@ def test_every_encoding_carries_both_formats(content_type, encoding, encode):
     assert push_bodies.rows_of(batch) == [('{a="b"}', 1, "x", {})]
 
 
-def test_a_body_over_the_cap_is_told_its_size():
+def test_error_for_an_oversized_body_gives_its_size():
     body = values('[["1","x"]]')
 
     assert refusal(body, decoded_bytes_max=10) == (
@@ -257,7 +257,7 @@ def test_the_legacy_shape_is_understood():
 
 
 @pytest.mark.parametrize("time", ["", "yesterday", "1795210753", "2026-13-01"])
-def test_a_legacy_time_that_is_none_is_refused(time):
+def test_an_invalid_legacy_timestamp_is_rejected(time):
     entry = {"ts": time, "line": "x"}
     body = json.dumps({"streams": [{"labels": '{a="b"}', "entries": [entry]}]})
 
@@ -284,12 +284,12 @@ def test_a_legacy_time_that_is_none_is_refused(time):
     ],
     ids=lambda body: body[:20],
 )
-def test_a_broken_or_bottomless_body_is_a_client_error(body):
+def test_a_broken_or_deeply_nested_body_is_a_client_error(body):
     assert refusal(body)[0] == 400
 
 
 def test_an_object_of_a_million_keys_is_refused_unread():
-    """Labels or metadata of many megabytes are no labels or metadata."""
+    """Labels or metadata of many megabytes cannot be legitimate."""
     pairs = ",".join(f'"k{i}":"v"' for i in range(1_500_000))
     bodies = [
         '{"streams":[{"stream":{' + pairs + '},"values":[["1","x"]]}]}',
@@ -389,7 +389,7 @@ def test_an_entry_of_very_many_pairs_is_read():
     assert rows[1][3] == {"k1": ""}
 
 
-def test_every_cut_and_every_changed_byte_of_a_body_ends_in_rows_or_a_refusal():
+def test_truncated_or_corrupted_body_is_decoded_or_rejected_cleanly():
     entries = [
         push_bodies.entry(1_795_210_753_000_000_001, "level=info x", {"k": "v"}),
         push_bodies.entry(2, "", {"": "w"}),
@@ -410,7 +410,7 @@ def test_every_cut_and_every_changed_byte_of_a_body_ends_in_rows_or_a_refusal():
         assert len(push_bodies.rows_of(batch)) == len(batch)
 
 
-def test_label_texts_of_protobuf_are_parsed():
+def test_label_strings_of_protobuf_are_parsed():
     batch = decode(_proto(push_bodies.entry(1, "x"), labels="{ b=`2`,a='1', }"), PROTO)
 
     assert batch.streams[0].text == '{a="1", b="2"}'

@@ -1,4 +1,4 @@
-"""Remote write: what the protobuf runtime reads of our requests."""
+"""Remote write requests, as decoded by the protobuf runtime."""
 
 import math
 import struct
@@ -18,7 +18,7 @@ SCHEMA = {
 
 @pytest.fixture(scope="module")
 def request_class():
-    """Return the message as its definition has it."""
+    """Return the WriteRequest class, built from its protobuf definition."""
     kinds = descriptor_pb2.FieldDescriptorProto
     file = descriptor_pb2.FileDescriptorProto(name="p.proto", package="p")
     for name, fields in SCHEMA.items():
@@ -47,7 +47,7 @@ def read(message):
 
 
 def test_requests_are_read_as_they_were_written(request_class):
-    """Also long labels, which need longer lengths; and two requests as one."""
+    """Covers labels that need multi-byte lengths, and two concatenated requests."""
     one = (("__name__", "a:b"), ("app", "shöp"))
     long = (("__name__", "x" * 20_000),)
     first = encode_samples([(one, 1.5), (long, float("inf"))], at_ms=1_797_558_445_052)
@@ -62,7 +62,7 @@ def test_requests_are_read_as_they_were_written(request_class):
     ]
 
 
-def test_series_that_ends_has_the_marker_of_prometheus(request_class):
+def test_ended_series_gets_the_prometheus_stale_marker(request_class):
     data = encode_samples([((("__name__", "a"),), None)], at_ms=1)
 
     assert struct.pack("<Q", 0x7FF0000000000002) in data

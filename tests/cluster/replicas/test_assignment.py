@@ -1,4 +1,4 @@
-"""Replicas share out what they hold alike, and are compared where they differ."""
+"""Assignment: equal data is split among replicas, and differing data is compared."""
 
 from dataclasses import replace
 
@@ -9,7 +9,7 @@ from fakes.scans import batches_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from loki_py.cluster.replicas import assignment as shares
+from loki_py.cluster.replicas import assignment
 from loki_py.cluster.replicas.assignment import SPANS_MAX, Replica, assigned
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.scan.fragments import BatchFragment
@@ -26,9 +26,9 @@ ROWS = [
 ]
 
 
-def replica_of(*pieces, name):
-    """Return what an instance holds, each piece in a unit of its own origin."""
-    batches = [batch_of(rows) for rows in pieces]
+def replica_of(*parts, name):
+    """Return a replica with one fragment per part, each with its own origin."""
+    batches = [batch_of(rows) for rows in parts]
     streams = list(dict.fromkeys(s for batch in batches for s in batch.streams))
     batches = [
         replace(
@@ -40,66 +40,70 @@ def replica_of(*pieces, name):
         )
         for batch in batches
     ]
-    units = [
+    fragments = [
         BatchFragment(each, origin=f"{name}/{n}") for n, each in enumerate(batches)
     ]
-    cells = added([range_digests_of(batch) for batch in batches])
-    return Replica(units, streams, cells)
+    digests = added([range_digests_of(batch) for batch in batches])
+    return Replica(fragments, streams, digests)
 
 
-def read(units):
-    found = [rows_of(unit.read(Columns(), ReadStats())) for unit in units]
+def read(fragments):
+    found = [rows_of(fragment.read(Columns(), ReadStats())) for fragment in fragments]
     return sorted(row for rows in found for row in rows)
 
 
-def read_once(units):
-    return sorted(row for batch in batches_of(units, SCAN) for row in rows_of(batch))
+def read_once(fragments):
+    return sorted(
+        row for batch in batches_of(fragments, SCAN) for row in rows_of(batch)
+    )
 
 
-def test_few_entries_are_asked_of_one_replica():
-    units = assigned([replica_of(ROWS, name=f"i-{n}") for n in range(3)])
+def test_few_entries_are_read_from_one_replica():
+    fragments = assigned([replica_of(ROWS, name=f"i-{n}") for n in range(3)])
 
-    assert len(units) == 1
-    assert read(units) == rows_of(batch_of(ROWS))
+    assert len(fragments) == 1
+    assert read(fragments) == rows_of(batch_of(ROWS))
 
 
 @pytest.mark.parametrize("lacks", [0, 1])
-def test_preferred_replica_is_read_where_it_holds_what_the_others_do(lacks):
+def test_preferred_replica_is_read_where_it_equals_the_others(lacks):
     rows = ROWS[: len(ROWS) - lacks]
     others = [replica_of(ROWS, name=f"i-{n}") for n in range(2)]
 
-    units = assigned([replica_of(rows, name="own"), *others], prefers_first=True)
+    fragments = assigned([replica_of(rows, name="own"), *others], prefers_first=True)
 
-    assert read_once(units) == rows_of(batch_of(ROWS))
-    assert read([u for u in units if u.origin == "own/0"]) == rows_of(batch_of(rows))
-    assert lacks or len(units) == 1
+    assert read_once(fragments) == rows_of(batch_of(ROWS))
+    assert read([u for u in fragments if u.origin == "own/0"]) == rows_of(
+        batch_of(rows)
+    )
+    assert lacks or len(fragments) == 1
 
 
 def test_equal_replicas_are_read_once_and_not_compared(monkeypatch):
-    """The shares together are the entries; nobody's overlaps another's."""
-    monkeypatch.setattr(shares, "SPREAD_ROWS_MIN", 0)
-    units = assigned(
+    """The assigned scopes cover all entries and do not overlap."""
+    monkeypatch.setattr(assignment, "SPREAD_ROWS_MIN", 0)
+    fragments = assigned(
         [replica_of(ROWS[:40], ROWS[40:], name=f"i-{n}") for n in range(3)]
     )
 
-    assert read(units) == rows_of(batch_of(ROWS))
-    assert {unit.origin[:3] for unit in units} == {"i-0", "i-1", "i-2"}
+    assert read(fragments) == rows_of(batch_of(ROWS))
+    assert {fragment.origin[:3] for fragment in fragments} == {"i-0", "i-1", "i-2"}
 
 
 def test_only_slices_that_differ_are_compared():
-    """One entry is missing: all read its slice, one each of the others."""
+    """One entry is missing: all replicas read its slice; other slices are read once."""
     lost = [row for row in ROWS if row[2] != "4 2 1"]
-    units = assigned([replica_of(ROWS, name="i-0"), replica_of(lost, name="i-1")])
+    fragments = assigned([replica_of(ROWS, name="i-0"), replica_of(lost, name="i-1")])
 
-    counted = sum(len(unit.read(Columns(), ReadStats())) for unit in units)
+    counted = sum(len(fragment.read(Columns(), ReadStats())) for fragment in fragments)
     in_slice = [row for row in lost if row[1] // SLICE_NS == 2]
     assert counted == len(ROWS) + len(in_slice)
-    assert read_once(units) == rows_of(batch_of(ROWS))
+    assert read_once(fragments) == rows_of(batch_of(ROWS))
 
 
-def test_slice_that_one_replica_lacks_whole_is_left_to_the_others():
+def test_slice_missing_from_one_replica_is_read_from_the_others():
     lost = [row for row in ROWS if row[1] // SLICE_NS != 2]
-    units = assigned(
+    fragments = assigned(
         [
             replica_of(ROWS, name="i-0"),
             replica_of(lost, name="i-1"),
@@ -107,27 +111,26 @@ def test_slice_that_one_replica_lacks_whole_is_left_to_the_others():
         ]
     )
 
-    assert read(units) == rows_of(batch_of(ROWS))
+    assert read(fragments) == rows_of(batch_of(ROWS))
 
 
-def test_replica_without_a_stream_leaves_it_to_the_others():
-    """Who has nothing of a stream, as where there are more instances than replicas,
-    makes no doubt."""
+def test_stream_missing_from_one_replica_is_read_from_the_others():
+    """That is no mismatch: it is normal with more instances than replicas."""
     half = [row for row in ROWS if row[0]["app"] in "012"]
     other = [row for row in ROWS if row[0]["app"] in "2345"]
-    units = assigned([replica_of(half, name="i-0"), replica_of(other, name="i-1")])
+    fragments = assigned([replica_of(half, name="i-0"), replica_of(other, name="i-1")])
 
-    assert read(units) == rows_of(batch_of(ROWS))
+    assert read(fragments) == rows_of(batch_of(ROWS))
 
 
 def test_many_differences_are_compared_in_few_spans():
     times = [2 * n * SLICE_NS for n in range(4 * SPANS_MAX)]
     rows = [({"app": "a"}, ns + k, f"{ns}") for ns in times for k in range(2)]
     replicas = [replica_of(rows, name="i-0"), replica_of(rows[::2], name="i-1")]
-    units = assigned(replicas)
+    fragments = assigned(replicas)
 
-    assert len(units[0].scope.spans) <= SPANS_MAX + 1
-    assert read_once(units) == rows_of(batch_of(rows))
+    assert len(fragments[0].scope.spans) <= SPANS_MAX + 1
+    assert read_once(fragments) == rows_of(batch_of(rows))
 
 
 @settings(max_examples=25, deadline=None)
@@ -143,15 +146,15 @@ def test_many_differences_are_compared_in_few_spans():
         max_size=4,
     ),
 )
-def test_whatever_replicas_hold_each_entry_comes_once(spreads, held):
-    """Entries that only one has, that one has twice, or that all have."""
+def test_each_entry_is_read_once_whatever_the_replicas_hold(spreads, replica_rows):
+    """Entries may be in one replica only, twice in one replica, or in all."""
     replicas = [
-        replica_of(*([ROWS[n] for n in sorted(rows)] for rows in pieces), name=f"i-{i}")
-        for i, pieces in enumerate(held)
+        replica_of(*([ROWS[n] for n in sorted(rows)] for rows in parts), name=f"i-{i}")
+        for i, parts in enumerate(replica_rows)
     ]
-    expected = {n for pieces in held for rows in pieces for n in rows}
+    expected = {n for parts in replica_rows for rows in parts for n in rows}
 
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(shares, "SPREAD_ROWS_MIN", 0 if spreads else 1_000)
+        patched.setattr(assignment, "SPREAD_ROWS_MIN", 0 if spreads else 1_000)
         found = read_once(assigned(replicas))
     assert found == rows_of(batch_of([ROWS[n] for n in sorted(expected)]))

@@ -1,4 +1,4 @@
-"""The compactor reaches every ingester that may hold data, or hears False."""
+"""The compactor's calls return False unless they reach every ingester with data."""
 
 import contextlib
 from types import SimpleNamespace
@@ -84,7 +84,7 @@ async def test_all_ingesters_drop_their_copies(cluster, why):
 
 
 @pytest.mark.parametrize("fault", ["missing", "unreachable", "ring"])
-async def test_one_ingester_in_doubt_is_enough_for_false(cluster, fault):
+async def test_eviction_returns_false_if_an_ingester_may_be_missed(cluster, fault):
     await cluster.evict()
     cluster.clock.advance(LAG_NS)
     if fault == "missing":

@@ -1,4 +1,4 @@
-"""What a plan makes of rows elsewhere is what it makes of them here."""
+"""A leaf has the same result whether it is evaluated remotely or locally."""
 
 import asyncio
 from dataclasses import replace
@@ -54,13 +54,13 @@ def leaf_of(spec):
 
 
 def question_about(text, **changes):
-    asked = QuerySpec(text, 0, 60 * S, 10 * S, 7, forward=False)
-    return LeafSpec(replace(asked, **changes), 0)
+    query = QuerySpec(text, 0, 60 * S, 10 * S, 7, forward=False)
+    return LeafSpec(replace(query, **changes), 0)
 
 
-def outcome_of(question, partials):
-    """Return what all partial results come to."""
-    plan = question.query.plan(parse(question.query.text))
+def outcome_of(spec, partials):
+    """Return the final result of the partial results, or the error message."""
+    plan = spec.query.plan(parse(spec.query.text))
     try:
         for partial in partials:
             plan.leaves[0].evaluator.add(partial)
@@ -69,7 +69,7 @@ def outcome_of(question, partials):
         return str(error)
 
 
-def shown(result):
+def comparable(result):
     if isinstance(result, str):
         return result
     data = result.data
@@ -84,37 +84,41 @@ def encoded(partial):
 
 
 @pytest.mark.parametrize("text", QUERIES)
-async def test_answer_is_the_same_as_of_rows_that_are_here(text):
-    """Log and metric queries, and the failures of pipelines."""
+async def test_remote_result_equals_local_result(text):
+    """Covers log queries, metric queries and pipeline errors."""
     ingester = FakeIngester()
     await ingester.push("t", batch_of(ROWS[:70]))
     await ingester.push("t", batch_of(ROWS[70:]))
-    question = question_about(text)
-    leaf = leaf_of(question)
+    spec = question_about(text)
+    leaf = leaf_of(spec)
     local = (await ingester.select("t", leaf.scan)).fragments
-    here = [leaf.evaluator.map(u.read(leaf.scan.columns, ReadStats())) for u in local]
+    local_partials = [
+        leaf.evaluator.map(u.read(leaf.scan.columns, ReadStats())) for u in local
+    ]
     async with served(ingester) as (client, _):
         found = await client.select("t", leaf.scan)
-        units = [
-            unit.restrict(Scope(np.ones(len(unit.streams), np.bool_), ALWAYS))
-            for unit in found.fragments
+        fragments = [
+            fragment.restrict(Scope(np.ones(len(fragment.streams), np.bool_), ALWAYS))
+            for fragment in found.fragments
         ]
         stats = ReadStats()
-        there = [
+        remote_partials = [
             partial
-            for unit in units
+            for fragment in fragments
             for partial in await asyncio.to_thread(
-                unit.evaluate, [unit], question, stats
+                fragment.evaluate, [fragment], spec, stats
             )
         ]
 
-    assert shown(outcome_of(question, there)) == shown(outcome_of(question, here))
-    assert stats.head_rows == sum(unit.rows_max for unit in local)
+    assert comparable(outcome_of(spec, remote_partials)) == comparable(
+        outcome_of(spec, local_partials)
+    )
+    assert stats.head_rows == sum(fragment.rows_max for fragment in local)
     assert stats.units_read == len(local)
 
 
-class Timed(BatchFragment):
-    """A unit that cannot but be answered for by its times."""
+class TimestampsOnly(BatchFragment):
+    """A fragment that fails if more than its timestamps are read."""
 
     def read(self, columns, stats):
         raise AssertionError("it is read")
@@ -123,68 +127,74 @@ class Timed(BatchFragment):
         return []
 
 
-async def test_unit_of_which_times_suffice_is_not_read():
-    question = question_about('sum(count_over_time({app="a"}[60s]))')
-    scoped = Scoped({0: Timed(batch_of(ROWS))})
+async def test_fragment_is_not_read_if_its_timestamps_suffice():
+    spec = question_about('sum(count_over_time({app="a"}[60s]))')
+    scoped = Scoped({0: TimestampsOnly(batch_of(ROWS))})
 
-    stats = await ServedLeaves().run(scoped, question, [].append)
+    stats = await ServedLeaves().run(scoped, spec, [].append)
 
     assert (stats.units_timed, stats.units_read) == (1, 0)
 
 
-async def test_units_behind_the_limit_are_left_unread():
-    question = question_about('{app="a"}', limit=2)
-    pieces = [BatchFragment(batch_of(ROWS[at : at + 20])) for at in (80, 60)]
+async def test_fragments_beyond_the_limit_are_not_read():
+    spec = question_about('{app="a"}', limit=2)
+    newer = [BatchFragment(batch_of(ROWS[at : at + 20])) for at in (80, 60)]
     older = [BatchFragment(batch_of([({"app": "a"}, n, "old")])) for n in range(9)]
-    taken = []
+    partials = []
 
     stats = await ServedLeaves().run(
-        Scoped(dict(enumerate([*pieces, *older]))), question, taken.append
+        Scoped(dict(enumerate([*newer, *older]))), spec, partials.append
     )
 
     assert stats.units_unneeded >= 2
-    assert outcome_of(question, taken).data.timestamp_ns.tolist()[0] == 50 * S
+    assert outcome_of(spec, partials).data.timestamp_ns.tolist()[0] == 50 * S
     assert stats.head_rows < 40 + len(older)
 
 
-async def test_rows_larger_than_a_message_come_in_pieces():
+async def test_rows_larger_than_a_message_arrive_in_several_messages():
     ingester = FakeIngester()
     await ingester.push(
         "t", batch_of([({"app": "a"}, n, "x" * 10**6) for n in range(9)])
     )
-    question = question_about('{app="a"}', limit=100)
+    spec = question_about('{app="a"}', limit=100)
     async with served(ingester) as (client, _):
-        found = await client.select("t", question.scan())
-        unit = found.fragments[0].restrict(Scope(np.ones(1, np.bool_), ALWAYS))
-        partials = await asyncio.to_thread(unit.evaluate, [unit], question, ReadStats())
+        found = await client.select("t", spec.scan())
+        fragment = found.fragments[0].restrict(Scope(np.ones(1, np.bool_), ALWAYS))
+        partials = await asyncio.to_thread(
+            fragment.evaluate, [fragment], spec, ReadStats()
+        )
 
     assert sum(partial.matched for partial in partials) == 9
-    assert len(outcome_of(question, partials).data) == 9
+    assert len(outcome_of(spec, partials).data) == 9
 
 
-async def test_only_the_rows_of_the_share_are_evaluated():
-    """Of the streams and times that are asked for; rows of others count nowhere."""
+async def test_only_rows_in_the_scope_are_evaluated():
+    """Rows of other streams or time ranges are not counted."""
     ingester = FakeIngester()
     await ingester.push("t", batch_of(ROWS))
-    question = question_about('count_over_time({app=~".+"}[60s])', step_ns=60 * S)
+    spec = question_about('count_over_time({app=~".+"}[60s])', step_ns=60 * S)
     async with served(ingester) as (client, _):
-        found = await client.select("t", question.scan())
-        unit = found.fragments[0]
-        only_b = np.array([labels.get("app") == "b" for labels in unit.streams])
-        share = Scope(only_b, ((0, 10 * S), (50 * S, 60 * S)))
-        mine = unit.restrict(share)
-        partials = await asyncio.to_thread(mine.evaluate, [mine], question, ReadStats())
-        rows = await asyncio.to_thread(mine.read, question.scan().columns, ReadStats())
+        found = await client.select("t", spec.scan())
+        fragment = found.fragments[0]
+        only_b = np.array([labels.get("app") == "b" for labels in fragment.streams])
+        scope = Scope(only_b, ((0, 10 * S), (50 * S, 60 * S)))
+        restricted = fragment.restrict(scope)
+        partials = await asyncio.to_thread(
+            restricted.evaluate, [restricted], spec, ReadStats()
+        )
+        rows = await asyncio.to_thread(
+            restricted.read, spec.scan().columns, ReadStats()
+        )
 
-    assert outcome_of(question, partials).rows_matched == 9 + 10
+    assert outcome_of(spec, partials).rows_matched == 9 + 10
     assert len(rows) == 9 + 10
-    assert unit.restrict(Scope(np.zeros_like(only_b), ALWAYS)) is None
+    assert fragment.restrict(Scope(np.zeros_like(only_b), ALWAYS)) is None
 
 
 @pytest.mark.parametrize(
     ("spans", "bits"), [([], b"\xff"), ([(0, 1)], b""), ([(0, 1)], b"\xff\xff")]
 )
-def test_share_that_can_be_none_is_refused(spans, bits):
+def test_invalid_scope_is_rejected(spans, bits):
     with pytest.raises(CorruptData, match="scope"):
         scope_of(ScopeDesc(spans), memoryview(bits), range(3))
 
@@ -194,22 +204,22 @@ def grouped(fragments):
     return [task.fragment for task in coalesced(tasks, stops_early=False)]
 
 
-async def test_many_units_are_evaluated_in_few_calls():
+async def test_many_fragments_are_evaluated_in_few_calls():
     ingester = FakeIngester()
     for n, row in enumerate(ROWS[:40]):
         await ingester.push("t", batch_of([row, ({"app": "c"}, n, "x")]))
-    question = question_about('count_over_time({app=~".+"}[60s])')
+    spec = question_about('count_over_time({app=~".+"}[60s])')
     async with served(ingester) as (client, _):
-        found = await client.select("t", question.scan())
-        share = Scope(np.ones(2, np.bool_), ALWAYS)
-        units = [replace(unit, scope=share) for unit in found.fragments]
-        few = grouped(units)
+        found = await client.select("t", spec.scan())
+        scope = Scope(np.ones(2, np.bool_), ALWAYS)
+        fragments = [replace(fragment, scope=scope) for fragment in found.fragments]
+        few = grouped(fragments)
         large = [
             replace(
-                unit,
-                desc=msgspec.structs.replace(unit.desc, rows_max=REMOTE_ROWS // 10),
+                fragment,
+                desc=msgspec.structs.replace(fragment.desc, rows_max=REMOTE_ROWS // 10),
             )
-            for unit in units
+            for fragment in fragments
         ]
         sizes = [len(group.members) for group in grouped(large)]
 
@@ -217,31 +227,33 @@ async def test_many_units_are_evaluated_in_few_calls():
     assert sizes == [10, 10, 10, 10]
 
 
-async def test_work_that_takes_long_says_that_it_goes_on():
-    """So that a call may last longer than its peer may be silent."""
-    question = question_about('{app="a"}')
-    partial = leaf_of(question).evaluator.map(batch_of(ROWS))
+async def test_slow_evaluation_sends_heartbeats():
+    """They let a call last longer than the caller's timeout for silence."""
+    spec = question_about('{app="a"}')
+    partial = leaf_of(spec).evaluator.map(batch_of(ROWS))
     outbox = Outbox(asyncio.get_running_loop(), heartbeat_s=0.001)
 
-    sign = await outbox.next()
+    heartbeat = await outbox.next()
     outbox.take(partial)
     outbox.end(asyncio.get_running_loop().create_future())
 
-    assert decode_message(sign, MapResponse)[0].partials == []
+    assert decode_message(heartbeat, MapResponse)[0].partials == []
     assert await outbox.next() is None
     assert len(decode_message(outbox.cut({}), MapResponse)[0].partials) == 1
 
 
-async def test_units_of_peers_with_other_plans_are_read_instead():
+async def test_fragments_of_a_peer_with_other_plans_are_not_evaluated_remotely():
     ingester = FakeIngester()
     await ingester.push("t", batch_of(ROWS))
     async with served(ingester) as (client, _):
         found = await client.select("t", question_about('{app="a"}').scan())
-        unit = found.fragments[0]
-        shared = unit.restrict(Scope(np.ones(len(unit.streams), np.bool_), ALWAYS))
-        unit.selection.header.evaluates = "other"
+        fragment = found.fragments[0]
+        restricted = fragment.restrict(
+            Scope(np.ones(len(fragment.streams), np.bool_), ALWAYS)
+        )
+        fragment.selection.header.evaluates = "other"
 
-        assert shared.call_key is None
+        assert restricted.call_key is None
 
 
 @pytest.mark.parametrize(
@@ -257,8 +269,8 @@ async def test_units_of_peers_with_other_plans_are_read_instead():
         [np.nan, np.inf, -np.inf],
     ],
 )
-def test_numbers_come_back_exactly(values):
-    """Whatever type they travel in."""
+def test_numbers_round_trip_exactly(values):
+    """This holds whichever numeric type they are encoded in."""
     field = np.array(values)
     series = np.arange(len(values))
     when = series * 2**33 - 5
@@ -274,7 +286,7 @@ def test_numbers_come_back_exactly(values):
 
 
 @pytest.mark.parametrize("cut", [1, 8, 30])
-def test_cut_numbers_are_refused(cut):
+def test_truncated_numbers_are_rejected(cut):
     series = np.arange(20)
     partial = (
         RangePartial([()] * 20, SampleBlock(series, series * 2**40, (series,)), 3),
@@ -286,7 +298,7 @@ def test_cut_numbers_are_refused(cut):
         decode_partials(MapResponse(headers), data, ())
 
 
-def test_series_that_is_not_there_is_refused():
+def test_out_of_range_series_index_is_rejected():
     partial = (RangePartial([()], SampleBlock(np.array([1]), np.array([1]), ()), 1),)
     headers, payload = encoded(partial)
 
@@ -294,9 +306,9 @@ def test_series_that_is_not_there_is_refused():
         decode_partials(MapResponse(headers), memoryview(b"".join(payload)), ())
 
 
-def test_question_survives_the_way():
-    question = question_about(QUERIES[2], forward=True, interval_ns=5, instant=True)
-    asked = leaf_desc_of(question)
-    told = msgspec.json.decode(msgspec.json.encode(asked), type=type(asked))
+def test_leaf_spec_round_trips_through_json():
+    spec = question_about(QUERIES[2], forward=True, interval_ns=5, instant=True)
+    desc = leaf_desc_of(spec)
+    decoded = msgspec.json.decode(msgspec.json.encode(desc), type=type(desc))
 
-    assert leaf_spec_of(told) == question
+    assert leaf_spec_of(decoded) == spec

@@ -25,13 +25,13 @@ COUNT = 'sum by (app) (count_over_time({app=~".+"}[60s]))'
 
 
 def missed_by(number, row):
-    """Whether an ingester was away when a row came: no row is missed by two."""
+    """Return whether an ingester missed a row; no row is missed by two ingesters."""
     return row % 7 == number
 
 
 @contextlib.asynccontextmanager
 async def flushed(folder, rows):
-    """Yield a bucket of three ingesters, each of which missed some of the rows."""
+    """Yield a reader of the packs of three ingesters that each missed some rows."""
     store, clock = MemoryStore(), ManualClock()
     for number, name in enumerate(NAMES):
         own = folder / name
@@ -45,10 +45,10 @@ async def flushed(folder, rows):
             metrics=IngesterMetrics(CollectorRegistry()),
         )
         await ingester.start()
-        held = [row for n, row in enumerate(rows) if not missed_by(number, n)]
-        # Packs of replicas begin and end at different entries too.
-        cut = len(held) // (number + 2)
-        for part in (held[:cut], held[cut:]):
+        received = [row for n, row in enumerate(rows) if not missed_by(number, n)]
+        # The replicas' packs also have different boundaries.
+        cut = len(received) // (number + 2)
+        for part in (received[:cut], received[cut:]):
             metadata = {"user": [line[-1] for _, _, line in part]}
             await ingester.push("t", batch_of(part, metadata=metadata))
             await ingester.flush()
@@ -58,8 +58,8 @@ async def flushed(folder, rows):
     reader.close()
 
 
-def made(count):
-    """Entries of some streams; two of one time differ in their line."""
+def make_rows(count):
+    """Return entries of three streams; those with equal timestamps differ in line."""
     return [
         ({"app": f"app{n % 3}"}, (n // 6 + 1) * S, f"line {n} of {n % 5}")
         for n in range(count)
@@ -68,9 +68,9 @@ def made(count):
 
 @pytest.mark.parametrize("text", ['{app=~".+"}', '{app="app1"}', COUNT])
 async def test_replicas_that_missed_pushes_are_read_as_their_union(tmp_path, text):
-    rows = made(700)
-    question = QuerySpec(text, 0, 600 * S, 60 * S, 10_000, forward=False)
-    plan = question.plan(parse(text))
+    rows = make_rows(700)
+    query = QuerySpec(text, 0, 600 * S, 60 * S, 10_000, forward=False)
+    plan = query.plan(parse(text))
     leaf = plan.leaves[0]
     async with flushed(tmp_path, rows) as reader:
         found = await reader.select("t", leaf.scan)

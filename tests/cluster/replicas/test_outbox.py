@@ -1,4 +1,4 @@
-"""An outbox: bounded, and nobody waits at it for ever."""
+"""The outbox is bounded, and no producer blocks on it forever."""
 
 import asyncio
 import threading
@@ -33,31 +33,31 @@ async def ended(thread):
     await asyncio.to_thread(thread.join)
 
 
-async def test_who_makes_messages_waits_until_they_are_sent():
-    """Of three messages the second is only made room for by taking the first."""
+async def test_producer_blocks_until_messages_are_sent():
+    """There is room for the second of three messages only after the first is sent."""
     outbox = outbox_of()
-    taken = []
+    queued = []
 
-    def make():
+    def produce():
         for number in range(3):
             outbox.take(PARTIAL)
-            taken.append(number)
+            queued.append(number)
 
-    thread = threading.Thread(target=make)
+    thread = threading.Thread(target=produce)
     thread.start()
     found = []
     for number in range(3):
         found.append(await outbox.next())
-        assert len(taken) <= number + 2
+        assert len(queued) <= number + 2
     await ended(thread)
 
-    told = [decode_message(message, MapResponse)[0] for message in found]
-    assert [len(each.partials) for each in told] == [1, 1, 1]
-    assert taken == [0, 1, 2]
+    decoded = [decode_message(message, MapResponse)[0] for message in found]
+    assert [len(each.partials) for each in decoded] == [1, 1, 1]
+    assert queued == [0, 1, 2]
 
 
-async def test_reader_that_takes_nothing_is_given_up():
-    """A thread does not wait for ever for a process that hangs."""
+async def test_stalled_reader_raises_in_the_producer():
+    """A thread must not wait forever for a process that hangs."""
     outbox = outbox_of(stalled_s=0.001)
     await asyncio.to_thread(outbox.take, PARTIAL)
 
@@ -65,8 +65,8 @@ async def test_reader_that_takes_nothing_is_given_up():
         await asyncio.to_thread(outbox.take, PARTIAL)
 
 
-async def test_nobody_waits_at_an_outbox_that_is_closed():
-    """The call ended: its threads end, though nothing is taken any more."""
+async def test_closing_the_outbox_unblocks_producers():
+    """After the call has ended, its threads exit although nothing is read."""
     outbox = outbox_of()
     await asyncio.to_thread(outbox.take, PARTIAL)
     thread = threading.Thread(target=outbox.take, args=(PARTIAL,))
@@ -78,8 +78,8 @@ async def test_nobody_waits_at_an_outbox_that_is_closed():
     assert not thread.is_alive()
 
 
-async def test_nobody_waits_on_the_loop_that_sends():
-    """It could never send then."""
+async def test_producer_on_the_event_loop_does_not_block():
+    """If it blocked, the loop could never send the messages."""
     outbox = outbox_of()
 
     outbox.take(PARTIAL)
@@ -90,13 +90,13 @@ async def test_nobody_waits_on_the_loop_that_sends():
 
 
 class FullLeaves:
-    """Leaves that come to more than waits to be sent."""
+    """Leaves that produce more results than the outbox can buffer."""
 
     def __init__(self):
         self.error = None
         self.ended = asyncio.Event()
 
-    async def run(self, _units, _question, take, **_):
+    async def run(self, _fragments, _spec, take, **_):
         loop = asyncio.get_running_loop()
         many = LogPartial(batch_of([({"app": "a"}, 1, "x" * MESSAGE_BYTES)]), 1)
 
@@ -115,27 +115,27 @@ def reads_of(ingester, leaves):
     return ReadCalls(ingester, leaves=leaves)
 
 
-async def test_work_for_a_reader_that_went_away_ends():
-    """Its thread waits for nobody any more."""
+async def test_work_ends_when_the_reader_disconnects():
+    """The producer thread must not stay blocked."""
     ingester, leaves = FakeIngester(), FullLeaves()
     await ingester.push("t", batch_of(ROWS))
     reads = reads_of(ingester, leaves)
     streams = batch_of(ROWS).streams
     session = reads.open(Session("t", None, [], streams))
-    share = wire.ScopeDesc([(0, 60)])
-    question = leaf_desc_of(question_about('{app="a"}'))
-    asked = wire.MapRequest("t", session, [], share, question)
-    answer = reads.map(asked, b"\xc0")
+    scope = wire.ScopeDesc([(0, 60)])
+    leaf = leaf_desc_of(question_about('{app="a"}'))
+    request = wire.MapRequest("t", session, [], scope, leaf)
+    stream = reads.map(request, b"\xc0")
 
-    await anext(answer)
-    await answer.aclose()
+    await anext(stream)
+    await stream.aclose()
 
     await leaves.ended.wait()
     assert leaves.error is None
 
 
 async def test_a_call_that_waits_for_admission_sends_heartbeats():
-    """Else a busy ingester would be taken for a lost one."""
+    """Otherwise the caller would consider a busy ingester lost."""
     slots = FairSemaphore(1)
 
     async with slots.slot("t"):

@@ -1,10 +1,10 @@
-"""What is remembered of replicas is bounded, and forgotten in time."""
+"""The list of suspect replicas is bounded, and its entries expire."""
 
 from loki_py.cluster.replicas.source import SUSPECT_NS, Suspects
 
 
-def test_suspects_are_forgotten_in_time():
-    """Whether anybody asks for them, or further ones come."""
+def test_suspects_expire():
+    """They are removed both on lookup and when other suspects are added."""
     suspects = Suspects()
     suspects.add("a", 0)
     suspects.add("b", SUSPECT_NS - 1)

@@ -1,4 +1,4 @@
-"""Replicas behind gRPC: equal ones share the work, others are compared."""
+"""Replicas over gRPC: equal ones share the work, differing ones are compared."""
 
 import asyncio
 import contextlib
@@ -36,8 +36,8 @@ QUERIES = [
 ]
 
 
-class Holder(FakeIngester):
-    """Holds one batch, and tells its cells."""
+class OneBatchIngester(FakeIngester):
+    """Holds one batch and returns its range digests."""
 
     def __init__(self, rows):
         super().__init__()
@@ -45,25 +45,27 @@ class Holder(FakeIngester):
 
     async def select(self, tenant, scan):
         self.batches = [(tenant, batch_of(self.rows))]
-        units = (await FakeIngester.select(self, tenant, scan)).fragments
-        if not units:
+        fragments = (await FakeIngester.select(self, tenant, scan)).fragments
+        if not fragments:
             return Selection([], range_digests=lambda _: NO_DIGESTS)
-        batch = concat([unit.batch for unit in units])
-        cells = range_digests_of(batch)
-        units = [BatchFragment(batch)]
-        return Selection(units, streams=batch.streams, range_digests=lambda _: cells)
+        batch = concat([fragment.batch for fragment in fragments])
+        digests = range_digests_of(batch)
+        fragments = [BatchFragment(batch)]
+        return Selection(
+            fragments, streams=batch.streams, range_digests=lambda _: digests
+        )
 
 
 @contextlib.asynccontextmanager
-async def cluster(*held):
+async def cluster(*replica_rows):
     """Yield a source over ingesters that hold these rows."""
-    holders = [Holder(rows) for rows in held]
-    instances = joined(len(held))
+    ingesters = [OneBatchIngester(rows) for rows in replica_rows]
+    instances = joined(len(replica_rows))
     names = [instance.instance_id for instance in instances]
     async with contextlib.AsyncExitStack() as stack:
         clients = {
-            name: (await stack.enter_async_context(served(holder, name=name)))[0]
-            for name, holder in zip(names, holders, strict=True)
+            name: (await stack.enter_async_context(served(ingester, name=name)))[0]
+            for name, ingester in zip(names, ingesters, strict=True)
         }
 
         class Ring:
@@ -79,22 +81,22 @@ async def cluster(*held):
         )
 
 
-async def answer_of(source, text):
+async def result_of(source, text):
     """Return the result of a query and what it cost."""
-    question = QuerySpec(text, 0, 200 * S, 10 * S, 11, forward=False)
-    plan = question.plan(parse(text))
+    query = QuerySpec(text, 0, 200 * S, 10 * S, 11, forward=False)
+    plan = query.plan(parse(text))
     leaf = plan.leaves[0]
     stops_early = isinstance(plan, LogPlan)
-    asked = LeafSpec(question, 0)
+    spec = LeafSpec(query, 0)
     found = await source.select("t", leaf.scan)
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
-    how = {
+    options = {
         "stops_early": stops_early,
-        "spec": asked,
+        "spec": spec,
         "threads": executor.threads_of("t"),
     }
     outcome = await asyncio.to_thread(
-        run_leaf, found.fragments, leaf.scan, leaf.evaluator, **how
+        run_leaf, found.fragments, leaf.scan, leaf.evaluator, **options
     )
     await asyncio.to_thread(executor.close)
     data = plan.finish().data
@@ -105,26 +107,26 @@ async def answer_of(source, text):
 
 async def expected(text):
     async with cluster(ROWS) as source:
-        return (await answer_of(source, text))[0]
+        return (await result_of(source, text))[0]
 
 
 @pytest.mark.parametrize("text", QUERIES)
-async def test_equal_replicas_are_answered_for_by_one(text):
+async def test_equal_replicas_are_read_only_once(text):
     """No entry is read twice."""
     async with cluster(ROWS, ROWS, ROWS) as source:
-        answer, outcome = await answer_of(source, text)
+        result, outcome = await result_of(source, text)
 
-    assert answer == await expected(text)
+    assert result == await expected(text)
     assert outcome.stats.head_rows <= len(ROWS)
 
 
 @pytest.mark.parametrize("text", QUERIES)
 @pytest.mark.parametrize("lost", [0, 1, 2])
-async def test_replicas_that_differ_are_put_together(text, lost):
-    """What one of them missed is found with the others, each line once."""
-    held = [ROWS, ROWS, ROWS]
-    held[lost] = ROWS[:300] + ROWS[390:]
-    async with cluster(*held) as source:
-        answer, _ = await answer_of(source, text)
+async def test_differing_replicas_are_merged(text, lost):
+    """Entries that one replica missed are read from the others, each exactly once."""
+    replica_rows = [ROWS, ROWS, ROWS]
+    replica_rows[lost] = ROWS[:300] + ROWS[390:]
+    async with cluster(*replica_rows) as source:
+        result, _ = await result_of(source, text)
 
-    assert answer == await expected(text)
+    assert result == await expected(text)

@@ -1,4 +1,4 @@
-"""Reads over replicas: whole with one lost, an error with two, never a hole."""
+"""Replicated reads: complete with one replica lost, an error with two, never a gap."""
 
 import asyncio
 
@@ -23,12 +23,12 @@ APP = {"app": "a"}
 
 
 class Cluster:
-    """Instances, those of them that are asked, and a source over them."""
+    """Instances, of which `missing` are unreachable, and a source over them."""
 
     def __init__(self, count=3, *, missing=0):
         self.ingesters = [FakeIngester(f"{n}/head") for n in range(count)]
         self.instances = joined(count)
-        self._asked = count - missing
+        self._reachable = count - missing
         self.source = ReplicatedSource(
             self,
             lambda i: self.ingesters[self.instances.index(i)],
@@ -39,23 +39,24 @@ class Cluster:
 
     def read_set(self):
         return ReadSet(
-            tuple(self.instances[: self._asked]), tuple(self.instances[self._asked :])
+            tuple(self.instances[: self._reachable]),
+            tuple(self.instances[self._reachable :]),
         )
 
-    async def hold(self, batch):
+    async def push_to_all(self, batch):
         for ingester in self.ingesters:
             await ingester.push("t", batch)
 
 
 async def test_entry_of_three_replicas_is_read_once():
     cluster = Cluster()
-    await cluster.hold(batch_of([(APP, 1, "a"), (APP, 2, "b")]))
+    await cluster.push_to_all(batch_of([(APP, 1, "a"), (APP, 2, "b")]))
     found = await cluster.source.select("t", SCAN)
 
     assert sum(map(len, batches_of(found.fragments, SCAN))) == 2
 
 
-async def test_one_instance_that_fails_is_no_error():
+async def test_read_succeeds_if_one_instance_fails():
     cluster = Cluster()
     cluster.ingesters[0].error = DOWN
     await cluster.ingesters[1].push("t", batch_of([(APP, 1, "a")]))
@@ -65,7 +66,7 @@ async def test_one_instance_that_fails_is_no_error():
 
 async def test_one_instance_that_hangs_is_not_waited_for():
     cluster = Cluster()
-    await cluster.hold(batch_of([(APP, 1, "a")]))
+    await cluster.push_to_all(batch_of([(APP, 1, "a")]))
     cluster.ingesters[2].hangs = True
 
     async with asyncio.timeout(1):
@@ -75,8 +76,8 @@ async def test_one_instance_that_hangs_is_not_waited_for():
 
 
 @pytest.mark.parametrize("lost", [(0, 1), (0, 2), (1, 2)])
-async def test_two_lost_are_an_error_that_names_them(lost):
-    """What could be missing is never left out silently."""
+async def test_two_lost_instances_are_named_in_the_error(lost):
+    """A possibly incomplete result is never returned silently."""
     cluster = Cluster()
     for number in lost:
         cluster.ingesters[number].error = DOWN
@@ -86,7 +87,7 @@ async def test_two_lost_are_an_error_that_names_them(lost):
     assert all(f"ingester-{number}" in str(raised.value) for number in lost)
 
 
-async def test_one_missing_in_the_ring_and_one_failing_are_two_lost():
+async def test_missing_and_failing_instances_both_count_as_lost():
     cluster = Cluster(missing=1)
     cluster.ingesters[0].error = DOWN
 
@@ -94,17 +95,17 @@ async def test_one_missing_in_the_ring_and_one_failing_are_two_lost():
         await cluster.source.series("t", (), start_ns=0, end_ns=1)
 
 
-async def test_suspect_is_left_out_where_the_read_is_whole_without_it():
+async def test_suspect_is_skipped_if_the_read_is_complete_without_it():
     cluster = Cluster()
-    await cluster.hold(batch_of([(APP, 1, "a")]))
+    await cluster.push_to_all(batch_of([(APP, 1, "a")]))
     cluster.source.suspect("ingester-1")
     cluster.ingesters[1].error = AssertionError("asked")
 
     assert len((await cluster.source.select("t", SCAN)).fragments) == 2
 
 
-async def test_suspect_is_asked_where_the_read_is_not_whole_without_it():
-    """Being suspected costs no answer that could be had."""
+async def test_suspect_is_queried_if_the_read_needs_it():
+    """Suspecting an instance must not fail a read that could succeed."""
     cluster = Cluster()
     await cluster.ingesters[1].push("t", batch_of([(APP, 1, "a")]))
     cluster.source.suspect("ingester-1")
@@ -115,8 +116,8 @@ async def test_suspect_is_asked_where_the_read_is_not_whole_without_it():
     assert sum(map(len, batches_of(found.fragments, SCAN))) == 1
 
 
-async def test_refused_question_is_refused():
-    """What is wrong with the question is told, not retried elsewhere."""
+async def test_validation_error_is_raised_to_the_caller():
+    """An invalid query is reported, not retried on another instance."""
     cluster = Cluster()
     for ingester in cluster.ingesters:
         ingester.error = ValidationFailed("bad question")
@@ -140,8 +141,8 @@ async def test_packs_that_one_ingester_covers_are_not_read_again():
     assert all(key.startswith("pack-") for key in found.packs_covered)
 
 
-async def test_what_an_ingester_lost_is_told_with_its_name():
-    """Others may have it, but nobody can know."""
+async def test_missing_data_warning_names_the_ingester():
+    """Other replicas may have the data, but that cannot be verified."""
     cluster = Cluster(1)
     cluster.ingesters[0].missing = ("block 7 is set aside",)
 
@@ -150,7 +151,7 @@ async def test_what_an_ingester_lost_is_told_with_its_name():
     assert found.missing == ("ingester ingester-0: block 7 is set aside",)
 
 
-async def test_what_replicas_passed_over_is_counted_once():
+async def test_chunks_skipped_by_all_replicas_are_counted_once():
     cluster = Cluster()
     for ingester in cluster.ingesters:
         ingester.skipped = Skipped(outside_time=6, other_streams=2)
@@ -159,8 +160,8 @@ async def test_what_replicas_passed_over_is_counted_once():
     assert found.skipped == Skipped(outside_time=6, other_streams=2)
 
 
-async def test_chunks_that_an_equal_replica_answers_for_are_counted():
-    """One of three that hold the same is read: two chunks of each other one are not."""
+async def test_chunks_of_unread_equal_replicas_count_as_skipped():
+    """One of the equal replicas is read; the two chunks of each other are skipped."""
     cluster = Cluster()
     batch = batch_of([(APP, 1, "a"), ({"app": "b"}, 2, "b")])
     for ingester in cluster.ingesters:

@@ -1,4 +1,4 @@
-"""Reads for other processes: those of one tenant leave threads and turns to others."""
+"""Remote reads of one tenant leave threads and scheduler slots for other tenants."""
 
 import asyncio
 import threading
@@ -22,7 +22,7 @@ BATCH = EntryBatch(STREAMS, np.zeros(1, np.uint32), np.zeros(1, np.int64), LINE)
 
 @dataclass(frozen=True, slots=True)
 class Slow(BatchFragment):
-    """Is read once it may be."""
+    """A fragment whose read blocks until `may_end` is set."""
 
     may_end: threading.Event = field(default_factory=threading.Event)
 
@@ -40,16 +40,18 @@ async def test_reads_of_one_tenant_do_not_hold_up_another():
     calls = ReadCalls(None, leaves=NoLeaves())
     slow = Slow(BATCH)
 
-    async def ask(tenant, unit):
-        session = calls.open(Session(tenant, Scan((), 0, 9), [unit], STREAMS))
-        asked = wire.DigestsRequest(tenant, session, 0)
-        told, _ = decode_message(await calls.digests(asked, None), wire.DigestsResponse)
-        return told.rows
+    async def count_rows(tenant, fragment):
+        session = calls.open(Session(tenant, Scan((), 0, 9), [fragment], STREAMS))
+        request = wire.DigestsRequest(tenant, session, 0)
+        response, _ = decode_message(
+            await calls.digests(request, None), wire.DigestsResponse
+        )
+        return response.rows
 
-    many = [asyncio.create_task(ask("a", slow)) for _ in range(2 * READS_MAX)]
+    many = [asyncio.create_task(count_rows("a", slow)) for _ in range(2 * READS_MAX)]
     await asyncio.sleep(0)
 
-    assert await asyncio.wait_for(ask("b", BatchFragment(BATCH)), 10) == 1
+    assert await asyncio.wait_for(count_rows("b", BatchFragment(BATCH)), 10) == 1
     assert not any(task.done() for task in many)
     slow.may_end.set()
     assert await asyncio.gather(*many) == [1] * len(many)

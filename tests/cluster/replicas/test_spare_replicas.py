@@ -1,4 +1,4 @@
-"""Replicas that are not needed are not asked, until one that is fails or is slow."""
+"""Spare replicas are queried only if another replica fails or is slow."""
 
 import asyncio
 
@@ -16,57 +16,59 @@ from loki_py.scan.spec import Scan
 SCAN = Scan((Matcher("app", MatchType.REGEXP, ".+"),), 0, 1_000)
 
 
-class Asked:
-    """Instances of a ring that note who is asked."""
+class RecordingRing:
+    """A ring that records which instances are queried."""
 
     def __init__(self, count, *, missing=0, own=None):
         self.ingesters = {i.instance_id: FakeIngester() for i in joined(count)}
         self._instances = joined(count)
         self._missing = missing
-        self.asked = []
+        self.queried = []
         self.own_id = "" if own is None else self._instances[own].instance_id
         options = {"replication_factor": 3, "zone_aware": False, "own_id": self.own_id}
         self.source = ReplicatedSource(self, self._client_of, SystemClock(), **options)
 
     def read_set(self):
-        here = len(self._instances) - self._missing
-        return ReadSet(tuple(self._instances[:here]), tuple(self._instances[here:]))
+        reachable = len(self._instances) - self._missing
+        return ReadSet(
+            tuple(self._instances[:reachable]), tuple(self._instances[reachable:])
+        )
 
     def _client_of(self, instance):
-        self.asked.append(instance.instance_id)
+        self.queried.append(instance.instance_id)
         return self.ingesters[instance.instance_id]
 
     async def select(self):
-        self.asked.clear()
+        self.queried.clear()
         await self.source.select("t", SCAN)
-        return sorted(self.asked)
+        return sorted(self.queried)
 
 
-async def test_one_of_three_is_spared_in_turns():
-    ring = Asked(3)
+async def test_spare_replica_rotates():
+    ring = RecordingRing(3)
     pairs = {tuple(await ring.select()) for _ in range(3)}
 
     assert {len(pair) for pair in pairs} == {2}
     assert len(pairs) == 3
 
 
-async def test_own_ingester_is_never_spared():
-    ring = Asked(3, own=1)
+async def test_own_ingester_is_never_the_spare():
+    ring = RecordingRing(3, own=1)
     pairs = {tuple(await ring.select()) for _ in range(6)}
 
     assert len(pairs) == 2
     assert all(len(pair) == 2 and ring.own_id in pair for pair in pairs)
 
 
-async def test_nobody_is_spared_where_one_is_missing():
-    ring = Asked(3, missing=1)
+async def test_there_is_no_spare_if_an_instance_is_missing():
+    ring = RecordingRing(3, missing=1)
 
     assert len(await ring.select()) == 2
 
 
 @pytest.mark.parametrize("trouble", ["fails", "hangs"])
-async def test_spared_one_is_asked_when_another_is_in_trouble(trouble):
-    ring = Asked(3)
+async def test_spare_is_queried_if_another_replica_fails_or_hangs(trouble):
+    ring = RecordingRing(3)
     for ingester in ring.ingesters.values():
         await ingester.push("t", batch_of([({"app": "a"}, 1, "a")]))
     first = next(iter(ring.ingesters.values()))
@@ -74,30 +76,30 @@ async def test_spared_one_is_asked_when_another_is_in_trouble(trouble):
     first.error = Unavailable("down") if trouble == "fails" else None
 
     async with asyncio.timeout(5):
-        asked = [len(await ring.select()) for _ in range(3)]
-    assert sorted(asked)[1:] == [3, 3]
+        queried = [len(await ring.select()) for _ in range(3)]
+    assert sorted(queried)[1:] == [3, 3]
 
 
-async def test_all_are_asked_while_they_hold_what_they_flushed():
-    """A pack that nobody told of would be read beside what it was made of."""
-    ring = Asked(3)
+async def test_all_are_queried_while_they_retain_flushed_entries():
+    """A pack not reported as covered would be read in addition to its block files."""
+    ring = RecordingRing(3)
     names = list(ring.ingesters)
     for name, ingester in ring.ingesters.items():
         await ingester.push("t", batch_of([({"app": "a"}, 1, "a")]))
         ingester.packs_covered = frozenset({f"packs/{name}"})
     found = await ring.source.select("t", SCAN)
-    asked = await ring.select()
+    queried = await ring.select()
     for ingester in ring.ingesters.values():
         ingester.packs_covered = frozenset()
     later = [len(await ring.select()) for _ in range(2)]
 
     assert found.packs_covered == {f"packs/{name}" for name in names}
-    assert asked == sorted(names)
+    assert queried == sorted(names)
     assert later == [3, 2]
 
 
-async def test_one_that_hangs_is_not_waited_for_whatever_was_flushed():
-    ring = Asked(3)
+async def test_hanging_replica_is_not_awaited_even_if_packs_are_covered():
+    ring = RecordingRing(3)
     for ingester in ring.ingesters.values():
         ingester.packs_covered = frozenset({"packs/1"})
     next(iter(ring.ingesters.values())).hangs = True

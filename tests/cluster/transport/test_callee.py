@@ -41,7 +41,7 @@ CALLS = {
 }
 
 
-async def test_pushes_say_how_they_are_replicated():
+async def test_pushes_carry_their_placement():
     callee = Callee()
     async with served(FakeIngester(), callee=callee, **ENTRY) as (client, _):
         await CALLS["push"](client)
@@ -90,7 +90,7 @@ async def test_caller_with_a_current_ring_reads():
 
 
 async def test_earlier_release_serves_only_calls_that_were_meant_for_one(monkeypatch):
-    """It checks nothing, so it must not answer at the address of a newer process."""
+    """It does not check identity, so it must reject calls for a newer process."""
     earlier = SimpleNamespace(**vars(names) | {"CALLS_VERSION": 1})
     monkeypatch.setattr(grpc_server, "names", earlier)
 

@@ -1,4 +1,4 @@
-"""An ingester over gRPC answers as the ingester itself does, or says why not."""
+"""An ingester behaves the same over gRPC as locally, or the call reports why not."""
 
 import asyncio
 import contextlib
@@ -57,7 +57,7 @@ def scan_of(*, columns=None, literals=(), matchers=EVERY_APP):
 
 
 async def test_pushed_batch_arrives_as_it_was_sent():
-    """Streams, times, lines and metadata are the same; unused streams stay here."""
+    """Streams, timestamps, lines and metadata are the same."""
     ingester = FakeIngester()
     sent = batch_of(
         [(A, 1, "one"), (B, 2, "zwei ü\n"), (A, 3, "")],
@@ -72,39 +72,39 @@ async def test_pushed_batch_arrives_as_it_was_sent():
 
 
 async def test_refusals_come_back_at_the_positions_of_the_push():
-    """A stream that was refused is told by its place in the sender's batch."""
+    """A rejected stream is identified by its index in the sender's batch."""
     ingester = FakeIngester()
     ingester.answer = PushResult(
         {0: LimitExceeded("too fast")}, [Discard("rate_limited", 2, 20, 0)]
     )
     rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
     async with served(ingester) as (client, _):
-        answer = await client.push("t", rows)
+        response = await client.push("t", rows)
 
-    assert list(answer.rejected) == [1]
-    assert isinstance(answer.rejected[1], LimitExceeded)
-    assert answer.rejected[1].status == 429
-    assert answer.discards == [Discard("rate_limited", 2, 20, 1)]
+    assert list(response.rejected) == [1]
+    assert isinstance(response.rejected[1], LimitExceeded)
+    assert response.rejected[1].status == 429
+    assert response.discards == [Discard("rate_limited", 2, 20, 1)]
 
 
 async def test_chunks_of_a_leaving_ingester_arrive_like_a_push():
-    """Refusals come back at the positions of the sender here too."""
+    """Here too, rejections use the indices of the sender's batch."""
     ingester = FakeIngester()
     ingester.answer = PushResult({0: LimitExceeded("too many streams")})
     rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
     async with served(ingester) as (client, _):
-        answer = await client.take_over("t", rows)
+        response = await client.take_over("t", rows)
 
-    assert list(answer.rejected) == [1]
-    assert isinstance(answer.rejected[1], LimitExceeded)
+    assert list(response.rejected) == [1]
+    assert isinstance(response.rejected[1], LimitExceeded)
     assert [(t, rows_of(batch)) for t, batch in ingester.taken_over] == [
         ("t", rows_of(rows))
     ]
 
 
 @pytest.mark.parametrize("error", [ValidationFailed("no"), NotReady("leaving")])
-async def test_errors_of_the_ingester_are_raised_here(error):
-    """The class, the text and the status are those of the other process."""
+async def test_errors_of_the_ingester_are_raised_in_the_client(error):
+    """Their class, message and status are preserved."""
     ingester = FakeIngester()
     ingester.error = error
     async with served(ingester) as (client, _):
@@ -114,8 +114,8 @@ async def test_errors_of_the_ingester_are_raised_here(error):
     assert raised.value.status == error.status
 
 
-async def test_errors_that_are_none_of_ours_are_not_told():
-    """What broke inside stays in the log of where it broke."""
+async def test_unexpected_error_is_reported_as_internal_error():
+    """Its details appear only in the server's log."""
     ingester = FakeIngester()
     ingester.error = ZeroDivisionError("secret")
     async with served(ingester) as (client, _):
@@ -125,8 +125,8 @@ async def test_errors_that_are_none_of_ours_are_not_told():
     assert "secret" not in str(raised.value)
 
 
-async def test_ingester_that_is_slow_to_say_hello_is_reached():
-    """Who just started is busy: calls wait for it instead of failing at once."""
+async def test_ingester_with_a_slow_handshake_is_reached():
+    """A process that has just started is busy, so calls wait instead of failing."""
     ingester = FakeIngester()
     async with served(ingester) as (_, server):
         wire = Wire(server.port)
@@ -150,8 +150,8 @@ async def test_ingester_that_is_slow_to_say_hello_is_reached():
     assert len(ingester.batches) == 1
 
 
-async def test_selection_is_read_unit_by_unit():
-    """Units there are units here: the same rows, bounds, origins and packs."""
+async def test_selection_is_read_fragment_by_fragment():
+    """Remote fragments have the same rows, time bounds, origins and covered packs."""
     ingester = FakeIngester()
     ingester.packs_covered = frozenset({"t/packs/1"})
     for start in (0, 100):
@@ -166,8 +166,11 @@ async def test_selection_is_read_unit_by_unit():
 
     assert rows == ingester.held("t")
     assert found.packs_covered == {"t/packs/1"}
-    assert [unit.origin for unit in found.fragments] == ["i-1/head/0", "i-1/head/1"]
-    assert [(unit.min_ns, unit.max_ns) for unit in found.fragments] == [
+    assert [fragment.origin for fragment in found.fragments] == [
+        "i-1/head/0",
+        "i-1/head/1",
+    ]
+    assert [(fragment.min_ns, fragment.max_ns) for fragment in found.fragments] == [
         (1, 2),
         (101, 102),
     ]
@@ -176,8 +179,8 @@ async def test_selection_is_read_unit_by_unit():
 
 
 @pytest.mark.parametrize("rows", [[], [(A, 1, "one")]])
-async def test_what_an_ingester_passed_over_is_told_over_the_wire(rows):
-    """With units to read, and without."""
+async def test_skipped_counts_reach_the_client(rows):
+    """With and without fragments to read."""
     ingester = FakeIngester()
     ingester.skipped = Skipped(outside_time=3, other_streams=4)
     if rows:
@@ -188,15 +191,15 @@ async def test_what_an_ingester_passed_over_is_told_over_the_wire(rows):
     assert found.skipped == ingester.skipped
 
 
-def test_reasons_of_a_newer_peer_are_ignored():
-    told = {"other_streams": 2, "not_known_yet": 3}
+def test_unknown_skip_reasons_of_a_newer_peer_are_ignored():
+    counts = {"other_streams": 2, "not_known_yet": 3}
 
-    assert counts_of(Skipped, told) == Skipped(other_streams=2)
+    assert counts_of(Skipped, counts) == Skipped(other_streams=2)
 
 
 @pytest.mark.parametrize("rows", [[], [(A, 1, "one")]])
-async def test_what_an_ingester_lost_is_told_over_the_wire(rows):
-    """With units to read, and without."""
+async def test_missing_data_warnings_reach_the_client(rows):
+    """With and without fragments to read."""
     ingester = FakeIngester()
     ingester.missing = ("block 7 is set aside",)
     if rows:
@@ -208,8 +211,8 @@ async def test_what_an_ingester_lost_is_told_over_the_wire(rows):
     assert found.missing == ("block 7 is set aside",)
 
 
-async def test_unit_larger_than_a_message_is_read_whole():
-    """Rows come in pieces below the cap on messages."""
+async def test_fragment_larger_than_a_message_is_read_completely():
+    """Its rows arrive in batches below the message size limit."""
     ingester = FakeIngester()
     rows = [(A, n, f"{n:>100000}") for n in range(120)]
     await ingester.push("t", batch_of(rows))
@@ -221,7 +224,7 @@ async def test_unit_larger_than_a_message_is_read_whole():
 
 
 async def test_lines_without_a_wanted_literal_are_not_sent():
-    """Line filters are applied where the lines are."""
+    """Line filters are applied on the ingester."""
     ingester = FakeIngester()
     await ingester.push("t", batch_of([(A, 1, "a needle"), (A, 2, "hay")]))
     async with served(ingester) as (client, _):
@@ -245,8 +248,8 @@ async def test_columns_that_are_not_wanted_are_not_sent():
     assert batch.metadata == {}
 
 
-async def test_session_ends_when_nobody_holds_its_units():
-    """Memory there is free as soon as a query here is over."""
+async def test_session_ends_when_its_fragments_are_garbage_collected():
+    """The ingester frees the memory as soon as the query is over."""
     ingester = FakeIngester()
     await ingester.push("t", batch_of([(A, 1, "a")]))
     async with served(ingester) as (client, server):
@@ -255,12 +258,12 @@ async def test_session_ends_when_nobody_holds_its_units():
         del found
         gc.collect()
         async with asyncio.timeout(5):
-            while server.calls[0].sessions.size:  # noqa: ASYNC110  # nothing tells it
+            while server.calls[0].sessions.size:  # noqa: ASYNC110  # no event for it
                 await asyncio.sleep(0.001)
 
 
 async def test_session_of_another_tenant_is_refused():
-    """A session is read by the tenant who asked for it, whoever knows its name."""
+    """Only the tenant that opened a session may read it, even if others know its id."""
     ingester = FakeIngester()
     await ingester.push("t", batch_of([(A, 1, "a")]))
     async with served(ingester) as (client, _):
@@ -273,14 +276,14 @@ async def test_session_of_another_tenant_is_refused():
         del found
 
 
-async def test_tenant_that_can_be_none_is_refused():
+async def test_invalid_tenant_is_rejected():
     async with served(FakeIngester()) as (client, _):
         with pytest.raises(TenantInvalid):
             await client.push("../up", batch_of([(A, 1, "a")]))
 
 
-async def test_message_of_another_version_is_refused_with_a_clear_text():
-    """A newer peer learns why it is not understood."""
+async def test_message_of_another_version_is_rejected_with_a_clear_error():
+    """A newer peer learns why its message was rejected."""
     async with served(FakeIngester()) as (_, server):
         channel = grpc.aio.insecure_channel(f"127.0.0.1:{server.port}")
         call = channel.unary_unary(names.method_of("Push"))
@@ -295,7 +298,7 @@ async def test_message_of_another_version_is_refused_with_a_clear_text():
     assert UnknownVersion.__name__ in str(refused.value.trailing_metadata())
 
 
-async def test_ingester_that_hangs_is_given_up_at_the_deadline():
+async def test_call_to_a_hanging_ingester_times_out():
     """A call ends within its deadline, whatever the other side does."""
     ingester = FakeIngester()
     ingester.hangs = True
@@ -304,7 +307,7 @@ async def test_ingester_that_hangs_is_given_up_at_the_deadline():
             await client.push("t", batch_of([(A, 1, "a")]))
 
 
-async def test_instance_that_is_not_there_is_lost_at_once():
+async def test_unreachable_instance_is_lost_at_once():
     pool = IngesterPool(
         IngesterClientConfig(),
         network=TcpNetwork(),
@@ -318,8 +321,8 @@ async def test_instance_that_is_not_there_is_lost_at_once():
     await pool.stop()
 
 
-async def test_of_too_many_clients_the_longest_unused_are_closed(monkeypatch):
-    """What is called again meanwhile stays as it is."""
+async def test_full_pool_closes_the_least_recently_used_client(monkeypatch):
+    """A client that was used again in the meantime is retained."""
     monkeypatch.setattr(pool_module, "CLIENTS_MAX", 2)
     pool = IngesterPool(
         IngesterClientConfig(),
@@ -342,8 +345,8 @@ async def test_of_too_many_clients_the_longest_unused_are_closed(monkeypatch):
     await pool.stop()
 
 
-async def test_reading_from_an_instance_that_went_away_says_which_one():
-    """A query learns whom it lost, to ask again without it."""
+async def test_read_from_a_stopped_instance_names_it_in_the_error():
+    """The query needs the instance id to retry without that instance."""
     ingester = FakeIngester()
     await ingester.push("t", batch_of([(A, 1, "a")]))
     async with served(ingester) as (client, server):
@@ -370,8 +373,8 @@ async def test_series_and_flush_are_passed_on():
     assert ingester.flushed == 1
 
 
-async def test_flush_goes_on_when_its_caller_leaves():
-    """Its threads would, and a second flush of the same files could begin."""
+async def test_flush_continues_when_its_call_is_cancelled():
+    """Its threads would keep running, and a second flush of the files could start."""
     ingester, began, gate = FakeIngester(), asyncio.Event(), asyncio.Event()
     ended = asyncio.get_running_loop().create_future()
 
@@ -394,7 +397,7 @@ async def test_flush_goes_on_when_its_caller_leaves():
     assert await ended
 
 
-async def test_health_is_told():
+async def test_health_check_reports_serving():
     async with served(FakeIngester()) as (_, server):
         channel = grpc.aio.insecure_channel(f"127.0.0.1:{server.port}")
         check = channel.unary_unary("/grpc.health.v1.Health/Check")
@@ -404,7 +407,7 @@ async def test_health_is_told():
 
 
 async def test_tail_is_followed_over_the_wire():
-    """What comes there comes here, in order, with what was dropped."""
+    """Entries arrive in order, and dropped entries are reported."""
     ingester = FakeIngester()
     one, two = batch_of([(A, 1, "one")]), batch_of([(B, 2, "two"), (A, 3, "three")])
     async with served(ingester) as (client, _):
@@ -412,22 +415,22 @@ async def test_tail_is_followed_over_the_wire():
         await tail.begun()
         ingester.tails[0].bring(one, two)
         ingester.tails[0].bring(dropped=(one,), dropped_count=5)
-        came = [await tail.arrivals() for _ in range(4)]
+        arrivals = [await tail.arrivals() for _ in range(4)]
         tail.close()
         async with asyncio.timeout(5):
-            while not ingester.tails[0].closed:  # noqa: ASYNC110  # nothing tells it
+            while not ingester.tails[0].closed:  # noqa: ASYNC110  # no event for it
                 await asyncio.sleep(0.001)
 
     assert ingester.tails[0].asked == ("t", EVERY_APP)
-    assert [rows_of(b) for c in came[:2] for b in c.batches] == [
+    assert [rows_of(b) for c in arrivals[:2] for b in c.batches] == [
         rows_of(one),
         rows_of(two),
     ]
-    assert came[2].dropped_count == 5
-    assert rows_of(came[3].dropped[0]) == rows_of(one)
+    assert arrivals[2].dropped_count == 5
+    assert rows_of(arrivals[3].dropped[0]) == rows_of(one)
 
 
-async def test_tail_of_an_instance_that_went_away_is_lost():
+async def test_tail_of_a_stopped_instance_raises_instance_lost():
     ingester = FakeIngester()
     async with served(ingester) as (client, server):
         tail = client.tail("t", EVERY_APP)
@@ -439,7 +442,7 @@ async def test_tail_of_an_instance_that_went_away_is_lost():
 
 @pytest.fixture
 def tls_files(tmp_path):
-    """Return what makes TLS settings of both sides, with the names of tests."""
+    """Return TLS settings for a server, a trusted client and an untrusted client."""
     ours, theirs = Authority(tmp_path, "ours"), Authority(tmp_path, "theirs")
     server_cert, server_key = ours.issue("server")
     server = ServerTlsConfig(
@@ -463,7 +466,7 @@ def tls_files(tmp_path):
     return server, client_of(ours), client_of(theirs)
 
 
-async def test_peers_with_certificates_of_ours_are_served(tls_files):
+async def test_peers_with_a_trusted_certificate_are_served(tls_files):
     server_tls, known, _ = tls_files
     ingester = FakeIngester()
     async with served(ingester, client=known, tls=server_tls) as (client, _):
@@ -473,8 +476,8 @@ async def test_peers_with_certificates_of_ours_are_served(tls_files):
 
 
 @pytest.mark.parametrize("who", ["stranger", "nobody"])
-async def test_peers_without_one_are_not(tls_files, who):
-    """Mutual TLS: neither plain text nor a foreign certificate gets in."""
+async def test_peers_without_a_trusted_certificate_are_rejected(tls_files, who):
+    """Mutual TLS rejects both plaintext and certificates of another CA."""
     server_tls, _, stranger = tls_files
     client = stranger if who == "stranger" else None
     ingester = FakeIngester()
@@ -486,14 +489,14 @@ async def test_peers_without_one_are_not(tls_files, who):
 
 
 def trust_too(file, name):
-    """Add the authorities of another file beside it."""
+    """Append the CA certificates of a file in the same folder."""
     file.write_bytes(file.read_bytes() + file.with_name(name).read_bytes())
 
 
-async def test_peers_see_the_newest_certificates_of_both_sides(tls_files):
-    """Nobody has to restart for that; a pair that does not fit is not used."""
+async def test_rotated_certificates_are_picked_up_by_both_sides(tls_files):
+    """No restart is needed; a certificate that does not match its key is not used."""
     server_tls, known, stranger = tls_files
-    shown, strange = (each["grpc_client_config"] for each in (known, stranger))
+    trusted, untrusted = (each["grpc_client_config"] for each in (known, stranger))
     ingester, clock = FakeIngester(), ManualClock()
     settings = IngesterClientConfig.model_validate(known)
     async with served(ingester, tls=server_tls) as (_, server):
@@ -509,10 +512,10 @@ async def test_peers_see_the_newest_certificates_of_both_sides(tls_files):
         first = pool.client_of(instance)
         await first.push("t", batch_of([(A, 1, "a")]))
 
-        shutil.copy(strange["tls_cert_path"], shown["tls_cert_path"])
+        shutil.copy(untrusted["tls_cert_path"], trusted["tls_cert_path"])
         clock.advance(POLL_NS)
         assert pool.client_of(instance) is first
-        shutil.copy(strange["tls_key_path"], shown["tls_key_path"])
+        shutil.copy(untrusted["tls_key_path"], trusted["tls_key_path"])
         clock.advance(POLL_NS)
         with pytest.raises(InstanceLost):
             await pool.client_of(instance).push("t", batch_of([(A, 2, "b")]))
@@ -527,7 +530,7 @@ async def test_peers_see_the_newest_certificates_of_both_sides(tls_files):
 
 @contextlib.asynccontextmanager
 async def replaced(ingester):
-    """Yield the former client of an instance, and what closes its channel."""
+    """Yield a client of an instance, and a function that closes its channel."""
     async with served(ingester) as (_, server):
         pool = IngesterPool(
             IngesterClientConfig(),
@@ -549,8 +552,8 @@ async def replaced(ingester):
     ],
     ids=["push", "select", "series"],
 )
-async def test_client_of_a_process_that_was_replaced_is_a_lost_instance(ask):
-    """Who still holds it asks others, and is not told of an internal error."""
+async def test_client_of_a_replaced_process_raises_instance_lost(ask):
+    """A caller that still holds it must try other replicas, not fail internally."""
     async with replaced(FakeIngester()) as (client, close):
         await close()
 
@@ -558,8 +561,8 @@ async def test_client_of_a_process_that_was_replaced_is_a_lost_instance(ask):
             await ask(client)
 
 
-async def test_call_that_a_closed_connection_ends_is_a_lost_instance():
-    """It is not taken for a task that somebody cancelled."""
+async def test_call_ended_by_a_closed_connection_raises_instance_lost():
+    """It must not be mistaken for a cancelled task."""
     ingester = FakeIngester()
     ingester.hangs = True
     async with replaced(ingester) as (client, close):

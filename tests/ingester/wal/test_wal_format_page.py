@@ -1,4 +1,4 @@
-"""docs/formats/wal.md: the bytes printed there are those that we write and read."""
+"""The hex examples in docs/formats/wal.md match what we write and read."""
 
 import numpy as np
 import pyarrow as pa
@@ -28,8 +28,8 @@ def bytes_of(buffers):
     return b"".join(bytes(memoryview(buffer)) for buffer in buffers)
 
 
-def test_series_example_is_what_the_writer_makes():
-    """Up to Arrow's own metadata, whose bytes are pyarrow's to choose."""
+def test_series_example_matches_the_writer():
+    """Arrow's own metadata is not compared, because pyarrow chooses its bytes."""
     record = encode_series("acme", np.zeros(1, np.uint32), [API.text])
     example = hex_example("wal.md", "wal-series")
     head, message = record.payload
@@ -66,8 +66,8 @@ def test_entries_example_is_read():
     assert entries.line.to_pylist() == ["hi"]
 
 
-def test_entries_example_is_what_the_writer_makes():
-    """Up to Arrow's own metadata, whose bytes are pyarrow's to choose."""
+def test_entries_example_matches_the_writer():
+    """Arrow's own metadata is not compared, because pyarrow chooses its bytes."""
     batch = EntryBatch(
         (API,),
         np.array([0], np.uint32),

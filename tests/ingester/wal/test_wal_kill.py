@@ -19,7 +19,7 @@ WRITERS = 4
 
 
 def line_of(name):
-    """Return a line that its name determines, of up to 20,000 bytes."""
+    """Return a line of up to 20,000 bytes that is derived from its name."""
     return f"{name} " + name * (sum(name.encode()) * 7919 % 20_000 // len(name))
 
 

@@ -1,4 +1,4 @@
-"""The log: what was acknowledged is on disk, what failed never is."""
+"""The WAL: acknowledged appends are on disk, and failed ones never are."""
 
 import asyncio
 import errno
@@ -41,7 +41,7 @@ class Clock:
 
 
 class LogBench:
-    """A log on a fake disk, with the words in which the tests speak."""
+    """A log on a fake disk, with helpers for the tests."""
 
     def __init__(self, folder, **settings):
         self.folder = folder
@@ -58,7 +58,7 @@ class LogBench:
         return self.log.append([record_of(line)], segment=self.log.segment)
 
     async def append_while_syncing(self, *lines):
-        """Append lines that queue up behind a sync of `first`; return all."""
+        """Append lines that queue up during the sync of `first`; return all appends."""
         self.disk.gate.clear()
         self.disk.sync_began.clear()
         appends = [self.append("first")]
@@ -93,7 +93,7 @@ async def test_nothing_is_acknowledged_before_its_sync(bench):
     await append
 
 
-async def test_one_sync_serves_all_that_wait(bench):
+async def test_one_sync_covers_all_waiting_appends(bench):
     await bench.append("opens the segment")
     before = bench.disk.syncs
     appends = await bench.append_while_syncing(*map(str, range(100)))
@@ -137,7 +137,7 @@ async def test_after_a_failure_the_segment_is_never_used_again(bench):
     assert bench.log.stats.segments_abandoned == 1
 
 
-async def test_append_for_a_segment_that_was_given_up_fails(bench):
+async def test_append_to_an_abandoned_segment_fails(bench):
     """Refs chosen for the old segment mean nothing in the new one."""
     stale = bench.log.segment
     bench.disk.sync_error = IO_ERROR
@@ -169,7 +169,7 @@ async def test_short_writes_are_continued(bench):
     assert lines_on_disk(bench.folder) == {1: ["x" * 1000]}
 
 
-async def test_disk_that_takes_nothing_fails_instead_of_hanging(bench):
+async def test_disk_that_writes_zero_bytes_fails_instead_of_hanging(bench):
     await bench.append("kept")
     bench.disk.taken_max = 0
     with pytest.raises(DurabilityFailed, match=r"took 0 of \d+ bytes"):
@@ -191,14 +191,14 @@ async def test_full_disk_leaves_no_file_behind_and_recovers(bench):
     assert lines_on_disk(bench.folder) == {4: ["kept"]}
 
 
-async def test_failed_disk_is_left_alone_for_a_while(bench):
-    """Each failure doubles the time in which pushes are refused untried."""
+async def test_failed_disk_is_retried_with_backoff(bench):
+    """Each failure doubles the time in which pushes are rejected without a write."""
     bench.disk.fill_up()
     with pytest.raises(DurabilityFailed):
         await bench.append("lost")
     writes = bench.disk.writes
-    for rest_ns in (RETRY_NS_MIN, 2 * RETRY_NS_MIN):
-        bench.clock.now_ns += rest_ns - 1
+    for backoff_ns in (RETRY_NS_MIN, 2 * RETRY_NS_MIN):
+        bench.clock.now_ns += backoff_ns - 1
         with pytest.raises(DurabilityFailed, match="No space left"):
             bench.log.check()
         with pytest.raises(DurabilityFailed, match="No space left"):
@@ -213,7 +213,7 @@ async def test_failed_disk_is_left_alone_for_a_while(bench):
         writes += 1
 
 
-async def test_rotate_divides_what_was_called_before_from_what_after(bench):
+async def test_rotate_separates_earlier_appends_from_later_ones(bench):
     appends = await bench.append_while_syncing("before")
     [first] = bench.log.rotate()
     appends.append(bench.append("between"))
@@ -232,7 +232,7 @@ async def test_rotate_divides_what_was_called_before_from_what_after(bench):
     assert ends[:2] == [first, second]
 
 
-async def test_failure_in_an_old_segment_spares_the_new_one(bench):
+async def test_failure_in_an_old_segment_also_fails_queued_appends(bench):
     await bench.append("kept")
     failing = await bench.append_while_syncing("same segment")
     bench.log.rotate()
@@ -242,13 +242,13 @@ async def test_failure_in_an_old_segment_spares_the_new_one(bench):
     outcomes = await asyncio.gather(*failing, return_exceptions=True)
     assert [type(outcome) for outcome in outcomes] == [DurabilityFailed] * 2
 
-    # The disk is left alone, so the next segment's lines fail too, and say so.
+    # The writer is backing off, so the next segment's lines fail with the same error.
     with pytest.raises(DurabilityFailed, match="Input/output"):
         await later
     assert bench.log.segment == 3
 
 
-async def test_deleted_segments_are_gone_and_others_stay(bench):
+async def test_only_released_segments_are_deleted(bench):
     await bench.append("a")
     bench.log.release(bench.log.rotate())
     await bench.append("b")
@@ -292,7 +292,7 @@ async def test_other_file_under_the_name_of_a_released_segment_stays(bench, tmp_
     assert lines_on_disk(bench.folder) == {1: ["other"]}
 
 
-async def test_log_starts_behind_the_segments_that_are_there(bench, tmp_path):
+async def test_log_starts_after_the_existing_segments(bench, tmp_path):
     await bench.append("old")
     await bench.log.stop()
     again = LogBench(tmp_path / "wal")
@@ -303,7 +303,7 @@ async def test_log_starts_behind_the_segments_that_are_there(bench, tmp_path):
     assert lines_on_disk(again.folder) == {1: ["old"], 2: ["new"]}
 
 
-async def test_first_segment_can_be_asked_for(tmp_path):
+async def test_first_segment_number_can_be_set(tmp_path):
     bench = LogBench(tmp_path)
     bench.log.start(segment_min=41)
     assert bench.log.segment == 41
@@ -325,7 +325,7 @@ async def test_queue_over_its_bound_is_refused(tmp_path):
     assert bench.log._queued_bytes == 0
 
 
-async def test_stop_writes_what_is_queued_and_then_refuses(bench):
+async def test_stop_writes_queued_appends_and_then_rejects_new_ones(bench):
     appends = await bench.append_while_syncing("queued")
     stopping = asyncio.create_task(bench.log.stop())
     await asyncio.sleep(0)
@@ -350,7 +350,7 @@ async def test_waiter_that_was_cancelled_does_not_disturb_the_others(bench):
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
-async def test_mistake_in_the_thread_leaves_nobody_waiting(bench):
+async def test_bug_in_the_writer_thread_fails_waiting_appends(bench):
     bench.disk.write_error = ZeroDivisionError("our mistake")
     with pytest.raises(DurabilityFailed, match="has ended"):
         await bench.append("lost")

@@ -120,9 +120,9 @@ def test_entries_payload_cut_anywhere_is_refused():
     assert_cuts_are_noticed(ENTRIES, decode_entries, CorruptData)
 
 
-def test_labels_that_are_no_pairs_are_refused():
+def test_labels_with_an_odd_number_of_strings_are_rejected():
     odd = bytearray(OLD_SERIES)
-    odd[16] = 3  # texts of the only series
+    odd[16] = 3  # the string count of the only series
 
     with pytest.raises(CorruptData, match="series 3 has 3 texts, not pairs"):
         decode_old_series(bytes(odd))

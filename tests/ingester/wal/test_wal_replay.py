@@ -1,4 +1,4 @@
-"""Replay: what is whole comes back, what is not is told and set aside."""
+"""Replay: intact records are returned; damaged ones are reported and quarantined."""
 
 import numpy as np
 import pytest
@@ -28,7 +28,7 @@ APP = LabelSet.of({"app": "a"})
 
 
 def some(changes):
-    """Return every 23rd: each costs fsyncs; the segment tests try all."""
+    """Return every 23rd change, as each costs fsyncs; the segment tests try all."""
     return list(changes)[::23]
 
 
@@ -49,7 +49,7 @@ def segment_of(number, *lines):
 
 
 def replayed(folder):
-    """Return ([(segment, line)], stats), all entries behind their series."""
+    """Return ([(segment, line)], stats); assert that entries follow their series."""
     stats = ReplayStats()
     known, own, lines = set(), [], []
     for record in replay(folder, stats):
@@ -81,7 +81,7 @@ def test_folder_without_segments_is_an_empty_log(tmp_path):
 
 
 def test_torn_tail_is_cut_off_once(tmp_path):
-    """A crash in the middle of a write costs nothing that was acknowledged."""
+    """A crash in the middle of a write loses nothing that was acknowledged."""
     data, (_, last) = segment_of(1, "kept", "torn")
     path = segment_path(tmp_path, 1)
     for length, cut in some(cuts(data, start=last + 1)):
@@ -117,7 +117,7 @@ def test_segment_without_a_readable_header_is_moved_to_the_quarantine(tmp_path):
     assert not segment_path(tmp_path, 1).exists()
 
 
-def test_changed_record_is_set_aside_and_the_rest_replayed(tmp_path):
+def test_corrupt_record_is_quarantined_and_the_rest_replayed(tmp_path):
     data, (_, start, end) = segment_of(1, "before", "changed", "after")
     path = segment_path(tmp_path, 1)
     for _, changed in some(byte_flips(data, start=start, end=end)):
@@ -137,8 +137,8 @@ def test_changed_record_is_set_aside_and_the_rest_replayed(tmp_path):
     ]
 
 
-def test_changed_last_record_is_damage_not_a_torn_write(tmp_path):
-    """What was acknowledged once is never silently taken for unfinished."""
+def test_corrupt_last_record_is_damage_not_a_torn_write(tmp_path):
+    """An acknowledged record is never silently mistaken for an unfinished write."""
     data, (_, last) = segment_of(1, "kept", "changed")
     for _, changed in some(byte_flips(data, start=last)):
         segment_path(tmp_path, 1).write_bytes(changed)
@@ -148,7 +148,7 @@ def test_changed_last_record_is_damage_not_a_torn_write(tmp_path):
         assert (stats.quarantined, stats.torn_bytes) == (1, 0)
 
 
-def test_replaying_twice_gives_the_same_twice(tmp_path):
+def test_replay_is_idempotent(tmp_path):
     data, (_, start, _) = segment_of(1, "before", "changed", "after")
     changed = bytearray(data)
     changed[start + 40] ^= 1
@@ -159,7 +159,7 @@ def test_replaying_twice_gives_the_same_twice(tmp_path):
     assert len(list((tmp_path / QUARANTINE_FOLDER).iterdir())) == 1
 
 
-def test_payload_that_its_writer_got_wrong_is_set_aside(tmp_path):
+def test_invalid_payload_with_a_valid_checksum_is_quarantined(tmp_path):
     data, _ = segment_of(1, "kept")
     wrong = encode_frame(RecordKind.ENTRIES, [bytes(64)], seed=1000)
     segment_path(tmp_path, 1).write_bytes(data + b"".join(wrong))
@@ -170,7 +170,7 @@ def test_payload_that_its_writer_got_wrong_is_set_aside(tmp_path):
 
 
 def test_record_of_an_unknown_kind_stops_the_start(tmp_path):
-    """A newer version wrote here; going on would lose what it acknowledged."""
+    """A newer version wrote it; continuing would lose entries that it acknowledged."""
     data, _ = segment_of(1, "kept")
     frame = b"".join(encode_frame(9, [b"new"], seed=1000))
     path = segment_path(tmp_path, 1)

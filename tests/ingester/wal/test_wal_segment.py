@@ -46,7 +46,7 @@ FIRST_AT = SEGMENT_HEADER_BYTES + len(SERIES)
 
 
 def lines_in(items):
-    """Return the lines of the good records, and assert that all can be placed."""
+    """Return the lines of the valid records; assert that their series are known."""
     known, lines = set(), []
     for item in items:
         if isinstance(item, ValidFrame):
@@ -59,11 +59,11 @@ def lines_in(items):
     return lines
 
 
-def test_header_comes_back():
+def test_header_round_trips():
     assert decode_header(SEGMENT) == HEADER
 
 
-def test_long_name_of_an_ingester_is_cut():
+def test_long_ingester_name_is_truncated():
     header = SegmentHeader(1, 2, "i" * 200)
 
     assert decode_header(encode_header(header)).ingester == "i" * INGESTER_BYTES_MAX
@@ -116,7 +116,7 @@ def test_segment_cut_in_its_header_has_no_records_and_is_torn():
     assert list(iter_records_or_damage(SEGMENT[:SEGMENT_HEADER_BYTES])) == []
 
 
-def test_both_headers_flipped_is_damage_as_a_whole():
+def test_segment_with_both_headers_corrupt_is_damaged_as_a_whole():
     changed = bytearray(SEGMENT)
     changed[20] ^= 1
     changed[20 + SEGMENT_HEADER_BYTES // 2] ^= 1
@@ -154,8 +154,8 @@ def test_unknown_kind_of_record_is_refused():
         decode(frame)
 
 
-def test_record_inside_a_line_is_not_taken_for_one():
-    """Who does not know the segment's seed cannot smuggle a record into a line."""
+def test_record_inside_a_line_is_not_mistaken_for_a_real_one():
+    """Without the segment's seed, a client cannot smuggle a record into a line."""
     stranger = SegmentHeader(7, seed=1, ingester="")
     forged = bytes_of(encode_record(encode_series("victim", REF, [APP.text]), stranger))
     changed = bytearray(encode_header(HEADER) + SERIES + b"????????" + forged + LAST)

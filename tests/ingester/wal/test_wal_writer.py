@@ -29,7 +29,7 @@ class WriterBench:
         return self.writer.write(SegmentHeader(number, 0, ""), [b"x" * 8])
 
 
-def test_interval_syncs_once_per_interval_and_only_what_is_new(tmp_path):
+def test_interval_mode_syncs_once_per_interval_and_only_after_writes(tmp_path):
     bench = WriterBench(tmp_path, "interval")
     bench.write()
     opened = bench.disk.syncs
@@ -47,7 +47,7 @@ def test_interval_syncs_once_per_interval_and_only_what_is_new(tmp_path):
     assert bench.writer.seconds_to_sync() is None
 
 
-def test_interval_syncs_before_it_closes(tmp_path):
+def test_interval_mode_syncs_before_closing(tmp_path):
     bench = WriterBench(tmp_path, "interval")
     bench.write()
     opened = bench.disk.syncs
@@ -56,7 +56,7 @@ def test_interval_syncs_before_it_closes(tmp_path):
     assert bench.disk.syncs == opened + 1
 
 
-def test_interval_that_fails_gives_the_segment_up(tmp_path):
+def test_failed_interval_sync_abandons_the_segment(tmp_path):
     bench = WriterBench(tmp_path, "interval")
     bench.write()
     bench.disk.sync_error = OSError(errno.EIO, "Input/output error")
@@ -67,7 +67,7 @@ def test_interval_that_fails_gives_the_segment_up(tmp_path):
     assert bench.writer.is_backing_off()
 
 
-def test_never_syncs_the_header_only(tmp_path):
+def test_mode_never_syncs_only_the_header(tmp_path):
     bench = WriterBench(tmp_path, "never")
     for _ in range(3):
         bench.write()
@@ -87,7 +87,7 @@ def test_write_to_another_segment_closes_the_one_before(tmp_path):
     assert segment_path(tmp_path, 1).exists()
 
 
-def test_number_that_is_taken_is_refused_and_its_file_left_alone(tmp_path):
+def test_existing_segment_number_fails_and_its_file_is_untouched(tmp_path):
     segment_path(tmp_path, 1).write_bytes(b"another's")
     bench = WriterBench(tmp_path, "always")
     with pytest.raises(DurabilityFailed, match="File exists"):
@@ -96,7 +96,7 @@ def test_number_that_is_taken_is_refused_and_its_file_left_alone(tmp_path):
     assert segment_path(tmp_path, 1).read_bytes() == b"another's"
 
 
-def test_rest_after_failures_has_a_maximum(tmp_path):
+def test_backoff_after_failures_has_a_maximum(tmp_path):
     bench = WriterBench(tmp_path, "always")
     bench.disk.fill_up()
     for number in range(1, 20):

@@ -11,14 +11,14 @@ pytestmark = pytest.mark.slow
 
 
 class Root:
-    """What an administrator does, through a channel of its own."""
+    """An etcd administrator with a separate channel."""
 
     def __init__(self, endpoint):
         self._kv = EtcdKv(
             EtcdConfig(endpoints=(endpoint,), username="root", password="r")
         )
 
-    async def ask(self, method, **fields):
+    async def auth_call(self, method, **fields):
         request = getattr(rpc, f"Auth{method.removeprefix('Auth')}Request")(**fields)
         await self._kv.call(
             lambda channel, metadata: getattr(rpc.AuthStub(channel), method)(
@@ -32,7 +32,7 @@ class Root:
 
 @pytest.fixture
 def etcd(tmp_path):
-    """Yield a server whose tokens name the users they were made for, signed."""
+    """Yield a server that issues signed tokens (JWT), which name their user."""
     key = tmp_path / "key"
     key.write_bytes(b"k" * 32)
     server = EtcdServer(tmp_path, f"--auth-token=jwt,priv-key={key},sign-method=HS256")
@@ -47,11 +47,11 @@ async def test_users_may_change_while_we_are_signed_in(etcd):
     kv = EtcdKv(EtcdConfig(endpoints=(etcd.endpoint,), username="root", password="r"))
 
     await kv.write({"/a": b"off"})
-    await root.ask("UserAdd", name="root", password="r")
-    await root.ask("UserGrantRole", user="root", role="root")
-    await root.ask("AuthEnable")
+    await root.auth_call("UserAdd", name="root", password="r")
+    await root.auth_call("UserGrantRole", user="root", role="root")
+    await root.auth_call("AuthEnable")
     await kv.write({"/a": b"on"})
-    await root.ask("UserAdd", name="other", password="o")
+    await root.auth_call("UserAdd", name="other", password="o")
     await kv.write({"/a": b"changed"})
 
     assert (await kv.read("/")).entries["/a"].value == b"changed"
@@ -59,7 +59,7 @@ async def test_users_may_change_while_we_are_signed_in(etcd):
     await root.close()
 
 
-async def test_proxy_for_the_web_is_not_for_etcd(etcd, monkeypatch):
+async def test_http_proxy_variables_are_ignored_for_etcd(etcd, monkeypatch):
     for name in ("http_proxy", "grpc_proxy", "https_proxy"):
         monkeypatch.setenv(name, "http://127.0.0.1:9")
     for name in ("no_proxy", "NO_PROXY", "no_grpc_proxy"):

@@ -1,4 +1,4 @@
-"""The key-value store's promises, kept by the twin in memory and by real etcd."""
+"""The key-value store's contract, tested against the in-memory fake and real etcd."""
 
 import asyncio
 import contextlib
@@ -18,7 +18,7 @@ RESPONSE_S_MAX = 10
 
 
 class MemoryCase:
-    """The twin, whose time is moved by hand."""
+    """The in-memory store, with a manual clock."""
 
     def __init__(self):
         self._clock = ManualClock()
@@ -61,13 +61,13 @@ def etcd(tmp_path_factory):
 @pytest_asyncio.fixture(params=["memory", pytest.param("etcd", marks=pytest.mark.slow)])
 async def case(request):
     if request.param == "memory":
-        made = MemoryCase()
+        backend = MemoryCase()
     else:
-        made = EtcdCase(request.getfixturevalue("etcd").endpoint)
-        for key in (await made.kv.read("/")).entries:
-            await made.kv.delete(key)
-    yield made
-    await made.kv.close()
+        backend = EtcdCase(request.getfixturevalue("etcd").endpoint)
+        for key in (await backend.kv.read("/")).entries:
+            await backend.kv.delete(key)
+    yield backend
+    await backend.kv.close()
 
 
 async def next_of(watch):
@@ -79,7 +79,7 @@ async def drained(watch):
         await next_of(watch)
 
 
-async def test_what_was_written_is_read_with_its_revision(case):
+async def test_written_value_is_read_with_its_revision(case):
     revision = await case.kv.write({"/a/1": b"one", "/b/1": b"other"})
 
     listing = await case.kv.read("/a/")
@@ -139,7 +139,7 @@ async def test_delete_says_whether_the_key_was_there(case):
     assert not (await case.kv.read("/a")).entries
 
 
-async def test_keys_go_with_their_lease_and_only_they(case):
+async def test_expired_lease_deletes_only_its_own_keys(case):
     lease = await case.kv.grant(1)
     await case.kv.write({"/a": b"1"}, lease=lease)
     await case.kv.write({"/b": b"1"})
@@ -191,7 +191,7 @@ async def test_watch_yields_every_change_after_the_read(case):
     assert (deleted.key, deleted.entry) == ("/a/0", None)
 
 
-async def test_watch_sees_keys_go_with_their_lease(case):
+async def test_watch_sees_keys_deleted_by_lease_expiry(case):
     lease = await case.kv.grant(1)
     revision = await case.kv.write({"/a": b"1"}, lease=lease)
 
@@ -205,7 +205,7 @@ async def test_watch_sees_keys_go_with_their_lease(case):
     assert (gone.key, gone.entry) == ("/a", None)
 
 
-async def test_watch_from_a_compacted_revision_says_so(case):
+async def test_watch_from_a_compacted_revision_raises(case):
     first = await case.kv.write({"/a": b"1"})
     for value in (b"2", b"3", b"4"):
         await case.kv.write({"/a": value})

@@ -1,4 +1,4 @@
-"""The store in memory can be out of reach, as a real one can."""
+"""The in-memory store can be made unreachable, like a real one."""
 
 import pytest
 from fakes import memory_kv as memory
@@ -8,7 +8,7 @@ from loki_py.base.runtime.clock import ManualClock
 from loki_py.ring.kv.abc import KvUnavailable
 
 
-async def test_store_out_of_reach_answers_nothing_and_forgets_nothing():
+async def test_unreachable_store_fails_calls_and_retains_its_data():
     kv = MemoryKv(ManualClock())
     await kv.write({"/a": b"1"})
     kv.is_reachable = False
@@ -21,7 +21,7 @@ async def test_store_out_of_reach_answers_nothing_and_forgets_nothing():
     assert (await kv.read("/a")).entries["/a"].value == b"1"
 
 
-async def test_watch_ends_when_the_store_goes_out_of_reach():
+async def test_watch_ends_when_the_store_becomes_unreachable():
     kv = MemoryKv(ManualClock())
     watch = kv.watch("/a", after_revision=1)
     await anext(watch)
