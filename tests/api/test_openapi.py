@@ -1,4 +1,4 @@
-"""The description of the API: what is served, and nothing else."""
+"""The OpenAPI description matches the routes that are served."""
 
 import re
 from base64 import b64encode
@@ -42,7 +42,7 @@ async def test_description_names_every_route_once(app):
     } <= set(described)
 
 
-async def test_every_route_says_what_it_does(app):
+async def test_every_route_has_a_description(app):
     described = (await get(app, "/openapi.json")).json()["paths"]
 
     for path, methods in described.items():
@@ -52,20 +52,20 @@ async def test_every_route_says_what_it_does(app):
 
 
 async def test_every_reason_for_skipping_is_described(app):
-    """As the answers have it: the same names, in the same order."""
+    """The schema has the same names as the responses, in the same order."""
     described = (await get(app, "/openapi.json")).json()["paths"]
-    told = stats_of(QueryCost())["skipped"]
+    actual = stats_of(QueryCost())["skipped"]
 
     for path in ("/loki/api/v1/query", "/loki/api/v1/query_range"):
-        answer = described[path]["get"]["responses"]["200"]["content"]
-        data = answer["application/json"]["schema"]["properties"]["data"]
+        content = described[path]["get"]["responses"]["200"]["content"]
+        data = content["application/json"]["schema"]["properties"]["data"]
         skipped = data["properties"]["stats"]["properties"]["skipped"]["properties"]
         assert {kind: list(each["properties"]) for kind, each in skipped.items()} == {
-            kind: list(each) for kind, each in told.items()
+            kind: list(each) for kind, each in actual.items()
         }
 
 
-async def test_route_says_its_methods_tenant_and_scope(app):
+async def test_route_description_has_methods_tenant_header_and_scope(app):
     described = (await get(app, "/openapi.json")).json()["paths"]
     operations = described["/loki/api/v1/labels"]
 
@@ -82,8 +82,8 @@ async def test_route_says_its_methods_tenant_and_scope(app):
     assert list(described["/ingester/prepare_shutdown"]) == ["get", "post", "delete"]
 
 
-async def test_page_needs_no_other_server(app):
-    """Its own script is allowed by its hash, and its files are there."""
+async def test_docs_page_needs_no_external_server(app):
+    """Its inline script is allowed by its hash, and its files are served locally."""
     page = await get(app, "/docs")
     [script] = re.findall("<script>(.*?)</script>", page.text, re.DOTALL)
     digest = b64encode(sha256(script.encode()).digest()).decode()
@@ -97,7 +97,7 @@ async def test_page_needs_no_other_server(app):
     assert not re.search("https?://", page.text)
     assert len(files) == 3
     for file in files:
-        answer = await get(app, f"/{file}")
-        assert answer.status_code == 200
-        assert len(answer.content) > 500
+        response = await get(app, f"/{file}")
+        assert response.status_code == 200
+        assert len(response.content) > 500
     assert (await get(app, "/docs/x")).status_code == 404

@@ -1,4 +1,4 @@
-"""The HTTP side: routes, tenants, forms, caps, errors, compression, cancelling."""
+"""The HTTP server: routes, tenants, forms, caps, errors, compression, cancellation."""
 
 import asyncio
 import gzip
@@ -44,7 +44,7 @@ BODY = b'{"streams":[{"stream":{"a":"b"},"values":[["1767225600000000000","x"]]}
 
 
 class FakePushes:
-    """Keeps what was pushed; raises what it is told to."""
+    """Records pushes, and raises `error` if it is set."""
 
     def __init__(self):
         self.pushed = []
@@ -59,7 +59,7 @@ class FakePushes:
 
 
 class FakeRing:
-    """A ring of one that remembers whom it was told to forget."""
+    """A ring of one instance that records calls to `forget`."""
 
     shown = ring_of(instance("ingester-0"))
 
@@ -72,17 +72,17 @@ class FakeRing:
 
 class FakeShutdown:
     is_prepared = False
-    asked = None
+    arguments = None
 
     def prepare(self, *, wanted):
         self.is_prepared = wanted
 
     async def shut_down(self, *, flush, terminate):
-        self.asked = flush, terminate
+        self.arguments = flush, terminate
 
 
 class World:
-    """One server over fakes, and a client of it."""
+    """A server backed by fakes, and a client for it."""
 
     def __init__(self, *, auth=False, body_bytes_max=10_000, inflight=1 << 20):
         self.pushes = FakePushes()
@@ -133,73 +133,75 @@ def world():
 
 
 async def test_push_is_answered_204_without_a_body(world):
-    answer = await world.client.post(PUSH, content=BODY, headers=JSON)
+    response = await world.client.post(PUSH, content=BODY, headers=JSON)
 
-    assert (answer.status_code, answer.content) == (204, b"")
+    assert (response.status_code, response.content) == (204, b"")
     assert world.pushes.pushed == [("fake", ["x"])]
 
 
-async def test_push_failure_is_its_text_and_a_line_end(world):
+async def test_push_error_body_is_the_message_and_a_newline(world):
     world.pushes.error = LimitExceeded("too fast")
 
-    answer = await world.client.post(PUSH, content=BODY, headers=JSON)
+    response = await world.client.post(PUSH, content=BODY, headers=JSON)
 
-    assert (answer.status_code, answer.text) == (429, "too fast\n")
-    assert answer.headers["content-type"] == "text/plain; charset=utf-8"
-    assert answer.headers["x-content-type-options"] == "nosniff"
-    assert answer.headers["retry-after"] == "1"
+    assert (response.status_code, response.text) == (429, "too fast\n")
+    assert response.headers["content-type"] == "text/plain; charset=utf-8"
+    assert response.headers["x-content-type-options"] == "nosniff"
+    assert response.headers["retry-after"] == "1"
 
 
 @pytest.mark.parametrize(
     ("retry_after_ns", "seconds"), [(1, "1"), (1_000_000_001, "2"), (None, None)]
 )
-async def test_push_over_its_rate_says_when_to_come_again(
+async def test_rate_limited_push_has_a_retry_after_header(
     world, retry_after_ns, seconds
 ):
     world.pushes.error = IngestionRateExceeded("slow", retry_after_ns=retry_after_ns)
 
-    answer = await world.client.post(PUSH, content=BODY, headers=JSON)
+    response = await world.client.post(PUSH, content=BODY, headers=JSON)
 
-    assert answer.status_code == 429
-    assert answer.headers.get("retry-after") == seconds
+    assert response.status_code == 429
+    assert response.headers.get("retry-after") == seconds
 
 
 async def test_push_without_streams_is_unprocessable(world):
-    answer = await world.client.post(PUSH, content=b"{}", headers=JSON)
+    response = await world.client.post(PUSH, content=b"{}", headers=JSON)
 
-    assert answer.status_code == 422
-    assert answer.text == "error at least one valid stream is required for ingestion\n"
+    assert response.status_code == 422
+    assert (
+        response.text == "error at least one valid stream is required for ingestion\n"
+    )
 
 
 async def test_push_without_content_type_is_refused(world):
-    answer = await world.client.post(PUSH, content=BODY)
+    response = await world.client.post(PUSH, content=BODY)
 
-    assert (answer.status_code, answer.text) == (400, "mime: no media type\n")
+    assert (response.status_code, response.text) == (400, "mime: no media type\n")
 
 
 async def test_unexpected_error_is_hidden(world):
     world.pushes.error = RuntimeError("secret")
 
-    answer = await world.client.post(PUSH, content=BODY, headers=JSON)
+    response = await world.client.post(PUSH, content=BODY, headers=JSON)
 
-    assert answer.status_code == 500
-    assert "secret" not in answer.text
+    assert response.status_code == 500
+    assert "secret" not in response.text
     assert "loki_panic_total 1.0" in (await world.client.get("/metrics")).text
 
 
 async def test_announced_body_over_its_cap_is_refused_unread():
     world = World(body_bytes_max=10)
 
-    answer = await world.client.post(PUSH, content=BODY, headers=JSON)
+    response = await world.client.post(PUSH, content=BODY, headers=JSON)
 
-    assert answer.status_code == 413
-    assert answer.text == (
+    assert response.status_code == 413
+    assert response.text == (
         f"request body too large: {len(BODY)} bytes, limit: 10 bytes\n"
     )
     assert world.pushes.pushed == []
 
 
-async def test_chunked_body_over_its_cap_is_refused_as_it_comes():
+async def test_chunked_body_over_its_cap_is_refused():
     world = World(body_bytes_max=10)
     read = 0
 
@@ -209,22 +211,22 @@ async def test_chunked_body_over_its_cap_is_refused_as_it_comes():
             read += 1
             yield b"12345678"
 
-    answer = await world.client.post(PUSH, content=chunks(), headers=JSON)
+    response = await world.client.post(PUSH, content=chunks(), headers=JSON)
 
-    assert answer.status_code == 413
+    assert response.status_code == 413
 
 
-async def test_bodies_beyond_what_may_be_in_flight_are_refused():
+async def test_body_over_the_inflight_limit_is_refused():
     world = World(inflight=len(BODY) - 1)
 
-    answer = await world.client.post(PUSH, content=BODY, headers=JSON)
+    response = await world.client.post(PUSH, content=BODY, headers=JSON)
 
-    assert answer.status_code == 503
-    assert answer.text == "The server cannot accept more requests at this time.\n"
+    assert response.status_code == 503
+    assert response.text == "The server cannot accept more requests at this time.\n"
 
 
 @pytest.mark.parametrize("error", [None, Overloaded("full"), ValidationFailed("no")])
-async def test_nothing_stays_in_flight(world, error):
+async def test_inflight_bytes_are_released_after_a_push(world, error):
     world.pushes.error = error
 
     await world.client.post(PUSH, content=BODY, headers=JSON)
@@ -235,11 +237,11 @@ async def test_nothing_stays_in_flight(world, error):
 async def test_tenant_comes_from_the_header_where_tenancy_is_on():
     world = World(auth=True)
 
-    answer = await world.client.post(
+    response = await world.client.post(
         PUSH, content=BODY, headers={**JSON, "X-Scope-OrgID": "t1"}
     )
 
-    assert answer.status_code == 204
+    assert response.status_code == 204
     assert world.pushes.pushed[0][0] == "t1"
 
 
@@ -247,10 +249,10 @@ async def test_missing_tenant_is_unauthorised():
     world = World(auth=True)
 
     pushed = await world.client.post(PUSH, content=BODY, headers=JSON)
-    asked = await world.client.get("/loki/api/v1/labels")
+    queried = await world.client.get("/loki/api/v1/labels")
 
     assert (pushed.status_code, pushed.text) == (401, "no org id\n")
-    assert (asked.status_code, asked.text) == (401, "no org id\n")
+    assert (queried.status_code, queried.text) == (401, "no org id\n")
 
 
 async def test_tenant_header_is_ignored_where_tenancy_is_off(world):
@@ -262,15 +264,15 @@ async def test_tenant_header_is_ignored_where_tenancy_is_off(world):
 
 
 async def test_query_is_answered_in_lokis_shape(world):
-    answer = await world.client.get(
+    response = await world.client.get(
         "/loki/api/v1/query_range",
         params={"query": '{a="b"}', "limit": "7"},
         headers={"X-Loki-Response-Encoding-Flags": "categorize-labels"},
     )
 
-    assert answer.status_code == 200
-    assert answer.headers["content-type"] == "application/json; charset=UTF-8"
-    assert b"one \\u003cline\\u003e" in answer.content
+    assert response.status_code == 200
+    assert response.headers["content-type"] == "application/json; charset=UTF-8"
+    assert b"one \\u003cline\\u003e" in response.content
     tenant, request = world.queries.asked[0]
     assert tenant == "fake"
     assert request.limit == 7
@@ -307,33 +309,33 @@ async def test_form_body_wins_over_the_url(world):
         ),
     ],
 )
-async def test_query_error_is_its_bare_text(world, error, status, text):
+async def test_query_error_body_is_the_bare_message(world, error, status, text):
     world.queries.error = error
 
-    answer = await world.client.get("/loki/api/v1/query_range?query=x")
+    response = await world.client.get("/loki/api/v1/query_range?query=x")
 
-    assert answer.status_code == status
-    assert answer.text == (text or str(error))
-    assert answer.headers["content-type"] == "text/plain; charset=utf-8"
+    assert response.status_code == status
+    assert response.text == (text or str(error))
+    assert response.headers["content-type"] == "text/plain; charset=utf-8"
 
 
 @pytest.mark.parametrize("path", ["labels", "label", "label/a/values", "series"])
 @pytest.mark.parametrize("method", ["GET", "POST"])
 async def test_metadata_routes_answer_both_methods(world, path, method):
-    answer = await world.client.request(method, f"/loki/api/v1/{path}")
+    response = await world.client.request(method, f"/loki/api/v1/{path}")
 
-    assert answer.status_code == 200
-    assert answer.json()["status"] == "success"
+    assert response.status_code == 200
+    assert response.json()["status"] == "success"
 
 
 async def test_old_query_is_answered_in_its_old_shape(world):
-    answer = await world.client.get(
+    response = await world.client.get(
         "/api/prom/query", params={"query": '{a="b"}', "regexp": "one"}
     )
 
     [(_, request)] = world.queries.asked
     assert request.query == '{a="b"}\n|~ "one"'
-    assert answer.json()["streams"] == [
+    assert response.json()["streams"] == [
         {
             "labels": '{a="b"}',
             "entries": [{"ts": "1970-01-01T00:00:00Z", "line": "one <line>"}],
@@ -342,9 +344,9 @@ async def test_old_query_is_answered_in_its_old_shape(world):
 
 
 async def test_unknown_path_is_not_found(world):
-    answer = await world.client.get("/nope")
+    response = await world.client.get("/nope")
 
-    assert (answer.status_code, answer.text) == (404, "404 page not found\n")
+    assert (response.status_code, response.text) == (404, "404 page not found\n")
 
 
 @pytest.mark.parametrize(
@@ -358,21 +360,21 @@ async def test_unknown_path_is_not_found(world):
         ("DELETE", "/loki/api/v1/series", "GET, POST, HEAD"),
     ],
 )
-async def test_wrong_method_is_told_the_right_ones(world, method, path, allowed):
-    answer = await world.client.request(method, path)
+async def test_wrong_method_gets_405_with_an_allow_header(world, method, path, allowed):
+    response = await world.client.request(method, path)
 
-    assert (answer.status_code, answer.content) == (405, b"")
-    assert answer.headers["allow"] == allowed
+    assert (response.status_code, response.content) == (405, b"")
+    assert response.headers["allow"] == allowed
 
 
 @pytest.mark.parametrize("path", ["/ready", "/metrics", "/loki/api/v1/labels"])
 async def test_head_is_answered_like_get(world, path):
-    """Health checks ask so: `wget --spider`."""
-    got = await world.client.get(path)
-    asked = await world.client.head(path)
+    """Health checks such as `wget --spider` use HEAD."""
+    get = await world.client.get(path)
+    head = await world.client.head(path)
 
-    assert asked.status_code == got.status_code == 200
-    assert asked.headers.keys() == got.headers.keys()
+    assert head.status_code == get.status_code == 200
+    assert head.headers.keys() == get.headers.keys()
 
 
 async def test_head_changes_nothing(world):
@@ -409,27 +411,28 @@ async def test_head_changes_nothing(world):
 async def test_unclean_path_is_redirected_to_the_clean_one(
     world, method, path, status, where
 ):
-    """An address that ends with a slash gives such."""
-    answer = await world.client.request(method, f"http://test{path}")
+    """A base URL that ends with a slash produces such paths."""
+    response = await world.client.request(method, f"http://test{path}")
 
-    assert (answer.status_code, answer.headers["location"]) == (status, where)
+    assert (response.status_code, response.headers["location"]) == (status, where)
 
 
 @pytest.mark.parametrize("path", ["//nope", "//evil.example/ready", "/ready/"])
-async def test_nothing_is_redirected_to_where_nothing_is(world, path):
+async def test_unclean_path_is_not_redirected_to_an_unknown_route(world, path):
     assert (await world.client.get(f"http://test{path}")).status_code == 404
 
 
-async def test_push_to_an_unclean_path_is_taken(world):
-    """Few clients keep the body of what is redirected."""
-    answer = await world.client.post(f"http://test/{PUSH}", content=BODY, headers=JSON)
+async def test_push_to_an_unclean_path_is_accepted_without_a_redirect(world):
+    """Few clients resend the body after a redirect."""
+    response = await world.client.post(
+        f"http://test/{PUSH}", content=BODY, headers=JSON
+    )
 
-    assert answer.status_code == 204
+    assert response.status_code == 204
     assert world.pushes.pushed == [("fake", ["x"])]
 
 
-async def test_tenant_is_the_same_for_all_routes_or_none():
-    """Two headers are read alike by what writes and by what reads."""
+async def test_push_and_query_treat_a_repeated_tenant_header_alike():
     world = World(auth=True)
 
     for headers, statuses in [
@@ -439,23 +442,23 @@ async def test_tenant_is_the_same_for_all_routes_or_none():
         pushed = await world.client.post(
             PUSH, content=BODY, headers=[*JSON.items(), *headers]
         )
-        asked = await world.client.get("/loki/api/v1/labels", headers=headers)
-        assert (pushed.status_code, asked.status_code) == statuses
+        queried = await world.client.get("/loki/api/v1/labels", headers=headers)
+        assert (pushed.status_code, queried.status_code) == statuses
 
     assert world.pushes.pushed == [("a", ["x"])]
 
 
-async def test_large_answer_is_gzipped_for_those_who_take_it(world):
+async def test_large_response_is_gzipped_if_the_client_accepts_it(world):
     world.queries.lines = ["x" * 100] * 100
     url = "http://test/loki/api/v1/query_range?query=x"
     request = world.client.build_request(
         "GET", url, headers={"Accept-Encoding": "gzip"}
     )
 
-    answer = await world.client.send(request, stream=True)
-    raw = b"".join([chunk async for chunk in answer.aiter_raw()])
+    response = await world.client.send(request, stream=True)
+    raw = b"".join([chunk async for chunk in response.aiter_raw()])
 
-    assert answer.headers["content-encoding"] == "gzip"
+    assert response.headers["content-encoding"] == "gzip"
     assert len(raw) < 2_000
     assert json.loads(gzip.decompress(raw))["status"] == "success"
 
@@ -486,22 +489,22 @@ async def test_query_is_cancelled_when_the_client_goes_away(world):
     assert sent[0]["status"] == 499
 
 
-async def test_requests_are_refused_until_every_service_runs(world):
+async def test_requests_are_refused_while_draining(world):
     world.lifecycle.draining = True
 
     pushed = await world.client.post(PUSH, content=BODY, headers=JSON)
-    asked = await world.client.get("/loki/api/v1/labels")
+    queried = await world.client.get("/loki/api/v1/labels")
     ready = await world.client.get("/ready")
 
     assert pushed.status_code == 503
-    assert asked.status_code == 503
+    assert queried.status_code == 503
     assert (ready.status_code, ready.text) == (503, "Application is stopping")
 
 
-async def test_ready_says_so(world):
-    answer = await world.client.get("/ready")
+async def test_ready_returns_200(world):
+    response = await world.client.get("/ready")
 
-    assert (answer.status_code, answer.text) == (200, "ready\n")
+    assert (response.status_code, response.text) == (200, "ready\n")
 
 
 async def test_metrics_count_requests_by_route_not_by_path(world):
@@ -518,7 +521,7 @@ async def test_metrics_count_requests_by_route_not_by_path(world):
     assert 'loki_build_info{pythonversion="' in text
 
 
-async def test_config_shows_what_differs(world):
+async def test_config_shows_all_settings_or_only_the_diff(world):
     everything = await world.client.get("/config")
     difference = await world.client.get("/config?mode=diff")
     wrong = await world.client.get("/config?mode=x")
@@ -529,12 +532,12 @@ async def test_config_shows_what_differs(world):
 
 
 async def test_tenant_limits_are_shown(world):
-    answer = await world.client.get("/config/tenant/v1/limits")
+    response = await world.client.get("/config/tenant/v1/limits")
 
-    assert "max_line_size: 256KB" in answer.text
+    assert "max_line_size: 256KB" in response.text
 
 
-async def test_tenants_with_limits_of_their_own_are_shown(world):
+async def test_runtime_config_shows_tenant_overrides(world):
     own = Limits.from_mapping({"max_line_size": "1KB"})
     world.overrides.tenants["team-a"] = own
 
@@ -548,18 +551,18 @@ async def test_tenants_with_limits_of_their_own_are_shown(world):
 
 
 async def test_flush_waits_for_the_flush(world):
-    answer = await world.client.post("/flush")
+    response = await world.client.post("/flush")
 
-    assert answer.status_code == 204
+    assert response.status_code == 204
     assert world.flushes == 1
 
 
-async def test_log_level_is_told_and_changed(world):
-    told = await world.client.get("/log_level")
+async def test_log_level_can_be_read_and_changed(world):
+    current = await world.client.get("/log_level")
     changed = await world.client.post("/log_level", data={"log_level": "warn"})
     wrong = await world.client.post("/log_level", data={"log_level": "zzz"})
 
-    assert told.json() == {"message": "Current log level is info"}
+    assert current.json() == {"message": "Current log level is info"}
     assert changed.json() == {
         "status": "success",
         "message": "Log level set to warn",
@@ -573,10 +576,10 @@ async def test_log_level_is_told_and_changed(world):
 
 
 async def test_build_info_has_the_keys_that_grafana_reads(world):
-    told = (await world.client.get("/loki/api/v1/status/buildinfo")).json()
+    info = (await world.client.get("/loki/api/v1/status/buildinfo")).json()
 
-    assert told["version"] == "1.2.3"
-    assert {"revision", "branch", "buildUser", "buildDate", "goVersion"} <= set(told)
+    assert info["version"] == "1.2.3"
+    assert {"revision", "branch", "buildUser", "buildDate", "goVersion"} <= set(info)
 
 
 async def test_format_query_errors_are_json(world):
@@ -593,29 +596,31 @@ async def test_format_query_errors_are_json(world):
     }
 
 
-async def test_parquet_answers_are_refused(world):
-    answer = await world.client.get(
+async def test_request_for_parquet_is_refused(world):
+    response = await world.client.get(
         "/loki/api/v1/query_range",
         headers={"Accept": "application/vnd.apache.parquet"},
     )
 
-    assert answer.status_code == 400
-    assert answer.text.startswith("support for Parquet encoded responses is disabled")
+    assert response.status_code == 400
+    assert response.text.startswith("support for Parquet encoded responses is disabled")
 
 
 async def test_ring_is_a_page_or_json(world):
     page = await world.client.get("/ring")
-    told = await world.client.get("/ring", headers={"accept": "application/json"})
+    as_json = await world.client.get("/ring", headers={"accept": "application/json"})
 
     assert "Ingester ring" in page.text
-    assert told.json()["shards"][0]["id"] == "ingester-0"
+    assert as_json.json()["shards"][0]["id"] == "ingester-0"
 
 
 async def test_instance_is_forgotten_by_a_form(world):
-    answer = await world.client.post("/distributor/ring", data={"forget": "ingester-0"})
+    response = await world.client.post(
+        "/distributor/ring", data={"forget": "ingester-0"}
+    )
     unknown = await world.client.post("/ring", data={"forget": "ingester-7"})
 
-    assert (answer.status_code, answer.headers["location"]) == (
+    assert (response.status_code, response.headers["location"]) == (
         302,
         "/distributor/ring",
     )
@@ -623,13 +628,13 @@ async def test_instance_is_forgotten_by_a_form(world):
     assert world.ring.forgotten == ["ingester-0"]
 
 
-async def test_ingester_is_shut_down_as_asked(world):
-    answer = await world.client.post("/ingester/shutdown?flush=false&terminate=false")
+async def test_ingester_shutdown_passes_its_parameters_on(world):
+    response = await world.client.post("/ingester/shutdown?flush=false&terminate=false")
     wrong = await world.client.post("/ingester/shutdown?flush=maybe")
 
-    assert answer.status_code == 204
+    assert response.status_code == 204
     assert wrong.status_code == 400
-    assert world.shutdown.asked == (False, False)
+    assert world.shutdown.arguments == (False, False)
 
 
 async def test_shutdown_is_prepared_and_unprepared(world):
@@ -643,41 +648,41 @@ async def test_shutdown_is_prepared_and_unprepared(world):
     assert [before.text, prepared.text, after.text] == ["unset", "set", "unset"]
 
 
-async def test_answers_that_nobody_takes_leave_room_for_other_tenants(monkeypatch):
-    """What waits for slow clients of one tenant is bounded, and not all there is."""
+async def test_unread_responses_of_one_tenant_leave_room_for_others(monkeypatch):
+    """A tenant's slow clients may use only part of the memory for responses."""
     world = World(auth=True)
     world.queries.lines = ["x" * 2_000]
-    path, question = "/loki/api/v1/query_range", '{a="b"}'
-    own = {"X-Scope-OrgID": "quiet"}
-    answer = await world.client.get(path, params={"query": question}, headers=own)
+    path, logql = "/loki/api/v1/query_range", '{a="b"}'
+    headers = {"X-Scope-OrgID": "quiet"}
+    response = await world.client.get(path, params={"query": logql}, headers=headers)
     for module in (requests, route):
-        monkeypatch.setattr(module, "RESPONSES_BYTES_MAX", 5 * len(answer.content))
+        monkeypatch.setattr(module, "RESPONSES_BYTES_MAX", 5 * len(response.content))
     world = World(auth=True)
     world.queries.lines = ["x" * 2_000]
-    answers = asyncio.Queue()
+    statuses = asyncio.Queue()
 
-    async def ask(tenant):
+    async def request(tenant):
         async def send(message):
             if message["type"] == "http.response.start":
-                answers.put_nowait((tenant, message["status"]))
+                statuses.put_nowait((tenant, message["status"]))
                 await asyncio.Event().wait()
 
         scope = {
             "type": "http",
             "method": "GET",
             "path": path,
-            "query_string": f"query={quote(question)}".encode(),
+            "query_string": f"query={quote(logql)}".encode(),
             "headers": [(b"x-scope-orgid", tenant.encode())],
         }
         await world.app(scope, asyncio.Event().wait, send)
 
-    asked = [asyncio.create_task(ask(t)) for t in ("noisy",) * 5 + ("quiet",)]
-    found = [await answers.get() for _ in asked]
-    for task in asked:
+    tasks = [asyncio.create_task(request(t)) for t in ("noisy",) * 5 + ("quiet",)]
+    results = [await statuses.get() for _ in tasks]
+    for task in tasks:
         task.cancel()
-    await asyncio.gather(*asked, return_exceptions=True)
+    await asyncio.gather(*tasks, return_exceptions=True)
 
-    assert sorted(found) == [
+    assert sorted(results) == [
         *[("noisy", 200)] * 3,
         *[("noisy", 503)] * 2,
         ("quiet", 200),
@@ -696,5 +701,5 @@ async def test_answers_that_nobody_takes_leave_room_for_other_tenants(monkeypatc
         ("/a", "/a"),
     ],
 )
-def test_clean_path_is_that_of_go(path, clean):
+def test_clean_path_behaves_as_in_go(path, clean):
     assert clean_path(path) == clean

@@ -1,4 +1,4 @@
-"""`/session`: what a browser is told to keep."""
+"""`/session`: the cookie that it sets."""
 
 import httpx
 
@@ -7,19 +7,19 @@ from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 
 
-async def test_a_token_that_no_cookie_can_hold_is_not_kept(tmp_path):
-    """Without security no token is checked, but any could end the header."""
+async def test_token_that_is_invalid_in_a_cookie_is_not_stored(tmp_path):
+    """Without security no token is verified, but one could still break the header."""
     config = parse_config("", assignments=[f"common.path_prefix={tmp_path}"])
     wired = wire(config, LogLevel())
     transport = httpx.ASGITransport(wired.app)
     await wired.lifecycle.start()
     async with httpx.AsyncClient(transport=transport, base_url="http://test") as client:
-        told = [
+        cookies = [
             (await client.post("/session", data={"token": token})).headers["set-cookie"]
             for token in ("lpy_a", "a; Path=/x", "\x18")
         ]
     await wired.lifecycle.stop()
 
-    assert "=lpy_a;" in told[0]
-    assert told[1] == told[2]
-    assert "Max-Age=0" in told[1]
+    assert "=lpy_a;" in cookies[0]
+    assert cookies[1] == cookies[2]
+    assert "Max-Age=0" in cookies[1]

@@ -1,4 +1,4 @@
-"""The page to read logs on: how its files are served."""
+"""How the files of the web UI are served."""
 
 import re
 
@@ -20,31 +20,33 @@ def client_of(folder, *assignments):
     return httpx.AsyncClient(transport=transport, base_url="http://localhost")
 
 
-async def test_page_names_files_that_are_there_and_may_be_kept(tmp_path):
+async def test_ui_references_existing_cacheable_files(tmp_path):
     async with client_of(tmp_path) as client:
         page = await client.get("/")
         named = re.findall(r'(?:src|href)="(ui/[^"]+)"', page.text)
-        answers = [await client.get(name) for name in named]
+        responses = [await client.get(name) for name in named]
         again = await client.get("/", headers={"If-None-Match": page.headers["etag"]})
 
     assert "script-src 'self'" in page.headers["content-security-policy"]
     assert "unsafe" not in page.headers["content-security-policy"]
     assert not re.search(r"<script>|<style>| style=| on\w+=", page.text)
     assert len(named) > 10
-    assert {answer.status_code for answer in answers} == {200}
-    assert all("immutable" in answer.headers["cache-control"] for answer in answers)
+    assert {response.status_code for response in responses} == {200}
+    assert all(
+        "immutable" in response.headers["cache-control"] for response in responses
+    )
     assert (again.status_code, again.content) == (304, b"")
 
 
-async def test_page_is_gone_when_it_is_turned_off(tmp_path):
+async def test_ui_is_404_when_disabled(tmp_path):
     async with client_of(tmp_path, "ui.enabled=false") as client:
         assert (await client.get("/")).status_code == 404
         assert (await client.get("/ui/x/app.js")).status_code == 404
         assert (await client.get("/docs")).status_code == 200
 
 
-def test_page_stays_small():
-    """All files together are within the budget of the first view."""
+def test_ui_stays_small():
+    """All files together fit the size budget for the first page load."""
     bodies = page_files().bodies
     modules = {name: body.decode() for name, body in bodies.items() if ".js" in name}
 
@@ -52,10 +54,12 @@ def test_page_stays_small():
     assert [n for n, body in modules.items() if not body.startswith("/** ")] == []
 
 
-def test_page_never_writes_markup():
-    """Texts of users are texts; the browser's policy refuses the rest as well."""
-    written = re.compile(r"innerHTML|outerHTML|insertAdjacent|document\.write|eval\(")
+def test_ui_never_writes_markup():
+    """User data is inserted as text; the content security policy enforces it too."""
+    unsafe_calls = re.compile(
+        r"innerHTML|outerHTML|insertAdjacent|document\.write|eval\("
+    )
 
     assert [
-        n for n, b in page_files().bodies.items() if written.search(b.decode())
+        n for n, b in page_files().bodies.items() if unsafe_calls.search(b.decode())
     ] == []

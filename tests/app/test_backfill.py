@@ -25,7 +25,7 @@ TIGHT = [
 
 
 def body_of(**apps):
-    """Return streams whose lines are each so many hours old as their value says."""
+    """Return a push body; each keyword maps an app's lines to their age in hours."""
     now_ns = time.time_ns()
     return {
         "streams": [
@@ -42,7 +42,7 @@ async def send(store, status=200, **apps):
     return await store.call("POST", f"{API}/backfill", status, json=body_of(**apps))
 
 
-async def test_no_limit_of_live_pushes_applies_and_none_is_used_up(tmp_path):
+async def test_backfill_neither_obeys_nor_consumes_live_push_limits(tmp_path):
     long = "x" * 5_000
     async with Store(tmp_path, *TIGHT) as store:
         result = await send(store, a={"new": 0, "old": 40}, b={long: 30}, c={"c": 2})
@@ -62,7 +62,7 @@ async def test_no_limit_of_live_pushes_applies_and_none_is_used_up(tmp_path):
 async def test_invalid_entries_are_counted_and_hidden_ones_reported(tmp_path):
     limits = ["limits_config.max_line_size=10B", "limits_config.retention_period=24h"]
     async with Store(tmp_path, *limits) as store:
-        made = await store.delete('{app="a"} |= "secret"')
+        deletion = await store.delete('{app="a"} |= "secret"')
 
         result = await send(
             store,
@@ -72,7 +72,7 @@ async def test_invalid_entries_are_counted_and_hidden_ones_reported(tmp_path):
         assert (result["stored"], result["refused"]) == (3, 2)
         assert result["hidden"] == {
             "retention": 1,
-            made.headers["X-Delete-Request-ID"]: 1,
+            deletion.headers["X-Delete-Request-ID"]: 1,
         }
         assert "max entry size" in result["errors"][0].lower()
         assert await store.lines() == ["fine"]
@@ -83,9 +83,9 @@ async def test_invalid_entries_are_counted_and_hidden_ones_reported(tmp_path):
 )
 async def test_tenant_that_may_not_backfill_gets_an_error(tmp_path, limit):
     async with Store(tmp_path, f"limits_config.{limit}") as store:
-        answer = await store.http.post(f"{API}/backfill", json=body_of(a={"x": 1}))
+        response = await store.http.post(f"{API}/backfill", json=body_of(a={"x": 1}))
 
-        assert answer.status_code == 403
+        assert response.status_code == 403
         assert await store.lines() == []
 
 
@@ -101,7 +101,7 @@ async def test_backfill_pauses_only_while_live_pushes_arrive(monkeypatch):
         pauses.append(seconds)
 
     monkeypatch.setattr(asyncio, "sleep", sleep)
-    way_in = backfill.Backfill(
+    service = backfill.Backfill(
         Sink(),
         overrides=StaticOverrides(Limits()),
         removals=None,
@@ -111,6 +111,6 @@ async def test_backfill_pauses_only_while_live_pushes_arrive(monkeypatch):
     )
 
     for live[0] in (0, 5, 5, 6):
-        await way_in.push("t", batch_of([({"app": "a"}, 1, "x")]))
+        await service.push("t", batch_of([({"app": "a"}, 1, "x")]))
 
     assert pauses == pytest.approx([0.1 * backfill.PAUSE_RATIO] * 2)

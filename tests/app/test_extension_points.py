@@ -1,4 +1,4 @@
-"""A new object store or listener needs only its code, its settings and one row."""
+"""A new object store or listener needs only code, settings and one registration."""
 
 import sys
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""A process with security on: every route asks, and the audit log is told."""
+"""A process with security enabled: routes need tokens, and calls are audited."""
 
 import asyncio
 import itertools
@@ -53,14 +53,14 @@ class Guarded:
             transport=httpx.ASGITransport(self.wired.app), base_url="http://test"
         )
 
-    async def ask(self, method, path, secret="", **headers):
-        """Return the answer to a request that shows a secret."""
+    async def request(self, method, path, secret="", **headers):
+        """Send a request, with `secret` as its bearer token if one is given."""
         if secret:
             headers["Authorization"] = f"Bearer {secret}"
         return await self.client.request(method, path, headers=headers)
 
     def calls(self):
-        """Return what the audit file holds."""
+        """Return the entries of the audit file."""
         if not self.audit_file.exists():
             return []
         return [json.loads(line) for line in self.audit_file.read_text().splitlines()]
@@ -102,12 +102,12 @@ async def guarded(tmp_path):
         ("GET", "/ready", "", 200),
     ],
 )
-async def test_each_route_asks_for_its_scope(guarded, method, path, secret, status):
-    answer = await guarded.ask(method, path, secret)
+async def test_each_route_requires_its_scope(guarded, method, path, secret, status):
+    response = await guarded.request(method, path, secret)
 
-    assert answer.status_code == status
+    assert response.status_code == status
     if status == 401:
-        assert answer.headers["www-authenticate"] == 'Basic realm="loki_py"'
+        assert response.headers["www-authenticate"] == 'Basic realm="loki_py"'
 
 
 async def test_push_goes_to_the_tenant_of_its_token(guarded):
@@ -116,9 +116,9 @@ async def test_push_goes_to_the_tenant_of_its_token(guarded):
     pushed = await guarded.client.post(
         PUSH, content=BODY % time.time_ns(), headers=headers
     )
-    own = await guarded.ask("GET", LABELS, "reader")
-    by_name = await guarded.ask("GET", LABELS, "root", **{"X-Scope-OrgID": "a"})
-    other = await guarded.ask("GET", LABELS, "reader", **{"X-Scope-OrgID": "b"})
+    own = await guarded.request("GET", LABELS, "reader")
+    by_name = await guarded.request("GET", LABELS, "root", **{"X-Scope-OrgID": "a"})
+    other = await guarded.request("GET", LABELS, "reader", **{"X-Scope-OrgID": "b"})
 
     assert pushed.status_code == 204
     assert own.json()["data"] == by_name.json()["data"] == ["a", "service_name"]
@@ -141,19 +141,19 @@ async def test_push_goes_to_the_tenant_of_its_token(guarded):
         ("POST", "/flush", "root", 204),
     ],
 )
-async def test_security_headers_go_with_every_answer(
+async def test_every_response_has_security_headers(
     guarded, method, path, secret, status
 ):
-    answer = await guarded.ask(method, path, secret)
+    response = await guarded.request(method, path, secret)
 
-    assert answer.status_code == status
-    assert answer.headers["x-frame-options"] == "DENY"
-    assert answer.headers.get_list("x-content-type-options") == ["nosniff"]
-    assert "default-src 'none'" in answer.headers["content-security-policy"]
+    assert response.status_code == status
+    assert response.headers["x-frame-options"] == "DENY"
+    assert response.headers.get_list("x-content-type-options") == ["nosniff"]
+    assert "default-src 'none'" in response.headers["content-security-policy"]
 
 
 METHODS = ("GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS", "X")
-NO_TOKENS = (
+INVALID_CREDENTIALS = (
     {},
     {"Authorization": "Bearer"},
     {"Authorization": "Bearer " + "x" * 9_000},
@@ -163,30 +163,33 @@ NO_TOKENS = (
 )
 
 
-async def test_nobody_gets_anything_by_any_method(guarded):
-    """Every path of the description, and some beside, with what is no token."""
-    described = (await guarded.ask("GET", "/openapi.json")).json()["paths"]
+async def test_only_public_routes_are_reachable_without_a_valid_token(guarded):
+    """Tries every method on every path in the OpenAPI description, and a few more."""
+    described = (await guarded.request("GET", "/openapi.json")).json()["paths"]
     paths = [path.replace("{name}", "x%2F..") for path in described]
-    let_in = set()
+    allowed = set()
 
     paths += ["//", "/loki/api/v1/push/", "/%2e%2e/config"]
-    headers = itertools.cycle(NO_TOKENS)
+    headers = itertools.cycle(INVALID_CREDENTIALS)
     for path, method in itertools.product(paths, METHODS):
-        shown = next(headers)
-        answer = await guarded.client.request(method, path, headers=shown)
-        assert answer.headers["x-frame-options"] == "DENY"
-        assert answer.status_code in {200, 204, 301, 308, 401, 404, 405}, (method, path)
-        if answer.status_code in {200, 204}:
-            let_in.add((method, path))
+        credentials = next(headers)
+        response = await guarded.client.request(method, path, headers=credentials)
+        assert response.headers["x-frame-options"] == "DENY"
+        assert response.status_code in {200, 204, 301, 308, 401, 404, 405}, (
+            method,
+            path,
+        )
+        if response.status_code in {200, 204}:
+            allowed.add((method, path))
 
-    anybodys = ("/", "//", "/session", "/ready", "/docs", "/openapi.json")
+    public = ("/", "//", "/session", "/ready", "/docs", "/openapi.json")
     log_out = ("DELETE", "/session")
-    assert let_in == {*itertools.product(("GET", "HEAD"), anybodys), log_out}
+    assert allowed == {*itertools.product(("GET", "HEAD"), public), log_out}
 
 
 async def test_audit_log_names_who_did_what(guarded):
-    await guarded.ask("POST", "/log_level?log_level=debug", "root")
-    await guarded.ask("GET", LABELS, "reader")
+    await guarded.request("POST", "/log_level?log_level=debug", "root")
+    await guarded.request("GET", LABELS, "reader")
 
     [call] = guarded.calls()
     assert call.pop("time").endswith("Z")
@@ -202,7 +205,7 @@ async def test_audit_log_names_who_did_what(guarded):
     }
 
 
-async def test_audit_log_tells_what_a_form_changed(guarded):
+async def test_audit_log_includes_redacted_form_fields(guarded):
     headers = {"Authorization": "Bearer root"}
     form = {"log_level": "warn", "password": "topsecret"}
 
@@ -226,16 +229,16 @@ async def test_audit_log_tells_what_a_form_changed(guarded):
 async def test_audit_log_names_a_known_caller_who_is_refused(
     guarded, method, path, secret, who
 ):
-    answer = await guarded.ask(method, path, secret, **{"X-Scope-OrgID": "b"})
+    response = await guarded.request(method, path, secret, **{"X-Scope-OrgID": "b"})
 
     [call] = guarded.calls()
     assert (call["who"], call["tenant"]) == (who, "b")
-    assert call["status"] == answer.status_code
+    assert call["status"] == response.status_code
 
 
-async def test_audit_log_tells_of_the_refused(guarded):
+async def test_audit_log_records_repeated_denials_once(guarded):
     for _ in range(3):
-        await guarded.ask("POST", "/flush", "nobody")
+        await guarded.request("POST", "/flush", "nobody")
 
     [call] = guarded.calls()
     assert (call["who"], call["status"]) == ("anonymous", 401)
@@ -246,8 +249,8 @@ def token_line(name, *, scopes="[read]"):
     return f"- {{name: {name}, sha256: '{digest}', tenants: [a], scopes: {scopes}}}\n"
 
 
-async def test_tokens_of_the_file_come_and_go_while_it_runs(tmp_path):
-    """A file that is wrong changes nothing."""
+async def test_tokens_file_is_reloaded_at_run_time(tmp_path):
+    """An invalid file leaves the current tokens in use."""
     path = tmp_path / "tokens.yaml"
     path.write_text(token_line("first"))
     process = Guarded(tmp_path, more=f"  tokens_file: {path}\n  reload_period: 10ms\n")
@@ -255,12 +258,12 @@ async def test_tokens_of_the_file_come_and_go_while_it_runs(tmp_path):
 
     async def statuses():
         return [
-            (await process.ask("GET", LABELS, secret)).status_code
+            (await process.request("GET", LABELS, secret)).status_code
             for secret in ("reader", "first", "second")
         ]
 
     async def is_good():
-        metrics = (await process.ask("GET", "/metrics", "root")).text
+        metrics = (await process.request("GET", "/metrics", "root")).text
         return 'loki_py_reload_successful{what="tokens"} 1.0' in metrics
 
     assert await statuses() == [200, 200, 401]
@@ -276,28 +279,28 @@ async def test_tokens_of_the_file_come_and_go_while_it_runs(tmp_path):
     await process.wired.lifecycle.stop()
 
 
-async def becomes(asked, expected):
-    """Wait until what is asked again and again gives what is expected."""
+async def becomes(probe, expected):
+    """Poll `probe` until it returns `expected`."""
     async with asyncio.timeout(30):
-        while await asked() != expected:  # noqa: ASYNC110  # a file tells nobody
+        while await probe() != expected:  # noqa: ASYNC110  # no event to wait for
             await asyncio.sleep(0.001)
 
 
-async def test_a_file_of_tokens_that_is_missing_ends_the_start(tmp_path):
+async def test_missing_tokens_file_fails_startup(tmp_path):
     process = Guarded(tmp_path, more=f"  tokens_file: {tmp_path}/none\n")
 
     with pytest.raises(ConfigInvalid, match="No such file"):
         await process.wired.lifecycle.start()
 
 
-async def test_no_secret_is_shown(guarded):
-    shown = await guarded.ask("GET", "/config", "root")
+async def test_config_route_redacts_token_hashes(guarded):
+    response = await guarded.request("GET", "/config", "root")
 
-    assert sha256(b"root").hexdigest() not in shown.text
-    assert "sha256: <secret>" in shown.text
+    assert sha256(b"root").hexdigest() not in response.text
+    assert "sha256: <secret>" in response.text
 
 
-async def test_second_listener_takes_what_is_about_the_process(tmp_path):
+async def test_admin_routes_move_to_the_admin_listener(tmp_path):
     wired = wire(
         parse_config(
             "",
@@ -311,22 +314,24 @@ async def test_second_listener_takes_what_is_about_the_process(tmp_path):
     statuses = {}
     for name, app in (("first", wired.app), ("second", wired.admin_app)):
         transport = httpx.ASGITransport(app)
-        async with httpx.AsyncClient(transport=transport, base_url="http://t") as one:
+        async with httpx.AsyncClient(
+            transport=transport, base_url="http://t"
+        ) as client:
             statuses[name] = [
-                (await one.get(path)).status_code
+                (await client.get(path)).status_code
                 for path in ("/ready", "/metrics", "/config", LABELS)
             ]
 
     assert statuses == {"first": [503, 404, 404, 503], "second": [503, 200, 200, 404]}
 
 
-async def test_another_sites_page_flushes_nothing(tmp_path):
+async def test_cross_site_flush_is_refused(tmp_path):
     config = parse_config("", assignments=[f"common.path_prefix={tmp_path}"])
     transport = httpx.ASGITransport(wire(config, LogLevel()).app)
     async with httpx.AsyncClient(transport=transport, base_url="http://t") as client:
-        answer = await client.post("/flush", headers={"Sec-Fetch-Site": "cross-site"})
+        response = await client.post("/flush", headers={"Sec-Fetch-Site": "cross-site"})
 
-    assert answer.status_code == 403
+    assert response.status_code == 403
 
 
 @pytest.mark.parametrize(
@@ -346,12 +351,12 @@ async def test_another_sites_page_flushes_nothing(tmp_path):
         ("security: {jwt: {jwks_file: x}}", "needs an audience"),
     ],
 )
-def test_half_a_security_is_a_wrong_configuration(text, why):
+def test_incomplete_security_config_is_refused(text, why):
     with pytest.raises(ConfigInvalid, match=why):
         parse_config(text)
 
 
-def test_every_access_is_a_scope_or_less():
+def test_every_access_level_is_a_scope_except_open_and_any_token():
     assert {each.value for each in Access} - set(get_args(ScopeName)) == {
         "nothing",
         "any token",

@@ -1,4 +1,4 @@
-"""The HTTP side of a connection: when it is given up, and when it is not."""
+"""HTTP connection timeouts: when a connection is aborted, and when it is not."""
 
 import asyncio
 
@@ -29,7 +29,7 @@ class Timer:
 
 
 class FakeLoop:
-    """Keeps what shall be called later, until a test says that it is later."""
+    """Records timers; the test fires them explicitly."""
 
     def __init__(self):
         self.timers = []
@@ -51,7 +51,7 @@ class FakeLoop:
         return [timer for timer in self.timers if not timer.is_cancelled]
 
     def fire(self):
-        """Call the one that is pending."""
+        """Fire the only pending timer."""
         [timer] = self.pending
         timer.cancel()
         timer.call()
@@ -79,8 +79,8 @@ class FakeTransport:
         pass
 
 
-class TakesAll:
-    """Stands in for who speaks websocket."""
+class FakeWebSocketProtocol:
+    """A websocket protocol that ignores all input."""
 
     def __init__(self, **_settings):
         pass
@@ -92,8 +92,8 @@ class TakesAll:
         pass
 
 
-async def answer_nothing(_scope, _receive, _send):
-    """Stand in for an application: no test here gets as far."""
+async def unused_app(_scope, _receive, _send):
+    """A placeholder application; no test here reaches it."""
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def transport():
 @pytest.fixture
 def protocol(loop, transport):
     config = uvicorn.Config(
-        answer_nothing, log_config=None, lifespan="off", timeout_keep_alive=IDLE_S
+        unused_app, log_config=None, lifespan="off", timeout_keep_alive=IDLE_S
     )
     config.load()
     protocol = HttpProtocol(
@@ -124,14 +124,14 @@ def protocol(loop, transport):
 
 
 @pytest.mark.usefixtures("protocol")
-def test_connection_without_a_request_is_given_up(loop, transport):
+def test_connection_without_a_request_times_out(loop, transport):
     assert [timer.seconds for timer in loop.pending] == [IDLE_S]
     loop.fire()
 
     assert transport.is_aborted
 
 
-def test_request_that_is_not_whole_is_given_up_however_often_some_comes(
+def test_incomplete_request_times_out_even_if_bytes_keep_arriving(
     protocol, loop, transport
 ):
     protocol.data_received(HALF_A_HEAD)
@@ -145,7 +145,7 @@ def test_request_that_is_not_whole_is_given_up_however_often_some_comes(
     assert transport.is_aborted
 
 
-def test_client_is_not_to_blame_while_we_read_nothing(protocol, loop, transport):
+def test_read_timeout_does_not_apply_while_reading_is_paused(protocol, loop, transport):
     protocol.data_received(HALF_A_HEAD)
     protocol.flow.pause_reading()
     loop.fire()
@@ -156,7 +156,7 @@ def test_client_is_not_to_blame_while_we_read_nothing(protocol, loop, transport)
     assert transport.is_aborted
 
 
-def test_answer_that_nobody_takes_is_given_up(protocol, loop, transport):
+def test_unread_response_times_out(protocol, loop, transport):
     protocol._end_never()
     protocol.pause_writing()
 
@@ -165,7 +165,7 @@ def test_answer_that_nobody_takes_is_given_up(protocol, loop, transport):
     assert transport.is_aborted
 
 
-def test_answer_that_is_taken_late_is_not_given_up(protocol, loop, transport):
+def test_write_timeout_is_cancelled_when_writing_resumes(protocol, loop, transport):
     protocol._end_never()
     protocol.pause_writing()
     protocol.resume_writing()
@@ -174,7 +174,7 @@ def test_answer_that_is_taken_late_is_not_given_up(protocol, loop, transport):
     assert not transport.is_aborted
 
 
-def test_nothing_is_waited_for_when_the_connection_has_ended(protocol, loop):
+def test_timers_are_cancelled_when_the_connection_is_lost(protocol, loop):
     protocol.data_received(HALF_A_HEAD)
     protocol.pause_writing()
     protocol.connection_lost(ConnectionResetError())
@@ -182,10 +182,10 @@ def test_nothing_is_waited_for_when_the_connection_has_ended(protocol, loop):
     assert loop.pending == []
 
 
-async def test_line_ends_after_an_answer_do_not_hold_the_connection(
+async def test_newlines_after_a_response_do_not_keep_the_connection_open(
     protocol, loop, transport
 ):
-    """Nor does the wait for a request start anew with each."""
+    """They do not restart the idle timer either."""
     protocol.data_received(REQUEST)
     protocol.cycle.response_complete = True
     protocol.on_response_complete()
@@ -199,7 +199,7 @@ async def test_line_ends_after_an_answer_do_not_hold_the_connection(
     assert transport.is_aborted
 
 
-async def test_rest_of_a_request_that_is_answered_does_not_hold_the_connection(
+async def test_body_arriving_after_the_response_does_not_keep_the_connection_open(
     protocol, loop, transport
 ):
     protocol.data_received(REQUEST.replace(b"x", b"x\r\nContent-Length: 1"))
@@ -212,14 +212,14 @@ async def test_rest_of_a_request_that_is_answered_does_not_hold_the_connection(
     assert transport.is_aborted
 
 
-async def test_request_at_work_is_not_given_up(protocol, loop):
+async def test_running_request_has_no_timeout(protocol, loop):
     protocol.data_received(REQUEST)
     protocol.data_received(b"\r\n")
 
     assert loop.pending == []
 
 
-async def test_request_after_line_ends_is_waited_for(protocol, loop):
+async def test_request_after_newlines_gets_the_read_timeout(protocol, loop):
     protocol.data_received(REQUEST)
     protocol.cycle.response_complete = True
     protocol.on_response_complete()
@@ -229,14 +229,14 @@ async def test_request_after_line_ends_is_waited_for(protocol, loop):
     assert [timer.seconds for timer in loop.pending] == [READ_S]
 
 
-async def test_connection_of_a_websocket_is_left_alone(protocol, loop):
-    protocol.ws_protocol_class = TakesAll
+async def test_websocket_connection_has_no_timeout(protocol, loop):
+    protocol.ws_protocol_class = FakeWebSocketProtocol
     protocol.data_received(UPGRADE)
 
     assert loop.pending == []
 
 
-async def test_request_says_how_long_its_connection_was_idle(protocol, loop):
+async def test_request_scope_has_the_idle_time_of_its_connection(protocol, loop):
     protocol.data_received(REQUEST)
     first = protocol.scope
     protocol.cycle.response_complete = True

@@ -1,4 +1,4 @@
-"""Listening: TLS, and the second listener, over real sockets."""
+"""Listeners over real sockets: TLS and the admin listener."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ DAY_S, SOON_S = 86_400, 5
 
 
 async def status_of(port, path, context):
-    """Return the status of a GET over TLS; None where nobody listens."""
+    """Return the status of a GET over TLS, or None if the connection is refused."""
     try:
         reader, writer = await asyncio.open_connection(
             "127.0.0.1", port, ssl=context, server_hostname="localhost"
@@ -31,12 +31,12 @@ async def status_of(port, path, context):
     writer.write(
         f"GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode()
     )
-    answer = await reader.read()
+    response = await reader.read()
     writer.close()
-    return int(answer.split()[1])
+    return int(response.split()[1])
 
 
-async def test_both_listeners_speak_tls_until_they_are_told_to_stop(tmp_path):
+async def test_both_listeners_serve_tls_until_sigterm(tmp_path):
     authority = Authority(tmp_path)
     cert, key = authority.issue("server")
     client = ssl.create_default_context(cafile=authority.file)
@@ -58,7 +58,7 @@ async def test_both_listeners_speak_tls_until_they_are_told_to_stop(tmp_path):
     while await status_of(first, "/ready", client) != 200:
         assert not serving.done()
 
-    found = [
+    statuses = [
         await status_of(port, path, client)
         for port in (first, second)
         for path in ("/metrics", "/loki/api/v1/labels")
@@ -67,18 +67,21 @@ async def test_both_listeners_speak_tls_until_they_are_told_to_stop(tmp_path):
         await status_of(first, "/ready", ssl.create_default_context())
     os.kill(os.getpid(), signal.SIGTERM)
 
-    assert found == [404, 200, 200, 404]
+    assert statuses == [404, 200, 200, 404]
     assert await serving == 0
     assert await status_of(second, "/metrics", client) is None
 
 
-async def kept_connection(port, context):
-    """Return what asks over one connection: a status, or None once it is closed."""
+async def keep_alive_connection(port, context):
+    """Open a connection; return a function that sends a request over it.
+
+    The function returns the status, or None once the connection is closed.
+    """
     reader, writer = await asyncio.open_connection(
         "127.0.0.1", port, ssl=context, server_hostname="localhost"
     )
 
-    async def ask():
+    async def request():
         try:
             writer.write(b"GET /ready HTTP/1.1\r\nHost: x\r\n\r\n")
             head = await reader.readuntil(b"\r\n\r\n")
@@ -89,17 +92,17 @@ async def kept_connection(port, context):
             writer.transport.abort()
             return None
 
-    return ask
+    return request
 
 
-async def until_closed(ask):
+async def until_closed(request):
     async with asyncio.timeout(30):
-        while await ask() is not None:  # noqa: ASYNC110  # the server ends it
+        while await request() is not None:  # noqa: ASYNC110  # the server ends it
             await asyncio.sleep(0.05)
 
 
-async def test_a_kept_connection_ends_with_its_clients_certificate(tmp_path):
-    """Whether that runs out, or its authority is no longer trusted."""
+async def test_connection_closes_when_the_client_certificate_becomes_invalid(tmp_path):
+    """The certificate either expires, or its authority is no longer trusted."""
     authority = Authority(tmp_path)
     cert, key = authority.issue("server")
     trusted = tmp_path / "clients.pem"
@@ -128,14 +131,16 @@ async def test_a_kept_connection_ends_with_its_clients_certificate(tmp_path):
     serving = asyncio.create_task(_serve(config, wire(config, LogLevel())))
     while await status_of(port, "/ready", good) != 200:
         assert not serving.done()
-    kept = await kept_connection(port, good)
-    short = await kept_connection(port, client_of("short", days=SOON_S / DAY_S))
-    assert await short() == 200
+    long_lived = await keep_alive_connection(port, good)
+    short_lived = await keep_alive_connection(
+        port, client_of("short", days=SOON_S / DAY_S)
+    )
+    assert await short_lived() == 200
 
-    await until_closed(short)
-    assert await kept() == 200
+    await until_closed(short_lived)
+    assert await long_lived() == 200
 
     shutil.copy(Authority(tmp_path, "another").file, trusted)
-    await until_closed(kept)
+    await until_closed(long_lived)
     os.kill(os.getpid(), signal.SIGTERM)
     assert await serving == 0

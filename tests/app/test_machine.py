@@ -1,4 +1,4 @@
-"""What heads may take of the machine's memory."""
+"""Machine resources: memory for heads, local file systems and open files."""
 
 import resource
 
@@ -34,7 +34,7 @@ def test_three_heads_fit_below_the_ceiling(head, ceiling, memory, expected):
     assert with_bounded_heads(config, memory).head_bytes_max == expected
 
 
-def test_a_machine_has_memory():
+def test_detected_memory_is_plausible():
     assert memory_bytes() > 64 * MIB
 
 
@@ -71,7 +71,7 @@ def test_a_machine_has_memory():
         ),
     ],
 )
-def test_smallest_limit_of_all_cgroups_around_counts(tmp_path, cgroup, files, expected):
+def test_smallest_enclosing_cgroup_limit_applies(tmp_path, cgroup, files, expected):
     (tmp_path / "proc/self").mkdir(parents=True)
     (tmp_path / "proc/self/cgroup").write_text(cgroup + "\n")
     for name, mib in files.items():
@@ -83,7 +83,7 @@ def test_smallest_limit_of_all_cgroups_around_counts(tmp_path, cgroup, files, ex
 
 
 def test_folder_on_a_network_filesystem_is_not_local(tmp_path):
-    """The innermost mount decides; what is not known counts as shared."""
+    """The innermost mount decides; an unknown file system counts as shared."""
     mounts = [
         ("/", "ext4"),
         ("/srv", "nfs4"),
@@ -107,7 +107,7 @@ def test_folder_on_a_network_filesystem_is_not_local(tmp_path):
     assert not is_local_folder("/data", tmp_path / "no-proc")
 
 
-def test_as_many_files_may_be_open_as_the_system_grants():
+def test_open_files_limit_is_raised_to_the_hard_limit():
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (before[0] // 2, before[1]))
 

@@ -1,4 +1,4 @@
-"""Ingesters in a ring: what their keys say after each event, and how repairs end."""
+"""Ingesters in a ring: their keys after each event, and how repairs finish."""
 
 import asyncio
 import shutil
@@ -49,7 +49,7 @@ class FakeIngester:
 
 
 class Process:
-    """The ring's side of an ingester, without tasks: tests take its steps."""
+    """An ingester's ring components without background tasks; tests call each step."""
 
     def __init__(self, world, name, *, factor=3, disk=None, zone="", since_ns=None):
         kv, clock = world.kv, world.clock
@@ -77,13 +77,13 @@ class Process:
         is_own = each.instance_id == self.lifecycler.desc.instance_id
         await (self.ingester if is_own else self.world.earlier_release).flush()
 
-    async def look(self):
+    async def reload(self):
         await self.ring.load()
         await self.ring._holders.load()
         return self.ring
 
     async def join(self):
-        await self.look()
+        await self.reload()
         await self.lifecycler.beat()
         await self.holder.update()
         self.lifecycler.join()
@@ -92,26 +92,26 @@ class Process:
 
     async def update(self):
         await self.lifecycler.beat()
-        await self.look()
+        await self.reload()
         await self.holder.update()
 
     async def repair(self):
-        await self.look()
+        await self.reload()
         await self.repairer.repair()
 
-    async def running(self):
-        """Return (instance, cause, who has yet to flush) of each repair."""
-        keys = (await self.look()).keys
+    async def running_repairs(self):
+        """Return (instance, cause, instances that must still flush) of each repair."""
+        keys = (await self.reload()).keys
         return [
             (each.instance_id, each.repair.cause, repairs.waiting_for(each, keys))
             for each in repairs.running_in(keys).values()
         ]
 
     async def warnings(self):
-        return (await self.look()).read_set().warnings
+        return (await self.reload()).read_set().warnings
 
     async def placement(self):
-        keys = (await self.look()).keys
+        keys = (await self.reload()).keys
         return keys[self.lifecycler.desc.instance_id].holding.placement
 
 
@@ -138,7 +138,7 @@ def world(tmp_path, monkeypatch):
     return World(tmp_path)
 
 
-async def test_members_share_the_id_of_the_cluster_and_restore_it(world):
+async def test_members_share_the_cluster_id_and_restore_it(world):
     a, b = await world.start("ab")
     world.kv.restore()
     await b.lifecycler.beat()
@@ -152,7 +152,7 @@ async def test_members_share_the_id_of_the_cluster_and_restore_it(world):
 async def test_no_call_is_served_before_the_key_is_written(world):
     a = Process(world, "a")
     await a.lifecycler.beat()
-    await a.look()
+    await a.reload()
     world.kv.is_full = True
 
     with pytest.raises(KvUnavailable):
@@ -167,7 +167,7 @@ async def test_instance_is_not_ready_before_it_sees_itself_as_active(world):
     await a.join()
 
     assert "not seen as ACTIVE" in a.member.reason_not_ready()
-    await a.look()
+    await a.reload()
     assert a.member.reason_not_ready() is None
     assert a.disk.id == before.disk.id
 
@@ -177,12 +177,12 @@ async def test_restart_needs_no_flush_and_no_repair(world):
     b.ingester.since_ns = 1
     await b.member.stop()
     await b.lifecycler.stop()
-    assert [i.instance_id for i in (await a.look()).read_set().missing] == ["b"]
+    assert [i.instance_id for i in (await a.reload()).read_set().missing] == ["b"]
 
     [again] = await world.start("b", since_ns=0)
     await again.repair()
 
-    assert await a.running() == []
+    assert await a.running_repairs() == []
     assert (b.ingester.flushes, again.ingester.flushes) == (0, 0)
 
 
@@ -193,12 +193,12 @@ async def test_lost_volume_is_repaired_when_all_others_have_flushed(world, lost)
 
     [b] = await world.start("b")
 
-    assert await a.running() == [("b", "new_disk", ("a", "c"))]
+    assert await a.running_repairs() == [("b", "new_disk", ("a", "c"))]
     await b.repair()
     await a.repair()
-    assert await a.running() == [("b", "new_disk", ("c",))]
+    assert await a.running_repairs() == [("b", "new_disk", ("c",))]
     await c.repair()
-    assert set((await a.look()).keys) == {"a", "b", "c"}
+    assert set((await a.reload()).keys) == {"a", "b", "c"}
     assert [each.ingester.flushes for each in (a, b, c)] == [1, 0, 1]
 
 
@@ -210,20 +210,20 @@ async def test_disk_from_a_backup_is_repaired(world):
 
     await world.start("b", disk="backup")
 
-    assert await a.running() == [("b", "old_copy", ("a",))]
+    assert await a.running_repairs() == [("b", "old_copy", ("a",))]
 
 
-async def test_failed_flush_signs_nothing(world):
+async def test_failed_flush_does_not_sign_the_repair_marker(world):
     a, _ = await world.start("ab")
     await a.ring.forget("b")
     a.ingester.error = Unavailable("no bucket")
 
     await a.repair()
 
-    assert await a.running() == [("b", "forgotten", ("a",))]
+    assert await a.running_repairs() == [("b", "forgotten", ("a",))]
 
 
-async def test_holder_that_leaves_for_good_need_not_sign(world):
+async def test_holder_that_leaves_permanently_need_not_sign_the_repair_marker(world):
     a, _, c = await world.start("abc")
     await a.ring.forget("b")
     await a.repair()
@@ -231,11 +231,11 @@ async def test_holder_that_leaves_for_good_need_not_sign(world):
     await c.member.leave(permanently=True)
     await a.repair()
 
-    assert set((await a.look()).keys) == {"a"}
+    assert set((await a.reload()).keys) == {"a"}
     assert (c.ingester.is_closed, c.ingester.hot_bytes) == (True, 0)
 
 
-async def test_two_disks_lost_at_once_are_reported_until_that_is_accepted(world):
+async def test_loss_of_two_disks_at_once_is_reported_until_accepted(world):
     a, b, _ = await world.start("abc")
     world.clock.advance(3_600 * 10**9)
     await a.lifecycler.beat()
@@ -245,7 +245,7 @@ async def test_two_disks_lost_at_once_are_reported_until_that_is_accepted(world)
     for each in (a, *new):
         await each.repair()
 
-    assert await a.running() == []
+    assert await a.running_repairs() == []
     [warning] = await a.warnings()
     assert "between 2023-11-14T22:13:20Z and 2023-11-14T23:13:20Z" in warning
     assert "ingester b and c" in warning
@@ -256,19 +256,19 @@ async def test_two_disks_lost_at_once_are_reported_until_that_is_accepted(world)
         await b.ring.writes.accept(name)
 
 
-async def test_second_disk_that_had_been_flushed_is_no_loss(world):
+async def test_losing_a_second_disk_after_its_flush_is_not_a_data_loss(world):
     a, _, c = await world.start("abc")
     await a.ring.forget("b")
     await c.repair()
 
     await a.ring.forget("c")
 
-    assert len(await a.running()) == 2
+    assert len(await a.running_repairs()) == 2
     assert await a.warnings() == ()
 
 
 @pytest.mark.parametrize(("zones", "is_loss"), [("xxyz", False), ("xyyz", True)])
-async def test_disks_of_one_zone_are_no_loss(world, zones, is_loss):
+async def test_losing_disks_of_one_zone_is_not_a_data_loss(world, zones, is_loss):
     for name, zone in zip("abcd", zones, strict=True):
         [last] = await world.start(name, zone=zone)
 
@@ -289,7 +289,7 @@ async def test_loss_begins_with_the_oldest_unflushed_entry(world):
     assert "between 2023-11-14T22:14:20Z" in (await a.warnings())[0]
 
 
-async def test_id_that_a_full_disk_refused_is_stored_later_also_without_pushes(world):
+async def test_disk_id_write_is_retried_after_a_full_disk_even_without_pushes(world):
     with patch.object(disk_id, "write_durably", side_effect=OSError("no space")):
         [a] = await world.start("a", factor=1)
     world.clock.advance(REFRESH_NS)
@@ -300,7 +300,7 @@ async def test_id_that_a_full_disk_refused_is_stored_later_also_without_pushes(w
     assert (again.disk.id, list(await again.warnings())) == (a.disk.id, [])
 
 
-async def test_entries_of_a_lower_factor_are_flushed_before_the_new_one_counts(world):
+async def test_entries_of_a_lower_factor_are_flushed_before_the_new_one_applies(world):
     await world.start("a", factor=1)
 
     [a] = await world.start("a", factor=3)
@@ -334,13 +334,13 @@ async def test_push_with_a_lower_factor_during_the_flush_needs_another_flush(wor
 
 
 async def test_entries_that_no_key_describes_count_as_unreplicated(world):
-    """Such as those of a single process that becomes a member of a cluster."""
+    """For example, the entries of a single process that joins a cluster."""
     [a] = await world.start("a", since_ns=0)
 
     assert await a.placement() == Placement(1)
 
 
-async def test_entries_written_in_another_zone_count_as_without_zones(world):
+async def test_entries_written_in_another_zone_count_as_not_zone_aware(world):
     await world.start("a", zone="x")
 
     [a] = await world.start("a", zone="y")
@@ -357,23 +357,25 @@ async def test_upgrade_needs_a_repair_only_if_the_disk_is_empty(world, was_membe
 
     await a.join()
 
-    assert await a.running() == ([] if was_member else [("a", "new_disk", ("b",))])
+    assert await a.running_repairs() == (
+        [] if was_member else [("a", "new_disk", ("b",))]
+    )
     await a.repair()
-    assert await a.running() == []
+    assert await a.running_repairs() == []
     assert world.earlier_release.flushes == (not was_member)
 
 
 async def test_process_that_was_replaced_does_not_take_its_key_back(world):
     first, _ = await world.start("ab")
     [second] = await world.start("a", disk="other")
-    await first.look()
+    await first.reload()
 
     with pytest.raises(InstanceSuperseded):
         await first.holder.update()
     await first.holder.release()
 
-    assert (await second.look()).keys["a"].disk_id == second.disk.id
-    assert len(await second.running()) == 1
+    assert (await second.reload()).keys["a"].disk_id == second.disk.id
+    assert len(await second.running_repairs()) == 1
 
 
 async def test_restored_store_learns_of_holders_and_markers_again(world):
@@ -383,38 +385,38 @@ async def test_restored_store_learns_of_holders_and_markers_again(world):
     await world.start("d")
     [c] = await world.start("c", disk="new")
     for each in (a, c):
-        await each.look()
+        await each.reload()
 
     world.kv.restore(snapshot)
     await c.update()
     await a.update()
 
     late = Process(world, "late")
-    assert await late.running() == [("c", "new_disk", ("a", "d"))]
+    assert await late.running_repairs() == [("c", "new_disk", ("a", "d"))]
     assert set(late.ring.holders) == {"a", "c", "d"}
 
 
-async def test_stop_that_flushes_anyway_leaves_for_good(world):
+async def test_stop_with_flush_on_stop_leaves_the_ring_permanently(world):
     a, b = await world.start("ab")
     b.ingester.flush_on_stop = True
 
     await b.member.stop()
 
     assert b.ingester.flushes == 1
-    assert set((await a.look()).shown.instances) == {"a"}
+    assert set((await a.reload()).shown.instances) == {"a"}
 
 
-async def test_flush_that_fails_gives_nothing_up_and_may_be_tried_again(world):
+async def test_leave_with_a_failed_flush_keeps_the_holder_and_can_be_retried(world):
     [a] = await world.start("a")
     a.ingester.error = Unavailable("no bucket")
     with pytest.raises(Unavailable):
         await a.member.leave(permanently=True)
-    assert set((await a.look()).holders) == {"a"}
+    assert set((await a.reload()).holders) == {"a"}
     a.ingester.error = None
 
     await a.member.leave(permanently=True)
 
-    assert not (await a.look()).holders
+    assert not (await a.reload()).holders
 
 
 async def test_release_outlasts_a_short_outage_of_the_store(world, monkeypatch):
@@ -428,7 +430,7 @@ async def test_release_outlasts_a_short_outage_of_the_store(world, monkeypatch):
     monkeypatch.setattr(own_holder, "backoff_s", pause)
     await a.member.leave(permanently=True)
 
-    assert not (await a.look()).holders
+    assert not (await a.reload()).holders
 
 
 async def test_old_copy_that_leaves_before_it_has_joined_still_starts_a_repair(world):
@@ -441,24 +443,24 @@ async def test_old_copy_that_leaves_before_it_has_joined_still_starts_a_repair(w
 
     await copy.member.leave(permanently=True)
 
-    assert await a.running() == [("b", "old_copy", ("a",))]
+    assert await a.running_repairs() == [("b", "old_copy", ("a",))]
 
 
 async def test_pod_is_not_ready_while_its_lost_disk_is_repaired(world):
     a, _ = await world.start("ab")
     [b] = await world.start("b", disk="new")
-    await b.look()
+    await b.reload()
     assert b.member.reason_not_ready() is None
 
     b.member.holds_up_rollouts = True
 
     assert "repair" in b.member.reason_not_ready()
     await a.repair()
-    await b.look()
+    await b.reload()
     assert b.member.reason_not_ready() is None
 
 
-async def test_process_without_an_ingester_signs_for_earlier_releases(world):
+async def test_process_without_an_ingester_repairs_on_behalf_of_earlier_releases(world):
     for name in "ab":
         await world.add_earlier_release(name)
     reader = Process(world, "reader")
@@ -467,7 +469,7 @@ async def test_process_without_an_ingester_signs_for_earlier_releases(world):
     await reader.ring.forget("b")
     await reader.repair()
 
-    assert (await reader.running(), world.earlier_release.flushes) == ([], 1)
+    assert (await reader.running_repairs(), world.earlier_release.flushes) == ([], 1)
 
 
 @pytest.mark.parametrize("event", ["upgrade", "push of an earlier release", "setback"])
@@ -478,7 +480,7 @@ async def test_entries_of_unknown_replication_are_flushed_once(world, event):
     a.holder.was_member = True
     await a.join()
     if event == "setback":
-        await a.look()
+        await a.reload()
         world.kv.restore()
         await a.update()
     elif event != "upgrade":
@@ -490,9 +492,9 @@ async def test_entries_of_unknown_replication_are_flushed_once(world, event):
     assert a.ingester.flushes == 1
 
 
-async def test_start_during_an_outage_waits_for_what_others_write_back(world):
+async def test_start_during_an_outage_waits_for_others_to_write_their_keys_back(world):
     a, _ = await world.start("ab")
-    await a.look()
+    await a.reload()
     world.kv.restore()
     b = Process(world, "b", disk="new")
     world.kv.is_reachable = False
@@ -507,31 +509,31 @@ async def test_start_during_an_outage_waits_for_what_others_write_back(world):
     world.clock.advance(SETTLE_NS)
     await b.update()
 
-    assert await a.running() == [("b", "new_disk", ("a",))]
+    assert await a.running_repairs() == [("b", "new_disk", ("a",))]
 
 
-async def test_process_that_hears_of_a_restore_late_brings_nobody_back(world):
+async def test_process_that_sees_a_restore_late_does_not_revive_departed_members(world):
     a, b, late = await world.start("abc")
     for each in (a, late):
-        await each.look()
+        await each.reload()
     world.clock.advance(1)
     world.kv.restore()
     await a.update()
     await b.member.leave(permanently=True)
     world.clock.advance(CORRECTING_NS + 1)
 
-    await late.look()
+    await late.reload()
 
-    assert set((await a.look()).holders) == set(late.ring.holders) == {"a", "c"}
+    assert set((await a.reload()).holders) == set(late.ring.holders) == {"a", "c"}
 
 
-async def test_instance_that_was_down_when_the_store_was_emptied_is_forgotten(world):
+async def test_instance_that_was_down_when_the_store_emptied_can_be_forgotten(world):
     a, _ = await world.start("ab")
-    await a.look()
+    await a.reload()
     world.kv.restore()
     await a.update()
     assert "b" in a.ring.ring.instances
 
     await a.ring.forget("b")
 
-    assert set((await a.look()).shown.instances) == {"a"}
+    assert set((await a.reload()).shown.instances) == {"a"}

@@ -1,4 +1,4 @@
-"""Settings that let in more than is thought are told of at the start."""
+"""Startup warnings about settings that allow more access than may be intended."""
 
 import pytest
 
@@ -34,7 +34,7 @@ CLUSTER = (
         (CLUSTER, [GRPC]),
     ],
 )
-def test_what_is_open_is_told_by_its_setting(assignments, told):
+def test_open_listener_warning_names_the_setting(assignments, told):
     config = parse_config("", assignments=assignments)
 
     assert [key for key, _ in security_warnings(config)] == told

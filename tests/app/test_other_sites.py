@@ -1,4 +1,4 @@
-"""A whole process and the pages of other sites: no route is forgotten."""
+"""Cross-site protection of a whole process: every route is covered."""
 
 import asyncio
 
@@ -21,7 +21,7 @@ CHANGED_BY_GET = {
     "/ingester/shutdown",
     "/ingester/prepare_shutdown",
 }
-"""The last is not; its POST is, and nobody links there."""
+"""A GET of the last route changes nothing; its POST does, and nobody links to it."""
 
 EVIL = "https://evil.example"
 LINK = {
@@ -51,34 +51,34 @@ def new_client(tmp_path):
 
 
 async def refused(client, headers):
-    """Return what of all that the process answers is refused with these headers."""
+    """Try every method on every route; return (all tried, those that got 403)."""
     paths = (await client.get("/openapi.json")).json()["paths"]
-    asked = {(method, path) for path in paths for method in METHODS}
-    assert len(asked) > 150
-    return asked, {
+    tried = {(method, path) for path in paths for method in METHODS}
+    assert len(tried) > 150
+    return tried, {
         (method, path)
-        for method, path in asked
+        for method, path in tried
         if (await client.request(method, path, headers=headers)).status_code == 403
     }
 
 
 @pytest.mark.parametrize("headers", [FRAME, FETCH, ORIGIN, REBOUND])
 async def test_other_sites_are_refused_by_every_route(new_client, headers):
-    asked, found = await refused(new_client(), headers)
+    tried, denied = await refused(new_client(), headers)
 
-    assert found == asked
+    assert denied == tried
 
 
-async def test_links_from_elsewhere_lead_to_what_changes_nothing(tmp_path):
-    """A new route is refused until it is said to be safe."""
+async def test_cross_site_links_are_allowed_only_to_read_only_routes(tmp_path):
+    """A new route is refused until it is declared safe."""
     wired = wired_in(tmp_path)
     await wired.lifecycle.start()
-    asked, found = await refused(client_of(wired), LINK)
+    tried, denied = await refused(client_of(wired), LINK)
     await wired.lifecycle.stop()
 
-    assert found == {
+    assert denied == {
         (method, path)
-        for method, path in asked
+        for method, path in tried
         if method not in {"GET", "HEAD"} or path in CHANGED_BY_GET
     }
 
@@ -92,14 +92,14 @@ async def test_websockets_are_refused_to_other_sites(new_client, header):
         "query_string": b"query=%7Ba%3D%22b%22%7D",
         "headers": [(b"host", b"localhost:3100"), (header.encode(), value[header])],
     }
-    told = asyncio.Queue()
-    told.put_nowait({"type": "websocket.connect"})
+    incoming = asyncio.Queue()
+    incoming.put_nowait({"type": "websocket.connect"})
     sent = []
 
     async def send(message):
         sent.append(message)
 
-    await new_client()._transport.app(scope, told.get, send)
+    await new_client()._transport.app(scope, incoming.get, send)
 
     assert [sent[0]["type"], sent[0]["status"]] == [
         "websocket.http.response.start",
@@ -107,35 +107,35 @@ async def test_websockets_are_refused_to_other_sites(new_client, header):
     ]
 
 
-async def test_named_origins_may_do_what_our_own_pages_may(new_client):
-    """A page behind a proxy that asks us by another name."""
+async def test_configured_origins_are_treated_as_same_origin(new_client):
+    """For example, a page behind a proxy that uses another name for the server."""
     headers = {"Origin": "https://logs.example.com"}
     setting = "server.http_allowed_origins=[https://Logs.example.com]"
 
-    alone = await new_client().post("/log_level", headers=headers)
+    by_default = await new_client().post("/log_level", headers=headers)
     named = await new_client(setting).post("/log_level", headers=headers)
 
-    assert (alone.status_code, named.status_code) == (403, 400)
-    assert "server.http_allowed_origins" in alone.text
-    assert "'https://logs.example.com'" in alone.text
-    assert "'localhost:3100'" in alone.text
+    assert (by_default.status_code, named.status_code) == (403, 400)
+    assert "server.http_allowed_origins" in by_default.text
+    assert "'https://logs.example.com'" in by_default.text
+    assert "'localhost:3100'" in by_default.text
 
 
-async def test_names_are_not_checked_where_others_reach_the_store(new_client):
-    """They may call it anything."""
+async def test_host_is_not_checked_when_listening_on_all_interfaces(new_client):
+    """Remote clients may use any host name for the server."""
     client = new_client("server.http_listen_address=0.0.0.0")
 
     assert (await client.get("/ready", headers=REBOUND)).status_code == 503
 
 
 async def test_pages_can_not_be_framed(new_client):
-    """Or a user would press their buttons for another site."""
+    """Otherwise another site could trick a user into pressing their buttons."""
     for path in ("/ring", "/docs"):
-        answer = await new_client().get(path)
-        assert answer.headers["x-frame-options"] == "DENY"
+        response = await new_client().get(path)
+        assert response.headers["x-frame-options"] == "DENY"
 
 
 @pytest.mark.parametrize("origin", ["logs.example.com", "https://a/b", "*", "null"])
-def test_setting_takes_origins_alone(origin):
+def test_allowed_origins_setting_accepts_only_origins(origin):
     with pytest.raises(ConfigInvalid, match="is not an origin"):
         parse_config("", assignments=[f"server.http_allowed_origins=['{origin}']"])

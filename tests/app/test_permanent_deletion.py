@@ -1,4 +1,4 @@
-"""What is deleted or expired leaves the disk, and does not come back."""
+"""Deleted and expired entries are removed from disk and do not come back."""
 
 import asyncio
 import time
@@ -18,15 +18,15 @@ HOUR = 3_600 * S
 API = "/loki/api/v1"
 
 
-class MergingHere(SystemEnvironment):
-    """Starting another process would take most of a small run."""
+class InProcessMerging(SystemEnvironment):
+    """Merges in process: starting another would take most of a short test's time."""
 
     def job_runner_of(self, config, instance_id):
         return InProcess(workspace_of(config, instance_id, self))
 
 
 class Store:
-    """A process that runs on a folder, as often as it is started."""
+    """A process on a data folder; it can be started repeatedly on the same folder."""
 
     def __init__(self, folder, *assignments):
         self.folder = folder
@@ -40,7 +40,9 @@ class Store:
 
     async def __aenter__(self):
         self.wired = wire(
-            parse_config("", assignments=self.assignments), LogLevel(), MergingHere()
+            parse_config("", assignments=self.assignments),
+            LogLevel(),
+            InProcessMerging(),
         )
         await self.wired.lifecycle.start()
         transport = httpx.ASGITransport(self.wired.app)
@@ -52,12 +54,12 @@ class Store:
         await self.wired.lifecycle.stop()
 
     async def call(self, method, path, status=200, **given):
-        answer = await self.http.request(method, path, timeout=60, **given)
-        assert answer.status_code == status, answer.text
-        return answer.json() if answer.content else answer
+        response = await self.http.request(method, path, timeout=60, **given)
+        assert response.status_code == status, response.text
+        return response.json() if response.content else response
 
     async def push(self, app, **lines):
-        """Push lines, each so many hours old as its value says."""
+        """Push lines; each keyword maps a line to its age in hours."""
         now_ns = time.time_ns()
         values = [[str(now_ns - age * HOUR), line] for line, age in lines.items()]
         streams = [{"stream": {"app": app}, "values": values}]
@@ -74,21 +76,21 @@ class Store:
         await self.call("POST", "/compactor/run", params={"closed": "true"})
 
     async def lines(self):
-        """Return what is answered."""
+        """Return the lines that a query returns."""
         start = time.time_ns() - 48 * HOUR
         params = {"query": '{app=~".+"}', "start": start, "limit": 1000}
-        found = await self.call("GET", f"{API}/query_range", params=params)
-        result = found["data"]["result"]
+        body = await self.call("GET", f"{API}/query_range", params=params)
+        result = body["data"]["result"]
         return sorted(line for stream in result for _, line in stream["values"])
 
     def on_disk(self):
-        """Return the lines of all packs that lie there."""
+        """Return the lines of all packs on disk."""
         packs = (self.folder / "chunks").rglob("packs/**/*.parquet")
         return sorted(line for p in packs for line in pl.read_parquet(p)["line"])
 
 
-async def test_deleted_lines_leave_the_disk_once_nobody_can_cancel_that(tmp_path):
-    """Also lines that are flushed later, and after a restart."""
+async def test_deleted_lines_leave_the_disk_after_the_cancel_period(tmp_path):
+    """This includes lines that are flushed later, or after a restart."""
     settings = ["compactor.delete_request_cancel_period=1s"]
     async with Store(tmp_path, *settings) as store:
         await store.push("a", secret=1, plain=1)
@@ -116,7 +118,7 @@ async def test_deleted_lines_leave_the_disk_once_nobody_can_cancel_that(tmp_path
 
 
 async def test_expired_lines_leave_the_disk(tmp_path):
-    """Nothing but the period is set."""
+    """Setting the retention period is sufficient."""
     async with Store(tmp_path, "limits_config.retention_period=2h") as store:
         await store.push("a", old=3, new=1)
         assert await store.lines() == ["new"]
@@ -132,10 +134,10 @@ async def test_forced_cancel_lifts_a_processed_request_for_later_pushes(tmp_path
         tmp_path, *settings, "compactor.retention_delete_delay=2h"
     ) as store:
         await store.push("a", secret=1)
-        made = await store.delete('{app="a"}')
+        deletion = await store.delete('{app="a"}')
         await store.run()
         assert await store.states() == ["processed"]
-        params = {"request_id": made.headers["X-Delete-Request-ID"]}
+        params = {"request_id": deletion.headers["X-Delete-Request-ID"]}
         assert (await store.http.delete(f"{API}/delete", params=params)).is_error
 
         await store.call(

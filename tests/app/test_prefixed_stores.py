@@ -1,4 +1,4 @@
-"""Installations that share a store stay apart, and lose nothing at an upgrade."""
+"""Installations that share a store are isolated, and lose nothing on upgrade."""
 
 import pickle
 from pathlib import Path
@@ -15,7 +15,7 @@ from loki_py.model.object_keys import pack_key
 from loki_py.storage.abc import StoreRefused
 from loki_py.storage.s3 import S3Metrics, S3Store, new_client
 
-LOKIS = "storage_config.object_prefix=prod"
+LOKI_PREFIX = "storage_config.object_prefix=prod"
 
 
 def pack_of(writer):
@@ -49,7 +49,7 @@ def shared(request, tmp_path):
 
 @pytest.fixture
 def start(shared, tmp_path):
-    """Open the store as an instance does, which then has a block directory."""
+    """Open the store as an instance would, and create its block directory."""
     opened = []
 
     def start(instance, *settings):
@@ -70,7 +70,7 @@ def start(shared, tmp_path):
 
 
 def test_each_prefix_has_its_own_objects(start):
-    prod, test = start("a", LOKIS), start("b", "common.storage.prefix=prod-2")
+    prod, test = start("a", LOKI_PREFIX), start("b", "common.storage.prefix=prod-2")
     key = pack_of("a")
 
     prod.put(key, b"prod")
@@ -101,7 +101,7 @@ def test_upgraded_instance_keeps_what_it_stored_outside_the_prefix(start):
     start("a").put(pack_of("a"), b"old")
 
     for _ in range(2):
-        store = start("a", LOKIS)
+        store = start("a", LOKI_PREFIX)
         assert store.get(pack_of("a")) == b"old"
         store.put("shop/new", b"")
 
@@ -109,20 +109,20 @@ def test_upgraded_instance_keeps_what_it_stored_outside_the_prefix(start):
 
 
 @pytest.mark.parametrize("writers", [["a", "other"], ["other"]])
-def test_objects_of_several_or_unknown_writers_stop_the_start(start, writers):
+def test_objects_of_several_or_unknown_writers_fail_startup(start, writers):
     for writer in writers:
         start("a").put(pack_of(writer), b"")
 
     with pytest.raises(StoreRefused, match="move the tenants' folders"):
-        start("a", LOKIS)
+        start("a", LOKI_PREFIX)
 
 
 def test_new_installation_never_adopts_objects_of_its_own_name(start):
-    start("a", LOKIS)
+    start("a", LOKI_PREFIX)
     start("b").put(pack_of("a"), b"")
 
     with pytest.raises(StoreRefused):
-        start("a", LOKIS)
+        start("a", LOKI_PREFIX)
     assert list(start("a", "common.storage.prefix=prod").list("")) == []
 
 
@@ -131,4 +131,4 @@ def test_moved_objects_are_used(start):
     root.put(pack_of("other"), b"")
     root.put(f"prod/{pack_of('a')}", b"moved")
 
-    assert list(start("a", LOKIS).list("")) == [pack_of("a")]
+    assert list(start("a", LOKI_PREFIX).list("")) == [pack_of("a")]

@@ -1,4 +1,4 @@
-"""The start says which retention is in force."""
+"""The retention settings in effect are logged at startup."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from loki_py.config.limits import parse_overrides
 
 @pytest.fixture
 def logged(monkeypatch):
-    """Return the level and the fields of what is logged for some settings."""
+    """Return a function that gives the (level, fields) logged for some settings."""
     lines = []
 
     class Log:
@@ -25,7 +25,7 @@ def logged(monkeypatch):
     return logged
 
 
-def test_started_as_loki_a_period_is_off_and_warned_about(logged):
+def test_retention_is_off_with_a_warning_when_started_as_loki(logged):
     lines = logged(
         "limits_config.retention_period=24h",
         overrides="overrides: {a: {retention_bytes: 1GB}, b: {retention_period: 0s}}",

@@ -18,7 +18,7 @@ def instance(name, state, *, seen_ns):
     return InstanceDesc(name, "host:1", state, seen_ns=seen_ns)
 
 
-def test_members_are_counted_by_state_and_the_silent_as_unhealthy():
+def test_members_are_counted_by_state_and_stale_ones_as_unhealthy():
     registry = CollectorRegistry()
     view = SingleProcessRing(instance("x", InstanceState.ACTIVE, seen_ns=0))
     view.shown = RingDesc()

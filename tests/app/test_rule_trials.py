@@ -1,4 +1,4 @@
-"""A range query finds at each time what an instant query does, as trials rely on."""
+"""Range and instant queries agree at every step; rule trials rely on this."""
 
 import httpx
 import pytest
@@ -35,7 +35,7 @@ async def client(tmp_path):
 
 
 def lines_of(app):
-    """Return lines at odd times, some of them errors."""
+    """Return lines at unaligned timestamps, some of them errors."""
     times = range(START_NS, TIMES[-1], 7_100_000_000 + ord(app) * 1_000_000)
     return [
         [str(t), f"level={'info' if n % 7 > ord(app) % 5 else 'error'} ms={n % 31}"]
@@ -43,9 +43,9 @@ def lines_of(app):
     ]
 
 
-async def response_to(client, path, **asked):
-    answer = await client.get(f"/loki/api/v1/{path}", params=asked)
-    return answer.json()["data"]["result"]
+async def result_of(client, path, **params):
+    response = await client.get(f"/loki/api/v1/{path}", params=params)
+    return response.json()["data"]["result"]
 
 
 def labels_of(series):
@@ -55,7 +55,7 @@ def labels_of(series):
 @pytest.mark.parametrize("query", QUERIES)
 async def test_ranges_and_instants_agree(client, query):
     span = {"start": TIMES[0], "end": TIMES[-1], "step": "60s"}
-    matrix = await response_to(client, "query_range", query=query, **span)
+    matrix = await result_of(client, "query_range", query=query, **span)
     found = {time_ns: {} for time_ns in TIMES}
     for series in matrix:
         for seconds, value in series["values"]:
@@ -63,5 +63,5 @@ async def test_ranges_and_instants_agree(client, query):
 
     assert any(found.values())
     for time_ns in TIMES:
-        vector = await response_to(client, "query", query=query, time=time_ns)
+        vector = await result_of(client, "query", query=query, time=time_ns)
         assert found[time_ns] == {labels_of(each): each["value"][1] for each in vector}

@@ -36,17 +36,19 @@ def blocks():
 
 
 async def test_example_fires_when_there_are_many_errors(client):
-    """Fifteen minutes of them, of which five are waited for."""
+    """The errors last fifteen minutes; the alert is pending for the first five."""
     example = blocks()[0]
     times = range(NOW_NS - 60 * MINUTE_NS, NOW_NS - 45 * MINUTE_NS, MINUTE_NS // 20)
     values = [[str(time_ns), f"error {time_ns}"] for time_ns in times]
     pushed = {"streams": [{"stream": {"app": "shop"}, "values": values}]}
     assert (await client.post("/loki/api/v1/push", json=pushed)).status_code == 204
 
-    asked = {"start": NOW_NS - 120 * MINUTE_NS, "end": NOW_NS}
-    answer = await client.post("/loki/api/v1/test_rules", params=asked, content=example)
+    params = {"start": NOW_NS - 120 * MINUTE_NS, "end": NOW_NS}
+    response = await client.post(
+        "/loki/api/v1/test_rules", params=params, content=example
+    )
 
-    [group] = answer.json()["data"]["groups"]
+    [group] = response.json()["data"]["groups"]
     alerting, recording = group["rules"]
     [alert] = alerting["alerts"]
     assert alerting["evaluations"] == 121
@@ -60,14 +62,14 @@ async def test_example_fires_when_there_are_many_errors(client):
     assert (await client.get("/loki/api/v1/rules")).status_code == 404, "not stored"
 
 
-def test_settings_on_the_page_are_read():
+def test_documented_settings_are_valid():
     config = parse_config(yaml.safe_dump({"ruler": {}}))
     assert config.ruler.alertmanager_url == ""
     for block in blocks()[1:]:
         parse_config(block)
 
 
-def test_commands_on_the_page_are_there():
+def test_documented_commands_match_the_cli():
     import typer
 
     group = typer.main.get_command(command_line()).commands["rules"]

@@ -1,4 +1,4 @@
-"""Queries about several tenants: what is merged, chosen, renamed and refused."""
+"""Multi-tenant queries: merging, tenant selection, label renaming and refusals."""
 
 import time
 
@@ -36,12 +36,12 @@ class Store:
 
     async def push(self, tenant, labels, *lines):
         values = [[str(NOW_NS + at), line] for at, line in enumerate(lines)]
-        answer = await self.client.post(
+        response = await self.client.post(
             f"{API}/push",
             json={"streams": [{"stream": labels, "values": values}]},
             headers={"X-Scope-OrgID": tenant},
         )
-        assert answer.status_code == 204, answer.text
+        assert response.status_code == 204, response.text
 
     async def get(self, path, tenant=BOTH, **params):
         given = {"start": NOW_NS - 10**9, "end": NOW_NS + 10**9, **params}
@@ -50,20 +50,20 @@ class Store:
         )
 
     async def lines(self, query, **params):
-        """Return (tenant, line) in the order of the answer."""
-        answer = await self.get("query_range", query=query, **params)
+        """Return (tenant, line) pairs, sorted by timestamp."""
+        response = await self.get("query_range", query=query, **params)
         found = [
             (int(timestamp), stream["stream"].get("__tenant_id__"), line)
-            for stream in answer.json()["data"]["result"]
+            for stream in response.json()["data"]["result"]
             for timestamp, line in stream["values"]
         ]
         return [each[1:] for each in sorted(found)]
 
     async def value(self, query):
-        answer = await self.get("query", query=query, time=NOW_NS + 10**9)
+        response = await self.get("query", query=query, time=NOW_NS + 10**9)
         return {
             series["metric"].get("__tenant_id__", ""): series["value"][1]
-            for series in answer.json()["data"]["result"]
+            for series in response.json()["data"]["result"]
         }
 
 
@@ -81,7 +81,7 @@ async def store(tmp_path):
     await store.wired.lifecycle.stop()
 
 
-async def test_lines_of_the_named_tenants_say_whose_they_are(store):
+async def test_lines_are_labelled_with_their_tenant(store):
     assert await store.lines('{app="x"}') == [
         *[("a", "a1"), ("b", "b1"), ("a", "a2"), ("b", "b2"), ("b", "b3")]
     ]
@@ -97,7 +97,7 @@ async def test_flushed_lines_are_merged_with_recent_ones(store):
     ]
 
 
-async def test_limit_counts_the_lines_of_all(store):
+async def test_limit_applies_across_tenants(store):
     assert await store.lines('{app="x"}', limit=2) in (
         [("b", "b2"), ("b", "b3")],
         [("a", "a2"), ("b", "b3")],
@@ -127,7 +127,7 @@ async def test_matchers_choose_among_the_tenants(store, matcher, tenants):
     assert {tenant for tenant, _ in found} == tenants
 
 
-async def test_labels_and_series_know_the_tenants(store):
+async def test_labels_and_series_include_the_tenant_label(store):
     names = (await store.get("labels")).json()["data"]
     values = (await store.get("label/__tenant_id__/values")).json()["data"]
     series = (await store.get("series", **{"match[]": '{app="x"}'})).json()["data"]
@@ -138,7 +138,7 @@ async def test_labels_and_series_know_the_tenants(store):
     assert series[1]["original___tenant_id__"] == "mine"
 
 
-async def test_statistics_and_volumes_count_all(store):
+async def test_stats_and_volume_cover_all_requested_tenants(store):
     stats = (await store.get("index/stats", query='{app="x"}')).json()
     volume = (await store.get("index/volume", query='{app="x"}')).json()
 
@@ -146,37 +146,37 @@ async def test_statistics_and_volumes_count_all(store):
     assert int(volume["data"]["result"][0]["value"][1]) >= 10
 
 
-async def test_one_tenant_is_answered_as_ever(store):
-    answer = await store.get("series", tenant="b", **{"match[]": '{app="x"}'})
+async def test_single_tenant_query_does_not_rename_labels(store):
+    response = await store.get("series", tenant="b", **{"match[]": '{app="x"}'})
 
-    assert answer.json()["data"][0]["__tenant_id__"] == "mine"
+    assert response.json()["data"][0]["__tenant_id__"] == "mine"
 
 
 @pytest.mark.parametrize("path", ["patterns", "drilldown-limits", "tail"])
-async def test_other_routes_take_one_tenant(store, path):
-    answer = await store.get(path, query='{app="x"}')
+async def test_other_routes_refuse_several_tenants(store, path):
+    response = await store.get(path, query='{app="x"}')
 
-    assert (answer.status_code, answer.text) == (400, "multiple org IDs present")
+    assert (response.status_code, response.text) == (400, "multiple org IDs present")
 
 
-async def test_pushes_take_one_tenant(store):
-    answer = await store.client.post(
+async def test_push_refuses_several_tenants(store):
+    response = await store.client.post(
         f"{API}/push", content=b"{}", headers={"X-Scope-OrgID": "a|b"}
     )
 
-    assert answer.status_code == 400
+    assert response.status_code == 400
 
 
 async def test_several_tenants_are_refused_unless_turned_on(tmp_path):
     store = Store(tmp_path)
     await store.wired.lifecycle.start()
-    answer = await store.get("query_range", query='{app="x"}')
+    response = await store.get("query_range", query='{app="x"}')
     await store.wired.lifecycle.stop()
 
-    assert (answer.status_code, answer.text) == (400, "multiple org IDs present")
+    assert (response.status_code, response.text) == (400, "multiple org IDs present")
 
 
-def test_the_strictest_limits_hold():
+def test_strictest_limits_apply():
     each = [
         Limits.from_mapping({"max_query_series": 7, "required_labels": ["a"]}),
         Limits.from_mapping({"max_query_range": "1h", "required_labels": ["b"]}),

@@ -22,7 +22,7 @@ READ_BY_F25F94C5 = {
     "rules": 1,
 }
 NEGOTIATED = {"calls"}
-"""Formats whose writers look at `InstanceDesc.reads` before they choose a version."""
+"""Formats whose writers check `InstanceDesc.reads` before they choose a version."""
 
 
 def test_format_newer_than_the_oldest_supported_release_is_negotiated():
@@ -32,7 +32,7 @@ def test_format_newer_than_the_oldest_supported_release_is_negotiated():
     assert newer == NEGOTIATED
 
 
-async def test_pack_of_a_newer_release_is_called_that(monkeypatch):
+async def test_error_says_that_a_pack_is_from_a_newer_release(monkeypatch):
     store = MemoryStore()
     with monkeypatch.context() as newer:
         newer.setattr(pack_format, "FORMAT_VERSION", READS["packs"] + 1)
@@ -42,7 +42,7 @@ async def test_pack_of_a_newer_release_is_called_that(monkeypatch):
         await rows_stored(store, now_ns=1)
 
 
-def test_delete_request_of_a_newer_release_is_called_that():
+def test_error_says_that_a_delete_request_is_from_a_newer_release():
     store = MemoryStore()
     DeleteStore(store).create("t", '{a="b"}', start_ns=0, end_ns=1, now_ns=1)
     [key] = store.list("t/")

@@ -1,4 +1,4 @@
-"""What a process imports: no more than it uses."""
+"""A process imports only the modules that it uses."""
 
 import json
 import subprocess
@@ -11,34 +11,36 @@ pytestmark = pytest.mark.slow
 IMPORTED = "sorted(sys.modules)"
 
 
-def found_after(*statements, what=IMPORTED):
-    """Return the value of `what` in a fresh process after these."""
-    program = "\n".join((*statements, f"import sys, json; print(json.dumps({what}))"))
-    done = subprocess.run(
+def evaluate_after(*statements, expression=IMPORTED):
+    """Run the statements in a fresh process, then return the expression's value."""
+    program = "\n".join(
+        (*statements, f"import sys, json; print(json.dumps({expression}))")
+    )
+    process = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, check=True
     )
-    return json.loads(done.stdout)
+    return json.loads(process.stdout)
 
 
 def imported_by(*statements):
-    """Return the modules that a fresh process has after these."""
-    return set(found_after(*statements))
+    """Return the modules that a fresh process has imported after the statements."""
+    return set(evaluate_after(*statements))
 
 
-def test_command_line_starts_without_what_the_server_needs():
-    found = imported_by("import loki_py.cli.main")
+def test_command_line_does_not_import_server_dependencies():
+    modules = imported_by("import loki_py.cli.main")
 
-    assert not found & {"numpy", "polars", "pyarrow", "pydantic", "rich", "uvicorn"}
+    assert not modules & {"numpy", "polars", "pyarrow", "pydantic", "rich", "uvicorn"}
 
 
-def test_plain_server_starts_without_what_others_need():
+def test_plain_server_does_not_import_optional_dependencies():
     """Clusters need gRPC, buckets boto3, caches pymemcache, signed tokens PyJWT."""
-    found = imported_by(
+    modules = imported_by(
         "import loki_py.app.serve",
         "import loki_py.cli.settings",
     )
 
-    assert not found & {
+    assert not modules & {
         "aetcd", "boto3", "fastapi", "grpc", "jwt", "opentelemetry.proto", "pymemcache",
     }  # fmt: skip
 
@@ -55,16 +57,16 @@ def test_plain_server_starts_without_what_others_need():
         ),
     ],
 )
-def test_a_command_starts_without_the_others(name, without):
+def test_command_does_not_import_the_other_commands(name, without):
     statement = f"from loki_py.cli.main import command_line; command_line({name!r})"
 
     assert not imported_by(statement) & without
 
 
-def test_settings_are_checked_without_the_server():
-    found = imported_by(
+def test_verify_config_does_not_import_the_http_server():
+    modules = imported_by(
         "from loki_py.cli.main import command_line",
         "command_line()(['serve', '--verify-config'], standalone_mode=False)",
     )
 
-    assert not found & {"fastapi", "uvicorn"}
+    assert not modules & {"fastapi", "uvicorn"}

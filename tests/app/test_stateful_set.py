@@ -1,4 +1,4 @@
-"""A stopping pod tells scaling down from a restart, and flushes if in doubt."""
+"""A stopping pod distinguishes a scale-down from a restart, and flushes if in doubt."""
 
 import pytest
 from fakes.certificates import Authority
@@ -34,18 +34,18 @@ def leaves(api, pod):
         ("write-x", False),
     ],
 )
-def test_pod_beyond_the_replicas_leaves_for_good(api, pod, expected):
+def test_pod_beyond_the_replica_count_leaves_permanently(api, pod, expected):
     assert leaves(api, pod) is expected
 
 
-def test_busy_server_is_asked_again(api):
+def test_request_to_a_busy_api_server_is_retried(api):
     api.failures = [503]
 
     assert not leaves(api, "write-0")
 
 
 @pytest.mark.parametrize("fault", ["forbidden", "no token", "other authority"])
-def test_pod_that_gets_no_answer_leaves_for_good(api, fault):
+def test_pod_leaves_permanently_if_the_api_request_fails(api, fault):
     if fault == "forbidden":
         api.failures = [403]
     elif fault == "no token":

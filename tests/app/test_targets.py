@@ -1,4 +1,4 @@
-"""Targets: what each runs, which settings a cluster needs, who we are in it."""
+"""Targets: their components, required cluster settings and per-instance settings."""
 
 import pytest
 
@@ -49,8 +49,8 @@ def test_target_runs_its_components(target, roles):
     assert roles_of(config_of(*CLUSTER, target=target)) == roles
 
 
-def test_one_process_may_have_more_or_less_to_do():
-    """Loki's page for browsers is a target beside all others."""
+def test_single_process_may_combine_targets():
+    """Loki's web UI target `ui` is accepted together with the others."""
     assert roles_of(config_of(target="all,ui")) == set(COMPONENTS)
     assert roles_of(config_of(target="read,write")) == set(COMPONENTS) - {
         "compactor",
@@ -83,7 +83,7 @@ def test_settings_that_can_not_work_are_refused(assignments, target, why):
         ("compactor", {"ring", "compactor"}, {"ingester", "querier", "ruler"}),
     ],
 )
-async def test_services_are_those_of_the_target(tmp_path, target, present, absent):
+async def test_target_determines_the_services(tmp_path, target, present, absent):
     config = config_of(*CLUSTER, f"common.path_prefix={tmp_path}", target=target)
     services = set(wire(config, LogLevel()).lifecycle.states)
 
@@ -99,32 +99,34 @@ async def test_services_are_those_of_the_target(tmp_path, target, present, absen
         (("common.instance_addr='fd00::1'",), "[fd00::1]:9095"),
     ],
 )
-def test_address_is_where_others_reach_us(assignments, address):
+def test_advertised_address_comes_from_the_settings(assignments, address):
     assert address_of(config_of(*CLUSTER, *assignments)) == address
 
 
 def test_flushed_data_stays_until_every_querier_has_seen_it():
-    """An ingester of a cluster drops nothing that a reader may not know of."""
-    kept_ns = retained(config_of(*CLUSTER)).ingester.chunk_retain_ns
+    """An ingester in a cluster drops no data that a querier may not yet know about."""
+    retain_ns = retained(config_of(*CLUSTER)).ingester.chunk_retain_ns
     longer = config_of(*CLUSTER, "ingester.chunk_retain_period=1h")
 
-    assert kept_ns > INDEX_REFRESH_NS
+    assert retain_ns > INDEX_REFRESH_NS
     assert retained(longer) is longer
 
 
-def test_network_directory_may_show_files_late(monkeypatch):
-    """Clients of NFS keep for a minute what a directory held."""
+def test_retain_period_is_longer_on_a_network_directory(monkeypatch):
+    """NFS clients cache directory listings for a minute."""
     monkeypatch.setattr(member_settings, "is_local_folder", lambda _: False)
-    kept_ns = retained(config_of(*CLUSTER)).ingester.chunk_retain_ns
+    retain_ns = retained(config_of(*CLUSTER)).ingester.chunk_retain_ns
 
-    assert kept_ns > INDEX_REFRESH_NS + 60 * NS_PER_S
+    assert retain_ns > INDEX_REFRESH_NS + 60 * NS_PER_S
 
 
-def test_replicas_seal_their_heads_apart():
-    """Each at another size, none much below what is configured."""
+def test_replicas_have_staggered_head_sizes():
+    """Each seals its head at a different size, slightly below the configured one."""
     config = config_of(*CLUSTER)
     sizes = {clustered(config, f"i-{n}").ingester.head_bytes_max for n in range(8)}
-    most = config.ingester.head_bytes_max
+    configured = config.ingester.head_bytes_max
 
     assert len(sizes) == 8
-    assert all(most * (1 - HEAD_STAGGER_MAX) <= size <= most for size in sizes)
+    assert all(
+        configured * (1 - HEAD_STAGGER_MAX) <= size <= configured for size in sizes
+    )

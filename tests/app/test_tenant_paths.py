@@ -1,4 +1,4 @@
-"""Tenants on disk: whatever a tenant is called, it stays below its own prefix."""
+"""Tenants on disk: no tenant name can escape its own prefix."""
 
 import json
 
@@ -41,8 +41,8 @@ async def process(tmp_path):
     await wired.lifecycle.stop()
 
 
-async def push(client, tenant, moment_ns):
-    values = [[str(moment_ns), "x"]]
+async def push(client, tenant, timestamp_ns):
+    values = [[str(timestamp_ns), "x"]]
     body = json.dumps({"streams": [{"stream": {"a": "b"}, "values": values}]})
     header = tenant.encode("latin-1")
     return await client.post(
@@ -53,11 +53,11 @@ async def push(client, tenant, moment_ns):
 async def test_no_tenant_becomes_a_path_without_encoding(process, tmp_path):
     client, folder = process
     now_ns = SystemClock().now_ns()
-    taken = [(await push(client, name, now_ns)).status_code for name in NASTY]
+    accepted = [(await push(client, name, now_ns)).status_code for name in NASTY]
     refused = [(await push(client, name, now_ns)).status_code for name in NOT_ALLOWED]
     flushed = await client.post("/flush")
 
-    assert taken == [204] * len(NASTY)
+    assert accepted == [204] * len(NASTY)
     assert refused == [400] * len(NOT_ALLOWED)
     assert flushed.status_code == 204
     assert [path.name for path in tmp_path.iterdir()] == [folder.name]
@@ -67,7 +67,7 @@ async def test_no_tenant_becomes_a_path_without_encoding(process, tmp_path):
         "packs", "-rf", "CON",
     }  # fmt: skip
     for name in NASTY:
-        answer = await client.get(
+        response = await client.get(
             "/loki/api/v1/labels", headers={"X-Scope-OrgID": name}
         )
-        assert answer.json()["data"] == ["a", "service_name"], name
+        assert response.json()["data"] == ["a", "service_name"], name

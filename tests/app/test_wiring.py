@@ -1,4 +1,4 @@
-"""Wiring: what is constructed for a target, ids, one process per directory."""
+"""Wiring: the services of a target, instance IDs, one process per directory."""
 
 import pytest
 
@@ -50,7 +50,7 @@ async def test_services_of_one_process_start_and_stop_in_order(tmp_path):
     ("configured", "instance_id"),
     [("ingester-0", "ingester-0"), ("Host.Name_1", "host-name-1"), ("ü", "ingester")],
 )
-def test_instance_id_may_stand_in_a_key(configured, instance_id):
+def test_instance_id_is_sanitized_for_use_in_keys(configured, instance_id):
     assert instance_id_of(configured) == instance_id
 
 
@@ -65,7 +65,7 @@ async def test_directory_is_for_one_process_at_a_time(tmp_path):
     await second.stop()
 
 
-async def test_file_in_the_place_of_the_directory_is_told(tmp_path):
+async def test_data_directory_that_is_a_file_is_reported(tmp_path):
     (tmp_path / "data").touch()
 
     with pytest.raises(NotReady, match="data: File exists"):

@@ -1,4 +1,4 @@
-"""The command line, run in this process against a server that is a function."""
+"""Fixtures that run the command line in this process against a fake server."""
 
 import json
 import sys
@@ -12,7 +12,7 @@ from loki_py.client.connection import Connections
 
 @pytest.fixture
 def run(monkeypatch, capsys):
-    """Return a function: arguments to exit status, output, errors."""
+    """Return a function that runs a command and returns (status, stdout, stderr)."""
 
     def run(*arguments):
         monkeypatch.setattr(sys, "argv", ["loki-py", *map(str, arguments)])
@@ -25,7 +25,7 @@ def run(monkeypatch, capsys):
 
 
 class FakeServer:
-    """Answers by path; keeps what it was asked and sent."""
+    """Responds by path, and records the requests and pushes."""
 
     def __init__(self):
         self.answers = {}
@@ -41,10 +41,10 @@ class FakeServer:
                 raise self.refusals.pop(0)
             self.pushed.append(json.loads(body))
             return b""
-        answer = self.answers[parts.path]
-        if isinstance(answer, Exception):
-            raise answer
-        return json.dumps(answer).encode()
+        response = self.answers[parts.path]
+        if isinstance(response, Exception):
+            raise response
+        return json.dumps(response).encode()
 
 
 @pytest.fixture

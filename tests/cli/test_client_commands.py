@@ -1,4 +1,4 @@
-"""Client commands against a server that is a function: output, exit statuses."""
+"""Client commands against a fake server: output and exit statuses."""
 
 import json
 from urllib.parse import quote
@@ -32,7 +32,7 @@ def test_query_prints_entries_and_notes(server, run):
     assert 'Common labels: {app="a"}' in err
 
 
-def test_query_asks_what_its_options_say(server, run):
+def test_query_options_become_request_parameters(server, run):
     server.answers["/loki/api/v1/query_range"] = STREAMS
 
     run(
@@ -78,7 +78,7 @@ def test_instant_query_prints_json(server, run):
     assert server.asked[0][1]["time"] == str(T)
 
 
-def test_labels_and_values_are_one_a_line(server, run):
+def test_labels_and_values_are_printed_one_per_line(server, run):
     server.answers["/loki/api/v1/labels"] = {"status": "success", "data": ["a", "b"]}
     server.answers["/loki/api/v1/label/a/values"] = {"status": "success"}
 
@@ -146,7 +146,7 @@ def test_push_sends_each_line_once_with_its_label(server, run, tmp_path):
     assert stamps == sorted(set(stamps))
 
 
-def test_several_files_are_told_apart_by_filename(server, run, tmp_path):
+def test_several_files_get_a_filename_label(server, run, tmp_path):
     for name in ("a.log", "b.log"):
         (tmp_path / name).write_text("x\n")
 
@@ -169,7 +169,7 @@ SAVED = "Grüße “eins”\nzwei €\n"
         (SAVED.encode("cp1252"), ("--encoding", "cp1252")),
     ],
 )
-def test_push_reads_files_as_people_save_them(server, run, tmp_path, data, options):
+def test_push_decodes_common_text_formats(server, run, tmp_path, data, options):
     (tmp_path / "a").write_bytes(data)
 
     status, _, errors = run("push", "-l", "app=a", *options, tmp_path / "a")
@@ -186,7 +186,7 @@ def test_push_reads_files_as_people_save_them(server, run, tmp_path, data, optio
         (b"a\nb\x81\n", ("--encoding", "cp1252"), ["a", "b\ufffd"]),
     ],
 )
-def test_push_tells_once_of_bytes_that_it_replaces(
+def test_push_warns_once_about_replaced_bytes(
     server, run, tmp_path, data, options, expected
 ):
     (tmp_path / "a").write_bytes(data)
@@ -199,7 +199,7 @@ def test_push_tells_once_of_bytes_that_it_replaces(
     assert "line 2 is not" in errors
 
 
-def test_push_is_cut_into_requests(server, run, tmp_path):
+def test_push_is_split_into_batches(server, run, tmp_path):
     (tmp_path / "a").write_text("x\n" * 10)
 
     run("push", "--label", "app=a", "--batch-lines", "4", tmp_path / "a")
@@ -209,7 +209,7 @@ def test_push_is_cut_into_requests(server, run, tmp_path):
 
 
 @pytest.mark.parametrize("status", [429, 500, 503, 0])
-def test_push_is_repeated_while_the_server_is_busy(server, run, tmp_path, status):
+def test_push_is_retried_while_the_server_is_busy(server, run, tmp_path, status):
     (tmp_path / "a").write_text("x\n")
     server.refusals = [RequestFailed("busy", status=status)] * 3
 
@@ -217,7 +217,7 @@ def test_push_is_repeated_while_the_server_is_busy(server, run, tmp_path, status
     assert len(server.pushed) == 1
 
 
-def test_push_that_is_wrong_is_told_and_not_repeated(server, run, tmp_path):
+def test_invalid_push_is_reported_and_not_retried(server, run, tmp_path):
     (tmp_path / "a").write_text("x\n" * 5)
     server.refusals = [RequestFailed("too old", status=400)]
 
@@ -231,7 +231,7 @@ def test_push_that_is_wrong_is_told_and_not_repeated(server, run, tmp_path):
 
 
 @pytest.mark.parametrize("status", [401, 403])
-def test_push_ends_at_once_where_we_may_not(server, run, tmp_path, status):
+def test_push_stops_at_once_if_access_is_denied(server, run, tmp_path, status):
     (tmp_path / "a").write_text("x\n" * 10)
     server.refusals = [RequestFailed("who?", status=status)] * 10
 
@@ -253,7 +253,7 @@ def test_push_ends_at_once_where_we_may_not(server, run, tmp_path, status):
         (["--timestamp-format", "%Q"], "'Q' is a bad directive in format '%Q'"),
     ],
 )
-def test_time_that_can_not_be_read_is_told(server, run, tmp_path, options, told):
+def test_unparsable_timestamp_is_reported(server, run, tmp_path, options, told):
     path = tmp_path / "a"
     path.write_text("at 12 x\n")
 
@@ -265,7 +265,7 @@ def test_time_that_can_not_be_read_is_told(server, run, tmp_path, options, told)
     assert server.pushed == []
 
 
-def test_push_gives_up_when_the_server_stays_away(server, run, tmp_path):
+def test_push_gives_up_if_the_server_stays_unreachable(server, run, tmp_path):
     (tmp_path / "a").write_text("x\n")
     server.refusals = [RequestFailed("gone")] * 100
 
@@ -296,7 +296,7 @@ def test_times_are_shown_and_read_in_the_zone(server, run, monkeypatch, zone):
     assert server.asked[0][1]["start"] == str(T)
 
 
-def test_options_may_stand_before_the_command(server, run):
+def test_options_may_precede_the_command(server, run):
     """As with logcli."""
     server.answers["/loki/api/v1/labels"] = {"data": ["app"]}
 
@@ -308,13 +308,13 @@ def test_options_may_stand_before_the_command(server, run):
 
 
 @pytest.mark.parametrize("name", ["a b", "ü/x", "x?y=1", "../series"])
-def test_values_are_those_of_the_label_whatever_its_name(server, run, name):
+def test_label_name_is_escaped_in_the_path(server, run, name):
     server.answers[f"/loki/api/v1/label/{quote(name, safe='')}/values"] = {"data": []}
 
     assert run("labels", name, "-q") == (0, "", "")
 
 
-def test_server_that_is_down_is_told_with_where_it_is_looked_for(server, run):
+def test_unreachable_server_error_has_the_address_and_a_hint(server, run):
     server.answers["/loki/api/v1/labels"] = RequestFailed("no response from http://h")
 
     status, _, err = run("labels", "-q")
@@ -333,14 +333,14 @@ def test_server_that_is_down_is_told_with_where_it_is_looked_for(server, run):
         (("--to=2026-01-01", "--from=2026-01-02"), "--from must be before --to"),
     ],
 )
-def test_what_is_wrong_is_told_with_what_is_right(run, arguments, told):
+def test_invalid_option_error_explains_the_valid_form(run, arguments, told):
     status, _, err = run("labels", *arguments)
 
     assert status == 2
     assert told in " ".join(err.replace("│", "").split())
 
 
-def test_compact_prints_what_was_done_and_fails_where_something_is_left(server, run):
+def test_compact_prints_the_result_and_fails_if_a_day_has_a_problem(server, run):
     day = {"tenant": "t", "day": "2026-01-01", "entries": 5, "problem": ""}
     server.answers["/compactor/run"] = {"days": [day], "set_aside": []}
 

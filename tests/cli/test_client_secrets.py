@@ -1,4 +1,4 @@
-"""What a client shows to a store, and never to who reads its errors."""
+"""Clients send credentials to the store, and never reveal them in errors."""
 
 import http.server
 import logging
@@ -15,17 +15,17 @@ SECRET = "topsecret"
 
 
 class Store(http.server.BaseHTTPRequestHandler):
-    """Knows no label; keeps who asked."""
+    """Returns no labels, and records the Authorization header of each GET."""
 
     def do_GET(self):
-        self.server.shown.append(self.headers.get("Authorization"))
-        self.answer(b'{"data":[]}')
+        self.server.authorizations.append(self.headers.get("Authorization"))
+        self.respond(b'{"data":[]}')
 
     def do_POST(self):
         self.rfile.read(int(self.headers["Content-Length"]))
-        self.answer(b"")
+        self.respond(b"")
 
-    def answer(self, body):
+    def respond(self, body):
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -38,7 +38,7 @@ class Store(http.server.BaseHTTPRequestHandler):
 @pytest.fixture
 def store():
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Store) as store:
-        store.shown = []
+        store.authorizations = []
         thread = threading.Thread(target=store.serve_forever, args=(0.01,))
         thread.start()
         yield store
@@ -51,14 +51,14 @@ def url_of(store, *, user=""):
 
 
 @pytest.mark.parametrize("token", [SECRET, f"{SECRET}\n", f" {SECRET}\r\n"])
-def test_a_token_is_shown_without_the_line_end_of_its_file(store, token):
+def test_token_is_sent_without_surrounding_whitespace(store, token):
     with Client(url_of(store), token=token) as client:
         client.labels()
 
-    assert store.shown == [f"Bearer {SECRET}"]
+    assert store.authorizations == [f"Bearer {SECRET}"]
 
 
-def test_user_and_password_of_an_address_are_shown_to_the_store_alone(store):
+def test_credentials_in_the_url_are_sent_but_left_out_of_errors(store):
     with Client(url_of(store, user=f"me:{SECRET}@")) as client:
         client.labels()
         store.shutdown()
@@ -67,7 +67,7 @@ def test_user_and_password_of_an_address_are_shown_to_the_store_alone(store):
         with pytest.raises(RequestFailed) as failed:
             client._connections.request("GET", "/")
 
-    assert store.shown == ["Basic bWU6dG9wc2VjcmV0"]
+    assert store.authorizations == ["Basic bWU6dG9wc2VjcmV0"]
     assert SECRET not in str(failed.value)
 
 
@@ -87,7 +87,7 @@ def test_user_and_password_of_an_address_are_shown_to_the_store_alone(store):
     ],
     ids=str,
 )
-def test_what_can_not_be_sent_is_refused_without_a_word_of_it(wrong):
+def test_invalid_connection_settings_are_refused_without_revealing_secrets(wrong):
     with pytest.raises(ValueError, match=r"not an? |the header") as refused:
         Server(**{"url": "http://store:3100", **wrong})
 
@@ -107,18 +107,18 @@ def test_a_server_is_printed_without_secrets():
 
 
 @pytest.mark.parametrize("option", ["--bearer-token", "--proxy-url", "--addr"])
-def test_the_command_line_tells_no_secret_either(run, option):
+def test_command_line_errors_reveal_no_secret(run, option):
     given = {"--bearer-token": f"{SECRET}\nx"}.get(option, f"http://a:{SECRET}@b:x")
 
-    status, out, told = run("labels", f"{option}={given}")
+    status, out, err = run("labels", f"{option}={given}")
 
     assert status == 2
-    assert SECRET not in out + told
+    assert SECRET not in out + err
 
 
 @pytest.fixture
 def mutual(store, tmp_path):
-    """The same store over TLS, which asks for certificates; and our files."""
+    """Switch the store to mutual TLS; return the client's connection settings."""
     authority = Authority(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*authority.issue("server"))
@@ -134,13 +134,13 @@ def mutual(store, tmp_path):
     }
 
 
-def test_a_certificate_lets_client_handler_and_command_line_in(mutual, run):
+def test_client_handler_and_command_line_support_mutual_tls(mutual, run):
     with Client(**mutual) as client:
         assert client.labels() == []
     handler = LokiHandler(labels={"app": "a"}, **mutual)
     handler.emit(logging.makeLogRecord({"msg": "x", "name": "a"}))
     handler.close()
-    status, _, told = run(
+    status, _, err = run(
         "labels",
         f"--addr={mutual['url']}",
         f"--ca-cert={mutual['ca_file']}",
@@ -149,10 +149,10 @@ def test_a_certificate_lets_client_handler_and_command_line_in(mutual, run):
     )
 
     assert handler.counts.sent == 1
-    assert status == 0, told
+    assert status == 0, err
 
 
-def test_without_a_certificate_such_a_store_answers_nobody(mutual):
+def test_mutual_tls_fails_without_a_client_certificate(mutual):
     del mutual["cert_file"], mutual["key_file"]
 
     with Client(**mutual, retries_max=0) as client, pytest.raises(RequestFailed):

@@ -1,4 +1,4 @@
-"""docs/command-line.md names every command, and only options that there are."""
+"""docs/command-line.md lists every command, and only options that exist."""
 
 import re
 from pathlib import Path
@@ -25,8 +25,8 @@ def test_every_command_has_a_row():
     assert named == set(commands())
 
 
-def test_every_option_says_what_it_does():
-    silent = {
+def test_every_option_has_help_text():
+    undocumented = {
         f"{command.name} {parameter.opts[0]}"
         for group in (commands(), commands()["inspect"].commands)
         for command in group.values()
@@ -34,10 +34,10 @@ def test_every_option_says_what_it_does():
         if not (parameter.help or getattr(parameter, "hidden", False))
     }
 
-    assert silent == set()
+    assert undocumented == set()
 
 
-def test_every_option_that_is_named_is_taken():
+def test_every_documented_option_exists():
     known = {
         name
         for command in commands().values()

@@ -1,4 +1,4 @@
-"""Commands about what there is: parameters, and output as logcli's."""
+"""Index and metadata commands: their parameters, and logcli-compatible output."""
 
 import io
 
@@ -30,7 +30,7 @@ def test_stats_are_four_figures(server, run):
     ("size_bytes", "text"),
     [(0, "0B"), (9, "9B"), (999, "999B"), (1_500, "1.5kB"), (82_854_982, "83MB")],
 )
-def test_sizes_are_those_of_loki(size_bytes, text):
+def test_sizes_are_formatted_as_in_loki(size_bytes, text):
     assert decimal_size_text(size_bytes) == text
 
 
@@ -40,18 +40,18 @@ def test_volumes_are_indented_json(server, run):
     _, out, _ = run("volume", "{}", "--targetLabels", "a", "--targetLabels=b", "-q")
 
     assert out == "[]\n"
-    asked = server.asked[0][1]
-    assert (asked["targetLabels"], asked["limit"]) == ("a,b", "30")
-    assert "step" not in asked
+    params = server.asked[0][1]
+    assert (params["targetLabels"], params["limit"]) == ("a,b", "30")
+    assert "step" not in params
 
 
-def test_volumes_of_spans_have_a_step(server, run):
+def test_volume_range_sends_a_step(server, run):
     server.answers[f"{INDEX}/volume_range"] = data("matrix", [])
 
     run("volume_range", "{}", "--step=1m", "--aggregateByLabels", "-q")
 
-    asked = server.asked[0][1]
-    assert (asked["step"], asked["aggregateBy"]) == ("1m", "labels")
+    params = server.asked[0][1]
+    assert (params["step"], params["aggregateBy"]) == ("1m", "labels")
 
 
 def test_fields_are_sorted_with_their_types(server, run):
@@ -71,7 +71,7 @@ def test_fields_are_sorted_with_their_types(server, run):
     assert server.asked[0][1]["line_limit"] == "5"
 
 
-def test_values_of_one_field_are_one_a_line(server, run):
+def test_values_of_a_field_are_printed_one_per_line(server, run):
     server.answers["/loki/api/v1/detected_field/a/values"] = {"values": ["x", "y"]}
 
     assert run("detected-fields", "{}", "a", "-q")[1] == "x\ny\n"

@@ -1,4 +1,4 @@
-"""What the command line prints and takes does not depend on the locale."""
+"""The command line's input and output do not depend on the locale."""
 
 import os
 import subprocess

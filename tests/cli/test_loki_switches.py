@@ -1,4 +1,4 @@
-"""Loki's command line, as images and units have it, starts this store."""
+"""Loki's command line, as used in images and service units, starts this store."""
 
 import subprocess
 import sys
@@ -43,7 +43,7 @@ PROGRAM = Path(sys.executable).parent / "loki-py"
         ("-config.file=a.yaml -version", "version"),
     ],
 )
-def test_switches_of_loki_are_options_of_ours(theirs, ours, monkeypatch, tmp_path):
+def test_loki_switches_become_our_options(theirs, ours, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
 
     assert " ".join(translated_arguments(theirs.split())) == ours
@@ -80,8 +80,8 @@ def test_wrong_switches_are_named(line, message):
         translated_arguments(line.split())
 
 
-def test_first_file_that_is_there_is_read(monkeypatch, tmp_path):
-    """As Loki does, which looks for two if none is named."""
+def test_first_existing_config_file_is_used(monkeypatch, tmp_path):
+    """As in Loki, which tries two default files if none is given."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "config.yaml").touch()
     start = ["serve", "--like-loki"]
@@ -100,7 +100,7 @@ def test_first_file_that_is_there_is_read(monkeypatch, tmp_path):
     ]
 
 
-def test_own_options_are_those_that_there_are():
+def test_own_options_all_exist_in_serve():
     serve = typer.main.get_command(command_line()).commands["serve"]
     names = {name.lstrip("-") for each in serve.params for name in each.opts}
 
@@ -108,7 +108,7 @@ def test_own_options_are_those_that_there_are():
 
 
 @pytest.mark.slow
-def test_store_started_as_loki_has_what_loki_has_if_nobody_says(tmp_path):
+def test_store_started_as_loki_uses_lokis_defaults(tmp_path):
     file = tmp_path / "loki.yaml"
     file.write_text("server: {log_level: ${LEVEL:-warn}}\nruler: {rule_path: /r}\n")
 

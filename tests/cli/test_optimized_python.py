@@ -1,4 +1,4 @@
-"""Python's -O: no server without its own checks."""
+"""The server refuses to run under `python -O`, which disables its assertions."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""What others wrote is shown on a terminal, never obeyed; files get it as it is."""
+"""Control characters from a server are escaped on a terminal, but not in files."""
 
 import json
 import sys
@@ -8,7 +8,7 @@ import pytest
 from loki_py.client.connection import RequestFailed
 
 EVIL = "a\x1b]0;x\a\x9b31m\x7f\u202eb\u2066"
-STEERING = set("\x1b\a\x9b\x7f\u202e\u2066")
+CONTROL_CHARS = set("\x1b\a\x9b\x7f\u202e\u2066")
 API = "/loki/api/v1/"
 SELECTOR = '{a="b"}'
 
@@ -47,7 +47,7 @@ CASES = {
 
 
 @pytest.fixture
-def terminal(monkeypatch, capsys):  # noqa: ARG001  # which makes the outputs
+def terminal(monkeypatch, capsys):  # noqa: ARG001  # capsys replaces the outputs
     """Both outputs are a terminal, without colours."""
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.setattr(type(sys.stdout), "isatty", lambda _: True)
@@ -55,28 +55,28 @@ def terminal(monkeypatch, capsys):  # noqa: ARG001  # which makes the outputs
 
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.usefixtures("terminal")
-def test_no_command_lets_a_server_steer_the_terminal(run, server, name):
+def test_no_command_passes_control_characters_to_the_terminal(run, server, name):
     arguments, path, server.answers[API + path] = CASES[name]
 
-    _, out, told = run(*arguments)
+    _, out, err = run(*arguments)
 
-    assert "31m" in out + told
-    assert STEERING.isdisjoint(out + told)
+    assert "31m" in out + err
+    assert CONTROL_CHARS.isdisjoint(out + err)
 
 
 @pytest.mark.parametrize(
     "name", sorted(CASES.keys() - {"lines", "series", "counts", "warning"})
 )
-def test_files_and_pipes_get_everything_as_it_is(run, server, name):
+def test_output_to_files_and_pipes_is_not_escaped(run, server, name):
     arguments, path, server.answers[API + path] = CASES[name]
 
-    _, out, told = run(*arguments, "--quiet")
+    _, out, err = run(*arguments, "--quiet")
 
-    assert "\x9b31m\x7f\u202eb\u2066" in out + told
+    assert "\x9b31m\x7f\u202eb\u2066" in out + err
 
 
 @pytest.mark.usefixtures("terminal")
-def test_json_means_the_same_on_a_terminal(run, server):
+def test_escaped_json_on_a_terminal_decodes_to_the_original(run, server):
     arguments, path, server.answers[API + path] = CASES["json lines"]
 
     _, out, _ = run(*arguments)
@@ -85,7 +85,7 @@ def test_json_means_the_same_on_a_terminal(run, server):
 
 
 @pytest.mark.usefixtures("terminal")
-def test_raw_lines_are_as_they_were_pushed(run, server):
+def test_raw_output_is_not_escaped(run, server):
     _, path, server.answers[API + path] = CASES["lines"]
 
     _, out, _ = run("query", SELECTOR, "--output=raw")
@@ -94,7 +94,7 @@ def test_raw_lines_are_as_they_were_pushed(run, server):
 
 
 @pytest.mark.usefixtures("terminal")
-def test_parts_that_are_kept_are_written_as_they_are(run, server, tmp_path):
+def test_part_files_are_not_escaped(run, server, tmp_path):
     _, path, server.answers[API + path] = CASES["json lines"]
 
     run("query", SELECTOR, "-ojsonl", f"--part-path-prefix={tmp_path}/part")

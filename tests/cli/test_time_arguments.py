@@ -1,4 +1,4 @@
-"""Times of the command line: every form, every zone, both ways."""
+"""Parsing and printing of command-line times, in every format and time zone."""
 
 from datetime import UTC, timedelta, timezone
 
@@ -24,7 +24,7 @@ T = 1_767_225_600
         ("1767225600123456789", T * 10**9 + 123_456_789),
     ],
 )
-def test_moment_is_read(text, expected_ns):
+def test_timestamp_is_parsed(text, expected_ns):
     assert parse_timestamp(text) == expected_ns
 
 
@@ -32,12 +32,12 @@ def test_moment_is_read(text, expected_ns):
     "text",
     ["", "yesterday", "12345", "2026-13-01T00:00:00Z", "2026-01-01Z", "2026-01-01T"],
 )
-def test_other_texts_are_refused(text):
+def test_invalid_timestamps_are_refused(text):
     with pytest.raises(ValueError, match=r"time|month"):
         parse_timestamp(text)
 
 
-def test_moment_is_shown_in_its_zone():
+def test_timestamp_is_printed_in_the_given_zone():
     zone = timezone(timedelta(hours=5, minutes=30))
 
     assert print_timestamp(T * 10**9, UTC) == "2026-01-01T00:00:00Z"

@@ -1,4 +1,4 @@
-"""A store that is a function: what was asked, and answers in order."""
+"""A fake store that records requests and returns prepared responses in order."""
 
 import json
 from urllib.parse import parse_qsl, urlsplit
@@ -7,7 +7,7 @@ from loki_py.client.connection import Connections, RequestFailed
 
 
 class FakeStore:
-    """Keeps requests; answers with what `answers` holds, failures raised."""
+    """Records requests, and returns or raises the next item of `answers`."""
 
     def __init__(self):
         self.requests = []
@@ -16,10 +16,12 @@ class FakeStore:
     def request(self, method, path, body):
         parts = urlsplit(path)
         self.requests.append((method, parts.path, dict(parse_qsl(parts.query)), body))
-        answer = self.answers.pop(0) if self.answers else b""
-        if isinstance(answer, RequestFailed):
-            raise answer
-        return answer if isinstance(answer, bytes) else json.dumps(answer).encode()
+        response = self.answers.pop(0) if self.answers else b""
+        if isinstance(response, RequestFailed):
+            raise response
+        return (
+            response if isinstance(response, bytes) else json.dumps(response).encode()
+        )
 
     @property
     def pushed(self):
@@ -33,7 +35,7 @@ class FakeStore:
 
 
 def answering(monkeypatch) -> FakeStore:
-    """Let every connection of this test lead to a new fake store."""
+    """Route all requests of this test to a new fake store, and return it."""
     store = FakeStore()
     monkeypatch.setattr(
         Connections,
@@ -44,7 +46,7 @@ def answering(monkeypatch) -> FakeStore:
 
 
 def streams_response(*streams):
-    """Return an answer of [(labels, [(ns, line, extra), …]), …]."""
+    """Return a response for the streams [(labels, [(ns, line, extra), …]), …]."""
     return {
         "status": "success",
         "data": {

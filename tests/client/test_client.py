@@ -1,4 +1,4 @@
-"""The client's requests and what it makes of answers."""
+"""The client's requests, and how it parses responses."""
 
 import subprocess
 import sys
@@ -29,7 +29,7 @@ def client():
 
 
 def test_importing_the_client_imports_no_frame_library():
-    """A program that only logs pays for none of them."""
+    """A program that only logs should not pay for importing them."""
     program = (
         "import sys, loki_py.client;"
         "print(*{'pyarrow', 'polars', 'pandas', 'numpy', 'websockets', 'pydantic'}"
@@ -59,7 +59,7 @@ def test_entries_are_pushed_by_stream(store, client):
     ]
 
 
-def test_many_entries_go_in_bodies_of_bounded_size():
+def test_entries_are_split_into_bodies_of_bounded_size():
     entries = [Entry({"app": "a"}, "x" * 400, T + at) for at in range(10)]
 
     found = list(bodies(items_of(entries), bytes_max=1000))
@@ -67,7 +67,7 @@ def test_many_entries_go_in_bodies_of_bounded_size():
     assert [count for _, count in found] == [2] * 5
 
 
-def test_an_entry_larger_than_a_body_goes_alone():
+def test_entry_over_the_size_limit_gets_its_own_body():
     entries = [Entry({"app": "a"}, "x" * size, T) for size in (1, 5000, 1)]
 
     found = list(bodies(items_of(entries), bytes_max=1000))
@@ -75,7 +75,7 @@ def test_an_entry_larger_than_a_body_goes_alone():
     assert [count for _, count in found] == [1, 1, 1]
 
 
-def test_columns_are_pushed_with_what_metadata_a_row_has(store, client):
+def test_push_lines_omits_metadata_that_is_none(store, client):
     client.push_lines(
         {"app": "a"},
         ["one", "two"],
@@ -89,7 +89,7 @@ def test_columns_are_pushed_with_what_metadata_a_row_has(store, client):
     ]
 
 
-def test_lines_without_times_get_one_each(store, client):
+def test_lines_without_timestamps_get_distinct_ones(store, client):
     client.push_lines({"app": "a"}, ["same", "same"])
 
     first, second = (int(ns) for ns, _ in store.pushed[0]["values"])
@@ -123,7 +123,7 @@ def test_tables_of_every_library_are_pushed(store, client, convert):
 
 
 @pytest.mark.parametrize("kind", [pl.Categorical, pl.Enum(["7"]), pl.Int64])
-def test_columns_that_are_no_plain_text_are_pushed(store, client, kind):
+def test_non_string_label_columns_are_pushed_as_strings(store, client, kind):
     frame = pl.DataFrame({"timestamp": [T], "line": ["one"], "app": ["7"]})
 
     client.push_table(frame.with_columns(pl.col("app").cast(kind)), labels=["app"])
@@ -138,7 +138,7 @@ def test_a_table_with_a_missing_line_is_refused(client):
         client.push_table(frame, labels=[])
 
 
-def test_what_may_succeed_later_is_repeated(store, client):
+def test_transient_errors_are_retried(store, client):
     store.answers = [RequestFailed("busy", status=503), RequestFailed("gone"), b""]
 
     client.push([Entry({"app": "a"}, "one", T)])
@@ -147,7 +147,7 @@ def test_what_may_succeed_later_is_repeated(store, client):
     assert len({body for *_, body in store.requests}) == 1
 
 
-def test_what_is_wrong_is_not_repeated(store, client):
+def test_permanent_error_is_not_retried(store, client):
     store.answers = [RequestFailed("entry too old", status=400)]
 
     with pytest.raises(RequestFailed, match="too old"):
@@ -156,7 +156,7 @@ def test_what_is_wrong_is_not_repeated(store, client):
     assert len(store.requests) == 1
 
 
-def test_repeating_ends(store, client):
+def test_retries_are_limited(store, client):
     store.answers = [RequestFailed("busy", status=503)] * 9
 
     with pytest.raises(RequestFailed):
@@ -165,7 +165,7 @@ def test_repeating_ends(store, client):
     assert len(store.requests) == 3
 
 
-def test_pauses_grow_up_to_a_bound_and_heed_the_server():
+def test_backoff_grows_to_a_limit_and_respects_retry_after():
     assert 0.25 <= backoff_s(1) <= 0.5
     assert BACKOFF_S_MAX / 2 <= backoff_s(50) <= BACKOFF_S_MAX
     assert backoff_s(1, asked_s=7) == 7
@@ -197,8 +197,8 @@ def test_entries_come_newest_first_with_their_metadata(store, client):
     ]
 
 
-def test_pages_share_a_moment_without_repeating_or_losing_entries(store, client):
-    """Where a page ends inside one nanosecond, the next begins in it."""
+def test_paging_within_one_timestamp_neither_repeats_nor_loses_entries(store, client):
+    """If a page ends within a timestamp, the next page starts at that timestamp."""
     one = [(T, "a", {}), (T + 1, "b", {}), (T + 1, "c", {})]
     two = [(T + 1, "b", {}), (T + 1, "c", {}), (T + 1, "d", {}), (T + 2, "e", {})]
     store.answers = [
@@ -215,7 +215,7 @@ def test_pages_share_a_moment_without_repeating_or_losing_entries(store, client)
     assert store.requests[1][2]["limit"] == "5"
 
 
-def test_limit_ends_the_pages(store, client):
+def test_paging_stops_at_the_limit(store, client):
     store.answers = [
         streams_response(({"app": "a"}, [(T + 5, "e", {}), (T + 4, "d", {})])),
         streams_response(({"app": "a"}, [(T + 4, "d", {}), (T + 3, "c", {})])),
@@ -227,7 +227,7 @@ def test_limit_ends_the_pages(store, client):
     assert [request[2]["limit"] for request in store.requests] == ["2", "2"]
 
 
-def test_entries_become_a_table_of_labels(store, client):
+def test_entries_become_a_table_with_a_column_per_label(store, client):
     store.answers = [
         streams_response(
             (
@@ -265,7 +265,7 @@ def test_a_name_that_is_label_and_metadata_is_one_column(store, client):
     assert frame["pod"].to_list() == ["label", "p"]
 
 
-def test_no_entries_are_a_table_too(store, client):
+def test_empty_result_becomes_an_empty_table(store, client):
     store.answers = [streams_response()]
 
     table = client.query("{}", start=T, end=T + 9).to_arrow()
@@ -303,7 +303,7 @@ def test_samples_are_read_whatever_their_kind(store, client, kind, result, expec
     assert found.to_polars()["value"].to_list() == [expected]
 
 
-def test_a_metric_query_in_the_place_of_a_log_query_is_said(store, client):
+def test_metric_result_of_a_log_query_call_raises_wrong_kind(store, client):
     store.answers = [samples_response("matrix", [])]
 
     with pytest.raises(WrongKind, match="query_samples"):
@@ -320,19 +320,19 @@ def test_step_and_time_are_sent_exactly(store, client):
     assert store.requests[1][2]["time"] == str(T + 1000)
 
 
-def test_a_moment_without_a_time_zone_is_refused(client):
+def test_datetime_without_a_time_zone_is_refused(client):
     with pytest.raises(ValueError, match="no time zone"):
         client.query("{}", start=datetime(2026, 1, 1))  # noqa: DTZ001
 
 
-def test_names_that_are_missing_are_none(store, client):
-    """The store leaves `data` out where there is nothing."""
+def test_response_without_data_gives_no_labels(store, client):
+    """The store omits `data` if there are no labels."""
     store.answers = [{"status": "success"}]
 
     assert client.labels() == []
 
 
-def test_series_are_asked_by_selectors(store, client):
+def test_series_sends_the_selector(store, client):
     store.answers = [{"status": "success", "data": [{"app": "a"}]}]
 
     assert client.series('{app="a"}') == [{"app": "a"}]
@@ -346,12 +346,12 @@ def test_names_of_labels_are_encoded_into_paths(store, client):
     assert store.requests[0][1] == "/loki/api/v1/label/a%2Fb%20c/values"
 
 
-def test_an_address_that_is_none_is_refused():
+def test_address_without_a_scheme_is_refused():
     with pytest.raises(ValueError, match="not an address such as"):
         Client("store:3100")
 
 
-def test_samples_are_made_of_an_answer_or_of_its_parts():
+def test_samples_are_built_from_a_response_or_its_fields():
     from loki_py.client import Samples
     from loki_py.client.answers import SampleAnswer, Series
 

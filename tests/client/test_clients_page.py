@@ -1,4 +1,4 @@
-"""`docs/clients.md`: its snippets are run by tests, its versions are those pinned."""
+"""`docs/clients.md`: tests run its snippets, and its versions match the pinned ones."""
 
 import json
 import re
@@ -29,10 +29,10 @@ def test_versions_are_the_ones_that_are_pinned():
     pinned = dict(re.findall(r"(?m)^([\w-]+)==(\S+)", lock))
     pinned |= json.loads((FOLDER / "node" / "package.json").read_text())["dependencies"]
 
-    told = re.findall(r"(?m)^\| \[([\w-]+)[^|]*\| (\d[\d.]+) \|", PAGE)
+    documented = re.findall(r"(?m)^\| \[([\w-]+)[^|]*\| (\d[\d.]+) \|", PAGE)
 
-    assert len(told) == 6
-    assert told == [(name, pinned[name]) for name, _ in told]
+    assert len(documented) == 6
+    assert documented == [(name, pinned[name]) for name, _ in documented]
 
 
 def test_the_lock_file_of_node_names_no_registry():

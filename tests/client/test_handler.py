@@ -1,4 +1,4 @@
-"""The logging handler: batches, repeats, bounds; it never fails or delays a program."""
+"""The logging handler: batches, retries, limits; it never fails or blocks a program."""
 
 import json
 import logging
@@ -40,17 +40,17 @@ def handler(store, logger):  # noqa: ARG001
     return handler
 
 
-class Blocked:
-    """A store that answers when it is let go."""
+class BlockingStore:
+    """A store whose requests block until `release` is set."""
 
     def __init__(self, monkeypatch):
-        self.asked = threading.Event()
-        self.go = threading.Event()
+        self.called = threading.Event()
+        self.release = threading.Event()
         monkeypatch.setattr(Connections, "_request_once", self.request)
 
     def request(self, *_):
-        self.asked.set()
-        assert self.go.wait(WAIT_S_MAX)
+        self.called.set()
+        assert self.release.wait(WAIT_S_MAX)
         return b""
 
 
@@ -82,7 +82,7 @@ def test_exceptions_are_in_the_line(store, handler, logger):
 
 
 def test_equal_records_are_all_kept(store, handler, logger):
-    """The store drops equal entries of one nanosecond, so none share one."""
+    """The store deduplicates equal entries, so each record gets its own timestamp."""
     record = logger.makeRecord(logger.name, logging.INFO, "", 0, "tick", (), None)
     for _ in range(100):
         handler.handle(record)
@@ -100,7 +100,7 @@ def test_many_records_go_in_few_requests(store, handler, logger):
     assert len(store.requests) <= 50
 
 
-def test_a_batch_is_repeated_until_the_store_takes_it(store, handler, logger):
+def test_batch_is_retried_until_the_store_accepts_it(store, handler, logger):
     store.answers = [
         RequestFailed("busy", status=503),
         RequestFailed("busy", status=429),
@@ -114,7 +114,7 @@ def test_a_batch_is_repeated_until_the_store_takes_it(store, handler, logger):
     assert handler.counts.refused == 0
 
 
-def test_what_the_store_calls_wrong_is_left_out(store, handler, logger, capsys):
+def test_rejected_batch_is_dropped_and_reported(store, handler, logger, capsys):
     store.answers = [RequestFailed("entry too old", status=400)]
     logger.info("one")
     handler.flush()
@@ -127,25 +127,25 @@ def test_what_the_store_calls_wrong_is_left_out(store, handler, logger, capsys):
 
 
 def test_a_full_queue_drops_and_counts_and_does_not_wait(monkeypatch, logger, capsys):
-    store = Blocked(monkeypatch)
+    store = BlockingStore(monkeypatch)
     bounds = Bounds(queue_entries_max=10, batch_entries_max=1, batch_s=0)
     handler = LokiHandler("http://store.invalid:3100", {"app": "a"}, bounds=bounds)
     logger.addHandler(handler)
     logger.info("in hand")
-    assert store.asked.wait(WAIT_S_MAX)
+    assert store.called.wait(WAIT_S_MAX)
 
     for _ in range(25):
         logger.info("one")
 
     assert handler.counts.dropped == 15
-    store.go.set()
+    store.release.set()
     handler.close()
     assert handler.counts.sent == 11
     assert capsys.readouterr().err.count("log records are lost") == 1
 
 
 def test_the_queue_is_bounded_in_bytes_too(monkeypatch, logger, capsys):
-    store = Blocked(monkeypatch)
+    store = BlockingStore(monkeypatch)
     bounds = Bounds(queue_bytes_max=1000)
     handler = LokiHandler("http://store.invalid:3100", {"app": "a"}, bounds=bounds)
     logger.addHandler(handler)
@@ -154,12 +154,12 @@ def test_the_queue_is_bounded_in_bytes_too(monkeypatch, logger, capsys):
         logger.info("x" * 400)
 
     assert handler.counts.dropped == 1
-    store.go.set()
+    store.release.set()
     handler.close()
     assert "they come faster" in capsys.readouterr().err
 
 
-def test_closing_without_a_store_ends_and_counts(store, handler, logger, capsys):
+def test_close_counts_undelivered_if_the_store_is_down(store, handler, logger, capsys):
     store.answers = [RequestFailed("no answer")] * 1000
     logger.info("one")
     logger.info("two")
@@ -170,7 +170,7 @@ def test_closing_without_a_store_ends_and_counts(store, handler, logger, capsys)
     assert "no answer" in capsys.readouterr().err
 
 
-def test_record_after_closing_is_sent_with_those_that_were_not(store, handler, logger):
+def test_record_after_close_is_sent_with_the_undelivered_ones(store, handler, logger):
     store.answers = [RequestFailed("no answer")] * 1000
     logger.info("early")
     handler.close()
@@ -256,7 +256,7 @@ def test_logging_by_urllib3_is_not_pushed_and_does_not_block_a_flush(level):
     assert (done.stdout, done.stderr) == ("0\n", "")
 
 
-FAMILY = """
+MULTIPROCESSING = """
 import logging, multiprocessing, sys
 from loki_py.client import LokiHandler
 logging.getLogger().addHandler(LokiHandler(sys.argv[1], dict(app="shop")))
@@ -269,8 +269,8 @@ for method in ("fork", "forkserver", "spawn") if __name__ == "__main__" else ():
 
 
 @pytest.mark.slow
-def test_children_of_multiprocessing_send_their_records_at_their_end(tmp_path):
-    (tmp_path / "family.py").write_text(FAMILY)
+def test_multiprocessing_children_send_their_records_on_exit(tmp_path):
+    (tmp_path / "family.py").write_text(MULTIPROCESSING)
 
     with HttpReceiver() as receiver:
         subprocess.run(
@@ -296,7 +296,7 @@ def test_record_does_not_wait_for_a_running_configuration(store, handler, logger
     assert [line for _, line, _ in values(store)] == ["first", "meanwhile"]
 
 
-def test_half_characters_do_not_stop_a_batch(store, handler, logger):
+def test_lone_surrogates_do_not_fail_a_batch(store, handler, logger):
     logger.info("a\ud800b")
     handler.flush()
 
@@ -314,7 +314,7 @@ def test_a_record_that_cannot_be_formatted_does_not_fail_the_program(
 
 
 def test_a_child_process_sends_its_own_records(store, handler, logger):
-    """The thread does not follow a fork; the queue of the parent is not the child's."""
+    """The thread does not survive a fork, and the child gets a queue of its own."""
     logger.info("parent")
     handler.flush()
     reading, writing = os.pipe()

@@ -1,4 +1,4 @@
-"""Paging: every entry once, whatever shares a timestamp where a page ends."""
+"""Paging returns every entry once, even if a page ends within a timestamp."""
 
 import pytest
 
@@ -7,17 +7,17 @@ from loki_py.client.paging import Page, pages
 
 
 class FakeStore:
-    """Entries of two streams, answered as a server would."""
+    """Serves the entries of two streams as a server would."""
 
     def __init__(self, timestamps):
         self.entries = [
             (timestamp, number % 2, f"line {number}")
             for number, timestamp in enumerate(timestamps)
         ]
-        self.asked = []
+        self.requests = []
 
     def fetch(self, page):
-        self.asked.append(page)
+        self.requests.append(page)
         inside = [e for e in self.entries if page.start_ns <= e[0] < page.end_ns]
         inside.sort(key=lambda entry: entry[0], reverse=not page.forward)
         return rows_of(inside[: page.limit])
@@ -64,22 +64,21 @@ def test_every_entry_comes_once_and_in_order(timestamps, batch, forward):
 
 
 @pytest.mark.parametrize("limit", [1, 3, 4, 10])
-def test_no_more_than_the_limit_comes(limit):
+def test_paging_stops_at_the_limit(limit):
     rows = FakeStore(range(20)).rows(limit=limit)
 
     assert [timestamp for timestamp, _ in rows] == list(range(19, 19 - limit, -1))
 
 
-def test_equal_entries_of_one_moment_are_not_mistaken_for_those_before():
-    """Two entries that are equal in all but their stream are two."""
-    answers = [
+def test_equal_entry_of_another_stream_is_not_a_duplicate():
+    responses = [
         rows_of([(5, 0, "x")]),
         rows_of([(5, 0, "x"), (5, 1, "x")]),
         rows_of([]),
     ]
     whole = Page(0, 10, 1, forward=True)
 
-    found = list(pages(lambda _: answers.pop(0), whole, entries_max=None))
+    found = list(pages(lambda _: responses.pop(0), whole, entries_max=None))
 
     assert [page.stream for page in found] == [[0], [1]]
 
@@ -89,4 +88,4 @@ def test_one_request_is_enough_where_the_page_is_not_full():
 
     store.rows(batch=100)
 
-    assert len(store.asked) == 1
+    assert len(store.requests) == 1

@@ -1,4 +1,4 @@
-"""Requests through an HTTP proxy, and how long is waited before they are repeated."""
+"""Requests through an HTTP proxy, and the backoff between retries."""
 
 import asyncio
 import base64
@@ -21,13 +21,13 @@ USER = "Basic " + base64.b64encode(b"me:a b").decode()
 
 
 class Proxy(socketserver.ThreadingTCPServer):
-    """Answers plain requests itself and opens no tunnel; keeps what it was asked."""
+    """Responds to plain requests itself, refuses tunnels, and records requests."""
 
     allow_reuse_address = True
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Handler)
-        self.asked = []
+        self.requests = []
         port = self.server_address[1]
         self.url = f"http://me:a%20b@127.0.0.1:{port}"
 
@@ -39,7 +39,7 @@ class Handler(socketserver.StreamRequestHandler):
         head = iter(self.rfile.readline, b"\r\n")
         first, *rest = (line.decode().strip() for line in head)
         headers = dict(line.lower().split(": ", 1) for line in rest)
-        self.server.asked.append((first, headers))
+        self.server.requests.append((first, headers))
         status = "403 Forbidden" if first.startswith("CONNECT") else "200 OK"
         self.wfile.write(f"HTTP/1.1 {status}\r\ncontent-length: 2\r\n\r\nok".encode())
 
@@ -60,30 +60,30 @@ def test_dots_in_a_path_are_not_resolved(proxy):
     with contextlib.closing(Connections(server)) as connections:
         connections.request("DELETE", "/rules/shop/..?a=../b")
 
-    [(first, _)] = proxy.asked
+    [(first, _)] = proxy.requests
     assert first == "DELETE http://store.test/rules/shop/%2E%2E?a=../b HTTP/1.1"
 
 
-def test_a_plain_request_is_sent_to_the_proxy_whole(proxy):
+def test_plain_request_goes_to_the_proxy_with_an_absolute_url(proxy):
     server = Server("http://store.test:3100/below", proxy=proxy.url)
 
     with contextlib.closing(Connections(server)) as connections:
-        answer = connections.request("GET", "/ready")
+        response = connections.request("GET", "/ready")
 
-    (first, headers) = proxy.asked[0]
-    assert answer == b"ok"
+    (first, headers) = proxy.requests[0]
+    assert response == b"ok"
     assert first == "GET http://store.test:3100/below/ready HTTP/1.1"
     assert headers["host"] == "store.test:3100"
     assert headers["proxy-authorization"] == USER.lower()
 
 
-def test_tls_is_spoken_through_a_tunnel(proxy):
+def test_https_request_uses_a_connect_tunnel(proxy):
     server = Server("https://store.test", proxy=proxy.url)
 
     with pytest.raises(RequestFailed, match="403"):
         Connections(server).request("GET", "/ready")
 
-    (first, headers) = proxy.asked[0]
+    (first, headers) = proxy.requests[0]
     assert first.startswith("CONNECT store.test:443 ")
     assert headers["proxy-authorization"] == USER.lower()
 
@@ -96,16 +96,16 @@ async def test_a_tail_goes_through_the_proxy(proxy):
     with pytest.raises(RequestFailed, match="no response"):
         await asyncio.wait_for(anext(aiter(tail)), 60)
 
-    assert proxy.asked[0][0].startswith("CONNECT store.test:3100 ")
+    assert proxy.requests[0][0].startswith("CONNECT store.test:3100 ")
 
 
 @pytest.mark.parametrize("proxy_url", ["proxy:3128", "socks5://proxy", "https://proxy"])
-def test_other_proxies_are_refused(proxy_url):
+def test_non_http_proxies_are_refused(proxy_url):
     with pytest.raises(ValueError, match="not a proxy"):
         Server("http://store.test", proxy=proxy_url)
 
 
-def test_pauses_are_within_the_bounds_that_are_asked_for():
+def test_backoff_stays_within_the_configured_bounds():
     backoff = Backoff(2.0, 5.0)
 
     assert 1.0 <= backoff_s(1, backoff=backoff) <= 2.0

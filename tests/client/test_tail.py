@@ -1,4 +1,4 @@
-"""Tails of the client: entries as they come, and going on after an interruption."""
+"""The client's tail: receiving entries, and resuming after an interruption."""
 
 import asyncio
 import contextlib
@@ -19,13 +19,13 @@ T = 1_767_225_600_000_000_000
 
 
 def frame(*streams, dropped=0):
-    told = streams_response(*streams)["data"]
+    data = streams_response(*streams)["data"]
     entry = {"timestamp": str(T), "labels": {"app": "a"}}
     return json.dumps(
         {
-            "streams": told["result"],
+            "streams": data["result"],
             "dropped_entries": [entry] * dropped,
-            "encodingFlags": told["encodingFlags"],
+            "encodingFlags": data["encodingFlags"],
         }
     )
 
@@ -36,11 +36,11 @@ def line(number):
 
 @pytest.fixture
 async def store():
-    """Tails that follow a script: frames to send, or (code, reason) to close with."""
-    scripts, asked = [], []
+    """A scripted tail server: each step is a frame, or (code, reason) to close."""
+    scripts, requests = [], []
 
-    async def answer(connection):
-        asked.append(connection.request)
+    async def handle(connection):
+        requests.append(connection.request)
         for step in scripts.pop(0):
             if isinstance(step, tuple):
                 await connection.close(*step)
@@ -53,10 +53,10 @@ async def store():
             return connection.respond(http.HTTPStatus.BAD_REQUEST, scripts.pop(0))
         return None
 
-    async with serve(answer, "127.0.0.1", 0, process_request=refuse) as server:
+    async with serve(handle, "127.0.0.1", 0, process_request=refuse) as server:
         port = server.sockets[0].getsockname()[1]
         client = Client(f"http://127.0.0.1:{port}", tenant="team-a")
-        yield client, scripts, asked
+        yield client, scripts, requests
 
 
 @pytest.fixture(autouse=True)
@@ -66,16 +66,16 @@ def no_pauses(monkeypatch):
 
 @pytest.fixture(autouse=True)
 def stored(monkeypatch):
-    """What a range query finds: (ns, line) of one stream, in order."""
+    """The entries that range queries return: (ns, line) of one stream, in order."""
     entries = []
 
-    def answer(_, _method, path, *__):
-        asked = parse_qs(urlsplit(path).query)
-        start_ns, limit = int(asked["start"][0]), int(asked["limit"][0])
+    def respond(_, _method, path, *__):
+        params = parse_qs(urlsplit(path).query)
+        start_ns, limit = int(params["start"][0]), int(params["limit"][0])
         found = [(ns, line, {}) for ns, line in entries if ns >= start_ns][:limit]
         return json.dumps(streams_response(({"app": "a"}, found))).encode()
 
-    monkeypatch.setattr(Connections, "_request_once", answer)
+    monkeypatch.setattr(Connections, "_request_once", respond)
     return entries
 
 
@@ -90,7 +90,7 @@ async def first(tail, count):
 
 
 async def test_entries_come_with_labels_and_metadata(store):
-    client, scripts, asked = store
+    client, scripts, requests = store
     extra = {"structuredMetadata": {"trace": "t1"}}
     scripts.append([frame(({"app": "a"}, [(T, "one", extra)])), line(1)])
 
@@ -100,14 +100,14 @@ async def test_entries_come_with_labels_and_metadata(store):
         Entry({"app": "a"}, "one", T, {"trace": "t1"}),
         Entry({"app": "a"}, "line 1", T + 1),
     ]
-    [request] = asked
+    [request] = requests
     assert request.path == (
         f"/loki/api/v1/tail?query=%7Bapp%3D%22a%22%7D&start={T}&delay_for=2&limit=7"
     )
     assert request.headers["X-Scope-OrgID"] == "team-a"
 
 
-async def test_what_the_store_left_out_is_counted(store):
+async def test_entries_dropped_by_the_store_are_counted(store):
     client, scripts, _ = store
     scripts.append([frame(({"app": "a"}, [(T, "one", {})]), dropped=3)])
     tail = client.tail('{app="a"}')
@@ -130,9 +130,9 @@ async def test_what_the_store_left_out_is_counted(store):
         (1000, ""),
     ],
 )
-async def test_a_tail_goes_on_without_gaps_or_repeats(store, stored, end):
-    """What the new connection gives is not all: the rest is asked for."""
-    client, scripts, asked = store
+async def test_tail_resumes_without_gaps_or_duplicates(store, stored, end):
+    """The new connection does not replay everything; a range query fills the gap."""
+    client, scripts, requests = store
     scripts.append([line(1), line(2), end])
     scripts.append([line(2_000), line(2_001)])
     stored += [(T + number, f"line {number}") for number in range(1, 2_001)]
@@ -140,20 +140,20 @@ async def test_a_tail_goes_on_without_gaps_or_repeats(store, stored, end):
     found = await first(client.tail('{app="a"}', start=T), 2_001)
 
     assert [entry.line for entry in found] == [f"line {i}" for i in range(1, 2_002)]
-    assert f"start={T + 1}&" in asked[1].path
+    assert f"start={T + 1}&" in requests[1].path
 
 
-async def test_a_tenant_with_small_pages_misses_nothing(store, stored, monkeypatch):
+async def test_resume_with_a_low_entry_limit_misses_nothing(store, stored, monkeypatch):
     client, scripts, _ = store
     scripts.append([line(1), (1011, "keepalive ping timeout")])
     scripts.append([line(90)])
     stored += [(T + number, f"line {number}") for number in range(1, 91)]
-    answer = Connections._request_once
+    request_once = Connections._request_once
 
     def refuse(connections, method, path, *rest):
         if int(parse_qs(urlsplit(path).query)["limit"][0]) > 50:
             raise RequestFailed("max entries limit per query exceeded", status=400)
-        return answer(connections, method, path, *rest)
+        return request_once(connections, method, path, *rest)
 
     monkeypatch.setattr(Connections, "_request_once", refuse)
 
@@ -162,8 +162,8 @@ async def test_a_tenant_with_small_pages_misses_nothing(store, stored, monkeypat
     assert [entry.line for entry in found] == [f"line {i}" for i in range(1, 91)]
 
 
-async def test_a_tail_that_gave_nothing_yet_misses_nothing(store, stored):
-    """More came while it was away than the new connection's first frame holds."""
+async def test_tail_interrupted_before_its_first_entry_misses_nothing(store, stored):
+    """More entries arrived meanwhile than the new connection's first frame holds."""
     client, scripts, _ = store
     scripts.append([(1011, "keepalive ping timeout")])
     scripts.append([line(3)])
@@ -175,27 +175,27 @@ async def test_a_tail_that_gave_nothing_yet_misses_nothing(store, stored):
     assert [e.line for e in await first(tail, 3)] == ["line 1", "line 2", "line 3"]
 
 
-async def test_a_store_that_always_closes_is_given_up(store):
-    client, scripts, asked = store
+async def test_tail_gives_up_if_the_store_keeps_closing(store):
+    client, scripts, requests = store
     scripts += [[(1011, "out of order")] for _ in range(RECONNECTS_MAX + 1)]
 
     with pytest.raises(RequestFailed, match="closed the connection: out of order"):
         await first(client.tail('{app="a"}'), 1)
 
-    assert len(asked) == RECONNECTS_MAX + 1
+    assert len(requests) == RECONNECTS_MAX + 1
 
 
-async def test_a_violated_policy_is_not_tried_again(store):
-    client, scripts, asked = store
+async def test_policy_violation_is_not_retried(store):
+    client, scripts, requests = store
     scripts.append([(1008, "not for you")])
 
     with pytest.raises(RequestFailed, match="not for you"):
         await first(client.tail('{app="a"}'), 1)
 
-    assert len(asked) == 1
+    assert len(requests) == 1
 
 
-async def test_a_query_that_is_refused_is_said(store):
+async def test_refused_query_raises(store):
     client, scripts, _ = store
     scripts.append("parse error at line 1")
 
@@ -205,7 +205,7 @@ async def test_a_query_that_is_refused_is_said(store):
     assert failed.value.status == 400
 
 
-async def test_a_query_that_is_refused_after_the_upgrade_is_said(store):
+async def test_query_refused_after_the_upgrade_raises(store):
     client, scripts, _ = store
     scripts.append([(1011, "only log selector is supported")])
 
@@ -213,7 +213,7 @@ async def test_a_query_that_is_refused_after_the_upgrade_is_said(store):
         await first(client.tail("rate({}[1m])"), 1)
 
 
-async def test_a_store_that_is_gone_is_said():
+async def test_unreachable_store_raises():
     with pytest.raises(RequestFailed, match="no response from"):
         await first(Client("http://127.0.0.1:1").tail("{}"), 1)
 
@@ -222,15 +222,15 @@ async def test_closing_from_outside_ends_the_iteration(store):
     client, scripts, _ = store
     scripts.append([line(1)])
     tail = client.tail('{app="a"}')
-    came = asyncio.Event()
+    received = asyncio.Event()
 
     async def follow():
         async for _ in tail:
-            came.set()
+            received.set()
 
     following = asyncio.create_task(follow())
     async with asyncio.timeout(30):
-        await came.wait()
+        await received.wait()
         await tail.close()
         await following
 
@@ -258,7 +258,7 @@ def rows(*marks):
     )
 
 
-def test_equal_entries_count_each():
+def test_overlap_counts_equal_entries_separately():
     overlap = Overlap()
     assert len(overlap.fresh(rows((1, T), (1, T))).lines) == 2
     overlap.interrupt()
@@ -266,14 +266,14 @@ def test_equal_entries_count_each():
     assert len(overlap.fresh(rows((1, T), (1, T), (1, T))).lines) == 1
 
 
-def test_moments_long_ago_are_forgotten():
+def test_overlap_forgets_old_timestamps():
     overlap = Overlap()
     overlap.fresh(rows((1, T), (2, T + OVERLAP_NS + 1)))
 
     assert overlap.interrupt() == T + OVERLAP_NS + 1
 
 
-def test_what_is_remembered_is_bounded(monkeypatch):
+def test_overlap_remembers_a_bounded_number_of_entries(monkeypatch):
     monkeypatch.setattr("loki_py.client.tail.OVERLAP_ENTRIES_MAX", 20)
     assert OVERLAP_ENTRIES_MAX > 20
     overlap = Overlap()

@@ -1,4 +1,4 @@
-"""TLS of the HTTP side: handshakes before and after the files change."""
+"""TLS for HTTP: handshakes before and after the certificate files change."""
 
 import shutil
 import ssl
@@ -16,7 +16,7 @@ from loki_py.errors import ConfigInvalid
 
 
 class Files:
-    """The files of a server, as its settings name them."""
+    """A server's certificate files, and the settings that name them."""
 
     def __init__(self, folder, *, mutual=False):
         self.folder = folder
@@ -31,30 +31,30 @@ class Files:
         )
 
     def use(self, name):
-        """Put a new certificate in the place of the server's."""
+        """Replace the server's certificate with a new one."""
         cert, key = self.authority.issue(name)
         shutil.copy(cert, self.folder / "server.crt")
         shutil.copy(key, self.folder / "server.key")
 
     def trust(self, authority):
-        """Let clients of this authority in, and no others."""
+        """Accept only clients whose certificate this authority issued."""
         shutil.copy(authority.file, self.folder / "clients.pem")
 
-    def client(self, *, shows=None):
+    def client(self, *, certificate=None):
         """Return a client's context."""
         context = ssl.create_default_context(cafile=self.authority.file)
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        if shows is not None:
-            context.load_cert_chain(*shows)
+        if certificate is not None:
+            context.load_cert_chain(*certificate)
         return context
 
 
 def serial_seen(server, client):
-    """Return the number of the certificate that a client is shown."""
-    ends = [ssl.MemoryBIO() for _ in range(2)]
-    one = client.wrap_bio(ends[0], ends[1], server_hostname="localhost")
-    other = server.wrap_bio(ends[1], ends[0], server_side=True)
-    waiting = [one, other]
+    """Do a handshake; return the serial number of the server's certificate."""
+    buffers = [ssl.MemoryBIO() for _ in range(2)]
+    client_end = client.wrap_bio(buffers[0], buffers[1], server_hostname="localhost")
+    server_end = server.wrap_bio(buffers[1], buffers[0], server_side=True)
+    waiting = [client_end, server_end]
     for _ in range(10):
         for each in list(waiting):
             try:
@@ -63,7 +63,7 @@ def serial_seen(server, client):
             except ssl.SSLWantReadError:
                 continue
     assert not waiting
-    return one.getpeercert()["serialNumber"]
+    return client_end.getpeercert()["serialNumber"]
 
 
 def test_new_files_are_used_by_the_next_handshake(tmp_path):
@@ -88,7 +88,7 @@ def test_unchanged_files_change_nothing(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["server.crt", "server.key"])
-def test_files_that_do_not_fit_are_not_used(tmp_path, name):
+def test_mismatched_certificate_and_key_are_not_used(tmp_path, name):
     files = Files(tmp_path)
     certificates = ServerCertificates(files.config)
     first = serial_seen(certificates.context, files.client())
@@ -101,15 +101,15 @@ def test_files_that_do_not_fit_are_not_used(tmp_path, name):
     assert serial_seen(certificates.context, files.client()) == first
 
 
-def test_mutual_tls_lets_known_clients_in(tmp_path):
+def test_mutual_tls_accepts_known_clients(tmp_path):
     files = Files(tmp_path, mutual=True)
     certificates = ServerCertificates(files.config)
     known = files.authority.issue("client", host="client")
 
-    assert serial_seen(certificates.context, files.client(shows=known))
+    assert serial_seen(certificates.context, files.client(certificate=known))
 
 
-def test_mutual_tls_keeps_clients_without_certificate_out(tmp_path):
+def test_mutual_tls_rejects_clients_without_a_certificate(tmp_path):
     files = Files(tmp_path, mutual=True)
     certificates = ServerCertificates(files.config)
 
@@ -117,11 +117,11 @@ def test_mutual_tls_keeps_clients_without_certificate_out(tmp_path):
         serial_seen(certificates.context, files.client())
 
 
-def test_authority_that_is_taken_out_is_out(tmp_path):
+def test_clients_of_a_removed_authority_are_rejected(tmp_path):
     files = Files(tmp_path, mutual=True)
     certificates = ServerCertificates(files.config)
     known = files.authority.issue("client", host="client")
-    client = files.client(shows=known)
+    client = files.client(certificate=known)
     assert serial_seen(certificates.context, client)
 
     files.trust(Authority(tmp_path, "another"))
@@ -136,7 +136,7 @@ def test_certificate_without_its_key_is_refused():
         ServerTlsConfig(cert_file="x")
 
 
-def test_file_that_is_not_there_is_a_wrong_configuration(tmp_path):
+def test_missing_file_is_a_configuration_error(tmp_path):
     config = ServerTlsConfig(
         cert_file=str(tmp_path / "a"), key_file=str(tmp_path / "b")
     )
@@ -148,7 +148,7 @@ def test_file_that_is_not_there_is_a_wrong_configuration(tmp_path):
 DAY_S = 86_400
 
 
-def test_a_certificate_is_told_of_day_by_day_before_it_runs_out(tmp_path):
+def test_expiring_certificate_is_logged_daily(tmp_path):
     cert, _ = Authority(tmp_path).issue("server", days=60)
     registry = CollectorRegistry()
     clock = ManualClock(time_ns=time.time_ns())
@@ -171,7 +171,7 @@ def test_a_certificate_is_told_of_day_by_day_before_it_runs_out(tmp_path):
     assert {each["setting"] for each in events} == {"a.cert_file"}
 
 
-def test_files_without_certificates_are_told_by_who_uses_them(tmp_path):
+def test_expiry_watch_ignores_missing_and_invalid_files(tmp_path):
     (tmp_path / "odd").write_text("odd")
     files = {"a": str(tmp_path / "odd"), "b": str(tmp_path / "none")}
 

@@ -57,7 +57,7 @@ def test_empty_section_means_its_defaults():
         ("head_size: 3", "head_size", "ingester.head_size"),
     ],
 )
-def test_unknown_key_names_its_nearest_neighbour(text, unknown, nearest):
+def test_unknown_key_error_suggests_the_nearest_known_key(text, unknown, nearest):
     with pytest.raises(ConfigInvalid) as caught:
         parse_config(text)
 
@@ -66,7 +66,7 @@ def test_unknown_key_names_its_nearest_neighbour(text, unknown, nearest):
     )
 
 
-def test_every_unknown_key_is_told_at_once():
+def test_all_unknown_keys_are_reported_together():
     with pytest.raises(ConfigInvalid) as caught:
         parse_config("kitchen: {}\nfrontend: {colour: blue}")
 
@@ -76,7 +76,7 @@ def test_every_unknown_key_is_told_at_once():
     )
 
 
-def test_secret_that_is_no_text_is_not_told():
+def test_non_string_secret_is_not_shown_in_the_error():
     etcd = "common.ring.kvstore.etcd"
 
     with pytest.raises(ConfigInvalid) as caught:
@@ -89,7 +89,7 @@ def test_secret_that_is_no_text_is_not_told():
 @pytest.mark.parametrize(
     "text", ["29", "0123", "1e5", "1_000", "no", "on", "2024-04-01", "12:30:45", ".5"]
 )
-def test_what_yaml_takes_for_something_else_is_text_where_text_is_meant(text):
+def test_string_settings_keep_scalars_that_yaml_would_convert(text):
     config = parse_config(
         f"no_auth_tenant: {text}\ncommon: {{ring: {{kvstore: {{etcd: "
         f"{{username: {text}, password: {text}}}}}}}}}"
@@ -100,7 +100,7 @@ def test_what_yaml_takes_for_something_else_is_text_where_text_is_meant(text):
     assert etcd.username == etcd.password.get_secret_value() == text
 
 
-def test_numbers_and_switches_stay_what_yaml_says():
+def test_number_and_boolean_settings_follow_yaml_syntax():
     config = parse_config(
         "auth_enabled: on\nserver: {http_listen_port: 0x50}\n"
         "limits_config: {max_query_series: 1_000, required_labels: [1, no]}"
@@ -123,7 +123,7 @@ def test_numbers_and_switches_stay_what_yaml_says():
         ("ingester: {kitchen: 1}", "docs/configuration.md lists all"),
     ],
 )
-def test_hint_is_of_the_same_section_or_none(text, hint):
+def test_hint_suggests_a_related_key_or_points_to_the_docs(text, hint):
     with pytest.raises(ConfigInvalid, match="unknown key") as caught:
         parse_config(text)
 
@@ -201,7 +201,7 @@ def test_environment_is_expanded(text, port):
 
 
 @pytest.mark.parametrize("secret", ["a #b", "it's", '"', "a: b", "0123", "[x", " {y} "])
-def test_value_of_the_environment_arrives_whole(secret):
+def test_environment_value_with_special_characters_is_preserved(secret):
     etcd = "common: {ring: {kvstore: {etcd: {username: u, password: %s}}}}"
 
     for written in ("${PW}", '"${PW}"', "'${PW}'"):
@@ -231,12 +231,12 @@ def test_environment_may_hold_lists_sections_and_parts_of_the_file():
     assert config.common.ring.kvstore.etcd.endpoints == ("a:1", "b:2")
 
 
-def test_mistake_at_a_reference_tells_how_to_expand_it():
+def test_error_at_an_unexpanded_variable_suggests_expand_env():
     with pytest.raises(ConfigInvalid, match=r"\$\{…\} .* --config.expand-env"):
         parse_config("server: {log_level: '${LEVEL}'}")
 
 
-def test_switches_are_taken_as_they_were_typed():
+def test_switch_values_are_not_parsed_as_yaml():
     config = parse_config(
         "no_auth_tenant: a",
         switches=[("no_auth_tenant", "b #c: d"), ("server.http_listen_port", "5")],
@@ -246,16 +246,16 @@ def test_switches_are_taken_as_they_were_typed():
     assert config.server.http_listen_port == 5
 
 
-def test_environment_is_left_alone_unless_asked_for():
-    told = {}
+def test_environment_is_not_expanded_by_default():
+    warnings = {}
 
-    config = parse_config("no_auth_tenant: ${HOME}  # ${X}", tell=told.__setitem__)
+    config = parse_config("no_auth_tenant: ${HOME}  # ${X}", tell=warnings.__setitem__)
 
     assert config.no_auth_tenant == "${HOME}"
-    assert "--config.expand-env" in told["no_auth_tenant"]
+    assert "--config.expand-env" in warnings["no_auth_tenant"]
 
 
-def test_doubled_dollar_stands_for_itself():
+def test_doubled_dollar_is_a_literal_dollar():
     config = parse_config("no_auth_tenant: $${HOME}", environment={"HOME": "x"})
 
     assert config.no_auth_tenant == "${HOME}"

@@ -1,4 +1,4 @@
-"""The example files: they are read, and the full one names every key."""
+"""The example files are valid, and the full one lists every key."""
 
 from pathlib import Path
 
@@ -19,7 +19,7 @@ def test_full_example_is_the_defaults():
     assert config.model_dump() == Config().model_dump()
 
 
-def test_full_example_names_every_key_that_is_no_limit():
+def test_full_example_lists_every_key_except_limits():
     document = yaml.safe_load((FOLDER / "loki-py.yaml").read_text())
 
     for key in known_keys():

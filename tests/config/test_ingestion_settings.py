@@ -1,4 +1,4 @@
-"""Loki's keys about late lines, busy streams and OTLP labels have their effect."""
+"""Loki's settings for late lines, busy streams and OTLP labels take effect."""
 
 import pytest
 

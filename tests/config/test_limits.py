@@ -25,7 +25,7 @@ def test_durations_are_read_exactly(text, duration_ns):
 
 
 @pytest.mark.parametrize("text", ["", "5", 5, "1x", "h", "-1h", None, True])
-def test_a_text_that_is_no_duration_is_refused(text):
+def test_invalid_duration_is_refused(text):
     with pytest.raises(ValueError, match="not a duration"):
         units.parse_duration_ns(text)
 
@@ -39,12 +39,12 @@ def test_byte_sizes_are_powers_of_1024(text, size):
 
 
 @pytest.mark.parametrize("text", ["", "1.5MB", "-1", "KB", True, None, -1, "1XB"])
-def test_a_text_that_is_no_byte_size_is_refused(text):
+def test_invalid_byte_size_is_refused(text):
     with pytest.raises(ValueError, match="not a byte size"):
         units.parse_bytes(text)
 
 
-def test_defaults_are_the_references():
+def test_defaults_match_loki():
     limits = Limits()
 
     assert limits.ingestion_rate_bytes == 4 << 20
@@ -122,6 +122,6 @@ def test_an_empty_overrides_file_overrides_nothing():
         ("[1]", "not a mapping"),
     ],
 )
-def test_a_wrong_overrides_file_is_refused_with_its_place(text, message):
+def test_invalid_overrides_file_error_gives_the_location(text, message):
     with pytest.raises(ValueError, match=message):
         parse_overrides(text, Limits())

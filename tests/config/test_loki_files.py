@@ -1,4 +1,4 @@
-"""Files of Loki start this store, and say what is different here."""
+"""Loki's configuration files start this store, with warnings about differences."""
 
 import pytest
 
@@ -50,18 +50,18 @@ tracing: {enabled: false}
 
 
 def read(text, **more):
-    """Return the settings, and what is told of each key."""
-    told = {}
-    config = parse_config(text, tell=told.__setitem__, **more)
-    return config, told
+    """Return the configuration, and the warning for each key that has one."""
+    warnings = {}
+    config = parse_config(text, tell=warnings.__setitem__, **more)
+    return config, warnings
 
 
-def test_local_file_keeps_objects_where_it_says():
-    config, told = read(LOCAL + SCHEMA % "filesystem")
+def test_local_config_stores_objects_in_its_directory():
+    config, warnings = read(LOCAL + SCHEMA % "filesystem")
 
     assert config.chunks_directory == "/srv/logs/objects"
     assert config.common.instance_addr == "127.0.0.1"
-    assert set(told) == {
+    assert set(warnings) == {
         "analytics",
         "common.ring.instance_addr",
         "limits_config.metric_aggregation_enabled",
@@ -72,14 +72,14 @@ def test_local_file_keeps_objects_where_it_says():
     }
 
 
-def test_file_of_the_chart_uses_its_bucket_and_its_cache():
-    config, told = read(CHART + SCHEMA % "s3")
+def test_helm_chart_config_uses_its_bucket_and_cache():
+    config, warnings = read(CHART + SCHEMA % "s3")
 
     assert config.common.storage.s3.bucket == "logs"
     cache = config.chunk_store.cache.memcached
     assert cache.addresses == "dns+cache.logs.svc:11211"
-    assert "etcd" in told["memberlist"]
-    assert all(told.values())
+    assert "etcd" in warnings["memberlist"]
+    assert all(warnings.values())
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_file_of_the_chart_uses_its_bucket_and_its_cache():
         ),
     ],
 )
-def test_buckets_are_found_however_loki_names_them(storage, expected):
+def test_every_loki_syntax_for_a_bucket_is_understood(storage, expected):
     config, _ = read(f"storage_config: {{{storage}}}" + SCHEMA % "s3")
 
     s3 = config.common.storage.s3
@@ -155,7 +155,7 @@ def test_schema_chooses_between_a_bucket_and_a_directory(chosen):
         ("server: {http_tls_config: {cert: PEM}}", "only files are read: cert_file"),
     ],
 )
-def test_what_would_do_harm_if_it_were_left_out_is_refused(text, message):
+def test_settings_that_are_unsafe_to_ignore_are_refused(text, message):
     with pytest.raises(ConfigInvalid, match=message):
         read(text)
 
@@ -190,7 +190,7 @@ BOTH = "storage_config: {object_prefix: old, object_store: {storage_prefix: new}
         (BOTH, {"use-thanos-objstore": "false"}, "old/"),
     ],
 )
-def test_prefix_is_that_of_the_client_that_loki_uses(text, given, prefix):
+def test_prefix_comes_from_the_storage_client_that_loki_would_use(text, given, prefix):
     keys = [(switches()[name].key, value) for name, value in given.items()]
 
     storage = read(text, switches=keys)[0].common.storage
@@ -198,12 +198,12 @@ def test_prefix_is_that_of_the_client_that_loki_uses(text, given, prefix):
     assert (storage.prefix, storage.former.prefix) == (prefix, "")
 
 
-def test_own_prefix_wins_and_has_no_former_place():
-    config, told = read(BOTH, assignments=["common.storage.prefix=own"])
+def test_own_prefix_wins_and_has_no_former_location():
+    config, warnings = read(BOTH, assignments=["common.storage.prefix=own"])
 
     assert config.chunks_directory == "./data/chunks/own"
     assert config.common.storage.former is None
-    assert "common.storage.prefix is set" in told["storage_config.object_prefix"]
+    assert "common.storage.prefix is set" in warnings["storage_config.object_prefix"]
 
 
 @pytest.mark.parametrize(
@@ -215,7 +215,7 @@ def test_own_prefix_wins_and_has_no_former_place():
         ("object_store: {named_stores: {filesystem: {second: {dir: /n}}}}", "", "/n"),
     ],
 )
-def test_named_store_takes_nothing_from_the_unnamed_one(storage, bucket, directory):
+def test_named_store_inherits_nothing_from_the_unnamed_one(storage, bucket, directory):
     first = "common: {storage: {s3: {bucketnames: a, endpoint: 'first:9000'}}}\n"
 
     config, _ = read(first + f"storage_config: {{{storage}}}" + SCHEMA % "second")
@@ -240,19 +240,19 @@ def test_named_store_takes_nothing_from_the_unnamed_one(storage, bucket, directo
     ],
 )
 def test_keys_that_loki_does_not_document_are_accepted(key):
-    _, told = read("", assignments=[f"{key}=1"])
+    _, warnings = read("", assignments=[f"{key}=1"])
 
-    assert len(told) == 1
+    assert len(warnings) == 1
 
 
-def test_cluster_by_gossip_is_one_process_here_and_told():
-    config, told = read("common: {ring: {kvstore: {store: memberlist}}}")
+def test_memberlist_falls_back_to_a_single_process_with_a_warning():
+    config, warnings = read("common: {ring: {kvstore: {store: memberlist}}}")
 
     assert config.common.ring.kvstore.store == "inmemory"
-    assert "etcd" in told["common.ring.kvstore.store"]
+    assert "etcd" in warnings["common.ring.kvstore.store"]
 
 
-def test_command_line_wins_over_a_file_of_loki():
+def test_command_line_wins_over_a_loki_config_file():
     config, _ = read(
         "storage_config: {aws: {bucketnames: a}}",
         switches=[("storage_config.aws.region", "r")],
@@ -274,8 +274,8 @@ def test_overrides_may_hold_limits_that_only_loki_has():
     assert set(tenants["29"].remarks()) == {"pattern_persistence_enabled"}
 
 
-def test_switches_of_loki_reach_our_keys():
-    """All whose keys stand here under Loki's name have one, but for a few."""
+def test_loki_switches_map_to_our_keys():
+    """Almost every key that has the same name as in Loki has a switch."""
     reached = {switch.key for switch in switches().values()}
 
     assert switches()["log.level"].key == "server.log_level"
@@ -291,6 +291,6 @@ def test_switches_of_loki_reach_our_keys():
         "common.storage.s3.http_config.response_header_timeout",
     ],
 )
-def test_list_in_the_place_of_a_word_is_an_error_of_the_configuration(key):
+def test_list_instead_of_a_string_is_a_configuration_error(key):
     with pytest.raises(ConfigInvalid, match=key):
         parse_config("", assignments=[f"{key}=[a]"])

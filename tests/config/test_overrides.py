@@ -1,4 +1,4 @@
-"""Overrides from files: reloaded while running, kept when a file goes bad."""
+"""Overrides are reloaded from files at run time, and kept if a file is invalid."""
 
 import asyncio
 import time
@@ -77,8 +77,8 @@ def test_bad_file_keeps_the_last_good_limits(path, text):
     assert overrides.limits_of("t1").query_series_max == 7
     assert succeeded() == 0
     assert succeeded("loki_runtime_config_reload_failures_total") == 1
-    moment = "loki_runtime_config_last_reload_success_timestamp_seconds"
-    assert time.time() - succeeded(moment) < 60
+    timestamp_metric = "loki_runtime_config_last_reload_success_timestamp_seconds"
+    assert time.time() - succeeded(timestamp_metric) < 60
 
 
 def test_missing_file_is_named(tmp_path):
@@ -98,7 +98,7 @@ def test_later_file_wins(path, tmp_path):
     assert overrides.limits_of("t1").query_series_max == 9
 
 
-async def test_changed_file_is_in_force_after_a_period(path):
+async def test_changed_file_takes_effect_after_the_reload_period(path):
     overrides, succeeded = overrides_of(path)
     await overrides.start()
     path.write_text("overrides: {t1: {nope: 1}}")
@@ -111,7 +111,7 @@ async def test_changed_file_is_in_force_after_a_period(path):
 
 
 class FailingFile:
-    """A file of which reading fails as nobody foresaw, until it is mended."""
+    """A file whose reads raise an unexpected error while `failure` is set."""
 
     failure = None
 
@@ -121,7 +121,7 @@ class FailingFile:
         return GOOD.encode()
 
 
-async def test_any_failure_is_told_and_outlived():
+async def test_unexpected_error_is_logged_and_reloading_continues():
     file = FailingFile()
     overrides, succeeded = overrides_of(file)
     await overrides.start()
@@ -136,13 +136,13 @@ async def test_any_failure_is_told_and_outlived():
     assert "topsecret" not in str(events)
 
 
-async def until(is_so):
+async def until(condition):
     async with asyncio.timeout(5):
-        while not is_so():  # noqa: ASYNC110  # there is no event to wait for
+        while not condition():  # noqa: ASYNC110  # there is no event to wait for
             await asyncio.sleep(0.001)
 
 
-async def test_limits_that_nobody_can_use_are_refused_at_start_and_later(path):
+async def test_unusable_limits_are_refused_at_startup_and_on_reload(path):
     bad = "{retention_stream: [{selector: '{a=', period: 24h}]}"
     text = r"retention_stream: selector '{a=': parse error"
     overrides, succeeded = overrides_of(path, check=check_retention)
@@ -160,8 +160,8 @@ async def test_limits_that_nobody_can_use_are_refused_at_start_and_later(path):
         await overrides.start()
 
 
-async def test_limits_that_do_less_than_in_loki_are_told_of(path):
-    """Once each, however many tenants have them, and not those of Loki's effect."""
+async def test_limits_with_less_effect_than_in_loki_are_warned_about(path):
+    """One warning per limit, not per tenant; none for values that work as in Loki."""
     path.write_text(
         "overrides:\n"
         "  t1: {cardinality_limit: 9, max_query_series: 7}\n"
@@ -177,8 +177,8 @@ async def test_limits_that_do_less_than_in_loki_are_told_of(path):
         overrides.load()
         await overrides.stop()
 
-    told = [(e["key"], e["why"], e.get("tenants")) for e in events]
-    assert told == [
+    warnings = [(e["key"], e["why"], e.get("tenants")) for e in events]
+    assert warnings == [
         ("limits_config.max_query_parallelism", "only 0 has an effect here", None),
         ("overrides.t1.cardinality_limit", "it has no effect here", 2),
     ]

@@ -1,4 +1,4 @@
-"""No text about a wrong configuration holds a secret, wherever somebody put it."""
+"""Configuration errors never reveal a secret, wherever it was put."""
 
 import pytest
 from pydantic import BaseModel, SecretStr
@@ -101,28 +101,28 @@ def test_file_of_tokens_is_refused_without_its_secret(text):
     ],
 )
 def test_overrides_are_refused_without_a_secret(text):
-    """Such as those of another file that was named by mistake."""
+    """For example, secrets in another file that was given by mistake."""
     with pytest.raises(ValueError, match=r"not a|should be") as caught:
         parse_overrides(text, Limits())
 
     assert SECRET not in str(caught.value)
 
 
-def test_assignment_without_a_key_is_not_cited():
+def test_assignment_without_a_key_is_not_quoted_in_the_error():
     with pytest.raises(ConfigInvalid) as caught:
         parse_config("", assignments=["auth_enabled=true", SECRET])
 
     assert str(caught.value) == "assignment 2 is not key.path=value"
 
 
-def test_unknown_key_of_a_token_is_told_by_those_that_are_known():
+def test_unknown_token_key_error_lists_only_the_valid_keys():
     with pytest.raises(ConfigInvalid) as caught:
         parse_tokens(f"[{{name: x, token: {SECRET}}}]")
 
     assert str(caught.value) == "0: a key is not one of name, sha256, tenants, scopes"
 
 
-def test_values_that_are_no_secrets_are_shown():
+def test_values_that_are_not_secret_are_shown():
     with pytest.raises(ConfigInvalid) as caught:
         parse_config(
             "server: {http_listen_port: abc, log_level: loud}\nauth_enabled: 7\n"
@@ -151,11 +151,11 @@ def test_values_that_are_no_secrets_are_shown():
         ("http://u:p@h", "'http://<secret>@h'"),
     ],
 )
-def test_what_is_told_is_short(value, text):
+def test_values_in_errors_are_short_and_redacted(value, text):
     assert shown(value) == text
 
 
-def test_every_secret_is_below_a_section_of_secrets():
+def test_every_secret_key_is_in_a_secret_section():
     secrets = [*secret_keys(Config, ""), *secret_keys(TokenConfig, "security.tokens.")]
 
     assert len(secrets) == 10
@@ -166,7 +166,7 @@ def test_every_secret_is_below_a_section_of_secrets():
 
 
 def secret_keys(model, prefix):
-    """Yield the keys that are not dumped as they are."""
+    """Yield the keys whose values are redacted in dumps."""
     for name, field in model.model_fields.items():
         key = prefix + (field.alias or name)
         if field.annotation is SecretStr or name == "sha256":
@@ -189,13 +189,13 @@ def secret_keys(model, prefix):
         pytest.param("9" * 5000, id="large"),
     ],
 )
-def test_scalar_that_its_type_does_not_take_has_a_place(text):
+def test_scalar_invalid_for_its_type_is_reported_with_its_location(text):
     with pytest.raises(ValueError, match="not a value of its type") as caught:
         parse_yaml(f"a: {text}")
 
     assert str(caught.value).startswith("line 1, column 4: ")
 
 
-def test_what_is_nested_too_deeply_is_refused():
+def test_too_deeply_nested_yaml_is_refused():
     with pytest.raises(ValueError, match="nested too deeply"):
         parse_yaml("[" * 500)

@@ -1,4 +1,4 @@
-"""Sections read texts where their fields are texts, at any depth."""
+"""String fields of sections keep scalars as written, at any depth."""
 
 from typing import Literal
 
@@ -19,7 +19,7 @@ class Kinds(Section):
     counts: dict[str, int] = Field(default_factory=dict)
 
 
-def test_digits_are_what_the_field_says():
+def test_scalars_are_converted_according_to_the_field_type():
     kinds = Kinds.model_validate(
         parse_yaml(
             "{text: 0x10, secret: 0x10, word: no, maybe: 0x10, texts: [0x10, on],"

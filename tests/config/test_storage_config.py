@@ -80,13 +80,13 @@ def test_secrets_are_never_printed():
         ([CACHE + "memcached_client.timeout=0s"], "must not be 0"),
     ],
 )
-def test_settings_that_can_not_be_are_refused(assignments, problem):
+def test_invalid_settings_are_refused(assignments, problem):
     with pytest.raises(ConfigInvalid, match=problem):
         parse_config("", assignments=assignments)
 
 
-def test_embedded_store_costs_no_import_of_clients():
-    """Start-up time and memory are those of a store without S3 and memcached."""
+def test_wiring_does_not_import_s3_or_memcached_clients():
+    """A store without S3 and memcached pays no startup time or memory for them."""
     program = (
         "import sys, loki_py.app.wiring\n"
         "print(sorted({'boto3', 'botocore', 'pymemcache'} & set(sys.modules)))"

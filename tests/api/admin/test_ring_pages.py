@@ -1,4 +1,4 @@
-"""The ring's page: states, ages and shares, for people and for programs."""
+"""The ring status page, as HTML and JSON: states, heartbeat ages and ownership."""
 
 import json
 
@@ -16,16 +16,16 @@ RING = ring_of(
     instance("b<i>", tokens=[2**32 - 1], seen_s=1, state=InstanceState.LEAVING),
     as_of_s=100,
 )
-WELL = ClusterStatus()
+HEALTHY = ClusterStatus()
 
 
-def test_json_has_the_fields_of_lokis_page_and_shares():
-    answer = json.loads(
-        ring_json(RING, WELL, heartbeat_ns_max=TIMEOUT_NS, now_ns=NOW_NS)
+def test_json_has_lokis_fields_and_ownership():
+    result = json.loads(
+        ring_json(RING, HEALTHY, heartbeat_ns_max=TIMEOUT_NS, now_ns=NOW_NS)
     )
 
-    assert answer["now"] == "2023-11-14T22:13:20Z"
-    assert answer["shards"][0] == {
+    assert result["now"] == "2023-11-14T22:13:20Z"
+    assert result["shards"][0] == {
         "id": "a",
         "state": "ACTIVE",
         "address": "a:9095",
@@ -38,15 +38,15 @@ def test_json_has_the_fields_of_lokis_page_and_shares():
         "disk": "",
         "version": "",
     }
-    assert answer["problems"] == []
+    assert result["problems"] == []
 
 
 def test_old_heartbeat_is_shown_as_unhealthy():
-    answer = json.loads(
-        ring_json(RING, WELL, heartbeat_ns_max=TIMEOUT_NS, now_ns=NOW_NS)
+    result = json.loads(
+        ring_json(RING, HEALTHY, heartbeat_ns_max=TIMEOUT_NS, now_ns=NOW_NS)
     )
 
-    assert [member["state"] for member in answer["shards"]] == ["ACTIVE", "UNHEALTHY"]
+    assert [member["state"] for member in result["shards"]] == ["ACTIVE", "UNHEALTHY"]
 
 
 def page(**status):
@@ -59,7 +59,7 @@ def page(**status):
     )
 
 
-def test_page_shows_ages_shares_and_a_button_for_who_is_not_well():
+def test_page_shows_age_ownership_and_forget_button_for_unhealthy_instance():
     html = page()
 
     assert "<td>5s</td>" in html
@@ -67,7 +67,7 @@ def test_page_shows_ages_shares_and_a_button_for_who_is_not_well():
     assert html.count("name=forget") == 1
 
 
-def test_names_can_not_break_the_page():
+def test_page_escapes_instance_names():
     assert "<i>" not in page()
     assert 'value="b&lt;i&gt;"' in page()
 

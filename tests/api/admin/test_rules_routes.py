@@ -1,4 +1,4 @@
-"""Routes about rules: who may do what, what is logged of it, and what is refused."""
+"""Rule routes: authorization, audit logging and rejected requests."""
 
 import json
 from hashlib import sha256
@@ -28,7 +28,7 @@ TOKENS = [
 async def client_of(tmp_path):
     started = []
 
-    async def made(*assignments):
+    async def start_client(*assignments):
         settings = f"common.path_prefix={tmp_path}", "otlp.grpc_listen_port=0"
         config = parse_config("", assignments=[*settings, *assignments])
         started.append(wire(config, LogLevel()))
@@ -36,13 +36,13 @@ async def client_of(tmp_path):
         transport = httpx.ASGITransport(started[-1].app)
         return httpx.AsyncClient(transport=transport, base_url="http://localhost")
 
-    yield made
+    yield start_client
     for wired in started:
         await wired.lifecycle.stop()
 
 
-async def test_who_changes_rules_is_an_administrator_and_logged(client_of, tmp_path):
-    """With the names of what changes."""
+async def test_rule_changes_need_admin_scope_and_are_audited(client_of, tmp_path):
+    """The audit entry names the namespace and the group."""
     audit = tmp_path / "audit.jsonl"
     client = await client_of(
         "auth_enabled=true",
@@ -53,8 +53,8 @@ async def test_who_changes_rules_is_an_administrator_and_logged(client_of, tmp_p
 
     async def status_of(name, method, path, **more):
         headers = {"Authorization": f"Bearer {name}"}
-        answer = await client.request(method, path, headers=headers, **more)
-        return answer.status_code
+        response = await client.request(method, path, headers=headers, **more)
+        return response.status_code
 
     assert await status_of("reader", "POST", f"{RULES}/web", content=GROUP) == 403
     assert await status_of("owner", "POST", f"{RULES}/web", content=GROUP) == 202
@@ -72,17 +72,17 @@ async def test_who_changes_rules_is_an_administrator_and_logged(client_of, tmp_p
     ]
 
 
-async def test_a_group_posted_as_a_test_with_a_time_is_tried(client_of):
-    """Without a time it is a group of the namespace `test`, as for Loki's clients."""
+async def test_group_posted_to_test_with_a_time_range_is_a_trial(client_of):
+    """Without a time range, it is stored in the namespace `test`, as in Loki."""
     client = await client_of()
 
-    tried = await client.post(f"{RULES}/test", params={"since": "5m"}, content=GROUP)
-    kept = (await client.get(RULES)).status_code
+    trial = await client.post(f"{RULES}/test", params={"since": "5m"}, content=GROUP)
+    list_status = (await client.get(RULES)).status_code
     stored = await client.post(f"{RULES}/test", content=GROUP)
 
-    assert tried.status_code == 200
-    assert tried.json()["data"]["groups"][0]["name"] == "g"
-    assert kept == 404
+    assert trial.status_code == 200
+    assert trial.json()["data"]["groups"][0]["name"] == "g"
+    assert list_status == 404
     assert stored.status_code == 202
     assert (await client.get(f"{RULES}/test/g")).status_code == 200
 
@@ -95,23 +95,26 @@ async def test_rules_can_be_read_only(client_of):
 
 
 async def test_bodies_are_refused_with_a_reason(client_of):
-    """Trials tell where; saving has Loki's text."""
+    """A trial run reports the error's location; saving returns Loki's message."""
     client = await client_of()
     large = await client.post(f"{RULES}/a", content="#" * (GROUP_BYTES_MAX + 1))
-    odd = await client.post(f"{RULES}/a", content=b"name: \xff")
-    tried = await client.post("/loki/api/v1/test_rules", content="name: g\nrulez: []")
+    not_utf8 = await client.post(f"{RULES}/a", content=b"name: \xff")
+    trial = await client.post("/loki/api/v1/test_rules", content="name: g\nrulez: []")
     broken = await client.post(
         "/loki/api/v1/test_rules", content=GROUP.replace("vector(1)", "vector(")
     )
-    foreign = await client.post(
+    cross_site = await client.post(
         f"{RULES}/a", content=GROUP, headers={"Origin": "https://elsewhere.example"}
     )
 
     assert large.status_code == 413
-    assert (odd.status_code, odd.text) == (400, "unable to decoded rule group\n")
-    assert (tried.status_code, tried.text) == (400, "line 2: unknown key 'rulez'")
+    assert (not_utf8.status_code, not_utf8.text) == (
+        400,
+        "unable to decoded rule group\n",
+    )
+    assert (trial.status_code, trial.text) == (400, "line 2: unknown key 'rulez'")
     assert broken.text.startswith("could not parse expression for record 'a'")
-    assert foreign.status_code == 403
+    assert cross_site.status_code == 403
 
 
 async def test_changed_rules_are_evaluated_at_once(client_of):
@@ -120,8 +123,8 @@ async def test_changed_rules_are_evaluated_at_once(client_of):
     await client.post(f"{RULES}/a", content=GROUP)
     health = "unknown"
     while health == "unknown":
-        answer = await client.get("/prometheus/api/v1/rules")
-        [group] = answer.json()["data"]["groups"]
+        response = await client.get("/prometheus/api/v1/rules")
+        [group] = response.json()["data"]["groups"]
         health = group["rules"][0]["health"]
 
     assert health == "ok"

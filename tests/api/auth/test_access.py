@@ -1,4 +1,4 @@
-"""Access: who may do what with which token, and what the others are told."""
+"""Authorization: what each token may do, and the errors for denied requests."""
 
 import base64
 from hashlib import sha256
@@ -52,7 +52,7 @@ def admit(secret, access, *, org_id="", has_tenant=True, guard=None):
         ("half", Access.KNOWN, "", "a"),
     ],
 )
-def test_token_is_good_for_its_tenants_and_scopes(secret, access, org_id, tenant):
+def test_token_is_accepted_for_its_tenants_and_scopes(secret, access, org_id, tenant):
     assert admit(secret, access, org_id=org_id) == (secret, tenant)
 
 
@@ -65,19 +65,19 @@ def test_token_is_good_for_its_tenants_and_scopes(secret, access, org_id, tenant
         ("reader", Access.READ, "b", "reader has no access to tenant 'b'"),
     ],
 )
-def test_token_is_good_for_nothing_else(secret, access, org_id, text):
+def test_token_is_denied_other_tenants_and_scopes(secret, access, org_id, text):
     with pytest.raises(AccessDenied, match=text) as caught:
         admit(secret, access, org_id=org_id)
 
     assert caught.value.status == 403
 
 
-def test_token_for_several_tenants_must_say_which():
+def test_token_for_several_tenants_requires_an_org_id():
     with pytest.raises(TenantInvalid, match="no org id"):
         admit("writer", Access.WRITE)
 
 
-def test_several_tenants_at_once_stay_refused():
+def test_several_tenants_in_one_request_are_refused_by_default():
     with pytest.raises(TenantInvalid, match="multiple org IDs present"):
         admit("root", Access.READ, org_id="a|b")
 
@@ -86,25 +86,23 @@ def test_several_tenants_at_once_stay_refused():
     ("secret", "org_id", "denied"),
     [("pair", "b|a", ""), ("pair", "a|c", "c"), ("reader", "a|b", "b")],
 )
-def test_a_question_about_several_tenants_needs_a_token_for_each(
-    secret, org_id, denied
-):
+def test_multi_tenant_query_needs_access_to_each_tenant(secret, org_id, denied):
     tokens = [
         token_of("pair", "a", "b", scopes=["read"]),
         token_of("reader", "a", scopes=["read"]),
     ]
     guard = Guard(Tenancy(enabled=True, takes_several=True), TokenRegistry(tokens).find)
-    asked = f"Bearer {secret}", org_id, Gate(Access.READ, takes_several=True)
+    arguments = f"Bearer {secret}", org_id, Gate(Access.READ, takes_several=True)
 
     if not denied:
-        admitted = guard.admit(*asked)
+        admitted = guard.admit(*arguments)
         assert (admitted[0].name, admitted[1]) == (secret, "a|b")
         return
     with pytest.raises(AccessDenied, match=f"has no access to tenant '{denied}'"):
-        guard.admit(*asked)
+        guard.admit(*arguments)
 
 
-def test_process_is_for_tokens_of_all_tenants():
+def test_routes_without_tenant_need_a_token_for_all_tenants():
     assert admit("root", Access.ADMIN, has_tenant=False) == ("root", "")
     with pytest.raises(AccessDenied, match="half lacks access to all tenants"):
         admit("half", Access.ADMIN, has_tenant=False)
@@ -112,8 +110,8 @@ def test_process_is_for_tokens_of_all_tenants():
         admit("reader", Access.READ, has_tenant=False)
 
 
-def test_metrics_have_a_scope_that_is_good_for_nothing_else():
-    """Who may read the logs of all tenants has it too."""
+def test_metrics_scope_grants_only_metrics():
+    """A token that may read the logs of all tenants may read metrics too."""
     for secret in ("prometheus", "root"):
         assert admit(secret, Access.METRICS, has_tenant=False) == (secret, "")
     for secret in ("reader", "half"):
@@ -125,12 +123,12 @@ def test_metrics_have_a_scope_that_is_good_for_nothing_else():
 
 
 @pytest.mark.parametrize("scopes", [["read"], ["metrics", "admin"]])
-def test_every_other_scope_is_for_some_tenants(scopes):
+def test_scopes_other_than_metrics_require_tenants(scopes):
     with pytest.raises(ValueError, match="tenants are missing"):
         token_of("nobody", scopes=scopes)
 
 
-def test_without_tenancy_the_header_changes_nothing():
+def test_tenant_header_is_ignored_without_tenancy():
     guard = guard_of(tenancy=False)
 
     assert admit("root", Access.READ, org_id="b", guard=guard) == ("root", "fake")
@@ -163,14 +161,14 @@ def test_password_of_basic_authentication_is_a_token():
         "Bearer " + "x" * AUTHORIZATION_CHARS_MAX,
     ],
 )
-def test_anything_else_is_no_token(header):
+def test_invalid_authorization_header_is_401(header):
     with pytest.raises(AccessDenied) as caught:
         guard_of().principal_of(header)
 
     assert caught.value.status == 401
 
 
-def test_open_routes_ask_for_nothing():
+def test_open_routes_need_no_credentials():
     assert guard_of().admit("", "", Gate(Access.OPEN))[1] == ""
 
 
@@ -184,11 +182,11 @@ def test_open_routes_ask_for_nothing():
         ("/a/route/nobody/thought/of", False, Access.ADMIN),
     ],
 )
-def test_routes_about_the_process_are_for_administrators(path, has_tenant, access):
+def test_default_access_depends_on_path_and_tenant(path, has_tenant, access):
     assert access_of(path, has_tenant=has_tenant) is access
 
 
-def test_who_changes_rules_needs_another_right_than_who_reads_them():
+def test_changing_rules_needs_admin_but_reading_them_does_not():
     path = "/loki/api/v1/rules/{namespace}"
 
     assert access_of(path, has_tenant=True) is Access.READ

@@ -1,4 +1,4 @@
-"""The audit log as events of our own log: what they say, and what is left out."""
+"""Audit events in the server's log: their fields, deduplication and redaction."""
 
 import asyncio
 
@@ -19,7 +19,7 @@ CALL = {
 }
 
 
-async def test_admin_call_and_refusal_are_told_apart():
+async def test_admin_call_and_denial_are_logged_as_different_events():
     audit = AuditLog(clock=ManualClock())
 
     with capture_logs() as events:
@@ -33,15 +33,15 @@ async def test_admin_call_and_refusal_are_told_apart():
     ]
 
 
-async def repeated(events, count):
-    """Wait for events that tell how often somebody was refused again."""
+async def wait_for_repeats(events, count):
+    """Wait until the events report `count` repeated denials in total."""
     async with asyncio.timeout(5):
         while sum(each["repeats"] for each in events) < count:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
 
 
-async def test_refusals_of_one_caller_are_told_once_with_their_number():
-    """They hide nobody else's."""
+async def test_repeated_denials_of_one_caller_are_logged_as_a_count():
+    """They do not suppress the denials of other callers."""
     audit = AuditLog(clock=ManualClock(), repeats_s=0.01)
 
     with capture_logs() as events:
@@ -52,19 +52,19 @@ async def test_refusals_of_one_caller_are_told_once_with_their_number():
             ("bob", 0),
             ("eve", 0),
         ]
-        await repeated(events, 49)
+        await wait_for_repeats(events, 49)
 
     assert (events[2]["who"], events[2]["repeats"]) == ("bob", 49)
 
 
-async def test_a_flood_from_everywhere_is_counted_together():
+async def test_denials_beyond_the_caller_limit_are_counted_together():
     audit = AuditLog(clock=ManualClock(), repeats_s=0.01)
 
     with capture_logs() as events:
         for number in range(3 * CALLERS_MAX):
             audit.note_refused(AdminCall(**{**CALL, "client": str(number)}))
         assert len(events) == CALLERS_MAX + 1
-        await repeated(events, 2 * CALLERS_MAX - 1)
+        await wait_for_repeats(events, 2 * CALLERS_MAX - 1)
 
     assert events[-1]["who"] == "others"
 
@@ -79,11 +79,11 @@ async def test_a_flood_from_everywhere_is_counted_together():
         ("query=" + "x" * 5_000, "query=" + "x" * (QUERY_CHARS_MAX - 6)),
     ],
 )
-def test_parameters_are_kept_without_secrets(query, kept):
+def test_query_string_is_redacted_and_truncated(query, kept):
     assert AdminCall(**{**CALL, "query": query}).query == kept
 
 
-def test_file_that_refuses_is_told_with_the_call(tmp_path):
+def test_unwritable_audit_file_is_logged_with_the_call(tmp_path):
     audit = AuditLog(file=str(tmp_path / "no" / "file"), clock=ManualClock())
 
     with capture_logs() as events:

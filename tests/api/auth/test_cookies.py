@@ -1,4 +1,4 @@
-"""The token that a browser keeps: when it counts as the token of a request."""
+"""The session cookie: when its token authenticates a request."""
 
 import pytest
 
@@ -8,19 +8,19 @@ COOKIE = (b"cookie", f"theme=dark; {NAME}=secret; other=1".encode())
 
 
 @pytest.mark.parametrize("site", [b"same-origin", b"none"])
-def test_cookie_counts_for_our_own_pages(site):
+def test_cookie_is_accepted_from_the_same_origin(site):
     assert authorization_of([COOKIE, (b"sec-fetch-site", site)]) == "Bearer secret"
 
 
-def test_cookie_counts_for_websockets_which_name_no_site():
+def test_cookie_is_accepted_for_websockets_without_sec_fetch_site():
     assert (
         authorization_of([COOKIE, (b"origin", b"http://localhost")]) == "Bearer secret"
     )
 
 
 @pytest.mark.parametrize("site", [b"same-site", b"cross-site"])
-def test_cookie_counts_for_no_page_of_another_site(site):
-    """Not even for those that the settings let ask: they would act as the reader."""
+def test_cookie_is_ignored_from_other_origins(site):
+    """Even from allowed origins, because they could then act as the user."""
     assert authorization_of([COOKIE, (b"sec-fetch-site", site)]) == ""
 
 
@@ -29,14 +29,14 @@ def test_a_header_wins_over_the_cookie():
 
 
 def test_scripts_and_other_sites_never_get_the_cookie():
-    kept, forgotten = cookie_of("secret"), cookie_of("")
+    stored, cleared = cookie_of("secret"), cookie_of("")
 
     for rule in ("Secure", "HttpOnly", "SameSite=Strict", "Path=/"):
-        assert f"; {rule}" in kept
-    assert "Max-Age=0;" in forgotten
+        assert f"; {rule}" in stored
+    assert "Max-Age=0;" in cleared
 
 
-def test_a_token_cannot_add_rules_to_its_cookie():
+def test_token_cannot_inject_cookie_attributes():
     assert fits_cookie("lpy_0-a.b~c/+=")
     assert not fits_cookie("a; Domain=example.com")
     assert not fits_cookie("")

@@ -1,7 +1,7 @@
-"""Pages of other sites, by the headers that browsers send with what they ask.
+"""Cross-site request protection, based on the headers that browsers send.
 
-The headers are those of Chromium 141. It tells `Sec-Fetch-…` to https and to
-localhost alone, and sends `Origin` with everything but links, frames and images.
+The headers are those of Chromium 141. It sends `Sec-Fetch-…` only to https and to
+localhost, and sends `Origin` with everything but links, frames and images.
 """
 
 import pytest
@@ -69,7 +69,7 @@ def passes(sites, headers, *, method="GET", may_be_linked=False):
         *(LAN_FORM, LAN_LINK),
     ],
 )
-def test_other_sites_change_nothing(headers, method):
+def test_cross_site_requests_are_refused(headers, method):
     assert not passes(Sites(), headers, method=method)
 
 
@@ -81,23 +81,23 @@ def test_other_sites_change_nothing(headers, method):
     ],
 )
 @pytest.mark.parametrize("method", ["GET", "POST", "DELETE"])
-def test_our_own_pages_and_programs_may_do_everything(headers, method):
+def test_same_origin_and_non_browser_requests_are_allowed(headers, method):
     assert passes(Sites(), headers, method=method)
 
 
-def test_links_lead_to_what_changes_nothing():
-    """But no frame, image or script does: nobody wants to see what they load."""
-    taken = [
+def test_cross_site_links_are_allowed_to_read_only_routes():
+    """Frames, images and scripts are refused, because no user navigates to them."""
+    allowed = [
         headers
         for headers in (LINK, LAN_LINK, FRAME, IMAGE, FETCH, NEIGHBOUR, SOCKET)
         if passes(Sites(), headers, may_be_linked=True)
     ]
 
-    assert taken == [LINK, LAN_LINK]
+    assert allowed == [LINK, LAN_LINK]
     assert not passes(Sites(), FORM, method="POST", may_be_linked=True)
 
 
-def test_pages_that_the_settings_name_may_ask():
+def test_configured_origins_are_allowed():
     sites = Sites(frozenset({EVIL}))
 
     assert passes(sites, FETCH, method="POST")
@@ -105,7 +105,7 @@ def test_pages_that_the_settings_name_may_ask():
     assert not passes(sites, NEIGHBOUR)
 
 
-def test_refusal_tells_what_was_compared():
+def test_refusal_names_the_compared_headers():
     raw = {name.encode(): value.encode() for name, value in FETCH.items()}
 
     with pytest.raises(AccessDenied) as refused:
@@ -129,16 +129,16 @@ LOCAL = Sites(checks_names=True, names=frozenset({"box.corp.example"}))
         *("host.docker.internal:3100", "box.corp.example:3100", "box.local"),
     ],
 )
-def test_names_of_this_machine_are_known(host):
-    """Containers call their host by a name of their own."""
+def test_local_host_names_are_allowed(host):
+    """Containers use a special name for their host."""
     assert passes(LOCAL, {"host": host, "accept-language": "en"})
 
 
 @pytest.mark.parametrize(
     "host", ["evil.example:3100", "evil.example.", "127.0.0.1.evil.example", "a.b"]
 )
-def test_stranger_can_not_give_its_own_name_our_address(host):
-    """To a browser its page is then one of ours, and may read what it is answered."""
+def test_dns_rebinding_is_refused(host):
+    """The browser would treat the page as same-origin and let it read responses."""
     headers = {"host": host, "accept-language": "en"}
 
     assert not passes(LOCAL, headers, may_be_linked=True)
@@ -148,6 +148,6 @@ def test_stranger_can_not_give_its_own_name_our_address(host):
     assert passes(Sites(frozenset({f"http://{host}"}), checks_names=True), headers)
 
 
-def test_proxy_with_tls_may_keep_its_name():
-    """Browsers tell the site only where certificates vouch for names."""
+def test_tls_proxy_may_forward_its_host_name():
+    """Browsers send `Sec-Fetch-Site` only where a certificate vouches for the name."""
     assert passes(LOCAL, OWN_FETCH | {"host": "logs.example"})

@@ -1,4 +1,4 @@
-"""Tenants: which ids are allowed, and what is said of the others."""
+"""Tenant IDs: which are valid, and the errors for invalid ones."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from loki_py.errors import TenantInvalid, ValidationFailed
 
 
 @pytest.mark.parametrize("tenant", ["a", "Team-1_x.y", "!*'()", "a" * 150])
-def test_allowed_tenant_is_itself(tenant):
+def test_valid_tenant_is_returned_unchanged(tenant):
     assert parse_tenant(tenant) == tenant
 
 
@@ -15,7 +15,7 @@ def test_text_after_a_colon_is_not_part_of_the_tenant():
     assert parse_tenant("t1:k=v") == "t1"
 
 
-def test_equal_tenants_are_one():
+def test_duplicate_tenants_are_merged():
     assert parse_tenant("a|a") == "a"
 
 
@@ -36,7 +36,7 @@ def test_several_tenants_are_sorted():
         (":x", 401, "no org id"),
     ],
 )
-def test_other_tenants_are_refused(header, status, message):
+def test_invalid_tenants_are_refused(header, status, message):
     with pytest.raises(TenantInvalid) as caught:
         parse_tenant(header)
 
@@ -44,8 +44,8 @@ def test_other_tenants_are_refused(header, status, message):
     assert caught.value.status == status
 
 
-def test_only_the_name_of_a_tenant_is_remembered():
-    """What stands behind it may be long, and different each time."""
+def test_only_the_tenant_name_is_cached():
+    """The suffix after the colon may be long, and different in each request."""
     tenancy = Tenancy(enabled=True)
 
     for number in range(3):
@@ -54,8 +54,8 @@ def test_only_the_name_of_a_tenant_is_remembered():
     assert tenancy._known == {"a"}
 
 
-def test_header_that_comes_twice_has_one_value_or_none():
-    """What is in front of us may believe the other one."""
+def test_repeated_header_with_different_values_is_refused():
+    """A proxy in front of the server might use the other value."""
     name = b"x-scope-orgid"
 
     assert only_value([(b"a", b"b")], name) == ""

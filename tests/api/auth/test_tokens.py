@@ -1,4 +1,4 @@
-"""Signed tokens: which are taken, which are not, and when keys change."""
+"""JWTs: which are accepted or refused, and key rotation."""
 
 import base64
 import json
@@ -30,10 +30,10 @@ class Provider:
 
     def __init__(self, folder, key_id="k1"):
         self.file = folder / "jwks.json"
-        self.turn(key_id)
+        self.rotate(key_id)
 
-    def turn(self, key_id):
-        """Have a new key."""
+    def rotate(self, key_id):
+        """Generate and publish a new key."""
         self.key_id = key_id
         self.key = ec.generate_private_key(ec.SECP256R1())
         public = json.loads(jwt.algorithms.ECAlgorithm.to_jwk(self.key.public_key()))
@@ -57,7 +57,7 @@ def provider(tmp_path):
     return Provider(tmp_path)
 
 
-def test_signed_token_says_who_and_what(provider):
+def test_signed_token_gives_name_tenants_and_scopes(provider):
     principal = provider.verifier().verify(provider.token())
 
     assert principal.name == "someone"
@@ -65,7 +65,7 @@ def test_signed_token_says_who_and_what(provider):
     assert principal.scopes == {"read"}
 
 
-def test_guard_takes_signed_tokens_beside_its_own(provider):
+def test_guard_accepts_signed_tokens(provider):
     guard = Guard(
         Tenancy(enabled=True), TokenRegistry(()).find, provider.verifier().verify
     )
@@ -78,13 +78,13 @@ def test_guard_takes_signed_tokens_beside_its_own(provider):
         guard.admit(header, "", Gate(Access.WRITE))
 
 
-def test_one_tenant_may_be_a_text(provider):
+def test_tenants_claim_may_be_a_single_string(provider):
     principal = provider.verifier().verify(provider.token(tenants="team a"))
 
     assert principal.tenants == {"team a"}
 
 
-def test_token_without_claims_of_ours_may_nothing(provider):
+def test_token_without_tenants_and_scope_grants_nothing(provider):
     token = provider.token(tenants=None, scope=None)
 
     principal = provider.verifier().verify(token)
@@ -126,26 +126,26 @@ def test_unsigned_token_is_refused(provider):
         provider.verifier().verify(token)
 
 
-def test_token_whose_algorithm_is_no_text_is_refused(provider):
+def test_token_with_non_string_algorithm_is_refused(provider):
     header = base64.urlsafe_b64encode(b'{"alg": ["RS256"]}').decode()
 
     with pytest.raises(AccessDenied, match="token refused"):
         provider.verifier().verify(f"{header}.e30.AAAA")
 
 
-def test_shared_secret_signs_nothing(provider):
+def test_token_signed_with_a_shared_secret_is_refused(provider):
     token = jwt.encode(CLAIMS, "s" * 32, algorithm="HS256", headers={"kid": "k1"})
 
     with pytest.raises(AccessDenied, match="token refused"):
         provider.verifier().verify(token)
 
 
-def test_new_keys_replace_old_ones_and_what_they_proved(provider):
+def test_key_rotation_invalidates_tokens_already_verified(provider):
     verifier = provider.verifier()
     old = provider.token()
     verifier.verify(old)
 
-    provider.turn("k2")
+    provider.rotate("k2")
     verifier.load()
 
     assert verifier.verify(provider.token()).name == "someone"
@@ -154,7 +154,7 @@ def test_new_keys_replace_old_ones_and_what_they_proved(provider):
 
 
 @pytest.mark.parametrize("text", ["", "{", '{"keys": []}', "[]"])
-def test_broken_key_file_changes_nothing(provider, text):
+def test_invalid_key_file_leaves_the_old_keys_in_use(provider, text):
     verifier = provider.verifier()
     provider.file.write_text(text)
 
@@ -198,8 +198,8 @@ OCT = {"kty": "oct", "k": "c2VjcmV0" * 8}
     ],
     ids=("no alg", "no alg, PSS", "no names", "kinds", "some names", "one name", "odd"),
 )
-def test_members_that_keys_may_lack_are_not_asked_for(provider, keys, token):
-    """As RFC 7517 has it: `kid`, `alg`, `use` and `key_ops` are optional."""
+def test_optional_jwk_members_may_be_missing(provider, keys, token):
+    """RFC 7517 makes `kid`, `alg`, `use` and `key_ops` optional."""
     provider.file.write_text(json.dumps({"keys": keys}))
 
     assert provider.verifier().verify(token).name == "someone"
@@ -212,7 +212,7 @@ def test_members_that_keys_may_lack_are_not_asked_for(provider, keys, token):
         ({"kid": "a"}, {"kid": "b"}),
     ],
 )
-def test_members_that_keys_have_are_heeded(provider, members, headers):
+def test_jwk_alg_and_kid_must_match_the_token(provider, members, headers):
     provider.file.write_text(json.dumps({"keys": [jwk_of(RSA[0], **members)]}))
 
     with pytest.raises(AccessDenied, match="its signing key is unknown"):
@@ -220,7 +220,7 @@ def test_members_that_keys_have_are_heeded(provider, members, headers):
 
 
 @pytest.mark.parametrize("members", [{"use": "enc"}, {"key_ops": ["encrypt"]}])
-def test_a_key_for_something_else_checks_nothing(provider, members):
+def test_encryption_key_is_not_used_to_verify_signatures(provider, members):
     provider.file.write_text(json.dumps({"keys": [jwk_of(RSA[0], **members)]}))
 
     with pytest.raises(ConfigInvalid, match="none of its 1 keys can verify signatures"):

@@ -1,4 +1,4 @@
-"""Values of parameters: every spelling, every refusal and its text."""
+"""Parsing of parameter values: accepted formats and error messages."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Parameters of requests: defaults, what wins, the order of checks."""
+"""Request parameters: defaults, precedence and the order of checks."""
 
 import httpx
 import pytest
@@ -17,8 +17,8 @@ HOUR_NS = 3_600 * S
 RANGE = "/loki/api/v1/query_range"
 
 
-class Asking:
-    """A server that remembers what it was asked."""
+class RecordingServer:
+    """A server that records the queries it receives."""
 
     def __init__(self):
         self.queries = FakeQueries()
@@ -31,26 +31,28 @@ class Asking:
         routers, querier = [query.router, labels.router], {"queries": self.queries}
         self.app = new_server(routers, {}, context, version="1", querier=querier)
 
-    async def ask(self, path, **sent):
-        """Return the answer to a GET, or to a POST of a form or of bytes."""
+    async def send(self, path, **sent):
+        """Send a GET, or a POST if there is a body; return the response."""
         transport = httpx.ASGITransport(self.app)
-        async with httpx.AsyncClient(transport=transport, base_url="http://t") as one:
-            return await one.request("POST" if sent else "GET", path, **sent)
+        async with httpx.AsyncClient(
+            transport=transport, base_url="http://t"
+        ) as client:
+            return await client.request("POST" if sent else "GET", path, **sent)
 
-    async def understood(self, path, **sent):
-        """Return the request as the component got it."""
-        answer = await self.ask(path, **sent)
-        assert answer.status_code == 200, answer.text
+    async def parsed_request(self, path, **sent):
+        """Return the parsed request that the query service received."""
+        response = await self.send(path, **sent)
+        assert response.status_code == 200, response.text
         return self.queries.asked[-1][1]
 
 
 @pytest.fixture
-def asking():
-    return Asking()
+def api():
+    return RecordingServer()
 
 
-async def test_range_defaults_to_the_last_hour_newest_first(asking):
-    request = await asking.understood(f"{RANGE}?query=x")
+async def test_range_defaults_to_the_last_hour_newest_first(api):
+    request = await api.parsed_request(f"{RANGE}?query=x")
 
     assert (request.start_ns, request.end_ns) == (NOW_NS - HOUR_NS, NOW_NS)
     assert request.limit == 100
@@ -59,33 +61,33 @@ async def test_range_defaults_to_the_last_hour_newest_first(asking):
     assert request.interval_ns == 0
 
 
-async def test_empty_parameter_is_as_none(asking):
+async def test_empty_parameter_is_treated_as_missing(api):
     names = ["start", "end", "since", "limit", "direction", "step", "interval"]
     empty = "&".join(f"{name}=" for name in names)
 
-    given = await asking.understood(f"{RANGE}?query=x&{empty}")
+    given = await api.parsed_request(f"{RANGE}?query=x&{empty}")
 
-    assert given == await asking.understood(f"{RANGE}?query=x")
+    assert given == await api.parsed_request(f"{RANGE}?query=x")
 
 
-async def test_since_counts_from_the_end_that_has_passed(asking):
+async def test_since_counts_back_from_the_earlier_of_end_and_now(api):
     """A future end does not move the start beyond now minus since."""
-    past = await asking.understood(f"{RANGE}?query=x&since=10m&end=1767229000")
-    future = await asking.understood(f"{RANGE}?query=x&since=10m&end=1767239200")
+    past = await api.parsed_request(f"{RANGE}?query=x&since=10m&end=1767229000")
+    future = await api.parsed_request(f"{RANGE}?query=x&since=10m&end=1767239200")
 
     assert past.start_ns == 1_767_229_000 * S - 600 * S
     assert future.start_ns == NOW_NS - 600 * S
 
 
-async def test_equal_start_and_end_are_one_moment(asking):
-    request = await asking.understood(f"{RANGE}?start=1767225610&end=1767225610")
+async def test_equal_start_and_end_are_accepted(api):
+    request = await api.parsed_request(f"{RANGE}?start=1767225610&end=1767225610")
 
     assert request.start_ns == request.end_ns
 
 
-async def test_direction_is_read_in_any_case(asking):
-    assert not (await asking.understood(f"{RANGE}?direction=ForWard")).newest_first
-    assert (await asking.understood(f"{RANGE}?direction=backward")).newest_first
+async def test_direction_is_case_insensitive(api):
+    assert not (await api.parsed_request(f"{RANGE}?direction=ForWard")).newest_first
+    assert (await api.parsed_request(f"{RANGE}?direction=backward")).newest_first
 
 
 @pytest.mark.parametrize(
@@ -147,10 +149,10 @@ async def test_direction_is_read_in_any_case(asking):
         ("interval=-5", "interval must be >= 0"),
     ],
 )
-async def test_wrong_range_is_refused(asking, query, message):
-    answer = await asking.ask(f"{RANGE}?{query}")
+async def test_wrong_range_is_refused(api, query, message):
+    response = await api.send(f"{RANGE}?{query}")
 
-    assert (answer.status_code, answer.text) == (400, message)
+    assert (response.status_code, response.text) == (400, message)
 
 
 @pytest.mark.parametrize(
@@ -164,53 +166,53 @@ async def test_wrong_range_is_refused(asking, query, message):
         ("interval=-1&step=0", "step"),
     ],
 )
-async def test_first_wrong_parameter_in_lokis_order_is_named(asking, query, named):
-    assert named in (await asking.ask(f"{RANGE}?{query}")).text
+async def test_first_wrong_parameter_in_lokis_order_is_named(api, query, named):
+    assert named in (await api.send(f"{RANGE}?{query}")).text
 
 
-async def test_instant_time_error_names_no_parameter(asking):
-    answer = await asking.ask("/loki/api/v1/query?time=bad")
+async def test_instant_time_error_names_no_parameter(api):
+    response = await api.send("/loki/api/v1/query?time=bad")
 
-    assert answer.text == 'strconv.ParseInt: parsing "bad": invalid syntax'
-
-
-async def test_instant_defaults_to_now(asking):
-    assert (await asking.understood("/loki/api/v1/query?query=x")).time_ns == NOW_NS
+    assert response.text == 'strconv.ParseInt: parsing "bad": invalid syntax'
 
 
-async def test_labels_take_an_optional_selector(asking):
+async def test_instant_defaults_to_now(api):
+    assert (await api.parsed_request("/loki/api/v1/query?query=x")).time_ns == NOW_NS
+
+
+async def test_labels_take_an_optional_selector(api):
     path = "/loki/api/v1/labels"
-    with_query = await asking.understood(f"{path}?query=%7Ba%3D%22b%22%7D")
+    with_query = await api.parsed_request(f"{path}?query=%7Ba%3D%22b%22%7D")
 
     assert with_query.selectors == ('{a="b"}',)
-    assert (await asking.understood(path)).selectors == ()
+    assert (await api.parsed_request(path)).selectors == ()
 
 
-async def test_series_takes_both_names_of_match_and_each_group_once(asking):
+async def test_series_accepts_both_spellings_of_match_and_deduplicates(api):
     path = "/loki/api/v1/series?match[]=a&match=b&match[]=b"
 
-    assert (await asking.understood(path)).selectors == ("b", "a")
+    assert (await api.parsed_request(path)).selectors == ("b", "a")
 
 
-async def test_series_of_too_many_selectors_are_refused(asking):
-    asked = "&".join(f"match[]=%7Ba={number}%7D" for number in range(201))
+async def test_series_of_too_many_selectors_are_refused(api):
+    matchers = "&".join(f"match[]=%7Ba={number}%7D" for number in range(201))
 
-    answer = await asking.ask(f"/loki/api/v1/series?{asked}")
+    response = await api.send(f"/loki/api/v1/series?{matchers}")
 
-    assert (answer.status_code, answer.text) == (400, "201 selectors; limit is 200")
+    assert (response.status_code, response.text) == (400, "201 selectors; limit is 200")
 
 
-async def test_first_value_counts_and_a_form_comes_before_the_url(asking):
+async def test_first_value_wins_and_form_overrides_url(api):
     form = {"query": "body"}
-    posted = await asking.understood(f"{RANGE}?limit=5&query=url", data=form)
-    twice = await asking.understood(f"{RANGE}?limit=5&limit=7")
+    posted = await api.parsed_request(f"{RANGE}?limit=5&query=url", data=form)
+    twice = await api.parsed_request(f"{RANGE}?limit=5&limit=7")
 
     assert (posted.query, posted.limit) == ("body", 5)
     assert twice.limit == 5
 
 
-async def test_form_may_hold_bytes_that_are_not_escaped(asking):
-    posted = await asking.understood(
+async def test_form_may_hold_bytes_that_are_not_escaped(api):
+    posted = await api.parsed_request(
         RANGE,
         content="query=ü".encode(),
         headers={"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"},
@@ -220,17 +222,17 @@ async def test_form_may_hold_bytes_that_are_not_escaped(asking):
 
 
 @pytest.mark.parametrize("query", ["query=%zz", "query=%"])
-async def test_broken_escape_is_refused(asking, query):
-    answer = await asking.ask(f"{RANGE}?{query}")
+async def test_broken_escape_is_refused(api, query):
+    response = await api.send(f"{RANGE}?{query}")
 
-    assert answer.status_code == 400
-    assert answer.text.startswith("invalid URL escape")
+    assert response.status_code == 400
+    assert response.text.startswith("invalid URL escape")
 
 
-async def test_too_many_parameters_are_refused(asking):
-    answer = await asking.ask(RANGE, content="&".join(["a=1"] * 10_001), headers=FORM)
+async def test_too_many_parameters_are_refused(api):
+    response = await api.send(RANGE, content="&".join(["a=1"] * 10_001), headers=FORM)
 
-    assert (answer.status_code, answer.text) == (
+    assert (response.status_code, response.text) == (
         400,
         "more than 10000 request parameters",
     )

@@ -1,4 +1,4 @@
-"""Requests are told of when their answers have gone out: whole, given up, broken."""
+"""Requests are logged and counted once the response is sent, abandoned or broken."""
 
 import asyncio
 
@@ -16,14 +16,14 @@ from loki_py.base.runtime.metrics import RequestMetrics, new_registry
 
 COUNT = "loki_request_duration_seconds_count"
 SUM = "loki_request_duration_seconds_sum"
-PIECE = b"0123456789"
+BATCH = b"0123456789"
 SECOND_NS = 10**9
 
 
-class Streaming:
-    """A server whose one route is answered with three pieces, a second apart.
+class StreamingServer:
+    """A server whose only route streams three batches, a second apart.
 
-    Or with a body that is there as a whole.
+    If `body` is given, the route returns that instead.
     """
 
     def __init__(self, body=None):
@@ -33,14 +33,14 @@ class Streaming:
         metrics = RequestMetrics(self.registry)
         context = ApiContext(Tenancy(enabled=False), self.clock, metrics, lambda: True)
         router = APIRouter(route_class=LokiRoute)
-        router.get("/pieces")(self.answer)
+        router.get("/pieces")(self.respond)
         self.app = new_server([router], {}, context, version="1")
-        self.trouble = None
+        self.error = None
         self.sent = []
         self.counted_early = False
-        self.is_left = asyncio.Event()
+        self.disconnected = asyncio.Event()
 
-    async def answer(self):
+    async def respond(self):
         if self.body is not None:
             return EncodedResponse(self.body)
         return EncodedResponse(batches=self.batches())
@@ -48,25 +48,26 @@ class Streaming:
     def batches(self):
         for _ in range(3):
             self.clock.advance(SECOND_NS)
-            yield PIECE
-        if self.trouble is not None:
-            raise self.trouble
+            yield BATCH
+        if self.error is not None:
+            raise self.error
 
-    async def ask(self, *, leaves_after=-1, is_stuck=True):
-        """Ask once; the client leaves after so many messages.
+    async def request(self, *, leaves_after=-1, is_stuck=True):
+        """Send one request; the client disconnects after `leaves_after` messages.
 
-        Its connection takes no more then, or, as lost ones do, all that comes.
+        Sending then blocks if `is_stuck`. Otherwise it accepts every message, as a lost
+        connection does.
         """
 
         async def receive():
-            await self.is_left.wait()
+            await self.disconnected.wait()
             return {"type": "http.disconnect"}
 
         async def send(message):
             self.sent.append(message)
             self.counted_early |= any(self.value_of(COUNT, each) for each in (200, 499))
             if len(self.sent) == leaves_after:
-                self.is_left.set()
+                self.disconnected.set()
                 if is_stuck:
                     await asyncio.Event().wait()
 
@@ -77,15 +78,15 @@ class Streaming:
             "query_string": b"",
             "headers": [],
         }
-        with capture_logs() as told:
+        with capture_logs() as events:
             try:
                 await self.app(scope, receive, send)
             finally:
-                self.told = [event for event in told if event["event"] == "request"]
+                self.events = [event for event in events if event["event"] == "request"]
 
     @property
     def slices(self):
-        """What was sent of the body, message by message."""
+        """The body bytes of each message that was sent."""
         return [bytes(message["body"]) for message in self.sent[1:]]
 
     def value_of(self, name, status):
@@ -98,89 +99,89 @@ class Streaming:
         return self.registry.get_sample_value(name, labels)
 
 
-async def test_streamed_answer_is_counted_when_its_last_piece_is_sent():
-    server = Streaming()
+async def test_streamed_response_is_counted_after_its_last_batch():
+    server = StreamingServer()
 
-    await server.ask()
+    await server.request()
 
     assert not server.counted_early
     assert server.value_of(COUNT, 200) == 1
     assert server.value_of(SUM, 200) == 3
-    [event] = server.told
+    [event] = server.events
     assert (event["status"], event["body_bytes"], event["duration_ms"]) == (
         200,
-        3 * len(PIECE),
+        3 * len(BATCH),
         3_000,
     )
     assert not event["client_left"]
 
 
-async def test_client_that_leaves_in_the_middle_is_told_of():
-    server = Streaming()
+async def test_disconnect_during_the_response_is_reported_as_499():
+    server = StreamingServer()
 
-    await server.ask(leaves_after=2)
+    await server.request(leaves_after=2)
 
     assert server.value_of(COUNT, 200) is None
     assert server.value_of(COUNT, 499) == 1
-    [event] = server.told
+    [event] = server.events
     assert event["client_left"]
-    assert event["body_bytes"] < 3 * len(PIECE)
+    assert event["body_bytes"] < 3 * len(BATCH)
 
 
-async def test_answer_that_breaks_off_counts_as_our_fault():
-    server = Streaming()
-    server.trouble = OSError("disk")
+async def test_error_during_the_response_is_reported_as_500():
+    server = StreamingServer()
+    server.error = OSError("disk")
 
     with pytest.raises(OSError, match="disk"):
-        await server.ask()
+        await server.request()
 
     assert server.value_of(COUNT, 500) == 1
-    assert server.told[0]["status"] == 500
+    assert server.events[0]["status"] == 500
 
 
 async def test_large_body_is_sent_in_slices():
     body = bytes(range(256)) * (5 * SLICE_BYTES_MAX // 512)
-    server = Streaming(body)
+    server = StreamingServer(body)
 
-    await server.ask()
+    await server.request()
 
     assert b"".join(server.slices) == body
     assert max(map(len, server.slices)) == SLICE_BYTES_MAX
     length = (b"content-length", str(len(body)).encode())
     assert length in server.sent[0]["headers"]
     assert server.value_of(COUNT, 200) == 1
-    assert server.told[0]["body_bytes"] == len(body)
+    assert server.events[0]["body_bytes"] == len(body)
 
 
-async def test_large_piece_is_sent_in_slices():
-    server = Streaming()
+async def test_large_batch_is_sent_in_slices():
+    server = StreamingServer()
     large = bytes(SLICE_BYTES_MAX + 1)
-    server.batches = lambda: iter([large, PIECE])
+    server.batches = lambda: iter([large, BATCH])
 
-    await server.ask()
+    await server.request()
 
-    assert b"".join(server.slices) == large + PIECE
+    assert b"".join(server.slices) == large + BATCH
     assert max(map(len, server.slices)) == SLICE_BYTES_MAX
 
 
 @pytest.mark.parametrize("size", [0, 1, SLICE_BYTES_MAX])
 async def test_small_body_is_sent_at_once(size):
-    server = Streaming(bytes(size))
+    server = StreamingServer(bytes(size))
 
-    await server.ask()
+    await server.request()
 
     assert server.slices == [bytes(size)]
 
 
 @pytest.mark.parametrize("leaves_after", range(1, 6))
-async def test_client_that_is_lost_before_the_last_slice_is_taken_is_told_of(
+async def test_disconnect_before_the_last_slice_is_drained_is_reported_as_499(
     leaves_after,
 ):
-    """The start and three slices, the taking of the last of which is waited for."""
-    server = Streaming(bytes(3 * SLICE_BYTES_MAX))
+    """The messages are the start, three slices, and a wait for the last to drain."""
+    server = StreamingServer(bytes(3 * SLICE_BYTES_MAX))
 
-    await server.ask(leaves_after=leaves_after, is_stuck=False)
+    await server.request(leaves_after=leaves_after, is_stuck=False)
 
     assert server.value_of(COUNT, 200) is None
     assert server.value_of(COUNT, 499) == 1
-    assert server.told[0]["client_left"]
+    assert server.events[0]["client_left"]

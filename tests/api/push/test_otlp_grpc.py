@@ -1,4 +1,4 @@
-"""OTLP over gRPC: what a caller is told, over a real connection."""
+"""OTLP over gRPC: responses and status codes, over a real connection."""
 
 import asyncio
 import contextlib
@@ -93,16 +93,16 @@ async def export(address, message, *, metadata=(TENANT,), **options):
         message = message.SerializeToString()
     async with grpc.aio.insecure_channel(address, **options) as channel:
         try:
-            answer = await channel.unary_unary(ROUTE)(message, metadata=metadata)
+            response = await channel.unary_unary(ROUTE)(message, metadata=metadata)
         except grpc.aio.AioRpcError as error:
             details = dict(iter(error.trailing_metadata() or ()))
             status = details.get("grpc-status-details-bin", b"")
             return error.code().name, Status.FromString(status)
-    return "OK", ExportLogsServiceResponse.FromString(answer)
+    return "OK", ExportLogsServiceResponse.FromString(response)
 
 
 def retry_ns_of(status):
-    """Return when to try again, None where that is not said."""
+    """Return the retry delay of a status, or None if it has none."""
     for detail in status.details:
         info = RetryInfo()
         assert detail.Unpack(info)
@@ -114,20 +114,20 @@ def retry_ns_of(status):
     "compression",
     [grpc.Compression.NoCompression, grpc.Compression.Gzip, grpc.Compression.Deflate],
 )
-async def test_records_are_pushed_however_compressed(compression):
+async def test_records_are_pushed_with_any_compression(compression):
     pushes = Pushes()
     lines = ["one", "zwei ü", "x" * 5_000]
     async with served(pushes) as address:
-        code, answer = await export(
+        code, response = await export(
             address, request_of(*lines), compression=compression
         )
 
-    assert (code, answer) == ("OK", ExportLogsServiceResponse())
+    assert (code, response) == ("OK", ExportLogsServiceResponse())
     assert pushes.taken == [("t1", lines, "otlp")]
 
 
-async def test_request_without_records_is_answered_well():
-    """As OpenTelemetry's specification wants it."""
+async def test_request_without_records_succeeds():
+    """The OpenTelemetry specification requires this."""
     pushes = Pushes()
     async with served(pushes) as address:
         assert (await export(address, b""))[0] == "OK"
@@ -149,15 +149,15 @@ async def test_request_without_records_is_answered_well():
         (DurabilityFailed("no"), "UNAVAILABLE", S),
     ],
 )
-async def test_failures_say_whether_to_try_again(error, code, retry_ns):
+async def test_errors_map_to_status_code_and_retry_delay(error, code, retry_ns):
     async with served(Pushes(error)) as address:
-        found, status = await export(address, request_of("a"))
+        actual_code, status = await export(address, request_of("a"))
 
-    assert (found, status.message, retry_ns_of(status)) == (code, "no", retry_ns)
+    assert (actual_code, status.message, retry_ns_of(status)) == (code, "no", retry_ns)
     assert grpc.StatusCode[code].value[0] == status.code
 
 
-async def test_unforeseen_failure_is_ours_and_not_told():
+async def test_unexpected_error_is_unavailable_and_hides_its_message():
     async with served(Pushes(ZeroDivisionError("secret"))) as address:
         code, status = await export(address, request_of("a"))
 
@@ -166,20 +166,20 @@ async def test_unforeseen_failure_is_ours_and_not_told():
 
 
 async def test_partial_success_says_how_many_were_refused():
-    """Records of which some are stored are not sent again."""
+    """The client must not resend a request that was partly stored."""
     error = ValidationFailed("too old")
     error.entries_refused, error.entries_stored = 2, 1
     async with served(Pushes(error)) as address:
-        code, answer = await export(address, request_of("a", "b", "c"))
+        code, response = await export(address, request_of("a", "b", "c"))
 
     assert code == "OK"
-    assert answer.partial_success.rejected_log_records == 2
-    assert answer.partial_success.error_message == "too old"
+    assert response.partial_success.rejected_log_records == 2
+    assert response.partial_success.error_message == "too old"
 
 
 @pytest.mark.parametrize("char", ["a", "%", "ü", "🚀", "\n"])
-async def test_long_text_is_cut_to_what_trailers_hold(char):
-    """Bytes that are no printable ASCII take three there."""
+async def test_long_message_is_truncated_to_fit_the_trailers(char):
+    """Bytes that are not printable ASCII are percent-encoded as three bytes."""
     async with served(Pushes(ValidationFailed(char * 100_000))) as address:
         code, status = await export(address, request_of("a"))
 
@@ -188,13 +188,13 @@ async def test_long_text_is_cut_to_what_trailers_hold(char):
     assert status.message == char * ((2_048 - 9) // size) + "…"
 
 
-def test_text_that_fits_is_not_cut():
+def test_message_that_fits_is_not_truncated():
     for text in ("", "a" * 2_048, "%" * 682 + "aa"):
         assert cut_for_trailers(text) == text
 
 
-async def test_caller_beyond_the_number_of_calls_is_told_to_come_again():
-    """Exporters drop what is refused without a time."""
+async def test_call_beyond_the_concurrency_limit_gets_a_retry_delay():
+    """Exporters drop data that is refused without a retry delay."""
 
     class Slow(Pushes):
         async def push(self, tenant, batch, *, push_format, **_):
@@ -216,8 +216,8 @@ async def test_caller_beyond_the_number_of_calls_is_told_to_come_again():
         assert (await export(address, request_of("b")))[0] == "OK"
 
 
-async def test_calls_of_one_tenant_leave_some_to_others(monkeypatch):
-    """Neither the calls at work nor those being read are all one tenant's."""
+async def test_one_tenant_cannot_use_all_call_slots(monkeypatch):
+    """This applies both to running calls and to calls that are being read."""
     monkeypatch.setattr(otlp_grpc_server, "READS_MAX", 4)
     async with served(Pushes(), calls_max=16) as address:
         async with grpc.aio.insecure_channel(address) as idle:
@@ -238,7 +238,7 @@ async def test_broken_body_is_an_invalid_argument():
 
 
 async def test_message_beyond_the_cap_is_refused_before_and_after_decompression():
-    """A small message that would become large costs no more than the cap."""
+    """A decompression bomb uses no more memory than the cap."""
     bomb = b"\n" + bytes(8 * MIB)
     async with served(Pushes()) as address:
         packed = await export(address, bomb, compression=grpc.Compression.Gzip)
@@ -248,8 +248,8 @@ async def test_message_beyond_the_cap_is_refused_before_and_after_decompression(
     assert retry_ns_of(packed[1]) is None
 
 
-async def test_caller_that_sends_nothing_is_not_waited_for(monkeypatch):
-    """It is told to come again; others are answered meanwhile."""
+async def test_caller_that_sends_nothing_times_out(monkeypatch):
+    """It gets a retryable status; other calls are served meanwhile."""
     monkeypatch.setattr(otlp_grpc_server, "READ_S_MAX", 0.05)
     async with served(Pushes()) as address, grpc.aio.insecure_channel(address) as idle:
         calls = [idle.stream_unary(ROUTE)(metadata=(TENANT,)) for _ in range(20)]
@@ -287,7 +287,7 @@ async def test_caller_without_tenant_is_unauthenticated():
         ((("authorization", "Bearer writer"),), "OK"),
     ],
 )
-async def test_tokens_are_asked_for_as_over_http(metadata, code):
+async def test_tokens_are_required_as_over_http(metadata, code):
     tokens = [
         TokenConfig(
             name=name,
@@ -300,20 +300,20 @@ async def test_tokens_are_asked_for_as_over_http(metadata, code):
     guard = Guard(Tenancy(enabled=True), TokenRegistry(tokens).find)
     with capture_logs() as events:
         async with served(Pushes(), guard=guard) as address:
-            answer = await export(address, request_of("a"), metadata=metadata)
+            response = await export(address, request_of("a"), metadata=metadata)
 
-    assert answer[0] == code
+    assert response[0] == code
     refused = [each["client"] for each in events if each["component"] == "audit"]
     assert refused == ([] if code == "OK" else ["127.0.0.1"])
 
 
-async def test_newest_certificate_is_shown(tmp_path):
-    """Files are read again while running, as those of HTTP."""
+async def test_reloaded_certificate_is_served(tmp_path):
+    """Certificate files are reloaded at run time, as for HTTP."""
     old, new = (Authority(tmp_path, name) for name in ("old", "new"))
     cert, key = map(str, old.issue("server"))
     certificates = ServerCertificates(ServerTlsConfig(cert_file=cert, key_file=key))
 
-    async def answered_to(authority, address):
+    async def succeeds_trusting(authority, address):
         trusted = grpc.ssl_channel_credentials(authority.file.read_bytes())
         name = (("grpc.ssl_target_name_override", "localhost"),)
         async with grpc.aio.secure_channel(address, trusted, name) as channel:
@@ -325,14 +325,14 @@ async def test_newest_certificate_is_shown(tmp_path):
                 return False
 
     async with served(Pushes(), certificates=certificates) as address:
-        assert await answered_to(old, address)
+        assert await succeeds_trusting(old, address)
         new.issue("server")
         certificates.load()
-        assert not await answered_to(old, address)
-        assert await answered_to(new, address)
+        assert not await succeeds_trusting(old, address)
+        assert await succeeds_trusting(new, address)
 
 
-async def test_mutual_tls_asks_callers_for_a_certificate(tmp_path):
+async def test_mutual_tls_requires_a_client_certificate(tmp_path):
     ours = Authority(tmp_path)
     cert, key = map(str, ours.issue("server"))
     config = ServerTlsConfig(
@@ -358,22 +358,22 @@ async def test_mutual_tls_asks_callers_for_a_certificate(tmp_path):
     assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-async def test_taken_port_ends_the_start_only_where_it_was_asked_for(capsys):
+async def test_port_in_use_fails_startup_only_if_it_was_configured(capsys):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         service = grpc_of(Pushes(), port=port)
         with pytest.raises(NotReady, match=f"cannot listen on 127.0.0.1:{port}"):
             await service.start()
-        unasked = grpc_of(Pushes(), port=port, is_port_given=False)
-        await unasked.start()
-        await unasked.listening()
+        on_default_port = grpc_of(Pushes(), port=port, is_port_given=False)
+        await on_default_port.start()
+        await on_default_port.listening()
 
-    assert unasked.reason_not_ready() is None
-    await unasked.stop()
+    assert on_default_port.reason_not_ready() is None
+    await on_default_port.stop()
     assert "set otlp.grpc_listen_port to another port" in capsys.readouterr().out
 
 
-async def test_port_lost_after_the_look_makes_the_process_not_ready():
+async def test_port_taken_after_the_startup_check_makes_the_process_not_ready():
     service = grpc_of(Pushes())
     with socket.create_server(("127.0.0.1", 0)) as taken:
         service.port = taken.getsockname()[1]
@@ -383,7 +383,7 @@ async def test_port_lost_after_the_look_makes_the_process_not_ready():
     await service.stop()
 
 
-async def test_calls_at_work_end_before_the_listener_does():
+async def test_stop_waits_for_running_calls():
     class Slow(Pushes):
         async def push(self, tenant, batch, *, push_format, **_):
             began.set()

@@ -23,7 +23,7 @@ ONE_RECORD = json.dumps(
 
 
 def export(pushes, body, *, path="/otlp/v1/logs", tenant="t1"):
-    """Return status, headers and body of the answer."""
+    """Return the status, headers and body of the response."""
     context = ApiContext(
         Tenancy(enabled=True),
         SystemClock(),
@@ -49,7 +49,7 @@ def export(pushes, body, *, path="/otlp/v1/logs", tenant="t1"):
 
 
 @pytest.mark.parametrize("path", ["/otlp/v1/logs", "/v1/logs"])
-def test_records_are_pushed_and_answered_with_nothing(path):
+def test_records_are_pushed_and_the_response_is_empty(path):
     pushes = Pushes()
 
     assert export(pushes, ONE_RECORD, path=path) == (204, {}, b"")
@@ -66,9 +66,9 @@ def test_records_are_pushed_and_answered_with_nothing(path):
     ],
 )
 def test_failures_are_protobuf_statuses(error, status, text, retry):
-    found, headers, body = export(Pushes(error), ONE_RECORD)
+    actual_status, headers, body = export(Pushes(error), ONE_RECORD)
 
-    assert found == status
+    assert actual_status == status
     assert body == encode_status(text)
     assert headers[b"content-type"] == b"application/octet-stream"
     assert headers.get(b"retry-after") == retry

@@ -49,7 +49,7 @@ async def test_refusal_is_delayed_by_its_size_and_holds_no_memory(
 
 
 @pytest.mark.slow
-def test_batch_beyond_the_burst_does_not_get_larger_bodies_refused():
+def test_batch_over_the_burst_limit_does_not_block_later_larger_bodies():
     oversized = gzip.compress(body_of(["x" * 1000] * 1200))
     ordinary = body_of([f"line {n}" for n in range(2000)])
     assert len(oversized) < len(ordinary)

@@ -1,4 +1,4 @@
-"""Answers: the JSON of every kind of result, escapes, numbers, stats."""
+"""JSON encoding of responses: every result type, escaping, numbers and stats."""
 
 import json
 
@@ -64,10 +64,10 @@ def test_categories_are_a_third_element():
         parsed_index=np.array([0, 0]),
     )
 
-    shown = json.loads(encode_result(streams(["a", "b"], categories=categories), {}))
+    decoded = json.loads(encode_result(streams(["a", "b"], categories=categories), {}))
 
-    assert shown["data"]["encodingFlags"] == ["categorize-labels"]
-    assert [value[2] for value in shown["data"]["result"][0]["values"]] == [
+    assert decoded["data"]["encodingFlags"] == ["categorize-labels"]
+    assert [value[2] for value in decoded["data"]["result"][0]["values"]] == [
         {"structuredMetadata": {"trace": "x"}},
         {},
     ]
@@ -93,15 +93,15 @@ def test_matrix_leaves_absent_points_out():
         present=np.array([[True, True, False], [False, False, True]]),
     )
 
-    shown = json.loads(encode_result(matrix, {}))
+    decoded = json.loads(encode_result(matrix, {}))
 
-    assert shown["data"]["result"] == [
+    assert decoded["data"]["result"] == [
         {"metric": {}, "values": [[1, "1"], [2, "2.5"]]},
         {"metric": {"a": "b"}, "values": [[3, "6"]]},
     ]
 
 
-def test_vector_and_scalar_are_at_seconds_with_millisecond_fraction():
+def test_vector_and_scalar_timestamps_are_seconds_with_millisecond_fraction():
     vector = Vector([(("a", "b"),)], 1_767_227_399_999 * 1_000_000, np.array([2.0]))
     scalar = Scalar(1_767_227_400 * S, 2.0)
 
@@ -109,7 +109,7 @@ def test_vector_and_scalar_are_at_seconds_with_millisecond_fraction():
     assert b'"result":[1767227400,"2"]' in encode_result(scalar, {})
 
 
-def test_warnings_stand_beside_the_data():
+def test_warnings_are_a_top_level_field():
     body = encode_result(streams(["a"]), {}, ("careful",))
 
     assert json.loads(body)["warnings"] == ["careful"]
@@ -137,12 +137,12 @@ def test_numbers_have_no_exponent_and_the_fewest_digits(value, text):
     assert strings_of(np.array([value, 0.1, -0.0] * 700)) == [text, "0.1", "-0"] * 700
 
 
-def test_seconds_are_whole_where_they_can_be():
+def test_whole_seconds_are_encoded_as_integers():
     assert seconds_of(np.array([S, 2 * S])) == [1, 2]
     assert seconds_of(np.array([S, 1_500_000_000])) == [1, 1.5]
 
 
-def test_no_names_leave_the_data_out():
+def test_empty_name_list_omits_the_data_field():
     assert encode_names([]) == b'{"status":"success"}\n'
     assert encode_names(["a"]) == b'{"status":"success","data":["a"]}\n'
 
@@ -154,7 +154,7 @@ def test_series_are_label_sets():
     assert encode_series([]) == b'{"status":"success","data":[]}\n'
 
 
-def test_stats_tell_what_was_read():
+def test_stats_report_lines_and_bytes_read():
     read = ReadStats(head_rows=3, head_bytes=30, block_rows=7, block_bytes=70)
     cost = QueryCost(read=read, exec_ns=S // 2, rows_matched=4, rows_returned=2)
 
@@ -167,12 +167,11 @@ def test_stats_tell_what_was_read():
     assert stats["summary"]["totalPostFilterLines"] == 4
     assert stats["ingester"]["store"]["chunk"]["headChunkLines"] == 3
     assert stats["querier"]["store"]["chunk"]["decompressedLines"] == 7
-    loki_s = {"summary", "querier", "ingester", "cache", "index"}
-    assert set(stats) == loki_s | {"skipped"}
+    loki_keys = {"summary", "querier", "ingester", "cache", "index"}
+    assert set(stats) == loki_keys | {"skipped"}
 
 
-def test_stats_tell_what_was_skipped_and_why():
-    """Each reason has a figure of its own."""
+def test_stats_report_skipped_data_by_reason():
     read = ReadStats(
         units_read=1,
         units_timed=2,

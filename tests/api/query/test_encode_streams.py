@@ -1,4 +1,4 @@
-"""Answers in pieces: the bytes are those of the answer in one."""
+"""Encoding a response in batches gives the same bytes as encoding it at once."""
 
 import gzip
 
@@ -16,7 +16,7 @@ STATS = {"summary": {"x": 1}}
 
 
 def data_of(sizes, *, categorised):
-    """A result whose streams have so many rows."""
+    """Return a result whose streams have the given numbers of rows."""
     count = sum(sizes)
     categories = None
     if categorised:
@@ -35,7 +35,7 @@ def data_of(sizes, *, categorised):
 @given(
     st.lists(st.integers(1, 7), max_size=6), st.integers(1, 9), st.booleans(), st.data()
 )
-def test_pieces_put_together_are_the_answer(sizes, batch_rows, categorised, data):
+def test_joined_batches_equal_the_response(sizes, batch_rows, categorised, data):
     result = data_of(sizes, categorised=categorised)
     warnings = data.draw(st.sampled_from([(), ("<w>",)]))
 
@@ -46,7 +46,7 @@ def test_pieces_put_together_are_the_answer(sizes, batch_rows, categorised, data
 
 
 @pytest.mark.parametrize("batch_rows", [1, 3, 100])
-async def test_pieces_are_gzipped_as_they_come(batch_rows):
+async def test_batches_are_gzipped_as_a_stream(batch_rows):
     result = data_of([4, 2], categorised=False)
     batches = encode_batches(result, STATS, batch_rows=batch_rows)
 
@@ -62,7 +62,7 @@ LINES = st.text(st.sampled_from([*map(chr, range(128)), *"é€\u2027\u2028\u202
 
 
 @given(st.lists(st.tuples(st.integers(-(2**63), 2**63 - 1), LINES), min_size=1))
-def test_entries_are_printed_as_any_other_json_is(entries):
+def test_entries_are_encoded_as_by_the_generic_json_encoder(entries):
     times, lines = zip(*entries, strict=True)
     column = pa.array(lines, pa.large_string())
     data = Streams([()], np.array([0, len(lines)]), np.array(times), column)

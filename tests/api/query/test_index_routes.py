@@ -1,4 +1,4 @@
-"""Routes about what there is: parameters in, JSON out."""
+"""Index and metadata routes: parameter parsing and JSON responses."""
 
 import asyncio
 
@@ -24,27 +24,27 @@ NOW_S = 1_700_000_000
 
 
 class FakeIndex:
-    """Answers the same always; notes what it was asked."""
+    """Returns fixed results and records the requests."""
 
     def __init__(self):
-        self.asked = []
+        self.requests = []
 
     async def stats(self, tenant, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         return WithWarnings(IndexStats(1, 2, 3, 4))
 
     async def volume(self, tenant, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         labels = [(("app", "<a>"),)]
         vector = Vector(labels, request.end_ns, np.array([7.0]))
         return QueryResponse(Result(vector), QueryCost())
 
     async def detected_labels(self, tenant, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         return WithWarnings({"b": 2, "a": 1})
 
     async def detected_fields(self, tenant, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         fields = {
             "m": DetectedField("int", [], {"1": None}),
             "j": DetectedField("string", ["json"], {"x": None, "y": None}, ("a", "b")),
@@ -52,12 +52,12 @@ class FakeIndex:
         return WithWarnings(fields)
 
     async def detected_field_values(self, tenant, name, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         return WithWarnings([name])
 
 
-class Asked:
-    """A server over an index, and what came of one request."""
+class Exchange:
+    """Sends one request to a server with a fake index and stores the response."""
 
     def __init__(self, path, *, patterns=None, **parameters):
         self.index = FakeIndex()
@@ -81,34 +81,34 @@ class Asked:
             async with httpx.AsyncClient(transport=transport, base_url="http://t") as c:
                 return await c.get(f"/loki/api/v1/{path}", params=parameters)
 
-        self.answer = asyncio.run(get())
+        self.response = asyncio.run(get())
 
 
-def ask(path, **parameters):
-    """Return the decoded answer and what the index was asked."""
-    asked = Asked(path, **parameters)
-    assert asked.answer.status_code == 200, asked.answer.text
-    return asked.answer.json(), [request for _, request in asked.index.asked]
+def get_json(path, **parameters):
+    """Return the decoded response and the requests that the index received."""
+    exchange = Exchange(path, **parameters)
+    assert exchange.response.status_code == 200, exchange.response.text
+    return exchange.response.json(), [request for _, request in exchange.index.requests]
 
 
 def test_stats_are_a_bare_object():
-    body, asked = ask("index/stats", query="{}", start="1", end="2")
+    body, requests = get_json("index/stats", query="{}", start="1", end="2")
 
     assert body == {"streams": 1, "chunks": 2, "bytes": 3, "entries": 4}
-    assert asked == [MetadataRequest(1 * S, 2 * S, ("{}",))]
+    assert requests == [MetadataRequest(1 * S, 2 * S, ("{}",))]
 
 
 def test_volume_has_the_shape_of_a_query():
-    body, asked = ask("index/volume", query="{}", start="1", end="2")
+    body, requests = get_json("index/volume", query="{}", start="1", end="2")
 
     result = [{"metric": {"app": "<a>"}, "value": [2, "7"]}]
     assert body["data"]["resultType"] == "vector"
     assert body["data"]["result"] == result
-    assert asked == [VolumeRequest("{}", 1 * S, 2 * S, 100)]
+    assert requests == [VolumeRequest("{}", 1 * S, 2 * S, 100)]
 
 
 def test_volume_range_passes_every_parameter_on():
-    _, asked = ask(
+    _, requests = get_json(
         "index/volume_range",
         query="{}",
         start="1",
@@ -120,7 +120,7 @@ def test_volume_range_passes_every_parameter_on():
     )
 
     targets = ("a", "b")
-    assert asked == [VolumeRequest("{}", S, 61 * S, 5, targets, True, 30 * S)]
+    assert requests == [VolumeRequest("{}", S, 61 * S, 5, targets, True, 30 * S)]
 
 
 @pytest.mark.parametrize(
@@ -140,14 +140,14 @@ def test_volume_range_passes_every_parameter_on():
     ],
 )
 def test_wrong_parameters_are_refused(path, parameters, text):
-    answer = Asked(path, query="{}", **parameters).answer
+    response = Exchange(path, query="{}", **parameters).response
 
-    assert answer.status_code == 400
-    assert text in answer.text
+    assert response.status_code == 400
+    assert text in response.text
 
 
 def test_detected_labels_are_sorted():
-    body, asked = ask("detected_labels")
+    body, requests = get_json("detected_labels")
 
     assert body == {
         "detectedLabels": [
@@ -155,11 +155,11 @@ def test_detected_labels_are_sorted():
             {"label": "b", "cardinality": 2},
         ]
     }
-    assert asked == [MetadataRequest((NOW_S - 3600) * S, NOW_S * S)]
+    assert requests == [MetadataRequest((NOW_S - 3600) * S, NOW_S * S)]
 
 
-def test_detected_fields_tell_parsers_and_json_paths():
-    body, asked = ask(
+def test_detected_fields_include_parsers_and_json_paths():
+    body, requests = get_json(
         "detected_fields", query="{}", start="1", end="2", field_limit="9"
     )
 
@@ -171,47 +171,47 @@ def test_detected_fields_tell_parsers_and_json_paths():
         ],
         "limit": 9,
     }
-    assert asked == [FieldsRequest("{}", S, 2 * S, 100, 9)]
+    assert requests == [FieldsRequest("{}", S, 2 * S, 100, 9)]
 
 
 def test_values_of_a_field_are_a_list():
-    body, _ = ask("detected_field/f/values", query="{}")
+    body, _ = get_json("detected_field/f/values", query="{}")
 
     assert body == {"values": ["f"], "limit": 1000}
 
 
 def test_store_has_one_shard():
-    body, _ = ask("index/shards", query="{}", targetBytesPerShard="1MB")
+    body, _ = get_json("index/shards", query="{}", targetBytesPerShard="1MB")
 
     [shard] = body["shards"]
     assert shard["bounds"] == {"min": 0, "max": 2**64 - 1}
     assert shard["stats"]["entries"] == 4
 
 
-def test_drilldown_limits_are_those_of_the_tenant():
-    body, _ = ask("drilldown-limits")
+def test_drilldown_limits_returns_the_tenants_limits():
+    body, _ = get_json("drilldown-limits")
 
     assert body["limits"]["volume_max_series"] == 1000
     assert body["limits"]["volume_enabled"] is True
     assert body["version"] == "1.2.3"
 
 
-def test_patterns_are_not_found_where_nobody_looks_for_them():
-    answer = Asked("patterns", start="x").answer
+def test_patterns_route_is_404_when_pattern_detection_is_off():
+    response = Exchange("patterns", start="x").response
 
-    assert (answer.status_code, answer.text) == (404, "not found")
+    assert (response.status_code, response.text) == (404, "not found")
 
 
 @pytest.mark.parametrize("missing", [(), ("key: is damaged",)])
-def test_patterns_are_told_with_their_samples_and_what_is_missing(missing):
-    class Found:
-        async def select(self, tenant, matchers, **how):
+def test_patterns_response_has_samples_and_warnings(missing):
+    class FakePatterns:
+        async def select(self, tenant, matchers, **options):
             found = [Pattern("a <_>", "info", [(20 * S, 3), (30 * S, 1)])]
             return PatternResult(found, missing)
 
-    answer = Asked("patterns", patterns=Found(), query='{a="b"}').answer
+    response = Exchange("patterns", patterns=FakePatterns(), query='{a="b"}').response
 
-    assert answer.json() == {
+    assert response.json() == {
         "status": "success",
         "data": [{"pattern": "a <_>", "level": "info", "samples": [[20, 3], [30, 1]]}],
         **({"warnings": list(missing)} if missing else {}),

@@ -1,4 +1,4 @@
-"""The old API below `/api/prom`: its shapes and what it refuses."""
+"""The legacy API under `/api/prom`: response formats and rejected queries."""
 
 import json
 
@@ -20,11 +20,11 @@ from loki_py.model.results import Scalar, Streams
         (1_767_225_600_120_000_000, "2026-01-01T00:00:00.12Z"),
     ],
 )
-def test_times_are_as_go_prints_them(at_ns, text):
+def test_timestamps_are_formatted_as_in_go(at_ns, text):
     assert print_time(at_ns, fraction=True) == text
 
 
-def test_streams_have_their_labels_as_text():
+def test_stream_labels_are_encoded_as_a_string():
     data = Streams(
         labels=[(("a", 'x"y'), ("b", "<")), (("a", "z"),)],
         offsets=np.array([0, 2, 3]),
@@ -32,10 +32,10 @@ def test_streams_have_their_labels_as_text():
         line=pa.array(["two", "one", "three"], pa.large_string()),
     )
 
-    told = encode_legacy_result(data, {"summary": {}})
+    body = encode_legacy_result(data, {"summary": {}})
 
-    assert b"\\u003c" in told
-    assert json.loads(told) == {
+    assert b"\\u003c" in body
+    assert json.loads(body) == {
         "streams": [
             {
                 "labels": '{a="x\\"y", b="<"}',
@@ -53,11 +53,11 @@ def test_streams_have_their_labels_as_text():
     }
 
 
-def test_numbers_are_refused():
+def test_metric_results_are_refused():
     with pytest.raises(RequestRejected, match="only support streams result type"):
         encode_legacy_result(Scalar(0, 1.0), {})
 
 
-def test_a_regular_expression_is_one_more_filter():
+def test_regexp_parameter_is_appended_as_a_line_filter():
     assert query_with_regexp('{a="b"}', "") == '{a="b"}'
     assert query_with_regexp('{a="b"}', 'x"') == '{a="b"}\n|~ "x\\""'

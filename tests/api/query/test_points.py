@@ -1,4 +1,4 @@
-"""Points of a matrix: the JSON that each would have alone, whatever they share."""
+"""Bulk encoding of matrix points gives the same JSON as encoding each point."""
 
 import json
 
@@ -20,15 +20,15 @@ def matrix_of(values, present, start_ns, step_ns):
     return Matrix.of_grid(labels, times, values, present)
 
 
-def by_the_book(matrix):
+def reference(matrix):
     """Return the points of each series, one by one."""
     seconds = seconds_of(matrix.timestamp_ns)
     return [
         ",".join(
             f"[{json.dumps(seconds[at])},{json.dumps(text_of(float(row[at])))}]"
-            for at in np.flatnonzero(there).tolist()
+            for at in np.flatnonzero(present).tolist()
         )
-        for row, there in zip(matrix.values, matrix.present, strict=True)
+        for row, present in zip(matrix.values, matrix.present, strict=True)
     ]
 
 
@@ -40,36 +40,38 @@ NUMBERS = st.one_of(
 
 @settings(max_examples=100, deadline=None)
 @given(data=st.data())
-def test_points_are_as_by_the_book(data):
-    """Any numbers, points that are absent, whole seconds and milliseconds."""
+def test_points_match_the_reference_encoding(data):
+    """Covers arbitrary numbers, absent points, whole seconds and milliseconds."""
     series, points = data.draw(st.integers(0, 4)), data.draw(st.integers(1, 5))
     cells = st.lists(NUMBERS, min_size=series * points, max_size=series * points)
-    there = st.lists(st.booleans(), min_size=series * points, max_size=series * points)
+    present = st.lists(
+        st.booleans(), min_size=series * points, max_size=series * points
+    )
     step_ns = data.draw(st.sampled_from([S, 60 * S, S // 8, 1_000_000]))
     matrix = matrix_of(
         np.array(data.draw(cells), np.float64).reshape(series, points),
-        np.array(data.draw(there), np.bool_).reshape(series, points),
+        np.array(data.draw(present), np.bool_).reshape(series, points),
         1_767_225_600 * S,
         step_ns,
     )
 
-    assert [bytes(each).decode() for each in points_of(matrix)] == by_the_book(matrix)
+    assert [bytes(each).decode() for each in points_of(matrix)] == reference(matrix)
 
 
 @pytest.mark.parametrize("distinct", [3, 100_000])
 @pytest.mark.parametrize("absent", [0, 10])
-def test_points_are_as_by_the_book_where_values_repeat(distinct, absent):
-    """A text that is written once stands wherever its value is."""
-    random = np.random.default_rng(5)
-    values = random.integers(0, distinct, (3, 300)) / 7
-    present = random.integers(0, 100, values.shape) >= absent
+def test_points_match_the_reference_encoding_when_values_repeat(distinct, absent):
+    """A repeated value is formatted once and reused at every position."""
+    rng = np.random.default_rng(5)
+    values = rng.integers(0, distinct, (3, 300)) / 7
+    present = rng.integers(0, 100, values.shape) >= absent
     matrix = matrix_of(values, present, 1_767_225_600 * S, S)
 
-    assert [bytes(each).decode() for each in points_of(matrix)] == by_the_book(matrix)
+    assert [bytes(each).decode() for each in points_of(matrix)] == reference(matrix)
 
 
-def test_labels_of_a_matrix_are_escaped_and_points_are_not_looked_at():
-    """The answer is the same JSON as that of any other value."""
+def test_matrix_labels_are_escaped():
+    """The points skip escaping, yet the JSON equals that of the generic encoder."""
     matrix = Matrix.of_grid(
         [(("a", "<&>"),), ()],
         np.array([S, 2 * S]),
@@ -87,9 +89,9 @@ def test_labels_of_a_matrix_are_escaped_and_points_are_not_looked_at():
     )
 
 
-def test_series_beyond_one_call_of_the_kernel_follow_in_order(monkeypatch):
+def test_series_stay_in_order_across_several_kernel_calls(monkeypatch):
     monkeypatch.setattr("loki_py.api.query.numbers.POINTS_AT_ONCE", 7)
     values = np.arange(15.0).reshape(5, 3) - 2
     matrix = matrix_of(values, values != 7, 1_767_225_600 * S, S)
 
-    assert [bytes(each).decode() for each in points_of(matrix)] == by_the_book(matrix)
+    assert [bytes(each).decode() for each in points_of(matrix)] == reference(matrix)

@@ -1,4 +1,4 @@
-"""Tails on the wire: refusals before the upgrade, frames, and how sockets end."""
+"""The tail websocket: errors before the upgrade, frames, and closing."""
 
 import asyncio
 import contextlib
@@ -42,17 +42,17 @@ ONE = TailFrame(entries((A, 1, "one")))
 
 
 class FakeTails:
-    """Shows the frames that it is given, and then ends, fails or waits."""
+    """Yields the given frames, then raises `end` or waits forever."""
 
     def __init__(self):
-        self.shown = []
+        self.to_send = []
         self.end = None
         self.refusal = None
-        self.asked = []
+        self.requests = []
         self.closed = asyncio.Event()
 
     def check(self, tenant, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         if self.refusal is not None:
             raise self.refusal
 
@@ -63,7 +63,7 @@ class FakeTails:
 
     async def frames(self):
         try:
-            for frame in self.shown:
+            for frame in self.to_send:
                 yield frame
             if self.end is not None:
                 raise self.end
@@ -73,7 +73,7 @@ class FakeTails:
 
 
 class Socket:
-    """One websocket of a client; takes everything unless it is stuck."""
+    """The client side of a websocket; accepts every message unless `is_stuck`."""
 
     def __init__(self, app, path="/loki/api/v1/tail", query="query=x", **headers):
         self.app = app
@@ -88,8 +88,8 @@ class Socket:
                 for name, value in headers.items()
             ],
         }
-        self.told = asyncio.Queue()
-        self.told.put_nowait({"type": "websocket.connect"})
+        self.incoming = asyncio.Queue()
+        self.incoming.put_nowait({"type": "websocket.connect"})
         self.sent = []
         self.is_stuck = False
 
@@ -99,11 +99,11 @@ class Socket:
         self.sent.append(message)
 
     async def run(self):
-        await asyncio.wait_for(self.app(self.scope, self.told.get, self.send), 5)
+        await asyncio.wait_for(self.app(self.scope, self.incoming.get, self.send), 5)
         return self.sent
 
 
-class Cell:
+class TailServer:
     def __init__(self):
         self.tails = FakeTails()
         registry = new_registry("1")
@@ -126,8 +126,8 @@ class Cell:
 
 
 @pytest.fixture
-def cell():
-    return Cell()
+def server():
+    return TailServer()
 
 
 def refused(status, body):
@@ -156,10 +156,10 @@ def closed(reason):
         (QueryLimitExceeded("count > limit (11 > 10)"), b"count > limit (11 > 10)"),
     ],
 )
-async def test_bad_request_is_answered_before_the_upgrade(cell, error, text):
-    cell.tails.refusal = error
+async def test_bad_request_is_answered_before_the_upgrade(server, error, text):
+    server.tails.refusal = error
 
-    assert await cell.socket().run() == refused(400, text)
+    assert await server.socket().run() == refused(400, text)
 
 
 @pytest.mark.parametrize(
@@ -174,54 +174,56 @@ async def test_bad_request_is_answered_before_the_upgrade(cell, error, text):
         ("query=x&limit=0", b"limit must be a positive value"),
     ],
 )
-async def test_bad_parameter_is_answered_before_the_upgrade(cell, query, text):
-    assert await cell.socket(query=query).run() == refused(400, text)
+async def test_bad_parameter_is_answered_before_the_upgrade(server, query, text):
+    assert await server.socket(query=query).run() == refused(400, text)
 
 
-async def test_tenants_are_checked_before_the_upgrade(cell):
-    """A tail is of one tenant, always."""
-    several = await cell.socket(x_scope_orgid="a|b").run()
-    nobody = await Socket(cell.app).run()
+async def test_tenants_are_checked_before_the_upgrade(server):
+    """A tail always belongs to exactly one tenant."""
+    several = await server.socket(x_scope_orgid="a|b").run()
+    no_tenant = await Socket(server.app).run()
 
     assert several == refused(400, b"multiple org IDs present")
-    assert nobody == refused(401, b"no org id\n")
+    assert no_tenant == refused(401, b"no org id\n")
 
 
-async def test_page_of_another_site_may_not_read(cell):
-    """Browsers ask nobody before a page opens a socket to localhost."""
-    socket = cell.socket(sec_fetch_site="cross-site", sec_fetch_mode="websocket")
+async def test_cross_site_websocket_is_refused(server):
+    """Browsers send no CORS preflight before a page opens a socket to localhost."""
+    socket = server.socket(sec_fetch_site="cross-site", sec_fetch_mode="websocket")
 
     assert (await socket.run())[0]["status"] == 403
-    assert cell.tails.asked == []
+    assert server.tails.requests == []
 
 
-async def test_other_paths_have_no_sockets(cell):
-    sent = await cell.socket(path="/loki/api/v1/query").run()
+async def test_websocket_to_another_path_is_404(server):
+    sent = await server.socket(path="/loki/api/v1/query").run()
 
     assert sent == refused(404, b"404 page not found\n")
 
 
-async def test_plain_request_is_refused_with_its_own_error_first(cell):
-    async def ask():
-        transport = httpx.ASGITransport(cell.app)
-        async with httpx.AsyncClient(transport=transport, base_url="http://t") as one:
+async def test_plain_http_request_gets_the_query_error_or_else_bad_request(server):
+    async def get():
+        transport = httpx.ASGITransport(server.app)
+        async with httpx.AsyncClient(
+            transport=transport, base_url="http://t"
+        ) as client:
             path = "/loki/api/v1/tail?query=x&limit=5"
-            answer = await one.get(path, headers={"X-Scope-OrgID": "t"})
-            return answer.status_code, answer.text
+            response = await client.get(path, headers={"X-Scope-OrgID": "t"})
+            return response.status_code, response.text
 
-    assert await ask() == (400, "Bad Request\n")
-    cell.tails.refusal = QueryInvalid("parse error")
-    assert await ask() == (400, "parse error")
+    assert await get() == (400, "Bad Request\n")
+    server.tails.refusal = QueryInvalid("parse error")
+    assert await get() == (400, "parse error")
 
 
-async def test_frames_are_sent_until_the_reader_leaves(cell):
-    cell.tails.shown = [ONE, ONE]
-    socket = cell.socket()
+async def test_frames_are_sent_until_the_reader_leaves(server):
+    server.tails.to_send = [ONE, ONE]
+    socket = server.socket()
     running = asyncio.ensure_future(socket.run())
     while len(socket.sent) < 3:  # noqa: ASYNC110  # two frames after the accept
         await asyncio.sleep(0)
-    socket.told.put_nowait({"type": "websocket.receive", "text": "ignored"})
-    socket.told.put_nowait({"type": "websocket.disconnect", "code": 1005})
+    socket.incoming.put_nowait({"type": "websocket.receive", "text": "ignored"})
+    socket.incoming.put_nowait({"type": "websocket.disconnect", "code": 1005})
 
     sent = await running
 
@@ -230,7 +232,7 @@ async def test_frames_are_sent_until_the_reader_leaves(cell):
         "websocket.send",
         "websocket.send",
     ]
-    assert cell.tails.closed.is_set()
+    assert server.tails.closed.is_set()
 
 
 @pytest.mark.parametrize(
@@ -245,31 +247,31 @@ async def test_frames_are_sent_until_the_reader_leaves(cell):
         (KeyError("secret"), "internal error; see the server's log"),
     ],
 )
-async def test_end_of_a_tail_is_told(cell, end, reason):
-    """With what a close frame has room for."""
-    cell.tails.end = end
+async def test_close_frame_gives_the_reason_the_tail_ended(server, end, reason):
+    """The reason is truncated to fit a close frame."""
+    server.tails.end = end
 
-    assert await cell.socket().run() == [ACCEPT, closed(reason)]
+    assert await server.socket().run() == [ACCEPT, closed(reason)]
 
 
-async def test_slow_reader_is_dropped_with_a_reason(cell, monkeypatch):
+async def test_slow_reader_is_dropped_with_a_reason(server, monkeypatch):
     monkeypatch.setattr(module, "SEND_S_MAX", 0.001)
-    cell.tails.shown = [ONE]
-    socket = cell.socket()
+    server.tails.to_send = [ONE]
+    socket = server.socket()
     socket.is_stuck = True
 
     assert await socket.run() == [ACCEPT, closed("slow reader: a frame waited 15 s")]
-    assert cell.tails.closed.is_set()
+    assert server.tails.closed.is_set()
 
 
-async def test_request_says_what_is_followed(cell):
-    cell.tails.end = TailEnded("over")
+async def test_parameters_are_passed_to_the_tail_request(server):
+    server.tails.end = TailEnded("over")
     query = "query=%7B%7D&limit=7&delay_for=5&start=1700000000"
     flags = "categorize-labels"
 
-    await cell.socket(query=query, x_loki_response_encoding_flags=flags).run()
+    await server.socket(query=query, x_loki_response_encoding_flags=flags).run()
 
-    [(tenant, request)] = cell.tails.asked
+    [(tenant, request)] = server.tails.requests
     assert tenant == "t"
     assert request.query == "{}"
     assert (request.limit, request.delay_ns) == (7, 5 * 10**9)
@@ -277,20 +279,20 @@ async def test_request_says_what_is_followed(cell):
     assert request.categorized
 
 
-async def test_tail_begins_an_hour_ago_unless_told(cell):
-    cell.tails.end = TailEnded("over")
+async def test_tail_starts_an_hour_ago_by_default(server):
+    server.tails.end = TailEnded("over")
 
-    await cell.socket().run()
-    [refusal, _] = await cell.socket(query="start=never").run()
+    await server.socket().run()
+    [refusal, _] = await server.socket(query="start=never").run()
 
-    [(_, request)] = cell.tails.asked
+    [(_, request)] = server.tails.requests
     assert request.start_ns == T - 3_600 * 10**9
     assert (request.limit, request.delay_ns) == (100, 0)
     assert refusal["status"] == 400
 
 
 def test_frame_keeps_the_order_of_entries():
-    """Neighbours of one stream share an object; nothing is moved for it."""
+    """Adjacent entries of a stream share an object; entries are never reordered."""
     frame = TailFrame(
         entries((A, 1, "<1>"), (A, 2, "2"), (B, 3, "3"), (A, 4, "4")),
         [Dropped(B, T)],
@@ -307,23 +309,23 @@ def test_frame_keeps_the_order_of_entries():
     )
 
 
-def test_categorized_frame_says_so():
+def test_categorized_frame_has_the_encoding_flag():
     zero = np.zeros(1, np.int64)
     categories = Categories([(("trace", "1"),)], zero, [()], zero)
     frame = TailFrame(entries((A, 1, "1"), categories=categories))
 
-    told = json.loads(encode_frame(frame))
+    decoded = json.loads(encode_frame(frame))
 
-    assert told["encodingFlags"] == ["categorize-labels"]
-    assert told["streams"][0]["values"] == [
+    assert decoded["encodingFlags"] == ["categorize-labels"]
+    assert decoded["streams"][0]["values"] == [
         ["1700000000000000001", "1", {"structuredMetadata": {"trace": "1"}}]
     ]
 
 
 def test_frame_of_dropped_entries_alone_has_no_streams():
-    told = json.loads(encode_frame(TailFrame(None, [Dropped(A, T)])))
+    decoded = json.loads(encode_frame(TailFrame(None, [Dropped(A, T)])))
 
-    assert told["streams"] == []
+    assert decoded["streams"] == []
 
 
 def test_legacy_frame_has_the_old_names():

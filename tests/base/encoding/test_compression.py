@@ -1,4 +1,4 @@
-"""Decompression: every encoding, every lie about sizes, bounded memory."""
+"""Decompression: every encoding, false size claims and bounded memory."""
 
 import gzip
 import tracemalloc
@@ -30,7 +30,7 @@ ENCODERS = {
 
 
 @pytest.mark.parametrize("encoding", ENCODERS)
-def test_what_was_encoded_comes_back(encoding):
+def test_round_trip(encoding):
     body = ENCODERS[encoding](TEXT)
 
     assert decompress(body, encoding=encoding, decoded_bytes_max=CAP) == TEXT
@@ -58,7 +58,7 @@ def test_joined_zstd_frames_are_one_body(size):
 
 @pytest.mark.parametrize("data", [TEXT, bytes(range(200))], ids=["packed", "raw"])
 @pytest.mark.parametrize("checksum", [False, True])
-def test_a_cut_second_zstd_frame_is_an_unexpected_end(data, checksum):
+def test_truncated_second_zstd_frame_is_an_unexpected_eof(data, checksum):
     frame = zstandard.ZstdCompressor(write_checksum=checksum).compress(data)
 
     for cut in range(1, len(frame)):
@@ -66,7 +66,7 @@ def test_a_cut_second_zstd_frame_is_an_unexpected_end(data, checksum):
             decompress(frame + frame[:cut], encoding="zstd", decoded_bytes_max=CAP)
 
 
-def test_a_zstd_frame_may_ask_for_a_window_of_128_mib_and_no_more():
+def test_zstd_window_is_limited_to_128_mib():
     def frame(window_log):
         header = zstandard.FRAME_HEADER + bytes([0, window_log - 10 << 3])
         return header + b"\x09\0\0x"  # the last block: one raw byte
@@ -99,7 +99,7 @@ def test_a_bomb_costs_no_more_than_the_cap(encoding):
 
 
 @pytest.mark.parametrize("claimed", [b"\xff\xff\xff\xff\x0f", b"\x80\x80\x40"])
-def test_a_snappy_header_that_lies_is_refused_before_allocation(claimed):
+def test_snappy_header_with_a_false_size_is_refused_before_allocation(claimed):
     tracemalloc.start()
 
     with pytest.raises((ValidationFailed, BodyTooLarge)):

@@ -1,4 +1,4 @@
-"""Decbuf: numbers and texts come out, and nothing past the end does."""
+"""Decbuf: reading numbers and strings, never past the end of the buffer."""
 
 import pytest
 
@@ -29,7 +29,7 @@ def test_number_past_the_end_is_refused(method, width):
 
 
 @pytest.mark.parametrize("length", [5, 1 << 40])
-def test_bytes_past_the_end_are_refused_before_anything_is_made(length):
+def test_read_past_the_end_is_refused_before_allocation(length):
     for read in (Decbuf(b"four").take, Decbuf(b"four").text):
         with pytest.raises(TruncatedData, match="4 remain"):
             read(length)
@@ -37,7 +37,7 @@ def test_bytes_past_the_end_are_refused_before_anything_is_made(length):
         Decbuf(b"four").u32le_array(length)
 
 
-def test_failed_read_does_not_move():
+def test_failed_read_does_not_advance_the_offset():
     buf = Decbuf(b"\x01\x02\x03")
     with pytest.raises(TruncatedData):
         buf.u32le()

@@ -1,4 +1,4 @@
-"""msgspec crashes the process if two threads meet a type for the first time at once."""
+"""msgspec crashes if two threads use a type for the first time concurrently."""
 
 import ast
 import subprocess
@@ -31,7 +31,7 @@ def test_threads_decode_a_new_type_at_once(tmp_path):
 
 
 def calls_with_our_types(source):
-    """Yield the calls in functions that give msgspec a type of ours."""
+    """Yield the calls inside functions that pass one of our types to msgspec."""
     nodes = ast.walk(ast.parse(source))
     functions = (
         n for n in nodes if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef)
@@ -49,7 +49,7 @@ def calls_with_our_types(source):
                 yield ast.unparse(call)
 
 
-def test_only_json_types_gives_msgspec_our_types_after_the_import():
+def test_only_one_module_passes_our_types_to_msgspec_after_import_time():
     found = {
         path.name: calls
         for path in Path(loki_py.__file__).parent.rglob("*.py")

@@ -60,13 +60,13 @@ def test_frames_come_back_as_they_were_written(payloads, seed):
 
 
 @given(st.lists(st.binary(max_size=9), max_size=5))
-def test_payload_in_pieces_is_the_payload_joined(pieces):
-    buffers = encode_frame(1, pieces, seed=SEED)
+def test_payload_in_parts_is_framed_like_the_joined_payload(parts):
+    buffers = encode_frame(1, parts, seed=SEED)
 
-    assert b"".join(map(bytes, buffers)) == frames_of(b"".join(pieces))
+    assert b"".join(map(bytes, buffers)) == frames_of(b"".join(parts))
 
 
-def test_kind_and_place_come_back():
+def test_frame_kind_and_offsets_round_trip():
     data = frames_of(FIRST) + b"".join(encode_frame(7, [SECOND], seed=SEED))
     last = list(iter_frames_or_damage(data, seed=SEED))[-1]
 
@@ -98,7 +98,7 @@ def test_every_flipped_bit_is_noticed():
     assert_flips_are_noticed(ONE, first_of, CorruptData)
 
 
-def test_frames_of_another_seed_are_no_frames():
+def test_frames_with_another_seed_are_rejected():
     with pytest.raises(BadChecksum):
         decode_frame(pa.py_buffer(ONE), 0, seed=SEED + 1)
     assert payloads_in(THREE, seed=SEED + 1) == []
@@ -164,8 +164,8 @@ def test_length_beyond_the_maximum_is_refused(monkeypatch):
         first_of(ONE)
 
 
-def test_search_finds_a_frame_behind_much_garbage(monkeypatch):
-    """The search goes on behind a step, and does not stop at look-alikes."""
+def test_search_finds_a_frame_after_much_garbage(monkeypatch):
+    """The search continues across steps and skips data that resembles a frame."""
     monkeypatch.setattr(framing, "_SEARCH_STEP_BYTES", 64)
     alike = frames_of(b"not of this file", seed=SEED + 1)
     garbage = (alike + b"\x01\x00\x00\x00\x01\x00\x00\x00" * 5) * 20

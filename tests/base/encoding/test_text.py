@@ -29,15 +29,15 @@ def test_text_is_the_same_however_it_was_saved(data):
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 1000])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
-def test_text_may_come_in_pieces(size, encoding):
+def test_text_may_arrive_in_parts(size, encoding):
     data = TEXT.encode(encoding)
-    pieces = [data[at : at + size] for at in range(0, len(data), size)]
+    parts = [data[at : at + size] for at in range(0, len(data), size)]
 
-    assert b"".join(in_utf8(pieces)).decode() == TEXT
+    assert b"".join(in_utf8(parts)).decode() == TEXT
 
 
 def test_first_line_of_a_pipe_is_not_held_back():
-    """Whoever pipes lines wants them pushed as they come, short ones too."""
+    """Piped lines should be pushed as they arrive, even short ones."""
 
     def pipe():
         yield b"a\n"
@@ -49,7 +49,7 @@ def test_first_line_of_a_pipe_is_not_held_back():
 @pytest.mark.parametrize(
     ("data", "encoding"), [(b"a\x81b", "cp1252"), ("a\0".encode("utf-16")[:-1], "")]
 )
-def test_what_is_not_of_its_encoding_is_no_utf8(data, encoding):
+def test_bytes_invalid_in_their_encoding_yield_invalid_utf8(data, encoding):
     with pytest.raises(UnicodeDecodeError):
         b"".join(in_utf8([data], encoding)).decode()
 
@@ -60,5 +60,5 @@ def test_code_page_is_not_guessed():
 
 
 @pytest.mark.parametrize("data", [b"", b"a", b"ab", b"\0\0\0\0"])
-def test_short_files_are_what_they_are(data):
+def test_short_files_are_read_as_utf8(data):
     assert text_of(data) == data.decode()

@@ -1,4 +1,4 @@
-"""Threads that meet a type for the first time do not crash the process."""
+"""Concurrent first use of a type by several threads does not crash the process."""
 
 import subprocess
 import sys
@@ -33,8 +33,8 @@ for number in range(TYPES):
 """
 
 
-def test_decoders_of_a_new_type_can_be_asked_for_by_several_threads():
-    """Without the lock, the process ends by SIGSEGV within some dozen types."""
-    ended = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True)
+def test_threads_can_create_decoders_for_a_new_type_concurrently():
+    """Without the lock, the process dies of SIGSEGV within a few dozen types."""
+    process = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True)
 
-    assert ended.returncode == 0, ended.stderr.decode()
+    assert process.returncode == 0, process.stderr.decode()

@@ -1,4 +1,4 @@
-"""The kernels are what their source says, and can harm nothing outside their memory."""
+"""The compiled kernels match their source and cannot access outside memory."""
 
 import gc
 import subprocess
@@ -16,12 +16,13 @@ from loki_py.base.kernels.sandbox import Output, run
 ROOT = Path(__file__).parents[3]
 
 
-def test_the_compiled_file_is_what_the_source_gives(tmp_path):
-    made = tmp_path / "kernels.wasm"
-    subprocess.run([ROOT / "scripts" / "kernels", made], check=True)
+def test_compiled_file_matches_the_source(tmp_path):
+    compiled = tmp_path / "kernels.wasm"
+    subprocess.run([ROOT / "scripts" / "kernels", compiled], check=True)
 
     assert (
-        made.read_bytes() == (ROOT / "loki_py/base/kernels/kernels.wasm").read_bytes()
+        compiled.read_bytes()
+        == (ROOT / "loki_py/base/kernels/kernels.wasm").read_bytes()
     )
 
 
@@ -33,21 +34,21 @@ def number_of(digit, *, spare_bytes=0):
     )[0]
 
 
-def test_a_kernel_that_leaves_its_memory_raises_and_the_next_call_works():
-    """In a process of its own: chDB, which other tests load, takes over SIGSEGV."""
+def test_out_of_bounds_access_raises_and_the_next_call_works():
+    """Runs in a subprocess, because chDB, loaded by other tests, handles SIGSEGV."""
     command = [sys.executable, __file__]
 
     assert subprocess.run(command, capture_output=True).stdout == b"survived\n"
 
 
-def leave_the_memory():
+def access_out_of_bounds():
     with pytest.raises(wasmtime.Trap, match="out of bounds"):
         run("decode_json", *[2**32 - 16] * 17)
 
     assert number_of(b"2")[0] == 2
 
 
-def test_a_large_memory_is_given_back_once_its_outputs_are(monkeypatch):
+def test_large_memory_is_not_retained_and_its_outputs_stay_valid(monkeypatch):
     monkeypatch.setattr(module, "RETAINED_BYTES_MAX", 4 << 20)
     count = number_of(b"2", spare_bytes=8 << 20)
 
@@ -69,5 +70,5 @@ def test_outputs_outlive_the_release_of_all_memories():
 
 
 if __name__ == "__main__":
-    leave_the_memory()
+    access_out_of_bounds()
     sys.stdout.write("survived\n")

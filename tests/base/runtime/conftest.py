@@ -1,4 +1,4 @@
-"""What the process logs is as it was before, whatever a test made of it."""
+"""Restore the logging configuration after each test."""
 
 import logging
 

@@ -1,4 +1,4 @@
-"""Life cycle: order of start and stop, failures, and what is said of readiness."""
+"""Lifecycle: start and stop order, failures, and readiness messages."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from loki_py.base.runtime.lifecycle import Lifecycle, ServiceState
 
 
 class Recorder:
-    """A service that notes what happens to it, and fails where told to."""
+    """A service that records its calls, and fails in the method `fails_on`."""
 
     def __init__(self, name, events, *, fails_on=""):
         self.name, self.events, self.fails_on = name, events, fails_on
@@ -90,7 +90,7 @@ async def test_draining_process_is_not_ready():
     assert not lifecycle.is_running
 
 
-async def test_check_tells_its_own_reason():
+async def test_failing_readiness_check_supplies_the_reason():
     lifecycle = lifecycle_of([], checks=[lambda: None, lambda: "disk is full"])
 
     await lifecycle.start()

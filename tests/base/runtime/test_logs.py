@@ -21,7 +21,7 @@ def test_event_is_one_logfmt_line(capsys):
     )
 
 
-def test_event_is_json_where_wanted(capsys):
+def test_event_is_json_if_configured(capsys):
     configure_logs("info", log_format="json")
 
     logger_of("wal").warning("odd")
@@ -38,8 +38,8 @@ def test_level_can_change_while_running(capsys):
     level.set("debug")
     log.debug("kept")
 
-    assert "dropped" not in (told := capsys.readouterr().err)
-    assert "kept" in told
+    assert "dropped" not in (output := capsys.readouterr().err)
+    assert "kept" in output
 
 
 def test_unknown_level_changes_nothing():
@@ -51,7 +51,7 @@ def test_unknown_level_changes_nothing():
     assert level.name == "warn"
 
 
-def test_library_events_become_ours(capsys):
+def test_library_events_use_our_format(capsys):
     configure_logs("info")
 
     logging.getLogger("uvicorn").warning("careful %s", 7)
@@ -59,7 +59,7 @@ def test_library_events_become_ours(capsys):
     assert 'level=warn component=uvicorn msg="careful 7"' in capsys.readouterr().err
 
 
-def test_exception_is_told_in_one_line(capsys):
+def test_exception_is_logged_on_one_line(capsys):
     configure_logs("info")
 
     try:
@@ -67,9 +67,9 @@ def test_exception_is_told_in_one_line(capsys):
     except TypeError:
         logger_of("x").exception("bad")
 
-    told = capsys.readouterr().err
-    assert told.count("\n") == 1
-    assert "TypeError" in told
+    output = capsys.readouterr().err
+    assert output.count("\n") == 1
+    assert "TypeError" in output
 
 
 def test_throttle_lets_one_through_and_counts_the_others():
@@ -85,12 +85,12 @@ def test_throttle_lets_one_through_and_counts_the_others():
 
 
 @pytest.mark.parametrize("log_format", ["logfmt", "json"])
-def test_what_clients_send_makes_no_event_of_its_own(capsys, log_format):
-    """Nor does it steer the terminal on which the log is read."""
+def test_client_input_cannot_inject_log_lines(capsys, log_format):
+    """Nor can it send control sequences to the terminal that shows the log."""
     configure_logs("info", log_format=log_format)
 
     logger_of("x").info("refused", tenant="a\r\nlevel=error\x1b[2J\x9b2J\u202eb\u2028")
 
-    told = capsys.readouterr().err
-    assert told.count("\n") == 1
-    assert told.strip("\n").isprintable()
+    output = capsys.readouterr().err
+    assert output.count("\n") == 1
+    assert output.strip("\n").isprintable()

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from loki_py.base.runtime.lru import Lru
 
 
-def test_least_recently_used_value_goes_first():
+def test_least_recently_used_value_is_evicted_first():
     cache = Lru(2)
     cache.put("a", 1)
     cache.put("b", 2)
@@ -24,7 +24,7 @@ def test_value_that_is_too_large_drops_only_the_one_it_replaces():
     assert (cache.get("a"), cache.get("b"), cache.size) == (1, None, 4)
 
 
-def test_idle_value_goes_when_another_comes(monkeypatch):
+def test_idle_value_is_evicted_on_the_next_put(monkeypatch):
     now = SimpleNamespace(monotonic=lambda: 0)
     monkeypatch.setattr("loki_py.base.runtime.lru.time", now)
     cache = Lru(9, idle_s_max=10)

@@ -1,4 +1,4 @@
-"""Files that are looked at again: no failure ends the looking."""
+"""Periodic reloading of files continues after any failure."""
 
 import asyncio
 import time
@@ -13,24 +13,24 @@ from loki_py.errors import ConfigInvalid
 MILLISECOND_NS = 1_000_000
 
 
-class Loads:
-    """What is loaded, and fails where a test says so."""
+class FakeLoader:
+    """A load function that raises `failure` if it is set."""
 
     def __init__(self):
         self.failure = None
-        self.wakes = asyncio.Event()
+        self.called = asyncio.Event()
 
     def __call__(self):
-        self.wakes.set()
+        self.called.set()
         if self.failure is not None:
             raise self.failure
 
-    async def again(self):
-        """Wait for two more loads: what the first of them found is then told."""
+    async def wait_for_reload(self):
+        """Wait for two more loads, so that the first one's result is reported."""
         for _ in range(2):
-            self.wakes.clear()
+            self.called.clear()
             async with asyncio.timeout(5):
-                await self.wakes.wait()
+                await self.called.wait()
 
 
 def reloader_of(load):
@@ -50,16 +50,16 @@ def reloader_of(load):
     ],
     ids=lambda value: type(value).__name__,
 )
-async def test_a_failure_is_told_and_the_next_good_file_is_read(failure, told):
-    load = Loads()
+async def test_failure_is_reported_and_the_next_valid_file_is_loaded(failure, told):
+    load = FakeLoader()
     reloader, succeeded = reloader_of(load)
     await reloader.start()
     load.failure = failure
     with capture_logs() as events:
-        await load.again()
+        await load.wait_for_reload()
     assert succeeded() == 0
     load.failure = None
-    await load.again()
+    await load.wait_for_reload()
     assert succeeded() == 1
     await reloader.stop()
 
@@ -70,8 +70,8 @@ async def test_a_failure_is_told_and_the_next_good_file_is_read(failure, told):
     assert "topsecret" not in str(events)
 
 
-async def test_a_failure_at_the_start_ends_it():
-    load = Loads()
+async def test_failure_of_the_first_load_fails_startup():
+    load = FakeLoader()
     load.failure = OverflowError("too large")
     reloader, succeeded = reloader_of(load)
 

@@ -1,4 +1,4 @@
-"""What a process counts of its requests and of its own log."""
+"""Metrics for in-flight requests and for the process's own log events."""
 
 import logging
 
@@ -14,20 +14,20 @@ from loki_py.base.runtime.metrics import (
 PUSH = {"method": "POST", "route": "push"}
 
 
-def test_requests_are_in_flight_until_they_end_well_or_not():
+def test_requests_are_in_flight_until_they_succeed_or_fail():
     registry = new_registry("0")
     metrics = RequestMetrics(registry)
 
-    def waiting():
+    def in_flight():
         return registry.get_sample_value("loki_inflight_requests", PUSH)
 
     with metrics.in_flight("POST", "push"):
         with metrics.in_flight("POST", "push"), metrics.in_flight("GET", "push"):
-            assert waiting() == 2
+            assert in_flight() == 2
         with pytest.raises(ValueError, match="no"), metrics.in_flight("POST", "push"):
             raise ValueError("no")
-        assert waiting() == 1
-    assert waiting() == 0
+        assert in_flight() == 1
+    assert in_flight() == 0
 
 
 def test_events_are_counted_by_level_unless_they_are_dropped():

@@ -23,12 +23,12 @@ from loki_py.base.runtime.scheduler import (
 from loki_py.errors import ClientGone, LimitExceeded, NotReady
 
 
-def test_the_next_tenant_always_finds_something_free():
+def test_quota_always_leaves_something_for_the_next_tenant():
     quota = Quota(1_000)
 
-    held = [sum(quota.take(tenant, 1) for _ in range(1_000)) for tenant in range(4)]
+    reserved = [sum(quota.take(tenant, 1) for _ in range(1_000)) for tenant in range(4)]
 
-    assert held == [750, 187, 47, 12]
+    assert reserved == [750, 187, 47, 12]
 
 
 def test_a_single_request_may_have_all_that_is_free():
@@ -40,7 +40,7 @@ def test_a_single_request_may_have_all_that_is_free():
     assert not quota.take("a", 11, own=90)
 
 
-def test_what_is_given_back_is_free_for_others():
+def test_released_quota_is_available_to_others():
     quota = Quota(10, each_max=4)
 
     assert [quota.take("a", 1) for _ in range(5)] == [True] * 4 + [False]
@@ -71,7 +71,7 @@ def test_a_queue_skips_a_tenant_that_has_used_its_quota():
     assert queue.pop() == ("a", 2)
 
 
-async def test_a_tenant_waits_for_its_own_requests_only_and_few_may_wait():
+async def test_semaphore_limits_running_and_waiting_requests_per_tenant():
     slots = FairSemaphore(16, each_max=2, outstanding_max=2)
     admitted, release = [], asyncio.Event()
 
@@ -103,7 +103,7 @@ def test_no_tenant_waits_for_a_thread_of_another():
     pool.close()
 
 
-def test_work_for_a_closed_pool_is_refused_as_during_a_stop():
+def test_closed_pool_refuses_work_as_not_ready():
     pool = FairThreadPool(8, each_max=2, name="test")
     pool.close()
 
@@ -111,7 +111,7 @@ def test_work_for_a_closed_pool_is_refused_as_during_a_stop():
         pool.of("a").submit(int)
 
 
-def test_a_worker_that_another_one_starts_is_no_nicer_than_that():
+def test_worker_started_by_another_worker_has_the_same_niceness():
     before = os.nice(0)
     pool = FairThreadPool(8, each_max=2, name="test", niceness=3)
     own = pool.of("t")
@@ -182,7 +182,7 @@ def test_a_request_loses_its_priority_with_age(fake):
     assert fake.paused_s == pytest.approx(PRIORITY_S)
 
 
-def test_nobody_pauses_for_a_tenant_that_used_as_much(fake):
+def test_work_does_not_pause_for_a_tenant_with_equal_usage(fake):
     fake.work("other", 0.02)
 
     with Job("other", fake.scheduler):
@@ -191,7 +191,7 @@ def test_nobody_pauses_for_a_tenant_that_used_as_much(fake):
     assert fake.paused_s == 0
 
 
-def test_usage_is_forgotten(fake):
+def test_usage_decays_over_time(fake):
     fake.now_s += 10 * USAGE_HALF_LIFE_S
 
     with Job("quiet", fake.scheduler):
@@ -211,10 +211,10 @@ def test_work_is_cancelled_when_its_request_ends(fake):
     checkpoint()
     with Job("quiet", fake.scheduler):
         checkpoint()
-        of_a_thread = copy_context()
+        thread_context = copy_context()
 
     with pytest.raises(ClientGone):
-        of_a_thread.run(checkpoint)
+        thread_context.run(checkpoint)
     checkpoint()
 
 
@@ -222,7 +222,7 @@ def test_work_is_cancelled_when_its_request_ends(fake):
     ("is_urgent", "paused_s"), [(False, 10 + PRIORITY_S), (True, 0)]
 )
 def test_background_work_pauses_no_longer_than_it_works(fake, is_urgent, paused_s):
-    """With requests that never cease, and 10 s of work."""
+    """Simulates 10 s of work under a constant stream of requests."""
     background = BackgroundJob(lambda: is_urgent, fake.scheduler)
 
     for _ in range(1_001):

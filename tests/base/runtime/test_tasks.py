@@ -1,4 +1,4 @@
-"""The end of tasks: cancelled and awaited, failures told."""
+"""`end_task` cancels and awaits a task, and propagates its failure."""
 
 import asyncio
 import contextlib
@@ -8,7 +8,7 @@ import pytest
 from loki_py.base.runtime.tasks import end_task
 
 
-async def test_task_has_ended_when_its_end_returns():
+async def test_task_has_finished_when_end_task_returns():
     ended = []
 
     async def work():
@@ -26,11 +26,11 @@ async def test_task_has_ended_when_its_end_returns():
     assert task.cancelled()
 
 
-async def test_no_task_has_ended():
+async def test_end_task_accepts_none():
     await end_task(None)
 
 
-async def test_failure_of_the_task_is_told():
+async def test_failure_of_the_task_is_raised():
     async def work():
         raise OSError("disk")
 
@@ -41,8 +41,8 @@ async def test_failure_of_the_task_is_told():
         await end_task(task)
 
 
-async def test_who_waits_for_an_end_can_be_cancelled():
-    """A cancellation of the waiting is not taken for that of the task."""
+async def test_caller_of_end_task_can_be_cancelled():
+    """Cancellation of the caller is not mistaken for cancellation of the task."""
     may_end = asyncio.Event()
 
     async def work():

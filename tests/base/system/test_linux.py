@@ -1,4 +1,4 @@
-"""Without Linux's own calls, as on macOS, the store is as durable and still works."""
+"""Without Linux-only system calls, as on macOS, the store works and is as durable."""
 
 import errno
 import fcntl
@@ -34,7 +34,7 @@ system._lines = lambda path: []
     ("failure", "expected"),
     [(0, [FULL_SYNC]), (errno.ENOTSUP, [FULL_SYNC, "fsync"]), (errno.EIO, None)],
 )
-def test_drive_cache_is_flushed_where_fsync_leaves_it(
+def test_drive_cache_is_flushed_with_fullfsync_where_available(
     monkeypatch, sync, failure, expected
 ):
     calls = []
@@ -82,7 +82,7 @@ def test_a_byte_is_cached_if_it_can_be_read_without_waiting(monkeypatch, failure
     assert system.is_cached(3, 77) == (not failure)
 
 
-def test_unlimited_number_of_files_that_cannot_be_set_is_no_error(monkeypatch):
+def test_open_files_limit_falls_back_if_unlimited_is_rejected(monkeypatch):
     def set_limit(_kind, limits):
         if limits[0] == resource.RLIM_INFINITY:
             raise ValueError("current limit exceeds maximum limit")
@@ -94,7 +94,7 @@ def test_unlimited_number_of_files_that_cannot_be_set_is_no_error(monkeypatch):
 
 
 @pytest.mark.slow
-def test_server_works_without_the_calls_of_linux(tmp_path):
+def test_server_works_without_linux_only_calls(tmp_path):
     (tmp_path / "sitecustomize.py").write_text(WITHOUT_LINUX)
     query = 'sum(count_over_time({a="b"} |= "x" [1h]))'
     with Server() as server:
@@ -111,7 +111,7 @@ def test_server_works_without_the_calls_of_linux(tmp_path):
         assert "sitecustomize" not in server.log.read_text()
 
 
-def test_no_other_module_makes_these_calls():
+def test_no_other_module_makes_linux_only_calls():
     calls = re.compile(
         r"os\.(f(data)?sync|posix_fadvise|setpriority|sched_|RWF_)|\.madvise|\"/?proc/"
     )

@@ -1,4 +1,4 @@
-"""Mapped files: no descriptor stays open, and what a file lost is an error."""
+"""Mapped files: no descriptor stays open, and truncation raises an error."""
 
 import gc
 import os
@@ -30,7 +30,7 @@ def test_bytes_stay_readable_without_a_descriptor_and_without_the_file(path):
     assert buffer.slice(10, 300).to_pybytes() == DATA[10:310]
 
 
-def test_map_ends_with_its_last_buffer(path):
+def test_file_is_unmapped_when_its_last_buffer_is_released(path):
     mapped = MappedFile(path)
     part = mapped.buffer().slice(5)
     del mapped
@@ -41,8 +41,8 @@ def test_map_ends_with_its_last_buffer(path):
     assert str(path) not in Path("/proc/self/maps").read_text()
 
 
-def test_touching_what_a_file_lost_is_an_error_that_names_it(path):
-    """Without the check the process dies, as the system has it."""
+def test_check_of_a_truncated_range_raises_and_names_the_file(path):
+    """Without the check, the operating system would kill the process."""
     mapped = MappedFile(path)
     os.truncate(path, PAGE + 1)
 
@@ -51,8 +51,8 @@ def test_touching_what_a_file_lost_is_an_error_that_names_it(path):
         mapped.check(3 * PAGE - 1, 2)
 
 
-def test_a_cut_is_found_behind_many_pages_that_are_left(path):
-    """Of a long range whose pages are in memory, only the end is visited."""
+def test_truncation_is_detected_at_the_end_of_a_long_range(path):
+    """If a long range's pages are in memory, only its end is touched."""
     path.write_bytes(DATA * 64)
     mapped = MappedFile(path)
     mapped.check(0, mapped.size_bytes)
@@ -70,7 +70,7 @@ def test_empty_file_is_refused(path):
         MappedFile(path)
 
 
-def test_what_is_written_to_is_to_be_compared_anew(path):
+def test_state_changes_when_the_file_is_modified(path):
     mapped = MappedFile(path)
     before = mapped.state()
 

@@ -1,4 +1,4 @@
-"""`loki-py delete` asks what logcli asks."""
+"""`loki-py delete` sends the same requests as logcli."""
 
 import pytest
 
@@ -12,37 +12,37 @@ LISTED = (
 
 
 @pytest.fixture
-def asked(monkeypatch):
-    asked = []
+def requests(monkeypatch):
+    requests = []
 
-    def answer(_, method, path, **__):
-        asked.append((method, path))
+    def respond(_, method, path, **__):
+        requests.append((method, path))
         return LISTED
 
-    monkeypatch.setattr(Connections, "request", answer)
-    return asked
+    monkeypatch.setattr(Connections, "request", respond)
+    return requests
 
 
-def test_requests_are_made_listed_and_cancelled(run, asked):
-    """Options of the connection may stand in front, as with logcli."""
-    made = run("delete", "create", "{}", "--from=1700000000", "--to=1700000060")
-    shown = run("--org-id=t", "delete", "list")
-    ended = run("delete", "cancel", "7b6d01aa", "--force")
+def test_requests_are_made_listed_and_cancelled(run, requests):
+    """Connection options may precede the command, as with logcli."""
+    created = run("delete", "create", "{}", "--from=1700000000", "--to=1700000060")
+    listed = run("--org-id=t", "delete", "list")
+    cancelled = run("delete", "cancel", "7b6d01aa", "--force")
 
-    assert [each[0] for each in (made, shown, ended)] == [0, 0, 0]
-    assert asked == [
+    assert [each[0] for each in (created, listed, cancelled)] == [0, 0, 0]
+    assert requests == [
         ("POST", f"{PATH}?query=%7B%7D&start=1700000000&end=1700000060"),
         ("GET", PATH),
         ("DELETE", f"{PATH}?request_id=7b6d01aa&force=true"),
     ]
-    assert "7b6d01aa" in shown[1]
-    assert '{app="a"}' in shown[1]
+    assert "7b6d01aa" in listed[1]
+    assert '{app="a"}' in listed[1]
 
 
-def test_how_far_back_is_never_guessed(run, asked):
-    """What is deleted may not come back."""
+def test_create_requires_a_start_time(run, requests):
+    """There is no default, because deletion may be irreversible."""
     status, _, err = run("delete", "create", "{}")
 
     assert status == 2
     assert "--from or --since" in err
-    assert asked == []
+    assert requests == []

@@ -1,4 +1,4 @@
-"""Inspecting a WAL segment: records, torn tails, damage, what is no segment."""
+"""Inspecting a WAL segment: records, torn tails, damage and non-segment files."""
 
 import numpy as np
 import pyarrow as pa
@@ -27,33 +27,33 @@ def segment():
         encode_series("t1", np.array([3], np.uint32), [STREAM.text]),
         encode_entries("t1", np.array([3, 3], np.uint32), batch),
     ]
-    pieces = [piece for record in records for piece in encode_record(record, HEADER)]
-    return encode_header(HEADER) + b"".join(bytes(piece) for piece in pieces)
+    buffers = [buffer for record in records for buffer in encode_record(record, HEADER)]
+    return encode_header(HEADER) + b"".join(bytes(buffer) for buffer in buffers)
 
 
 def rows(data):
     return list(wal_rows(pa.py_buffer(data)))
 
 
-def test_header_and_records_are_told():
-    told = [(row["kind"], row["detail"]) for row in rows(segment())]
+def test_header_and_records_are_listed():
+    listed = [(row["kind"], row["detail"]) for row in rows(segment())]
 
-    assert told[0] == ("header", "segment 7 of i-1")
-    assert ("series", 't1 3={app="a"}') in told
-    assert told[-1] == (
+    assert listed[0] == ("header", "segment 7 of i-1")
+    assert ("series", 't1 3={app="a"}') in listed
+    assert listed[-1] == (
         "entries",
         "t1 2 entries 2026-01-01T00:00:00Z to 2026-01-01T00:00:00.000000001Z",
     )
 
 
-def test_torn_tail_is_told_after_the_good_records():
-    told = [row["kind"] for row in rows(segment()[:-1])]
+def test_torn_tail_is_listed_after_the_valid_records():
+    listed = [row["kind"] for row in rows(segment()[:-1])]
 
-    assert told[-1] == "torn"
-    assert "series" in told
+    assert listed[-1] == "torn"
+    assert "series" in listed
 
 
-def test_changed_byte_is_told_with_its_place():
+def test_changed_byte_is_listed_as_a_damaged_range():
     data = bytearray(segment())
     data[-5] ^= 1
 
@@ -63,6 +63,6 @@ def test_changed_byte_is_told_with_its_place():
     assert last["bytes"] > 0
 
 
-def test_what_is_no_segment_is_refused():
+def test_file_that_is_not_a_segment_is_refused():
     with pytest.raises(CorruptData):
         rows(b"no segment" * 100)

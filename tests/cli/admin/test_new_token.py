@@ -1,4 +1,4 @@
-"""`loki-py token`: what it prints lets the secret in, once a server has it."""
+"""`loki-py token` prints a secret and the config entry that accepts it."""
 
 from hashlib import sha256
 
@@ -27,8 +27,8 @@ def test_server_reads_the_line_that_is_printed(run, name, arguments, tenants, sc
     assert (token.name, token.tenants, token.scopes) == (name, tenants, scopes)
 
 
-def test_a_scope_that_there_is_not_is_refused(run):
-    status, out, told = run("token", "grafana", "--scope=metric")
+def test_unknown_scope_is_refused(run):
+    status, out, err = run("token", "grafana", "--scope=metric")
 
     assert (status, out) == (2, "")
-    assert "'metric' is not a scope; use read, write, metrics, admin" in told
+    assert "'metric' is not a scope; use read, write, metrics, admin" in err

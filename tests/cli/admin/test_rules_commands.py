@@ -1,4 +1,4 @@
-"""`loki-py rules`: what is asked of a server, and what is changed there."""
+"""`loki-py rules`: the requests that it sends and the changes that they make."""
 
 import pytest
 from fakes.memory_store import MemoryStore
@@ -29,10 +29,10 @@ def file(tmp_path):
 
 @pytest.fixture
 def changes(monkeypatch):
-    """Answer as a server; return what changed there."""
+    """Fake the server; yield the list of requests that changed rules."""
     rules, changes = RuleStore(MemoryStore()), []
 
-    def answer(_, method, path, body=b"", **__):
+    def respond(_, method, path, body=b"", **__):
         names = path.removeprefix(PATH).strip("/").split("/")
         if method == "GET":
             groups = rules.groups("t")
@@ -46,13 +46,13 @@ def changes(monkeypatch):
             rules.delete("t", names[0], names[1].replace("%252F", "/"))
         return b""
 
-    monkeypatch.setattr(Connections, "request", answer)
-    with capture_logs():  # those of the store are not the command's output
+    monkeypatch.setattr(Connections, "request", respond)
+    with capture_logs():  # keep the store's logs out of the command's output
         yield changes
 
 
 def test_groups_are_loaded_once(run, file, changes):
-    """The name of a file is that of its namespace."""
+    """The namespace is named after the file."""
     first = run("rules", "load", str(file))
     second = run("rules", "load", str(file))
     listed = run("rules", "list")
@@ -63,15 +63,15 @@ def test_groups_are_loaded_once(run, file, changes):
     assert "web        errors      1" in listed[1]
 
 
-def test_sync_makes_the_rules_those_of_the_files(run, file, changes):
-    """Diff shows it before, and namespaces that are not named stay."""
+def test_sync_makes_the_server_match_the_files(run, file, changes):
+    """`diff` previews the changes; namespaces that are not selected are unchanged."""
     run("rules", "load", str(file))
     changes.clear()
     file.write_text(FILE.partition("  - name: a/b")[0].replace("(1)", "(2)"))
 
-    shown = run("rules", "diff", str(file))[1]
-    assert "-    - record: a\n-      expr: vector(1)" not in shown
-    assert "-      expr: vector(1)\n+      expr: vector(2)" in shown
+    diff = run("rules", "diff", str(file))[1]
+    assert "-    - record: a\n-      expr: vector(1)" not in diff
+    assert "-      expr: vector(1)\n+      expr: vector(2)" in diff
     assert run("rules", "sync", "--namespaces=other", str(file))[0] == 0
     assert changes == []
     assert run("rules", "sync", str(file))[1] == (
@@ -81,8 +81,8 @@ def test_sync_makes_the_rules_those_of_the_files(run, file, changes):
 
 
 @pytest.mark.usefixtures("changes")
-def test_what_is_printed_can_be_loaded(run, tmp_path, file):
-    """So rules move from one server to another, of Loki too."""
+def test_output_of_get_can_be_loaded(run, tmp_path, file):
+    """This is how rules are moved between servers, including Loki."""
     run("rules", "load", str(file))
     listed = tmp_path / "all.yaml"
     listed.write_text(run("rules", "get")[1])
@@ -91,7 +91,7 @@ def test_what_is_printed_can_be_loaded(run, tmp_path, file):
     assert run("rules", "load", str(listed))[:2] == (0, "created web/errors\n")
 
 
-def test_lint_says_what_is_wrong_in_which_file(run, tmp_path, file):
+def test_lint_reports_the_error_and_the_file(run, tmp_path, file):
     """It needs no server."""
     bad = tmp_path / "bad.yaml"
     bad.write_text(FILE.replace("vector(1)", "vector("))

@@ -1,11 +1,11 @@
-"""Rows as text: alignment, tables that change, JSON lines."""
+"""Printing rows: alignment, changing columns and JSON lines."""
 
 import json
 
 from loki_py.cli.admin.inspect_commands import ROWS_MEASURED, aligned_lines, json_lines
 
 
-def test_numbers_stand_to_the_right_and_texts_to_the_left():
+def test_numbers_are_right_aligned_and_strings_left_aligned():
     rows = [{"name": "a", "count": 1_234}, {"name": "long", "count": None}]
 
     assert list(aligned_lines(rows)) == [

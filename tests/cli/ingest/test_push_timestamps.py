@@ -1,4 +1,4 @@
-"""Stamps: each line its own time; cuts: each push within its bounds."""
+"""`loki-py push`: a distinct timestamp for each line, and batch size limits."""
 
 import re
 
@@ -27,7 +27,7 @@ def test_time_is_the_first_group_of_the_pattern():
     assert stamps == [NOW_NS]
 
 
-def test_lines_of_one_time_are_told_apart_in_order():
+def test_lines_with_equal_times_get_distinct_increasing_timestamps():
     clock = LineClock(re.compile(r"^\S+"))
     lines = ["1767225600 a", "1767225601 b", "1767225600 c", "1767225600 a"]
 
@@ -44,7 +44,7 @@ def test_line_without_a_time_follows_the_line_before():
     assert stamps == [NOW_NS, NOW_NS + 1, NOW_NS + 2]
 
 
-def test_first_line_without_a_time_is_of_now():
+def test_first_line_without_a_time_gets_the_current_time():
     assert LineClock(re.compile("x")).stamp(["y"], now_ns=NOW_NS) == [NOW_NS]
 
 
@@ -70,7 +70,7 @@ def test_unreadable_time_is_named():
         (BatchSize(100, 100), [[b"aa", b"bb", b"cc"]]),
     ],
 )
-def test_pushes_keep_their_bounds(size, expected):
+def test_batches_stay_within_their_size_limits(size, expected):
     assert list(cut([b"aa", b"bb", b"cc"], size)) == expected
 
 

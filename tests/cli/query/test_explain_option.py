@@ -27,7 +27,7 @@ def test_the_plan_is_printed(server, run):
     ]
 
 
-def test_a_server_without_plans_is_named(server, run):
+def test_server_that_returns_no_plan_is_reported(server, run):
     server.answers[QUERY_RANGE] = response_with({})
 
     status, _, error = run("query", '{a="b"}', "--explain", "-q")
@@ -37,6 +37,6 @@ def test_a_server_without_plans_is_named(server, run):
 
 
 @pytest.mark.parametrize("option", ["--tail", "--stdin"])
-def test_what_has_no_plan_is_refused(server, run, option):
+def test_explain_is_refused_with_tail_or_stdin(server, run, option):
     assert run("query", '{a="b"}', "--explain", option)[0] == 2
     assert server.asked == []

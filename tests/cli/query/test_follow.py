@@ -1,6 +1,6 @@
-"""Following from the command line: what is shown, and how it ends.
+"""Tailing from the command line: the output, and how it ends.
 
-Going on after an interruption is the client's: tests/client/test_tail.py.
+Reconnecting is the client's job; see tests/client/test_tail.py.
 """
 
 import json
@@ -28,10 +28,10 @@ def stream(*values, labels=A):
 
 
 def frame(*streams, dropped=()):
-    told = {"streams": streams}
+    message = {"streams": streams}
     if dropped:
-        told["dropped_entries"] = dropped
-    return json.dumps(told)
+        message["dropped_entries"] = dropped
+    return json.dumps(message)
 
 
 def closed(reason):
@@ -43,8 +43,8 @@ def refused(status, text):
 
 
 class FakeConnection:
-    def __init__(self, told):
-        self._told = iter(told)
+    def __init__(self, script):
+        self._script = iter(script)
 
     async def __aenter__(self):
         return self
@@ -56,31 +56,31 @@ class FakeConnection:
         return self
 
     async def __anext__(self):
-        told = next(self._told, KeyboardInterrupt())
-        if isinstance(told, BaseException):
-            raise told
-        return told
+        step = next(self._script, KeyboardInterrupt())
+        if isinstance(step, BaseException):
+            raise step
+        return step
 
     async def close(self):
         pass
 
 
 class FakeServer:
-    """One script a connection: frames and how it ends, or why it is refused."""
+    """Plays one script per connection: frames and a final error, or a refusal."""
 
     def __init__(self):
         self.connections = []
-        self.asked = []
+        self.urls = []
         self.headers = None
         self.stored = []
 
     async def connect(self, url, *, additional_headers, **_):
-        self.asked.append(urlsplit(url))
+        self.urls.append(urlsplit(url))
         self.headers = additional_headers
-        told = self.connections.pop(0)
-        if isinstance(told, BaseException):
-            raise told
-        return FakeConnection(told)
+        script = self.connections.pop(0)
+        if isinstance(script, BaseException):
+            raise script
+        return FakeConnection(script)
 
     def call(self, _method, path, *_):
         start_ns = int(dict(parse_qsl(urlsplit(path).query))["start"])
@@ -89,7 +89,7 @@ class FakeServer:
         return json.dumps({"data": {"resultType": "streams", "result": found}}).encode()
 
     def params(self, connection):
-        return dict(parse_qsl(self.asked[connection].query))
+        return dict(parse_qsl(self.urls[connection].query))
 
 
 @pytest.fixture
@@ -110,7 +110,7 @@ def server(monkeypatch):
         ("query", "-t", "x"),
     ],
 )
-def test_entries_are_shown_as_they_come(server, run, command):
+def test_entries_are_printed_as_they_arrive(server, run, command):
     """In the server's order, with all their labels."""
     other = stream((1, "two"), labels={"app": "b"})
     server.connections = [[frame(stream((2, "one"))), frame(other)]]
@@ -131,7 +131,7 @@ def test_options_become_parameters(server, run):
         *("--delay-for", 3, "--org-id", "t", "--addr", "http://host:1/below/"),
     )
 
-    assert server.asked[0].geturl().startswith("ws://host:1/below/loki/api/v1/tail?")
+    assert server.urls[0].geturl().startswith("ws://host:1/below/loki/api/v1/tail?")
     assert server.params(0) == {
         "query": "x",
         "start": str(T),
@@ -151,14 +151,14 @@ def test_options_become_parameters(server, run):
         ),
     ],
 )
-def test_output_is_that_of_queries(server, run, output, line):
+def test_output_modes_are_the_same_as_for_queries(server, run, output, line):
     server.connections = [[frame(stream((0, "one")))]]
 
     assert run("tail", "x", "-o", output, "-z", "UTC")[1] == line
 
 
-def test_broken_connection_is_taken_up_without_gap_or_repetition(server, run):
-    """What came in between is asked for, however much it is."""
+def test_broken_connection_resumes_without_gaps_or_duplicates(server, run):
+    """Entries missed while disconnected are queried, however many there are."""
     between = [[str(T + at), f"line {at}"] for at in range(2, 900)]
     server.stored = [[str(T + 1), "one"], *between]
     again = stream((1, "one"), (899, "line 899"))
@@ -174,7 +174,7 @@ def test_broken_connection_is_taken_up_without_gap_or_repetition(server, run):
     assert server.params(1)["start"] == str(T + 1)
 
 
-def test_end_of_the_longest_time_is_no_interruption(server, run):
+def test_reconnect_at_the_max_duration_is_silent(server, run):
     server.connections = [
         [frame(stream((1, "one"))), closed("reached tail max duration limit")],
         [frame(stream((1, "one"), (1, "one")))],
@@ -196,7 +196,7 @@ def test_end_of_the_longest_time_is_no_interruption(server, run):
         ),
     ],
 )
-def test_refused_query_is_told_and_not_repeated(server, run, refusal, told):
+def test_refused_query_is_reported_and_not_retried(server, run, refusal, told):
     server.connections = [refusal]
 
     status, _, err = run("tail", "x", "-q")
@@ -205,17 +205,17 @@ def test_refused_query_is_told_and_not_repeated(server, run, refusal, told):
     assert err.endswith(told)
 
 
-def test_server_that_stays_away_is_given_up(server, run):
+def test_tail_gives_up_if_the_server_stays_unreachable(server, run):
     server.connections = [OSError("refused")] * 100
 
     status, _, err = run("tail", "x", "-q")
 
     assert status == 1
     assert "no response from http://localhost:3100: refused" in err
-    assert len(server.asked) == 9
+    assert len(server.urls) == 9
 
 
-def test_dropped_entries_are_told(server, run):
+def test_dropped_entries_are_reported(server, run):
     dropped = [{"timestamp": str(T), "labels": A}]
     server.connections = [[frame(dropped=dropped)]]
 
@@ -230,4 +230,4 @@ def test_dropped_entries_are_told(server, run):
 )
 def test_wrong_option_is_status_2(server, run, arguments):
     assert run("tail", "x", *arguments)[0] == 2
-    assert server.asked == []
+    assert server.urls == []

@@ -1,4 +1,4 @@
-"""The live view: what fits, in which colours, and that lines stay inert."""
+"""The live view: layout, colours, and escaping of log lines."""
 
 import io
 
@@ -12,7 +12,7 @@ from loki_py.cli.times import UTC
 from loki_py.client.answers import DroppedEntry
 
 T = 1_767_225_600_123_000_000
-LOOK = EntryStyle(zone=UTC)
+STYLE = EntryStyle(zone=UTC)
 DROPPED = DroppedEntry(str(T), {"app": "a"})
 
 
@@ -28,21 +28,21 @@ def screen_of(width, height, *, color_system=None):
         force_terminal=True,
         color_system=color_system,
     )
-    return LiveScreen('{app="web"}', LOOK, console), console
+    return LiveScreen('{app="web"}', STYLE, console), console
 
 
-def shown(screen, console):
+def rendered(screen, console):
     console.file.truncate(0)
     console.file.seek(0)
     console.print(screen.view())
     return console.file.getvalue().splitlines()
 
 
-def test_newest_entries_stand_between_counts_and_help():
+def test_newest_entries_appear_between_the_counts_and_the_help_line():
     screen, console = screen_of(120, 4)
     screen.show([row(f"line {i}") for i in range(9)] + [row("bad", level="error")])
 
-    assert shown(screen, console) == [
+    assert rendered(screen, console) == [
         '10 entries  error 1  info 9  {app="web"}',
         '00:00:00.123 info     {app="web"} line 8',
         '00:00:00.123 error    {app="web"} bad',
@@ -56,44 +56,44 @@ def test_every_size_is_filled_and_never_exceeded(width, height):
     screen, console = screen_of(width, height)
     screen.show([row("日本語 wide 漢字 " * 30, level="warn")] * 20)
 
-    lines = shown(screen, console)
+    lines = rendered(screen, console)
 
     assert len(lines) == height
     assert all(cell_len(line) <= width for line in lines)
 
 
-def test_control_characters_are_pictures():
+def test_control_characters_are_shown_as_symbols():
     screen, console = screen_of(120, 3)
     screen.show([row("\x1b[2J\x1b]0;title\x07 a\r\nb\tc\x9b31m \u202e")])
 
-    line = shown(screen, console)[1]
+    line = rendered(screen, console)[1]
 
     assert line.endswith("␛[2J␛]0;title␇ a␍␊b    c\\x9b31m \\u202e")
 
 
-def test_rich_markup_in_lines_is_text():
+def test_rich_markup_in_lines_is_not_interpreted():
     screen, console = screen_of(120, 3)
     screen.show([row("[red]x[/red] :smile:")])
 
-    assert shown(screen, console)[1].endswith("[red]x[/red] :smile:")
+    assert rendered(screen, console)[1].endswith("[red]x[/red] :smile:")
 
 
 def test_levels_have_colours():
     screen, console = screen_of(120, 3, color_system="standard")
     screen.show([row("x", level="warn")])
 
-    assert "\x1b[33mx" in shown(screen, console)[1]
+    assert "\x1b[33mx" in rendered(screen, console)[1]
 
 
-def test_what_happens_to_the_tail_is_told_until_entries_come():
+def test_status_message_is_shown_until_new_entries_arrive():
     screen, console = screen_of(120, 3)
     screen.note("lost; connecting again")
     screen.drop([DROPPED, DROPPED])
-    assert shown(screen, console)[-1] == "lost; connecting again"
-    assert "2 dropped" in shown(screen, console)[0]
+    assert rendered(screen, console)[-1] == "lost; connecting again"
+    assert "2 dropped" in rendered(screen, console)[0]
 
     screen.show([row("x")])
-    assert shown(screen, console)[-1] == "Ctrl-C ends it"
+    assert rendered(screen, console)[-1] == "Ctrl-C ends it"
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_what_happens_to_the_tail_is_told_until_entries_come():
         ((), "unknown"),
     ],
 )
-def test_level_is_the_detected_one(labels, level):
+def test_level_prefers_the_detected_level_label(labels, level):
     assert level_of(labels) == level
 
 

@@ -21,13 +21,13 @@ ROWS = [
 ]
 
 
-def lines(**look):
-    wanted = EntryStyle(zone=UTC, **look)
+def lines(**options):
+    style = EntryStyle(zone=UTC, **options)
     common = common_labels(ROWS)
-    return list(lines_of(ROWS, wanted, common)), list(notes_of(wanted, common))
+    return list(lines_of(ROWS, style, common)), list(notes_of(style, common))
 
 
-def test_default_shows_time_labels_that_differ_and_line():
+def test_default_output_has_time_differing_labels_and_line():
     shown, notes = lines()
 
     assert shown == [
@@ -79,13 +79,13 @@ def test_labels_are_padded_to_a_wanted_width():
     assert len(shown[0]) == len("2026-01-01T00:00:00Z ") + 30 + len(" first")
 
 
-def test_colours_stand_around_time_and_labels():
+def test_time_and_labels_are_coloured():
     shown, _ = lines(has_colours=True)
 
     assert shown[0].startswith("\x1b[34m2026-01-01T00:00:00Z\x1b[0m \x1b[31m{env=")
 
 
-def test_nothing_is_common_to_no_rows():
+def test_empty_result_has_no_common_labels_and_no_lines():
     assert common_labels([]) == ()
     assert list(lines_of([], EntryStyle(), ())) == []
 
@@ -103,7 +103,7 @@ def test_stats_are_named_by_their_path():
 
 
 @pytest.mark.parametrize("mode", ["default", "jsonl", "raw"])
-def test_every_row_is_one_text(mode):
+def test_each_row_gives_one_string(mode):
     shown, _ = lines(mode=mode)
 
     assert len(shown) == len(ROWS)

@@ -1,4 +1,4 @@
-"""Queries over standard input: no server is asked, the language is the same."""
+"""Queries over standard input: the same LogQL, without a server."""
 
 import contextlib
 import io
@@ -38,7 +38,7 @@ def test_lines_are_filtered_with_and_without_a_selector(run, stdin, query):
     assert "http" not in err
 
 
-def test_lines_come_in_their_order_if_asked(run, stdin):
+def test_forward_keeps_the_input_order(run, stdin):
     stdin(b"".join(b"%d\n" % number for number in range(5_000)))
 
     _, out, _ = run("query", "--stdin", "--forward", "-o", "raw", '|~ "."', "-q")
@@ -46,7 +46,7 @@ def test_lines_come_in_their_order_if_asked(run, stdin):
     assert out.split() == [str(number) for number in range(5_000)]
 
 
-def test_labels_are_those_of_the_pipeline(run, stdin):
+def test_labels_come_from_the_pipeline(run, stdin):
     stdin(LINES)
 
     _, out, _ = run(
@@ -57,7 +57,7 @@ def test_labels_are_those_of_the_pipeline(run, stdin):
 
 
 @pytest.mark.parametrize("command", ["query", "instant-query"])
-def test_lines_are_counted_at_one_moment(run, stdin, command):
+def test_metric_query_counts_all_lines_at_one_timestamp(run, stdin, command):
     stdin(LINES)
 
     query = 'sum by (level) (count_over_time({a="b"} | logfmt [1m]))'
@@ -68,7 +68,7 @@ def test_lines_are_counted_at_one_moment(run, stdin, command):
     assert counts == {"info": "1", "error": "2"}
 
 
-def test_nothing_is_an_answer(run, stdin):
+def test_empty_input_succeeds_with_no_output(run, stdin):
     stdin(b"")
 
     assert run("query", "--stdin", '|= "x"', "-q")[:2] == (0, "")
@@ -84,10 +84,10 @@ def test_nothing_is_an_answer(run, stdin):
         (("labels",), 2),
     ],
 )
-def test_what_can_not_be_asked_is_refused(run, stdin, arguments, status):
+def test_invalid_or_unsupported_commands_are_refused(run, stdin, arguments, status):
     stdin(LINES)
 
-    ended, out, err = run(*arguments, "--stdin")
+    actual_status, out, err = run(*arguments, "--stdin")
 
-    assert (ended, out) == (status, "")
+    assert (actual_status, out) == (status, "")
     assert err
