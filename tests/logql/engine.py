@@ -46,10 +46,10 @@ def points(matrix):
     return {
         labels: {
             int(when) // SECOND_NS: float(value)
-            for when, value, there in zip(
+            for when, value, is_present in zip(
                 matrix.timestamp_ns, matrix.values[i], matrix.present[i], strict=True
             )
-            if there
+            if is_present
         }
         for i, labels in enumerate(matrix.labels)
     }

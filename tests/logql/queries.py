@@ -10,7 +10,7 @@ from loki_py.logql.literals import TextInvalid
 from loki_py.model.matchers import Matcher, MatchType
 
 NAMES = st.sampled_from(["app", "env", "sum", "rate_", "x9", "_y", "duration"])
-TEXTS = st.text(alphabet='ab"\\\n\t`{}é日', max_size=6)
+STRINGS = st.text(alphabet='ab"\\\n\t`{}é日', max_size=6)
 NUMBERS = st.one_of(
     st.integers(0, 10**9).map(float),
     st.floats(0, 1e9, allow_nan=False).map(abs),
@@ -21,11 +21,11 @@ PATTERNS = st.sampled_from(["<_>", "a<_>b", "<_> x", "plain", ""])
 
 
 def matchers_of(name):
-    texts = st.builds(
+    strings = st.builds(
         Matcher,
         st.just(name),
         st.sampled_from([MatchType.EQUAL, MatchType.NOT_EQUAL]),
-        TEXTS,
+        STRINGS,
     )
     regexps = st.builds(
         Matcher,
@@ -33,7 +33,7 @@ def matchers_of(name):
         st.sampled_from([MatchType.REGEXP, MatchType.NOT_REGEXP]),
         REGEXPS,
     )
-    return texts | regexps
+    return strings | regexps
 
 
 MATCHERS = NAMES.flatmap(matchers_of)
@@ -45,10 +45,10 @@ OPS = st.sampled_from([op for op in ast.BinaryOp if op.is_comparison])
 
 def line_filters():
     positive = [ast.LineFilterOp.CONTAINS, ast.LineFilterOp.NOT_CONTAINS]
-    texts = st.builds(ast.LineTerm, TEXTS)
+    strings = st.builds(ast.LineTerm, STRINGS)
     addresses = st.just(ast.LineTerm("10.0.0.0/8", is_ip=True))
     kinds = [
-        (st.sampled_from(positive), texts | addresses),
+        (st.sampled_from(positive), strings | addresses),
         (
             st.sampled_from([ast.LineFilterOp.REGEXP, ast.LineFilterOp.NOT_REGEXP]),
             st.builds(ast.LineTerm, REGEXPS),
@@ -128,7 +128,7 @@ AMBIGUOUS = {ast.LineFilterOp.NOT_CONTAINS, ast.LineFilterOp.NOT_REGEXP}
 def can_be_written(stages):
     """Whether no `!=` or `!~` filter follows a bare name of drop or keep.
 
-    Such a filter reads as the name's condition; no text stands for this tree.
+    Such a filter parses as a condition on the name, so no query yields this tree.
     """
     return not any(
         isinstance(left, ast.Drop | ast.Keep)
@@ -217,7 +217,7 @@ METRIC_QUERIES = st.recursive(
     lambda inner: st.one_of(
         vector_aggregations(inner),
         binary_operations(inner),
-        st.builds(ast.LabelReplace, inner, NAMES, TEXTS, NAMES, st.just("(.*)")),
+        st.builds(ast.LabelReplace, inner, NAMES, STRINGS, NAMES, st.just("(.*)")),
     ),
     max_leaves=4,
 )

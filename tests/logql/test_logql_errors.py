@@ -1,4 +1,4 @@
-"""Query errors: the texts that Loki's clients know, byte for byte."""
+"""Query errors: the messages that Loki's clients expect, byte for byte."""
 
 import json
 from pathlib import Path
@@ -21,7 +21,7 @@ HERE = Path(__file__).parent
 
 
 def recorded():
-    """Yield (query, whether only its form is asked, body) of the corpus."""
+    """Yield (query, whether it is only formatted, status, body) from the corpus."""
     seen = set()
     for path in sorted((HERE.parent / "conformance" / "cases").glob("*.jsonl")):
         for text in path.read_text().splitlines():
@@ -35,8 +35,8 @@ def recorded():
 
 def listed():
     lines = (HERE / "query_errors.txt").read_text().splitlines()
-    told = [line for line in lines if line and not line.startswith("# ")]
-    for query, message in zip(told[::2], told[1::2], strict=True):
+    content = [line for line in lines if line and not line.startswith("# ")]
+    for query, message in zip(content[::2], content[1::2], strict=True):
         yield query.replace("\\n", "\n"), f"parse error {message.strip()}"
 
 
@@ -48,12 +48,12 @@ def error_of(query, parse=parse):
 
 
 @pytest.mark.parametrize(("query", "message"), list(listed()))
-def test_error_is_told_with_its_place(query, message):
+def test_error_has_the_listed_message_and_position(query, message):
     assert error_of(query).rstrip() == message
 
 
-def test_recorded_answers_of_the_parser_are_given():
-    """Every query of the corpus parses, or fails with the recorded text."""
+def test_parser_agrees_with_the_recorded_responses():
+    """Every query of the corpus parses, or fails with the recorded message."""
     differing = []
     for query, is_form, status, body in recorded():
         try:
@@ -65,7 +65,7 @@ def test_recorded_answers_of_the_parser_are_given():
             expected = body["data"] if is_form else None
         else:
             expected = body["error"] if is_form else body
-        # What fails at evaluation, or before the parse, is not told here.
+        # Errors raised during evaluation or before parsing are not checked here.
         is_ours = status == 200 or expected.startswith("parse error")
         if got != (expected if is_ours else None) and query:
             differing.append((query, got, expected))
@@ -82,15 +82,15 @@ def test_recorded_answers_of_the_parser_are_given():
         '{app="web"} | label_format a=b,a=c',
     ],
 )
-def test_form_is_accepted_where_only_a_stage_is_wrong(query):
-    """Formatting a query does not look into its stages; running it does."""
+def test_parse_form_accepts_a_query_with_an_invalid_stage(query):
+    """Formatting a query does not validate its stages; running it does."""
     parse_form(query)
 
     assert error_of(query).startswith("parse error : stage '")
 
 
-def test_outer_fault_hides_inner_ones():
-    """Of two faults of meaning, the outer one is told."""
+def test_outer_error_hides_inner_ones():
+    """Of two nested semantic errors, the outer one is reported."""
     query = 'sum(1, sum_over_time({a="b"}[1m])) + rate({}[1m])'
 
     assert error_of(query) == "parse error : unsupported parameter for operation sum(1,"
@@ -119,7 +119,7 @@ def test_query_of_the_size_limit_is_refused():
     ids=lambda query: query[:20],
 )
 def test_deep_query_is_refused(query):
-    """Nesting is bounded by us, never by the interpreter's stack."""
+    """An explicit limit bounds nesting, so the interpreter's stack never overflows."""
     assert (
         error_of(query) == f"parse error : query nests deeper than {DEPTH_MAX} levels"
     )
@@ -145,17 +145,16 @@ def test_deep_query_is_refused(query):
     ],
     ids=["stages", "names", "template", "pattern", "line pattern"],
 )
-def test_query_that_takes_long_to_read_is_refused(query, error):
-    """A limit of ours: everybody else waits while a query is read."""
+def test_query_that_is_slow_to_parse_is_rejected(query, error):
+    """This limit is ours, not Loki's: parsing a query blocks all other requests."""
     assert error in error_of(query)
 
 
-def test_query_that_is_no_unicode_is_refused():
+def test_query_with_invalid_unicode_is_rejected():
     assert error_of('{a="\ud800"}') == "parse error : invalid UTF-8 encoding"
 
 
-def test_kinds_of_queries_are_told_apart():
-    """Each entry takes only its own kind of query."""
+def test_each_parse_function_accepts_only_its_kind_of_query():
     log, metric = '{a="b"} |= "x"', 'rate({a="b"}[1m])'
 
     assert error_of(metric, parse_log_query) == "only log selector is supported"
@@ -163,12 +162,12 @@ def test_kinds_of_queries_are_told_apart():
     assert parse_log_query(log) == parse(log)
 
 
-def test_selector_may_be_wide_only_where_allowed():
+def test_match_all_selector_is_accepted_only_with_allows_any():
     assert error_of('{a=~".*"}', parse_selector) == f"parse error : {SELECTOR_TOO_WIDE}"
     assert parse_selector("{}", allows_any=True) == ()
 
 
-def test_position_of_thousands_of_digits_is_out_of_range():
+def test_json_index_with_thousands_of_digits_is_out_of_range():
     query = '{a="b"} | json x="y[' + "9" * 5_000 + ']"'
 
     assert error_of(query).endswith("value out of range")

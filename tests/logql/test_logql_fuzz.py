@@ -1,4 +1,4 @@
-"""Damaged queries and templates: each is answered or refused."""
+"""Fuzzing: every mutated query or template is either accepted or cleanly rejected."""
 
 import json
 import random
@@ -21,12 +21,12 @@ ROUNDS_NIGHTLY = 100_000
 QUERIES_NIGHTLY = 1_000_000
 QUERY_NS_MAX = 50_000_000
 QUERIES_BYTES_MAX = 200 * 2**20
-"""How much more memory the process may take after all queries than before."""
+"""How much the peak memory of the process may grow over all queries."""
 INSERTED = "{}()[]|\"`'=~!<>,.+-*/%^#\\ \n\tx5mé\0\ud800"
 LOSSY = ("B", "us", "ns")
 """Units whose values are printed rounded."""
 NO_LITERAL = ("NaN", "Inf")
-"""What constants may be folded to, printed as Loki does, though it cannot be read."""
+"""Results of constant folding that print as in Loki but cannot be parsed back."""
 
 
 def known_queries():
@@ -57,7 +57,7 @@ def damaged(query, donors, rng):
 def parse_damaged(rounds, *, seed):
     """Return how many of the queries parse, and the slowest with its time.
 
-    The time is the thread's own, so that a busy machine makes none slow.
+    The time is the thread's CPU time, so a busy machine does not affect it.
     """
     rng = random.Random(seed)
     donors = known_queries()
@@ -81,7 +81,7 @@ def parse_damaged(rounds, *, seed):
 
 
 def test_damaged_query_is_parsed_or_refused():
-    """No other exception escapes, and what parses prints back to itself."""
+    """No other exception escapes, and a parsed query survives printing."""
     parsed, _ = parse_damaged(ROUNDS, seed=1)
 
     assert parsed
@@ -89,10 +89,10 @@ def test_damaged_query_is_parsed_or_refused():
 
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
-def test_a_million_damaged_queries_are_parsed_or_refused_soon():
-    """None takes 50 ms, and together they leave no memory behind.
+def test_a_million_damaged_queries_are_parsed_or_refused_quickly():
+    """No query takes 50 ms, and memory does not leak.
 
-    All of them took 95 s of one core, and the process 80 MB at most.
+    A measured run took 95 s on one core, and the process used at most 80 MB.
     """
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
@@ -121,7 +121,7 @@ def test_deeply_nested_query_is_parsed_or_refused(opened, times):
 
 
 def test_damaged_template_prints_or_is_refused(nightly):
-    """No other exception escapes a template, whatever was done to it."""
+    """No other exception escapes, however the template was mutated."""
     rng = random.Random(2)
     text = (Path(__file__).parent / "templates.txt").read_text()
     donors = [line for line in text.split("\n") if line and line[0] not in "#=!?"]

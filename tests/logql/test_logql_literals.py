@@ -55,7 +55,7 @@ def fails(kind, function, *args):
         ("-0", 0),
     ],
 )
-def test_duration_is_read_in_both_forms(text, ns):
+def test_duration_is_parsed_in_prometheus_and_go_syntax(text, ns):
     assert parse_duration(text) == ns
 
 
@@ -71,7 +71,7 @@ def test_duration_is_read_in_both_forms(text, ns):
         ("9" * 30 + "s", "duration out of range"),
     ],
 )
-def test_range_text_that_is_no_duration_is_refused(text, message):
+def test_invalid_prometheus_duration_is_rejected(text, message):
     assert fails(TextInvalid, parse_prometheus_duration, text) == message
 
 
@@ -86,7 +86,7 @@ def test_range_text_that_is_no_duration_is_refused(text, message):
         ("+Inf", 'time: invalid duration "+Inf"'),
     ],
 )
-def test_go_text_that_is_no_duration_is_refused(text, message):
+def test_invalid_go_duration_is_rejected(text, message):
     assert fails(TextInvalid, parse_go_duration, text) == message
 
 
@@ -128,7 +128,7 @@ def test_size_literal_is_read(text, size):
 
 
 @pytest.mark.parametrize("text", ["5kib", "5 KB", "5K", "KB", "5EB", "99999999999PB"])
-def test_text_that_is_no_size_literal_is_refused(text):
+def test_invalid_size_literal_is_rejected(text):
     fails(TextInvalid, parse_size_literal, text)
 
 
@@ -140,7 +140,7 @@ def test_size_is_printed_with_one_decimal():
     ]  # fmt: skip
 
 
-def test_size_of_a_value_is_read_leniently():
+def test_size_in_a_label_value_is_parsed_leniently():
     assert parse_size("1,024") == 1024
     assert parse_size("1.5 Kib") == 1536
     assert parse_size("2 mb") == 2_000_000
@@ -185,7 +185,7 @@ def test_go_number_may_be_hexadecimal_or_a_word():
 
 
 @given(st.text(alphabet=st.characters(exclude_categories=["Cs"])))
-def test_quoted_text_is_unquoted_to_itself(text):
+def test_unquote_reverses_quote(text):
     assert unquote(quote(text)) == text
 
 
@@ -195,7 +195,7 @@ def test_escapes_stand_for_bytes_and_characters():
     assert unquote("`a\\n\r`") == "a\\n"
 
 
-def test_path_names_keys_and_positions():
+def test_json_path_is_parsed_into_keys_and_indices():
     assert parse_path("a") == ("a",)
     assert parse_path('a.b["c d"][0]') == ("a", "b", "c d", 0)
     assert parse_path('["user.id"]') == ("user.id",)
@@ -214,7 +214,7 @@ def test_path_names_keys_and_positions():
         ("a-b", "unexpected char -"),
     ],
 )
-def test_text_that_is_no_path_is_refused(text, message):
+def test_invalid_json_path_is_rejected(text, message):
     expected = f"cannot parse expression [{text}]: {message}"
 
     assert fails(TextInvalid, parse_path, text) == expected

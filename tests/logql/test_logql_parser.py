@@ -1,4 +1,4 @@
-"""Parsing: what a query's text means, told by its canonical text or its tree."""
+"""Parsing, checked against the canonical form of a query or its syntax tree."""
 
 import pytest
 
@@ -17,7 +17,7 @@ EQUAL = [
     ('rate({a="b"} | json[1m])', 'rate(({a="b"} | json)[1m])'),
     ('rate({a="b"}[1m] offset 5m)', 'rate((({a="b"}[1m] offset 5m)))'),
     ('sum_over_time({a="b"} | unwrap c[1m])', 'sum_over_time(({a="b"}|unwrap c)[1m])'),
-    # The range may stand before the pipeline.
+    # The range may come before the pipeline.
     ('rate({a="b"} |= "x" | json[1m])', 'rate({a="b"}[1m] |= "x" | json)'),
     (
         'sum_over_time({a="b"} | json | unwrap c[1m] offset 1s)',
@@ -25,7 +25,7 @@ EQUAL = [
     ),
     # Grouping before or after.
     ('topk by (c)(2, rate({a="b"}[1m]))', 'topk(2, rate({a="b"}[1m])) by (c)'),
-    # Function names are names where no arguments follow.
+    # Function names are plain identifiers unless arguments follow.
     ('{sum="x", rate="y"} | count=1', '{sum="x",rate="y"}|count=1'),
     # Numbers, durations and sizes.
     ('{a="b"} | c>90m', '{a="b"} | c > 1.5h'),
@@ -45,7 +45,7 @@ PRECEDENCE = [
     ("x=1 or y=2 or z=3", "( ( x==1 or y==2 ) or z==3 )"),
     ("(x=1 or y=2) and z=3", "( ( x==1 or y==2 ) , z==3 )"),
     ("x=1 or y=2, z=3", "( x==1 or ( y==2 , z==3 ) )"),
-    # A comma, or nothing, takes all that follows.
+    # After a comma or a space, everything that follows is the right operand.
     ("x=1, y=2 or z=3", "( x==1 , ( y==2 or z==3 ) )"),
     ("x=1 y=2 or z=3", "( x==1 , ( y==2 or z==3 ) )"),
     ("x=1 and y=2, z=3 or w=4", "( x==1 , ( y==2 , ( z==3 or w==4 ) ) )"),
@@ -65,7 +65,7 @@ OPERATORS = [
 
 
 @pytest.mark.parametrize(("left", "right"), EQUAL)
-def test_two_spellings_are_one_tree(left, right):
+def test_equivalent_spellings_parse_to_the_same_tree(left, right):
     assert parse(left) == parse(right)
 
 
@@ -146,11 +146,11 @@ def test_negative_operators_are_known():
     assert negative == {"!=", "!~", "!>"}
 
 
-def test_sums_of_numbers_alone_have_no_streams():
-    """Aggregating takes a selector on some side; ordering takes anything."""
+def test_sort_of_a_number_and_sum_of_a_scaled_range_are_accepted():
+    """An aggregation needs a selector in some operand; `sort` accepts anything."""
     assert print_expr(parse("sort(1)")) == "sort(1)"
     assert parse('sum(2 * rate({a="b"}[1m]))')
 
 
-def test_selector_is_read_alone():
+def test_parse_selector_returns_the_matchers():
     assert parse_selector('{a="b"}') == (Matcher("a", MatchType.EQUAL, "b"),)

@@ -1,4 +1,4 @@
-"""Printing: what is printed parses to the same tree, and looks as Loki's does."""
+"""Printed queries parse to the same tree and are formatted as in Loki."""
 
 import pytest
 import queries
@@ -79,7 +79,7 @@ def test_short_query_stays_on_one_line():
     assert pretty(parse(query)) == query
 
 
-def test_long_pipeline_has_a_line_a_stage():
+def test_long_pipeline_has_one_line_per_stage():
     """Neighbouring line filters share a line."""
     query = (
         '{app="web"} |= "error" != "timeout" | logfmt | level="error" '
@@ -132,7 +132,7 @@ def test_long_operands_are_indented_around_their_operator():
     ]
 
 
-def test_long_label_replace_has_a_line_an_argument():
+def test_long_label_replace_has_one_line_per_argument():
     query = (
         'label_replace(sum by (level)(rate({app="web", env="production"} |= "x"[5m])), '
         '"target", "$1", "source", "(.*)")'
@@ -168,7 +168,7 @@ def test_constant_expression_is_folded(query, value):
 
 
 @pytest.mark.parametrize("query", ["0 / 0", "1 % 0", "(0 - 8) ^ 0.5"])
-def test_constant_without_value_is_not_a_number(query):
+def test_undefined_constant_is_folded_to_nan(query):
     expr = parse(query)
 
     assert isinstance(expr, Literal)
@@ -177,7 +177,7 @@ def test_constant_without_value_is_not_a_number(query):
 
 
 def test_deep_parentheses_are_printed_once_each():
-    """Printing each side twice took twice as long with every level."""
+    """Printing each operand twice would double the time with every level."""
     expr = parse("vector(1) - (" * 40 + "vector(2)" + ")" * 40)
 
     assert parse(pretty(expr)) == expr

@@ -1,4 +1,4 @@
-"""The weight of regular expressions: what is dear is known before it is compiled."""
+"""The weight of a regular expression identifies expensive ones before compiling."""
 
 import pytest
 
@@ -14,7 +14,7 @@ USUAL = {
     "anything": ".*error.{0,200}timeout.*",
     "letters": r"^\p{Lu}\p{Ll}+\s+(\pL+)\s\p{^Greek}$",
 }
-DEAR = {
+EXPENSIVE = {
     "letters": r"\pL" * 150,
     "many letters": r"\pL{100}" * 2,
     "up to many letters": r"\p{L}{1,200}",
@@ -31,8 +31,8 @@ def test_usual_patterns_are_far_below_the_bound(pattern):
     assert weight_of(pattern) < WEIGHT_MAX / 10
 
 
-@pytest.mark.parametrize("pattern", DEAR.values(), ids=DEAR)
-def test_dear_patterns_are_above_it(pattern):
+@pytest.mark.parametrize("pattern", EXPENSIVE.values(), ids=EXPENSIVE)
+def test_expensive_patterns_are_above_the_bound(pattern):
     assert weight_of(pattern) > WEIGHT_MAX
 
 
@@ -49,13 +49,13 @@ def test_dear_patterns_are_above_it(pattern):
         'label_replace(rate({a="b"}[1m]), "c", "$1", "d", `%s`)',
     ],
 )
-def test_a_dear_pattern_is_refused_wherever_it_stands(query):
+def test_an_expensive_pattern_is_rejected_anywhere_in_a_query(query):
     with pytest.raises(QueryInvalid, match="expression too large"):
-        parse(query % DEAR["letters"])
+        parse(query % EXPENSIVE["letters"])
 
 
-def test_patterns_of_a_query_weigh_together():
-    """Many patterns, each of which would do, are refused."""
+def test_weights_of_all_patterns_in_a_query_are_summed():
+    """Many patterns are rejected together although each one is below the bound."""
     one = "|~ `x{3}%s\\pL{9}`"
 
     parse('{a="b"}' + one % 0)
@@ -63,7 +63,7 @@ def test_patterns_of_a_query_weigh_together():
         parse('{a="b"}' + "".join(one % number for number in range(20)))
 
 
-def test_a_text_that_is_no_pattern_weighs_nothing():
-    query = parse('{a="b"} |= `' + DEAR["letters"] + "`")
+def test_a_literal_line_filter_has_no_weight():
+    query = parse('{a="b"} |= `' + EXPENSIVE["letters"] + "`")
 
-    assert query.stages[0].terms[0].value == DEAR["letters"]
+    assert query.stages[0].terms[0].value == EXPENSIVE["letters"]

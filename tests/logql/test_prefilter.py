@@ -1,4 +1,4 @@
-"""Prefilter: texts that lines must have, taken from filters without a doubt."""
+"""Prefilter: the strings that a line must contain to pass the filters of a query."""
 
 import random
 from itertools import product
@@ -30,7 +30,7 @@ from loki_py.logql.required_strings import regexp_clauses
         ('| unpack |= "abc"', ()),
     ],
 )
-def test_needles_of_filters(filters, expected):
+def test_required_strings_of_line_filters(filters, expected):
     needles = prefilter_of(parse(f'{{a="b"}} {filters}').stages)
 
     assert tuple(each.strings for each in needles.lines) == expected
@@ -52,28 +52,28 @@ def test_needles_of_filters(filters, expected):
         ("| unpack | a=`b`", []),
     ],
 )
-def test_needles_of_label_filters(stages, expected):
+def test_required_values_of_label_filters(stages, expected):
     needles = prefilter_of(parse(f'{{a="b"}} {stages}').stages)
 
     assert list(map(list, needles.labels)) == expected
 
 
-PIECES = r"a bc (b) (?:a|bc) [ab] . \w \. ^ $ | (|a) (?i:K) (?i) a? b* c+ c{0,2} a{2} é"
-PIECES = [*PIECES.split(), "(ab)?", "(ab)+"]
-TEXTS = ["".join(t) for n in range(4) for t in product("abc.", repeat=n)]
-TEXTS += ["\u212a", "kabc", "É", "éa", "bcK"]
+TOKENS = r"a bc (b) (?:a|bc) [ab] . \w \. ^ $ | (|a) (?i:K) (?i) a? b* c+ c{0,2} a{2} é"
+TOKENS = [*TOKENS.split(), "(ab)?", "(ab)+"]
+STRINGS = ["".join(t) for n in range(4) for t in product("abc.", repeat=n)]
+STRINGS += ["\u212a", "kabc", "É", "éa", "bcK"]
 
 
-def test_every_match_has_the_texts():
-    """Patterns of some pieces, against all short texts."""
-    source = random.Random(3)
+def test_every_regexp_match_contains_the_required_strings():
+    """Random patterns of a few tokens, checked against all short strings."""
+    rng = random.Random(3)
     for _ in range(1000):
-        pattern = "".join(source.choices(PIECES, k=source.randrange(1, 6)))
+        pattern = "".join(rng.choices(TOKENS, k=rng.randrange(1, 6)))
         clauses = regexp_clauses(pattern)
         if not clauses:
             continue
         lacking = [
-            text for text in TEXTS
+            text for text in STRINGS
             if not all(any(n.lower() in text.lower() for n in c) for c in clauses)
         ]  # fmt: skip
         try:
@@ -83,6 +83,6 @@ def test_every_match_has_the_texts():
         assert not [text for text in lacking if matches.search(text)], pattern
 
 
-def test_unknown_syntax_tells_nothing():
+def test_unknown_regexp_syntax_yields_no_required_strings():
     for pattern in (r"\Qabc\E", r"\pLabc", r"abc\x41", "(?P<n>a"):
         assert regexp_clauses(pattern) == []

@@ -1,4 +1,4 @@
-"""Regular expressions in templates: the same on long texts, and refused early."""
+"""Regular expressions in templates: long strings, and early size checks."""
 
 import pytest
 from fakes.templates import made_by
@@ -20,7 +20,7 @@ REPLACEMENTS = ["", "x", r"\1\\", "$0$$", "${n}-$1", "$2x${2}x", "$11$7", "é$"]
     st.sampled_from(REPLACEMENTS),
     st.booleans(),
 )
-def test_long_texts_are_treated_like_short_ones(pattern, text, new, expands):
+def test_long_string_path_agrees_with_short_string_path(pattern, text, new, expands):
     def outcome():
         replaced = replacing.regexp_replaced(pattern, text, new, expands=expands)
         return replaced, replacing.regexp_count(pattern, text)
@@ -34,10 +34,10 @@ def test_long_texts_are_treated_like_short_ones(pattern, text, new, expands):
 
 @pytest.mark.parametrize("function", ["regexReplaceAll", "regexReplaceAllLiteral"])
 @pytest.mark.parametrize("new", ["$1$1", "0123456789", "$0" * 40])
-def test_nested_calls_that_multiply_their_text_end_with_a_size_error(
+def test_nested_calls_that_multiply_their_input_fail_with_a_size_error(
     function, new, monkeypatch
 ):
-    """Python, which is slow, sees only the matches of the first short texts."""
+    """The slow Python path handles only the first strings, which are still short."""
     seen, matches = [], replacing._matches
     monkeypatch.setattr(
         replacing, "_matches", lambda r, text: seen.append(text) or matches(r, text)

@@ -1,4 +1,4 @@
-"""Templates: what Go's text/template and Loki's functions make of an entry."""
+"""Templates render an entry as Go's text/template and Loki's functions do."""
 
 import time
 from pathlib import Path
@@ -25,7 +25,7 @@ def listed():
     yield from zip(lines[::2], lines[1::2], strict=True)
 
 
-def made(source):
+def rendered(source):
     try:
         text = made_by(source, LABELS, "LINE", TIMESTAMP_NS, now_ns=TIMESTAMP_NS)
     except TemplateInvalid as error:
@@ -36,15 +36,15 @@ def made(source):
 
 
 @pytest.mark.parametrize(("source", "expected"), list(listed()))
-def test_template_makes_what_is_listed(source, expected):
-    assert made(source).rstrip() == expected.rstrip()
+def test_template_renders_the_listed_output(source, expected):
+    assert rendered(source).rstrip() == expected.rstrip()
 
 
 def test_error_names_the_line_of_a_long_template():
-    assert made("a\n{{.a}}\n  {{div 1 0}}").startswith(
+    assert rendered("a\n{{.a}}\n  {{div 1 0}}").startswith(
         '! 3:4: executing "line" at <div 1 0>'
     )
-    assert made("a\n{{end}}") == "? 2: unexpected {{end}}"
+    assert rendered("a\n{{end}}") == "? 2: unexpected {{end}}"
 
 
 def test_error_names_the_kind_of_template():
@@ -93,7 +93,7 @@ def test_now_is_the_time_of_the_clock():
         ),
     ],
 )
-def test_greedy_template_is_stopped(source, message):
+def test_template_that_exceeds_a_resource_limit_fails(source, message):
     with pytest.raises(TemplateError) as caught:
         made_by(source, {}, "", 0)
 
@@ -108,7 +108,7 @@ def test_deep_template_is_refused(piece):
         compile_template("{{" + "(" * 10_000)
 
 
-def test_deep_json_is_no_value():
+def test_too_deeply_nested_json_gives_no_value():
     source = "{{fromJson .x}}"
 
     assert made_by(source, {"x": "[" * 99 + "]" * 99}, "", 0).startswith("[[[")
@@ -124,7 +124,7 @@ def test_variable_that_was_never_set_fails_the_entry(source):
         made_by(source, {}, "", 0)
 
 
-def test_extreme_arithmetic_is_no_internal_error():
+def test_extreme_arithmetic_causes_no_internal_error():
     assert (
         made_by("{{round 2.5 0 0.6 0.1}} {{divf 1e300 1e-300}}", {}, "", 0) == "2 +Inf"
     )

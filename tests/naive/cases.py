@@ -1,10 +1,9 @@
-"""Random entries and the queries that one would ask of them.
+"""Random entries and random queries over them.
 
-Everything is drawn from a `random.Random`; hypothesis gives one that it knows
-how to make smaller. Queries are text, mostly valid, sometimes refused. Numbers
-are few and small, so that sums are exact and comparisons never hang on the
-last bit; where the language leaves an answer open (samples of one time, ties
-of a `topk`), no question is asked.
+Everything is drawn from a `random.Random`; hypothesis supplies one that it can shrink.
+Queries are strings, mostly valid. Numbers are few and small, so that sums are exact and
+comparisons never depend on the last bit. Queries whose result the language leaves
+undefined (samples with equal timestamps, ties in `topk`) are not generated.
 """
 
 import json
@@ -87,7 +86,7 @@ def logfmt_line(rng, found):
 
 
 def broken(rng, line):
-    """Return a line that a parser stumbles over."""
+    """Return a malformed variant of the line."""
     return some(
         rng,
         ["plain text", line[: len(line) // 2], '="x" ' + line, line + ' a="open', ""],
@@ -121,11 +120,11 @@ def line_of(rng, *, dirty, kinds):
 
 @dataclass(frozen=True)
 class Setting:
-    """What entries and their queries have in common.
+    """Parameters shared by the entry generator and the query generator.
 
     Attributes:
-        parser: of most lines; None where they are of all kinds.
-        ties: whether entries may have equal times.
+        parser: the parser that fits most lines; None if the formats are mixed.
+        ties: whether entries may have equal timestamps.
         dirty: whether some lines are broken.
     """
 
@@ -320,7 +319,7 @@ def range_query(rng, setting, *, exact):
     """Return a range aggregation, its errors mostly filtered out.
 
     Args:
-        exact: whether its values may be compared, so must not be rounded twice.
+        exact: whether its values will be compared, and so must not be rounded twice.
     """
     clean = '| __error__=""' if chance(rng, 85) else ""
     plain = chance(rng, 40)
@@ -334,7 +333,7 @@ def range_query(rng, setting, *, exact):
     )
     function = some(rng, functions)
     unwrap = some(rng, ["status", "latency", "id", "bytes(size)", "duration(took)"])
-    # All labels together make nearly every entry a series of its own.
+    # With all labels, nearly every entry would be its own series.
     few = "| keep app, status, latency, id, size, took" if chance(rng, 30) else ""
     few = "| keep app, " + unwrap.strip(")").split("(")[-1] if chance(rng, 60) else few
     group = f" {grouping(rng)}" if function not in UNGROUPED and chance(rng, 40) else ""

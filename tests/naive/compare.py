@@ -1,4 +1,4 @@
-"""Whether two answers are the same."""
+"""Compare query results."""
 
 import math
 
@@ -6,7 +6,7 @@ import pytest
 
 
 def alike(ours, theirs):
-    """Return whether two answers are equal, numbers but for their last bits."""
+    """Return whether two results are equal, allowing for rounding errors."""
     if isinstance(ours, dict) and isinstance(theirs, dict):
         return list(ours) == list(theirs) and all(
             alike(ours[key], theirs[key]) for key in ours
@@ -18,7 +18,7 @@ def alike(ours, theirs):
 
 
 def without_details(found):
-    """Return a log answer without the words of errors, tested on their own."""
+    """Return a log result without `__error_details__`, which has its own tests."""
     if not isinstance(found, dict) or not all(
         isinstance(v, list) for v in found.values()
     ):
@@ -27,8 +27,8 @@ def without_details(found):
     for labels, lines in found.items():
         name = tuple(pair for pair in labels if pair[0] != "__error_details__")
         bare.setdefault(name, []).extend(lines)
-    return found if list(bare) == list(found) else sorted_answer(bare)
+    return found if list(bare) == list(found) else sorted_result(bare)
 
 
-def sorted_answer(found):
+def sorted_result(found):
     return {labels: sorted(lines) for labels, lines in sorted(found.items())}

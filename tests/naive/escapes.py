@@ -1,4 +1,4 @@
-"""Escape sequences of terminals (ECMA-48), read one character after the other."""
+"""Strip terminal escape sequences (ECMA-48), one character at a time."""
 
 
 def without_escapes(line):
@@ -15,7 +15,7 @@ def without_escapes(line):
 
 
 def sequence_end(line, at):
-    """Return where the sequence that begins at a place ends, None where none does."""
+    """Return the end of the sequence that starts at `at`, or None if none does."""
     if line[at] == "\x9b":
         return control_end(line, at + 1)
     if line[at] != "\x1b" or at + 1 == len(line):
@@ -44,12 +44,12 @@ def skipped(line, at, low, high):
 
 
 def between(line, at, low, high):
-    """Return what follows a character of the range, None where it is not there."""
+    """Return `at + 1` if the character at `at` is in [low, high], else None."""
     return at + 1 if at < len(line) and low <= line[at] <= high else None
 
 
 def string_end(line, at, terminators):
-    """Return the end of a string that holds no other escape."""
+    """Return the end of a control string; None if unterminated or interrupted."""
     while at < len(line):
         for end in terminators:
             if line.startswith(end, at):

@@ -1,4 +1,4 @@
-"""Answers of queries by the book: each entry, each stage, each time in turn."""
+"""The reference evaluator: one entry, one stage and one timestamp at a time."""
 
 from dataclasses import dataclass
 
@@ -27,26 +27,26 @@ class QueryCase:
     instant: bool = False
 
 
-def answer(question, entries):
-    """Return what a query comes to.
+def answer(case, entries):
+    """Return the result of a query.
 
-    Of a log query: {labels: [(timestamp_ns, line)]}; of a metric query over a
-    range: {labels: {timestamp_ns: value}}; at an instant: {labels: value} in the
-    order of the answer, or a number. `entries` are in order of arrival.
+    For a log query: {labels: [(timestamp_ns, line)]}; for a metric query over a
+    range: {labels: {timestamp_ns: value}}; for an instant query: {labels: value} in
+    result order, or a number. `entries` are in order of arrival.
 
     Raises: QueryFailed.
     """
-    if isinstance(question.expr, ast.LogQuery):
-        return log_answer(question, entries)
-    evaluation = Evaluation(entries, instant=question.instant)
-    if question.instant:
-        found = evaluation.at(question.expr, question.end_ns)
-        if isinstance(found, float) or sorts(question.expr):
+    if isinstance(case.expr, ast.LogQuery):
+        return log_result(case, entries)
+    evaluation = Evaluation(entries, instant=case.instant)
+    if case.instant:
+        found = evaluation.at(case.expr, case.end_ns)
+        if isinstance(found, float) or sorts(case.expr):
             return found
         return dict(sorted(found.items()))
     series = {}
-    for when in times_of(question):
-        found = evaluation.at(question.expr, when)
+    for when in times_of(case):
+        found = evaluation.at(case.expr, when)
         found = {(): found} if isinstance(found, float) else found
         for labels, value in found.items():
             points = series.setdefault(tuple(labels), {})
@@ -56,11 +56,11 @@ def answer(question, entries):
     return dict(sorted(series.items()))
 
 
-def times_of(question):
-    """Return the multiples of the step from below the start to above the end."""
-    step = question.step_ns
-    first = question.start_ns // step
-    last = -(-question.end_ns // step)
+def times_of(case):
+    """Return the evaluation timestamps: multiples of the step that span the range."""
+    step = case.step_ns
+    first = case.start_ns // step
+    last = -(-case.end_ns // step)
     return [count * step for count in range(first, last + 1)]
 
 
@@ -73,32 +73,32 @@ def sorts(node):
     return any(sorts(part) for part in parts if part is not None)
 
 
-def log_answer(question, entries):
+def log_result(case, entries):
     found = []
     for arrival, entry in enumerate(entries):
-        end_ns = max(question.end_ns, question.start_ns + 1)
-        inside = question.start_ns <= entry.timestamp_ns < end_ns
-        if not inside or not selected(question.expr.matchers, entry):
+        end_ns = max(case.end_ns, case.start_ns + 1)
+        inside = case.start_ns <= entry.timestamp_ns < end_ns
+        if not inside or not selected(case.expr.matchers, entry):
             continue
         row = Row(entry)
-        if passes(row, question.expr.stages):
+        if passes(row, case.expr.stages):
             labels = tuple(sorted(row.labels().items()))
-            place = stream_hash(LabelSet.of(entry.stream)), LabelSet(labels).text
-            found.append((entry.timestamp_ns, place, arrival, labels, row.line))
-    return by_stream(spaced(ordered(found, question), question.interval_ns))
+            stream_order = stream_hash(LabelSet.of(entry.stream)), LabelSet(labels).text
+            found.append((entry.timestamp_ns, stream_order, arrival, labels, row.line))
+    return by_stream(spaced(ordered(found, case), case.interval_ns))
 
 
-def ordered(found, question):
-    """Return the first rows up to the limit: by time, place of stream, arrival."""
-    if question.forward:
+def ordered(found, case):
+    """Return the first `limit` rows, ordered by timestamp, stream and arrival."""
+    if case.forward:
         found.sort()
     else:
         found.sort(key=lambda row: (-row[0], row[1], -row[2]))
-    return found[: question.limit]
+    return found[: case.limit]
 
 
 def spaced(rows, interval_ns):
-    """Keep the first row and then each that lies the interval from the last kept."""
+    """Keep the first row, then each row at least the interval from the last kept."""
     kept = []
     for row in rows:
         if not kept or abs(row[0] - kept[-1][0]) >= interval_ns:

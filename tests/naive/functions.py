@@ -1,4 +1,4 @@
-"""What a window of samples, or a group of values, comes to."""
+"""Range functions over a window of samples, and aggregations over a group."""
 
 import math
 from fractions import Fraction
@@ -77,17 +77,17 @@ def quantile(q, values):
 
 
 def counter_rate(samples, low, high):
-    """Return what a counter grew by each second, were the window all sampled."""
+    """Return a counter's increase per second, extrapolated to the whole window."""
     if len(samples) < 2:
         return 0.0
     (first_time, first), (last_time, last) = samples[0], samples[-1]
     growth = last - first
     for (_, before), (_, after) in pairwise(samples):
         if after < before:
-            growth += before  # it started again from zero
+            growth += before  # counter reset
     covered = (last_time - first_time) / 1e9
     spacing = covered / (len(samples) - 1)
-    # A gap much longer than the usual spacing is only half a spacing long.
+    # A gap much longer than the average spacing counts as half a spacing.
     before, after = (
         gap if gap < spacing * 1.1 else spacing / 2
         for gap in ((first_time - low) / 1e9, (high - last_time) / 1e9)

@@ -1,7 +1,7 @@
 """Read one line of JSON as leniently as Loki does: the reference for the kernels.
 
-Numbers are taken as they are written, what follows the closing brace is ignored, and
-the fields before an error remain.
+Numbers are kept as written, anything after the closing brace is ignored, and the
+fields before an error are kept.
 """
 
 import re
@@ -25,7 +25,7 @@ SHORT_ESCAPES = dict(zip('"\\/bfnrt', '"\\/\b\f\n\r\t', strict=True))
 WHITE_SPACE = "".join(c for c in map(chr, range(0x3001)) if c.isspace()).translate(
     dict.fromkeys(range(0x1C, 0x20))
 )
-"""Go's: Python also counts four separators among the control characters."""
+"""Go's white space; Python's also includes the four separators U+001C to U+001F."""
 
 
 class ParseStopped(Exception):
@@ -37,7 +37,7 @@ class ParseStopped(Exception):
 
 
 def label_name(key, prefix=""):
-    """Return the name of a key in the object that `prefix` names."""
+    """Return the label name for a key; `prefix` is the enclosing object's name."""
     name = re.sub(r"[^a-zA-Z0-9_]", "_", key.strip(WHITE_SPACE))
     if name and (prefix or name[0].isdigit()):
         return f"{prefix}_{name}"
@@ -45,7 +45,7 @@ def label_name(key, prefix=""):
 
 
 def unescape(text, escapes=SHORT_ESCAPES, errors="strict"):
-    """Return a string's meaning, None if an escape is invalid."""
+    """Return the string with escapes decoded, or None if an escape is invalid."""
 
     def meaning(match):
         return chr(int(match[1][1:], 16)) if len(match[1]) > 1 else escapes[match[1]]
@@ -141,7 +141,7 @@ def json_labels(text, objects_of=(), prefix="", depth=0):
     """Yield each scalar of an object, nested keys joined by `_`; raise at an error.
 
     Args:
-        objects_of: if given, only objects whose name begins one of these are read.
+        objects_of: if given, read only objects whose name is a prefix of one of these.
     """
     for key, value in members(text):
         name = label_name(key, prefix)
@@ -154,7 +154,7 @@ def json_labels(text, objects_of=(), prefix="", depth=0):
 
 
 def packed_labels(line):
-    """Return the `_entry` of an object and its other strings; None and {} without."""
+    """Return an object's `_entry` and other strings; (None, {}) without `_entry`."""
     if line and not line.startswith("{"):
         raise ParseStopped(NOT_OBJECT)
     entry, labels = None, {}

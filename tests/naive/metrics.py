@@ -1,4 +1,4 @@
-"""Metric queries, one evaluation time after the other, one sample at a time."""
+"""Evaluate metric queries one timestamp and one sample at a time."""
 
 import math
 import re
@@ -33,7 +33,7 @@ CONVERT = {
 
 
 class QueryFailed(Exception):
-    """The query has an error instead of an answer."""
+    """The query fails with an error."""
 
 
 def per_second(nanoseconds):
@@ -69,7 +69,7 @@ class Evaluation:
     def range(self, node, when, *, keeps_errors=False):
         """Return the value of each series whose window holds a sample."""
         if node.function is ast.RangeFunction.ABSENT_OVER_TIME:
-            node = without_idle_parsers(node)
+            node = without_unused_parsers(node)
         low, high = window(node.range, when)
         series = {}
         for time, labels, value, row in self.sampled(node):
@@ -104,8 +104,8 @@ class Evaluation:
         if node.grouping is not None and not node.grouping.without:
             named = set(node.grouping.labels)
         if isinstance(operand, ast.RangeAggregation):
-            asked = by_label(node, operand) if named else unparsed(node, operand)
-            inner = self.range(asked, when, keeps_errors="__error__" in named)
+            effective = by_label(node, operand) if named else unparsed(node, operand)
+            inner = self.range(effective, when, keeps_errors="__error__" in named)
         else:
             inner = self.at(operand, when)
         if node.function.is_sort:
@@ -147,7 +147,7 @@ def loses_empty(node, *, instant):
 
 
 def by_label(node, operand):
-    """Return the operand as a sum by labels has it: samples may be of one of them."""
+    """Return the operand with the grouping of an enclosing `sum by` pushed down."""
     sums = node.function is ast.VectorFunction.SUM and operand.grouping is None
     if not sums or operand.function not in {*COUNTING, SUM_OVER_TIME}:
         return operand
@@ -155,25 +155,25 @@ def by_label(node, operand):
 
 
 def unparsed(node, operand):
-    """Return the operand as a sum of everything has it."""
-    asks = node.grouping is not None and node.grouping.without
-    asks |= operand.function not in COUNTING
-    if asks or node.function is not ast.VectorFunction.SUM:
+    """Return the operand without unused parsers if it is in an ungrouped sum."""
+    needs_labels = node.grouping is not None and node.grouping.without
+    needs_labels |= operand.function not in COUNTING
+    if needs_labels or node.function is not ast.VectorFunction.SUM:
         return operand
-    return without_idle_parsers(operand)
+    return without_unused_parsers(operand)
 
 
-def without_idle_parsers(operand):
-    """Parsers that nobody asks for labels do nothing, and so they do not fail."""
+def without_unused_parsers(operand):
+    """Drop the parsers if no stage uses labels; they then cannot cause errors."""
     stages, log_range = operand.range.query.stages, operand.range
-    if log_range.unwrap is not None or any(map(asks_for_labels, stages)):
+    if log_range.unwrap is not None or any(map(uses_labels, stages)):
         return operand
     rest = tuple(stage for stage in stages if not isinstance(stage, FAILING))
     query = replace(log_range.query, stages=rest)
     return replace(operand, range=replace(log_range, query=query))
 
 
-def asks_for_labels(stage):
+def uses_labels(stage):
     match stage:
         case ast.LineFormat():
             return FIELD.search(stage.template) is not None
@@ -193,7 +193,7 @@ def selected(matchers, entry):
 
 
 def window(log_range, when):
-    """Return (low, high] of the entries that count at a time."""
+    """Return the window (low, high] for an evaluation timestamp."""
     high = when - log_range.offset_ns
     return high - log_range.range_ns, high
 
@@ -249,7 +249,7 @@ def grouped(labels, grouping):
 
 
 def absent_labels(matchers):
-    """Return the labels that an equality matcher alone names."""
+    """Return the labels that occur in exactly one matcher, an equality."""
     times = Counter(one.name for one in matchers)
     return tuple(
         sorted(
@@ -264,14 +264,14 @@ def best(node, groups):
     """Keep the k largest or smallest of each group; ties by label order."""
     sign = 1 if node.function is ast.VectorFunction.BOTTOMK else -1
 
-    def place(member):
+    def rank(member):
         labels, value = member
         return math.isnan(value), 0 if math.isnan(value) else sign * value, labels
 
     return {
         labels: value
         for members in groups
-        for labels, value in sorted(members, key=place)[: node.parameter]
+        for labels, value in sorted(members, key=rank)[: node.parameter]
     }
 
 
@@ -337,7 +337,7 @@ def power(left, right):
 
 
 def with_values(labels):
-    """Return the labels less the empty ones, which count as missing."""
+    """Return the labels without the empty ones, which count as missing."""
     return tuple(pair for pair in labels if pair[1])
 
 
@@ -400,8 +400,8 @@ def with_included(labels, others, names):
     return tuple(sorted(pairs.items()))
 
 
-class Again(tuple):
-    """Labels that another series has, too; equal to nothing but itself."""
+class DuplicateLabels(tuple):
+    """A label set that another series also has; it equals only itself."""
 
     __slots__ = ()
     __hash__ = object.__hash__
@@ -414,12 +414,12 @@ def replaced_series(node, series):
     found = {}
     for labels, value in series.items():
         new = replaced(node, labels)
-        found[Again(new) if new in found else new] = value
+        found[DuplicateLabels(new) if new in found else new] = value
     return found
 
 
 def replaced(node, labels):
-    """Return labels after label_replace; an empty value is no label."""
+    """Return the labels after label_replace; an empty value removes the label."""
     pairs = dict(with_values(labels))
     source = pairs.get(node.source, "")
     if not covers(node.pattern, source):

@@ -1,4 +1,4 @@
-"""What `regexp` and `pattern` find in one line."""
+"""The `regexp` and `pattern` parsers, for one line."""
 
 import re
 

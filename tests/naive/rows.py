@@ -1,11 +1,11 @@
-"""Entries as a store holds them, and one entry's labels on its way."""
+"""Stored entries, and the state of one entry in a pipeline."""
 
 from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True)
 class Entry:
-    """One stored line; `stream` and `metadata` are dicts of text to text."""
+    """One stored line; `stream` and `metadata` are dicts of strings."""
 
     stream: dict
     timestamp_ns: int
@@ -54,7 +54,7 @@ class Row:
         return shown
 
     def set(self, name, value):
-        """Set a parsed label; it takes the place of whatever has the name."""
+        """Set a parsed label, overriding any other label with that name."""
         self.metadata.pop(name, None)
         self.parsed[name] = value
 
@@ -63,12 +63,12 @@ class Row:
             labels.pop(name, None)
 
     def fail(self, kind, details=None):
-        """Put the row in error."""
+        """Set the row's error labels."""
         self.error = kind
         if details is not None:
             self.details = details
 
     def name_for(self, name):
-        """Return what a parser calls a label: `_extracted` where the name is taken."""
+        """Return the name for a parsed label, with `_extracted` if it is in use."""
         taken = name in self.entry.stream or name in self.metadata
         return f"{name}_extracted" if taken else name

@@ -25,7 +25,7 @@ def passes(row, stages, *, ahead=True):
     """Run the stages over a row; return whether it survives.
 
     Args:
-        ahead: whether parsers look at the filters of all stages.
+        ahead: whether parsers apply the label filters of all stages early.
     """
     return all(apply(row, stage, stages if ahead else ()) for stage in stages)
 
@@ -87,13 +87,15 @@ def parse(row, stage, stages):
         stopped = error
     for name, value in new.items():
         row.set(name, value)
-    # A filter anywhere in the query already judges what is extracted here.
+    # A filter anywhere in the query already applies to the labels extracted here.
     for name, test in first_filters(stages).items():
         if name in new and not has_expressions and not label_passes(row, test):
             return False
-    # Loki leaves a line once it has all required labels, and misses later errors.
-    reads_on = has_expressions or stage_is(stage, "Unpack") or not row.is_complete()
-    if stopped is not None and reads_on:
+    # Loki stops parsing once it has all required labels, and misses later errors.
+    keeps_parsing = (
+        has_expressions or stage_is(stage, "Unpack") or not row.is_complete()
+    )
+    if stopped is not None and keeps_parsing:
         kind = "LogfmtParserErr" if stage_is(stage, "Logfmt") else "JSONParserErr"
         row.fail(kind, stopped.details)
         row.preserved = True
@@ -126,7 +128,7 @@ def labels_found(row, stage):
 
 
 def unpacked(row):
-    """Return the text members; the line becomes `_entry`, without it nothing is."""
+    """Return the string members and set the line to `_entry`, if there is one."""
     entry, labels = packed_labels(row.line)
     if entry is not None:
         row.line = entry
@@ -134,7 +136,7 @@ def unpacked(row):
 
 
 def first_filters(stages):
-    """Return the first filter on each name that stands alone in its stage."""
+    """Return for each label name the first filter that is alone in its stage."""
     found = {}
     for stage in stages:
         if isinstance(stage, ast.LabelFilterStage):
@@ -201,7 +203,7 @@ def line_format(row, stage):
 
 
 def label_format(row, stage):
-    """Rename and set labels; templates see the labels as at the first template."""
+    """Rename and set labels; all templates see the same labels as the first one."""
     seen = None
     for one in stage.assignments:
         if isinstance(one, ast.LabelRename):

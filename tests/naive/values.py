@@ -1,4 +1,4 @@
-"""Texts as numbers, durations, sizes and addresses; one at a time."""
+"""Parse single strings as numbers, durations, sizes and addresses."""
 
 import ipaddress
 import math
@@ -20,7 +20,7 @@ ADDRESS = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}")
 
 
 def number(text):
-    """Return the float that the text is, None where it is none."""
+    """Return the string as a float, or None if it is not a number."""
     text = re.sub(r"(?<=[0-9])_(?=[0-9])", "", text)
     if FLOAT.fullmatch(text):
         return None if math.isinf(float(text)) else float(text)  # out of range
@@ -32,7 +32,7 @@ def number(text):
 
 
 def duration_ns(text):
-    """Return the nanoseconds of `1h2m3.5s`, None where it is no duration."""
+    """Return the nanoseconds of `1h2m3.5s`, or None if it is not a duration."""
     sign, rest = (-1, text[1:]) if text.startswith("-") else (1, text.lstrip("+"))
     if rest == "0":
         return 0
@@ -44,7 +44,7 @@ def duration_ns(text):
 
 
 def size_bytes(text):
-    """Return the bytes of `5KB` or `1.5 MiB`, None where it is no size."""
+    """Return the bytes of `5KB` or `1.5 MiB`, or None if it is not a size."""
     found = SIZE.fullmatch(text)
     if found is None or number(found[1].replace(",", "")) is None:
         return None
@@ -56,7 +56,7 @@ def size_bytes(text):
 
 
 def address_set(pattern):
-    """Return the test of one address for a single one, a network or a range."""
+    """Return a membership test for a single address, a network or a range."""
     if "-" in pattern:
         low, high = (ipaddress.ip_address(part) for part in pattern.split("-"))
         return lambda one: one.version == low.version and low <= one <= high
@@ -65,7 +65,7 @@ def address_set(pattern):
 
 
 def has_address(pattern, text):
-    """Return whether an IPv4 address of the set stands in the text."""
+    """Return whether the string contains an IPv4 address that matches the pattern."""
     wanted = address_set(pattern)
     for found in ADDRESS.findall(text):
         try:
@@ -82,7 +82,7 @@ def covers(pattern, text):
 
 
 def matches(matcher, value):
-    """Return whether a matcher takes the value; a missing one counts as empty."""
+    """Return whether a matcher accepts the value; a missing one counts as empty."""
     value = value or ""
     match matcher.type.value:
         case "=":

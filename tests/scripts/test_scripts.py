@@ -1,4 +1,4 @@
-"""LogQL told by examples: each stage, filter, function and operator."""
+"""LogQL by example: each stage, filter, function and operator."""
 
 from pathlib import Path
 
@@ -23,13 +23,13 @@ CASES = [
 
 
 @pytest.mark.parametrize(("entries", "numbers", "query", "expected"), CASES)
-def test_script_has_the_answer_written_below_it(entries, numbers, query, expected):
-    """The engine answers as the script says, and so does reading line by line."""
+def test_script_query_returns_the_expected_result(entries, numbers, query, expected):
+    """Both the engine and the naive evaluator must agree with the script."""
     batch = batch_of([(e.stream, e.timestamp_ns, e.line, e.metadata) for e in entries])
-    question = found = None
+    case = found = None
     try:
-        question = leaf_spec_of(numbers, query, QueryCase)
-        found = engine_result(question, [batch])
+        case = leaf_spec_of(numbers, query, QueryCase)
+        found = engine_result(case, [batch])
     except RequestRejected as error:
         got = [f"error: {error}".split("\n")[0]]
     else:
@@ -37,22 +37,22 @@ def test_script_has_the_answer_written_below_it(entries, numbers, query, expecte
 
     assert got == expected
     if found is not None:
-        naive = without_details(answer(question, entries))
+        naive = without_details(answer(case, entries))
         assert alike(without_details(found), naive)
-    elif question is not None and not isinstance(question.expr, ast.LogQuery):
+    elif case is not None and not isinstance(case.expr, ast.LogQuery):
         with pytest.raises(QueryFailed):
-            answer(question, entries)
+            answer(case, entries)
 
 
 @pytest.mark.parametrize("query", sorted({case.values[2] for case in CASES}))
-def test_query_of_a_script_is_printed_and_read_again(query):
-    """The canonical text, short and long, means the same query."""
+def test_script_query_survives_printing(query):
+    """The canonical and the pretty form both parse to the same tree."""
     try:
         expr = parse(query)
     except RequestRejected:
         return
     if query == "1 / 0":
-        return  # infinity has a canonical text, but no literal
+        return  # infinity can be printed, but not parsed
 
     assert parse(print_expr(expr)) == expr
     assert parse(pretty(expr)) == expr

@@ -36,21 +36,21 @@ def test_series_match_on_equal_labels():
     assert at_ten(f"{BY_APP} + {BY_APP}") == {label(app="a"): 6, label(app="b"): 2}
 
 
-def test_group_left_takes_labels_of_the_one_side():
-    """Each of many series meets the one that has its `on` labels."""
+def test_group_left_matches_many_series_to_one():
+    """Each series on the left is paired with the one that has the same `on` labels."""
     got = at_ten(f"{BY_BOTH} / on(app) group_left {BY_APP}")
 
     assert got[label(app="a", pod="2")] == pytest.approx(2 / 3)
     assert got[label(app="b", pod="1")] == 1
 
 
-def test_many_to_many_is_the_callers_fault():
-    """Matching that is not unique on one side is refused."""
+def test_many_to_many_matching_is_rejected():
+    """The matching labels must be unique on one side."""
     with pytest.raises(QueryInvalid, match="many-to-many matching not allowed"):
         at_ten(f"{BY_APP} / on(app) {BY_BOTH}")
 
 
-def test_samples_divided_by_zero_are_not_numbers():
+def test_samples_divided_by_zero_are_nan():
     """Dividing samples by zero gives NaN, for modulo too."""
     for op in ("/", "%"):
         got = at_ten(f"{BY_APP} {op} 0")
@@ -66,8 +66,8 @@ def test_constant_divided_by_zero_is_infinite():
     assert got.value == math.inf
 
 
-def test_comparison_filters_and_bool_answers():
-    """A comparison keeps the samples for which it holds, or says 0 and 1."""
+def test_comparison_filters_samples_unless_it_has_bool():
+    """A comparison keeps the samples that satisfy it; with `bool` it returns 0 or 1."""
     assert at_ten(f"{BY_APP} > 1") == {label(app="a"): 3}
     assert at_ten(f"1 < {BY_APP}") == {label(app="a"): 3}
     assert at_ten(f"{BY_APP} > bool 1") == {label(app="a"): 1, label(app="b"): 0}
@@ -93,29 +93,29 @@ def test_topk_keeps_labels_and_label_order():
     assert list(at_ten(f"sort({BY_APP})")) == [label(app="b"), label(app="a")]
 
 
-def test_label_replace_takes_a_number_of_no_group_for_an_empty_text():
-    """However long the number is."""
+def test_label_replace_expands_an_unknown_group_number_to_an_empty_string():
+    """Even if the number has thousands of digits."""
     got = at_ten(f'label_replace({BY_APP}, "x", "<$7${"9" * 5000}>", "app", "(a)")')
 
     assert label(app="a", x="<>") in got
 
 
-def test_label_replace_rewrites_where_the_pattern_covers_the_value():
+def test_label_replace_rewrites_only_if_the_whole_value_matches():
     """Groups of an anchored pattern fill the replacement."""
     got = at_ten(f'label_replace({BY_APP}, "x", "<$1>", "app", "(a)")')
 
     assert set(got) == {label(app="a", x="<a>"), label(app="b")}
 
 
-def test_only_the_result_is_bounded_in_series():
-    """Many series inside a sum are no error, many in the result are."""
+def test_series_limit_applies_only_to_the_result():
+    """Series inside a sum do not count against the limit."""
     assert at_ten(f"sum({BY_BOTH})", series_max=1) == {(): 4}
     with pytest.raises(LimitExceeded, match=r"maximum number of series \(1\)"):
         at_ten(BY_APP, series_max=1)
 
 
-def test_thousands_of_series_may_become_a_few():
-    """What is small in the end is answered, whatever it is made of."""
+def test_thousands_of_series_may_be_reduced_to_a_few():
+    """A query with a small result succeeds, however many inner series it has."""
     rows = batch([({"app": "a", "pod": f"{i:04}"}, 1, "x" * i) for i in range(2_000)])
     every = 'bytes_over_time({app="a"}[10s])'
     labelled = 'sum by (n) (count_over_time({app="a"} | label_format n=pod [10s]))'

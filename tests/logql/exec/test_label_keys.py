@@ -1,4 +1,4 @@
-"""Keys and hashes stand for label sets, whatever bytes the values contain."""
+"""Keys and hashes identify label sets, whatever bytes the values contain."""
 
 import numpy as np
 import polars as pl
@@ -42,7 +42,7 @@ def test_keys_are_ordered_as_their_label_sets_and_decode_to_them(rows):
     assert list(map(labels_of, sorted(keys))) == sorted(label_sets)
 
 
-def test_hashes_tell_apart_empty_missing_and_swapped_values():
+def test_hashes_distinguish_empty_missing_and_swapped_values():
     rows = [{}, {"a": ""}, {"b": ""}, {"a": "1", "b": "2"}, {"a": "2", "b": "1"}]
 
     hashes = row_hashes(*columns_of([*rows, rows[3]])).tolist()
@@ -81,9 +81,9 @@ def test_the_kernel_and_python_build_the_same_label_sets(
         for i in range(40)
     )
 
-    def answer(python_rows_max):
+    def response(python_rows_max):
         monkeypatch.setattr(series, "_PYTHON_ROWS_MAX", python_rows_max)
         found = ask(f'{{app="a"}} {stages}', rows, categorize=categorize)
         return encode_result(found, {})
 
-    assert answer(0) == answer(100)
+    assert response(0) == response(100)

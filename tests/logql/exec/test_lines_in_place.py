@@ -1,4 +1,4 @@
-"""Lines read where they lie: every query gives what it gives for copies of them."""
+"""Queries give the same results on lines viewed in place as on copied lines."""
 
 import dataclasses
 
@@ -16,19 +16,21 @@ ROWS = 5_000
 
 
 def copied(special):
-    """Return rows of two streams, a few of them special, with lines of their own."""
-    texts = [f"level=info took={i % 97}.5ms status={200 + i % 3}" for i in range(ROWS)]
-    texts = [special.get(i, text) for i, text in enumerate(texts)]
+    """Return a batch of two streams with copied lines; `special` overrides some."""
+    strings = [
+        f"level=info took={i % 97}.5ms status={200 + i % 3}" for i in range(ROWS)
+    ]
+    strings = [special.get(i, text) for i, text in enumerate(strings)]
     return EntryBatch(
         STREAMS,
         np.repeat(np.arange(2, dtype=np.uint32), ROWS // 2),
         np.tile(np.arange(ROWS // 2, dtype=np.int64) * 20_000_000, 2),
-        pa.array(texts, pa.large_string()),
+        pa.array(strings, pa.large_string()),
     )
 
 
 def in_place(batch, *, apart):
-    """Return the same with views of one buffer, lines adjoining but where `apart`."""
+    """Return the batch with views into one buffer, with a gap every `apart` lines."""
     raw, start, length = bytearray(b"\x00\xff"), [], []
     for i, text in enumerate(batch.line.to_pylist()):
         if i % apart == 0:
@@ -66,8 +68,8 @@ SPECIAL = {
         'max(max_over_time({app=~".+"} | logfmt | unwrap duration(took)[9s]))',
     ],
 )
-def test_answers_do_not_depend_on_where_lines_lie(query, special, apart):
-    """Searched together or one by one, odd lines and short ones among them."""
+def test_results_do_not_depend_on_the_memory_layout_of_lines(query, special, apart):
+    """Lines are searched in bulk or one by one; some are short or contain escapes."""
     batch = copied(special)
     readable = lines if query.startswith("{") else points
 

@@ -14,8 +14,8 @@ A, B = {"app": "a"}, {"app": "b"}
 ALL = '{app=~".+"}'
 
 
-def test_newest_entries_come_first_and_count_over_all_streams():
-    """The limit counts lines of all streams together, from the newest on."""
+def test_limit_returns_the_newest_entries_across_all_streams():
+    """The limit counts the lines of all streams together, newest first."""
     rows = batch([(A, 1, "a1"), (B, 2, "b2"), (A, 3, "a3"), (B, 4, "b4")])
 
     got = lines(ask(ALL, rows, limit=3))
@@ -26,7 +26,7 @@ def test_newest_entries_come_first_and_count_over_all_streams():
     }
 
 
-def test_entries_of_one_time_keep_their_order_forward_and_reverse_it_backward():
+def test_equal_timestamps_keep_their_order_forward_and_reverse_it_backward():
     """Ties within a stream come in the order of arrival, or exactly reversed."""
     rows = batch([(A, 1, "x"), (A, 1, "y"), (A, 1, "z")])
 
@@ -39,36 +39,38 @@ def test_entries_of_one_time_keep_their_order_forward_and_reverse_it_backward():
 
 @pytest.mark.parametrize("forward", [True, False])
 @pytest.mark.parametrize("order", ["xyz", "zyx"])
-def test_limit_takes_streams_of_one_time_in_the_order_of_their_hash(forward, order):
-    """What a limit keeps does not depend on how the lines are stored, or shown."""
+def test_limit_breaks_timestamp_ties_by_stream_hash(forward, order):
+    """The choice depends neither on storage order nor on the labels in the result."""
     named = {"case": "tie", "service_name": "unknown_service"}
     batches = [batch([({**named, "k": k}, 1, k)]) for k in order]
 
-    kept = [
+    results = [
         lines(ask('{case="tie"} | keep case', *batches, limit=limit, forward=forward))
         for limit in (1, 2)
     ]
 
     # Loki was seen to keep "z" in both directions.
-    assert kept == [
+    assert results == [
         {(("case", "tie"),): [(1, "z")]},
         {(("case", "tie"),): [(1, "z"), (1, "x")]},
     ]
 
 
 @pytest.mark.parametrize("forward", [True, False])
-def test_plan_stops_when_unread_units_cannot_contribute(forward):
-    """Once the limit is reached with better times, the rest is not read."""
+def test_plan_stops_when_unread_fragments_cannot_contribute(forward):
+    """Once the limit is reached, fragments further along in time are not read."""
     batches = [batch([(A, 10 * i + j, f"{i}.{j}") for j in range(5)]) for i in range(5)]
     read = []
 
-    class Noting(BatchFragment):
+    class Recording(BatchFragment):
         def read(self, columns, stats):
             read.append(int(self.batch.timestamp_ns[0]) // SECOND_NS)
             return super().read(columns, stats)
 
     def find(scan):
-        return [Noting(unit.batch) for unit in fragment_source_of(batches)(scan)]
+        return [
+            Recording(fragment.batch) for fragment in fragment_source_of(batches)(scan)
+        ]
 
     plan = plan_of(
         parse(ALL), start_ns=0, end_ns=100 * SECOND_NS, limit=7, forward=forward
@@ -79,8 +81,8 @@ def test_plan_stops_when_unread_units_cannot_contribute(forward):
     assert len(result.data) == 7
 
 
-def test_interval_thins_the_entries_that_the_limit_allows():
-    """Of the first `limit` entries those stay that are the interval apart."""
+def test_interval_is_applied_after_the_limit():
+    """Of the first `limit` entries, only those at least the interval apart remain."""
     rows = batch([(A, i, str(i)) for i in range(20)])
 
     got = lines(ask(ALL, rows, limit=10, forward=True, interval_ns=4 * SECOND_NS))
@@ -89,7 +91,7 @@ def test_interval_thins_the_entries_that_the_limit_allows():
 
 
 def test_streams_split_by_metadata_unless_categorized():
-    """Metadata is part of a result's labels, or stands beside each entry."""
+    """Metadata joins the stream's labels; if categorized, each entry has its own."""
     rows = batch([(A, 1, "k=v", {"id": "1"}), (A, 2, "k=w", {"id": "2"})])
 
     merged = ask('{app="a"} | logfmt', rows)
@@ -109,8 +111,7 @@ def test_streams_split_by_metadata_unless_categorized():
     ]
 
 
-def test_metadata_that_a_stream_label_hides_is_extracted():
-    """A metadata name that is a stream label's shows as `<name>_extracted`."""
+def test_metadata_named_like_a_stream_label_gets_the_extracted_suffix():
     rows = batch([(A, 1, "x", {"app": "other"}), (A, 2, "y", {})])
 
     got = lines(ask('{app="a"} | app_extracted="other"', rows))
@@ -118,8 +119,7 @@ def test_metadata_that_a_stream_label_hides_is_extracted():
     assert got == {(("app", "a"), ("app_extracted", "other")): [(1, "x")]}
 
 
-def test_many_batches_give_the_answer_of_one():
-    """How entries are cut into batches never shows in the answer."""
+def test_result_does_not_depend_on_batch_boundaries():
     rng = np.random.default_rng(1)
     rows = [
         (A if rng.random() < 0.5 else B, float(rng.integers(0, 99)), f"n={i}")
@@ -135,13 +135,12 @@ def test_many_batches_give_the_answer_of_one():
 
 
 def test_instant_log_query_is_refused():
-    """Log lines have no instant."""
     with pytest.raises(QueryInvalid, match="not supported as an instant query"):
         plan_of(parse(ALL), start_ns=0, end_ns=0, instant=True)
 
 
 def test_plain_count_needs_timestamps_alone():
-    """A count by stream labels asks for no lines and no metadata but the label's."""
+    """A count by a label reads no lines, and only the metadata with that name."""
     expr = parse('sum by (app) (rate({app="a"}[1m]))')
 
     (leaf,) = plan_of(expr, start_ns=0, end_ns=1).leaves
@@ -150,8 +149,8 @@ def test_plain_count_needs_timestamps_alone():
     assert leaf.scan.columns.metadata == {"app"}
 
 
-def test_literals_that_lines_must_hold_are_told_to_the_reader():
-    """Leading filters for one text each can skip whole pieces."""
+def test_required_literals_are_passed_to_the_scan_prefilter():
+    """Filters for a single literal let the reader skip data that lacks it."""
     expr = parse('{app="a"} |= "x" |~ "y" |= "z" or "w" != "v" | json |= "q"')
 
     (leaf,) = plan_of(expr, start_ns=0, end_ns=1).leaves
@@ -160,8 +159,8 @@ def test_literals_that_lines_must_hold_are_told_to_the_reader():
 
 
 @pytest.mark.parametrize("last", [2, 3])
-def test_entries_of_one_time_in_two_units_come_in_reverse_of_their_arrival(last):
-    """How entries are cut into units does not show in the order of ties."""
+def test_equal_timestamps_in_two_fragments_keep_their_arrival_order(last):
+    """Fragment boundaries do not affect the order of ties, in either direction."""
     older = batch([(A, 1, "first"), (A, 2, "second")])
     newer = batch([(A, 2, "third"), (A, last, "fourth")])
 
@@ -175,8 +174,8 @@ def test_entries_of_one_time_in_two_units_come_in_reverse_of_their_arrival(last)
 @pytest.mark.parametrize(
     "stage", ["json", 'json b="c"', "logfmt --strict", 'logfmt --strict b="c"']
 )
-def test_parser_nobody_asks_for_labels_reads_nothing(stage):
-    """A sum of everything is none the worse for lines that are not to be parsed."""
+def test_parser_is_skipped_if_the_query_uses_no_labels(stage):
+    """So malformed lines do not fail a sum without grouping."""
     rows = batch([({"app": "a"}, 1, "{"), ({"app": "a"}, 2, "= =")])
     query = f'(count_over_time({{app="a"}} | {stage} [10s]))'
 
@@ -185,12 +184,12 @@ def test_parser_nobody_asks_for_labels_reads_nothing(stage):
         ask(f"sum by (b) {query}", rows, end=10, instant=True)
 
 
-def test_tail_orders_lines_of_one_time_as_queries_do():
+def test_tail_orders_equal_timestamps_as_queries_do():
     """By the hash of their stream, whatever the order in which they arrive."""
     rows = [({"app": "x", "pod": str(i)}, 5, f"line {i}") for i in range(9)]
     query = '{app="x"} | drop pod'
-    (asked,) = lines(ask(query, batch(rows), forward=True)).values()
+    (queried,) = lines(ask(query, batch(rows), forward=True)).values()
 
     for arrived in (rows, rows[::-1]):
         tail = TailEvaluator(parse(query), categorized=False).entries_of(batch(arrived))
-        assert tail.line.to_pylist() == [line for _, line in asked]
+        assert tail.line.to_pylist() == [line for _, line in queried]

@@ -1,4 +1,4 @@
-"""Many series cost what their samples cost, in slices and hashed or not."""
+"""Queries over many series: cost follows the samples, also if sliced or hashed."""
 
 import random
 import tracemalloc
@@ -82,8 +82,8 @@ def sliced(rows, *, by_one):
     return SlicedTable(lambda: map(table_of, parts))
 
 
-def answer(query, rows_of_ranges, *, by_one, instant=False):
-    """Return labels to values, None where there is none; or that it is refused."""
+def result_of(query, rows_of_ranges, *, by_one, instant=False):
+    """Return the labels and values of the result, or the error message."""
     expr = with_pushed_groupings(parse(query))
     leaves = {
         each: sliced(rows, by_one=by_one)
@@ -101,9 +101,9 @@ def answer(query, rows_of_ranges, *, by_one, instant=False):
 
 @settings(max_examples=60, deadline=None)
 @given(ROWS, ROWS, st.sampled_from(QUERIES))
-def test_series_one_by_one_come_to_the_same(rows, others, query):
-    whole = answer(query, [rows, others], by_one=False)
-    by_one = answer(query, [rows, others], by_one=True)
+def test_result_is_the_same_with_one_slice_per_series(rows, others, query):
+    whole = result_of(query, [rows, others], by_one=False)
+    by_one = result_of(query, [rows, others], by_one=True)
 
     if isinstance(whole, str):
         assert by_one == whole
@@ -117,23 +117,23 @@ def test_series_one_by_one_come_to_the_same(rows, others, query):
 
 @settings(max_examples=20, deadline=None)
 @given(ROWS, st.sampled_from(SORTS))
-def test_sorted_series_come_in_the_same_order(rows, query):
+def test_sort_order_is_the_same_with_one_slice_per_series(rows, query):
     rows = [(labels, (row[0], None, None)) for labels, row in rows]
-    whole = answer(query, [rows], by_one=False, instant=True)
+    whole = result_of(query, [rows], by_one=False, instant=True)
 
-    by_one = answer(query, [rows], by_one=True, instant=True)
+    by_one = result_of(query, [rows], by_one=True, instant=True)
 
     np.testing.assert_equal(by_one, whole)
 
 
 @pytest.mark.parametrize("function", ["topk", "bottomk"])
-def test_infinities_are_better_than_what_is_no_number(function):
+def test_topk_and_bottomk_prefer_infinity_to_nan(function):
     worst = -np.inf if function == "topk" else np.inf
     rows = [(LABELS[0], (np.nan,) * 3), *((one, (worst,) * 3) for one in LABELS[1:3])]
 
-    kept, values = answer(f"{function}(1, {RATE})", [rows], by_one=False)
+    labels, values = result_of(f"{function}(1, {RATE})", [rows], by_one=False)
 
-    assert kept == [LABELS[1]]
+    assert labels == [LABELS[1]]
     assert (values == worst).all()
 
 
@@ -142,8 +142,8 @@ def test_infinities_are_better_than_what_is_no_number(function):
     ["quantile_over_time(0.3, {} [9s])", "rate_counter({} [9s])",
      "quantile_over_time(0.3, {} [4s])", "stddev_over_time({} [9s])"],
 )  # fmt: skip
-def test_samples_of_series_one_by_one_come_to_the_same(function, monkeypatch):
-    """A summary gives each series the values that it has beside others."""
+def test_range_function_is_the_same_with_one_slice_per_series(function, monkeypatch):
+    """A series has the same values whether it is computed alone or with others."""
     rng = np.random.default_rng(3)
     rows = batch(
         ({"app": "a", "pod": f"{rng.integers(5)}"}, i / 5, f"v={rng.random()}")
@@ -203,12 +203,12 @@ def test_projected_series_agree_with_the_naive_evaluator(inner, monkeypatch):
         query = outer.replace("X", inner.replace("W", rng.choice(["7s", "30s", "53s"])))
         if rng.random() < 0.5:
             query = query.replace("logfmt", "logfmt --keep-empty")
-        question = evaluate.QueryCase(
+        case = evaluate.QueryCase(
             parse(query), 0, 120 * SECOND_NS, step_ns=10 * SECOND_NS
         )
-        want = evaluate.answer(question, entries)
+        want = evaluate.answer(case, entries)
 
-        assert alike(engine_result(question, batches), want), query
+        assert alike(engine_result(case, batches), want), query
 
 
 @pytest.mark.parametrize(
@@ -262,15 +262,15 @@ def test_a_series_per_line_in_many_windows_needs_little_memory(query, expected):
     assert peak_bytes < 50 << 20
 
 
-def test_a_sparse_result_of_a_million_points_is_answered():
+def test_a_sparse_result_of_a_million_points_is_returned():
     query = f"avg_over_time({SAMPLES} [100s])"
 
     matrix = ask(query, ONE_SERIES_EACH, end=LINES + 100, series_max=LINES)
 
     assert matrix.points_count == 1_000_000
-    answer = encode_result(matrix, {})
-    assert b'"id":"42"},"values":[[43,"42"],[44,"42"],' in answer
-    assert answer.count(b',"42"]') == 100
+    response = encode_result(matrix, {})
+    assert b'"id":"42"},"values":[[43,"42"],[44,"42"],' in response
+    assert response.count(b',"42"]') == 100
 
 
 def many(count, points):
@@ -300,8 +300,8 @@ def test_groups_with_too_many_points_are_refused(monkeypatch):
         data_of(expr, leaves, grid=Grid(0, 1, 1 << 30), instant=False, series_max=0)
 
 
-def test_a_result_of_too_many_series_is_refused_before_all_are_valued():
-    """Clients know this error, so it comes before the one about points."""
+def test_too_many_series_are_rejected_before_all_slices_are_computed():
+    """Clients recognize this error, so it takes precedence over the point limit."""
     expr, tables = parse(RATE), iter([*many(1_000, VALUES_MAX)])
     leaves = {expr: SlicedTable(lambda: tables)}
 
@@ -332,8 +332,10 @@ def test_label_sets_that_the_aggregation_merges_count_once_against_the_limit():
 
 @pytest.mark.parametrize("value", ["Inf", "-Inf", "NaN"])
 @pytest.mark.parametrize("function", ["stddev", "stdvar"])
-def test_one_series_has_no_spread_even_if_it_is_not_finite(function, value):
-    """Two of them have NaN, and so has a range of one such sample."""
+def test_stddev_and_stdvar_of_one_series_are_zero_even_if_it_is_not_finite(
+    function, value
+):
+    """Two such series give NaN, and so does a range with one such sample."""
     rows = batch([({"app": "a", "pod": pod}, 1, f"v={value}") for pod in "12"])
     inner = f"last_over_time({SAMPLES} [5s])"
 
@@ -361,7 +363,7 @@ def test_a_range_of_too_many_series_is_refused(monkeypatch):
     "function",
     ["quantile_over_time(0.5, {} [10s])", "quantile_over_time(0.5, {} [15s])"],
 )
-def test_more_samples_than_can_be_held_are_refused(monkeypatch, function):
+def test_samples_over_the_limit_are_rejected(monkeypatch, function):
     monkeypatch.setattr(summaries, "_SAMPLES_MAX", 3)
     query = function.format('{app="a"} | unwrap pod')
 
@@ -369,7 +371,7 @@ def test_more_samples_than_can_be_held_are_refused(monkeypatch, function):
         ask(query, ENTRIES, end=10, step=10)
 
 
-def test_more_states_than_can_be_held_are_refused(monkeypatch):
+def test_aggregation_states_over_the_sample_limit_are_rejected(monkeypatch):
     monkeypatch.setattr(summaries, "_HELD_STATES_MAX", 1)
     monkeypatch.setattr(summaries, "_SAMPLES_MAX", 3)
 

@@ -1,4 +1,4 @@
-"""The engine on columns says what reading line by line says, for random queries."""
+"""The columnar engine agrees with the line-by-line evaluator on random queries."""
 
 from itertools import pairwise
 
@@ -25,7 +25,7 @@ from loki_py.logql.parser import parse
 
 CASES = 250
 CASES_NIGHTLY = 5_000
-"""Of each of two tests."""
+"""The number of cases for each of the two checks."""
 
 
 def batches_of(rng, entries):
@@ -35,10 +35,10 @@ def batches_of(rng, entries):
     return [batch_of(rows[low:high]) for low, high in pairwise(cuts)]
 
 
-def outcome(ask, *args):
-    """Return an answer, or that there is none."""
+def outcome(evaluate, *args):
+    """Return the result, or "refused" if the query fails."""
     try:
-        return ask(*args)
+        return evaluate(*args)
     except (QueryFailed, RequestRejected):
         return "refused"
 
@@ -51,11 +51,11 @@ def parsed(query):
         return None
 
 
-def agree(rng, query, question, entries):
+def agree(rng, query, case, entries):
     note(query)
-    want = outcome(answer, question, entries)
-    got = outcome(engine_result, question, batches_of(rng, entries))
-    if isinstance(question.expr, ast.LogQuery):
+    want = outcome(answer, case, entries)
+    got = outcome(engine_result, case, batches_of(rng, entries))
+    if isinstance(case.expr, ast.LogQuery):
         want, got = without_details(want), without_details(got)
     assert alike(got, want), f"{query}\n got {got}\nwant {want}"
 
@@ -66,7 +66,7 @@ def check_log_query(rng):
     expr = parsed(query)
     if expr is None:
         return
-    question = QueryCase(
+    case = QueryCase(
         expr,
         rng.randrange(0, 40) * SECOND_NS,
         rng.randrange(60, 130) * SECOND_NS,
@@ -74,7 +74,7 @@ def check_log_query(rng):
         forward=chance(rng, 50),
         interval_ns=some(rng, [0, 0, 0, 5, 20]) * SECOND_NS,
     )
-    agree(rng, query, question, entries)
+    agree(rng, query, case, entries)
 
 
 def check_metric_query(rng):
@@ -84,14 +84,14 @@ def check_metric_query(rng):
     expr = parsed(query)
     if expr is None:
         return
-    question = QueryCase(
+    case = QueryCase(
         expr,
         rng.randrange(0, 60) * SECOND_NS,
         rng.randrange(60, 130) * SECOND_NS,
         step_ns=some(rng, [5, 10, 30, 60]) * SECOND_NS,
         instant=chance(rng, 30),
     )
-    agree(rng, query, question, entries)
+    agree(rng, query, case, entries)
 
 
 def run_check(check, count):
@@ -102,13 +102,13 @@ def run_check(check, count):
 
 @pytest.mark.parametrize("check", [check_log_query, check_metric_query])
 def test_engine_agrees_with_the_naive_evaluator(check):
-    """500 random queries of random entries have the answers of the slow reading."""
+    """500 random queries over random entries."""
     run_check(check, CASES)
 
 
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("check", [check_log_query, check_metric_query])
-def test_engine_agrees_with_the_naive_evaluator_all_night(check):
-    """10,000 of them."""
+def test_engine_agrees_with_the_naive_evaluator_nightly(check):
+    """10,000 random queries."""
     run_check(check, CASES_NIGHTLY)

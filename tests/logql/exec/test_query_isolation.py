@@ -1,8 +1,8 @@
-"""What queries have to do with each other, whatever their lines hold.
+"""Relations between queries that must hold for any lines.
 
-The lines are of all kinds, many of them damaged, so that no evaluator but the
-engine itself says what they mean: read together they mean what each means
-alone, and a filter finds what is there without it.
+The lines have all formats and many are damaged, so the engine is compared with itself:
+lines give the same result in one batch as in separate batches, and a label filter keeps
+exactly the matching lines of the unfiltered result.
 """
 
 import json
@@ -31,7 +31,7 @@ STREAMS = [
 ]
 KEYS = ["n", "text", "level", "id", "app", "text_extracted", "my-key", "9x", "é", "N"]
 NAMES = ["n", "text", "level", "id", "app", "text_extracted", "my_key", "_9x", "n_text"]
-TEXTS = [
+STRINGS = [
     "1", "2.5", "NaN", "1e400", "error", "a b", 'q"uote', "back\\slash", "two\nlines",
     "é☃", "", "a=b", "{}", "null", "stream", "a text longer than a view holds", "5KB",
 ]  # fmt: skip
@@ -52,7 +52,7 @@ METRICS = [
 def json_line(rng):
     members = []
     for _ in range(rng.randrange(6)):
-        text = json.dumps(some(rng, TEXTS), ensure_ascii=chance(rng, 20))
+        text = json.dumps(some(rng, STRINGS), ensure_ascii=chance(rng, 20))
         value = text if chance(rng, 75) else some(rng, RAW)
         members.append(f"{json.dumps(some(rng, KEYS), ensure_ascii=False)}:{value}")
     if chance(rng, 10):
@@ -63,7 +63,7 @@ def json_line(rng):
 def logfmt_line(rng):
     pairs = []
     for _ in range(rng.randrange(6)):
-        text = some(rng, TEXTS)
+        text = some(rng, STRINGS)
         quoted = any(char in text for char in ' "=\n') or chance(rng, 30)
         value = json.dumps(text, ensure_ascii=False) if quoted else text
         pairs.append(f"{some(rng, KEYS)}={value}")
@@ -82,7 +82,7 @@ def rows_of(rng):
     rows = []
     for i in range(rng.randrange(1, 12)):
         names = [name for name in ("id", "level", "text") if chance(rng, 15)]
-        metadata = {name: some(rng, TEXTS) or "x" for name in names}
+        metadata = {name: some(rng, STRINGS) or "x" for name in names}
         stream = some(rng, STREAMS)
         rows.append((stream, i * SECOND_NS, line_of(rng), metadata))
     return rows
@@ -91,44 +91,44 @@ def rows_of(rng):
 def text_filter(rng):
     name = some(rng, NAMES)
     if chance(rng, 70):
-        return f"{name}{some(rng, ['=', '!='])}{json.dumps(some(rng, TEXTS))}"
+        return f"{name}{some(rng, ['=', '!='])}{json.dumps(some(rng, STRINGS))}"
     return f"{name}{some(rng, ['=~', '!~'])}{some(rng, ['`.+`', '`[0-9]+`', '`é.*|`'])}"
 
 
-def asked(query, rows, cuts, **more):
-    """Return the answer to a query of the rows in batches, or that there is none."""
-    question = QueryCase(parse(query), 0, 60 * SECOND_NS, limit=1000, **more)
+def result_of(query, rows, cuts, **more):
+    """Return the result over the rows, split at `cuts`; "refused" if it fails."""
+    case = QueryCase(parse(query), 0, 60 * SECOND_NS, limit=1000, **more)
     try:
-        return engine_result(question, [batch_of(rows[a:b]) for a, b in pairwise(cuts)])
+        return engine_result(case, [batch_of(rows[a:b]) for a, b in pairwise(cuts)])
     except RequestRejected:
         return "refused"
 
 
 class Labels(dict):
-    """Labels of an answer as filters see them."""
+    """The labels of a result, as label filters see them."""
 
     def get(self, name):
         return None if name == "__error_details__" else super().get(name)
 
 
-def check_lines_apart(rng):
-    """Lines mean the same alone as among others."""
+def check_lines_in_separate_batches(rng):
+    """One batch per line gives the same result as one batch of all lines."""
     rows = rows_of(rng)
     parser, filters = some(rng, PARSERS), f"| {text_filter(rng)}"
     names = ", ".join({some(rng, NAMES), some(rng, NAMES)})
     form = some(rng, [LINES, *METRICS])
     query = form.format(parser=parser, filters=filters, names=names)
     note(query)
-    ways = {} if form not in METRICS else {"instant": True}
+    options = {} if form not in METRICS else {"instant": True}
 
-    together = asked(query, rows, [0, len(rows)], **ways)
-    apart = asked(query, rows, range(len(rows) + 1), **ways)
+    together = result_of(query, rows, [0, len(rows)], **options)
+    apart = result_of(query, rows, range(len(rows) + 1), **options)
 
     assert alike(together, apart), f"{query}\n{rows}\n{together}\n{apart}"
 
 
-def check_filter_finds_what_is_there(rng):
-    """A filter behind a parser keeps the lines that have the label without it."""
+def check_filter_matches_unfiltered_result(rng):
+    """A filter after a parser keeps the lines that match in the unfiltered result."""
     rows = rows_of(rng)
     query = f"{{app=~`.+`}} | {some(rng, PARSERS)}"
     filtered = f"{query} | {text_filter(rng)}"
@@ -136,14 +136,14 @@ def check_filter_finds_what_is_there(rng):
     test = parse(filtered).stages[-1].filter
     whole = [0, len(rows)]
 
-    everything = asked(query, rows, whole)
+    everything = result_of(query, rows, whole)
     expected = {k: v for k, v in everything.items() if label_passes(Labels(k), test)}
 
-    found = asked(filtered, rows, whole)
+    found = result_of(filtered, rows, whole)
     assert found == expected, f"{filtered}\n{rows}\n{found}\n{expected}"
 
 
-CHECKS = [check_lines_apart, check_filter_finds_what_is_there]
+CHECKS = [check_lines_in_separate_batches, check_filter_matches_unfiltered_result]
 
 
 def run_check(check, count):
@@ -163,6 +163,6 @@ def test_relation_between_queries_holds(check):
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("check", CHECKS)
-def test_relation_between_queries_holds_all_night(check):
-    """Thousands of them."""
+def test_relation_between_queries_holds_nightly(check):
+    """Thousands of random queries of each kind."""
     run_check(check, CASES_NIGHTLY)

@@ -1,4 +1,4 @@
-"""Labels of many streams are found in their texts, as in their dicts."""
+"""Labels parsed from the strings of many streams equal those in their dicts."""
 
 import numpy as np
 import pytest
@@ -23,7 +23,9 @@ STREAMS = [
 
 @pytest.mark.parametrize("name", ["app", "a", "b", "zone", "none", "a.b("])
 @pytest.mark.parametrize("searched_min", [1, 100])
-def test_a_label_is_found_in_texts_as_in_dicts(name, searched_min, monkeypatch):
+def test_label_column_from_label_strings_equals_the_dict_values(
+    name, searched_min, monkeypatch
+):
     expected = [labels.as_dict.get(name) for labels in STREAMS]
     monkeypatch.setattr(stream_list, "LISTED_MIN", searched_min)
 
@@ -33,7 +35,7 @@ def test_a_label_is_found_in_texts_as_in_dicts(name, searched_min, monkeypatch):
     assert found == expected
 
 
-def test_streams_are_grouped_by_columns_as_by_dicts(monkeypatch):
+def test_grouping_by_columns_equals_grouping_by_dicts(monkeypatch):
     every = np.arange(len(STREAMS), dtype=np.uint32)
     for names in [("app",), ("a", "app"), ("none",), ("a", "app", "b", "zone"), ()]:
         by_dicts, codes = StreamTable(STREAMS).groups(names, every)

@@ -1,4 +1,4 @@
-"""Counts from times alone: the same as those of the rows, however runs are cut."""
+"""Counts from runs of timestamps equal counts from rows, however runs are split."""
 
 import numpy as np
 import pytest
@@ -23,11 +23,11 @@ STREAMS = tuple(
 
 
 def runs_of(streams, times, unused=0):
-    """Return a run of each stream, from a source that numbers them in another way."""
+    """Return one run per stream, from a source that numbers streams differently."""
     numbers = np.append(np.arange(len(streams))[::-1], np.full(unused, -1))
     numbers, rows = numbers.astype(np.uint32), np.array(list(map(len, times)))
-    pieces = [np.array(each, np.int64) for each in times]
-    return TimeRuns(streams, numbers, numbers[: len(streams)], rows, pieces)
+    arrays = [np.array(each, np.int64) for each in times]
+    return TimeRuns(streams, numbers, numbers[: len(streams)], rows, arrays)
 
 
 def plan(query, step_s):
@@ -59,13 +59,13 @@ def series_of(plan):
         'sum by (app, none, pod) (count_over_time({app=~".+"}[1m] offset 30s))',
     ],
 )
-def test_runs_are_counted_as_their_rows_are(query, step_s, unused, rows_max):
-    """Long runs, short and empty ones; buckets few or many."""
+def test_counts_from_runs_equal_counts_from_rows(query, step_s, unused, rows_max):
+    """With long, short and empty runs, and with few or many buckets."""
     by_row, by_run = plan(query, step_s), plan(query, step_s)
     scan = by_row.leaves[0].scan
-    random = np.random.default_rng(7)
-    lengths = random.integers(0, rows_max, len(STREAMS), endpoint=True)
-    times = [np.sort(random.integers(scan.start_ns, scan.end_ns, n)) for n in lengths]
+    rng = np.random.default_rng(7)
+    lengths = rng.integers(0, rows_max, len(STREAMS), endpoint=True)
+    times = [np.sort(rng.integers(scan.start_ns, scan.end_ns, n)) for n in lengths]
     stream = np.arange(len(STREAMS), dtype=np.uint32).repeat(lengths)
 
     rows, counts = by_row.leaves[0].evaluator, by_run.leaves[0].evaluator
@@ -88,8 +88,8 @@ def test_runs_are_counted_as_their_rows_are(query, step_s, unused, rows_max):
         'sum by (app) (rate({app="a"}[10s]))',
     ],
 )
-def test_times_do_not_suffice_for_every_count(query):
-    """Lines, all labels, or windows that no row of edges makes need the rows."""
+def test_timestamp_shortcut_is_off_for_queries_that_need_rows(query):
+    """They need lines or all labels, or their range is not a multiple of the step."""
     assert not plan(query, 60).leaves[0].evaluator.shortcuts.from_times
 
 
@@ -118,8 +118,8 @@ def times_of(entries, scan):
 
 @settings(max_examples=60, deadline=None)
 @given(rng=st.randoms(use_true_random=False))
-def test_counts_of_runs_are_those_of_the_naive_evaluator(rng):
-    """Ranges of many steps and of less than one, offsets, times on edges."""
+def test_counts_from_runs_agree_with_the_naive_evaluator(rng):
+    """With ranges of one or many steps, offsets, and timestamps on bucket edges."""
     unit_ns = some(rng, [S, S, S // 8, 7_000_000, 1009 * S])
     entries = [
         Entry(some(rng, LABELS), rng.randrange(0, 120) * unit_ns, "")
@@ -135,10 +135,8 @@ def test_counts_of_runs_are_those_of_the_naive_evaluator(rng):
     query = f"sum{by} ({function}({selector}{span}{offset}))"
     note(query)
     low, high = rng.randrange(0, 60) * unit_ns, rng.randrange(60, 130) * unit_ns
-    question = QueryCase(parse(query), low, high, step_ns=step * unit_ns)
-    runs_plan = plan_of(
-        question.expr, start_ns=low, end_ns=high, step_ns=question.step_ns
-    )
+    case = QueryCase(parse(query), low, high, step_ns=step * unit_ns)
+    runs_plan = plan_of(case.expr, start_ns=low, end_ns=high, step_ns=case.step_ns)
     (leaf,) = runs_plan.leaves
 
     assert leaf.evaluator.shortcuts.from_times
@@ -150,15 +148,15 @@ def test_counts_of_runs_are_those_of_the_naive_evaluator(rng):
         labels: {times_ns[at]: value for at, value in points.items()}
         for labels, points in series_of(runs_plan).items()
     }
-    assert alike(got, answer(question, entries))
+    assert alike(got, answer(case, entries))
 
 
 def test_more_series_and_buckets_than_the_kernel_has_slots_are_counted():
     streams = [LabelSet((("pod", str(n)),)) for n in range(300)]
-    random = np.random.default_rng(1)
-    stream = random.integers(0, 300, 50_000).astype(np.uint32)
+    rng = np.random.default_rng(1)
+    stream = rng.integers(0, 300, 50_000).astype(np.uint32)
     times, numbers = (
-        random.integers(1, 600 * S, 50_000),
+        rng.integers(1, 600 * S, 50_000),
         np.arange(300, dtype=np.uint32),
     )
     runs = TimeRuns(streams, numbers, stream, np.ones(50_000, np.int64), [times])

@@ -20,8 +20,8 @@ A = {"app": "a"}
     st.integers(1, 25),
     st.integers(-20, 20),
 )
-def test_counts_are_those_of_looking_at_each_window(times, window, step, offset):
-    """Every point counts the entries of its window, gaps and overlaps alike."""
+def test_counts_equal_a_naive_count_of_each_window(times, window, step, offset):
+    """Every point counts the entries of its window, also with gaps or overlaps."""
     rows = batch([(A, time, "x") for time in sorted(times)])
     query = f'sum(count_over_time({{app="a"}}[{window}s] offset {offset}s))'
 
@@ -48,8 +48,7 @@ def test_counts_are_those_of_looking_at_each_window(times, window, step, offset)
         ("last_over_time", lambda v: v[-1]),
     ],
 )
-def test_unwrapped_functions_are_those_of_the_window(function, naive, step):
-    """Each function of a window's samples is what it is for the samples alone."""
+def test_unwrapped_functions_equal_numpy_on_each_window(function, naive, step):
     values = [3.5, -1, 7, 7, 0.25, 100, 42, -8, 1e6, 2]
     rows = [batch([(A, 5 * i, f"v={v}")]) for i, v in enumerate(values)]
     query = f'{function}({{app="a"}} | logfmt | unwrap v [10s])'
@@ -66,7 +65,7 @@ def test_unwrapped_functions_are_those_of_the_window(function, naive, step):
 @pytest.mark.parametrize("step", [4, 10, 15])
 @pytest.mark.parametrize("quantile", [0, 0.3, 0.5, 0.99, 1])
 def test_quantiles_are_interpolated(quantile, step):
-    """A quantile of a window is numpy's linear one, windows apart or overlapping."""
+    """They equal numpy's linear quantiles, for disjoint and overlapping windows."""
     values = [9, 1, 5, 3, 3, 8, 2.5, 7]
     rows = batch([(A, 2 * i, f"v={v}") for i, v in enumerate(values)])
     query = f'quantile_over_time({quantile}, {{app="a"}} | logfmt | unwrap v [10s])'
@@ -85,7 +84,7 @@ SAMPLES = st.one_of(
 
 @settings(max_examples=40)
 @given(st.lists(SAMPLES, min_size=90, max_size=99), st.floats(0, 1))
-def test_quantiles_of_many_windows_are_those_of_each(samples, quantile):
+def test_quantiles_of_overlapping_windows_equal_sorting_each_window(samples, quantile):
     """Samples that are in many windows are not sorted for each of them."""
     values = np.array(samples)
     lows, highs = np.array(
@@ -111,8 +110,8 @@ def test_quantiles_of_many_windows_are_those_of_each(samples, quantile):
     st.floats(0, 1),
     st.booleans(),
 )
-def test_quantiles_do_not_depend_on_the_way(samples, quantile, many):
-    """They are the same to the last digit, next to infinities or not."""
+def test_quantiles_are_exact_with_few_or_many_windows(samples, quantile, many):
+    """Both algorithms agree to the last digit, also next to infinities."""
     values = np.array(samples)
     steps = range(9) if many else (0, 40)
     lows, highs = np.array(
@@ -132,8 +131,8 @@ def test_quantiles_do_not_depend_on_the_way(samples, quantile, many):
 
 
 @pytest.mark.parametrize("longest", [3, 60])
-def test_sums_of_runs_are_of_their_own_values(longest):
-    """What is large or infinite stays in the runs that have it."""
+def test_sum_of_a_run_is_not_affected_by_values_outside_it(longest):
+    """A huge or infinite value affects only the runs that contain it."""
     rng = np.random.default_rng(7)
     values = rng.integers(0, 100, 300).astype(float)
     values[[20, 150]] = 1e17, np.inf
@@ -146,8 +145,8 @@ def test_sums_of_runs_are_of_their_own_values(longest):
         assert got == pytest.approx(values[low:high].sum(), rel=1e-15), low
 
 
-def test_long_windows_of_short_steps_cost_what_their_samples_do():
-    """An hour at steps of 10 s has the quantiles of sorting each window."""
+def test_quantiles_of_long_windows_with_short_steps_are_correct():
+    """Windows of an hour at steps of 10 s give the same as sorting each window."""
     rng = np.random.default_rng(5)
     when = np.sort(rng.integers(0, 7200, 3000))
     values = rng.integers(0, 100, 3000)
@@ -169,14 +168,14 @@ def test_range_query_points_lie_on_multiples_of_the_step():
 
 
 def test_scan_covers_the_windows_and_nothing_else():
-    """The first nanosecond read is the first of the first window."""
+    """The scan starts at the first nanosecond of the first window."""
     windows = Windows(range_grid(100, 200, 10), range_ns=30, offset_ns=5)
 
     assert (windows.start_ns, windows.end_ns) == (66, 196)
 
 
-def test_absent_is_one_where_nothing_is():
-    """absent_over_time has the labels that equality matchers name once."""
+def test_absent_over_time_is_one_for_empty_windows():
+    """The result has the labels that occur in exactly one matcher, an equality."""
     rows = batch([(A, 10, "x")])
 
     got = points(ask('absent_over_time({app="a"}[5s])', rows, end=20, step=5))

@@ -1,4 +1,4 @@
-"""Addresses found in columns are those that each text holds alone."""
+"""Searching a column for IP addresses equals searching each string alone."""
 
 import re
 from ipaddress import ip_address
@@ -12,14 +12,14 @@ from naive.values import address_set
 from loki_py.logql.stages.addresses import addresses_in
 
 PATTERNS = ("10.0.0.0/8", "192.168.1.7", "1.2.3.4-1.2.4.0", "0.0.0.0/0")
-PIECES = st.sampled_from(
+TOKENS = st.sampled_from(
     [
         "10.1.2.3", "192.168.1.7", "1.2.3.255", "256.1.1.1", "1.2.3", "01.2.3.4", "7",
         "0.0.0.0", "1.2.3.4.5", ".", " ", ":80", "/24", "ip=", "255.255.255.255", "é",
         "1234.1.1.1", "..", "10.0.0.00",
     ]
 )  # fmt: skip
-TEXTS = st.lists(st.none() | st.lists(PIECES, max_size=4).map("".join), max_size=8)
+STRINGS = st.lists(st.none() | st.lists(TOKENS, max_size=4).map("".join), max_size=8)
 
 
 def has_address(pattern, text):
@@ -33,19 +33,19 @@ def has_address(pattern, text):
     return any(found)
 
 
-@given(TEXTS)
+@given(STRINGS)
 @pytest.mark.parametrize("pattern", PATTERNS)
-def test_texts_with_a_wanted_address_are_found(pattern, texts):
-    """Texts lie next to each other, and addresses do not reach across."""
-    column = pl.Series(texts, dtype=pl.String)
+def test_strings_with_a_matching_address_are_found(pattern, strings):
+    """Strings are adjacent in memory, but an address never spans two of them."""
+    column = pl.Series(strings, dtype=pl.String)
     for values in (column, column.reverse(), column.append(column)):
         want = [has_address(pattern, text) for text in values]
 
         assert addresses_in(pattern)(values).tolist() == want
 
 
-def test_wider_addresses_are_found_line_by_line():
-    """Times of day are no addresses."""
-    texts = pl.Series(["from ::1 at", "12:30:45", "fe80::1%eth0", "1:2:3:4:5:6:7:8"])
+def test_ipv6_addresses_are_found_line_by_line():
+    """A time of day is not an address."""
+    strings = pl.Series(["from ::1 at", "12:30:45", "fe80::1%eth0", "1:2:3:4:5:6:7:8"])
 
-    assert addresses_in("::1-fe80::ffff")(texts).tolist() == [True, False, True, True]
+    assert addresses_in("::1-fe80::ffff")(strings).tolist() == [True, False, True, True]

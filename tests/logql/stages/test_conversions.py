@@ -1,4 +1,4 @@
-"""Label values as numbers: by column they are what the exact parsers read."""
+"""Converting a column of label values to numbers agrees with the exact parsers."""
 
 import math
 
@@ -45,7 +45,7 @@ def exact(parse, text):
 
 @pytest.mark.parametrize(("convert", "parse", "text"), CASES)
 @pytest.mark.parametrize("others", [[], [None], ["12s", "1"], ["no number"]])
-def test_value_is_the_number_that_the_exact_parser_reads(convert, parse, text, others):
+def test_converted_value_equals_that_of_the_exact_parser(convert, parse, text, others):
     """Whatever else is in the column."""
     found = convert(pl.Series([text, *others], dtype=pl.String))
     value = None if found.bad[0] else float(found.values[0])

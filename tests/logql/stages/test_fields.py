@@ -1,4 +1,4 @@
-"""The parser kernels find in every line what the reference parsers find in it."""
+"""The parser kernels agree with the reference parsers on every line."""
 
 import json
 import random
@@ -147,8 +147,8 @@ def test_kernels_agree_with_the_reference_on_new_lines_for_a_minute():
 
 
 @pytest.mark.parametrize("parser", PARSERS)
-def test_every_prefix_of_a_line_ends_where_it_is_cut(parser):
-    """A kernel never takes bytes of the next line."""
+def test_line_truncated_at_any_position_agrees_with_the_reference(parser):
+    """A kernel never reads bytes of the next line."""
     whole = [
         r'{"a":{"b":"x\"\u00e9\ud83d\ude00","c":[1,"]"]},"level":true,"_entry":"e","b":-1}',
         r'a=1 level="x\"\u00e9 y" b a.b=é',
@@ -177,7 +177,7 @@ def test_the_reference_reads_valid_json_as_the_standard_library_does():
 
 
 def test_objects_beyond_the_depth_limit_are_skipped():
-    """The fields beside them are found, and no stack overflows."""
+    """Their sibling fields are still found, and the stack does not overflow."""
     deep = '{"a":' * 20_000 + "1" + "}" * 20_000
     lines = [f'{{"a":{deep},"b":2}}', '{"a":' + "[" * 50_000 + "]" * 50_000 + ',"b":2}']
 
@@ -194,8 +194,8 @@ def test_each_line_may_have_its_own_keys():
     assert fields.column("key19999").drop_nulls().to_list() == ["19999"]
 
 
-def test_names_that_multiply_a_long_key_are_refused(monkeypatch):
-    """Each name of a nested field repeats the keys around it."""
+def test_long_key_with_many_nested_fields_is_rejected(monkeypatch):
+    """The name of each nested field repeats the enclosing keys."""
     monkeypatch.setattr(bounds, "LABELS_BYTES_MAX", 8 << 20)
     line = json.dumps({"k" * 50_000: dict.fromkeys(range(5_000), 1)})
 
@@ -210,7 +210,7 @@ def test_a_line_may_be_larger_than_a_slice():
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_paths_with_the_same_first_steps_find_what_each_finds_alone(seed):
+def test_paths_with_a_common_prefix_find_the_same_values_as_alone(seed):
     rng = random.Random(seed)
 
     def nested(depth):

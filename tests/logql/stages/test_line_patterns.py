@@ -1,4 +1,4 @@
-"""Patterns searched in columns are what reading the lines one by one finds."""
+"""Matching patterns on columns agrees with matching line by line."""
 
 import polars as pl
 import pyarrow as pa
@@ -10,8 +10,8 @@ from loki_py.logql.patterns import parse_line_pattern, parse_pattern
 from loki_py.logql.stages.fields import pattern_fields
 
 LITERALS = [" ", "a", "ab", "é", '" [', "aab", "a long literal", "b=", "a" * 64 + "b"]
-PIECES = st.sampled_from([*LITERALS, "b", "=", "x" * 9, "a" * 30, "\n"])
-LINES = st.lists(st.lists(PIECES, max_size=12).map("".join), max_size=6)
+TOKENS = st.sampled_from([*LITERALS, "b", "=", "x" * 9, "a" * 30, "\n"])
+LINES = st.lists(st.lists(TOKENS, max_size=12).map("".join), max_size=6)
 
 
 @st.composite
@@ -35,8 +35,8 @@ def columns_of(lines):
 
 
 @given(LINES, patterns(lambda draw, i: draw(st.sampled_from(["_", f"n{i}"]))))
-def test_captures_are_those_of_each_line(lines, pattern):
-    """Whatever names are asked for, and wherever the lines lie."""
+def test_captures_agree_with_the_naive_parser(lines, pattern):
+    """For all names or one, and for lines in one buffer or several."""
     if "<n" not in pattern:
         return
     parts = parse_pattern(pattern)
@@ -55,8 +55,8 @@ def test_captures_are_those_of_each_line(lines, pattern):
 
 
 @given(LINES, patterns(lambda _draw, _i: "_"))
-def test_pattern_covers_the_lines_that_it_covers_alone(lines, pattern):
-    """Also lines without a byte."""
+def test_pattern_filter_agrees_with_the_naive_parser(lines, pattern):
+    """Also for empty lines."""
     parts = parse_line_pattern(pattern)
 
     for column in columns_of(lines):

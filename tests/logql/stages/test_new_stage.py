@@ -22,7 +22,7 @@ ROWS = batch([({"app": "a"}, n, f"user=ann n={n}", {"id": "x"}) for n in range(1
 
 @dataclass(frozen=True)
 class Trial:
-    """The syntax of a stage that does whatever its function does."""
+    """The syntax node of a test stage that runs the function `apply`."""
 
     apply: object
 

@@ -40,7 +40,9 @@ def entries_of(rng):
 
 
 @pytest.mark.parametrize("pipeline", PIPELINES)
-def test_wanted_and_all_fields_become_the_same_labels(pipeline, monkeypatch):
+def test_full_and_partial_extraction_agree_with_the_naive_evaluator(
+    pipeline, monkeypatch
+):
     """Also where fields collide with stream labels, metadata and each other."""
     keys = [*parser_lines.KEYS, *["a_extracted", "level_extracted"] * 3]
     monkeypatch.setattr(parser_lines, "KEYS", keys)
@@ -57,12 +59,12 @@ def test_wanted_and_all_fields_become_the_same_labels(pipeline, monkeypatch):
     queries.append(f"sum without (b) (bytes_over_time({logs} | {NO_ERRORS} [9s]))")
 
     for query in queries:
-        question = QueryCase(parse(query), 0, SECOND_NS, SECOND_NS, limit=1_000)
-        assert alike(engine_result(question, [rows]), answer(question, entries)), query
+        case = QueryCase(parse(query), 0, SECOND_NS, SECOND_NS, limit=1_000)
+        assert alike(engine_result(case, [rows]), answer(case, entries)), query
 
 
 def test_a_second_parser_reads_only_the_wanted_field_of_lines_that_lack_it(monkeypatch):
-    """That is what Logs Drilldown sends for each field."""
+    """Logs Drilldown sends such a query for each field."""
     calls = []
 
     def record(function):

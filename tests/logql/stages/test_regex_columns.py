@@ -1,4 +1,4 @@
-"""Regular expressions on columns mean what RE2 says they mean."""
+"""Regular expressions on columns give the same results as RE2."""
 
 # ruff: noqa: RUF001 - look-alike letters are the point
 
@@ -13,7 +13,7 @@ from loki_py.logql.literals import TextInvalid
 from loki_py.logql.regexps import compile_regexp
 from loki_py.logql.stages.regex import Regex, anchored, rust_pattern
 
-TEXTS = [
+STRINGS = [
     "", "a", "A", "ab", "abc", "a\nb", "\n", "a b", "  ", "\t", "1", "0123456789",
     "status=500", "error", "ERROR", "Error in X", "é", "É", "K", "k", "ſ", "s", "S",
     "日本語", "٣", "a_b", "a-b", "a.b", "x{2}", "[x]", "]", "^", "$", "\\", "a\\b",
@@ -66,23 +66,23 @@ VALID = [pattern for pattern in PATTERNS if compiled(pattern) is not None]
 
 @pytest.mark.parametrize("pattern", VALID)
 def test_column_search_agrees_with_re2(pattern):
-    """Each text matches on the column if and only if RE2 finds the pattern in it."""
-    want = [compiled(pattern).search(text) is not None for text in TEXTS]
+    """A string matches in the column if and only if RE2 finds the pattern in it."""
+    want = [compiled(pattern).search(text) is not None for text in STRINGS]
 
-    got = Regex(pattern).found_in(pl.Series(TEXTS))
+    got = Regex(pattern).found_in(pl.Series(STRINGS))
 
-    assert dict(zip(TEXTS, got.tolist(), strict=True)) == dict(
-        zip(TEXTS, want, strict=True)
+    assert dict(zip(STRINGS, got.tolist(), strict=True)) == dict(
+        zip(STRINGS, want, strict=True)
     )
 
 
 @pytest.mark.parametrize("pattern", VALID)
 def test_anchored_column_search_agrees_with_re2(pattern):
-    """A label matcher's pattern covers the whole value, line breaks included."""
+    """A label matcher's pattern must match the whole value, line breaks included."""
     whole = compiled(f"(?s)^(?:{pattern})$")
-    want = [whole.search(text) is not None for text in TEXTS]
+    want = [whole.search(text) is not None for text in STRINGS]
 
-    got = anchored(pattern).found_in(pl.Series(TEXTS))
+    got = anchored(pattern).found_in(pl.Series(STRINGS))
 
     assert got.tolist() == want
 
@@ -90,11 +90,11 @@ def test_anchored_column_search_agrees_with_re2(pattern):
 @pytest.mark.parametrize("names", [["whole"], ["whole", "rest"], []])
 @pytest.mark.parametrize("pattern", [one for one in VALID if one != r"\C"])
 def test_named_groups_agree_with_re2(pattern, names):
-    """What capture groups hold is what RE2 puts there, one of them or several."""
+    """With one requested group, several, or none."""
     grouped = f"(?P<whole>{pattern})(?P<rest>.*)"
-    columns = Regex(grouped).groups_of(pl.Series(TEXTS), names)
+    columns = Regex(grouped).groups_of(pl.Series(STRINGS), names)
 
-    matches = [compiled(grouped).search(text) for text in TEXTS]
+    matches = [compiled(grouped).search(text) for text in STRINGS]
 
     for name, column in zip(names, columns, strict=True):
         assert column.to_list() == [(m and m.group(name)) or "" for m in matches]
@@ -104,7 +104,7 @@ def test_named_groups_agree_with_re2(pattern, names):
     "pattern", [r"\pL", r"\Qa\E", r"\C", "[a&&b]", "[a--b]", "[~~]", "(?U)a", r"\x41"]
 )
 def test_pattern_whose_syntax_differs_runs_in_re2(pattern):
-    """What the two engines may read differently is left to RE2."""
+    """Patterns that the two engines may interpret differently run in RE2."""
     assert rust_pattern(pattern) is None
 
 
@@ -115,7 +115,7 @@ def test_a_group_never_holds_a_part_of_a_character():
 
 
 def test_plain_pattern_runs_on_columns():
-    """The everyday patterns take the fast engine."""
+    """Common patterns use the fast engine."""
     assert rust_pattern(r"level=(error|warn).*status=5\d\d") is not None
 
 
@@ -137,14 +137,14 @@ def test_null_never_matches():
     ],
 )
 def test_pattern_that_would_compile_large_is_refused(pattern, why):
-    """A few characters cannot ask for much memory."""
+    """A short pattern must not be able to allocate much memory."""
     with pytest.raises(TextInvalid, match=why):
         compile_regexp(pattern)
 
 
 @pytest.mark.parametrize("pattern", ["(a*)*b", "(a|aa)+$", "(.*)(.*)(.*)x", "(a+)+$"])
 def test_pattern_that_backtracks_elsewhere_takes_linear_time(pattern):
-    """A hostile pattern over a long line costs what the line costs."""
+    """The time for a hostile pattern is proportional to the length of the line."""
     lines = pl.Series(["a" * 100_000 + "c"])
     began_ns = time.process_time_ns()
 

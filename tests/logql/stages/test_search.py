@@ -1,4 +1,4 @@
-"""The search in many lines at once leaves out no line that a pipeline would keep."""
+"""The bulk literal search never drops a line that the pipeline would keep."""
 
 import numpy as np
 import pyarrow as pa
@@ -18,11 +18,13 @@ from loki_py.model.labels import LabelSet
 from loki_py.scan.line_search import SEARCHED_ROWS_MIN
 from loki_py.scan.prefilter import Prefilter
 
-TEXTS = st.lists(st.sampled_from([*'abé"\\\ufffd', "a" * 40]), max_size=5).map("".join)
+STRINGS = st.lists(st.sampled_from([*'abé"\\\ufffd', "a" * 40]), max_size=5).map(
+    "".join
+)
 
 
 def batch_of(lines, labels=(), **metadata):
-    """The lines, behind so many empty ones that they are searched."""
+    """A batch of the lines, after enough empty lines to trigger the bulk search."""
     column = pa.array(
         ["cut off", *[""] * 2 * SEARCHED_ROWS_MIN, *lines], pa.large_string()
     )
@@ -33,8 +35,10 @@ def batch_of(lines, labels=(), **metadata):
 
 
 @settings(max_examples=300)
-@given(st.lists(TEXTS, max_size=8), TEXTS.filter(len), st.sampled_from([3, 70, 9999]))
-def test_lines_with_the_text_are_found_wherever_slices_end(lines, text, slice_bytes):
+@given(
+    st.lists(STRINGS, max_size=8), STRINGS.filter(len), st.sampled_from([3, 70, 9999])
+)
+def test_lines_with_the_literal_are_found_wherever_slices_end(lines, text, slice_bytes):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(search, "SLICE_BYTES", slice_bytes)
         literal = search_for(text).matching(batch_of(lines))
@@ -56,7 +60,7 @@ def test_lines_with_the_text_are_found_wherever_slices_end(lines, text, slice_by
     st.lists(st.text("aAbB@`é", max_size=90), max_size=8),
     st.lists(st.text("abB@é", min_size=3, max_size=4), min_size=1, max_size=3),
 )
-def test_lines_with_one_of_some_strings_are_found_in_any_case(lines, clause):
+def test_lines_with_any_of_several_strings_are_found_ignoring_case(lines, clause):
     found = LiteralSearch(prefilter_with(tuple(clause))).matching(batch_of(lines))
 
     def folded(text):
@@ -104,7 +108,7 @@ def test_tenant_of_a_federated_query_is_not_searched_for():
     ],
 )
 def test_search_keeps_every_line_that_passes(pipeline, is_searched):
-    """Later filters narrow the search too, unless an earlier stage makes text."""
+    """Later filters narrow the search too, unless an earlier stage generates text."""
     lines = [
         *("user=ann", "user=bob n=1", "n=1 user=ann", "user=a\x1b[0mnn", '{"n":1}'),
         *('{"user":"\\u0061nn"}', '{"who":{"name":"ann"}}', '{"who":{"name":"bob"}}'),

@@ -1,4 +1,4 @@
-"""What templates make is bounded, however it comes about and however many lines."""
+"""Template output is bounded, however it is produced and for any number of lines."""
 
 import pytest
 from logql.engine import ask, batch, points
@@ -9,12 +9,12 @@ from loki_py.logql.template import bounds
 
 A = {"app": "a"}
 ROWS = batch([(A, i, f"n={i}") for i in range(64)])
-MADE_MAX = 10_000
+OUTPUT_BYTES_MAX = 10_000
 
 
 @pytest.fixture(autouse=True)
 def small_bound(monkeypatch):
-    monkeypatch.setattr(bounds, "MADE_BYTES_MAX", MADE_MAX)
+    monkeypatch.setattr(bounds, "MADE_BYTES_MAX", OUTPUT_BYTES_MAX)
 
 
 @pytest.mark.parametrize(
@@ -30,17 +30,19 @@ def small_bound(monkeypatch):
         f"line_format `{'x' * 200}`",
     ],
 )
-def test_answer_whose_texts_are_too_long_is_refused(stages):
-    """Of each line they are short; the error tells both numbers."""
+def test_result_with_too_much_template_output_is_rejected(stages):
+    """Each line's output is short; the error gives the line count and the limit."""
     query = f'{{app="a"}} | {stages}'
 
     assert len(ask(query, ROWS, limit=10).line) == 10
-    with pytest.raises(LimitExceeded, match=f"of 64 lines, .* than {MADE_MAX} at"):
+    with pytest.raises(
+        LimitExceeded, match=f"of 64 lines, .* than {OUTPUT_BYTES_MAX} at"
+    ):
         ask(query, ROWS)
 
 
-def test_lines_that_are_counted_are_looked_at_in_portions():
-    """Nothing of what templates make of them is held, so there may be any number."""
+def test_metric_query_runs_templates_in_portions():
+    """The template output is not retained, so there may be any number of lines."""
     query = (
         'sum(bytes_over_time({app="a"} | logfmt'
         ' | label_format big=`{{ repeat 900 "x" }}`'
@@ -52,17 +54,17 @@ def test_lines_that_are_counted_are_looked_at_in_portions():
     assert found == {(): {63: 900 * 60 + 6 + 54 * 2}}
 
 
-def test_filters_behind_templates_see_lines_in_portions():
-    """The rows are those of the whole batch."""
+def test_filters_after_templates_run_in_portions():
+    """Row numbers still refer to the whole batch."""
     query = '{app="a"} | line_format `{{ repeat 300 __line__ }}` |= "n=6n=6n=6"'
 
     assert [when / 1e9 for when in ask(query, ROWS).timestamp_ns] == [6]
 
 
 def test_series_with_too_long_labels_are_refused(monkeypatch):
-    """Those of one batch together, and those of a range."""
+    """There is a limit for the labels of one batch, and one for those of a range."""
     query = 'count_over_time({app="a"} | label_format b=`{{repeat 60 __line__}}` [2m])'
-    with pytest.raises(LimitExceeded, match=f"more than {MADE_MAX}"):
+    with pytest.raises(LimitExceeded, match=f"more than {OUTPUT_BYTES_MAX}"):
         ask(query, ROWS)
 
     monkeypatch.setattr(bounds, "MADE_BYTES_MAX", 100_000)
@@ -72,8 +74,8 @@ def test_series_with_too_long_labels_are_refused(monkeypatch):
 
 
 @pytest.mark.parametrize("parser", ["regexp `(?P<a{}>.*)`", "pattern `<a{}>`"])
-def test_lines_are_not_copied_into_any_number_of_labels(monkeypatch, parser):
-    """A log query is refused; a count looks at fewer lines at once."""
+def test_bytes_copied_from_lines_into_labels_are_bounded(monkeypatch, parser):
+    """A log query is rejected; a metric query processes fewer lines at once."""
     monkeypatch.setattr(bounds, "LABELS_BYTES_MAX", 100_000)
     rows = batch([(A, i, f"{i:02}" * 500) for i in range(64)])
     stages = " | ".join(parser.format(i) for i in range(20))
@@ -86,8 +88,8 @@ def test_lines_are_not_copied_into_any_number_of_labels(monkeypatch, parser):
     assert found == {(): {63: 64}}
 
 
-def test_one_line_of_which_too_much_is_made_is_refused():
-    """It cannot be cut."""
+def test_single_line_with_too_much_template_output_is_rejected():
+    """One line cannot be split into portions."""
     stages = " | ".join(
         f"label_format a{i}=`{{{{ repeat 3000 `x` }}}}`" for i in range(4)
     )
@@ -99,8 +101,8 @@ def test_one_line_of_which_too_much_is_made_is_refused():
         ask(query, ROWS)
 
 
-def test_label_replace_of_label_replace_does_not_grow_without_end():
-    """Each makes the value ten times as long."""
+def test_nested_label_replace_has_a_size_limit():
+    """Each call makes the value ten times as long."""
     query = 'label_replace(vector(1), "a", "xxxxxxxxxx", "", "")'
     for _ in range(9):
         query = f'label_replace({query}, "a", "{"$1" * 10}", "a", "(.*)")'

@@ -1,4 +1,4 @@
-"""Templates filled in by column make what they make of each entry alone."""
+"""Rendering a template on columns equals rendering it for each entry alone."""
 
 from pathlib import Path
 
@@ -65,15 +65,15 @@ def frame_of_entries():
 def alone(source, entry):
     labels = {n: v for n, v in zip(NAMES, entry, strict=False) if v is not None}
     try:
-        made = made_by(source, {**labels, "app": "x"}, entry[-1], TIME_NS)
+        output = made_by(source, {**labels, "app": "x"}, entry[-1], TIME_NS)
     except TemplateError as error:
         return None, str(error)
-    return made, None
+    return output, None
 
 
 @pytest.mark.parametrize("source", templates())
-def test_columns_are_filled_like_single_entries(source):
-    """Texts and errors, of every template of the list."""
+def test_rendering_columns_equals_rendering_single_entries(source):
+    """Compares output and errors for every template in templates.txt."""
     try:
         compile_template(source)
     except TemplateInvalid:
@@ -96,8 +96,8 @@ def test_columns_are_filled_like_single_entries(source):
         ("{{range .a}}{{$.b}}{{end}}{{.a}}", [None]),
     ],
 )
-def test_template_is_cut_where_parts_know_nothing_of_each_other(source, parts):
-    """Variables and all labels make it one."""
+def test_template_is_split_into_independent_parts(source, parts):
+    """A template that uses variables or the whole label map stays one part."""
     found = [part.names for part in FrameTemplate(source, name="line")._parts]
 
     assert [names if names is None else sorted(names) for names in found] == parts
