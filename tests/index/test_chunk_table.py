@@ -1,4 +1,4 @@
-"""The chunk table: the same chunks that a look at each index row would select."""
+"""The chunk table selects the same chunks as a linear scan of the index rows."""
 
 import polars as pl
 from fakes.entry_batches import label_sets
@@ -66,7 +66,7 @@ def table_of(*files):
 
 
 def found(selection):
-    """Return the chunks of a selection, whose totals must be theirs."""
+    """Return the chunks of a selection, and check its totals against them."""
     chunks = []
     for at, pack in enumerate(selection.packs):
         stream, (low, high, row_first, rows, sizes) = selection.chunks_of(at)
@@ -82,7 +82,9 @@ def found(selection):
 @settings(max_examples=60)
 @given(st.lists(chunk_rows, max_size=4), st.lists(matchers, max_size=2),
        st.integers(0, 9), st.integers(0, 10))  # fmt: skip
-def test_selection_equals_looking_at_each_chunk(files, asked, start_ns, end_ns):
+def test_selection_equals_a_linear_scan_of_the_chunks(
+    files, query_matchers, start_ns, end_ns
+):
     table = table_of(
         *(file_of([pack_of(f"pack-{i}", rows)]) for i, rows in enumerate(files))
     )
@@ -90,12 +92,12 @@ def test_selection_equals_looking_at_each_chunk(files, asked, start_ns, end_ns):
         (f"pack-{i}", 10 * row, labels, low, high)
         for i, rows in enumerate(files)
         for row, (labels, low, high) in enumerate(rows)
-        if selects(asked, labels) and high >= start_ns and low < end_ns
+        if selects(query_matchers, labels) and high >= start_ns and low < end_ns
     ]
     time = {"start_ns": start_ns, "end_ns": end_ns}
     streams = {labels for _, _, labels, _, _ in expected}
 
-    selection = table.select(asked, **time)
+    selection = table.select(query_matchers, **time)
 
     assert sorted(found(selection), key=str) == sorted(expected, key=str)
     assert set(selection.streams) == streams
@@ -106,7 +108,7 @@ def test_selection_equals_looking_at_each_chunk(files, asked, start_ns, end_ns):
         assert selection.labels(name) == sorted(values)
 
 
-def test_pack_of_a_ref_is_the_one_of_its_index_row():
+def test_selected_pack_ref_has_the_fields_of_its_index_row():
     table = table_of(file_of([pack_of("p", [(A, 0, 1)])]))
 
     [pack] = table.select([], **ALL_TIME).packs
@@ -115,8 +117,8 @@ def test_pack_of_a_ref_is_the_one_of_its_index_row():
     assert pack.sha256 == "ab" * 32
 
 
-def test_packs_that_are_not_wanted_are_left_out_and_their_chunks_counted():
-    """Chunks of another time or stream count as that, whatever pack they are of."""
+def test_skipped_packs_are_left_out_and_their_chunks_counted():
+    """Chunks of other times or streams are counted as such, even in skipped packs."""
     table = table_of(
         file_of([pack_of("p1", [(A, 0, 1), (B, 0, 1)]), pack_of("p2", [(A, 2, 3)])]),
         file_of([pack_of("p3", [(A, 0, 1), (A, 90, 99)])]),
@@ -141,7 +143,7 @@ def test_refs_are_sorted_by_pack_and_row():
     assert [each[:2] for each in found(chunks)] == [("p1", 0), ("p1", 10), ("p2", 0)]
 
 
-def test_pack_that_two_files_name_counts_once_until_both_are_gone():
+def test_pack_in_two_index_files_counts_once_until_both_are_removed():
     shared, own = pack_of("p", [(A, 0, 1)]), pack_of("q", [(B, 0, 1)])
     table = table_of(file_of([shared]), file_of([shared, own]))
 
@@ -155,7 +157,7 @@ def test_pack_that_two_files_name_counts_once_until_both_are_gone():
     assert packs() == []
 
 
-def test_removed_file_is_forgotten_and_may_come_back():
+def test_removed_file_is_not_selected_and_can_be_added_again():
     file = file_of([pack_of("p", [(A, 0, 1)])])
     table = table_of(file)
     table.remove(["index/0"])
@@ -175,7 +177,7 @@ def test_file_added_twice_counts_once():
     assert len(table.select([], **ALL_TIME)) == 1
 
 
-def test_batches_are_joined_before_they_are_many(monkeypatch):
+def test_batches_are_merged_when_they_exceed_the_limit(monkeypatch):
     monkeypatch.setattr(chunk_table, "BATCHES_MAX", 4)
     files = [file_of([pack_of(f"p{i}", [(A, i, i), (B, i, i)])]) for i in range(20)]
     table = table_of(*files)
@@ -186,7 +188,7 @@ def test_batches_are_joined_before_they_are_many(monkeypatch):
     assert len(table.select([APP_A], **ALL_TIME)) == 19
 
 
-def test_stream_of_many_files_is_one_label_set():
+def test_stream_in_many_files_shares_one_label_set_object():
     files = [file_of([pack_of(f"p{i}", [(A, i, i)])]) for i in range(3)]
     table = table_of(*files)
 
@@ -196,7 +198,7 @@ def test_stream_of_many_files_is_one_label_set():
     assert first[0] is second[0]
 
 
-def test_streams_and_packs_that_are_gone_leave_nothing_behind(monkeypatch):
+def test_removed_streams_and_packs_are_freed(monkeypatch):
     monkeypatch.setattr(chunk_table, "SPARE_MIN", 2)
     table = ChunkTable()
     for number in range(30):
@@ -207,15 +209,15 @@ def test_streams_and_packs_that_are_gone_leave_nothing_behind(monkeypatch):
         table.remove([f"f{number - 3}"])
 
     last = table.select([APP_A], **ALL_TIME)
-    held = table._state
+    state = table._state
 
     assert [ref.key for ref in last.packs] == ["p27", "p28", "p29"]
     assert {labels.get("pod") for labels in last.streams} == {"", "p27", "p28", "p29"}
-    assert len(held.series) <= 10
-    assert sum(len(batch.packs) for batch in held.batches) <= 10
+    assert len(state.series) <= 10
+    assert sum(len(batch.packs) for batch in state.batches) <= 10
 
 
-def test_many_streams_are_columns_until_somebody_looks_at_one(monkeypatch):
+def test_columnar_stream_list_equals_the_plain_list(monkeypatch):
     table = table_of(file_of([pack_of("p", [(A, 0, 1), (B, 0, 1)])]))
     plain = table.select([], **ALL_TIME).streams
     monkeypatch.setattr(chunk_table, "LISTED_MIN", 1)

@@ -1,4 +1,4 @@
-"""Index files: every chunk comes back, and no damaged file is believed."""
+"""Index files: every chunk survives a round trip, and damaged files are rejected."""
 
 import io
 
@@ -36,7 +36,7 @@ def test_links_are_decoded_without_the_chunks():
     assert_cuts_are_noticed(SMALL, decode_index_links, CorruptData)
 
 
-def test_everything_comes_back():
+def test_all_fields_survive_a_round_trip():
     packs = [pack_of("p1", [(A, 0, 1), (B, 2, 3)]), pack_of("p2", [(A, 4, 5)])]
 
     file = decode_index_file(encoded(packs, replaces=["x", "y"]))
@@ -44,16 +44,16 @@ def test_everything_comes_back():
     assert (file.tenant, file.writer) == ("t", "ingester-0")
     assert file.replaces == ("x", "y")
     assert file.packs == tuple(PackRef(k, 1000, 100, "ab" * 32) for k in ("p1", "p2"))
-    texts = file.labels.to_pylist()
+    label_strings = file.labels.to_pylist()
     chunks = file.chunks.to_dict(as_series=False)
-    assert [texts[s] for s in chunks["series"]] == [A.text, B.text, A.text]
+    assert [label_strings[s] for s in chunks["series"]] == [A.text, B.text, A.text]
     assert chunks["pack"] == [0, 0, 1]
     assert chunks["from"] == [0, 2, 4]
     assert chunks["through"] == [1, 3, 5]
     assert chunks["row_first"] == [0, 10, 0]
 
 
-def test_file_without_chunks_is_whole():
+def test_file_without_chunks_is_valid():
     file = decode_index_file(encoded([]))
 
     assert len(file.chunks) == 0
@@ -74,11 +74,11 @@ def test_polars_reads_an_index_file_as_it_is():
     assert frame["fingerprint"].to_list() == [A.fingerprint, B.fingerprint]
 
 
-def test_file_cut_anywhere_is_refused():
+def test_file_truncated_anywhere_is_rejected():
     assert_cuts_are_noticed(SMALL, decode_index_file, CorruptData)
 
 
-def test_any_flipped_bit_refuses_the_file():
+def test_file_with_a_flipped_bit_is_rejected():
     for start in range(0, len(SMALL), 97):
         assert_flips_are_noticed(
             SMALL, decode_index_file, CorruptData, start=start, end=start + 1
@@ -97,7 +97,7 @@ def test_unknown_version_is_refused(monkeypatch):
         decode_index_file(data)
 
 
-def test_parquet_of_others_is_refused():
+def test_foreign_parquet_file_is_rejected():
     sink = io.BytesIO()
     pl.DataFrame({"x": range(1000)}).write_parquet(sink)
 

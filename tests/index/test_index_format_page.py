@@ -1,4 +1,4 @@
-"""docs/formats/index.md: the bytes there are those of our code."""
+"""The example bytes in docs/formats/index.md match the writer and the reader."""
 
 import pyarrow as pa
 from fakes.format_pages import hex_example
@@ -9,13 +9,13 @@ from loki_py.index.files import CHECK_MAGIC, WHAT
 END = bytes(4) + b"PAR1"
 
 
-def test_check_is_what_the_writer_makes():
+def test_writer_produces_the_documented_checksum_bytes():
     written = with_check(pa.py_buffer(b"PAR1" + END), magic=CHECK_MAGIC, what=WHAT)
 
     assert written == b"PAR1" + hex_example("index.md", "index-check") + END
 
 
-def test_check_is_read():
+def test_reader_accepts_the_documented_checksum_bytes():
     file = b"PAR1" + hex_example("index.md", "index-check") + END
 
     verify(pa.py_buffer(file), magic=CHECK_MAGIC, what=WHAT)

@@ -1,4 +1,4 @@
-"""What `inspect` tells of an index file is what it holds."""
+"""`inspect` reports the contents of an index file."""
 
 import pyarrow as pa
 from test_chunk_table import A, B, pack_of
@@ -7,7 +7,7 @@ from loki_py.index.files import encode_index_file
 from loki_py.index.inspect import index_rows
 
 
-def test_index_file_tells_packs_and_chunks():
+def test_inspect_lists_packs_and_chunks():
     packs = [pack_of("p1", [(A, 0, 1), (B, 2, 3)])]
     data = encode_index_file(packs, tenant="t", writer="w", replaces=["old"])
 

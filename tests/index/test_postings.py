@@ -1,4 +1,4 @@
-"""The label index: the same streams that a look at each one would select."""
+"""The label index selects the same streams as a linear scan."""
 
 import pytest
 from hypothesis import given
@@ -27,40 +27,40 @@ def index_of(*labels):
 
 
 @given(st.lists(label_sets, max_size=12), st.lists(matchers, max_size=3), st.data())
-def test_selection_equals_looking_at_each_stream(streams, asked, data):
-    """Also after streams went and others took their refs."""
-    index, held = LabelIndex(), {}
+def test_selection_equals_a_linear_scan_of_the_streams(streams, query_matchers, data):
+    """Also after streams were removed and their refs were reused."""
+    index, live = LabelIndex(), {}
     for ref, labels in enumerate(streams):
         index.add(ref, labels)
-        held[ref] = labels
-    index.select(asked)
-    for ref in data.draw(st.lists(st.sampled_from(sorted(held)), unique=True))\
-            if held else ():  # fmt: skip
+        live[ref] = labels
+    index.select(query_matchers)
+    for ref in data.draw(st.lists(st.sampled_from(sorted(live)), unique=True))\
+            if live else ():  # fmt: skip
         index.remove(ref)
-        held[ref] = data.draw(label_sets)
-        index.add(ref, held[ref])
-    for ref in data.draw(st.lists(st.sampled_from(sorted(held)), unique=True))\
-            if held else ():  # fmt: skip
+        live[ref] = data.draw(label_sets)
+        index.add(ref, live[ref])
+    for ref in data.draw(st.lists(st.sampled_from(sorted(live)), unique=True))\
+            if live else ():  # fmt: skip
         index.remove(ref)
-        del held[ref]
+        del live[ref]
 
-    selected = index.select(asked)
+    selected = index.select(query_matchers)
 
-    expected = [ref for ref in sorted(held) if selects(asked, held[ref])]
+    expected = [ref for ref in sorted(live) if selects(query_matchers, live[ref])]
     assert selected.tolist() == expected
-    names = {name for labels in held.values() for name, _ in labels.pairs}
+    names = {name for labels in live.values() for name, _ in labels.pairs}
     assert index.names() == sorted(names)
     for name in names:
-        values = {labels.get(name) for labels in held.values()} - {""}
+        values = {labels.get(name) for labels in live.values()} - {""}
         assert index.values(name) == sorted(values)
-        chosen = {held[ref].get(name) for ref in expected} - {""}
+        chosen = {live[ref].get(name) for ref in expected} - {""}
         assert index.values(name, selected) == sorted(chosen)
-    chosen_names = {name for ref in expected for name, _ in held[ref].pairs}
+    chosen_names = {name for ref in expected for name, _ in live[ref].pairs}
     assert index.names(selected) == sorted(chosen_names)
 
 
-def test_streams_added_together_are_found_like_single_ones():
-    """Also where they take the refs of others, and with values that are escaped."""
+def test_bulk_add_equals_adding_streams_one_by_one():
+    """Also with reused refs and with values that need escaping."""
     labels = [
         LabelSet.of({"app": f"a{n % 3}", "pod": f'"{n}"' if n % 7 else f"{n}"})
         for n in range(200)
@@ -78,8 +78,11 @@ def test_streams_added_together_are_found_like_single_ones():
     for name in ("app", "pod"):
         assert together.values(name) == single.values(name)
         for value in ("a1", '"8"', "7"):
-            asked = [Matcher(name, MatchType.EQUAL, value)]
-            assert together.select(asked).tolist() == single.select(asked).tolist()
+            query_matchers = [Matcher(name, MatchType.EQUAL, value)]
+            assert (
+                together.select(query_matchers).tolist()
+                == single.select(query_matchers).tolist()
+            )
     together.remove(7)
     assert 7 not in together.select([Matcher("pod", MatchType.REGEXP, ".+")])
 
@@ -88,12 +91,12 @@ def test_streams_added_together_are_found_like_single_ones():
     ("pattern", "count"), [("pod-1.", 10), ("pod-(?:7|8)", 2), ("pod-7|pod-8", 2)]
 )
 def test_pattern_over_many_values_is_anchored(pattern, count):
-    """A column of values is matched like a single one."""
+    """Matching a column of values works like matching a single value."""
     index = index_of(*({"pod": f"pod-{i}"} for i in range(100)))
 
     assert len(index.select([Matcher("pod", MatchType.REGEXP, pattern)])) == count
-    refused = index.select([Matcher("pod", MatchType.NOT_REGEXP, pattern)])
-    assert len(refused) == 100 - count
+    negated = index.select([Matcher("pod", MatchType.NOT_REGEXP, pattern)])
+    assert len(negated) == 100 - count
 
 
 def test_missing_label_matches_like_an_empty_value():
@@ -104,7 +107,7 @@ def test_missing_label_matches_like_an_empty_value():
     assert index.select([Matcher("env", MatchType.REGEXP, "prod|")]).tolist() == [0, 1]
 
 
-def test_removed_ref_is_unknown():
+def test_removing_a_ref_twice_raises_key_error():
     index = index_of({"app": "a"})
     index.remove(0)
 
@@ -113,7 +116,7 @@ def test_removed_ref_is_unknown():
     assert len(index) == 0
 
 
-def test_values_that_come_and_go_leave_nothing_behind():
+def test_removed_label_values_are_freed():
     """A label whose value changes all the time does not grow the index."""
     index = LabelIndex()
     for generation in range(1_000):

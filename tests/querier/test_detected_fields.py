@@ -1,4 +1,4 @@
-"""Detected fields: where they come from, what they look like, how they are bound."""
+"""Detected fields: their sources, types and limits."""
 
 import numpy as np
 import pyarrow as pa
@@ -41,7 +41,7 @@ def test_json_lines_give_fields_with_their_paths():
     assert found["x_y"].json_path == ("x.y",)
 
 
-def test_lines_that_are_no_json_are_taken_for_logfmt():
+def test_lines_that_are_not_json_are_parsed_as_logfmt():
     found = fields_of(
         sample('level=info size=10KB msg="a b"', '{"level":"warn"}', "{broken"),
         count_max=10,
@@ -54,16 +54,16 @@ def test_lines_that_are_no_json_are_taken_for_logfmt():
     }
 
 
-def test_structured_metadata_has_no_parser_and_parsed_labels_count():
-    given = sample("plain", metadata=(("trace", "7"),), parsed=(("own", "1.5"),))
+def test_metadata_has_no_parser_and_parsed_labels_are_included():
+    streams = sample("plain", metadata=(("trace", "7"),), parsed=(("own", "1.5"),))
 
-    found = fields_of(given, count_max=10)
+    found = fields_of(streams, count_max=10)
 
     assert shown(found)["trace"] == ("int", [], ["7"])
     assert shown(found)["own"][::2] == ("float", ["1.5"])
 
 
-def test_field_named_like_a_stream_label_is_extracted():
+def test_field_named_like_a_stream_label_gets_the_extracted_suffix():
     found = fields_of(sample('{"app":"b"}'), count_max=10)
 
     assert shown(found) == {"app_extracted": ("string", ["json"], ["b"])}
@@ -71,14 +71,14 @@ def test_field_named_like_a_stream_label_is_extracted():
 
 
 def test_fields_and_values_are_bounded():
-    given = sample("a=1 b=2", "a=2 b=3", "a=3 c=4")
+    streams = sample("a=1 b=2", "a=2 b=3", "a=3 c=4")
 
-    assert len(fields_of(given, count_max=1)) == 1
-    assert values_of(given, "a", count_max=2) == ["1", "2"]
-    assert values_of(given, "none", count_max=2) == []
+    assert len(fields_of(streams, count_max=1)) == 1
+    assert values_of(streams, "a", count_max=2) == ["1", "2"]
+    assert values_of(streams, "none", count_max=2) == []
 
 
-def test_sample_of_nothing_has_no_fields():
+def test_empty_sample_has_no_fields():
     assert fields_of(sample(labels=(("app", "a"),)), count_max=10) == {}
 
 
@@ -102,5 +102,5 @@ def test_kind_is_the_narrowest_that_fits(value, kind):
     assert kind_of(value) == kind
 
 
-def test_number_with_more_zeros_in_front_than_python_converts_is_an_int():
+def test_number_with_thousands_of_leading_zeros_is_an_int():
     assert kind_of("0" * 5_000 + "7") == "int"

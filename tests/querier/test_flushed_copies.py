@@ -1,4 +1,4 @@
-"""Packs of several replicas: each entry counts once, and copies are hardly read."""
+"""Packs of several replicas: each entry counts once, and copies are rarely read."""
 
 import random
 from collections import Counter
@@ -50,10 +50,10 @@ QUERIES = [
 
 
 def store_of(*replicas, seed=0):
-    """Each replica flushes its rows in four packs, at times of its own."""
-    store, dice = MemoryStore(), random.Random(seed)
+    """Each replica flushes its rows in four packs, split at random positions."""
+    store, rng = MemoryStore(), random.Random(seed)
     for number, rows in enumerate(replicas):
-        cuts = [0, *sorted(dice.sample(range(1, len(rows)), 3)), len(rows)]
+        cuts = [0, *sorted(rng.sample(range(1, len(rows)), 3)), len(rows)]
         for start, end in pairwise(cuts):
             flush(store, rows[start:end], now_ns=START, writer=f"i-{number}")
     return store
@@ -75,7 +75,7 @@ async def result_of(store, query):
 
 
 @pytest.mark.parametrize("query", QUERIES)
-async def test_of_equal_replicas_one_is_read_wherever_their_packs_end(query):
+async def test_only_one_of_equal_replicas_is_read_despite_pack_boundaries(query):
     expected, one = await result_of(store_of(ROWS), query)
 
     found, three = await result_of(store_of(ROWS, ROWS, ROWS), query)
@@ -98,15 +98,15 @@ async def test_replicas_that_missed_different_entries_give_their_union(query):
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_whatever_replicas_missed_each_entry_is_read_once(seed):
-    dice = random.Random(seed)
+async def test_each_entry_is_returned_once_if_replicas_missed_random_ranges(seed):
+    rng = random.Random(seed)
     replicas = []
     for _ in range(3):
-        start = dice.randrange(len(ROWS))
-        lost = range(start, start + dice.choice([0, 1, 500]))
+        start = rng.randrange(len(ROWS))
+        lost = range(start, start + rng.choice([0, 1, 500]))
         replicas.append([row for n, row in enumerate(ROWS) if n not in lost])
-    start_ns = START + dice.randrange(3 * HOUR)
-    scan = Scan((), start_ns, start_ns + dice.randrange(4 * HOUR))
+    start_ns = START + rng.randrange(3 * HOUR)
+    scan = Scan((), start_ns, start_ns + rng.randrange(4 * HOUR))
     store, stats = store_of(*replicas, seed=seed), ReadStats()
 
     batches = batches_of(await packs_of(store, scan), scan, stats)
@@ -144,11 +144,13 @@ async def test_a_damaged_copy_fails_only_the_queries_that_reach_it():
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_a_limit_over_differing_replicas_on_real_threads(seed, monkeypatch):
-    """Tasks claim entries in any order, and some of them are never added."""
+async def test_limit_is_exact_over_differing_replicas_on_real_threads(
+    seed, monkeypatch
+):
+    """Tasks claim entries in any order, and some results are never added."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 40)
     monkeypatch.setattr(planner_module, "TASK_LINE_BYTES", 2_000)
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     rows = [
         (labels, START + n * S, *rest)
         for n, (labels, _, *rest) in enumerate(ROWS[:900])
@@ -157,7 +159,7 @@ async def test_a_limit_over_differing_replicas_on_real_threads(seed, monkeypatch
         *([r for r in rows if r[1] // S % 5 != n] for n in range(3)), seed=seed
     )
     limit, forward, word = (
-        dice.choice([7, 90, 400]),
+        rng.choice([7, 90, 400]),
         seed % 2 == 0,
         ["n=", "m=3"][seed // 2],
     )

@@ -1,4 +1,4 @@
-"""A read looks at the index files that can matter to it, not at those of years."""
+"""A query loads only the index files of the days that can affect it."""
 
 import pytest
 from fakes.memory_store import MemoryStore
@@ -17,7 +17,7 @@ DAY_S = DAY_NS // S
 
 
 class CountedStore(MemoryStore):
-    """Notes which index files are asked for."""
+    """Records which index files are fetched."""
 
     def __init__(self):
         super().__init__()
@@ -51,9 +51,9 @@ def flush(bucket, batch, day):
 
 @pytest.fixture
 def reader(bucket):
-    made = StoreReader(bucket.store, ManualClock(NOW))
-    yield made
-    made.close()
+    reader = StoreReader(bucket.store, ManualClock(NOW))
+    yield reader
+    reader.close()
 
 
 async def test_recent_read_fetches_index_files_of_two_days(bucket, reader):
@@ -64,7 +64,7 @@ async def test_recent_read_fetches_index_files_of_two_days(bucket, reader):
 
 
 @pytest.mark.parametrize("days", [2, 20, DAYS])
-async def test_longer_reads_find_everything_whatever_came_before(bucket, reader, days):
+async def test_longer_read_after_a_short_one_finds_all_entries(bucket, reader, days):
     await reader.select("t", scan(start=-3600))
 
     found = await reader.select("t", scan(start=-(days - 1) * DAY_S))
@@ -73,8 +73,8 @@ async def test_longer_reads_find_everything_whatever_came_before(bucket, reader,
     assert len(bucket.store.fetched) == min(days + 1, DAYS)
 
 
-async def test_entries_that_came_late_or_early_are_found(bucket, reader):
-    """Late ones are in files of any later day, early ones in those of a day before."""
+async def test_entries_with_late_or_future_timestamps_are_found(bucket, reader):
+    """Late entries are indexed on any later day, future ones on the day before."""
     one = STREAMS[1:2]
     flush(bucket, entries(1, start=-30 * DAY_S, streams=one), 0)
     flush(bucket, entries(1, start=0, streams=one), -1)
@@ -85,7 +85,7 @@ async def test_entries_that_came_late_or_early_are_found(bucket, reader):
     assert (late.streams_matched, early.streams_matched) == (2, 2)
 
 
-async def test_entries_further_ahead_are_found_where_the_tenant_may_send_them(bucket):
+async def test_far_future_entries_are_found_if_the_tenant_may_send_them(bucket):
     flush(bucket, entries(1, start=0, streams=STREAMS[1:2]), -9)
     reader = StoreReader(bucket.store, ManualClock(NOW), ahead_ns=lambda _: 9 * DAY_NS)
 
@@ -93,8 +93,8 @@ async def test_entries_further_ahead_are_found_where_the_tenant_may_send_them(bu
     reader.close()
 
 
-async def test_damage_in_a_recent_file_is_made_up_for_by_its_own_pack(bucket, reader):
-    """Which pack that is follows from all other files."""
+async def test_damaged_recent_index_file_is_rebuilt_from_its_pack(bucket, reader):
+    """Its pack is the one that no other index file lists."""
     bucket.damage(bucket.keys("index")[-1], 40)
 
     found = await reader.select("t", scan(start=-3600))
@@ -103,7 +103,7 @@ async def test_damage_in_a_recent_file_is_made_up_for_by_its_own_pack(bucket, re
     assert found.missing == ()
 
 
-async def test_what_nobody_asks_for_any_more_is_forgotten(reader, monkeypatch):
+async def test_unused_old_index_files_are_evicted(reader, monkeypatch):
     monkeypatch.setattr(reader_module, "INDEX_FILES_SPARE_MAX", DAYS // 2)
     await reader.select("t", scan(start=-DAYS * DAY_S))
     assert len(reader.index._tenants.get("t").table.keys) == DAYS
@@ -116,7 +116,7 @@ async def test_what_nobody_asks_for_any_more_is_forgotten(reader, monkeypatch):
     assert len(reader.index._tenants.get("t").table.keys) == 2
 
 
-async def test_listing_after_the_stop_is_refused_as_not_ready(reader):
+async def test_select_after_close_raises_not_ready(reader):
     reader.close()
 
     with pytest.raises(NotReady, match="stopping"):

@@ -45,7 +45,7 @@ def at(start_ns, rows=10, kind=Recorded):
 
 
 class Newest(Batches):
-    """Wants the newest `limit` timestamps."""
+    """An evaluator that collects the newest `limit` timestamps."""
 
     by_line = True
 
@@ -66,16 +66,16 @@ class Newest(Batches):
 
 @pytest.fixture
 def executor():
-    made = QueryExecutor(threads_count=2, concurrent_max=2, outstanding_max=2)
-    yield made
-    made.close()
+    executor = QueryExecutor(threads_count=2, concurrent_max=2, outstanding_max=2)
+    yield executor
+    executor.close()
 
 
 @pytest.fixture
 def run(executor):
-    def on_threads(fragments, evaluator, scan=NEWEST, **how):
+    def on_threads(fragments, evaluator, scan=NEWEST, **options):
         threads = executor.threads_of("t")
-        return run_leaf(fragments, scan, evaluator, threads=threads, **how)
+        return run_leaf(fragments, scan, evaluator, threads=threads, **options)
 
     return on_threads
 
@@ -133,7 +133,7 @@ def test_small_local_fragments_are_evaluated_together(run):
 
 
 @pytest.mark.parametrize(("line_bytes", "batches"), [(1, 3), (GROUP_BYTES_MAX // 2, 5)])
-def test_small_tasks_are_one_batch_and_keep_their_own_results(run, line_bytes, batches):
+def test_small_tasks_share_a_batch_but_have_separate_results(run, line_bytes, batches):
     """The first batch is half as large as the others."""
 
     class Sized(Recorded):
@@ -166,27 +166,27 @@ def read_in_pairs():
     """Return a kind of fragment whose read waits until another one has begun."""
     together = threading.Barrier(2, timeout=60)
 
-    class Meeting(Recorded):
+    class Synchronized(Recorded):
         def read(self, columns, stats):
             together.wait()
             return super().read(columns, stats)
 
-    return Meeting
+    return Synchronized
 
 
 def test_large_fragments_are_evaluated_on_all_workers(run):
-    meeting = read_in_pairs()
+    synchronized = read_in_pairs()
 
-    done = run([at(n * LARGE, LARGE, meeting) for n in range(2)], Newest())
+    done = run([at(n * LARGE, LARGE, synchronized) for n in range(2)], Newest())
 
     assert done.stats.head_rows == 2 * LARGE
 
 
-def test_tasks_that_a_limit_needs_anyway_are_evaluated_at_once(run):
-    meeting = read_in_pairs()
+def test_tasks_that_a_limit_needs_anyway_are_evaluated_concurrently(run):
+    synchronized = read_in_pairs()
 
     fragments = [
-        at(n * LARGE, LARGE, meeting if n > 7 else Recorded) for n in range(10)
+        at(n * LARGE, LARGE, synchronized if n > 7 else Recorded) for n in range(10)
     ]
 
     done = run(fragments, Newest(limit=LARGE + 1), stops_early=True)
@@ -210,7 +210,7 @@ class InFlight:
             self,
         )
 
-        class Far(OfPeer):
+        class Remote(OfPeer):
             def fetch(self, columns, stats):
                 with lock:
                     counts.started += 1
@@ -221,10 +221,10 @@ class InFlight:
                     barrier.wait()
                 return super().fetch(columns, stats)
 
-        return [at(n * 10, kind=Far) for n in range(count)]
+        return [at(n * 10, kind=Remote) for n in range(count)]
 
 
-def test_several_peers_are_called_at_once_although_two_workers_compute(run):
+def test_peer_calls_in_flight_are_not_limited_to_the_two_workers(run):
     flight = InFlight(together=CALLS_MIN)
 
     run(flight.fragments(100), flight.evaluator)
@@ -293,15 +293,15 @@ def test_a_query_ends_when_it_has_read_too_much(run):
 async def test_a_cancelled_query_returns_at_once_and_starts_no_further_batch(
     executor, run
 ):
-    began, go_on = threading.Event(), threading.Event()
+    began, may_continue = threading.Event(), threading.Event()
 
-    class Held(Newest):
+    class Blocking(Newest):
         def map(self, batch):
             began.set()
-            assert go_on.wait(60)
+            assert may_continue.wait(60)
             return super().map(batch)
 
-    evaluator = Held()
+    evaluator = Blocking()
     fragments = [at(n * 10**5, 10 * BATCH_ROWS_FIRST_BY_LINE) for n in range(9)]
     with QueryContext("t") as context:
         running = asyncio.ensure_future(
@@ -311,7 +311,7 @@ async def test_a_cancelled_query_returns_at_once_and_starts_no_further_batch(
 
     with pytest.raises(ClientGone):
         await running
-    go_on.set()
+    may_continue.set()
     executor.close()
     assert evaluator.mapped <= 2
     assert evaluator.added == []
@@ -338,10 +338,8 @@ async def test_a_query_that_waits_for_the_store_does_not_delay_another(executor,
 
 @pytest.mark.parametrize("scan", [NEWEST, OLDEST])
 @pytest.mark.parametrize("stops_early", [True, False])
-def test_a_large_fragment_is_evaluated_in_batches_and_in_the_order_of_ties(
-    run, scan, stops_early
-):
-    """The last batch first if the newest few rows are wanted, else as they came."""
+def test_a_large_fragment_is_evaluated_in_batches_in_tie_order(run, scan, stops_early):
+    """A backward scan that can stop early starts with the last batch; others do not."""
     evaluator, rows = Batches(), 4 * BATCH_ROWS_FIRST_BY_LINE + 1
     evaluator.by_line = True
 
@@ -354,7 +352,7 @@ def test_a_large_fragment_is_evaluated_in_batches_and_in_the_order_of_ties(
 
 
 def test_a_finished_run_is_freed_without_the_garbage_collector():
-    """A server collects rarely, and an evaluator may hold gigabytes."""
+    """The server rarely runs the collector, and an evaluator may hold gigabytes."""
     evaluator = Newest()
     is_alive = weakref.ref(evaluator)
     gc.disable()

@@ -41,7 +41,7 @@ def entries(*rows):
 
 @dataclass
 class FakeIngester:
-    """Holds one batch; notes what it was asked."""
+    """Holds one batch and records the scans that it receives."""
 
     batch: EntryBatch
     covered: frozenset = frozenset()
@@ -55,8 +55,8 @@ class FakeIngester:
         times = self.batch.timestamp_ns
         mask = wanted[self.batch.stream]
         mask &= (times >= scan.start_ns) & (times < scan.end_ns)
-        units = [BatchFragment(self.batch.filter(mask), origin=self.origin)]
-        return Selection(units if mask.any() else [], self.covered, 1, self.missing)
+        fragments = [BatchFragment(self.batch.filter(mask), origin=self.origin)]
+        return Selection(fragments if mask.any() else [], self.covered, 1, self.missing)
 
     async def series(self, tenant, matchers, *, start_ns, end_ns):
         return WithWarnings([s for s in self.batch.streams if selects(matchers, s)])
@@ -68,7 +68,7 @@ class FakeIngester:
 
 @dataclass
 class FakeStore:
-    """A store that holds nothing, or says what is missing."""
+    """An empty store that can report missing data."""
 
     missing: tuple = ()
     skipped: frozenset | None = None
@@ -117,51 +117,56 @@ def make():
         executor.close()
 
 
-def ranged(query, **given):
-    asked = {"start_ns": NOW - 60 * S, "end_ns": NOW, "step_ns": 60 * S, "limit": 100}
-    return RangeRequest(query, **{**asked, **given})
+def ranged(query, **overrides):
+    defaults = {
+        "start_ns": NOW - 60 * S,
+        "end_ns": NOW,
+        "step_ns": 60 * S,
+        "limit": 100,
+    }
+    return RangeRequest(query, **{**defaults, **overrides})
 
 
 async def test_a_log_query_returns_the_newest_entries_first(make):
-    answer = await make(FakeIngester(BATCH)).query_range("t", ranged('{app="api"}'))
+    response = await make(FakeIngester(BATCH)).query_range("t", ranged('{app="api"}'))
 
-    assert answer.result.data.line.to_pylist() == [
+    assert response.result.data.line.to_pylist() == [
         "GET /c 200",
         "GET /b 500",
         "GET /a 200",
     ]
-    assert answer.cost.rows_returned == 3
-    assert answer.cost.read.head_rows == 3
-    assert answer.cost.ingesters_reached == 1
+    assert response.cost.rows_returned == 3
+    assert response.cost.read.head_rows == 3
+    assert response.cost.ingesters_reached == 1
 
 
 class UnlistedStore(FakeStore):
-    """Must list its index; notes what is asked of it."""
+    """A store whose index must be listed first; records its calls."""
 
     def __init__(self):
         super().__init__()
-        self.asked = []
+        self.calls = []
         self.is_listing = asyncio.Event()
 
     def is_prepared(self, tenant, start_ns):
-        return ("prepare", tenant) in self.asked
+        return ("prepare", tenant) in self.calls
 
     async def get(self, tenant, start_ns):
-        self.asked.append(("prepare", tenant))
+        self.calls.append(("prepare", tenant))
         self.is_listing.set()
 
-    async def select(self, tenant, scan, **given):
-        self.asked.append(("select", tenant))
-        return await super().select(tenant, scan, **given)
+    async def select(self, tenant, scan, **options):
+        self.calls.append(("select", tenant))
+        return await super().select(tenant, scan, **options)
 
 
-async def test_the_index_is_listed_while_ingesters_answer_and_read_behind_them(make):
+async def test_index_is_listed_during_ingester_calls_and_read_after_them(make):
     store = UnlistedStore()
 
     class WaitingIngester(FakeIngester):
         async def select(self, tenant, scan):
             await store.is_listing.wait()
-            store.asked.append(("ingester", tenant))
+            store.calls.append(("ingester", tenant))
             return await super().select(tenant, scan)
 
     querier = make(WaitingIngester(BATCH, frozenset({"pack"})), store=store)
@@ -170,21 +175,20 @@ async def test_the_index_is_listed_while_ingesters_answer_and_read_behind_them(m
         await querier.query_range("t", ranged('{app="api"}'))
 
     once = [("ingester", "t"), ("select", "t")]
-    assert store.asked == [("prepare", "t"), *once, *once]
+    assert store.calls == [("prepare", "t"), *once, *once]
     assert store.skipped == {"pack"}
 
 
-async def test_replicas_answer_once(make):
-    """The same entries of two ingesters are one result."""
+async def test_entries_of_two_replicas_are_returned_once(make):
     querier = make(FakeIngester(BATCH, origin="a"), FakeIngester(BATCH, origin="b"))
 
-    answer = await querier.query_range("t", ranged('{app=~".+"} |= "GET"'))
+    response = await querier.query_range("t", ranged('{app=~".+"} |= "GET"'))
 
-    assert len(answer.result.data) == 3
-    assert answer.cost.read.duplicates == 4
+    assert len(response.result.data) == 3
+    assert response.cost.read.duplicates == 4
 
 
-async def test_packs_that_an_ingester_covers_are_not_asked_for(make):
+async def test_packs_that_an_ingester_covers_are_skipped(make):
     store = FakeStore()
     ingester = FakeIngester(BATCH, covered=frozenset({"t/packs/1"}))
 
@@ -193,13 +197,13 @@ async def test_packs_that_an_ingester_covers_are_not_asked_for(make):
     assert store.skipped == {"t/packs/1"}
 
 
-async def test_an_interval_without_length_holds_its_start(make):
+async def test_zero_length_interval_includes_its_start(make):
     at = NOW - 20 * S
     request = ranged('{app="api"}', start_ns=at, end_ns=at)
 
-    answer = await make(FakeIngester(BATCH)).query_range("t", request)
+    response = await make(FakeIngester(BATCH)).query_range("t", request)
 
-    assert answer.result.data.line.to_pylist() == ["GET /b 500"]
+    assert response.result.data.line.to_pylist() == ["GET /b 500"]
 
 
 async def test_points_of_a_metric_query_lie_on_multiples_of_the_step(make):
@@ -216,16 +220,18 @@ async def test_several_ranges_are_read_in_one_query(make):
         'sum(count_over_time({app="api"}[1m])) - sum(count_over_time({app="web"}[1m]))'
     )
 
-    answer = await make(FakeIngester(BATCH)).query("t", InstantRequest(query, NOW, 100))
+    response = await make(FakeIngester(BATCH)).query(
+        "t", InstantRequest(query, NOW, 100)
+    )
 
-    assert answer.result.data.values.tolist() == [2.0]
-    assert answer.cost.subqueries_count == 2
+    assert response.result.data.values.tolist() == [2.0]
+    assert response.cost.subqueries_count == 2
 
 
 async def test_a_number_needs_no_source(make):
-    answer = await make().query("t", InstantRequest("1 + 1", NOW, 100))
+    response = await make().query("t", InstantRequest("1 + 1", NOW, 100))
 
-    assert answer.result.data.value == 2
+    assert response.result.data.value == 2
 
 
 async def test_an_instant_log_query_is_refused(make):
@@ -261,7 +267,7 @@ async def test_a_query_that_reads_too_much_is_ended(make):
         await querier.query_range("t", ranged('{app="api"}'))
 
 
-async def test_a_query_out_of_time_is_ended(make):
+async def test_a_query_that_exceeds_its_timeout_fails(make):
     class Stuck(FakeIngester):
         async def select(self, *_):
             import asyncio
@@ -281,28 +287,31 @@ async def test_a_damaged_index_fails_the_query(make):
         await querier.query_range("t", ranged('{app="api"}'))
 
 
-def asked(*selectors):
+def metadata_request(*selectors):
     return MetadataRequest(NOW - 60 * S, NOW, selectors)
 
 
 async def test_labels_and_values_are_sorted_and_unique(make):
     querier = make(FakeIngester(BATCH), FakeIngester(BATCH))
 
-    assert (await querier.labels("t", asked())).value == ["app", "env"]
-    assert (await querier.label_values("t", "app", asked())).value == ["api", "web"]
-    assert (await querier.label_values("t", "app", asked('{env="dev"}'))).value == [
-        "web"
+    assert (await querier.labels("t", metadata_request())).value == ["app", "env"]
+    assert (await querier.label_values("t", "app", metadata_request())).value == [
+        "api",
+        "web",
     ]
-    assert (await querier.label_values("t", "nope", asked())).value == []
+    assert (
+        await querier.label_values("t", "app", metadata_request('{env="dev"}'))
+    ).value == ["web"]
+    assert (await querier.label_values("t", "nope", metadata_request())).value == []
 
 
 async def test_series_are_the_union_of_the_selectors(make):
     querier = make(FakeIngester(BATCH))
 
-    assert (await querier.series("t", asked('{app="web"}', '{env="dev"}'))).value == [
-        WEB
-    ]
-    assert (await querier.series("t", asked("{ }"))).value == [API, WEB]
+    assert (
+        await querier.series("t", metadata_request('{app="web"}', '{env="dev"}'))
+    ).value == [WEB]
+    assert (await querier.series("t", metadata_request("{ }"))).value == [API, WEB]
 
 
 @pytest.mark.parametrize(
@@ -313,24 +322,24 @@ async def test_series_are_the_union_of_the_selectors(make):
         (('rate({app="a"}[1m])',), "^only label matchers are supported$"),
     ],
 )
-async def test_series_take_plain_selectors_only(make, selectors, message):
+async def test_series_accepts_only_plain_selectors(make, selectors, message):
     with pytest.raises(QueryInvalid, match=message):
-        await make().series("t", asked(*selectors))
+        await make().series("t", metadata_request(*selectors))
 
 
-async def test_what_an_ingester_lost_for_good_is_told_with_every_answer(make):
-    """A file that was set aside does not refuse all questions; answers name it."""
+async def test_data_that_an_ingester_lost_is_reported_as_a_warning(make):
+    """A quarantined file does not fail queries; the response names it."""
     lost = "0000000001.blocks.damaged cannot be read"
     querier = make(FakeIngester(BATCH, missing=(lost,)))
 
-    answer = await querier.query_range("t", ranged('{app="web"}'))
+    response = await querier.query_range("t", ranged('{app="web"}'))
 
-    assert answer.warnings == (lost,)
-    assert answer.result.data.line.to_pylist() == ["hello"]
+    assert response.warnings == (lost,)
+    assert response.result.data.line.to_pylist() == ["hello"]
 
 
-async def test_ranges_that_queries_at_one_time_share_are_read_once(make):
-    """Their values are those that each query finds alone."""
+async def test_range_shared_by_queries_at_one_timestamp_is_read_once(make):
+    """Each query gets the same values as when it runs alone."""
     ingester = FakeIngester(BATCH)
     querier = make(ingester)
     errors = 'sum by (app) (count_over_time({app=~".+"} |= "GET" [1m]))'

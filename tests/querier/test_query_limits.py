@@ -1,4 +1,4 @@
-"""What a tenant may ask: every limit refuses with Loki's text."""
+"""Query limits of a tenant: each one rejects with Loki's error message."""
 
 import pytest
 
@@ -12,13 +12,15 @@ S = 1_000_000_000
 RATE = 'sum(rate({app="a"}[20m])) / sum(rate({env="b"}[5m] offset 1h))'
 
 
-def check(query, *, tags=None, **given):
-    rules.check_query(Limits.from_mapping(given), query, parse(query), tags=tags or {})
+def check(query, *, tags=None, **options):
+    rules.check_query(
+        Limits.from_mapping(options), query, parse(query), tags=tags or {}
+    )
 
 
-def refusal(call, *args, **given):
+def rejection_message(call, *args, **options):
     with pytest.raises(RequestRejected) as caught:
-        call(*args, **given)
+        call(*args, **options)
     assert caught.value.status == 400
     return str(caught.value)
 
@@ -27,8 +29,8 @@ def test_a_query_within_all_limits_is_accepted():
     check(RATE)
 
 
-def test_too_long_a_time_names_both_lengths():
-    message = refusal(rules.check_length, Limits(), 248_910_642_380_000_000)
+def test_time_range_error_gives_the_length_and_the_limit():
+    message = rejection_message(rules.check_length, Limits(), 248_910_642_380_000_000)
 
     assert message == (
         "the query time range exceeds the limit (query length: 69141h50m42.38s,"
@@ -41,20 +43,20 @@ def test_the_length_of_a_metric_query_includes_range_and_offset():
 
 
 def test_too_many_entries_are_refused():
-    assert refusal(rules.check_entries, Limits(), 6000) == (
+    assert rejection_message(rules.check_entries, Limits(), 6000) == (
         "max entries limit per query exceeded, limit > max_entries_limit_per_query"
         " (6000 > 5000)"
     )
 
 
 def test_too_long_a_range_is_refused():
-    assert refusal(check, RATE, max_query_range="10m") == (
+    assert rejection_message(check, RATE, max_query_range="10m") == (
         "[interval] value exceeds limit: [20m] > [10m]"
     )
 
 
 def test_a_missing_required_label_is_named():
-    message = refusal(check, '{app="a"} |= "x"', required_labels=["team"])
+    message = rejection_message(check, '{app="a"} |= "x"', required_labels=["team"])
 
     assert message == (
         "stream selector is missing required matchers [team], labels present in the"
@@ -63,18 +65,18 @@ def test_a_missing_required_label_is_named():
 
 
 def test_every_selector_of_a_metric_query_needs_the_required_labels():
-    assert "[env]" in refusal(check, RATE, required_labels=["app"])
+    assert "[env]" in rejection_message(check, RATE, required_labels=["app"])
 
 
-def test_too_few_matchers_are_counted():
-    assert refusal(check, '{app="a"}', minimum_labels_number=2) == (
+def test_too_few_matchers_error_gives_the_count():
+    assert rejection_message(check, '{app="a"}', minimum_labels_number=2) == (
         "stream selector has less label matchers than required: (present: [app],"
         " number_present: 1, required_number_label_matchers: 2)"
     )
 
 
-def test_too_many_matchers_are_counted():
-    assert refusal(check, RATE, max_streams_matchers_per_query=1) == (
+def test_too_many_matchers_error_gives_the_count():
+    assert rejection_message(check, RATE, max_streams_matchers_per_query=1) == (
         "max streams matchers per query exceeded, matchers-count > limit (2 > 1)"
     )
 
@@ -82,7 +84,7 @@ def test_too_many_matchers_are_counted():
 def test_too_many_bytes_are_refused():
     limits = Limits.from_mapping({"max_query_bytes_read": "1GB"})
 
-    assert refusal(rules.check_bytes, limits, 3 << 30) == (
+    assert rejection_message(rules.check_bytes, limits, 3 << 30) == (
         "the query would read too many bytes (query: 3.0 GiB, limit: 1.0 GiB);"
         " consider adding more specific stream selectors or reduce the time range"
         " of the query"
@@ -109,7 +111,7 @@ def test_sizes_print_with_one_decimal_below_ten(size, text):
     ],
 )
 def test_a_blocked_query_is_refused(blocked):
-    message = refusal(
+    message = rejection_message(
         check, '{app="a"}', blocked_queries=[blocked], tags={"source": "Grafana"}
     )
 
@@ -126,7 +128,7 @@ def test_a_blocked_query_is_refused(blocked):
         {"tags": "source=other"},
     ],
 )
-def test_a_query_that_no_entry_names_runs(blocked):
+def test_a_query_that_matches_no_blocking_rule_is_accepted(blocked):
     check('{app="a"}', blocked_queries=[blocked], tags={"source": "grafana"})
 
 
@@ -144,7 +146,7 @@ def test_time_before_the_lookback_is_cut_off():
     assert rules.clamped_span(limits, start_ns=0, end_ns=S, now_ns=now) is None
 
 
-def test_of_metadata_before_the_lookback_nothing_is_read():
+def test_metadata_range_before_the_lookback_is_empty():
     limits = Limits.from_mapping({"max_query_lookback": "1h"})
 
     span = rules.metadata_span(limits, start_ns=0, end_ns=S, now_ns=10_000 * S)
@@ -153,9 +155,11 @@ def test_of_metadata_before_the_lookback_nothing_is_read():
 
 
 def test_reversed_metadata_times_are_refused():
-    """With Loki's text."""
+    """With Loki's error message."""
     assert (
-        refusal(rules.metadata_span, Limits(), start_ns=2, end_ns=1, now_ns=10)
+        rejection_message(
+            rules.metadata_span, Limits(), start_ns=2, end_ns=1, now_ns=10
+        )
         == "this data is no longer available, it is past now - max_query_lookback (0s)"
     )
 

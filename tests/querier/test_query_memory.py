@@ -1,4 +1,4 @@
-"""The memory of running queries: one tenant's leave room, and none is held for good."""
+"""Query memory: one tenant cannot use all of it, and it is always released."""
 
 import asyncio
 
@@ -23,56 +23,56 @@ from loki_py.scan.fragments import BatchFragment
 S = 1_000_000_000
 
 
-class Holder:
-    """A query that holds so much until it may end; notes how often it began."""
+class ReservingQuery:
+    """A query that reserves `size` bytes until `may_end` is set; counts its starts."""
 
     def __init__(self, size):
         self.size = size
-        self.begun = 0
-        self.holds = asyncio.Event()
+        self.starts = 0
+        self.reserved = asyncio.Event()
         self.may_end = asyncio.Event()
 
     async def __call__(self, reservation):
-        self.begun += 1
+        self.starts += 1
         reservation.set(self, self.size)
-        self.holds.set()
+        self.reserved.set()
         await self.may_end.wait()
         return self.size
 
 
-async def test_a_query_without_room_waits_for_its_tenants_others():
-    """Those of another tenant go on, and what waits holds nothing."""
+async def test_query_that_does_not_fit_waits_for_the_tenants_other_queries():
+    """Other tenants' queries continue, and a waiting query reserves nothing."""
     memory = QueryMemory(1_000)
-    first, second, other = Holder(600), Holder(300), Holder(200)
+    first, second, other = ReservingQuery(600), ReservingQuery(300), ReservingQuery(200)
     running = [asyncio.create_task(memory.run("a", first))]
-    await first.holds.wait()
+    await first.reserved.wait()
     running.append(asyncio.create_task(memory.run("a", second)))
     running.append(asyncio.create_task(memory.run("b", other)))
-    await other.holds.wait()
+    await other.reserved.wait()
 
-    assert (memory.taken, second.begun, second.holds.is_set()) == (800, 1, False)
+    assert (memory.taken, second.starts, second.reserved.is_set()) == (800, 1, False)
     for query in (first, second, other):
         query.may_end.set()
     assert await asyncio.gather(*running) == [600, 300, 200]
-    assert (memory.taken, second.begun) == (0, 2)
+    assert (memory.taken, second.starts) == (0, 2)
 
 
-async def test_it_waits_no_longer_than_it_may():
+async def test_query_is_rejected_after_the_maximum_wait():
     memory = QueryMemory(100 << 20, wait_s_max=0.1)
-    first = Holder(60 << 20)
+    first = ReservingQuery(60 << 20)
     running = asyncio.create_task(memory.run("a", first))
-    await first.holds.wait()
+    await first.reserved.wait()
 
     with pytest.raises(LimitExceeded, match="hold 30 MiB or more: for") as error:
-        await memory.run("a", Holder(30 << 20))
+        await memory.run("a", ReservingQuery(30 << 20))
     assert error.value.status == 429
     first.may_end.set()
     await running
     assert memory.taken == 0
 
 
-class Held1000:
-    """An ingester, and a store without packs: 1,000 lines of 1,000 bytes."""
+class LargeIngester:
+    """An ingester with 1,000 lines of about 1,000 bytes."""
 
     def __init__(self):
         streams = [LabelSet.of({"app": "a"})]
@@ -86,11 +86,11 @@ class Held1000:
 
 
 @pytest.fixture
-def ask():
+def run_query():
     executor = QueryExecutor(threads_count=2, concurrent_max=4, outstanding_max=9)
 
-    async def answer(query, memory):
-        sources = Sources([Held1000()], FakeStore())
+    async def run(query, memory):
+        sources = Sources([LargeIngester()], FakeStore())
         overrides = StaticOverrides(Limits.model_construct(query_series_max=0))
         querier = Querier(
             sources, executor, overrides, ManualClock(60 * S), memory=memory
@@ -100,28 +100,30 @@ def ask():
         )
         return await querier.query_range("t", request)
 
-    yield answer
+    yield run
     executor.close()
 
 
 @pytest.mark.parametrize(
     "query", ['{app="a"}', 'count_over_time({app="a"} | logfmt [1m])']
 )
-async def test_a_query_that_needs_more_than_a_tenant_can_have_is_refused(ask, query):
-    """Lines count, and so do series; with enough memory there is an answer."""
+async def test_query_that_exceeds_the_tenants_share_is_rejected(run_query, query):
+    """Both lines and series count; with enough memory the query succeeds."""
     small, large = QueryMemory(1 << 20), QueryMemory(10 << 20)
 
     with pytest.raises(LimitExceeded, match="more than the 768 KiB for") as error:
-        await ask(query, small)
+        await run_query(query, small)
     assert error.value.status == 400
-    assert (await ask(query, large)).cost.rows_returned >= 1_000
+    assert (await run_query(query, large)).cost.rows_returned >= 1_000
     assert small.taken == large.taken == 0
 
 
-async def test_queries_at_once_that_do_not_fit_together_are_all_answered(ask):
+async def test_concurrent_queries_that_do_not_fit_together_all_succeed(run_query):
     memory = QueryMemory(8 << 20)
 
-    answers = await asyncio.gather(*(ask('{app="a"}', memory) for _ in range(8)))
+    responses = await asyncio.gather(
+        *(run_query('{app="a"}', memory) for _ in range(8))
+    )
 
-    assert [answer.cost.rows_returned for answer in answers] == [1_000] * 8
+    assert [response.cost.rows_returned for response in responses] == [1_000] * 8
     assert memory.taken == 0

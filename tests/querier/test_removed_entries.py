@@ -1,4 +1,4 @@
-"""Deleted and expired entries are in no answer, whatever is asked."""
+"""Deleted and expired entries never appear in results, for any kind of query."""
 
 import numpy as np
 import pytest
@@ -27,7 +27,7 @@ class EmptyStore(FakeStore):
     """Nothing is flushed."""
 
     async def get(self, tenant, start_ns):
-        """The index is as good as it gets."""
+        """There is no index to load."""
 
 
 class Setup:
@@ -36,18 +36,18 @@ class Setup:
     def __init__(self, batch=BATCH, **limits):
         self.clock = ManualClock(NOW)
         self.requests = DeleteStore(MemoryStore())
-        self.in_force = ActiveTombstones(
+        self.tombstones = ActiveTombstones(
             self.requests, StaticOverrides(Limits.from_mapping(limits)), self.clock
         )
         self.sources = Sources(
-            [FakeIngester(batch)], EmptyStore(), removals=self.in_force
+            [FakeIngester(batch)], EmptyStore(), removals=self.tombstones
         )
 
     def delete(self, query, start=-60, end=0):
         request = self.requests.create(
             "t", query, start_ns=NOW + start * S, end_ns=NOW + end * S, now_ns=NOW
         )
-        self.in_force.changed("t")
+        self.tombstones.changed("t")
         return request
 
     async def lines(self, columns=None, *, start=-3600):
@@ -65,7 +65,7 @@ class Setup:
 
 
 @pytest.mark.parametrize("query", [None, '{app="other"} |= "x"'])
-async def test_fragments_that_no_request_touches_are_read_as_always(query):
+async def test_fragments_without_matching_deletes_are_read_as_usual(query):
     setup, scan = Setup(), Scan(ANY, NOW - 60 * S, NOW, Columns(line=False))
     if query:
         setup.delete(query)
@@ -77,7 +77,7 @@ async def test_fragments_that_no_request_touches_are_read_as_always(query):
 
 
 async def test_a_deletion_hides_entries_at_once():
-    """Also where only their number is asked for."""
+    """Also from queries that only count them."""
     setup = Setup()
     assert await setup.lines() == ["secret 1", "plain", "secret 2", "x"]
 
@@ -87,8 +87,8 @@ async def test_a_deletion_hides_entries_at_once():
     assert await setup.lines(Columns(line=False, metadata=frozenset())) == 2
 
 
-async def test_a_filter_is_heeded_where_no_line_is_asked_for():
-    """Counting then reads lines, and gives none."""
+async def test_delete_with_a_line_filter_applies_to_scans_without_lines():
+    """Such a scan reads the lines to filter them, but does not return them."""
     setup = Setup()
     setup.delete('{app=~".+"} |= "secret"')
 
@@ -96,8 +96,8 @@ async def test_a_filter_is_heeded_where_no_line_is_asked_for():
     assert await setup.lines(Columns(line=False, metadata=frozenset())) == 2
 
 
-async def test_series_without_entries_are_gone():
-    """By time alone, by a filter, and by two requests that meet."""
+async def test_series_with_all_entries_deleted_are_not_listed():
+    """Deleted by a line filter, or by two requests with adjacent time ranges."""
     setup = Setup()
     assert await setup.series() == {API, WEB}
 
@@ -109,15 +109,15 @@ async def test_series_without_entries_are_gone():
     assert await setup.series() == set()
 
     setup.requests.mark("t", first.id, RequestState.CANCELLED)
-    setup.in_force.changed("t")
+    setup.tombstones.changed("t")
     assert await setup.series() == {WEB}
     names, _ = await setup.sources.labels("t", ANY, name=None, start_ns=0, end_ns=NOW)
     values, _ = await setup.sources.labels("t", ANY, name="app", start_ns=0, end_ns=NOW)
     assert (names, values) == (["app", "env"], ["web"])
 
 
-async def test_expired_entries_are_gone_as_time_passes():
-    """The tenant's period for all streams, a shorter one for some."""
+async def test_expired_entries_are_hidden_as_time_passes():
+    """The tenant's retention applies to all streams, a shorter one to some."""
     setup = Setup(
         retention_period="1d1m",
         retention_stream=[{"selector": '{app="api"}', "priority": 1, "period": "24h"}],
@@ -140,8 +140,8 @@ async def test_deletion_mode_disabled_ignores_requests():
 
 
 @pytest.mark.parametrize("seed", range(5))
-async def test_what_stays_is_what_a_person_would_leave(seed):
-    """Random deletions by time and text against a plain loop over rows."""
+async def test_random_deletes_agree_with_a_loop_over_the_rows(seed):
+    """Each delete request has a time range and a line filter."""
     rng = np.random.default_rng(seed)
     apps = [LabelSet.of({"app": name}) for name in "abc"]
     rows = [
@@ -149,15 +149,15 @@ async def test_what_stays_is_what_a_person_would_leave(seed):
         for _ in range(200)
     ]
     setup = Setup(entries(*rows))
-    left = [(labels.get("app"), at, line) for labels, at, line in rows]
+    remaining = [(labels.get("app"), at, line) for labels, at, line in rows]
     for _ in range(4):
         app, digit = "abc"[rng.integers(3)], str(rng.integers(9))
         start, length = -int(rng.integers(20, 100)), int(rng.integers(1, 20))
         setup.delete(f'{{app="{app}"}} |= "{digit}"', start, start + length)
-        left = [
+        remaining = [
             (a, at, line)
-            for a, at, line in left
+            for a, at, line in remaining
             if not (a == app and start <= at < start + length and digit in line)
         ]
 
-    assert sorted(await setup.lines()) == sorted(line for *_, line in left)
+    assert sorted(await setup.lines()) == sorted(line for *_, line in remaining)

@@ -1,4 +1,4 @@
-"""Tails over replicas: every entry once, on with one lost, an end with two."""
+"""Replicated tails send each entry once, and survive losing one replica, not two."""
 
 import asyncio
 
@@ -36,8 +36,8 @@ async def cluster(monkeypatch):
     return Cluster()
 
 
-async def taken(tail, rows):
-    """Return so many rows that arrived."""
+async def received(tail, rows):
+    """Wait until at least `rows` rows have arrived, and return them."""
     found = []
     async with asyncio.timeout(5):
         while len(found) < rows:
@@ -46,49 +46,49 @@ async def taken(tail, rows):
     return found
 
 
-async def all_followed(cluster):
+async def wait_until_all_are_tailed(cluster):
     async with asyncio.timeout(5):
         while not all(i.tails for i in cluster.ingesters):  # noqa: ASYNC110
             await asyncio.sleep(0)
 
 
-async def test_entry_that_three_bring_is_shown_once(cluster):
+async def test_entry_from_three_replicas_is_sent_once(cluster):
     tail = cluster.feed.tail("t", ())
     await tail.begun()
-    await all_followed(cluster)
+    await wait_until_all_are_tailed(cluster)
     for ingester in cluster.ingesters:
         ingester.tails[0].bring(batch_of([(A, 1, "one"), (A, 2, "two")]))
     cluster.ingesters[2].tails[0].bring(batch_of([(A, 3, "last")]))
 
-    found = await taken(tail, 3)
+    found = await received(tail, 3)
     assert [line for _, _, line in found] == ["one", "two", "last"]
     tail.close()
 
 
-async def test_entry_that_one_brings_twice_is_shown_twice(cluster):
-    """As a process alone does."""
+async def test_entry_sent_twice_by_one_replica_is_sent_twice(cluster):
+    """A single-process installation does the same."""
     tail = cluster.feed.tail("t", ())
     await tail.begun()
-    await all_followed(cluster)
+    await wait_until_all_are_tailed(cluster)
     for _ in range(2):
         cluster.ingesters[0].tails[0].bring(batch_of([(A, 1, "one")]))
 
-    assert len(await taken(tail, 2)) == 2
+    assert len(await received(tail, 2)) == 2
     tail.close()
 
 
-async def test_tail_goes_on_without_one(cluster):
+async def test_tail_works_with_one_replica_down(cluster):
     cluster.ingesters[0].error = DOWN
     tail = cluster.feed.tail("t", ())
     await tail.begun()
-    await all_followed(cluster)
+    await wait_until_all_are_tailed(cluster)
     cluster.ingesters[1].tails[0].bring(batch_of([(A, 1, "one")]))
 
-    assert len(await taken(tail, 1)) == 1
+    assert len(await received(tail, 1)) == 1
     tail.close()
 
 
-async def test_tail_without_two_does_not_begin(cluster):
+async def test_tail_does_not_start_with_two_replicas_down(cluster):
     for ingester in cluster.ingesters[:2]:
         ingester.error = DOWN
     tail = cluster.feed.tail("t", ())
@@ -99,7 +99,7 @@ async def test_tail_without_two_does_not_begin(cluster):
 
 
 async def test_ingester_that_refuses_a_tail_at_once_counts_as_lost(cluster):
-    """The one in our own process does so while it is not serving."""
+    """The in-process ingester does this while it is not serving."""
 
     def refuse(*_):
         raise DOWN
@@ -113,29 +113,29 @@ async def test_ingester_that_refuses_a_tail_at_once_counts_as_lost(cluster):
     tail.close()
 
 
-async def test_tail_ends_when_two_are_lost(cluster):
-    """What could miss entries from now on says so."""
+async def test_tail_ends_when_two_replicas_are_lost(cluster):
+    """A tail that could miss entries fails instead of continuing silently."""
     tail = cluster.feed.tail("t", ())
     await tail.begun()
-    await all_followed(cluster)
+    await wait_until_all_are_tailed(cluster)
     for ingester in cluster.ingesters[:2]:
         ingester.error = DOWN
         ingester.tails[0].lose(DOWN)
 
     with pytest.raises(QuorumNotReached, match="down"):
-        await taken(tail, 1)
+        await received(tail, 1)
     tail.close()
 
 
-async def test_instance_that_comes_back_is_followed_again(cluster):
+async def test_instance_that_recovers_is_tailed_again(cluster):
     tail = cluster.feed.tail("t", ())
     await tail.begun()
-    await all_followed(cluster)
+    await wait_until_all_are_tailed(cluster)
     cluster.ingesters[0].tails[0].lose(DOWN)
     async with asyncio.timeout(5):
         while len(cluster.ingesters[0].tails) < 2:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
     cluster.ingesters[0].tails[-1].bring(batch_of([(A, 1, "one")]))
 
-    assert len(await taken(tail, 1)) == 1
+    assert len(await received(tail, 1)) == 1
     tail.close()

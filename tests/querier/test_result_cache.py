@@ -36,13 +36,13 @@ QUERIES = (
 
 @dataclass(frozen=True, slots=True)
 class ClosedBlock(BatchFragment):
-    """The rows of a closed block in the time that is asked for."""
+    """The rows of a closed block within the queried time range."""
 
     cache_key: str = ""
 
 
 class OfPack(ClosedBlock):
-    """The same of a pack, which other processes read too."""
+    """The same for a pack, which other processes also read."""
 
     is_local = False
 
@@ -52,15 +52,15 @@ class Blocks:
 
     def __init__(self, fragment=ClosedBlock):
         self.fragment = fragment
-        chance = np.random.default_rng(7)
+        rng = np.random.default_rng(7)
         self.blocks = []
         for number in range(6):
-            times = np.sort(chance.integers(0, 600, 400)) * S + number * 600 * S
+            times = np.sort(rng.integers(0, 600, 400)) * S + number * 600 * S
             lines = [
-                f"status={chance.choice((200, 404, 500))} took={chance.integers(99)}"
+                f"status={rng.choice((200, 404, 500))} took={rng.integers(99)}"
                 for _ in times
             ]
-            stream = chance.integers(0, 2, len(times)).astype(np.uint32)
+            stream = rng.integers(0, 2, len(times)).astype(np.uint32)
             text = pa.array(lines, pa.large_string())
             batch = EntryBatch(STREAMS, stream, times + NOW - 3600 * S, text)
             self.blocks.append((f"t/{number}", batch))
@@ -80,8 +80,8 @@ class Blocks:
         return Selection(fragments, frozenset(), 1, ())
 
 
-class FarCache:
-    """What several processes share; `damage` changes what it returns."""
+class SharedCache:
+    """A cache shared by several processes; `damage` alters the values it returns."""
 
     def __init__(self):
         self.values = {}
@@ -102,7 +102,7 @@ class FarCache:
 def querier():
     executors = []
 
-    def make(far=None, fragment=ClosedBlock, clock=None, **room):
+    def make(shared=None, fragment=ClosedBlock, clock=None, **options):
         executor = QueryExecutor(threads_count=2, concurrent_max=2, outstanding_max=9)
         executors.append(executor)
         return Querier(
@@ -110,7 +110,7 @@ def querier():
             executor,
             StaticOverrides(Limits()),
             ManualClock(NOW),
-            results=ResultCache(far, clock=clock, **room),
+            results=ResultCache(shared, clock=clock, **options),
         )
 
     yield make
@@ -118,15 +118,15 @@ def querier():
         executor.close()
 
 
-def ranged(query, first_s=0, last_s=2400, **given):
+def ranged(query, first_s=0, last_s=2400, **options):
     start_ns = NOW - 3600 * S
     span = {"start_ns": start_ns + first_s * S, "end_ns": start_ns + last_s * S}
-    return RangeRequest(query, **span, step_ns=30 * S, limit=100, **given)
+    return RangeRequest(query, **span, step_ns=30 * S, limit=100, **options)
 
 
-async def answer(querier, asked):
-    """What comes back, and what of it was cached."""
-    found = await querier.query_range("t", asked)
+async def result_of(querier, request):
+    """Return the result as a string, and the read statistics."""
+    found = await querier.query_range("t", request)
     data, read = found.result.data, found.cost.read
     values = np.where(data.present, data.values, np.nan)
     rows = dict(zip(data.labels, values.tolist(), strict=True))
@@ -135,28 +135,28 @@ async def answer(querier, asked):
 
 @pytest.mark.parametrize("query", QUERIES)
 async def test_a_refreshed_panel_reads_only_what_is_new(querier, query):
-    """And says what an answer without cached results says."""
+    """The result equals that of the same query without the cache."""
     cached = querier()
-    await answer(cached, ranged(query))
+    await result_of(cached, ranged(query))
     for first_s, last_s in ((0, 2400), (630, 3000), (1200, 2000), (60, 3600)):
-        asked = ranged(query, first_s, last_s)
-        found, read = await answer(cached, asked)
-        afresh, all_read = await answer(cached, replace(asked, afresh=True))
+        request = ranged(query, first_s, last_s)
+        found, read = await result_of(cached, request)
+        afresh, all_read = await result_of(cached, replace(request, afresh=True))
         assert found == afresh
         assert read.results_found >= 2
         assert read.units_read <= all_read.units_read - read.results_found
         assert all_read.results_asked == all_read.results_stored == 0
 
 
-async def test_units_are_read_again_after_a_day(querier):
+async def test_fragments_are_read_again_after_a_day(querier):
     """So that damage is noticed, however often a panel is refreshed."""
     clock = ManualClock(NOW)
-    cached, asked = querier(clock=clock), ranged(QUERIES[0])
-    _, read = await answer(cached, asked)
-    _, again = await answer(cached, asked)
+    cached, request = querier(clock=clock), ranged(QUERIES[0])
+    _, read = await result_of(cached, request)
+    _, again = await result_of(cached, request)
     assert (again.units_read, again.results_found) == (0, read.results_stored)
     clock.advance(RESULT_AGE_S_MAX * S)
-    _, later = await answer(cached, asked)
+    _, later = await result_of(cached, request)
     assert (later.units_read, later.results_found) == (read.units_read, 0)
 
 
@@ -169,19 +169,19 @@ async def test_units_are_read_again_after_a_day(querier):
         lambda key, _value: encode_value(key, b"\xff" * 9),
     ],
 )
-async def test_damaged_results_are_made_again(querier, damage):
-    """Whatever a shared cache returns: cut, empty, or something else."""
-    far = FarCache()
+async def test_damaged_cached_results_are_recomputed(querier, damage):
+    """The shared cache returns truncated, empty or undecodable values."""
+    shared = SharedCache()
 
-    async def told_by_a_new_process():
-        fresh = querier(far, OfPack, bytes_max=0)
-        return await answer(fresh, ranged(QUERIES[1]))
+    async def result_in_a_new_process():
+        fresh = querier(shared, OfPack, bytes_max=0)
+        return await result_of(fresh, ranged(QUERIES[1]))
 
-    found, _ = await told_by_a_new_process()
-    again, read = await told_by_a_new_process()
+    found, _ = await result_in_a_new_process()
+    again, read = await result_in_a_new_process()
     assert (again, read.units_read) == (found, 0)
-    far.damage = damage
-    again, read = await told_by_a_new_process()
+    shared.damage = damage
+    again, read = await result_in_a_new_process()
     assert (again, read.results_found) == (found, 0)
 
 

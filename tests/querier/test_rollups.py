@@ -29,7 +29,7 @@ LEVELS = ("info", "warn", None, "", "error")
 
 
 class WithoutRollups:
-    """An evaluator that is given rows where it could take rollups."""
+    """Wraps an evaluator so that it gets rows instead of rollups."""
 
     def __init__(self, evaluator):
         self._evaluator = evaluator
@@ -39,17 +39,17 @@ class WithoutRollups:
         return getattr(self._evaluator, name)
 
 
-def entries(random, *, in_label):
-    """Three hours: streams with many entries a minute, with many an hour, with few."""
+def entries(rng, *, in_label):
+    """Three hours of five streams, from many entries a minute to very few in all."""
     counts = [9000, 1500, 300, 40, 3]
     streams = [LabelSet.of({"app": f"a{i % 2}", "pod": str(i)}) for i in range(5)]
     if in_label:
         streams[0] = LabelSet.of({"app": "a0", "detected_level": "info"})
     total = sum(counts)
-    times = START + random.integers(0, 3 * 3600, total) * S
-    times[::3] += random.integers(0, S, len(times[::3]))
-    words = random.choice(["GET /", "ÄÖÜ", "a longer line"], total)
-    level = random.choice(len(LEVELS), total, p=(0.9, 0.04, 0.03, 0.02, 0.01))
+    times = START + rng.integers(0, 3 * 3600, total) * S
+    times[::3] += rng.integers(0, S, len(times[::3]))
+    words = rng.choice(["GET /", "ÄÖÜ", "a longer line"], total)
+    level = rng.choice(len(LEVELS), total, p=(0.9, 0.04, 0.03, 0.02, 0.01))
     batch = EntryBatch(
         tuple(streams),
         np.repeat(np.arange(5, dtype=np.uint32), counts),
@@ -65,17 +65,24 @@ def entries(random, *, in_label):
 
 @pytest.fixture(scope="module", params=[False, True])
 def reader(request):
-    """Packs of one hour each, and one of all."""
+    """A reader over one pack with all three hours."""
     bucket = Bucket()
     batch = entries(np.random.default_rng(7), in_label=request.param)
     bucket.flush(batch)
-    made = StoreReader(bucket.store, ManualClock(START + 3 * HOUR))
-    yield made
-    made.close()
+    reader = StoreReader(bucket.store, ManualClock(START + 3 * HOUR))
+    yield reader
+    reader.close()
 
 
-async def answered(
-    reader, query, *, sums, start=0, end=3 * 3600, step=3600, removals=NO_TOMBSTONES
+async def run_query(
+    reader,
+    query,
+    *,
+    rollups,
+    start=0,
+    end=3 * 3600,
+    step=3600,
+    tombstones=NO_TOMBSTONES,
 ):
     """Return the points of a metric query, and how many entries rollups counted."""
     plan = plan_of(
@@ -86,8 +93,8 @@ async def answered(
     )
     [leaf] = plan.leaves
     packs = (await reader.select("t", leaf.scan)).fragments
-    evaluator = leaf.evaluator if sums else WithoutRollups(leaf.evaluator)
-    stats = run_leaf(packs, leaf.scan, evaluator, tombstones=removals).stats
+    evaluator = leaf.evaluator if rollups else WithoutRollups(leaf.evaluator)
+    stats = run_leaf(packs, leaf.scan, evaluator, tombstones=tombstones).stats
     return points_of(plan.finish().data), stats.rows_summed
 
 
@@ -106,33 +113,33 @@ async def answered(
         ('sum by (app) (count_over_time({app=~".+"} |= "GET" [1h]))', {}),
     ],
 )
-async def test_answers_are_those_of_the_entries(reader, query, times):
-    expected, _ = await answered(reader, query, sums=False, **times)
+async def test_results_from_rollups_equal_results_from_entries(reader, query, times):
+    expected, _ = await run_query(reader, query, rollups=False, **times)
 
-    found, _ = await answered(reader, query, sums=True, **times)
+    found, _ = await run_query(reader, query, rollups=True, **times)
 
     assert found == expected
     assert found
 
 
 async def test_most_entries_are_not_read(reader):
-    """Of whole hours all but those of the streams with few entries."""
+    """For whole hours, only the entries of sparse streams are read."""
     query = 'sum by (app) (count_over_time({app=~".+"}[1h]))'
 
-    _, summed = await answered(reader, query, sums=True)
+    _, summed = await run_query(reader, query, rollups=True)
 
     assert summed > 10_000
 
 
 async def test_deleted_entries_are_not_counted(reader):
-    """Only of streams that no deletion touches the sums are taken."""
+    """Rollups are used only for streams that no tombstone matches."""
     query = 'sum by (app) (count_over_time({app=~".+"}[1h]))'
     one = (Matcher("app", MatchType.EQUAL, "a1"),)
-    removals = Tombstones((Tombstone(one, START + 1800 * S, START + 5000 * S),))
+    tombstones = Tombstones((Tombstone(one, START + 1800 * S, START + 5000 * S),))
 
-    everything, _ = await answered(reader, query, sums=True)
-    expected, _ = await answered(reader, query, sums=False, removals=removals)
-    found, summed = await answered(reader, query, sums=True, removals=removals)
+    everything, _ = await run_query(reader, query, rollups=True)
+    expected, _ = await run_query(reader, query, rollups=False, tombstones=tombstones)
+    found, summed = await run_query(reader, query, rollups=True, tombstones=tombstones)
 
     assert found == expected != everything
     assert summed > 0
@@ -140,12 +147,12 @@ async def test_deleted_entries_are_not_counted(reader):
 
 @pytest.mark.parametrize("edges", [(0,), (0, 3600, 7200), (0, 600, 4000)])
 @pytest.mark.parametrize("start", [0, 1800, 3601])
-async def test_volumes_are_those_of_the_entries(reader, edges, start):
+async def test_volumes_from_rollups_equal_volumes_from_entries(reader, edges, start):
     scan = Scan((), START + start * S, START + 10_800 * S)
     found = []
-    for sums in (False, True):
+    for rollups in (False, True):
         counter = VolumeCounter(START + np.array(edges) * S)
-        evaluator = counter if sums else WithoutRollups(counter)
+        evaluator = counter if rollups else WithoutRollups(counter)
         stats = run_leaf(
             (await reader.select("t", scan)).fragments, scan, evaluator
         ).stats
@@ -162,12 +169,12 @@ async def test_volumes_are_those_of_the_entries(reader, edges, start):
                 )
             }
         )
-        assert bool(stats.rows_summed) == sums
+        assert bool(stats.rows_summed) == rollups
 
     assert found[0] == found[1]
 
 
-async def test_entries_that_two_packs_have_count_once_and_few_others_are_read():
+async def test_entries_in_two_packs_count_once_and_most_others_use_rollups():
     bucket = Bucket()
     batch = entries(np.random.default_rng(7), in_label=False)
     bucket.flush(batch.filter(batch.stream == 3))
@@ -190,12 +197,16 @@ async def test_a_delete_predicate_runs_on_lines_although_the_query_needs_none(re
     def has_get(batch):
         return np.array(["GET" in line for line in batch.line.to_pylist()])
 
-    removals = Tombstones((Tombstone(every, *span, '|= "GET"', has_get),))
+    tombstones = Tombstones((Tombstone(every, *span, '|= "GET"', has_get),))
     query = 'sum by (app) (count_over_time({app=~".+"}[1m]))'
 
-    everything, _ = await answered(reader, query, sums=True, step=60)
-    expected, _ = await answered(reader, query, sums=False, step=60, removals=removals)
-    found, summed = await answered(reader, query, sums=True, step=60, removals=removals)
+    everything, _ = await run_query(reader, query, rollups=True, step=60)
+    expected, _ = await run_query(
+        reader, query, rollups=False, step=60, tombstones=tombstones
+    )
+    found, summed = await run_query(
+        reader, query, rollups=True, step=60, tombstones=tombstones
+    )
 
     assert found == expected != everything
     assert summed > 0

@@ -1,4 +1,4 @@
-"""Which packs of a query other queriers evaluate."""
+"""How the packs of a query are assigned to other queriers."""
 
 import random
 from types import SimpleNamespace
@@ -19,8 +19,8 @@ def packs_of(seed, sizes):
 
 
 def shards(packs=PACKS, **limits):
-    given = Limits.from_mapping(limits)
-    return shards_of(packs, own_id="a", peer_ids="bc", tenant="t", limits=given)
+    tenant_limits = Limits.from_mapping(limits)
+    return shards_of(packs, own_id="a", peer_ids="bc", tenant="t", limits=tenant_limits)
 
 
 @pytest.mark.parametrize("size", ["0", "3KB"])
@@ -31,8 +31,8 @@ def test_small_queries_are_not_sharded(size):
 def test_each_querier_gets_some_packs_and_no_pack_goes_to_two():
     found = shards(tsdb_max_bytes_per_shard="1KB")
 
-    given = [pack.origin for pack in (*found["b"], *found["c"])]
-    assert len(set(given)) == len(given) < len(PACKS)
+    assigned = [pack.origin for pack in (*found["b"], *found["c"])]
+    assert len(set(assigned)) == len(assigned) < len(PACKS)
 
 
 @pytest.mark.parametrize("count", [3, 7, 12])
@@ -56,16 +56,16 @@ def test_a_shard_exceeds_its_bound_only_if_no_querier_had_room_for_a_pack():
 
 
 def test_most_packs_stay_with_their_querier_when_the_interval_moves():
-    stayed = given = 0
+    stayed = assigned = 0
     for seed in range(100):
         packs = packs_of(seed, random.Random(seed).choices(range(50, 150), k=13))
         before = shards(packs[:-1], tsdb_max_bytes_per_shard="1B")
         after = shards(packs[1:], tsdb_max_bytes_per_shard="1B")
         for name, own in before.items():
-            given += sum(pack is not packs[0] for pack in own)
+            assigned += sum(pack is not packs[0] for pack in own)
             stayed += sum(pack in after[name] for pack in own)
 
-    assert stayed > 0.9 * given
+    assert stayed > 0.9 * assigned
 
 
 def test_a_query_has_as_many_queriers_as_its_tenant_may_use():

@@ -1,4 +1,4 @@
-"""Flushed data through index and packs: found, read, bounded, checked."""
+"""Reading flushed data through the index and packs: selection, limits and damage."""
 
 import threading
 from dataclasses import replace
@@ -62,9 +62,9 @@ def clock():
 
 @pytest.fixture
 def reader(bucket, clock):
-    made = StoreReader(bucket.store, clock)
-    yield made
-    made.close()
+    reader = StoreReader(bucket.store, clock)
+    yield reader
+    reader.close()
 
 
 def scan(matchers=ANY, start=0, end=10_000, **more):
@@ -82,7 +82,7 @@ def scanned(fragments, scan, stats=None):
     return sorted(line for batch in batches for line in batch.line.to_pylist())
 
 
-async def test_what_was_flushed_is_read_back(bucket, reader):
+async def test_flushed_entries_are_read_back(bucket, reader):
     batch = entries(10)
     bucket.flush(batch)
     stats = ReadStats()
@@ -96,7 +96,7 @@ async def test_what_was_flushed_is_read_back(bucket, reader):
     assert (stats.packs_fetched, found.streams_matched) == (1, 4)
 
 
-async def test_streams_and_times_select(bucket, reader):
+async def test_select_filters_by_stream_and_time(bucket, reader):
     bucket.flush(entries(10))
     one = (Matcher("app", MatchType.EQUAL, "app2"),)
 
@@ -129,7 +129,7 @@ async def test_packs_that_another_source_covers_are_skipped(bucket, reader):
 
 @pytest.mark.parametrize("names", ["app2", "app.", "none"])
 async def test_chunks_that_do_not_match_are_counted(bucket, reader, names):
-    """By stream and by time, each once, however many streams match."""
+    """Each is counted once, by stream or by time, however many streams match."""
     bucket.flush(entries(10))
     bucket.flush(entries(10, start=100))
     streams = {"app2": 1, "app.": 4, "none": 0}[names]
@@ -179,7 +179,7 @@ async def test_an_index_is_prepared_until_its_listing_is_old(bucket, reader, clo
 
 
 @pytest.mark.parametrize("at_once", [0, 10_000])
-async def test_long_and_short_indices_are_looked_through_alike(
+async def test_index_search_gives_the_same_inline_and_on_a_thread(
     bucket, reader, monkeypatch, at_once
 ):
     monkeypatch.setattr(reader_module, "INLINE_CHUNKS_MAX", at_once)
@@ -195,7 +195,7 @@ async def test_long_and_short_indices_are_looked_through_alike(
     assert (await reader.select("t", scan(none))).skipped == Skipped(other_streams=4)
 
 
-async def test_what_this_process_flushes_is_seen_at_once(bucket, reader):
+async def test_own_flush_is_visible_without_a_refresh(bucket, reader):
     await reader.select("t", scan())
 
     reader.index.index_added("t", *bucket.flush(entries(1)))
@@ -212,10 +212,10 @@ async def test_a_deleted_index_file_is_forgotten(bucket, reader, clock):
     assert (await reader.select("t", scan())).fragments == []
 
 
-async def test_chunks_of_replaced_index_files_are_decoded_only_if_they_return(
+async def test_replaced_index_file_is_decoded_only_when_it_is_live_again(
     bucket, reader, clock, monkeypatch
 ):
-    """The last file hides the first only through the one between them."""
+    """The third file replaces the first only transitively, through the second."""
     keys, decoded, decode = [], [], store_index.decode_index_file
     for rows in (1, 2, 3):
         keys += bucket.flush(entries(rows), replaces=keys[-1:])[:1]
@@ -259,15 +259,15 @@ async def test_a_repair_does_not_bring_back_replaced_packs(bucket, reader):
     assert len(lines_of((await reader.select("t", scan())).fragments)) == 8
 
 
-async def test_more_index_files_than_requests_at_once_are_all_read(bucket, reader):
+async def test_more_index_files_than_concurrent_requests_are_all_read(bucket, reader):
     keys = [bucket.flush(entries(1, start=n))[0] for n in range(REQUESTS_MAX + 3)]
     bucket.damage(keys[-2], 40)
 
     assert len((await reader.select("t", scan())).fragments) == len(keys)
 
 
-async def test_a_damaged_index_file_is_made_up_for_by_its_packs(bucket, reader, clock):
-    """Packs tell their own chunks; the damaged file is not read again."""
+async def test_a_damaged_index_file_is_rebuilt_from_its_packs(bucket, reader, clock):
+    """Packs list their own chunks; the damaged file is not read again."""
     key, _ = bucket.flush(entries(1))
     bucket.flush(entries(1, start=5))
     bucket.damage(key, 40)
@@ -280,8 +280,8 @@ async def test_a_damaged_index_file_is_made_up_for_by_its_packs(bucket, reader, 
     assert found.missing == again.missing == ()
 
 
-async def test_a_pack_that_only_a_damaged_index_file_names_is_named(bucket, reader):
-    """What cannot be found any more is said, and the rest is served."""
+async def test_damaged_pack_of_a_damaged_index_file_is_reported(bucket, reader):
+    """The missing data is reported, and the rest is served."""
     key, _ = bucket.flush(entries(1))
     bucket.flush(entries(1, start=5))
     pack = bucket.keys("packs")[0]
@@ -320,18 +320,16 @@ def counting_leaf(query):
 
 
 @pytest.mark.parametrize("stage", ["", '| trace="nowhere"'], ids=["rollups", "filters"])
-async def test_counts_over_many_packs_make_their_requests_at_once(
-    bucket, reader, stage
-):
+async def test_counts_over_many_packs_make_concurrent_requests(bucket, reader, stage):
     for start in range(0, 60, 5):
         bucket.flush(entries(5, start=start))
     leaf = counting_leaf(f'sum(count_over_time({{app=~".+"}} {stage} [1h]))')
     packs = (await reader.select("t", leaf.scan)).fragments
-    at_once = threading.Barrier(len(packs), timeout=20)
+    barrier = threading.Barrier(len(packs), timeout=20)
 
     def waiting(pack):
         def read(offset, length):
-            at_once.wait()
+            barrier.wait()
             return pack.read(offset, length)
 
         return replace(pack, source=read)
@@ -365,9 +363,7 @@ async def test_rollups_are_fetched_once_and_cached_by_their_size(bucket, reader)
     assert reader._rollups.size > 400 * 100
 
 
-async def test_a_damaged_pack_is_named_among_those_that_are_decoded_together(
-    bucket, reader
-):
+async def test_error_names_the_damaged_pack_of_several_decoded_together(bucket, reader):
     for number in range(3):
         bucket.flush(entries(2, start=5 * number))
     leaf = counting_leaf('sum(count_over_time({app=~".+"} |~ "l.ne" [1h]))')
@@ -381,7 +377,7 @@ async def test_a_damaged_pack_is_named_among_those_that_are_decoded_together(
         run_leaf(packs, leaf.scan, leaf.evaluator)
 
 
-async def test_a_pack_of_another_length_is_damaged(bucket, reader):
+async def test_pack_whose_size_differs_from_the_index_is_damaged(bucket, reader):
     bucket.flush(entries(2))
     (key,) = bucket.keys("packs")
     bucket.store.put(key, bucket.store.get(key)[:-1])
@@ -414,7 +410,7 @@ async def test_labels_and_series_come_from_the_index(bucket, reader):
     assert list(await reader.series("t", one, **times)) == [STREAMS[2]]
 
 
-async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypatch):
+async def test_row_groups_without_the_literal_are_not_read(bucket, reader, monkeypatch):
     """If the Bloom filters are damaged, all are read."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
     batch = entries(400)
@@ -446,8 +442,8 @@ async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypa
 @pytest.mark.parametrize(
     ("text", "rows"), [("line 1234 of", 1), ("nowhere", 0), ("of many", 4000)]
 )
-async def test_lines_far_from_the_text_are_left_out(bucket, reader, text, rows):
-    """Row groups may seem to have it by their filters; that is seen before rows are."""
+async def test_search_returns_only_lines_with_the_literal(bucket, reader, text, rows):
+    """A Bloom filter may match falsely; the search runs before rows are built."""
     batch = entries(4000, streams=STREAMS[:1])
     bucket.flush(batch)
     search = search_for(text)
@@ -460,7 +456,7 @@ async def test_lines_far_from_the_text_are_left_out(bucket, reader, text, rows):
 
 
 async def test_entries_in_two_packs_come_out_once(bucket, reader):
-    """A flush that was interrupted after its pack is done again."""
+    """This happens if a flush is interrupted after writing its pack, and retried."""
     batch, stats = entries(50), ReadStats()
     bucket.flush(batch)
     bucket.flush(batch)
@@ -510,7 +506,7 @@ async def test_bytes_in_the_page_cache_take_no_thread_to_fetch(bucket, reader):
     found = await reader.select("t", wanted)
     expected = scanned(found.fragments, wanted)
     bucket.store.reads_wait = False
-    reader.close()  # and so its threads for requests
+    reader.close()  # stops its request threads
 
     run_leaf(found.fragments, wanted, batches, threads=Threads(None, None, Inline(), 2))
 
@@ -518,14 +514,16 @@ async def test_bytes_in_the_page_cache_take_no_thread_to_fetch(bucket, reader):
     assert sorted(x for b in batches.added for x in b.line.to_pylist()) == expected
 
 
-async def test_footers_of_many_packs_are_fetched_at_once(bucket, reader, monkeypatch):
-    """Else an id over a month on S3 would wait for one pack after the other."""
+async def test_footers_of_many_packs_are_fetched_concurrently(
+    bucket, reader, monkeypatch
+):
+    """Otherwise a search for an id over a month on S3 would wait for each pack."""
     for start in range(0, 60, 5):
         bucket.flush(entries(5, start=start))
-    at_once, opened = threading.Barrier(12, timeout=60), bucket.store.open_input
+    barrier, opened = threading.Barrier(12, timeout=60), bucket.store.open_input
 
     def open_input(key, _tail_bytes):
-        at_once.wait()
+        barrier.wait()
         return opened(key)
 
     monkeypatch.setattr(bucket.store, "open_input", open_input)
@@ -589,10 +587,10 @@ async def test_metadata_is_filtered_before_lines_are_fetched(bucket, reader):
 
 
 async def test_row_groups_that_are_pruned_are_not_fetched(bucket, reader, monkeypatch):
-    """Not even between two that are needed, although unneeded columns are."""
+    """Not even between two needed ones, although a request may span unused columns."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 500)
-    batch, dice = entries(1_000), np.random.default_rng(1)
-    lines = pa.array([dice.bytes(100).hex() for _ in range(4_000)], pa.large_string())
+    batch, rng = entries(1_000), np.random.default_rng(1)
+    lines = pa.array([rng.bytes(100).hex() for _ in range(4_000)], pa.large_string())
     bucket.flush(replace(batch, line=lines))
     wanted = scan((Matcher("app", MatchType.REGEXP, "app[0-3]"),), end=400)
     whole = scan(columns=Columns(line=False))
@@ -609,7 +607,7 @@ async def test_row_groups_that_are_pruned_are_not_fetched(bucket, reader, monkey
 async def test_a_search_without_hits_soon_stops_splitting_its_tasks(
     bucket, reader, monkeypatch
 ):
-    """Each split is another request, which pays only if the limit is reached soon."""
+    """Each split costs a request, which pays off only if the limit is reached soon."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
     monkeypatch.setattr(planner, "TASK_LINE_BYTES", 8_000)
     bucket.flush(entries(2_000))
@@ -643,13 +641,13 @@ async def test_columns_of_a_metadata_filter_are_fetched_once(
 @pytest.mark.parametrize(
     ("function", "reads_again"), [("count_over_time", False), ("sum_over_time", True)]
 )
-async def test_only_lines_are_worth_a_second_read_after_a_metadata_filter(
+async def test_metadata_filter_causes_a_second_read_only_if_lines_are_needed(
     bucket, reader, monkeypatch, function, reads_again
 ):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 1_000)
-    batch, dice = entries(1_000), np.random.default_rng(1)
-    texts = [f"n=1 {dice.bytes(100).hex()}" for _ in range(4_000)]
-    bucket.flush(replace(batch, line=pa.array(texts, pa.large_string())))
+    batch, rng = entries(1_000), np.random.default_rng(1)
+    lines = [f"n=1 {rng.bytes(100).hex()}" for _ in range(4_000)]
+    bucket.flush(replace(batch, line=pa.array(lines, pa.large_string())))
     stages = '| trace=~"t.*999"' + (" | logfmt | unwrap n" if reads_again else "")
     leaf = counting_leaf(f'sum({function}({{app="app1"}} {stages} [1h]))')
     [pack] = (await reader.select("t", leaf.scan)).fragments
@@ -690,8 +688,8 @@ async def test_dozens_of_requests_are_in_flight(bucket, reader, monkeypatch):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 10)
     monkeypatch.setattr(planner, "TASK_LINE_BYTES", 1)
     bucket.flush(entries(60))
-    at_once, fetch = threading.Barrier(24, timeout=60), reader.fetch
-    monkeypatch.setattr(reader, "fetch", lambda *a: (at_once.wait(), fetch(*a))[1])
+    barrier, fetch = threading.Barrier(24, timeout=60), reader.fetch
+    monkeypatch.setattr(reader, "fetch", lambda *a: (barrier.wait(), fetch(*a))[1])
     found, batches = await reader.select("t", scan()), Batches()
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
 

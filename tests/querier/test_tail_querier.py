@@ -1,4 +1,4 @@
-"""Tails: the backlog and then what comes, in order, each entry once, in frames."""
+"""Tails send the backlog and then live entries in frames, in order and once each."""
 
 import asyncio
 import contextlib
@@ -24,14 +24,14 @@ from loki_py.querier.tail.service import (
 
 
 class FakeFeed:
-    """Tells of what it is given; is what it hands out, too."""
+    """A feed that delivers the batches passed to `send`; it is also its own tail."""
 
     def __init__(self):
-        self.coming = asyncio.Queue()
+        self.queue = asyncio.Queue()
         self.matchers = None
         self.closed = 0
-        self.told = 0
-        self.asked_again = asyncio.Event()
+        self.sent_count = 0
+        self.drained = asyncio.Event()
 
     def tail(self, tenant, matchers):
         assert tenant == "t"
@@ -39,23 +39,23 @@ class FakeFeed:
         return self
 
     async def begun(self):
-        """It began when it was made."""
+        """It is ready as soon as it is created."""
 
     async def arrivals(self):
-        if self.told and self.coming.empty():
-            self.asked_again.set()
-        return await self.coming.get()
+        if self.sent_count and self.queue.empty():
+            self.drained.set()
+        return await self.queue.get()
 
     def close(self):
         self.closed += 1
 
-    def tell(self, *batches, dropped=()):
-        self.told += 1
+    def send(self, *batches, dropped=()):
+        self.sent_count += 1
         count = sum(map(len, dropped))
-        self.coming.put_nowait(Arrivals(batches, dropped, count))
+        self.queue.put_nowait(Arrivals(batches, dropped, count))
 
 
-class Cell:
+class Setup:
     """A tail querier over one batch, a feed, and a clock."""
 
     def __init__(self, executor, batch, **limits):
@@ -90,9 +90,9 @@ ALL = '{app=~".+"}'
 @pytest.fixture
 def executor(monkeypatch):
     monkeypatch.setattr(module, "GATHER_S", 0)
-    made = QueryExecutor(threads_count=1, concurrent_max=2, outstanding_max=10)
-    yield made
-    made.close()
+    executor = QueryExecutor(threads_count=1, concurrent_max=2, outstanding_max=10)
+    yield executor
+    executor.close()
 
 
 async def rows_of(frames):
@@ -109,30 +109,30 @@ async def rows_of(frames):
 
 
 async def test_backlog_comes_first_and_oldest_first(executor):
-    cell = Cell(executor, BACKLOG)
-    cell.feed.tell(entries((WEB, 1, "live")))
+    setup = Setup(executor, BACKLOG)
+    setup.feed.send(entries((WEB, 1, "live")))
 
-    async with cell.frames(ALL) as frames:
+    async with setup.frames(ALL) as frames:
         backlog, live = await rows_of(frames), await rows_of(frames)
 
     assert backlog == [("api", -3, "one"), ("web", -2, "two"), ("api", -1, "three")]
     assert live == [("web", 1, "live")]
-    assert cell.feed.closed == 1
+    assert setup.feed.closed == 1
 
 
 async def test_backlog_is_the_newest_up_to_the_limit(executor):
-    cell = Cell(executor, BACKLOG)
+    setup = Setup(executor, BACKLOG)
 
-    async with cell.frames(ALL, limit=2) as frames:
+    async with setup.frames(ALL, limit=2) as frames:
         assert await rows_of(frames) == [("web", -2, "two"), ("api", -1, "three")]
 
 
 async def test_entry_that_was_in_the_backlog_comes_once(executor):
-    """It was stored before the backlog was read, and told of after."""
-    cell = Cell(executor, BACKLOG)
-    cell.feed.tell(entries((API, -1, "three"), (API, -1, "three"), (WEB, -1, "three")))
+    """It was stored before the backlog was read, and the feed delivered it later."""
+    setup = Setup(executor, BACKLOG)
+    setup.feed.send(entries((API, -1, "three"), (API, -1, "three"), (WEB, -1, "three")))
 
-    async with cell.frames(ALL) as frames:
+    async with setup.frames(ALL) as frames:
         await rows_of(frames)
         live = await rows_of(frames)
 
@@ -140,12 +140,12 @@ async def test_entry_that_was_in_the_backlog_comes_once(executor):
 
 
 async def test_entries_of_many_pushes_come_in_order_of_time(executor):
-    cell = Cell(executor, BACKLOG)
-    cell.feed.tell(
+    setup = Setup(executor, BACKLOG)
+    setup.feed.send(
         entries((API, 3, "c"), (API, 1, "a")), entries((WEB, 2, "b"), (WEB, 1, "A"))
     )
 
-    async with cell.frames(ALL) as frames:
+    async with setup.frames(ALL) as frames:
         await rows_of(frames)
         live = await rows_of(frames)
 
@@ -157,34 +157,34 @@ async def test_entries_of_many_pushes_come_in_order_of_time(executor):
     ]
 
 
-async def test_pipeline_runs_on_what_comes(executor):
+async def test_pipeline_runs_on_live_entries(executor):
     """Filters drop, parsers add labels, formats change the line."""
-    cell = Cell(executor, BACKLOG)
-    cell.feed.tell(entries((API, 1, "n=1"), (API, 2, "n=5"), (API, 3, "no")))
+    setup = Setup(executor, BACKLOG)
+    setup.feed.send(entries((API, 1, "n=1"), (API, 2, "n=5"), (API, 3, "no")))
     query = '{app="api"} | logfmt | n > 3 | line_format "{{.n}} of {{.app}}"'
 
-    async with cell.frames(query) as frames:
+    async with setup.frames(query) as frames:
         frame = await asyncio.wait_for(anext(frames), 5)
 
     assert frame.entries.line.to_pylist() == ["5 of api"]
     assert dict(frame.entries.labels[0])["n"] == "5"
-    assert [str(matcher) for matcher in cell.feed.matchers] == ['app="api"']
+    assert [str(matcher) for matcher in setup.feed.matchers] == ['app="api"']
 
 
 async def test_lines_that_a_filter_drops_make_no_frame(executor):
-    cell = Cell(executor, BACKLOG)
-    cell.feed.tell(entries((API, 1, "drop me")))
-    cell.feed.tell(entries((API, 2, "keep me")))
+    setup = Setup(executor, BACKLOG)
+    setup.feed.send(entries((API, 1, "drop me")))
+    setup.feed.send(entries((API, 2, "keep me")))
 
-    async with cell.frames('{app="api"} |= "keep"') as frames:
+    async with setup.frames('{app="api"} |= "keep"') as frames:
         assert await rows_of(frames) == [("api", 2, "keep me")]
 
 
-async def test_labels_are_told_apart_where_asked(executor):
-    cell = Cell(executor, BACKLOG)
-    cell.feed.tell(entries((API, 1, "n=1")))
+async def test_labels_are_categorized_on_request(executor):
+    setup = Setup(executor, BACKLOG)
+    setup.feed.send(entries((API, 1, "n=1")))
 
-    async with cell.frames('{app="api"} |= "n=" | logfmt', categorized=True) as frames:
+    async with setup.frames('{app="api"} |= "n=" | logfmt', categorized=True) as frames:
         entries_ = (await asyncio.wait_for(anext(frames), 5)).entries
 
     assert list(entries_.labels) == [(("app", "api"), ("env", "prod"))]
@@ -193,38 +193,38 @@ async def test_labels_are_told_apart_where_asked(executor):
     )
 
 
-async def test_held_back_entries_are_put_in_order(executor):
-    """With a delay, an entry that comes late still stands at its time."""
-    cell = Cell(executor, BACKLOG)
-    async with cell.frames(ALL, delay_ns=2 * S) as frames:
+async def test_delayed_entries_are_sorted_by_timestamp(executor):
+    """With a delay, an entry that arrives late is still sent in timestamp order."""
+    setup = Setup(executor, BACKLOG)
+    async with setup.frames(ALL, delay_ns=2 * S) as frames:
         await rows_of(frames)
-        cell.feed.tell(entries((API, 0, "late push, first line")))
+        setup.feed.send(entries((API, 0, "late push, first line")))
         waiting = asyncio.ensure_future(anext(frames))
-        await cell.feed.asked_again.wait()
-        cell.clock.advance(2 * S)
-        cell.feed.tell(entries((API, -0.5, "came later")))
+        await setup.feed.drained.wait()
+        setup.clock.advance(2 * S)
+        setup.feed.send(entries((API, -0.5, "came later")))
         lines = (await asyncio.wait_for(waiting, 5)).entries.line.to_pylist()
 
     assert lines == ["came later", "late push, first line"]
 
 
-async def test_long_answer_is_cut_into_frames(executor):
-    cell = Cell(executor, BACKLOG)
-    cell.feed.tell(entries(*((API, at, f"{at}") for at in range(250))))
+async def test_large_batch_is_split_into_frames(executor):
+    setup = Setup(executor, BACKLOG)
+    setup.feed.send(entries(*((API, at, f"{at}") for at in range(250))))
 
-    async with cell.frames('{app="api"} !~ "e"') as frames:
+    async with setup.frames('{app="api"} !~ "e"') as frames:
         sizes = [len(await rows_of(frames)) for _ in range(3)]
 
     assert sizes == [100, 100, 50]
 
 
-async def test_dropped_entries_are_told_of(executor):
-    """Also where nothing else is to be told."""
-    cell = Cell(executor, BACKLOG)
-    gone = entries((API, 1, "gone"))
-    cell.feed.tell(dropped=[gone])
+async def test_dropped_entries_are_reported(executor):
+    """Also if the frame has no other entries."""
+    setup = Setup(executor, BACKLOG)
+    dropped = entries((API, 1, "gone"))
+    setup.feed.send(dropped=[dropped])
 
-    async with cell.frames(ALL) as frames:
+    async with setup.frames(ALL) as frames:
         await rows_of(frames)
         frame = await asyncio.wait_for(anext(frames), 5)
 
@@ -233,58 +233,58 @@ async def test_dropped_entries_are_told_of(executor):
         (API.pairs, NOW + S)
     ]
     name = "loki_querier_tail_dropped_entries_total"
-    assert cell.registry.get_sample_value(name) == 1
+    assert setup.registry.get_sample_value(name) == 1
 
 
-async def test_tail_ends_when_its_time_is_over(executor):
-    cell = Cell(executor, BACKLOG)
-    async with cell.frames(ALL) as frames:
+async def test_tail_ends_after_the_maximum_duration(executor):
+    setup = Setup(executor, BACKLOG)
+    async with setup.frames(ALL) as frames:
         await rows_of(frames)
-        cell.clock.advance(3_600 * S)
+        setup.clock.advance(3_600 * S)
         with pytest.raises(TailEnded, match=r"^reached tail max duration limit$"):
             await asyncio.wait_for(anext(frames), 5)
 
 
-async def test_busy_tail_ends_when_its_time_is_over_too(executor):
+async def test_busy_tail_also_ends_after_the_maximum_duration(executor):
     """It never has to wait for entries, so no wait times out."""
-    cell = Cell(executor, BACKLOG)
-    async with cell.frames(ALL) as frames:
+    setup = Setup(executor, BACKLOG)
+    async with setup.frames(ALL) as frames:
         await rows_of(frames)
-        cell.clock.advance(3_600 * S)
-        cell.feed.tell(BACKLOG)
+        setup.clock.advance(3_600 * S)
+        setup.feed.send(BACKLOG)
         with pytest.raises(TailEnded, match="max duration"):
             await asyncio.wait_for(anext(frames), 5)
 
 
-async def test_metric_query_is_ended_not_refused(executor):
-    cell = Cell(executor, BACKLOG)
-    async with cell.frames(f"rate({ALL}[1m])") as frames:
+async def test_metric_query_ends_the_tail_after_it_opens(executor):
+    setup = Setup(executor, BACKLOG)
+    async with setup.frames(f"rate({ALL}[1m])") as frames:
         with pytest.raises(TailEnded, match=r"^only log selector is supported$"):
             await anext(frames)
 
 
-def test_request_is_refused_before_it_opens(executor):
-    cell = Cell(executor, BACKLOG, query_entries_max=10)
+def test_invalid_request_is_rejected_before_the_tail_opens(executor):
+    setup = Setup(executor, BACKLOG, query_entries_max=10)
 
     with pytest.raises(QueryInvalid):
-        cell.tails.check("t", TailQuery("{", NOW, 1))
+        setup.tails.check("t", TailQuery("{", NOW, 1))
     with pytest.raises(RequestRejected, match="11 > 10"):
-        cell.tails.check("t", TailQuery(ALL, NOW, 11))
+        setup.tails.check("t", TailQuery(ALL, NOW, 11))
 
 
-def test_tails_of_a_tenant_are_counted(executor):
-    cell = Cell(executor, BACKLOG, tail_requests_max=1)
+def test_concurrent_tails_are_limited_per_tenant(executor):
+    setup = Setup(executor, BACKLOG, tail_requests_max=1)
     request = TailQuery(ALL, NOW, 1)
 
-    with cell.tails.opened("t", request):
-        assert cell.registry.get_sample_value("loki_querier_tail_active") == 1
+    with setup.tails.opened("t", request):
+        assert setup.registry.get_sample_value("loki_querier_tail_active") == 1
         with pytest.raises(
             RequestRejected,
             match=r"^max concurrent tail requests limit exceeded,"
             r" count > limit \(2 > 1\)$",
         ):
-            cell.tails.check("t", request)
-        cell.tails.check("other", request)
+            setup.tails.check("t", request)
+        setup.tails.check("other", request)
 
-    cell.tails.check("t", request)
-    assert cell.registry.get_sample_value("loki_querier_tail_active") == 0
+    setup.tails.check("t", request)
+    assert setup.registry.get_sample_value("loki_querier_tail_active") == 0

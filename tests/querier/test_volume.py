@@ -1,4 +1,4 @@
-"""Volumes: true bytes by series and span, from memory and from packs."""
+"""Volumes: exact bytes by series and interval, from memory and from packs."""
 
 import asyncio
 
@@ -39,15 +39,15 @@ ROWS = [
 ]
 
 
-class LostUnit(BatchFragment):
-    """A unit of an instance that goes away."""
+class LostFragment(BatchFragment):
+    """A fragment whose instance is lost when it is read."""
 
     def read(self, columns, stats):
         raise InstanceLost("i-1", "gone")
 
 
 class LossyHead:
-    """Ingesters of which one goes away in the middle, so many times."""
+    """Ingesters that lose an instance during the first `losses` reads."""
 
     def __init__(self, losses):
         self.losses = losses
@@ -55,7 +55,7 @@ class LossyHead:
 
     async def select(self, tenant, scan):
         self.losses -= 1
-        kind = LostUnit if self.losses >= 0 else BatchFragment
+        kind = LostFragment if self.losses >= 0 else BatchFragment
         return Selection([kind(self.batch)], ingesters_count=2)
 
 
@@ -75,8 +75,8 @@ class Head:
 
 
 @pytest.fixture(params=["memory", "packs", "both"])
-def ask(request):
-    """Ask over entries in memory, in packs, and in both at once."""
+def call(request):
+    """Call an IndexQuerier method over entries in memory, in packs, or in both."""
     bucket = Bucket()
     if request.param != "memory":
         bucket.flush(batch_of(ROWS[:2] + ROWS[3:4]))
@@ -86,7 +86,7 @@ def ask(request):
     executor = QueryExecutor(threads_count=2, concurrent_max=2, outstanding_max=9)
     reader = StoreReader(bucket.store, clock)
 
-    def ask(name, *arguments, limits=None):
+    def call(name, *arguments, limits=None):
         overrides = StaticOverrides(Limits.from_mapping(limits or {}))
         sources = Sources(heads, reader)
         querier = Querier(sources, executor, overrides, clock)
@@ -95,23 +95,23 @@ def ask(request):
         assert not found.warnings
         return (found.result.data, found.cost) if name == "volume" else found.value
 
-    yield ask
+    yield call
     executor.close()
     reader.close()
 
 
-def volume(ask, query, *, start=0, end=200, limit=100, limits=None, **how):
+def volume(call, query, *, start=0, end=200, limit=100, limits=None, **options):
     """Return {series: bytes} or, with a step, {series: {second: bytes}}."""
-    request = VolumeRequest(query, NOW + start * S, NOW + end * S, limit, **how)
-    data, _ = ask("volume", request, limits=limits)
+    request = VolumeRequest(query, NOW + start * S, NOW + end * S, limit, **options)
+    data, _ = call("volume", request, limits=limits)
     if request.step_ns is None:
         return {tuple(k): v for k, v in zip(data.labels, data.values, strict=True)}
     seconds = ((data.timestamp_ns - NOW) / S).tolist()
     return {
         labels: {
             second: value
-            for second, value, there in zip(seconds, row, present, strict=True)
-            if there
+            for second, value, is_present in zip(seconds, row, present, strict=True)
+            if is_present
         }
         for labels, row, present in zip(
             data.labels, data.values, data.present, strict=True
@@ -119,42 +119,42 @@ def volume(ask, query, *, start=0, end=200, limit=100, limits=None, **how):
     }
 
 
-def test_volume_is_the_bytes_of_lines_and_metadata(ask):
-    found = volume(ask, '{app=~".+"}')
+def test_volume_is_the_bytes_of_lines_and_metadata(call):
+    found = volume(call, '{app=~".+"}')
 
     assert found == {(("app", "api"),): 11, (("app", "web"),): 11}
 
 
-def test_volume_counts_only_what_is_in_the_interval(ask):
-    assert volume(ask, '{app=~".+"}', start=10, end=90) == {
+def test_volume_counts_only_what_is_in_the_interval(call):
+    assert volume(call, '{app=~".+"}', start=10, end=90) == {
         (("app", "web"),): 11,
         (("app", "api"),): 3,
     }
-    assert volume(ask, '{app="api"}', start=31, end=90) == {}
+    assert volume(call, '{app="api"}', start=31, end=90) == {}
 
 
-def test_series_are_named_by_matchers_targets_or_all_labels(ask):
+def test_series_are_named_by_matchers_targets_or_all_labels(call):
     prod = (("app", "api"), ("env", "prod"))
 
-    assert volume(ask, '{env="prod"}') == {(("env", "prod"),): 11}
-    assert volume(ask, '{app=~".+"}', targets=("env",)) == {(("env", "prod"),): 11}
-    assert volume(ask, "{}") == {prod: 11, (("app", "web"),): 11}
-    assert volume(ask, "") == volume(ask, "{}")
+    assert volume(call, '{env="prod"}') == {(("env", "prod"),): 11}
+    assert volume(call, '{app=~".+"}', targets=("env",)) == {(("env", "prod"),): 11}
+    assert volume(call, "{}") == {prod: 11, (("app", "web"),): 11}
+    assert volume(call, "") == volume(call, "{}")
 
 
-def test_volume_by_label_names_labels_alone(ask):
-    assert volume(ask, '{app=~".+"}', by_label=True) == {
+def test_volume_by_label_returns_label_names_without_values(call):
+    assert volume(call, '{app=~".+"}', by_label=True) == {
         (("app", ""),): 22,
         (("env", ""),): 11,
     }
 
 
-def test_largest_series_come_first_and_the_limit_cuts(ask):
-    assert list(volume(ask, '{app=~".+"}', end=50, limit=1)) == [(("app", "web"),)]
+def test_limit_keeps_the_largest_series(call):
+    assert list(volume(call, '{app=~".+"}', end=50, limit=1)) == [(("app", "web"),)]
 
 
-def test_volume_range_has_a_point_for_each_step_with_entries(ask):
-    found = volume(ask, '{app=~".+"}', end=120, step_ns=60 * S)
+def test_volume_range_has_a_point_for_each_step_with_entries(call):
+    found = volume(call, '{app=~".+"}', end=120, step_ns=60 * S)
     # NOW is 20 s past a whole minute.
     assert found == {
         (("app", "api"),): {39.999: 10, 99.999: 1},
@@ -162,38 +162,38 @@ def test_volume_range_has_a_point_for_each_step_with_entries(ask):
     }
 
 
-def test_range_without_entries_is_an_empty_vector(ask):
+def test_range_without_entries_is_an_empty_vector(call):
     request = VolumeRequest('{app="none"}', NOW, NOW + S, 100, step_ns=S)
 
-    data, _ = ask("volume", request)
+    data, _ = call("volume", request)
 
     assert data.labels == []
     assert not hasattr(data, "present")
 
 
-def test_limits_of_volumes_are_enforced(ask):
+def test_limits_of_volumes_are_enforced(call):
     with pytest.raises(
         QueryLimitExceeded, match=r"max number of series limit \(limit: 1 s"
     ):
-        volume(ask, "{}", limits={"volume_max_series": 1})
+        volume(call, "{}", limits={"volume_max_series": 1})
     with pytest.raises(RequestRejected, match="not found") as caught:
-        volume(ask, "{}", limits={"volume_enabled": False})
+        volume(call, "{}", limits={"volume_enabled": False})
     assert caught.value.status == 404
     with pytest.raises(QueryInvalid, match="only label matchers are supported"):
-        volume(ask, '{app="api"} |= "x"')
+        volume(call, '{app="api"} |= "x"')
 
 
-def test_stats_count_streams_entries_and_bytes(ask):
+def test_stats_count_streams_entries_and_bytes(call):
     request = MetadataRequest(NOW, NOW + 95 * S, ("{}",))
 
-    found = ask("stats", request)
+    found = call("stats", request)
 
     assert isinstance(found, IndexStats)
     assert (found.streams, found.entries, found.bytes) == (2, 4, 22)
 
 
-def test_detected_labels_leave_out_those_whose_values_are_ids(ask):
-    assert ask("detected_labels", MetadataRequest(NOW, NOW + 200 * S)) == {
+def test_detected_labels_leave_out_those_whose_values_are_ids(call):
+    assert call("detected_labels", MetadataRequest(NOW, NOW + 200 * S)) == {
         "app": 2,
         "env": 1,
     }
@@ -202,27 +202,27 @@ def test_detected_labels_leave_out_those_whose_values_are_ids(ask):
     assert is_listed("pod", {"1"})
 
 
-def test_detected_labels_include_flags_and_what_only_python_reads_as_a_number():
+def test_detected_labels_include_booleans_and_values_that_go_does_not_parse():
     for values in {"0", "1"}, {"0"}, {"1_000"}, {" 7"}, {"٣"}, {"-".join("a" * 32)}:
         assert is_listed("label", values), values
     for values in {"0", "1", "2"}, {"1", "2"}, {"0x1p4"}, {"a" * 32}:
         assert not is_listed("label", values), values
 
 
-def test_detected_fields_come_from_the_newest_lines(ask):
+def test_detected_fields_come_from_the_newest_lines(call):
     request = FieldsRequest('{app="api"}', NOW, NOW + 20 * S, 10, 1000)
 
-    found = ask("detected_fields", request)
+    found = call("detected_fields", request)
 
     assert {name: list(each.values) for name, each in found.items()} == {"k": ["v"]}
-    assert ask("detected_field_values", "k", request) == ["v"]
+    assert call("detected_field_values", "k", request) == ["v"]
 
 
-def test_metric_queries_have_no_fields(ask):
+def test_metric_queries_have_no_fields(call):
     request = FieldsRequest('rate({app="api"}[1m])', NOW, NOW + S, 10, 1000)
 
     with pytest.raises(QueryInvalid, match="only log selector is supported"):
-        ask("detected_fields", request)
+        call("detected_fields", request)
 
 
 @pytest.mark.parametrize(
@@ -235,22 +235,22 @@ def test_spans_start_at_the_start_and_at_multiples_of_the_step(start, end, edges
     assert (found // S).tolist() == edges
 
 
-def test_sums_over_many_streams_and_spans_are_the_same(ask, monkeypatch):
+def test_sparse_sums_equal_dense_sums(call, monkeypatch):
     monkeypatch.setattr(volume_module, "DENSE_MAX", 0)
 
-    test_volume_range_has_a_point_for_each_step_with_entries(ask)
-    test_stats_count_streams_entries_and_bytes(ask)
+    test_volume_range_has_a_point_for_each_step_with_entries(call)
+    test_stats_count_streams_entries_and_bytes(call)
 
 
 @pytest.fixture
-def ask_lossy():
-    """Ask for a volume while instances go away; return the bytes and the cost."""
+def lossy_volume():
+    """Query a volume while instances are lost; return bytes and ingesters reached."""
     executor = QueryExecutor(threads_count=1, concurrent_max=1, outstanding_max=9)
     clock = ManualClock(NOW + 3600 * S)
     overrides = StaticOverrides(Limits.from_mapping({}))
     reader = StoreReader(Bucket().store, clock)
 
-    def ask(losses, lost):
+    def run(losses, lost):
         sources = Sources([LossyHead(losses)], reader, on_lost=lost.append)
         querier = Querier(sources, executor, overrides, clock)
         index = IndexQuerier(querier, executor, overrides, clock)
@@ -258,21 +258,21 @@ def ask_lossy():
         found = asyncio.run(index.volume("t", request))
         return found.result.data.values.sum(), found.cost.ingesters_reached
 
-    yield ask
+    yield run
     executor.close()
     reader.close()
 
 
-def test_volume_is_counted_anew_where_an_instance_is_lost(ask_lossy):
+def test_volume_is_retried_if_an_instance_is_lost(lossy_volume):
     """Nothing that was counted before the loss is counted twice."""
-    whole = ask_lossy(0, [])
+    whole = lossy_volume(0, [])
     lost = []
 
-    assert ask_lossy(2, lost) == whole
+    assert lossy_volume(2, lost) == whole
     assert lost == ["i-1", "i-1"]
     assert whole[1] == 2
 
 
-def test_volume_is_an_error_where_instances_are_lost_again_and_again(ask_lossy):
+def test_volume_fails_if_instances_are_lost_repeatedly(lossy_volume):
     with pytest.raises(InstanceLost):
-        ask_lossy(3, [])
+        lossy_volume(3, [])

@@ -1,4 +1,4 @@
-"""Digests: the copies of one entry have one number, other entries have others."""
+"""Digests: copies of an entry have the same key, and different entries do not."""
 
 from dataclasses import replace
 
@@ -13,7 +13,7 @@ from loki_py.scan.digests import Digests, digests_of, keys_of
 A = {"app": "a"}
 
 
-def test_keys_tell_entries_apart_by_all_that_they_are():
+def test_key_depends_on_stream_timestamp_line_and_metadata():
     rows = [(A, 1, "x"), (A, 2, "x"), ({"app": "b"}, 1, "x"), (A, 1, "y")]
     plain = keys_of(batch_of(rows))
     named = keys_of(batch_of(rows, metadata={"m": ["1", None, "1", "1"]}))
@@ -32,10 +32,12 @@ TABLE = st.dictionaries(
 
 @settings(max_examples=60)
 @given(TABLE, st.sets(st.sampled_from("abcdef")), st.integers(0, 3))
-def test_number_says_nothing_of_which_names_have_columns(table, kept, start):
-    """Replicas that saw names in another order have others of them in the map."""
+def test_key_does_not_depend_on_which_metadata_names_have_columns(
+    table, column_names, start
+):
+    """Replicas that saw the names in another order store different ones in the map."""
     batch = batch_of(ROWS, metadata=table)
-    split = with_names_in_rest(batch, keep=sorted(kept))
+    split = with_names_in_rest(batch, keep=sorted(column_names))
 
     assert keys_of(split).tolist() == keys_of(batch).tolist()
     assert keys_of(split.slice(start, 4)).tolist() == keys_of(batch)[start:].tolist()
@@ -43,8 +45,8 @@ def test_number_says_nothing_of_which_names_have_columns(table, kept, start):
 
 @settings(max_examples=60)
 @given(TABLE, TABLE)
-def test_numbers_are_equal_where_metadata_is(first, second):
-    """Names count, and which value is whose; a value that is empty is one."""
+def test_keys_are_equal_exactly_when_metadata_is_equal(first, second):
+    """The key covers each name with its value; an empty value is not a missing one."""
     keys = [keys_of(batch_of(ROWS, metadata=table)) for table in (first, second)]
     pairs = [
         [
@@ -58,19 +60,19 @@ def test_numbers_are_equal_where_metadata_is(first, second):
     assert (keys[0] == keys[1]).tolist() == equal
 
 
-def test_more_names_than_columns_have_equal_numbers_in_any_order():
+def test_keys_do_not_depend_on_batch_order_with_more_names_than_columns():
     names = [f"n{n}" for n in range(METADATA_COLUMNS_MAX + 40)]
     batches = [batch_of([(A, 1, "x")], metadata={name: ["v"]}) for name in names]
     streams = batches[0].streams
     batches = [replace(batch, streams=streams) for batch in batches]
-    there = keys_of(concat(batches))
-    back = keys_of(concat(batches[::-1]))
+    forward = keys_of(concat(batches))
+    backward = keys_of(concat(batches[::-1]))
 
-    assert sorted(there.tolist()) == sorted(back.tolist())
-    assert len(set(there.tolist())) == len(names)
+    assert sorted(forward.tolist()) == sorted(backward.tolist())
+    assert len(set(forward.tolist())) == len(names)
 
 
-def test_order_and_unused_streams_change_no_number():
+def test_keys_do_not_depend_on_row_order_or_unused_streams():
     rows = [({"app": str(n % 7)}, n, f"line {n}") for n in range(50)]
     batch = batch_of(rows)
 
@@ -78,7 +80,7 @@ def test_order_and_unused_streams_change_no_number():
     assert keys_of(batch)[40:].tolist() == keys_of(batch.slice(40, 50)).tolist()
 
 
-def test_entries_held_elsewhere_are_told():
+def test_held_in_marks_entries_that_the_other_digests_contain():
     mine = digests_of(batch_of([(A, 1, "x"), (A, 2, "x"), (A, 3, "x")]))
     theirs = digests_of(batch_of([(A, 3, "x"), (A, 2, "y"), (A, 1, "x")]))
     nothing = Digests(np.zeros(0, np.uint64), np.zeros(0, np.int64))
@@ -92,7 +94,7 @@ def test_entries_held_elsewhere_are_told():
     assert nothing.held_in(mine).tolist() == []
 
 
-def test_equal_numbers_at_other_times_are_other_entries():
+def test_equal_keys_with_different_timestamps_are_different_entries():
     key = np.array([7], np.uint64)
 
     assert not Digests(key, np.array([1])).held_in(Digests(key, np.array([2]))).any()

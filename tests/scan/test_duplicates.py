@@ -1,4 +1,4 @@
-"""Every entry comes out once, however many fragments hold it; none is read twice."""
+"""Entries in several fragments are returned once, and no fragment is read twice."""
 
 from dataclasses import replace
 
@@ -93,30 +93,28 @@ source = st.tuples(
     newest_first=st.booleans(),
 )
 @settings(max_examples=80, deadline=None)
-def test_fragments_of_any_sources_give_the_set_of_their_entries(
-    sources, cut, newest_first
-):
+def test_overlapping_fragments_return_each_entry_once(sources, cut, newest_first):
     fragments = []
     for number, (entries, order, rest, kind) in enumerate(sources):
-        how = {"streams": [STREAMS[n] for n in order], "rest": rest, "kind": kind}
+        options = {"streams": [STREAMS[n] for n in order], "rest": rest, "kind": kind}
         rows = sorted(entries, key=lambda entry: entry[1])
         fragments += [
-            fragment_of(rows[i : i + cut], origin=str(number), **how)
+            fragment_of(rows[i : i + cut], origin=str(number), **options)
             for i in range(0, len(rows), cut)
         ]
-    plain = set().union(*(entries for entries, *_ in sources))
+    unique = set().union(*(entries for entries, *_ in sources))
     stats = ReadStats()
 
     found = read_all(fragments, replace(NEWEST, newest_first=newest_first), stats)
 
-    assert found == sorted(plain)
-    assert stats.duplicates == sum(len(e) for e, *_ in sources) - len(plain)
+    assert found == sorted(unique)
+    assert stats.duplicates == sum(len(e) for e, *_ in sources) - len(unique)
     assert max(len(fragment.reads) for fragment in fragments) <= 1
 
 
 @given(sources=st.lists(source, min_size=2, max_size=4))
 @settings(max_examples=50, deadline=None)
-def test_a_count_without_lines_is_the_count_of_the_set(sources):
+def test_count_without_lines_counts_each_entry_once(sources):
     """Lines that a query does not need still distinguish entries."""
     fragments = [
         fragment_of(sorted(entries), origin=str(number), kind=kind)
@@ -125,11 +123,11 @@ def test_a_count_without_lines_is_the_count_of_the_set(sources):
 
     found = read_all(fragments, COUNT)
 
-    plain = set().union(*(entries for entries, *_ in sources))
-    assert found == sorted((s, t, None, ()) for s, t, *_ in plain)
+    unique = set().union(*(entries for entries, *_ in sources))
+    assert found == sorted((s, t, None, ()) for s, t, *_ in unique)
 
 
-def test_other_times_other_streams_and_one_origin_are_no_overlap():
+def test_fragments_with_disjoint_times_or_streams_or_one_origin_do_not_overlap():
     head = fragment_of([(0, 10, "x", ()), (1, 10, "x", ())], origin="head")
     older = fragment_of([(0, 9, "x", ()), (1, 3, "x", ())], origin="block")
     other = fragment_of([(2, 10, "x", ())], origin="pack")
@@ -203,7 +201,7 @@ def test_hashes_are_freed_as_the_scan_passes_them():
 
 
 @pytest.mark.parametrize("scan", [NEWEST, COUNT], ids=["lines", "count"])
-def test_of_equal_peers_one_sends_rows_and_only_the_columns_of_the_scan(scan):
+def test_only_one_of_equal_peers_sends_rows_with_only_the_scanned_columns(scan):
     peers = [fragment_of(ROWS, origin=f"i-{n}", kind=OfPeer) for n in range(3)]
     stats = ReadStats()
 
