@@ -1,22 +1,22 @@
-/** Asks the store, through its public HTTP API: for lines, counts by level, points of metrics. */
+/** Client for the store's public HTTP API: log lines, counts by level and metric series. */
 
 import { warn } from "./dom.js";
 import { partsOf } from "./logql.js";
 import { state } from "./state.js";
 import { durationOf, nsOf } from "./time.js";
 
-/** The address below which the API lies. */
+/** The base URL of the API. */
 export const BASE = new URL(".", location.origin + location.pathname).href;
 
-/** An answer that is no success; its text says why. */
-export class Refusal extends Error {
+/** An HTTP error response; the message is the response body. */
+export class HttpError extends Error {
   constructor(status, text) {
     super(text.trim() || `status ${status}`);
     this.status = status;
   }
 }
 
-/** Return the address of a route, with parameters that are not empty. */
+/** Return the URL of a route, omitting empty parameters. */
 export function urlOf(path, params = {}) {
   const url = new URL(path, BASE);
   for (const [name, value] of Object.entries(params)) {
@@ -25,33 +25,33 @@ export function urlOf(path, params = {}) {
   return url;
 }
 
-/** Ask a route, and return its JSON or text. Throws `Refusal`.
+/** Send a request and return the response as JSON or text. Throws `HttpError`.
  * @param {RequestInit} [options]
  */
-export async function ask(path, params = {}, options = {}) {
-  const { headers, ...how } = options;
+export async function request(path, params = {}, options = {}) {
+  const { headers, ...init } = options;
   const tenant = state.tenant ? { "X-Scope-OrgID": state.tenant } : {};
-  const sent = { Accept: "application/json", ...tenant, ...headers };
-  const answer = await fetch(urlOf(path, params), { headers: sent, ...how });
-  if (!answer.ok) throw new Refusal(answer.status, await answer.text());
-  const type = answer.headers.get("content-type") ?? "";
-  return type.startsWith("application/json") ? answer.json() : answer.text();
+  const allHeaders = { Accept: "application/json", ...tenant, ...headers };
+  const response = await fetch(urlOf(path, params), { headers: allHeaders, ...init });
+  if (!response.ok) throw new HttpError(response.status, await response.text());
+  const type = response.headers.get("content-type") ?? "";
+  return type.startsWith("application/json") ? response.json() : response.text();
 }
 
-/** Ask a route of the API for logs; return `data` if the answer has it.
+/** Request a route under `loki/api/v1/`; return the response's `data` if it has one.
  *
- * Its warnings are shown here, so that no view forgets them. */
-export async function askLoki(path, params, how) {
-  const answer = await ask(`loki/api/v1/${path}`, params, how);
-  if (answer.warnings?.length) warn(`The result is incomplete: ${answer.warnings.join("; ")}`);
-  return answer.data ?? answer;
+ * Warnings are shown here, so that no view can forget them. */
+export async function requestLoki(path, params, init) {
+  const body = await request(`loki/api/v1/${path}`, params, init);
+  if (body.warnings?.length) warn(`The result is incomplete: ${body.warnings.join("; ")}`);
+  return body.data ?? body;
 }
 
-/** Return whether an error says that nobody waits for the answer any more. */
+/** Return whether an error comes from an aborted request. */
 export const isAborted = (error) => error?.name === "AbortError";
 
-/** Asks for labels of streams, metadata and parsed fields apart. */
-export const CATEGORIES = { "X-Loki-Response-Encoding-Flags": "categorize-labels" };
+/** Makes the API return stream labels, structured metadata and parsed fields separately. */
+export const CATEGORIZE_HEADERS = { "X-Loki-Response-Encoding-Flags": "categorize-labels" };
 /** @type {[string, RegExp][]} */
 const LEVELS = [
   ["error", /^(err|crit|fatal|alert|emerg|panic)/i],
@@ -60,7 +60,7 @@ const LEVELS = [
   ["debug", /^(debug|trace)/i],
 ];
 
-/** Levels as the page colours them, the most severe first. */
+/** The levels that the UI colours, the most severe first. */
 export const LEVEL_NAMES = [...LEVELS.map(([name]) => name), "other"];
 
 /** The values of `detected_level` that each level stands for, as a regular expression. */
@@ -71,10 +71,11 @@ export const LEVEL_VALUES = {
   debug: "debug|trace",
 };
 
-/** Return which of the page's levels a text means. */
-export const levelOf = (text) => LEVELS.find(([, words]) => words.test(text ?? ""))?.[0] ?? "other";
+/** Map a level string to one of `LEVEL_NAMES`. */
+export const levelOf = (text) =>
+  LEVELS.find(([, pattern]) => pattern.test(text ?? ""))?.[0] ?? "other";
 
-/** Return the entries of an answer or of a tail's frame, in its order of time.
+/** Return the entries of a query result or tail frame, sorted by timestamp.
  * @returns {Entry[]}
  */
 export function entriesOf(streams, isNewestFirst) {
@@ -96,18 +97,18 @@ export function entriesOf(streams, isNewestFirst) {
  */
 export async function linesOf(query, { start, end, limit, isNewestFirst }, signal) {
   const direction = isNewestFirst ? "backward" : "forward";
-  const asked = { query, start, end, limit, direction };
-  const found = await askLoki("query_range", asked, { headers: CATEGORIES, signal });
+  const params = { query, start, end, limit, direction };
+  const found = await requestLoki("query_range", params, { headers: CATEGORIZE_HEADERS, signal });
   return { entries: entriesOf(found.result, isNewestFirst), stats: found.stats };
 }
 
-/** Return what tells an entry from all others. */
+/** Return a key that identifies an entry. */
 export const keyOf = ({ ns, line, stream }) => `${ns}\n${JSON.stringify(stream)}\n${line}`;
 
-/** Return the entries behind those that are known, without any of them. */
+/** Return the page that follows the `known` entries, without duplicates of them. */
 export async function linesAfter(known, query, range, signal) {
   const last = known.at(-1).ns;
-  // The range has its start and lacks its end; other lines may have the same time.
+  // The start is inclusive and the end exclusive; other lines may share the last timestamp.
   const edge = range.isNewestFirst ? { end: `${BigInt(last) + 1n}` } : { start: last };
   const found = await linesOf(query, { ...range, ...edge }, signal);
   const seen = new Set();
@@ -122,8 +123,8 @@ export async function linesAfter(known, query, range, signal) {
  * @returns {Promise<{series: Series[], stats: object}>}
  */
 export async function pointsOf(query, { fromMs, toMs, stepMs }, signal) {
-  const asked = { query, start: nsOf(fromMs), end: nsOf(toMs), step: durationOf(stepMs) };
-  const { result, stats, resultType } = await askLoki("query_range", asked, { signal });
+  const params = { query, start: nsOf(fromMs), end: nsOf(toMs), step: durationOf(stepMs) };
+  const { result, stats, resultType } = await requestLoki("query_range", params, { signal });
   const series = resultType === "scalar" ? [{ metric: {}, values: [result] }] : result;
   const read = ({ metric, values, value }) => ({
     labels: metric,
@@ -132,15 +133,15 @@ export async function pointsOf(query, { fromMs, toMs, stepMs }, signal) {
   return { series: series.map(read), stats };
 }
 
-/** Return the query that counts lines by some labels, at a distance of time. */
+/** Return the metric query that counts lines per step, grouped by the labels `by`. */
 export function countingQuery(query, by, stepMs) {
   const { stages = [] } = partsOf(query) ?? {};
-  // Lines that a stage fails on are counted too, which needs the label of the error.
-  const labels = stages.some(({ words }) => words[0].text === "|") ? [...by, "__error__"] : by;
+  // To count lines on which a stage fails too, the query must group by `__error__`.
+  const labels = stages.some(({ tokens }) => tokens[0].text === "|") ? [...by, "__error__"] : by;
   return `sum by (${labels.join(", ")}) (count_over_time(${query} [${durationOf(stepMs)}]))`;
 }
 
-/** Return how many lines a query has, by level: [{ms, counts: {error: 3}}], from `ms` on. */
+/** Return the histogram bars of a query, as [{ms, counts: {error: 3}}]; `ms` is a bar's start. */
 export async function countsOf(query, range, signal) {
   const { fromMs, toMs, stepMs } = range;
   const counting = countingQuery(query, ["detected_level"], stepMs);
@@ -158,9 +159,9 @@ export async function countsOf(query, range, signal) {
   return bars;
 }
 
-/** Return exactly how many lines a query has in a range. */
+/** Return the exact number of lines that match a query in a range. */
 export async function totalOf(query, { fromMs, toMs }) {
   const counting = countingQuery(query, ["detected_level"], toMs - fromMs);
-  const { result } = await askLoki("query", { query: counting, time: nsOf(toMs) });
+  const { result } = await requestLoki("query", { query: counting, time: nsOf(toMs) });
   return result.reduce((sum, { value }) => sum + Number(value[1]), 0);
 }

@@ -1,4 +1,4 @@
-/** Puts the page together: shows what its address says. */
+/** The entry point of the web UI: renders the state in the URL. */
 
 import { isAborted, pointsOf } from "./api.js";
 import { drawChips } from "./chips.js";
@@ -6,30 +6,30 @@ import { searchableFields } from "./complete.js";
 import { detailOf } from "./detail.js";
 import { byId, el, link } from "./dom.js";
 import { listenToEditor, showQuery, typedQuery } from "./editor.js";
-import { ALL, isMetric, placeOf } from "./logql.js";
+import { ALL, errorSpanOf, isMetric } from "./logql.js";
 import { item, openMenu } from "./popup.js";
 import { showRange } from "./range.js";
 import {
-  applyLook,
-  begun,
+  applyDisplayOptions,
+  initialLoad,
   list,
-  readAround,
+  readContext,
   readLines,
   rememberPosition,
   restorePosition,
 } from "./reading.js";
 import { translate } from "./search.js";
 import { listenToKeys } from "./shortcuts.js";
-import { go, onChange, remember, state } from "./state.js";
+import { addToHistory, go, onChange, state } from "./state.js";
 import {
   chooseCostLimit,
-  clearSurvey,
+  clearHistogram,
+  confirmIfExpensive,
   drawCost,
   drawCounts,
-  isWanted,
   showBusy,
 } from "./survey.js";
-import { momentOf, rangeOf } from "./time.js";
+import { parseTime, rangeOf } from "./time.js";
 import { drawToolbar } from "./toolbar.js";
 
 const HEAD_START_MS = 300;
@@ -37,8 +37,8 @@ const REFRESH_MS_MIN = 1_000;
 const [run, view, lineHost, overview] = ["run", "view", "lines", "services"].map(byId);
 list.detailOf = detailOf;
 
-let stop = begun?.stop ?? new AbortController();
-let surveyed = "";
+let controller = initialLoad?.controller ?? new AbortController();
+let panelsKey = "";
 let session = null;
 let refreshTimer = 0;
 let viewBeforeContext = "lines";
@@ -63,34 +63,34 @@ const VIEWS = {
     if (!signal.aborted) byId("tab-patterns").textContent = `Patterns ${count || ""}`;
   },
   context: async (_, __, signal) => {
-    widen = await readAround(state, signal);
+    widen = await readContext(state, signal);
   },
   live: async (query, _, signal) =>
     (await import("./tail.js")).follow(list, byId("tools"), query, signal),
   running: async (_, range, signal) =>
-    (await import("./running.js")).drawRunning(view, range, signal),
+    (await import("./running.js")).drawAdminView(view, range, signal),
 };
-/** Views that have the histogram and the sidebar around them. */
-const SURVEYED = ["lines", "table", "graph", "patterns", "changes", "services"];
+/** Views that are shown with the panels: the histogram and the sidebar. */
+const VIEWS_WITH_PANELS = ["lines", "table", "graph", "patterns", "changes", "services"];
 /** Loads more lines into the context view. */
 let widen = null;
 
-const queryNow = () => state.query || ALL;
+const currentQuery = () => state.query || ALL;
 const isList = (name) =>
-  ["lines", "context", "live"].includes(name) || (name === "table" && !isMetric(queryNow()));
-const hasOverview = () => viewNow() === "lines" && !state.query;
+  ["lines", "context", "live"].includes(name) || (name === "table" && !isMetric(currentQuery()));
+const hasOverview = () => currentView() === "lines" && !state.query;
 
-function viewNow() {
-  if (isMetric(queryNow()) && !["table", "running"].includes(state.view)) return "graph";
+function currentView() {
+  if (isMetric(currentQuery()) && !["table", "running"].includes(state.view)) return "graph";
   return Object.hasOwn(VIEWS, state.view) ? state.view : "lines";
 }
 
-/** Show what the state says. `isFresh` repeats all requests; `given` is one already sent. */
-async function show({ isFresh = false, given = null } = {}) {
-  if (!given) stop.abort();
-  stop = given?.stop ?? new AbortController();
-  const { signal } = stop;
-  const [query, name] = [queryNow(), viewNow()];
+/** Render the state. `isFresh` repeats all requests; `preloaded` is a request already in flight. */
+async function show({ isFresh = false, preloaded = null } = {}) {
+  if (!preloaded) controller.abort();
+  controller = preloaded?.controller ?? new AbortController();
+  const { signal } = controller;
+  const [query, name] = [currentQuery(), currentView()];
   draw(name);
   byId("wrong").hidden = true;
   if (lineHost.hidden) list.show([]);
@@ -101,7 +101,7 @@ async function show({ isFresh = false, given = null } = {}) {
   setBusy(true);
   try {
     if (name !== "context" && !isFresh && restorePosition(signal)) return;
-    const range = given?.range ?? rangeOf(state);
+    const range = preloaded?.range ?? rangeOf(state);
     const key = JSON.stringify([
       state.tenant,
       query,
@@ -110,80 +110,86 @@ async function show({ isFresh = false, given = null } = {}) {
       state.zone,
       name === "changes",
     ]);
-    const isSurvey = SURVEYED.includes(name) && (isFresh || key !== surveyed);
-    if (isSurvey && key !== surveyed && !(await isWanted(query, range, signal)))
+    const needsPanels = VIEWS_WITH_PANELS.includes(name) && (isFresh || key !== panelsKey);
+    if (needsPanels && key !== panelsKey && !(await confirmIfExpensive(query, range, signal)))
       return clearResults();
-    // The lines have a head start before the histogram, which would slow them down.
-    const answer = given?.answer ?? VIEWS[name](query, range, signal);
-    await Promise.race([answer, new Promise((resolve) => setTimeout(resolve, HEAD_START_MS))]);
-    const around = surround(query, range, signal, isSurvey);
-    const stats = await answer;
-    if (isList(name)) applyLook();
-    if (isSurvey) remember(state.search || state.query);
+    // Give the main query a head start, because the histogram query would slow it down.
+    const result = preloaded?.result ?? VIEWS[name](query, range, signal);
+    await Promise.race([result, new Promise((resolve) => setTimeout(resolve, HEAD_START_MS))]);
+    const panels = drawPanels(query, range, signal, needsPanels);
+    const stats = await result;
+    if (isList(name)) applyDisplayOptions();
+    if (needsPanels) addToHistory(state.search || state.query);
     if (stats) await drawCost(stats, query, range, signal);
     else byId("cost").replaceChildren();
-    await around;
-    if (isSurvey && !signal.aborted) surveyed = key;
-    if (stats && isList(name) && !list.entries.length) await explainNothing(query, signal);
+    await panels;
+    if (needsPanels && !signal.aborted) panelsKey = key;
+    if (stats && isList(name) && !list.entries.length) await explainEmptyResult(query, signal);
   } catch (error) {
     if (!signal.aborted && !isAborted(error)) await fail(error);
   } finally {
-    if (signal === stop.signal) setBusy(false);
+    if (signal === controller.signal) setBusy(false);
   }
 }
 
 /** Draw the histogram, the services and the sidebar. Each reports its own failure in place. */
-async function surround(query, range, signal, isSurvey) {
+async function drawPanels(query, range, signal, needsPanels) {
   const report = (host) => (error) => {
     if (!signal.aborted) host.replaceChildren(el("span.refused", error.message));
   };
-  if (isSurvey) await drawCounts(query, range, signal).catch(report(byId("counts")));
+  if (needsPanels) await drawCounts(query, range, signal).catch(report(byId("counts")));
   const fields = async () => (await import("./fields.js")).showFields(query, range, signal);
   await Promise.all([
     hasOverview() && VIEWS.services(query, range, signal, overview).catch(report(overview)),
-    isSurvey && fields().catch(report(byId("fields"))),
+    needsPanels && fields().catch(report(byId("fields"))),
   ]);
 }
 
-async function explainNothing(query, signal) {
+async function explainEmptyResult(query, signal) {
   const hints = await import("./hints.js");
   if (signal.aborted) return;
   [view.hidden, lineHost.hidden, overview.hidden] = [false, true, true];
-  // The search for lines at other times is a courtesy: limits may refuse it.
-  await hints.explainNothing(view, query, refresh, signal).catch(() => {});
+  // Searching other time ranges is best effort: limits may reject the queries.
+  await hints.explainEmptyResult(view, query, refresh, signal).catch(() => {});
 }
 
 function setBusy(isBusy) {
   run.textContent = isBusy ? "Cancel" : "Run";
   showBusy(isBusy);
   clearTimeout(refreshTimer);
-  const everyMs = -momentOf(`now-${state.refresh}`, 0);
+  const everyMs = -parseTime(`now-${state.refresh}`, 0);
   if (!isBusy && everyMs >= REFRESH_MS_MIN) refreshTimer = setTimeout(autoRefresh, everyMs);
 }
 
-/** Run the query again, unless that would take something away from the reader. */
+/** Rerun the query, unless the tab is hidden or a refresh would interrupt the user. */
 function autoRefresh() {
-  const isReading = isList(viewNow()) && (list.opened >= 0 || lineHost.scrollTop > 0);
+  const isReading = isList(currentView()) && (list.opened >= 0 || lineHost.scrollTop > 0);
   const isTyping = typedQuery() !== (state.search || state.query);
   const hasPopup = document.querySelector("dialog, .menu");
-  if (document.hidden || isReading || isTyping || hasPopup || !SURVEYED.includes(viewNow()))
+  if (
+    document.hidden ||
+    isReading ||
+    isTyping ||
+    hasPopup ||
+    !VIEWS_WITH_PANELS.includes(currentView())
+  )
     setBusy(false);
   else refresh();
 }
 
 function clearResults() {
-  stop.abort();
-  surveyed = "";
+  controller.abort();
+  panelsKey = "";
   list.show([]);
-  clearSurvey();
+  clearHistogram();
   for (const host of [view, overview, byId("fields")]) host.replaceChildren();
 }
 
 async function fail(error) {
-  if (error.status === 401) return enter().then(() => show());
+  if (error.status === 401) return logIn().then(() => show());
   const { hintFor } = await import("./hints.js");
   clearResults();
-  if (!state.search) showQuery(state.query, placeOf(error.message, state.query));
+  if (!state.search) showQuery(state.query, errorSpanOf(error.message, state.query));
   warn(error.message, el("span.note", ` ${hintFor(error.message)}`));
 }
 
@@ -203,7 +209,7 @@ function draw(name) {
   document.body.dataset.view = name;
   overview.hidden = !hasOverview();
   byId("live").setAttribute("aria-pressed", String(name === "live"));
-  drawToolbar(name, queryNow(), leaveView);
+  drawToolbar(name, currentQuery(), leaveView);
   byId("widen")?.addEventListener("click", async () => {
     widen = await widen?.();
   });
@@ -220,8 +226,8 @@ async function runQuery() {
   go({ query, search, view: ["running", "context"].includes(state.view) ? "lines" : state.view });
 }
 
-async function enter() {
-  session = await (await import("./login.js")).enter();
+async function logIn() {
+  session = await (await import("./login.js")).logIn();
 }
 
 const refresh = () => show({ isFresh: true });
@@ -234,34 +240,36 @@ function openMore() {
   openMenu(
     byId("more"),
     item("Saved views and history", openViews),
-    item("The store: streams, limits, deletes…", () => go({ view: "running" })),
+    item("Administration: streams, limits, deletes…", () => go({ view: "running" })),
     item("Confirm expensive queries…", () => setTimeout(chooseCostLimit)),
     item("API reference", () => open("docs", "_blank", "noopener")),
     session?.name &&
-      item(`Log out ${session.name}`, async () => (await import("./login.js")).leave()),
+      item(`Log out ${session.name}`, async () => (await import("./login.js")).logOut()),
   );
 }
 
 onChange((before) => {
   const changed = Object.keys(state).filter((name) => state[name] !== before[name]);
-  const isLook =
+  const isDisplayOnly =
     changed.length && changed.every((name) => ["wrap", "raw", "columns", "search"].includes(name));
-  if (state.view === "context" && SURVEYED.includes(before.view)) {
+  if (state.view === "context" && VIEWS_WITH_PANELS.includes(before.view)) {
     viewBeforeContext = before.view;
     if (isList(before.view)) rememberPosition(before);
   }
-  if (changed.includes("tenant")) enter().then(() => show());
-  else if (!isLook) show();
+  if (changed.includes("tenant")) logIn().then(() => show());
+  else if (!isDisplayOnly) show();
   else {
-    if (state.view !== "live") draw(viewNow());
-    applyLook();
+    if (state.view !== "live") draw(currentView());
+    applyDisplayOptions();
   }
 });
 addEventListener("warning", ({ detail }) => warn(detail));
 listenToEditor(runQuery);
 listenToKeys({ toggleLive, refresh, openViews, leaveView });
-run.addEventListener("click", () => (run.textContent === "Cancel" ? stop.abort() : runQuery()));
+run.addEventListener("click", () =>
+  run.textContent === "Cancel" ? controller.abort() : runQuery(),
+);
 byId("live").addEventListener("click", toggleLive);
 byId("more").addEventListener("click", openMore);
-// Most stores ask for no token: the lines are there before it is known who reads.
-show({ given: begun }).then(() => session ?? enter());
+// Most stores need no token, so load the lines before checking the session.
+show({ preloaded: initialLoad }).then(() => session ?? logIn());

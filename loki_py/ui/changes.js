@@ -38,10 +38,10 @@ export async function drawChanges(host, query, range, signal) {
     el("span.note", notes.filter(Boolean).join(" · ")),
   );
   if (!changes.length) {
-    const why = baseline.lines
+    const explanation = baseline.lines
       ? `Nothing stands out against the ${baseline.lines.toLocaleString("en")} earlier lines.`
       : "There are no earlier lines to compare with.";
-    return host.replaceChildren(head, el("h2", why));
+    return host.replaceChildren(head, el("h2", explanation));
   }
   host.replaceChildren(
     head,

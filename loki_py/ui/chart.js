@@ -1,26 +1,26 @@
-/** Series of numbers as lines, bars and a table, with the values under the pointer. */
+/** Draws metric series as a line chart, a bar chart or a table, with a hover tooltip. */
 
 import { levelOf } from "./api.js";
 import { el, link, svg, tableOf } from "./dom.js";
 import { clockOf, dayOf, numberOf, ticksOf } from "./time.js";
 
-const [HIGH, LEFT, BOTTOM] = [280, 52, 20];
+const [HEIGHT, LEFT, BOTTOM] = [280, 52, 20];
 const SERIES_MAX = 40;
 const ROWS_MAX = 500;
 const HUES = 8;
 
-/** Return how a series is called: by its labels. */
+/** Return the display name of a series, built from its labels. */
 export const nameOf = (labels) =>
   Object.entries(labels)
     .map(([name, value]) => `${name}=${value}`)
     .join(" ") || "value";
 
-/** Return a small line of values over time, [[ms, value]]. */
+/** Return a sparkline of [[ms, value]] points. */
 export function sparkOf(points, { fromMs, toMs }) {
-  const most = Math.max(1, ...points.map(([, value]) => value));
+  const max = Math.max(1, ...points.map(([, value]) => value));
   const x = (ms) => (((ms - fromMs) / (toMs - fromMs)) * 120).toFixed(1);
   const line = points
-    .map(([ms, value]) => `${x(ms)},${(20 - (value / most) * 18).toFixed(1)}`)
+    .map(([ms, value]) => `${x(ms)},${(20 - (value / max) * 18).toFixed(1)}`)
     .join(" ");
   return svg(
     "svg.spark",
@@ -48,13 +48,13 @@ export function drawChart(host, series, { fromMs, toMs, stepMs }, { shape, filte
   }));
   const width = Math.max(300, host.clientWidth - 28);
   const label = `${series.length} series`;
-  const picture = svg("svg.chart", {
-    viewBox: `0 0 ${width} ${HIGH}`,
+  const chart = svg("svg.chart", {
+    viewBox: `0 0 ${width} ${HEIGHT}`,
     role: "img",
     "aria-label": label,
   });
-  const told = el("div.pointed", { hidden: true });
-  const frame = el("div.frame", picture, told);
+  const tooltip = el("div.pointed", { hidden: true });
+  const frame = el("div.frame", chart, tooltip);
   const times = [];
   // The store puts points at multiples of the step.
   for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) times.push(ms);
@@ -63,45 +63,45 @@ export function drawChart(host, series, { fromMs, toMs, stepMs }, { shape, filte
     const visible = shown.filter(({ isShown }) => isShown);
     const isBars = shape === "bars";
     const tops = times.map((ms) => visible.map(({ values }) => values.get(ms) || 0));
-    const most = Math.max(
+    const max = Math.max(
       ...tops.map((all) => (isBars ? all.reduce((a, b) => a + b, 0) : Math.max(0, ...all))),
       0,
     );
-    const top = niceTop(most);
-    const y = (value) => HIGH - BOTTOM - (value / top) * (HIGH - BOTTOM - 10);
+    const top = niceTop(max);
+    const y = (value) => HEIGHT - BOTTOM - (value / top) * (HEIGHT - BOTTOM - 10);
     const marks = isBars
       ? barsOf(visible, times, x, y)
       : visible.map((each) => lineOf(each, times, x, y));
-    picture.replaceChildren(...axesOf(top, times, width, x, y), ...marks);
+    chart.replaceChildren(...axesOf(top, times, width, x, y), ...marks);
   };
   frame.addEventListener("pointermove", (event) => {
-    const part = (event.clientX - picture.getBoundingClientRect().left - LEFT) / (width - LEFT - 8);
+    const part = (event.clientX - chart.getBoundingClientRect().left - LEFT) / (width - LEFT - 8);
     const ms =
       times[Math.min(times.length - 1, Math.max(0, Math.round(part * (times.length - 1))))];
     const lines = shown
       .filter(({ isShown, values }) => isShown && values.has(ms))
       .sort((a, b) => b.values.get(ms) - a.values.get(ms))
       .slice(0, 12);
-    told.replaceChildren(
+    tooltip.replaceChildren(
       el("b", `${dayOf(ms).slice(5)} ${clockOf(ms)}`),
       ...lines.map(({ labels, hue, values }) =>
         el(`span.key.${hue}`, `${nameOf(labels)}: ${numberOf(values.get(ms))}`),
       ),
     );
-    told.hidden = false;
-    told.style.left = `${Math.min(x(ms) + 12, width - told.offsetWidth)}px`;
+    tooltip.hidden = false;
+    tooltip.style.left = `${Math.min(x(ms) + 12, width - tooltip.offsetWidth)}px`;
   });
-  frame.addEventListener("pointerleave", () => (told.hidden = true));
+  frame.addEventListener("pointerleave", () => (tooltip.hidden = true));
   redraw();
   host.replaceChildren(frame, legendOf(shown, redraw, filtersOf));
   if (series.length > SERIES_MAX)
     host.append(el("p.note", `The largest ${SERIES_MAX} of ${series.length} series`));
 }
 
-function niceTop(most) {
-  if (!(most > 0)) return 1;
-  const power = 10 ** Math.floor(Math.log10(most));
-  return power * [1, 2, 5, 10].find((factor) => most <= factor * power * 1.0001);
+function niceTop(max) {
+  if (!(max > 0)) return 1;
+  const power = 10 ** Math.floor(Math.log10(max));
+  return power * [1, 2, 5, 10].find((factor) => max <= factor * power * 1.0001);
 }
 
 const lineOf = ({ values, hue }, times, x, y) => {
@@ -141,11 +141,11 @@ function axesOf(top, times, width, x, y) {
     svg("text", { x: LEFT - 6, y: y(part * top) + 4, "text-anchor": "end" }, valueText(part * top)),
   ]);
   const ticks = ticksOf(times[0], times.at(-1), width / 90);
-  const place = (ms) => ({ x: x(ms), y: HIGH - 4, "text-anchor": "middle" });
+  const place = (ms) => ({ x: x(ms), y: HEIGHT - 4, "text-anchor": "middle" });
   return [...rows, ...ticks.map(([ms, text]) => svg("text", place(ms), text))];
 }
 
-/** Return the series with their values; a click hides one or shows it again. */
+/** Return the legend table; clicking a name hides or shows its series. */
 function legendOf(series, redraw, filtersOf) {
   const rowOf = (each) => {
     const values = [...each.values.values()].filter(Number.isFinite);

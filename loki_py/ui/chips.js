@@ -1,4 +1,4 @@
-/** The query as clicks: a chip for each of its parts, and choosers for new ones. */
+/** The query builder: a chip for each matcher and stage, and menus to add more. */
 
 import { labelNames, labelValues } from "./complete.js";
 import { button, byId, el, link } from "./dom.js";
@@ -24,14 +24,14 @@ const host = byId("chips");
 const SIGNS = { "=": "=", "!=": "≠", "=~": "like", "!~": "not like", ">=": "≥", "<=": "≤" };
 const FILTERS = {
   "|=": "contains",
-  "!=": "lacks",
+  "!=": "does not contain",
   "|~": "matches",
   "!~": "does not match",
   "|>": "looks like",
   "!>": "does not look like",
 };
 
-/** Draw the chips of a query; `change(query)` is called with what a click makes of it. */
+/** Draw the chips of a query; a click calls `change` with the edited query. */
 export function drawChips(query, change) {
   const { matchers = [], stages = [] } = partsOf(query) ?? {};
   const chip = (part, text, onclick) =>
@@ -56,18 +56,18 @@ export function drawChips(query, change) {
   );
 }
 
-function stageName({ words, text }) {
-  const said = FILTERS[words[0].text];
-  if (said) {
-    const texts = words
+function stageName({ tokens, text }) {
+  const label = FILTERS[tokens[0].text];
+  if (label) {
+    const texts = tokens
       .slice(1)
       .map(({ kind, text: word }) => (kind === "string" ? unquote(word) : word));
     // A search term: literal text in any letter case.
     const [, literal] = /^\(\?i\)((?:\\\W|[^\\.*+?^${}()|[\]])+)$/.exec(texts.join(" ")) ?? [];
-    if (literal && words[0].text[1] === "~") {
-      return `${FILTERS[`${words[0].text[0]}=`]} ${literal.replace(/\\(.)/g, "$1")}`;
+    if (literal && tokens[0].text[1] === "~") {
+      return `${FILTERS[`${tokens[0].text[0]}=`]} ${literal.replace(/\\(.)/g, "$1")}`;
     }
-    return `${said} ${texts.join(" ")}`;
+    return `${label} ${texts.join(" ")}`;
   }
   const inner = text.replace(/^\|\s*/, "");
   const compared = /^(\w+)\s*(=~|!~|!=|>=|<=|==|=|>|<)\s*("(?:\\.|[^"\\])*"|[\w.]+)$/.exec(inner);
@@ -76,7 +76,7 @@ function stageName({ words, text }) {
   return `${name} ${SIGNS[op] ?? op} ${value[0] === '"' ? unquote(value) : value}`;
 }
 
-/** Ask for a word, a label or a field. */
+/** Open the menu that adds a text, label or field filter. */
 function addFilter(anchor, query, change) {
   const word = el("input", {
     placeholder: "Lines that contain…",
@@ -91,7 +91,7 @@ function addFilter(anchor, query, change) {
     "form",
     word,
     el("button.primary", "Add"),
-    link("leave out", () => add("!=")),
+    link("Exclude", () => add("!=")),
   );
   form.addEventListener("submit", (event) => {
     event.preventDefault();
@@ -113,13 +113,13 @@ function addFilter(anchor, query, change) {
   );
 }
 
-const fitting = (names, typed) =>
+const matching = (names, typed) =>
   names.filter((name) => name.toLowerCase().includes(typed.toLowerCase()));
 
 function chooseLabel(anchor, query, change) {
   choose(anchor, {
     label: "Label",
-    load: async (typed) => fitting(await labelNames(), typed).map((text) => ({ text })),
+    load: async (typed) => matching(await labelNames(), typed).map((text) => ({ text })),
     onChoose: ({ text }) => setTimeout(() => chooseValue(anchor, text, query, change)),
   });
 }
@@ -127,12 +127,13 @@ function chooseLabel(anchor, query, change) {
 function chooseValue(anchor, name, query, change) {
   choose(anchor, {
     label: `Value of ${name}`,
-    load: async (typed) => fitting(await labelValues(name, query), typed).map((text) => ({ text })),
+    load: async (typed) =>
+      matching(await labelValues(name, query), typed).map((text) => ({ text })),
     onChoose: ({ text }) => change(withMatcher(query, name, "=", text)),
   });
 }
 
-/** Let the reader choose a label or a field of a query's lines.
+/** Let the user choose a label or a field of a query's lines.
  * @param {(field: Field) => void} onField
  */
 export function chooseField(anchor, query, onField) {
@@ -142,7 +143,7 @@ export function chooseField(anchor, query, onField) {
   });
   const load = async (typed) =>
     (await found).fields
-      .filter(({ name }) => fitting([name], typed).length)
+      .filter(({ name }) => matching([name], typed).length)
       .map((field) => ({ text: field.name, note: field.source, field }));
   choose(anchor, {
     label: "Field",
@@ -161,8 +162,8 @@ function chooseFieldValue(anchor, field, query, change) {
   );
   const load = async (typed) => {
     const { values, sampled } = await found;
-    const fits = values.filter(({ value }) => fitting([value], typed).length);
-    return fits.map(({ value, lines }) => ({ text: value, note: estimateOf(lines, sampled) }));
+    const matches = values.filter(({ value }) => matching([value], typed).length);
+    return matches.map(({ value, lines }) => ({ text: value, note: estimateOf(lines, sampled) }));
   };
   const onChoose = ({ text }) => change(withValue(query, field, text));
   choose(anchor, { label: `Value of ${field.name}`, load, onChoose });

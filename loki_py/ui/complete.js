@@ -1,9 +1,9 @@
-/** What can stand at a place of a query: labels, values, fields, stages, functions. */
+/** Query completion: labels, values, fields, stages and functions. */
 
-import { askLoki } from "./api.js";
+import { requestLoki } from "./api.js";
 import { insightsOf } from "./insights.js";
-import { partsOf, wordsOf } from "./logql.js";
-import { queriesBefore, state } from "./state.js";
+import { partsOf, tokensOf } from "./logql.js";
+import { recentQueries, state } from "./state.js";
 import { nsOf, rangeOf } from "./time.js";
 
 const STAGES = {
@@ -12,18 +12,18 @@ const STAGES = {
   pattern: 'parts of lines, as "<ip> - <_>"',
   regexp: 'named groups, as "(?P<name>…)"',
   unpack: "lines packed by Promtail",
-  line_format: "another text for each line",
-  label_format: "other names or values",
-  drop: "without these labels",
-  keep: "with only these labels",
-  decolorize: "without colours of terminals",
+  line_format: "rewrite each line from a template",
+  label_format: "rename or rewrite labels",
+  drop: "remove these labels",
+  keep: "keep only these labels",
+  decolorize: "strip ANSI colours",
   unwrap: "a field as a number",
 };
 const FUNCTIONS = {
-  count_over_time: "lines in each span",
+  count_over_time: "lines per interval",
   rate: "lines per second",
   bytes_rate: "bytes per second",
-  bytes_over_time: "bytes in each span",
+  bytes_over_time: "bytes per interval",
   sum_over_time: "sum of an unwrapped field",
   avg_over_time: "mean of an unwrapped field",
   max_over_time: "largest value of a field",
@@ -39,31 +39,31 @@ const FUNCTIONS = {
   bottomk: "the smallest series",
 };
 
-const timesOf = () => {
+const rangeParams = () => {
   const { fromMs, toMs } = rangeOf(state);
   return { start: nsOf(fromMs), end: nsOf(toMs) };
 };
 
 /** Return the names of labels. */
 export const labelNames = async (query = "") =>
-  (await askLoki("labels", { query, ...timesOf() })) ?? [];
+  (await requestLoki("labels", { query, ...rangeParams() })) ?? [];
 
 /** Return the values of a label, in streams that the query's other matchers select. */
 export async function labelValues(name, query = "") {
   const others = partsOf(query)?.matchers.filter((each) => each.name !== name) ?? [];
   const selector = others.map(({ start, end }) => query.slice(start, end)).join(", ");
-  const asked = { query: selector && `{${selector}}`, ...timesOf() };
-  return (await askLoki(`label/${name}/values`, asked)) ?? [];
+  const params = { query: selector && `{${selector}}`, ...rangeParams() };
+  return (await requestLoki(`label/${name}/values`, params)) ?? [];
 }
 
 /** Return the fields of a query's lines: {label, cardinality, parsers}. */
 const fieldsOf = async (query, signal) =>
-  (await askLoki("detected_fields", { query, line_limit: 1000, ...timesOf() }, { signal }))
+  (await requestLoki("detected_fields", { query, line_limit: 1000, ...rangeParams() }, { signal }))
     .fields ?? [];
 
 /** Return the labels and fields that a search term can name.
  *
- * If the store refuses to say, such terms are searched as text.
+ * If the requests fail, such terms are searched as text.
  * @returns {Promise<Field[]>}
  */
 export async function searchableFields(selector) {
@@ -76,15 +76,15 @@ export async function searchableFields(selector) {
   return [...fields, ...Array.from(labels, (name) => ({ name, source: "label" }))];
 }
 
-/** Return what can stand at `at`: {start, end, text, insert, note}. */
+/** Return the completions at offset `at`: {start, end, text, insert, note}. */
 export async function completionsAt(query, at) {
   if (!query.trim())
-    return queriesBefore().map((text) => ({ start: 0, end: query.length, text, note: "before" }));
-  const words = wordsOf(query.slice(0, at)).filter(({ kind }) => kind !== "comment");
-  const last = words.at(-1);
+    return recentQueries().map((text) => ({ start: 0, end: query.length, text, note: "recent" }));
+  const tokens = tokensOf(query.slice(0, at)).filter(({ kind }) => kind !== "comment");
+  const last = tokens.at(-1);
   const isTyping = last && ["name", "string"].includes(last.kind);
   const typed = isTyping ? last.text : "";
-  const before = words.filter(({ kind }) => kind !== "space");
+  const before = tokens.filter(({ kind }) => kind !== "space");
   if (isTyping) before.pop();
   const signs = before.map(({ text }) => text);
   const place = { start: at - typed.length, end: at };

@@ -1,16 +1,16 @@
-/** What an opened line shows: its labels, its fields, its JSON, and what can be done. */
+/** The details of an opened line: its labels, fields, JSON tree and actions. */
 
 import { urlOf } from "./api.js";
 import { copy, el, keys, link } from "./dom.js";
 import { ALL, quote, withStage, withValue } from "./logql.js";
 import { fieldsIn, isBranch, jsonOf } from "./parse.js";
-import { addressOf, go, state } from "./state.js";
+import { go, pageUrlOf, state } from "./state.js";
 import { rangeOf } from "./time.js";
 
 const CHILDREN_MAX = 200;
 const TRACES = /^(trace_?id|request_?id|req_?id|correlation_?id)$/i;
 
-/** Return what is shown below an opened line. */
+/** Return the details panel of an opened line. */
 export function detailOf(entry) {
   const json = jsonOf(entry.line);
   const fields = { ...fieldsIn(entry.line, json), ...entry.parsed };
@@ -21,7 +21,7 @@ export function detailOf(entry) {
   ];
   const rows = groups.flatMap(([title, source, values]) =>
     Object.entries(values).map(([name, value], at) => {
-      // What the query has parsed already needs no further parser.
+      // A field that the query already extracts needs no additional parser.
       const isParsed = source === "parsed" && Object.hasOwn(entry.parsed, name);
       // The parsers rename a field whose name is taken.
       const isTaken =
@@ -41,7 +41,7 @@ export function detailOf(entry) {
   return el(
     "div.detail",
     el("div", el("table", rows), json && el("div.tree", treeOf("", json, true))),
-    el("div.acts", actsOf(entry, trace)),
+    el("div.acts", actionsOf(entry, trace)),
   );
 }
 
@@ -51,27 +51,31 @@ const rowOf = (field, value, title) =>
     el("th", { scope: "row" }, title),
     el("td", field.name),
     el("td.value", value),
-    el("td", signOf(field, value, true), signOf(field, value, false)),
+    el("td", valueFilterButton(field, value, true), valueFilterButton(field, value, false)),
   );
 
-/** Return the button that keeps, or leaves out, lines with a value. */
-export const signOf = (field, value, isKept) =>
-  link(isKept ? "+" : "−", () => go({ query: withValue(state.query, field, value, isKept) }), {
-    class: "link pm",
-    "aria-label": `${isKept ? "Only" : "Without"} ${field.name} ${value}`,
-    title: `${isKept ? "Only" : "Without"} lines with this value`,
-  });
+/** Return the button that includes or excludes lines with a field value. */
+export const valueFilterButton = (field, value, isIncluded) =>
+  link(
+    isIncluded ? "+" : "−",
+    () => go({ query: withValue(state.query, field, value, isIncluded) }),
+    {
+      class: "link pm",
+      "aria-label": `${isIncluded ? "Only" : "Without"} ${field.name} ${value}`,
+      title: `${isIncluded ? "Only" : "Without"} lines with this value`,
+    },
+  );
 
-function actsOf(entry, trace) {
-  const around = aroundOf(entry.stream, entry.ns);
+function actionsOf(entry, trace) {
+  const around = contextStateOf(entry.stream, entry.ns);
   return [
-    link(["Lines around it ", ...keys("c")], () => go(around), { id: "around" }),
+    link(["Show context ", ...keys("c")], () => go(around), { id: "around" }),
     trace &&
       link("Same trace", () =>
         go({ query: withStage(ALL, `|= ${quote(trace[1])}`), view: "lines" }),
       ),
     link(["Copy line ", ...keys("y")], () => copy(entry.line), { id: "copy-line" }),
-    link("Copy link", () => copy(location.origin + addressOf({ ...around, open: "" }))),
+    link("Copy link", () => copy(location.origin + pageUrlOf({ ...around, open: "" }))),
     el(
       "span",
       link("As curl", () => copy(curlOf())),
@@ -81,8 +85,12 @@ function actsOf(entry, trace) {
   ];
 }
 
-/** Return the view of the lines around one of them. */
-export const aroundOf = (stream, ns) => ({ view: "context", stream: selectorOf(stream), line: ns });
+/** Return the state that opens the context view of a line. */
+export const contextStateOf = (stream, ns) => ({
+  view: "context",
+  stream: selectorOf(stream),
+  line: ns,
+});
 
 /** Return the selector of exactly one stream. */
 export const selectorOf = (stream) =>
@@ -92,14 +100,14 @@ export const selectorOf = (stream) =>
 
 const shell = (text) => `'${String(text).replaceAll("'", `'\\''`)}'`;
 
-function askedOf() {
+function queryParams() {
   const { fromMs, toMs } = rangeOf(state);
   const [start, end] = [new Date(fromMs).toISOString(), new Date(toMs).toISOString()];
   return { query: state.query || ALL, start, end };
 }
 
 function curlOf() {
-  const pairs = Object.entries(askedOf()).map(([name, value]) => shell(`${name}=${value}`));
+  const pairs = Object.entries(queryParams()).map(([name, value]) => shell(`${name}=${value}`));
   const parameters = pairs.map((pair) => `--data-urlencode ${pair}`);
   const tenant = state.tenant ? [`-H ${shell(`X-Scope-OrgID: ${state.tenant}`)}`] : [];
   return ["curl -G", ...tenant, shell(urlOf("loki/api/v1/query_range")), ...parameters].join(
@@ -108,7 +116,7 @@ function curlOf() {
 }
 
 function commandOf() {
-  const { query, start, end } = askedOf();
+  const { query, start, end } = queryParams();
   const tenant = state.tenant ? ` --org-id=${shell(state.tenant)}` : "";
   const address = shell(urlOf("").href.replace(/\/$/, ""));
   return `loki-py query --addr=${address}${tenant} --from=${start} --to=${end} ${shell(query)}`;

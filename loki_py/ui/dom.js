@@ -1,37 +1,37 @@
-/** Builds elements. Texts become text nodes, never markup. */
+/** DOM helpers. Strings become text nodes, never markup. */
 
 import { sortedBy } from "./sorting.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 
-/** Return an element such as `el("a.link", {href: "/"}, "home")`; it may lack attributes. */
-export function el(tag, ...given) {
+/** Return an element such as `el("a.link", {href: "/"}, "home")`; attributes are optional. */
+export function el(tag, ...args) {
   const [name, ...classes] = tag.split(".");
-  return filled(document.createElement(name || "div"), classes, given);
+  return populate(document.createElement(name || "div"), classes, args);
 }
 
 /** Return an SVG element. */
-export function svg(tag, ...given) {
+export function svg(tag, ...args) {
   const [name, ...classes] = tag.split(".");
-  return filled(document.createElementNS(SVG, name), classes, given);
+  return populate(document.createElementNS(SVG, name), classes, args);
 }
 
-function filled(made, classes, given) {
-  const [props, ...children] = given[0]?.constructor === Object ? given : [{}, ...given];
-  if (classes.length) made.setAttribute("class", classes.join(" "));
+function populate(element, classes, args) {
+  const [props, ...children] = args[0]?.constructor === Object ? args : [{}, ...args];
+  if (classes.length) element.setAttribute("class", classes.join(" "));
   for (const [name, value] of Object.entries(props)) {
-    if (name.startsWith("on")) made.addEventListener(name.slice(2), value);
-    else if (value === true) made.setAttribute(name, "");
-    else if (value !== false && value != null) made.setAttribute(name, value);
+    if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
+    else if (value === true) element.setAttribute(name, "");
+    else if (value !== false && value != null) element.setAttribute(name, value);
   }
-  made.append(...children.flat().filter((child) => child != null && child !== false));
-  return made;
+  element.append(...children.flat().filter((child) => child != null && child !== false));
+  return element;
 }
 
-/** Return the element of the page with this id. */
+/** Return the element with this id. */
 export const byId = (id) => document.getElementById(id);
 
-/** Return the input field of the page with this id. */
+/** Return the input element with this id. */
 export const inputById = (id) => /** @type {HTMLInputElement} */ (byId(id));
 
 /** Return a button. */
@@ -42,10 +42,10 @@ export const button = (text, onclick, props = {}) =>
 export const link = (text, onclick, props = {}) =>
   button(text, onclick, { class: "link", ...props });
 
-/** Return keys as they are printed on a keyboard. */
+/** Return a `<kbd>` element for each key name. */
 export const keys = (...names) => names.map((name) => el("kbd", name));
 
-/** Return a table that a click on a heading sorts; the first column is text, others are numbers. */
+/** Return a table that is sortable by its headings. The first column is text, the rest numbers. */
 export function tableOf(heads, rows) {
   const body = el(
     "tbody",
@@ -72,22 +72,22 @@ export function tableOf(heads, rows) {
 /** Show a warning below the query; an empty one removes it. */
 export const warn = (text) => dispatchEvent(new CustomEvent("warning", { detail: text }));
 
-/** Copy a text, and say so. */
+/** Copy text to the clipboard and report the outcome in a toast. */
 export async function copy(text) {
   try {
     await navigator.clipboard.writeText(text);
-    tell("Copied");
+    showToast("Copied");
   } catch {
-    tell("The browser does not let this page copy");
+    showToast("The browser denied access to the clipboard");
   }
 }
 
-let silence = 0;
+let toastTimer = 0;
 
-/** Show a short message at the edge of the page, which screen readers read out. */
-export function tell(text) {
-  const place = byId("told");
-  place.textContent = text;
-  clearTimeout(silence);
-  silence = setTimeout(() => (place.textContent = ""), 4000);
+/** Show a short toast message, which screen readers announce. */
+export function showToast(text) {
+  const toast = byId("told");
+  toast.textContent = text;
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => (toast.textContent = ""), 4000);
 }

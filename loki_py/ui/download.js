@@ -1,14 +1,15 @@
-/** Saves everything that matches as lines, JSON lines or a table for spreadsheets. */
+/** Downloads all matching lines as plain text, JSON lines or CSV. */
 
 import { isAborted, linesAfter, linesOf } from "./api.js";
-import { button, el, tell } from "./dom.js";
+import { button, el, showToast } from "./dom.js";
 import { fieldsIn } from "./parse.js";
 import { item, openMenu } from "./popup.js";
 import { pageLines } from "./reading.js";
 import { countOf, msOf, nsOf } from "./time.js";
 
 const PAGE = 5_000;
-const dated = ({ ns }) => `${new Date(msOf(ns)).toISOString().slice(0, -1)}${ns.slice(-6)}Z`;
+const isoTimestampOf = ({ ns }) =>
+  `${new Date(msOf(ns)).toISOString().slice(0, -1)}${ns.slice(-6)}Z`;
 
 const FORMATS = {
   "Lines (.log)": { end: "log", print: (entries) => entries.map(({ line }) => `${line}\n`) },
@@ -17,13 +18,13 @@ const FORMATS = {
     print: (entries) =>
       entries.map((entry) => {
         const { line, stream, metadata, parsed } = entry;
-        return `${JSON.stringify({ timestamp: dated(entry), line, labels: stream, metadata, parsed })}\n`;
+        return `${JSON.stringify({ timestamp: isoTimestampOf(entry), line, labels: stream, metadata, parsed })}\n`;
       }),
   },
   "Table (.csv)": { end: "csv", print: printTable },
 };
 
-/** Let the reader choose a format, then save all lines of a query. */
+/** Let the user choose a format, then save all lines of a query. */
 export function openDownload(anchor, query, range) {
   const choices = Object.entries(FORMATS).map(([name, format]) =>
     item(name, () => save(query, range, format)),
@@ -31,13 +32,13 @@ export function openDownload(anchor, query, range) {
   openMenu(anchor, el("p.note", "Every line of the range"), ...choices);
 }
 
-/** Return a cell that spreadsheets take as text, whatever it begins with. */
+/** Return a quoted CSV cell that spreadsheets do not evaluate as a formula. */
 export function cellOf(value) {
   const text = /^[=+\-@\t\r]/.test(value) && !/^-\d+(\.\d+)?$/.test(value) ? `'${value}` : value;
   return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
-/** Print entries; the columns are those of the first page, others go to the last one. */
+/** Format entries as CSV. The first page decides the columns; other fields go in the last one. */
 function printTable(entries, saved) {
   const all = entries.map(({ line, stream, metadata, parsed }) =>
     Object.assign({}, stream, metadata, fieldsIn(line), parsed),
@@ -48,41 +49,41 @@ function printTable(entries, saved) {
   const rows = entries.map((entry, at) => {
     const others = Object.entries(all[at]).filter(([name]) => !columns.includes(name));
     const more = others.length ? JSON.stringify(Object.fromEntries(others)) : "";
-    return [dated(entry), entry.line, ...columns.map((name) => all[at][name] ?? ""), more];
+    return [isoTimestampOf(entry), entry.line, ...columns.map((name) => all[at][name] ?? ""), more];
   });
-  const heads = isFirst ? [["timestamp", "line", ...columns, "other fields"]] : [];
-  return [...heads, ...rows].map((row) => `${row.map(cellOf).join(",")}\r\n`);
+  const header = isFirst ? [["timestamp", "line", ...columns, "other fields"]] : [];
+  return [...header, ...rows].map((row) => `${row.map(cellOf).join(",")}\r\n`);
 }
 
 async function save(query, { fromMs, toMs }, { end, print }) {
-  const stop = new AbortController();
-  const [said, saved, parts] = [el("span"), {}, []];
+  const controller = new AbortController();
+  const [progress, saved, parts] = [el("span"), {}, []];
   const bar = el(
     "div.saving",
     { role: "status" },
-    said,
-    button("Stop", () => stop.abort()),
+    progress,
+    button("Stop", () => controller.abort()),
   );
   document.body.append(bar);
   try {
     const range = { start: nsOf(fromMs), end: nsOf(toMs), limit: await pageLines(PAGE) };
-    let [count, page] = [0, await linesOf(query, range, stop.signal)];
+    let [count, page] = [0, await linesOf(query, range, controller.signal)];
     while (page.entries.length) {
       count += page.entries.length;
-      said.textContent = `${countOf(count)} lines`;
+      progress.textContent = `${countOf(count)} lines`;
       // The browser keeps finished parts on disk, not in memory.
       parts.push(new Blob(print(page.entries, saved)));
       if (page.isLast || page.entries.length < range.limit / 2) break;
-      page = await linesAfter(page.entries, query, range, stop.signal);
+      page = await linesAfter(page.entries, query, range, controller.signal);
     }
-    const address = URL.createObjectURL(new Blob(parts));
+    const blobUrl = URL.createObjectURL(new Blob(parts));
     el("a", {
-      href: address,
+      href: blobUrl,
       download: `logs-${new Date(fromMs).toISOString().slice(0, 16)}.${end}`,
     }).click();
-    setTimeout(() => URL.revokeObjectURL(address), 6e4);
+    setTimeout(() => URL.revokeObjectURL(blobUrl), 6e4);
   } catch (error) {
-    tell(isAborted(error) ? "Stopped" : error.message);
+    showToast(isAborted(error) ? "Stopped" : error.message);
   } finally {
     bar.remove();
   }

@@ -1,49 +1,49 @@
-/** The query bar: colours, completion, and errors where they are. */
+/** The query editor: syntax highlighting, completion and inline error marks. */
 
 import { completionsAt } from "./complete.js";
 import { byId, el, inputById } from "./dom.js";
-import { PARSERS, wordsOf } from "./logql.js";
+import { PARSERS, tokensOf } from "./logql.js";
 
 const OPTIONS_MAX = 50;
 const area = inputById("query");
-const shade = byId("shade");
+const overlay = byId("shade");
 const list = byId("completions");
-let [wrong, options, chosen, latest, onRun] = [null, [], -1, 0, null];
+let [errorSpan, options, chosen, latestRequestId, onRun] = [null, [], -1, 0, null];
 
-/** Call `run()` when the reader wants an answer. */
+/** Attach the editor's event listeners; `run()` is called when the user submits the query. */
 export function listenToEditor(run) {
   onRun = run;
   area.addEventListener("input", () => {
-    wrong = null;
+    errorSpan = null;
     draw();
-    offer();
+    showCompletions();
   });
-  area.addEventListener("keydown", press);
-  area.addEventListener("click", offer);
+  area.addEventListener("keydown", onKeyDown);
+  area.addEventListener("click", showCompletions);
   area.addEventListener("blur", close);
-  area.addEventListener("scroll", () => (shade.scrollTop = area.scrollTop));
+  area.addEventListener("scroll", () => (overlay.scrollTop = area.scrollTop));
 }
 
 export const typedQuery = () => area.value;
 
-/** Show a query, and where it is wrong: {start, end} or null. */
+/** Show a query and mark the span of its error: {start, end} or null. */
 export function showQuery(query, place = null) {
   if (area.value !== query) area.value = query;
-  wrong = place;
+  errorSpan = place;
   area.setAttribute("aria-invalid", String(Boolean(place)));
   draw();
 }
 
 function draw() {
   const text = area.value;
-  const words = wordsOf(text).map((word, at, all) => {
-    const isWrong = wrong && word.start < wrong.end && word.end > wrong.start;
-    const kind = word.kind === "name" ? nameKind(word, all[at - 1]) : word.kind;
-    return el(`span.${kind}`, { class: isWrong ? `${kind} wrong` : kind }, word.text);
+  const tokens = tokensOf(text).map((token, at, all) => {
+    const isError = errorSpan && token.start < errorSpan.end && token.end > errorSpan.start;
+    const kind = token.kind === "name" ? nameKind(token, all[at - 1]) : token.kind;
+    return el(`span.${kind}`, { class: isError ? `${kind} wrong` : kind }, token.text);
   });
-  if (wrong && wrong.start >= text.length) words.push(el("span.wrong", " "));
-  // A last line that is empty needs a letter to be as high as others.
-  shade.replaceChildren(...words, "\u200b");
+  if (errorSpan && errorSpan.start >= text.length) tokens.push(el("span.wrong", " "));
+  // The zero-width space gives an empty last line its full height.
+  overlay.replaceChildren(...tokens, "\u200b");
 }
 
 const nameKind = ({ text, end }, before) =>
@@ -55,7 +55,7 @@ const nameKind = ({ text, end }, before) =>
         ? "number"
         : "name";
 
-function press(event) {
+function onKeyDown(event) {
   const move = { ArrowDown: 1, ArrowUp: -1 }[event.key];
   if (move && options.length) {
     mark((chosen + move + options.length) % options.length);
@@ -74,11 +74,11 @@ function press(event) {
   event.preventDefault();
 }
 
-async function offer() {
-  const mine = ++latest;
+async function showCompletions() {
+  const requestId = ++latestRequestId;
   const at = area.selectionStart;
   const found = await completionsAt(area.value, at).catch(() => []);
-  if (mine !== latest || document.activeElement !== area) return;
+  if (requestId !== latestRequestId || document.activeElement !== area) return;
   options = found.slice(0, OPTIONS_MAX);
   list.hidden = !options.length;
   list.replaceChildren(
@@ -102,17 +102,17 @@ async function offer() {
   if (options.length) list.style.left = `${leftOf(options[0].start)}px`;
 }
 
-/** Return how far from the left the letter at a place is drawn. */
+/** Return the horizontal position in pixels of the character at an offset. */
 function leftOf(place) {
   const range = document.createRange();
-  const walker = document.createTreeWalker(shade, NodeFilter.SHOW_TEXT);
+  const walker = document.createTreeWalker(overlay, NodeFilter.SHOW_TEXT);
   let node = walker.nextNode();
   for (; node && place > node.nodeValue.length; node = walker.nextNode())
     place -= node.nodeValue.length;
   if (!node) return 0;
   range.setStart(node, place);
-  const left = range.getBoundingClientRect().left - shade.getBoundingClientRect().left;
-  return Math.min(left, shade.offsetWidth - list.offsetWidth);
+  const left = range.getBoundingClientRect().left - overlay.getBoundingClientRect().left;
+  return Math.min(left, overlay.offsetWidth - list.offsetWidth);
 }
 
 function mark(at) {
@@ -129,7 +129,7 @@ function accept({ start, end, text, insert = text }) {
 }
 
 function close() {
-  latest += 1;
+  latestRequestId += 1;
   [options, chosen] = [[], -1];
   list.hidden = true;
 }

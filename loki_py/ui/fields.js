@@ -1,10 +1,10 @@
 /** The sidebar: labels and fields of the lines, with their top values and percentiles. */
 
-import { signOf } from "./detail.js";
+import { valueFilterButton } from "./detail.js";
 import { button, byId, el, inputById, link } from "./dom.js";
 import { estimateOf, insightsOf, percentOf, sampleNote } from "./insights.js";
 import { logPart } from "./logql.js";
-import { go, kept, state } from "./state.js";
+import { go, state, storage } from "./state.js";
 import { numberOf, shortOf, sizeOf } from "./time.js";
 
 const VALUES_MAX = 6;
@@ -16,11 +16,11 @@ const AMOUNTS = {
   duration: (s) => (s < 1 ? `${numberOf(s * 1e3)} ms` : `${numberOf(s)} s`),
 };
 const host = byId("fields");
-const typed = inputById("find-field");
+const filterInput = inputById("find-field");
 /** @type {SampledField[]} */
 let shown = [];
 
-typed.addEventListener("input", filter);
+filterInput.addEventListener("input", filter);
 
 /** Show the labels and fields of a query's lines.
  * @param {TimeRange} range
@@ -43,13 +43,13 @@ export async function showFields(query, range, signal) {
   filter();
 }
 
-/** Return the fields that the reader left open, or a label and a field with few values. */
+/** Return the fields that the user left open; by default a label and a field with few values. */
 function openedNames() {
   const few = shown.filter(({ distinct }) => distinct > 1 && distinct <= OPEN_VALUES_MAX);
-  const usual = ["label", "parsed"].flatMap(
+  const defaults = ["label", "parsed"].flatMap(
     (wanted) => few.find(({ source }) => source === wanted)?.name ?? [],
   );
-  return kept.get("opened", usual);
+  return storage.get("opened", defaults);
 }
 
 /** @param {SampledField} field */
@@ -70,7 +70,7 @@ function fieldRow(field, isOpen, isSampled) {
   summary.addEventListener("click", ({ target }) => {
     if (target === column) return;
     const others = openedNames().filter((each) => each !== field.name);
-    kept.set("opened", row.open ? others : [...others, field.name]);
+    storage.set("opened", row.open ? others : [...others, field.name]);
   });
   row.addEventListener("toggle", () => row.append(valuesOf(field, isSampled)), { once: true });
   return row;
@@ -83,8 +83,8 @@ function valuesOf(field, isSampled) {
     bar.style.setProperty("--share", `${share * 100}%`);
     bar.append(
       el("b", value),
-      signOf(field, value, true),
-      signOf(field, value, false),
+      valueFilterButton(field, value, true),
+      valueFilterButton(field, value, false),
       el("span", percentOf(share, isSampled)),
     );
     return bar;
@@ -116,7 +116,7 @@ function toggleColumn(name) {
 }
 
 function filter() {
-  const wanted = typed.value.toLowerCase();
+  const wanted = filterInput.value.toLowerCase();
   for (const row of host.querySelectorAll("details")) {
     row.hidden = !row.dataset.name.toLowerCase().includes(wanted);
   }

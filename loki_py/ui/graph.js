@@ -12,7 +12,7 @@ import { durationOf } from "./time.js";
 const PERCENTILES = [50, 90, 99];
 const UNWRAPPED = { duration: "duration", bytes: "bytes" };
 
-/** Draw the graph that the state asks for; return the statistics of its query.
+/** Draw the graph that the state selects; return the statistics of its query.
  * @param {HTMLElement} host
  * @param {TimeRange} range
  */
@@ -37,15 +37,15 @@ async function percentilesOf(query, name, range, signal) {
   const value = UNWRAPPED[state.stat] ? `${UNWRAPPED[state.stat]}(${name})` : name;
   const samples = `${query} | unwrap ${value} | __error__="" [${durationOf(range.stepMs)}]`;
   const ends = { ...range, fromMs: range.fromMs + range.stepMs };
-  const answers = await Promise.all(
+  const results = await Promise.all(
     PERCENTILES.map((rank) =>
       pointsOf(`quantile_over_time(${rank / 100}, ${samples}) by ()`, ends, signal),
     ),
   );
-  const series = answers.flatMap((answer, at) =>
-    answer.series.map(({ points }) => ({ labels: { [name]: `p${PERCENTILES[at]}` }, points })),
+  const series = results.flatMap((result, at) =>
+    result.series.map(({ points }) => ({ labels: { [name]: `p${PERCENTILES[at]}` }, points })),
   );
-  return { series, stats: answers[0].stats, isPartial: false };
+  return { series, stats: results[0].stats, isPartial: false };
 }
 
 /** Return the buttons that show the lines of one series, or of all others. */

@@ -1,17 +1,17 @@
-/** What to do when a query fails, or finds nothing. */
+/** Hints for queries that fail or return nothing. */
 
-import { askLoki, linesOf } from "./api.js";
+import { linesOf, requestLoki } from "./api.js";
 import { el, link } from "./dom.js";
 import { ALL } from "./logql.js";
 import { go } from "./state.js";
 import { clockOf, dayOf, msOf, nsOf } from "./time.js";
 import { drawWelcome } from "./welcome.js";
 
-/** The default limit on the length of a query. */
+/** The default limit on a query's time range. */
 const WINDOW_MS = 30 * 864e5;
 const WINDOWS_MAX = 305; // 25 years
 const WINDOWS_AT_ONCE = 4;
-const AGAIN_MS = 3_000;
+const POLL_MS = 3_000;
 /** @type {[RegExp, string][]} */
 const HINTS = [
   [/unexpected \$end, expecting } or ,/, "The selector needs its closing }."],
@@ -22,20 +22,21 @@ const HINTS = [
     /at least one regexp or equality matcher/,
     'Name at least one label with its value, as in {app="shop"}.',
   ],
-  [/pipeline error/, 'Some lines have no such field; | __error__="" leaves them out.'],
-  [/timed out|time range|too many|limit/, "A shorter range or one more label helps."],
+  [/pipeline error/, 'Some lines have no such field; | __error__="" excludes them.'],
+  [/timed out|time range|too many|limit/, "Try a shorter range or add a label filter."],
 ];
 
-/** Return what to do about an error, "" if we do not know. */
+/** Return a hint for an error message, "" if there is none. */
 export const hintFor = (message) => HINTS.find(([text]) => text.test(message))?.[1] ?? "";
 
 function windowOf(age) {
   const endMs = Date.now() + 36e5 - age * WINDOW_MS;
-  // Neighbours overlap, because the clock advances between them.
+  // Adjacent windows overlap, because the clock advances between calls.
   return { start: nsOf(endMs - WINDOW_MS - 6e5), end: nsOf(endMs) };
 }
 
-const hasLines = async (window, signal) => (await askLoki("labels", window, { signal })).length > 0;
+const hasLines = async (window, signal) =>
+  (await requestLoki("labels", window, { signal })).length > 0;
 
 /** Return the newest window before the last 30 days that has lines, null if none has. */
 async function olderWindow(signal) {
@@ -50,7 +51,7 @@ async function olderWindow(signal) {
 /** Explain an empty result: the store is empty, or the lines are at another time.
  * @param {HTMLElement} host
  */
-export async function explainNothing(host, query, refresh, signal) {
+export async function explainEmptyResult(host, query, refresh, signal) {
   const all = query !== ALL && link("Show all lines", () => go({ query: "" }));
   const drawEmpty = () =>
     host.replaceChildren(
@@ -71,17 +72,17 @@ export async function explainNothing(host, query, refresh, signal) {
   }
   const { entries } = await linesOf(query, { ...window, limit: 1, isNewestFirst: true }, signal);
   const ms = msOf(entries[0]?.ns ?? window.end);
-  const there = () =>
+  const goToTime = () =>
     go({ from: String(ms - (entries.length ? 18e5 : WINDOW_MS)), to: String(ms + 6e4) });
-  const moment = link(`${dayOf(ms)} ${clockOf(ms)}`, there);
-  if (entries.length) host.append(el("p", "The newest line that matches is from ", moment, "."));
+  const timeLink = link(`${dayOf(ms)} ${clockOf(ms)}`, goToTime);
+  if (entries.length) host.append(el("p", "The newest line that matches is from ", timeLink, "."));
   else if (window === recent) host.append(el("p", "There was nothing in the last 30 days either."));
-  else host.append(el("p", "The newest lines of this store are older than ", moment, "."));
+  else host.append(el("p", "The newest lines of this store are older than ", timeLink, "."));
 }
 
 function refreshOnFirstLine(refresh, signal) {
   const timer = setInterval(async () => {
     if (await hasLines(windowOf(0), signal).catch(() => false)) refresh();
-  }, AGAIN_MS);
+  }, POLL_MS);
   signal.addEventListener("abort", () => clearInterval(timer));
 }

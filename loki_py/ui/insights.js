@@ -1,6 +1,6 @@
-/** What the store computes from a sample of a query's lines: fields, patterns, changes. */
+/** Client for the insights API, which samples a query's lines: fields, patterns and changes. */
 
-import { askLoki, countingQuery, pointsOf } from "./api.js";
+import { countingQuery, pointsOf, requestLoki } from "./api.js";
 import { escaped, quote, withStage } from "./logql.js";
 import { countOf, nsOf } from "./time.js";
 
@@ -13,7 +13,7 @@ const TOP_SERIES = 40;
  * @param {AbortSignal} [signal]
  */
 export const insightsOf = (route, query, { fromMs, toMs }, signal, params = {}) =>
-  askLoki(
+  requestLoki(
     `insights/${route}`,
     { query, start: nsOf(fromMs), end: nsOf(toMs), ...params },
     { signal },
@@ -36,7 +36,7 @@ export function percentOf(share, isSampled = false) {
   return `${isSampled ? "~" : ""}${+(share * 100).toFixed(share < 0.1 ? 1 : 0)} %`;
 }
 
-/** Return the sentence that explains the marks, "" if every line was read. */
+/** Return the note that explains the `~` mark, "" if every line was read. */
 export const sampleNote = ({ sampled, sampleLines, lines }) =>
   sampled ? `~ estimated from ${countOf(sampleLines)} of ${countOf(lines)} lines` : "";
 

@@ -1,4 +1,4 @@
-/** The list of lines: only those that are visible are in the page. */
+/** A virtualized list of log lines: only the visible rows are in the DOM. */
 
 import { el, link } from "./dom.js";
 import { cellValue, summaryOf } from "./parse.js";
@@ -9,39 +9,39 @@ const ROW_PX = 21;
 const TEXT_LINE_PX = 19;
 /** In a narrow window the message has its own line; style.css has the same width. */
 const narrow = matchMedia("(max-width: 700px)");
-const AROUND = 6;
+const OVERSCAN_ROWS = 6;
 const WRAPPED_CHARS_MAX = 4_000;
 const OPEN_CHARS_MAX = 100_000;
 const MORE_BELOW_PX = 4_000;
-const REST_MS = 200;
+const IDLE_MS = 200;
 const BLOCK = 256;
 
-/** Shows entries, with the callbacks that its users set. */
+/** Renders entries. Callers customize it by assigning the callback fields. */
 export class LineList {
   #rows = new Map();
   #spare = [];
   #heights = new Heights();
   #unmeasured = [];
-  #isDue = false;
-  #rest = 0;
+  #isDrawScheduled = false;
+  #idleTimer = 0;
   #cellPx = 7.2;
   /** @type {Entry[]} */
   entries = [];
   /** @type {RegExp | null} */
-  sought = null;
+  highlight = null;
   /** @type {string[]} */
   columns = [];
   isWrapped = false;
   isRaw = false;
-  /** Returns what an opened line shows.
+  /** Returns the details panel of an opened line.
    * @type {(entry: Entry) => Node | string}
    */
   detailOf = () => "";
-  /** Called when the reader comes near the last line.
+  /** Called when the user scrolls close to the last line.
    * @type {() => void}
    */
   onEnd = () => {};
-  /** Called when a line is opened, or without one when it is closed.
+  /** Called with the entry when a line is opened, and without one when it is closed.
    * @type {(entry?: Entry) => void}
    */
   onOpen = () => {};
@@ -64,21 +64,21 @@ export class LineList {
     new ResizeObserver(() => (this.isWrapped ? this.#measureAll() : this.#drawSoon())).observe(
       host,
     );
-    // The branches of a JSON tree open and close.
-    this.growth = new ResizeObserver(() => this.#fitOpened());
+    // The opened row changes height when branches of its JSON tree are toggled.
+    this.openedObserver = new ResizeObserver(() => this.#fitOpened());
   }
 
-  /** Show other entries, in which texts that are `sought` are marked. */
-  show(entries, { sought = this.sought } = {}) {
+  /** Replace the entries; matches of `highlight` are marked. */
+  show(entries, { highlight = this.highlight } = {}) {
     if (this.entries.length) this.host.scrollTop = 0;
-    Object.assign(this, { sought, entries: [], chosen: -1, opened: -1 });
+    Object.assign(this, { highlight, entries: [], chosen: -1, opened: -1 });
     this.#heights = new Heights();
-    this.#forget();
+    this.#invalidateRows();
     this.add(entries);
   }
 
-  /** Change how the same entries look. */
-  look({ columns, isWrapped, isRaw, sort }) {
+  /** Change the display options, keeping the entries. */
+  setDisplayOptions({ columns, isWrapped, isRaw, sort }) {
     const isSame =
       String(columns) === String(this.columns) &&
       isWrapped === this.isWrapped &&
@@ -116,23 +116,23 @@ export class LineList {
     }
     const [first, last] = [this.entries[0], this.entries.at(-1)];
     this.hasDays = Boolean(first) && dayOf(msOf(first.ns)) !== dayOf(msOf(last.ns));
-    if (hadDays !== this.hasDays) this.#forget();
+    if (hadDays !== this.hasDays) this.#invalidateRows();
     this.#drawSoon();
   }
 
-  /** Remove the first entries; what is on the screen stays there. */
+  /** Remove the first `count` entries without moving the visible rows. */
   dropFirst(count) {
-    const gone = this.#heights.topOf(count);
-    const [kept, top] = [this.entries.slice(count), this.host.scrollTop];
+    const removedPx = this.#heights.topOf(count);
+    const [remaining, top] = [this.entries.slice(count), this.host.scrollTop];
     const [chosen, opened] = [this.chosen - count, this.opened - count];
     this.show([]);
-    this.add(kept);
+    this.add(remaining);
     Object.assign(this, { chosen: Math.max(-1, chosen), opened: Math.max(-1, opened) });
     this.draw();
-    this.host.scrollTop = top - gone;
+    this.host.scrollTop = top - removedPx;
   }
 
-  /** Choose a line, bring it into view, and open or close it. */
+  /** Select a line, scroll it into view, and open or close it. */
   choose(at, { isOpen = this.opened === at } = {}) {
     if (at < 0 || at >= this.entries.length) return;
     const before = this.opened;
@@ -143,18 +143,18 @@ export class LineList {
       this.#heights.set(before, this.#heightOf(this.entries[before]));
     for (const each of changed) this.#fill(this.#rows.get(each), each);
     this.draw();
-    this.bring(at);
+    this.scrollToRow(at);
     this.draw();
     this.#rows.get(at)?.focus({ preventScroll: true });
     if (this.opened !== before) this.onOpen(this.entries[this.opened]);
   }
 
-  /** Return the entries and the reader's place among them, for `restore`. */
+  /** Return the entries, the selection and the scroll position, for `restore`. */
   position() {
-    const { entries, sought, chosen, opened, hasDays } = this;
+    const { entries, highlight, chosen, opened, hasDays } = this;
     return {
       entries,
-      sought,
+      highlight,
       chosen,
       opened,
       hasDays,
@@ -167,19 +167,19 @@ export class LineList {
   restore({ heights, top, ...shown }) {
     Object.assign(this, shown);
     this.#heights = heights;
-    this.#forget();
+    this.#invalidateRows();
     this.space.style.height = `${heights.topOf(this.entries.length)}px`;
     this.host.scrollTop = top;
     this.draw();
   }
 
-  /** Scroll as little as makes a line visible. */
-  bring(at) {
+  /** Scroll just far enough to make a line visible. */
+  scrollToRow(at) {
     const [top, height] = [this.#heights.topOf(at), this.#heights.of(at)];
-    const seen = this.host.clientHeight;
+    const viewportPx = this.host.clientHeight;
     if (top < this.host.scrollTop) this.host.scrollTop = top;
-    else if (top + height > this.host.scrollTop + seen) {
-      this.host.scrollTop = Math.min(top, top + height - seen);
+    else if (top + height > this.host.scrollTop + viewportPx) {
+      this.host.scrollTop = Math.min(top, top + height - viewportPx);
     }
   }
 
@@ -191,55 +191,58 @@ export class LineList {
   }
 
   #heightOf({ line }) {
-    const least = narrow.matches ? ROW_PX + TEXT_LINE_PX : ROW_PX;
-    if (!this.isWrapped) return least;
+    const minPx = narrow.matches ? ROW_PX + TEXT_LINE_PX : ROW_PX;
+    if (!this.isWrapped) return minPx;
     const chars = Math.min(line.length, WRAPPED_CHARS_MAX);
-    return least + TEXT_LINE_PX * Math.max(0, Math.ceil(chars / (this.fitting || 100)) - 1);
+    return minPx + TEXT_LINE_PX * Math.max(0, Math.ceil(chars / (this.charsPerLine || 100)) - 1);
   }
 
   #measureAll() {
     const stamp = narrow.matches ? 0 : this.hasDays ? 330 : 290;
-    this.fitting = Math.floor((this.host.clientWidth - stamp - 24) / this.#cellPx);
+    this.charsPerLine = Math.floor((this.host.clientWidth - stamp - 24) / this.#cellPx);
     for (const [at, entry] of this.entries.entries()) this.#heights.set(at, this.#heightOf(entry));
-    this.#forget();
+    this.#invalidateRows();
     this.#drawSoon();
   }
 
-  /** Let all rows be drawn anew. */
-  #forget() {
+  /** Release all rows, so that the next draw fills them again. */
+  #invalidateRows() {
     for (const [at, row] of this.#rows) this.#free(at, row);
   }
 
   #free(at, row) {
     this.#rows.delete(at);
-    // Another line does not inherit the focus.
+    // Do not reuse a focused row: another line would inherit the focus.
     if (row.contains(document.activeElement)) row.remove();
     else this.#spare.push(row);
   }
 
   #drawSoon() {
-    if (this.#isDue) return;
-    this.#isDue = true;
+    if (this.#isDrawScheduled) return;
+    this.#isDrawScheduled = true;
     requestAnimationFrame(() => this.draw());
   }
 
-  /** Draw what is visible now. */
+  /** Draw the visible rows. */
   draw() {
-    this.#isDue = false;
+    this.#isDrawScheduled = false;
     const { scrollTop, clientHeight } = this.host;
     const count = this.entries.length;
     const ends = [this.#heights.at(scrollTop), this.#heights.at(scrollTop + clientHeight)];
-    // After a jump, first what is visible, then in the next frame what is around it.
+    // After a jump, draw only the visible rows; the overscan follows in the next frame.
     const isJump = count > 0 && !ends.some((at) => this.#rows.has(at));
-    const around = isJump ? 0 : AROUND;
-    const [first, last] = [Math.max(0, ends[0] - around), Math.min(count - 1, ends[1] + around)];
+    const overscan = isJump ? 0 : OVERSCAN_ROWS;
+    const [first, last] = [
+      Math.max(0, ends[0] - overscan),
+      Math.min(count - 1, ends[1] + overscan),
+    ];
     if (isJump) this.#drawSoon();
     for (const [at, row] of this.#rows) {
       if (at < first || at > last) this.#free(at, row);
     }
     for (let at = first; at <= last; at++) {
       if (this.#rows.has(at)) continue;
-      // A row that is used again costs half of what a new one does.
+      // Reusing a row costs half as much as creating one.
       const row =
         this.#spare.pop() ??
         this.space.appendChild(
@@ -268,8 +271,8 @@ export class LineList {
     }
     const height = this.#heights.topOf(count);
     this.space.style.height = `${height}px`;
-    clearTimeout(this.#rest);
-    this.#rest = setTimeout(() => this.#sort(), REST_MS);
+    clearTimeout(this.#idleTimer);
+    this.#idleTimer = setTimeout(() => this.#sort(), IDLE_MS);
     if (count && height - scrollTop - clientHeight < MORE_BELOW_PX) this.onEnd();
   }
 
@@ -299,9 +302,9 @@ export class LineList {
       entry.stream.service_name ?? Object.values(entry.stream)[0];
     level.textContent = entry.level === "other" ? "" : entry.level;
     const { message, rest } = this.isRaw ? { message: entry.line, rest: "" } : summaryOf(entry);
-    const most = isOpen ? OPEN_CHARS_MAX : isWrapped ? WRAPPED_CHARS_MAX : undefined;
-    drawLine(text.firstChild, message, this.sought, most);
-    drawLine(text.lastChild, rest && ` ${rest}`, this.sought, most);
+    const charsMax = isOpen ? OPEN_CHARS_MAX : isWrapped ? WRAPPED_CHARS_MAX : undefined;
+    drawLine(text.firstChild, message, this.highlight, charsMax);
+    drawLine(text.lastChild, rest && ` ${rest}`, this.highlight, charsMax);
     const cells = this.columns.map((name) =>
       el("span.cell", cellValue(entry, name).replace(/\s+/g, " ")),
     );
@@ -311,12 +314,12 @@ export class LineList {
       row.replaceChildren(head, isOpen ? this.detailOf(entry) : "");
     if (isWrapped) this.#unmeasured.push([at, row]);
     if (isOpen) {
-      this.growth.disconnect();
-      this.growth.observe(row);
+      this.openedObserver.disconnect();
+      this.openedObserver.observe(row);
     }
   }
 
-  /** Put the rows in the order of their lines, in which people select text. */
+  /** Sort the row elements by line, because text selection follows DOM order. */
   #sort() {
     if (!getSelection().isCollapsed) return;
     const focused = /** @type {HTMLElement} */ (document.activeElement);
@@ -327,13 +330,13 @@ export class LineList {
   }
 }
 
-/** Where rows lie, some of which are higher than others. */
+/** The heights and vertical offsets of variable-height rows. */
 class Heights {
   #rows = new Float32Array(4096);
   #blocks = [];
   length = 0;
 
-  /** Set the height of a row; the next one is added. */
+  /** Set the height of a row; index `length` appends one. */
   set(at, height) {
     if (at >= this.#rows.length) {
       const wider = new Float32Array(this.#rows.length * 2);
@@ -351,7 +354,7 @@ class Heights {
     return this.#rows[at];
   }
 
-  /** Return how far from the top a row begins. */
+  /** Return the vertical offset of a row. */
   topOf(at) {
     const block = Math.floor(at / BLOCK);
     let top = 0;
@@ -360,7 +363,7 @@ class Heights {
     return top;
   }
 
-  /** Return the row that is so far from the top. */
+  /** Return the index of the row at a vertical offset. */
   at(top) {
     let block = 0;
     while (block < this.#blocks.length - 1 && top >= this.#blocks[block]) {

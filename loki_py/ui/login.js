@@ -1,37 +1,37 @@
-/** Who reads: a token that the browser keeps out of the page's reach, and the tenant. */
+/** Login and tenant selection. The token is stored in a cookie that scripts cannot read. */
 
-import { ask } from "./api.js";
+import { request } from "./api.js";
 import { byId, el } from "./dom.js";
 import { choose, openDialog } from "./popup.js";
 import { go, state } from "./state.js";
 
-const TOLD = {
-  lost: "This browser keeps no token here: it does so only over https, and on localhost.",
-  wrong: "This token is not known, or has ended.",
+const MESSAGES = {
+  lost: "The browser did not store the token: it does so only over HTTPS or on localhost.",
+  wrong: "This token is unknown or has expired.",
 };
 const button = byId("tenant");
 
-/** Find out who reads, and ask for what is missing.
+/** Fetch the session, and prompt for a missing token or tenant.
  *
- * Return what the store says: {needs_token, needs_tenant, name, tenants, scopes}. */
-export async function enter() {
-  let session = await ask("session");
-  for (let why = ""; session.needs_token && !session.name; ) {
+ * Return the session: {needs_token, needs_tenant, name, tenants, scopes}. */
+export async function logIn() {
+  let session = await request("session");
+  for (let problem = ""; session.needs_token && !session.name; ) {
     const kind = { type: "password", autocomplete: "current-password" };
     const token = el("input", { ...kind, required: true, "aria-label": "Token" });
     const form = [
-      why && el("p.refused", { role: "alert" }, why),
-      el("p", "This store asks for a token."),
+      problem && el("p.refused", { role: "alert" }, problem),
+      el("p", "This store requires a token."),
       token,
     ];
     await openDialog("Log in", el("div", form), [["enter", "Log in"]]);
     const body = new URLSearchParams({ token: token.value });
     try {
-      await ask("session", {}, { method: "POST", body });
-      session = await ask("session");
-      why = TOLD.lost;
+      await request("session", {}, { method: "POST", body });
+      session = await request("session");
+      problem = MESSAGES.lost;
     } catch (error) {
-      why = error.status === 401 ? TOLD.wrong : error.message;
+      problem = error.status === 401 ? MESSAGES.wrong : error.message;
     }
   }
   const own = (session.tenants ?? []).filter((each) => each !== "*");
@@ -49,17 +49,17 @@ export async function enter() {
   return session;
 }
 
-function chooseTenant(own, isForAll) {
+function chooseTenant(own, hasWildcard) {
   const load = async (typed) => {
     const known = own.filter((name) => name.includes(typed));
-    const isFree = typed && !own.includes(typed) && (!own.length || isForAll);
-    return [...known, ...(isFree ? [typed] : [])].map((text) => ({ text }));
+    const allowsTyped = typed && !own.includes(typed) && (!own.length || hasWildcard);
+    return [...known, ...(allowsTyped ? [typed] : [])].map((text) => ({ text }));
   };
   choose(button, { label: "Tenant", load, onChoose: ({ text }) => go({ tenant: text, line: "" }) });
 }
 
-/** Forget the token. */
-export async function leave() {
-  await ask("session", {}, { method: "DELETE" });
+/** Delete the session cookie and reload. */
+export async function logOut() {
+  await request("session", {}, { method: "DELETE" });
   location.reload();
 }

@@ -1,6 +1,6 @@
-/** Reads LogQL as far as the page needs it: its words, its parts, changes to it. */
+/** A minimal LogQL parser for the web UI: tokenizes, splits and edits queries. */
 
-const WORD =
+const TOKEN =
   /(?<space>\s+)|(?<comment>#.*)|(?<string>"(?:\\.|[^"\\])*"?|`[^`]*`?)|(?<number>\d[\w.]*)|(?<name>[A-Za-z_][\w:.]*)|(?<sign>\|[=~>]|![=~>]|=[=~]|[<>]=|.)/gsu;
 
 /** Stages that are complete without an argument. */
@@ -9,12 +9,12 @@ export const PARSERS = ["json", "logfmt", "unpack", "decolorize"];
 /** The query for all lines. */
 export const ALL = '{service_name=~".+"}';
 const ANYTHING = /^\.[+*]$/;
-// Repetitions within repetitions take browsers for ever, and RE2 no time.
-const SLOW = /[+*}][^(]*\)[+*{]/;
+// Nested quantifiers are fast in RE2 but can hang a browser's backtracking engine.
+const NESTED_QUANTIFIER = /[+*}][^(]*\)[+*{]/;
 
-/** Return the words of a query: {kind, text, start, end}. */
-export function wordsOf(query) {
-  return [...query.matchAll(WORD)].map((found) => ({
+/** Return the tokens of a query: {kind, text, start, end}. */
+export function tokensOf(query) {
+  return [...query.matchAll(TOKEN)].map((found) => ({
     kind: Object.keys(found.groups).find((kind) => found.groups[kind] !== undefined),
     text: found[0],
     start: found.index,
@@ -22,21 +22,21 @@ export function wordsOf(query) {
   }));
 }
 
-const meant = (query) =>
-  wordsOf(query).filter(({ kind }) => kind !== "space" && kind !== "comment");
+const significantTokens = (query) =>
+  tokensOf(query).filter(({ kind }) => kind !== "space" && kind !== "comment");
 
-/** Return whether a query has numbers as its answer, not lines. */
+/** Return whether a query is a metric query rather than a log query. */
 export const isMetric = (query) =>
-  !["{", undefined].includes(meant(query).find(({ text }) => text !== "(")?.text);
+  !["{", undefined].includes(significantTokens(query).find(({ text }) => text !== "(")?.text);
 
-/** Return a text as LogQL writes it. */
+/** Return a string as a LogQL string literal. */
 export const quote = (text) =>
   /["\\]/.test(text) && !/[`\p{Cc}]/u.test(text) ? `\`${text}\`` : JSON.stringify(text);
 
 /** Return a regular expression that matches exactly this text. */
 export const escaped = (text) => text.replace(/[.*+?^${}()|[\]\\]/g, "\\$&");
 
-/** Return what a string of LogQL stands for. */
+/** Return the value of a LogQL string literal. */
 export function unquote(text) {
   if (text[0] === "`") return text.slice(1, -1);
   try {
@@ -46,71 +46,71 @@ export function unquote(text) {
   }
 }
 
-/** Return the first selector of a query and the stages behind it.
+/** Return the first selector of a query and the stages after it.
  *
- * Each matcher and stage knows where it stands, so that it can be changed there. */
+ * Each matcher and stage has its offsets, so that it can be edited in place. */
 export function partsOf(query) {
-  const words = meant(query);
-  const first = words.findIndex(({ text }) => text === "{");
-  const last = words.findIndex(({ text }, at) => at > first && text === "}");
+  const tokens = significantTokens(query);
+  const first = tokens.findIndex(({ text }) => text === "{");
+  const last = tokens.findIndex(({ text }, at) => at > first && text === "}");
   if (first < 0 || last < 0) return null;
   const matchers = [];
   for (let at = first + 1; at + 2 < last; at += 4) {
-    const [name, op, value] = words.slice(at, at + 3);
+    const [name, op, value] = tokens.slice(at, at + 3);
     if (name.kind !== "name" || value.kind !== "string") return null;
     const where = { start: name.start, end: value.end };
     matchers.push({ name: name.text, op: op.text, value: unquote(value.text), ...where });
   }
-  const stages = stagesOf(query, words.slice(last + 1));
-  const end = stages.at(-1)?.end ?? words[last].end;
-  const selector = query.slice(words[first].start, words[last].end);
-  const unwrap = stages.findIndex((stage) => stage.words[1]?.text === "unwrap");
-  const linesEnd = unwrap < 0 ? end : (stages[unwrap - 1] ?? words[last]).end;
+  const stages = stagesOf(query, tokens.slice(last + 1));
+  const end = stages.at(-1)?.end ?? tokens[last].end;
+  const selector = query.slice(tokens[first].start, tokens[last].end);
+  const unwrap = stages.findIndex((stage) => stage.tokens[1]?.text === "unwrap");
+  const linesEnd = unwrap < 0 ? end : (stages[unwrap - 1] ?? tokens[last]).end;
   return {
     matchers,
     stages,
     linesEnd,
-    start: words[first].start,
-    inner: words[first].end,
+    start: tokens[first].start,
+    inner: tokens[first].end,
     end,
     selector,
   };
 }
 
-/** Return the stages that begin with these words, up to the end of the pipeline. */
-function stagesOf(query, words) {
+/** Parse stages from these tokens, up to the end of the pipeline. */
+function stagesOf(query, tokens) {
   const stages = [];
   let depth = 0;
-  for (const [at, word] of words.entries()) {
-    if ("([{".includes(word.text)) {
-      if (word.text === "[") break;
+  for (const [at, token] of tokens.entries()) {
+    if ("([{".includes(token.text)) {
+      if (token.text === "[") break;
       depth += 1;
     }
-    if (")]}".includes(word.text) && --depth < 0) break;
-    if (depth === 0 && beginsStage(word, words[at - 1], words[at - 2])) {
-      stages.push({ start: word.start, end: word.end, words: [] });
+    if (")]}".includes(token.text) && --depth < 0) break;
+    if (depth === 0 && beginsStage(token, tokens[at - 1], tokens[at - 2])) {
+      stages.push({ start: token.start, end: token.end, tokens: [] });
     }
     if (!stages.length) break;
-    stages.at(-1).words.push(word);
-    stages.at(-1).end = word.end;
+    stages.at(-1).tokens.push(token);
+    stages.at(-1).end = token.end;
   }
   return stages.map((stage) => ({ ...stage, text: query.slice(stage.start, stage.end) }));
 }
 
-function beginsStage(word, before, beforeIt) {
-  if (/^\|/.test(word.text) && word.kind === "sign") return true;
-  if (!/^![=~>]$/.test(word.text)) return false;
+function beginsStage(token, before, beforeIt) {
+  if (/^\|/.test(token.text) && token.kind === "sign") return true;
+  if (!/^![=~>]$/.test(token.text)) return false;
   const isBare = beforeIt?.text === "|" && PARSERS.includes(before.text);
   return before?.kind !== "name" || isBare;
 }
 
-/** Return the log query that a metric query is about, or the query itself. */
+/** Return the log query inside a metric query, or the query itself. */
 export function logPart(query) {
   const parts = partsOf(query);
   return parts ? query.slice(parts.start, parts.linesEnd) : query;
 }
 
-/** Return the query without what stands at a place, or with something else there. */
+/** Return the query with a span replaced by `text`, or removed if `text` is empty. */
 export function replaced(query, { start, end }, text = "") {
   let [left, right] = [query.slice(0, start), query.slice(end)];
   if (!text) {
@@ -118,8 +118,8 @@ export function replaced(query, { start, end }, text = "") {
     else if (/^\s*}/.test(right)) left = left.replace(/,?\s*$/, "");
     else left = left.trimEnd();
   }
-  const made = left + text + right;
-  return /^\s*{\s*}/.test(made) ? made.replace(/{\s*}/, ALL) : made;
+  const result = left + text + right;
+  return /^\s*{\s*}/.test(result) ? result.replace(/{\s*}/, ALL) : result;
 }
 
 /** Return the query with one more stage at the end of its pipeline. */
@@ -129,12 +129,12 @@ export function withStage(query, stage) {
   return parts ? `${text.slice(0, parts.linesEnd)} ${stage}${text.slice(parts.linesEnd)}` : text;
 }
 
-/** Return the query with a matcher, in the place of one that it makes needless. */
+/** Return the query with a matcher added; it replaces a matcher that it makes redundant. */
 export function withMatcher(query, name, op, value) {
   const text = query || ALL;
   const parts = partsOf(text);
   if (!parts) return text;
-  const made = `${name}${op}${quote(value)}`;
+  const matcher = `${name}${op}${quote(value)}`;
   const old = parts.matchers.find(
     (each) =>
       (each.name === name && (op === "=" || each.value === value)) ||
@@ -144,18 +144,18 @@ export function withMatcher(query, name, op, value) {
         each.name === "service_name" &&
         ANYTHING.test(each.value)),
   );
-  if (old) return replaced(text, old, made);
+  if (old) return replaced(text, old, matcher);
   const comma = parts.matchers.length ? ", " : "";
-  return text.slice(0, parts.inner) + made + comma + text.slice(parts.inner);
+  return text.slice(0, parts.inner) + matcher + comma + text.slice(parts.inner);
 }
 
-/** Return the query that keeps, or leaves out, lines with a value.
+/** Return the query with a filter that includes or excludes lines with a field value.
  * @param {string} query
  * @param {Field} field
  * @param {string} value
  */
-export function withValue(query, field, value, isKept = true) {
-  const op = isKept ? "=" : "!=";
+export function withValue(query, field, value, isIncluded = true) {
+  const op = isIncluded ? "=" : "!=";
   if (field.source === "label") return withMatcher(query, field.name, op, value);
   return withCondition(
     field.source === "parsed" ? withParsers(query) : query,
@@ -171,10 +171,10 @@ export function withCondition(query, pairs, op) {
   return known ? query : withStage(query, condition);
 }
 
-/** The stage that lets lines pass that are not in a parser's format. */
+/** The stage that drops parser errors, so that lines in another format are not rejected. */
 export const DROP_ERRORS = "| drop __error__, __error_details__";
 
-/** Return the query with both usual parsers, because services differ in their formats. */
+/** Return the query with both `json` and `logfmt`, because services differ in their formats. */
 export function withParsers(query) {
   const stages =
     partsOf(query || ALL)?.stages.map(({ text }) => text.replace(/^\|\s*/, "| ")) ?? [];
@@ -182,33 +182,37 @@ export function withParsers(query) {
   return missing.length ? withStage(query, [...missing, DROP_ERRORS].join(" ")) : query;
 }
 
-/** Return an expression for the texts that a query looks for, null if there are none. */
-export function soughtBy(query) {
+/** Return a regex that matches the query's line filters, for highlighting; null if there is
+ * none. */
+export function highlightRegexOf(query) {
   const sources = [];
-  for (const { words } of partsOf(query)?.stages ?? []) {
-    if (!["|=", "|~"].includes(words[0].text)) continue;
-    for (const { kind, text } of words) {
+  for (const { tokens } of partsOf(query)?.stages ?? []) {
+    if (!["|=", "|~"].includes(tokens[0].text)) continue;
+    for (const { kind, text } of tokens) {
       if (kind !== "string" || !unquote(text)) continue;
       const plain = escaped(unquote(text));
-      sources.push(words[0].text === "|=" ? plain : unquote(text));
+      sources.push(tokens[0].text === "|=" ? plain : unquote(text));
     }
   }
-  const isBlind = sources.some((source) => source.startsWith("(?i)"));
+  const ignoresCase = sources.some((source) => source.startsWith("(?i)"));
   const source = sources.map((each) => each.replace("(?i)", "")).join("|");
   try {
-    return source && !SLOW.test(source) ? new RegExp(source, isBlind ? "gi" : "g") : null;
+    return source && !NESTED_QUANTIFIER.test(source)
+      ? new RegExp(source, ignoresCase ? "gi" : "g")
+      : null;
   } catch {
-    return null; // RE2 knows expressions that browsers do not
+    return null; // RE2 supports syntax that browsers do not
   }
 }
 
-/** Return where in a query the store found an error, null if it does not say. */
-export function placeOf(message, query) {
-  const told = /parse error at line (\d+), col (\d+)/.exec(message);
-  if (!told) return null;
-  const [line, column] = [Number(told[1]), Number(told[2])];
+/** Return the span of the query that a parse error refers to, null if the message has no
+ * position. */
+export function errorSpanOf(message, query) {
+  const match = /parse error at line (\d+), col (\d+)/.exec(message);
+  if (!match) return null;
+  const [line, column] = [Number(match[1]), Number(match[2])];
   const before = query.split("\n").slice(0, Math.max(0, line - 1));
   const start = before.join("\n").length + (before.length ? 1 : 0) + column - 1;
-  const word = wordsOf(query).find((each) => each.end > start && each.kind !== "space");
-  return { start: Math.min(start, query.length), end: word ? word.end : query.length };
+  const token = tokensOf(query).find((each) => each.end > start && each.kind !== "space");
+  return { start: Math.min(start, query.length), end: token ? token.end : query.length };
 }

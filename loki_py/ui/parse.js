@@ -13,7 +13,7 @@ const LEADING_TIME =
   /^(\d{4}[-/]\d\d[-/]\d\d[T ]|[A-Z][a-z]{2} [ \d]\d )\d\d:\d\d:\d\d([.,]\d+)?(Z|[+-]\d\d:?\d\d)?\s[\s|]*(?=\S)/;
 const LEVELS = /^(level|lvl|severity|log_?level)$/i;
 
-/** A number as its line spells it: JavaScript would round one above 2^53. */
+/** A JSON number in its original spelling, because JavaScript rounds integers above 2^53. */
 export class JsonNumber {
   /** @param {string} text */
   constructor(text) {
@@ -25,7 +25,7 @@ export class JsonNumber {
   }
 }
 
-/** Return the JSON that a line is, with `JsonNumber`s; null if it is none.
+/** Parse a line as JSON, with numbers as `JsonNumber`; return null if it is not JSON.
  * @param {string} line
  */
 export function jsonOf(line) {
@@ -99,7 +99,7 @@ export function summaryOf(entry) {
   return entry.summary;
 }
 
-/** The same for a line that is no entry. */
+/** Like `summaryOf`, but uncached and for a bare line. */
 export function summarize({ line, level }) {
   const json = jsonOf(line);
   const isLogfmt = !json && line.length <= PARSED_CHARS_MAX && !line.replace(PAIR, "").trim();
@@ -125,10 +125,10 @@ export function summarize({ line, level }) {
   return { message: first.map(([, value]) => value.trimEnd()).join(": "), rest };
 }
 
-/** Return the fields that tell lines apart and that most lines have, for a table.
+/** Return the default table columns: the most common fields whose values vary.
  * @param {Entry[]} entries
  */
-export function usualColumns(entries, most = 5) {
+export function defaultColumns(entries, limit = 5) {
   const found = new Map();
   for (const entry of entries.slice(0, 100)) {
     for (const [name, value] of Object.entries({ ...fieldsIn(entry.line), ...entry.parsed })) {
@@ -136,9 +136,9 @@ export function usualColumns(entries, most = 5) {
         found.set(name, [...(found.get(name) ?? []), value]);
     }
   }
-  const telling = [...found].filter(([, values]) => new Set(values).size > 1);
-  return telling
+  const varying = [...found].filter(([, values]) => new Set(values).size > 1);
+  return varying
     .sort((a, b) => b[1].length - a[1].length)
-    .slice(0, most)
+    .slice(0, limit)
     .map(([name]) => name);
 }

@@ -1,4 +1,4 @@
-/** Patterns of a query's lines: how many lines each has, and when. */
+/** The patterns view: the line count of each pattern, in total and over time. */
 
 import { levelOf } from "./api.js";
 import { sparkOf } from "./chart.js";
@@ -41,7 +41,7 @@ export async function drawPatterns(host, query, range, signal) {
 export const patternText = (pattern) =>
   pattern.split("<_>").flatMap((part, at) => (at ? [el("span.note", "‹…›"), part] : [part]));
 
-/** Return the buttons + and −, which show the lines of one query or the other. */
+/** Return the + and − buttons, which open the query `only` or `without`. */
 export function filterButtons(what, only, without) {
   const sign = (text, query, label) =>
     link(text, () => go({ view: "lines", query }), {

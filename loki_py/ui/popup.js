@@ -1,8 +1,8 @@
-/** What opens above the page: menus beside a button, and dialogs. */
+/** Popups: dropdown menus and modal dialogs. */
 
 import { button, el } from "./dom.js";
 
-/** Open a menu below an element; it closes when the reader goes elsewhere. */
+/** Open a menu below an element; clicking outside closes it. */
 export function openMenu(anchor, ...children) {
   const menu = el("div.menu", { popover: "auto" }, ...children);
   menu.addEventListener("toggle", ({ newState }) => {
@@ -18,7 +18,7 @@ export function openMenu(anchor, ...children) {
   return menu;
 }
 
-/** Return the entry of a menu, which closes it. */
+/** Return a menu item that closes its menu when clicked. */
 export const item = (text, onclick, ...more) =>
   button(
     [text, ...more],
@@ -31,17 +31,17 @@ export const item = (text, onclick, ...more) =>
 
 const closeMenu = ({ target }) => target.closest(".menu")?.hidePopover();
 
-/** Let the reader choose one of many, of which `load(typed)` returns those that fit.
+/** Open a searchable picker; `load(typed)` returns the matching options.
  *
  * An option is {text, note, value}. */
 export function choose(anchor, { label, load, onChoose }) {
   const list = el("div.options", { "aria-label": label });
   const typed = el("input", { type: "search", placeholder: label, "aria-label": label });
-  let latest = 0;
+  let latestRequestId = 0;
   const refresh = async () => {
-    const mine = ++latest;
+    const requestId = ++latestRequestId;
     const options = await load(typed.value).catch((error) => [{ text: error.message }]);
-    if (mine !== latest) return;
+    if (requestId !== latestRequestId) return;
     const shown = options
       .slice(0, 200)
       .map((option) =>
@@ -66,7 +66,7 @@ function moveFocus(event) {
   event.preventDefault();
 }
 
-/** Open a dialog; the promise gives what the reader chose, "" if nothing. */
+/** Open a modal dialog; resolves to the value of the clicked button, "" if dismissed. */
 export function openDialog(title, content, buttons = [["", "Close"]]) {
   const choices = buttons.map(([value, text], at) =>
     el("button", { value, class: at === buttons.length - 1 && value ? "primary" : "" }, text),

@@ -1,4 +1,4 @@
-/** The range of time that is shown, chosen from a menu. */
+/** The time range picker, with the time zone and auto-refresh controls. */
 
 import { byId, el } from "./dom.js";
 import { item, openMenu } from "./popup.js";
@@ -23,18 +23,18 @@ export function showRange() {
   byId("refresh").textContent = `↻ ${state.refresh}`.trim();
 }
 
-/** Show a range between two moments. */
+/** Show the range between two timestamps. */
 export const goTo = (fromMs, toMs) => go({ from: String(fromMs), to: String(toMs) });
 
-/** Show what was before (-1) or after (1) the range, by half of it. */
-export function move(by) {
+/** Shift the range back (-1) or forward (1) by half its length. */
+export function shiftRange(by) {
   const { fromMs, toMs } = rangeOf(state);
   const half = (by * (toMs - fromMs)) / 2;
   goTo(fromMs + half, toMs + half);
 }
 
-/** Show a range that is so many times as long. */
-export function stretch(times) {
+/** Scale the range around its centre by the factor `times`. */
+export function scaleRange(times) {
   const { fromMs, toMs } = rangeOf(state);
   const more = Math.round(((times - 1) * (toMs - fromMs)) / 2);
   goTo(fromMs - more, toMs + more);
@@ -68,9 +68,9 @@ function open() {
     return item(rangeName(chosen), () => go(chosen));
   });
   const moves = [
-    item("‹ Earlier", () => move(-1)),
-    item("Twice as long", () => stretch(2)),
-    item("Later ›", () => move(1)),
+    item("‹ Earlier", () => shiftRange(-1)),
+    item("Zoom out", () => scaleRange(2)),
+    item("Later ›", () => shiftRange(1)),
   ];
   const menu = openMenu(button, el("div.grid", choices), el("div.moves", moves), form);
 }

@@ -1,15 +1,15 @@
-/** Fills the list with lines: at once with those of the first view, then as the reader scrolls. */
+/** Loads log lines into the list: the first page at startup, further pages on scroll. */
 
-import { askLoki, isAborted, keyOf, linesAfter, linesOf } from "./api.js";
-import { byId, tell, warn } from "./dom.js";
+import { isAborted, keyOf, linesAfter, linesOf, requestLoki } from "./api.js";
+import { byId, showToast, warn } from "./dom.js";
 import { LineList } from "./lines.js";
-import { ALL, isMetric, partsOf, soughtBy } from "./logql.js";
-import { cellValue, usualColumns } from "./parse.js";
+import { ALL, highlightRegexOf, isMetric, partsOf } from "./logql.js";
+import { cellValue, defaultColumns } from "./parse.js";
 import { sortedBy } from "./sorting.js";
 import { go, state } from "./state.js";
 import { countOf, nsOf, rangeOf } from "./time.js";
 
-/** Lines of the first answer, which is to be quick, and of each that follows. */
+/** Page sizes: the first page is small so that it arrives quickly. */
 const FIRST_LINES = 300;
 const MORE_LINES = 2_000;
 const SORTED_LINES = 5_000;
@@ -18,16 +18,16 @@ const HASHED_CHARS_MAX = 2_000;
 /** The list that all views of lines share. */
 export const list = new LineList(byId("lines"));
 
-/** Return whether an answer comes quickly, whatever there is: the newest lines of streams. */
-export const isQuick = (query) => !partsOf(query)?.stages.length && !isMetric(query);
+/** Return whether a query is cheap at any data volume: a bare selector without stages. */
+export const isCheap = (query) => !partsOf(query)?.stages.length && !isMetric(query);
 
-/** Return the most lines that the tenant gets at once. */
+/** Return the page size `wanted`, capped by the tenant's limit on entries per query. */
 export async function pageLines(wanted = MORE_LINES) {
-  const { limits = {} } = await askLoki("drilldown-limits").catch(() => ({}));
+  const { limits = {} } = await requestLoki("drilldown-limits").catch(() => ({}));
   return Math.min(wanted, limits.max_entries_limit_per_query || wanted);
 }
 
-/** Return what names an entry in the address: its time, and a hash for entries that share it. */
+/** Return an entry's id for the URL: its timestamp, plus a hash to break ties. */
 function idOf(entry) {
   let hash = 0;
   for (const letter of keyOf(entry).slice(0, HASHED_CHARS_MAX))
@@ -42,11 +42,11 @@ list.onOpen = (entry) => {
 list.onSort = (name) => go({ sort: { [`-${name}`]: name, [name]: "" }[state.sort] ?? `-${name}` });
 
 /** Apply the columns, the wrapping and the raw mode of the state to the list. */
-export function applyLook() {
+export function applyDisplayOptions() {
   const chosen = state.columns.split(",").filter(Boolean);
-  const isUsual = state.view === "table" && !chosen.length;
-  const columns = isUsual ? tableColumns : chosen;
-  list.look({
+  const usesDefaults = state.view === "table" && !chosen.length;
+  const columns = usesDefaults ? tableColumns : chosen;
+  list.setDisplayOptions({
     columns,
     isWrapped: Boolean(state.wrap),
     isRaw: Boolean(state.raw),
@@ -54,14 +54,14 @@ export function applyLook() {
   });
 }
 
-/** The columns of a table for which the reader has chosen none. */
+/** The table's columns if the user has not chosen any. */
 let tableColumns = [];
 /** The query of the list, and whether it has further pages. */
 let paging = null;
-/** Where the reader was before the context view. */
+/** The list position to restore when the user leaves the context view. */
 let saved = null;
 
-/** Show the lines of a query; return what they cost.
+/** Show the lines of a query; return its statistics.
  * @param {string} query
  * @param {TimeRange} range
  */
@@ -81,11 +81,11 @@ export async function readLines(query, { fromMs, toMs }, signal) {
     const from = await linesOf(query, pageFrom(openNs, page), signal);
     if (from.entries.some(isOpened)) {
       entries = from.entries;
-      tell("The list begins at the opened line");
+      showToast("The list begins at the opened line");
     }
   }
   const isFull = entries.length >= limit;
-  tableColumns = state.view === "table" ? usualColumns(entries) : [];
+  tableColumns = state.view === "table" ? defaultColumns(entries) : [];
   if (isSorted) {
     const name = state.sort.replace(/^-/, "");
     entries = sortedBy(entries, (entry) => cellValue(entry, name), name !== state.sort);
@@ -94,15 +94,15 @@ export async function readLines(query, { fromMs, toMs }, signal) {
         `Only the ${state.order} ${countOf(limit)} lines are sorted. Narrow the range or the query to sort all.`,
       );
   }
-  list.show(entries, { sought: soughtBy(query) });
-  applyLook();
+  list.show(entries, { highlight: highlightRegexOf(query) });
+  applyDisplayOptions();
   list.choose(entries.findIndex(isOpened), { isOpen: true });
   paging = { query, page, hasMore: isFull && !isSorted };
   loadOnScroll(signal);
   return stats;
 }
 
-/** Return the page that begins at a time, even if a relative range has moved past it. */
+/** Return the page that starts at a timestamp, even if a relative range has moved past it. */
 function pageFrom(ns, page) {
   const after = BigInt(ns) + 1n;
   return page.isNewestFirst
@@ -127,7 +127,7 @@ function loadOnScroll(signal) {
       isLoading = false;
       list.add(next.entries);
     } catch (error) {
-      if (!isAborted(error)) tell(error.message);
+      if (!isAborted(error)) showToast(error.message);
     }
   };
 }
@@ -140,12 +140,12 @@ export function rememberPosition(before) {
   saved = paging && { key: resultKey(before), position: list.position() };
 }
 
-/** Show the remembered list if the state is its own again; return whether it was. */
+/** Restore the remembered list if it belongs to the current state; return whether it did. */
 export function restorePosition(signal) {
   const position = saved?.key === resultKey(state) && saved.position;
   saved = null;
   if (!position) return false;
-  applyLook();
+  applyDisplayOptions();
   list.restore(position);
   loadOnScroll(signal);
   return true;
@@ -154,8 +154,8 @@ export function restorePosition(signal) {
 const AROUND_MS = 864e5;
 const AROUND_LINES = 30;
 
-/** Show the lines of one stream before and after one of them, the oldest first. */
-export async function readAround({ stream, line }, signal, limit = AROUND_LINES) {
+/** Show a line with the lines before and after it in its stream, oldest first. */
+export async function readContext({ stream, line }, signal, limit = AROUND_LINES) {
   const aroundNs = BigInt(nsOf(AROUND_MS));
   const [from, to] = [BigInt(line) - aroundNs, BigInt(line) + aroundNs];
   const [before, after] = await Promise.all([
@@ -163,23 +163,23 @@ export async function readAround({ stream, line }, signal, limit = AROUND_LINES)
     linesOf(stream, { start: line, end: `${to}`, limit: limit + 1 }, signal),
   ]);
   list.onEnd = () => {};
-  list.show([...before.entries.reverse(), ...after.entries], { sought: null });
+  list.show([...before.entries.reverse(), ...after.entries], { highlight: null });
   list.choose(before.entries.length, { isOpen: false });
-  list.bring(Math.max(0, before.entries.length - 8));
-  return () => readAround({ stream, line }, signal, limit * 4);
+  list.scrollToRow(Math.max(0, before.entries.length - 8));
+  return () => readContext({ stream, line }, signal, limit * 4);
 }
 
-/** What was asked for before the rest of the page was there; null if that has to decide. */
-export const begun = beginReading();
+/** The first query, sent before the other modules load; null if `app.js` must send it. */
+export const initialLoad = beginReading();
 
 function beginReading() {
   const query = state.query || ALL;
-  if (state.view !== "lines" || !isQuick(query)) return null;
+  if (state.view !== "lines" || !isCheap(query)) return null;
   try {
-    const [range, stop] = [rangeOf(state), new AbortController()];
-    const answer = readLines(query, range, stop.signal);
-    answer.catch(() => {}); // whoever takes it is told
-    return { range, stop, answer };
+    const [range, controller] = [rangeOf(state), new AbortController()];
+    const result = readLines(query, range, controller.signal);
+    result.catch(() => {}); // `app.js` awaits the promise and reports the error
+    return { range, controller, result };
   } catch {
     return null;
   }

@@ -1,9 +1,9 @@
-/** The view for operators: what comes in, what was refused, the parts of the store. */
+/** The admin view: ingested volume, rejected lines and the state of the store's components. */
 
-import { ask, askLoki, pointsOf, totalOf } from "./api.js";
+import { pointsOf, request, requestLoki, totalOf } from "./api.js";
 import { nameOf, sparkOf } from "./chart.js";
 import { selectorOf } from "./detail.js";
-import { el, link, tableOf, tell } from "./dom.js";
+import { el, link, showToast, tableOf } from "./dom.js";
 import { ALL } from "./logql.js";
 import { openDialog } from "./popup.js";
 import { go, state } from "./state.js";
@@ -11,10 +11,10 @@ import { clockOf, countOf, dayOf, durationOf, nsOf, sizeOf } from "./time.js";
 
 const STREAMS_MAX = 15;
 const when = (s) => `${dayOf(s * 1e3)} ${clockOf(s * 1e3)}`;
-const nothing = (text) => el("p.note", text);
-const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : nothing(text));
+const note = (text) => el("p.note", text);
+const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : note(text));
 
-/** Each part is drawn by itself: what the reader's token may not see says so. */
+/** Each section loads independently and reports if the user's token may not access it. */
 /** @type {Record<string, (range: TimeRange, signal: AbortSignal, redraw: Function) => Promise<any>>} */
 const PARTS = {
   "Largest streams": volumes,
@@ -28,15 +28,15 @@ const PARTS = {
   Compactor: compactor,
 };
 
-/** Draw all parts into `host`. */
-export function drawRunning(host, range, signal) {
+/** Draw all sections into `host`. */
+export function drawAdminView(host, range, signal) {
   const parts = Object.entries(PARTS).map(([title, draw]) => {
-    const body = el("div", nothing("…"));
+    const body = el("div", note("…"));
     const redraw = () =>
       draw(range, signal, redraw).then(
-        (made) => body.replaceChildren(...[made].flat()),
+        (content) => body.replaceChildren(...[content].flat()),
         (error) => {
-          body.replaceChildren(nothing(whyNot(error)));
+          body.replaceChildren(note(errorMessageOf(error)));
           body.parentElement.hidden = error.status === 404;
         },
       );
@@ -46,17 +46,19 @@ export function drawRunning(host, range, signal) {
   host.replaceChildren(el("div.parts", parts));
 }
 
-function whyNot({ status, message }) {
-  return status === 401 || status === 403 ? "Your token may not see this." : message;
+function errorMessageOf({ status, message }) {
+  return status === 401 || status === 403
+    ? "Your token does not have access to this section."
+    : message;
 }
 
 async function volumes({ fromMs, toMs, stepMs }, signal) {
   const names =
-    (await askLoki("labels", { start: nsOf(fromMs), end: nsOf(toMs) }, { signal })) ?? [];
+    (await requestLoki("labels", { start: nsOf(fromMs), end: nsOf(toMs) }, { signal })) ?? [];
   const volumeOf = (spanMs, most = STREAMS_MAX) =>
     `topk(${most}, sum by (${names.join(", ")}) (bytes_over_time(${ALL} [${durationOf(spanMs)}])))`;
   const [sums, steps] = await Promise.all([
-    askLoki("query", { query: volumeOf(toMs - fromMs), time: nsOf(toMs) }, { signal }),
+    requestLoki("query", { query: volumeOf(toMs - fromMs), time: nsOf(toMs) }, { signal }),
     pointsOf(
       volumeOf(stepMs * 4, STREAMS_MAX * 10),
       { fromMs: fromMs + stepMs * 4, toMs, stepMs: stepMs * 4 },
@@ -74,7 +76,7 @@ async function volumes({ fromMs, toMs, stepMs }, signal) {
 }
 
 async function labels({ fromMs, toMs }, signal) {
-  const series = await askLoki("series", { start: nsOf(fromMs), end: nsOf(toMs) }, { signal });
+  const series = await requestLoki("series", { start: nsOf(fromMs), end: nsOf(toMs) }, { signal });
   const counted = series
     .map((stream) => [Object.keys(stream).length, stream])
     .sort((a, b) => b[0] - a[0]);
@@ -99,13 +101,13 @@ async function labels({ fromMs, toMs }, signal) {
 }
 
 async function samplesOf(names, signal) {
-  const text = await ask("metrics", {}, { signal });
+  const text = await request("metrics", {}, { signal });
   const found = [...text.matchAll(/^(\w+)(?:\{(.*)\})? (\S+)$/gm)].filter(([, name]) =>
     names.includes(name),
   );
-  return found.map(([, name, given = "", value]) => {
+  return found.map(([, name, labelText = "", value]) => {
     const own = Object.fromEntries(
-      [...given.matchAll(/(\w+)="((?:\\.|[^"\\])*)"/g)].map((pair) => pair.slice(1)),
+      [...labelText.matchAll(/(\w+)="((?:\\.|[^"\\])*)"/g)].map((pair) => pair.slice(1)),
     );
     return { name, labels: own, value: Number(value) };
   });
@@ -116,17 +118,17 @@ async function refused(_, signal) {
   const hit = samples.filter(({ value }) => value);
   const rows = hit.map(({ labels: own, value }) => [own.reason, own.tenant, countOf(value)]);
   return tableOr(
-    "No limit was hit since the start",
-    ["limit", "tenant", "lines since the start"],
+    "No limit was hit since startup",
+    ["limit", "tenant", "lines since startup"],
     rows,
   );
 }
 
 async function ring(_, signal) {
-  const { shards, problems = [] } = await ask("ring", {}, { signal });
-  const rows = shards.map(({ id, state: its, address, ownership }) => [
+  const { shards, problems = [] } = await request("ring", {}, { signal });
+  const rows = shards.map(({ id, state: instanceState, address, ownership }) => [
     id,
-    its,
+    instanceState,
     address,
     `${Math.round(ownership * 100)} %`,
   ]);
@@ -150,11 +152,11 @@ async function disk(_, signal) {
 }
 
 async function compactor(_, signal) {
-  const { running, due, done, set_aside: aside } = await ask("compactor", {}, { signal });
+  const { running, due, done, set_aside: quarantined } = await request("compactor", {}, { signal });
   const now = running.length
     ? `Merging ${running[0].day} of ${running[0].tenant}`
     : "Nothing to merge now";
-  const problems = [...done.filter(({ problem }) => problem), ...aside];
+  const problems = [...done.filter(({ problem }) => problem), ...quarantined];
   const rows = problems.map((each) => [each.day, each.tenant, each.problem ?? each.reason]);
   return [
     el("p", `${now}; ${due.length} days are due, ${done.length} done.`),
@@ -163,7 +165,7 @@ async function compactor(_, signal) {
 }
 
 async function rules(_, signal) {
-  const { data } = await ask("prometheus/api/v1/rules", {}, { signal });
+  const { data } = await request("prometheus/api/v1/rules", {}, { signal });
   const all = data.groups.flatMap((group) =>
     group.rules.map((rule) => ({ ...rule, group: group.name })),
   );
@@ -177,7 +179,7 @@ async function rules(_, signal) {
 }
 
 async function alerts(_, signal) {
-  const { data } = await ask("prometheus/api/v1/alerts", {}, { signal });
+  const { data } = await request("prometheus/api/v1/alerts", {}, { signal });
   const rows = data.alerts.map((alert) => [
     nameOf(alert.labels),
     alert.state,
@@ -187,10 +189,10 @@ async function alerts(_, signal) {
 }
 
 async function deletes(range, signal, redraw) {
-  const found = await askLoki("delete", {}, { signal });
+  const found = await requestLoki("delete", {}, { signal });
   const cancel = async (id) => {
-    await askLoki("delete", { request_id: id }, { method: "DELETE" }).catch((error) =>
-      tell(error.message),
+    await requestLoki("delete", { request_id: id }, { method: "DELETE" }).catch((error) =>
+      showToast(error.message),
     );
     redraw();
   };
@@ -208,12 +210,12 @@ async function deletes(range, signal, redraw) {
   return [table, el("p", begin, " ", el("code", query))];
 }
 
-/** Delete what a query finds, once the reader has seen how much that is. */
+/** Delete the lines that match a query, after the user has confirmed their count. */
 async function remove(query, { fromMs, toMs }, redraw) {
   const endMs = Math.min(toMs, Date.now());
   try {
     const total = await totalOf(query, { fromMs, toMs: endMs });
-    const text = `${countOf(total)} lines from ${when(fromMs / 1e3)} to ${when(endMs / 1e3)} will be gone for ever:`;
+    const text = `${countOf(total)} lines from ${when(fromMs / 1e3)} to ${when(endMs / 1e3)} will be permanently deleted:`;
     const what = el("div", el("p", text), el("code", query));
     if (
       (await openDialog("Delete lines", what, [
@@ -223,9 +225,9 @@ async function remove(query, { fromMs, toMs }, redraw) {
     )
       return;
     const [start, end] = [fromMs, endMs].map((ms) => new Date(ms).toISOString());
-    await askLoki("delete", { query, start, end }, { method: "POST" });
+    await requestLoki("delete", { query, start, end }, { method: "POST" });
   } catch (error) {
-    tell(error.message);
+    showToast(error.message);
   }
   redraw();
 }

@@ -1,4 +1,4 @@
-/** Translates what people type into LogQL: words, "phrases", -word, field:value, field>500. */
+/** Translates the search syntax into LogQL: words, "phrases", -word, field:value, field>500. */
 
 import { LEVEL_VALUES } from "./api.js";
 import { ALL, escaped, partsOf, quote, withMatcher, withParsers, withStage } from "./logql.js";
@@ -25,7 +25,7 @@ export function splitSearch(typed) {
   if (!parts || bare !== text) return { logql: text, terms: "" };
   // After a selector, anything but a stage is a search; after a stage's string, only what
   // cannot continue that stage.
-  const lastString = parts.stages.at(-1)?.words.findLast(({ kind }) => kind === "string");
+  const lastString = parts.stages.at(-1)?.tokens.findLast(({ kind }) => kind === "string");
   const end = parts.stages.length ? (lastString?.end ?? text.length) : parts.end;
   const rest = text.slice(end).trim();
   const isLogql = parts.stages.length ? /^(or|and)\b|[^\p{L}\d\s:._-]/u : /^(\||![=~>]|[[#])/;
@@ -143,7 +143,7 @@ function labelFilter(term, field) {
   return term.isNegated ? `| ${test} or ${field.name}=""` : `| ${test}`;
 }
 
-/** LogQL compares doubles, so integers that these cannot hold are compared by their digits. */
+/** LogQL compares doubles, so integers above 2^53 are compared digit by digit with a regex. */
 function comparison(name, op, value) {
   if (!/^[1-9]\d*$/.test(value) || Number.isSafeInteger(+value)) return `${name}${op}${value}`;
   const greater = [...value].flatMap((digit, at) =>

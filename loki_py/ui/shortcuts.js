@@ -1,9 +1,9 @@
 /** The keyboard shortcuts. */
 
-import { aroundOf } from "./detail.js";
+import { contextStateOf } from "./detail.js";
 import { byId, copy, el, keys } from "./dom.js";
 import { openDialog } from "./popup.js";
-import { move, stretch } from "./range.js";
+import { scaleRange, shiftRange } from "./range.js";
 import { list } from "./reading.js";
 import { go, state } from "./state.js";
 
@@ -22,24 +22,24 @@ export function listenToKeys({ toggleLive, refresh, openViews, leaveView }) {
       "open or close a line",
       () => list.choose(list.chosen, { isOpen: list.opened !== list.chosen }),
     ],
-    c: ["lines around it", withChosen(({ stream, ns }) => go(aroundOf(stream, ns)))],
-    y: ["copy it", withChosen(({ line }) => copy(line))],
+    c: ["show context", withChosen(({ stream, ns }) => go(contextStateOf(stream, ns)))],
+    y: ["copy line", withChosen(({ line }) => copy(line))],
     g: ["first line", () => list.choose(0)],
     G: ["last line", () => list.choose(list.entries.length - 1)],
-    t: ["live tail, and back", toggleLive],
+    t: ["toggle live tail", toggleLive],
     w: ["wrap long lines", () => go({ wrap: state.wrap ? "" : "1" })],
-    "[": ["earlier", () => move(-1)],
-    "]": ["later", () => move(1)],
-    "+": ["half as long", () => stretch(0.5)],
-    "-": ["twice as long", () => stretch(2)],
+    "[": ["earlier", () => shiftRange(-1)],
+    "]": ["later", () => shiftRange(1)],
+    "+": ["zoom in", () => scaleRange(0.5)],
+    "-": ["zoom out", () => scaleRange(2)],
     r: ["run again", refresh],
     v: ["saved views and history", openViews],
     Escape: [
-      "close it, or back to the lines",
+      "close the line, or go back to the lines",
       () => (state.view === "lines" ? closeLine() : leaveView()),
     ],
     "?": [
-      "these keys",
+      "show this help",
       () => openDialog("Keys", el("dl.keys", Object.entries(actions).map(keyRow))),
     ],
   };

@@ -1,9 +1,9 @@
-/** What the page shows, kept in its address. */
+/** The UI state, which is stored in the URL. */
 
 const DEFAULTS = {
   tenant: "",
   query: "",
-  /** What was typed, if `query` is its translation. */
+  /** The search text as typed, if `query` was translated from it. */
   search: "",
   from: "now-1h",
   to: "now",
@@ -27,58 +27,59 @@ const DEFAULTS = {
   stream: "",
 };
 
-/** The state now; `go` replaces it. */
+/** The current state; `go` replaces it. */
 export let state = read();
 
 const listeners = [];
 
 function read() {
-  const given = new URLSearchParams(location.search);
+  const params = new URLSearchParams(location.search);
   const values = { ...DEFAULTS };
-  for (const name of Object.keys(values)) values[name] = given.get(name) ?? values[name];
+  for (const name of Object.keys(values)) values[name] = params.get(name) ?? values[name];
   return values;
 }
 
-/** Return the address of the page with these changes. */
-export function addressOf(changes) {
-  const given = new URLSearchParams();
+/** Return the URL of the current state with these changes applied. */
+export function pageUrlOf(changes) {
+  const params = new URLSearchParams();
   for (const [name, value] of Object.entries({ ...state, ...changes })) {
-    if (value !== DEFAULTS[name]) given.set(name, value);
+    if (value !== DEFAULTS[name]) params.set(name, value);
   }
-  const query = given.toString();
+  const query = params.toString();
   return location.pathname + (query ? `?${query}` : "");
 }
 
-/** Change the state and the address; the browser's way back leads here.
- * @param {Partial<typeof DEFAULTS>} given
+/** Update the state and the URL; unless `replace` is set, this adds a browser history entry.
+ * @param {Partial<typeof DEFAULTS>} updates
  */
-export function go(given, { replace = false, isQuiet = false } = {}) {
-  const isOtherResult = ["query", "from", "to", "tenant"].some((name) => name in given) && !isQuiet;
+export function go(updates, { replace = false, isQuiet = false } = {}) {
+  const isOtherResult =
+    ["query", "from", "to", "tenant"].some((name) => name in updates) && !isQuiet;
   const changes = {
     ...(isOtherResult && { open: "" }),
-    ...("query" in given && { search: "" }),
-    ...given,
+    ...("query" in updates && { search: "" }),
+    ...updates,
   };
-  const address = addressOf(changes);
+  const address = pageUrlOf(changes);
   const isSame = address === location.pathname + location.search;
   history[replace || isSame ? "replaceState" : "pushState"](null, "", address);
   if (isQuiet) state = { ...state, ...changes };
-  else become({ ...state, ...changes });
+  else setState({ ...state, ...changes });
 }
 
 /** Call `listener(before)` after each change. */
 export const onChange = (listener) => listeners.push(listener);
 
-function become(next) {
+function setState(next) {
   const before = state;
   state = next;
   for (const listener of listeners) listener(before);
 }
 
-addEventListener("popstate", () => become(read()));
+addEventListener("popstate", () => setState(read()));
 
-/** A value that this browser keeps, for each tenant. */
-export const kept = {
+/** Per-tenant JSON values in localStorage. */
+export const storage = {
   get(name, missing) {
     try {
       return JSON.parse(localStorage.getItem(keyOf(name))) ?? missing;
@@ -90,7 +91,7 @@ export const kept = {
     try {
       localStorage.setItem(keyOf(name), JSON.stringify(value));
     } catch {
-      // A browser that keeps nothing shows everything else.
+      // The rest of the UI works without localStorage.
     }
   },
 };
@@ -99,14 +100,14 @@ const keyOf = (name) => `loki_py/${state.tenant}/${name}`;
 
 const HISTORY_MAX = 30;
 
-/** Remember a query that was run. */
-export function remember(query) {
+/** Add a query to the history. */
+export function addToHistory(query) {
   if (query)
-    kept.set(
+    storage.set(
       "history",
-      [query, ...queriesBefore().filter((each) => each !== query)].slice(0, HISTORY_MAX),
+      [query, ...recentQueries().filter((each) => each !== query)].slice(0, HISTORY_MAX),
     );
 }
 
-/** Return the queries that were run before, the newest first. */
-export const queriesBefore = () => kept.get("history", []);
+/** Return the query history, newest first. */
+export const recentQueries = () => storage.get("history", []);

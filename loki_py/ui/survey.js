@@ -1,12 +1,12 @@
-/** What a query is about as a whole: lines by level over time, what it reads, what it costs. */
+/** Query overview: the histogram of lines by level, the cost display and the cost confirmation. */
 
-import { askLoki, countsOf, LEVEL_NAMES, LEVEL_VALUES } from "./api.js";
+import { countsOf, LEVEL_NAMES, LEVEL_VALUES, requestLoki } from "./api.js";
 import { byId, el, link, svg, tableOf } from "./dom.js";
 import { isMetric, partsOf, quote, withStage } from "./logql.js";
 import { choose, openDialog } from "./popup.js";
 import { goTo } from "./range.js";
-import { isQuick } from "./reading.js";
-import { go, kept, state } from "./state.js";
+import { isCheap } from "./reading.js";
+import { go, state, storage } from "./state.js";
 import {
   clockOf,
   countOf,
@@ -19,11 +19,11 @@ import {
   withBaseline,
 } from "./time.js";
 
-const HIGH = 96;
+const HEIGHT = 96;
 
-/** Queries that may read more than this are asked about first. */
+/** By default, queries that may read more bytes than this need a confirmation. */
 const CONFIRM_BYTES = 5e9;
-const WAIT_MS = 5_000;
+const STATS_TIMEOUT_MS = 5_000;
 const SIZES = [1e6, 1e9, 5e9, 2e10, 1e11, 1e12];
 
 /** Draws bars {ms, counts}; calls `onZoom(fromMs, toMs)` when a range is chosen. */
@@ -34,26 +34,26 @@ class Histogram {
     this.bars = [];
     this.stepMs = 0;
     this.scale = el("div.scale", { "aria-hidden": "true" });
-    this.picture = svg("svg", { preserveAspectRatio: "none", role: "img" });
+    this.chart = svg("svg", { preserveAspectRatio: "none", role: "img" });
     this.axis = el("div.axis", { "aria-hidden": "true" });
-    this.told = el("div.pointed", { hidden: true });
-    host.append(this.picture, this.scale, this.axis, this.told);
+    this.tooltip = el("div.pointed", { hidden: true });
+    host.append(this.chart, this.scale, this.axis, this.tooltip);
     new ResizeObserver(() => this.#drawAxis()).observe(this.axis);
     host.addEventListener("pointerdown", (event) => this.#begin(event));
     host.addEventListener("pointermove", (event) => this.#move(event));
     host.addEventListener("pointerup", () => this.#end());
-    host.addEventListener("pointerleave", () => (this.told.hidden = true));
+    host.addEventListener("pointerleave", () => (this.tooltip.hidden = true));
     host.addEventListener("pointercancel", () => this.#select(null));
   }
 
-  /** Draw other bars; those before `paleBeforeMs` are only there for comparison. */
+  /** Replace the bars; those before `paleBeforeMs` are the baseline and are drawn pale. */
   show(bars, stepMs, paleBeforeMs = 0) {
     Object.assign(this, { bars, stepMs, started: null });
-    const most = Math.max(1, ...bars.map(({ counts }) => sumOf(counts)));
+    const max = Math.max(1, ...bars.map(({ counts }) => sumOf(counts)));
     const rects = bars.flatMap(({ ms, counts }, at) => {
-      let bottom = HIGH;
+      let bottom = HEIGHT;
       return LEVEL_NAMES.filter((level) => counts[level]).map((level) => {
-        const height = Math.max(1, (counts[level] / most) * (HIGH - 4));
+        const height = Math.max(1, (counts[level] / max) * (HEIGHT - 4));
         bottom -= height;
         const place = {
           x: at * 10 + 1,
@@ -65,12 +65,12 @@ class Histogram {
         return svg(`rect.fill-${level}`, place);
       });
     });
-    this.chosen = svg("rect.picked", { y: 0, height: HIGH, width: 0 });
-    this.picture.setAttribute("viewBox", `0 0 ${Math.max(1, bars.length) * 10} ${HIGH}`);
-    this.picture.setAttribute("aria-label", `${sumOf(totalsOf(bars))} lines over time`);
-    this.picture.replaceChildren(this.chosen, ...rects);
+    this.chosen = svg("rect.picked", { y: 0, height: HEIGHT, width: 0 });
+    this.chart.setAttribute("viewBox", `0 0 ${Math.max(1, bars.length) * 10} ${HEIGHT}`);
+    this.chart.setAttribute("aria-label", `${sumOf(totalsOf(bars))} lines over time`);
+    this.chart.replaceChildren(this.chosen, ...rects);
     this.scale.replaceChildren(
-      ...(bars.length ? [most, most / 2, 0] : []).map((count) =>
+      ...(bars.length ? [max, max / 2, 0] : []).map((count) =>
         el("span", count % 1 && count < 10 ? "" : shortOf(count)),
       ),
     );
@@ -92,7 +92,7 @@ class Histogram {
   }
 
   #barAt(event) {
-    const { left, width } = this.picture.getBoundingClientRect();
+    const { left, width } = this.chart.getBoundingClientRect();
     const at = Math.floor(((event.clientX - left) / width) * this.bars.length);
     return Math.min(this.bars.length - 1, Math.max(0, at));
   }
@@ -114,11 +114,11 @@ class Histogram {
     );
     const day = dayOf(this.bars[0].ms) === dayOf(this.bars.at(-1).ms) ? "" : dayOf(ms).slice(5);
     const time = `${day} ${clockOf(ms)} – ${clockOf(ms + this.stepMs)}`;
-    this.told.replaceChildren(el("b", time), ...(parts.length ? parts : ["no lines"]));
-    this.told.hidden = false;
+    this.tooltip.replaceChildren(el("b", time), ...(parts.length ? parts : ["no lines"]));
+    this.tooltip.hidden = false;
     const { left, width } = this.host.getBoundingClientRect();
-    const most = width - this.told.offsetWidth - 8;
-    this.told.style.left = `${Math.max(8, Math.min(event.clientX - left + 12, most))}px`;
+    const maxLeft = width - this.tooltip.offsetWidth - 8;
+    this.tooltip.style.left = `${Math.max(8, Math.min(event.clientX - left + 12, maxLeft))}px`;
   }
 
   #end() {
@@ -141,25 +141,25 @@ class Histogram {
 const host = byId("histogram");
 const meta = byId("meta");
 const histogram = new Histogram(host, goTo);
-let stored = 0;
+let storedBytes = 0;
 
-/** Return how much the streams of a query have in a range, 0 if nobody says. */
+/** Return the bytes that a query's streams hold in a range, 0 if the request fails. */
 async function bytesOf(query, { fromMs, toMs }, signal) {
-  const asked = { query: partsOf(query)?.selector, start: nsOf(fromMs), end: nsOf(toMs) };
-  return askLoki("index/stats", asked, { signal }).then(
+  const params = { query: partsOf(query)?.selector, start: nsOf(fromMs), end: nsOf(toMs) };
+  return requestLoki("index/stats", params, { signal }).then(
     ({ bytes }) => bytes,
     () => 0,
   );
 }
 
-/** Return whether to run a query: the reader is asked if it may cost much. */
-export async function isWanted(query, range, signal) {
-  stored = 0;
-  if (isQuick(query)) return true;
-  const soon = new Promise((resolve) => setTimeout(resolve, WAIT_MS, 0));
-  stored = await Promise.race([bytesOf(query, range, signal), soon]);
-  if (stored <= kept.get("dear", CONFIRM_BYTES)) return true;
-  const text = `These streams have ${sizeOf(stored)} in this range. A shorter range or one more label reads less.`;
+/** Return whether to run a query; the user must confirm one that may be expensive. */
+export async function confirmIfExpensive(query, range, signal) {
+  storedBytes = 0;
+  if (isCheap(query)) return true;
+  const timeout = new Promise((resolve) => setTimeout(resolve, STATS_TIMEOUT_MS, 0));
+  storedBytes = await Promise.race([bytesOf(query, range, signal), timeout]);
+  if (storedBytes <= storage.get("dear", CONFIRM_BYTES)) return true;
+  const text = `These streams have ${sizeOf(storedBytes)} in this range. To read less, shorten the range or add a label filter.`;
   const choice = await openDialog("This query may be expensive", el("p", text), [
     ["", "Cancel"],
     ["run", "Run it"],
@@ -167,15 +167,15 @@ export async function isWanted(query, range, signal) {
   return choice === "run";
 }
 
-/** Let the reader choose from how many bytes on to be asked. */
+/** Let the user choose the size above which a query needs a confirmation. */
 export const chooseCostLimit = () =>
   choose(byId("more"), {
     label: "Confirm queries that may read more than",
     load: async () => SIZES.map((bytes) => ({ text: sizeOf(bytes), bytes })),
-    onChoose: ({ bytes }) => kept.set("dear", bytes),
+    onChoose: ({ bytes }) => storage.set("dear", bytes),
   });
 
-/** Draw how many lines a query has, by level; in "What changed?" also in the time before. */
+/** Draw the histogram and the counts by level; "What changed?" also draws the baseline period. */
 export async function drawCounts(query, range, signal) {
   host.hidden = isMetric(query);
   if (host.hidden) return byId("counts").replaceChildren();
@@ -203,20 +203,20 @@ export async function drawCounts(query, range, signal) {
 }
 
 /** Remove the bars, the counts and the cost of the previous query. */
-export function clearSurvey() {
+export function clearHistogram() {
   histogram.show([], 0);
   byId("counts").replaceChildren();
   byId("cost").replaceChildren();
 }
 
-/** Show that the store works, or no longer. */
+/** Show or hide the busy indicator. */
 export const showBusy = (isBusy) => meta.classList.toggle("busy", isBusy);
 
-/** Show what an answer read; a click shows what it skipped. */
+/** Show how much a query read and how long it took; a click shows what it skipped. */
 export async function drawCost(stats, query, range, signal) {
   const { totalBytesProcessed: bytes, execTime } = stats.summary;
-  stored ||= await bytesOf(query, range, signal);
-  const rest = stored > bytes * 1.5 ? ` of ${sizeOf(stored)}, skipped the rest` : "";
+  storedBytes ||= await bytesOf(query, range, signal);
+  const rest = storedBytes > bytes * 1.5 ? ` of ${sizeOf(storedBytes)}, skipped the rest` : "";
   const text = ["read ", el("b", sizeOf(bytes)), `${rest} · `, el("b", spanOf(execTime))];
   byId("cost").replaceChildren(
     link(text, () => openDialog("What the query read", costTable(stats))),
@@ -229,7 +229,7 @@ function costTable({ summary, skipped = {}, cache = null }) {
     ["lines that match", summary.totalPostFilterLines],
     ["bytes read", summary.totalBytesProcessed],
     ["seconds in the queue", +summary.queueTime.toFixed(3)],
-    ["seconds of work", +summary.execTime.toFixed(3)],
+    ["seconds of execution", +summary.execTime.toFixed(3)],
     ["partial results from the cache", cache?.result?.entriesFound ?? 0],
   ];
   for (const [kind, reasons] of Object.entries(skipped)) {
@@ -250,7 +250,7 @@ function costTable({ summary, skipped = {}, cache = null }) {
 /** Return the sum of counts by level. */
 const sumOf = (counts) => Object.values(counts).reduce((sum, one) => sum + one, 0);
 
-/** Return the lines of all bars by level. */
+/** Return the total line count of each level over all bars. */
 function totalsOf(bars) {
   const totals = {};
   for (const { counts } of bars) {

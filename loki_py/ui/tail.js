@@ -1,24 +1,24 @@
-/** New lines as they arrive, over a websocket that is opened again without a gap. */
+/** The live tail: streams new lines over a WebSocket and reconnects without a gap. */
 
-import { CATEGORIES, entriesOf, keyOf, linesAfter, linesOf, urlOf } from "./api.js";
+import { CATEGORIZE_HEADERS, entriesOf, keyOf, linesAfter, linesOf, urlOf } from "./api.js";
 import { button, el, link, warn } from "./dom.js";
-import { soughtBy } from "./logql.js";
+import { highlightRegexOf } from "./logql.js";
 import { state } from "./state.js";
 import { nsOf } from "./time.js";
 
-const KEPT_MAX = 20_000;
-const DROPPED = 5_000;
+const LINES_MAX = 20_000;
+const EVICTED_LINES = 5_000;
 const OVERLAP_NS = 30_000_000_000n;
 const PAGE = 1_000;
-const AGAIN_MS = 1_000;
+const RETRY_MS = 1_000;
 const RATE_S = 5;
 const REFUSED =
   "Queries work, but the WebSocket connection for live lines is refused. A proxy in front of the store" +
   " must forward the Upgrade and Connection headers of /loki/api/v1/tail, and keep the Host header.";
 
-/** Follow a query in `list` until `signal` ends it; `bar` has the controls. */
+/** Tail a query into `list` until `signal` aborts; the controls are added to `bar`. */
 export async function follow(list, bar, query, signal) {
-  // A websocket does not say why it was refused; a query does.
+  // A failed WebSocket handshake gives no reason, so probe with a normal query.
   const probe = () =>
     linesOf(query, { start: nsOf(Date.now()), end: nsOf(Date.now() + 1), limit: 1 }, signal);
   await probe();
@@ -39,27 +39,27 @@ export async function follow(list, bar, query, signal) {
     rate,
   );
   list.onEnd = () => {};
-  list.show([], { sought: soughtBy(query) });
+  list.show([], { highlight: highlightRegexOf(query) });
 
   const isAtEnd = () => list.host.scrollTop + list.host.clientHeight > list.space.offsetHeight - 30;
   const show = (entries) => {
-    const fitting = entries.filter(({ line }) => line.toLowerCase().includes(wanted));
+    const matching = entries.filter(({ line }) => line.toLowerCase().includes(wanted));
     const follows = isAtEnd();
-    list.add(fitting);
-    if (list.entries.length > KEPT_MAX) list.dropFirst(DROPPED);
+    list.add(matching);
+    if (list.entries.length > LINES_MAX) list.dropFirst(EVICTED_LINES);
     if (follows) {
       list.draw();
       list.host.scrollTop = list.space.offsetHeight;
     }
   };
-  const take = (entries) => {
+  const receive = (entries) => {
     const fresh = known ? entries.filter((entry) => !known.has(keyOf(entry))) : entries;
     if (!fresh.length) return;
     for (const entry of known ? fresh : []) known.add(keyOf(entry));
     last = [last ?? "", ...fresh.map(({ ns }) => ns)].sort().at(-1);
     arrivals.push([Date.now(), fresh.length]);
     waiting.push(...fresh);
-    if (waiting.length > KEPT_MAX) waiting = waiting.slice(-KEPT_MAX);
+    if (waiting.length > LINES_MAX) waiting = waiting.slice(-LINES_MAX);
     if (!isPaused) show(waiting.splice(0));
   };
   pause.addEventListener("click", () => {
@@ -69,19 +69,19 @@ export async function follow(list, bar, query, signal) {
     if (!isPaused) show(waiting.splice(0));
   });
   filter.addEventListener("input", () => (wanted = filter.value.toLowerCase()));
-  const beat = setInterval(() => {
+  const rateTimer = setInterval(() => {
     while (arrivals[0]?.[0] < Date.now() - RATE_S * 1e3) arrivals.shift();
     const count = arrivals.reduce((sum, [, number]) => sum + number, 0);
-    const held = isPaused ? `, ${waiting.length} waiting` : "";
-    if (!rate.dataset.why) rate.textContent = `${(count / RATE_S).toFixed(1)} lines/s${held}`;
+    const suffix = isPaused ? `, ${waiting.length} waiting` : "";
+    if (!rate.dataset.why) rate.textContent = `${(count / RATE_S).toFixed(1)} lines/s${suffix}`;
   }, 1e3);
 
-  /** Fetch what came while there was no connection; meanwhile new lines are held. */
+  /** Fetch the lines missed while disconnected; the caller buffers live lines meanwhile. */
   const catchUp = async (start) => {
     const range = { start, end: nsOf(Date.now() + 6e4), limit: PAGE };
     let page = await linesOf(query, range, signal);
     while (page.entries.length) {
-      take(page.entries);
+      receive(page.entries);
       if (page.isLast || page.entries.length < PAGE / 2) break;
       page = await linesAfter(page.entries, query, range, signal);
     }
@@ -91,11 +91,11 @@ export async function follow(list, bar, query, signal) {
     const since = last && String(BigInt(last) - OVERLAP_NS);
     known =
       since && new Set([...list.entries, ...waiting].filter(({ ns }) => ns >= since).map(keyOf));
-    let held = since ? [] : null;
-    // A page cannot send headers with a websocket.
-    const headers = { "X-Scope-OrgID": state.tenant, ...CATEGORIES };
-    const asked = { query, limit: since ? 1 : 100, start: since, ...headers };
-    const socket = new WebSocket(urlOf("loki/api/v1/tail", asked).href.replace(/^http/, "ws"));
+    let buffered = since ? [] : null;
+    // Browsers cannot set WebSocket headers, so these are sent as URL parameters.
+    const headers = { "X-Scope-OrgID": state.tenant, ...CATEGORIZE_HEADERS };
+    const params = { query, limit: since ? 1 : 100, start: since, ...headers };
+    const socket = new WebSocket(urlOf("loki/api/v1/tail", params).href.replace(/^http/, "ws"));
     const end = () => socket.close();
     signal.addEventListener("abort", end);
     socket.onopen = async () => {
@@ -105,21 +105,21 @@ export async function follow(list, bar, query, signal) {
       if (!since) return;
       try {
         await catchUp(since);
-        take(held);
-        held = null;
+        receive(buffered);
+        buffered = null;
       } catch {
         socket.close();
       }
     };
     socket.onmessage = ({ data }) => {
       const entries = entriesOf(JSON.parse(data).streams, false);
-      if (held) held.push(...entries);
-      else take(entries);
+      if (buffered) buffered.push(...entries);
+      else receive(entries);
     };
     socket.onclose = async ({ reason }) => {
       signal.removeEventListener("abort", end);
-      rate.dataset.why = rate.textContent = `${reason || "interrupted"}; connecting again`;
-      // One refusal while queries work may be a store that has just come back.
+      rate.dataset.why = rate.textContent = `${reason || "interrupted"}; reconnecting`;
+      // A single failure while queries work may only mean that the store has just restarted.
       const failure = await probe().then(
         () => "",
         (error) => error.message,
@@ -128,9 +128,9 @@ export async function follow(list, bar, query, signal) {
       refusals = failure ? 0 : refusals + 1;
       if (failure) warn(`The store does not respond: ${failure}`);
       else if (refusals > 1) warn(reason || REFUSED);
-      setTimeout(open, AGAIN_MS);
+      setTimeout(open, RETRY_MS);
     };
   };
   open();
-  signal.addEventListener("abort", () => clearInterval(beat));
+  signal.addEventListener("abort", () => clearInterval(rateTimer));
 }

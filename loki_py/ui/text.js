@@ -1,30 +1,36 @@
-/** Draws a line as text: its colours, what was looked for, characters one cannot see. */
+/** Renders a log line with ANSI colours, search highlights and escaped invisible characters. */
 
 import { el } from "./dom.js";
 
-/** Characters of a line that are drawn before somebody asks for all. */
+/** How many characters are drawn of a line that is neither wrapped nor opened. */
 export const DRAWN_MAX = 1_000;
 
-// biome-ignore-start lint/suspicious/noControlCharactersInRegex: they are what is looked for
+// biome-ignore-start lint/suspicious/noControlCharactersInRegex: matching them is the purpose
 const COLOUR = /\x1b\[([\d;]*)m/g;
 const HUES = ["black", "red", "green", "yellow", "blue", "magenta", "cyan", "white"];
-// Control characters, those that change the direction of text, and those without width.
-const UNSEEN =
+// Control characters, bidirectional controls and zero-width characters.
+const INVISIBLE =
   /[\0-\x08\x0a-\x1f\x7f-\x9f\xad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/gu;
 // biome-ignore-end lint/suspicious/noControlCharactersInRegex: see above
 
-/** Fill an element with a line; `sought` is a global expression or null. */
-export function drawLine(host, line, sought, drawnMax = DRAWN_MAX) {
+/** Fill an element with a line; `highlight` is a global regex or null. */
+export function drawLine(host, line, highlight, drawnMax = DRAWN_MAX) {
   const text = line.length > drawnMax ? line.slice(0, drawnMax) : line;
   const [old] = host.childNodes;
-  if (!sought && text === line && text.search(UNSEEN) < 0 && old === host.lastChild && old?.data) {
-    old.data = text; // most lines are plain, and this is the cheapest way
+  if (
+    !highlight &&
+    text === line &&
+    text.search(INVISIBLE) < 0 &&
+    old === host.lastChild &&
+    old?.data
+  ) {
+    old.data = text; // most lines are plain, and this is the fast path
     return;
   }
   host.replaceChildren();
   for (const { part, classes } of colouredParts(text)) {
     const place = classes ? host.appendChild(el("span", { class: classes })) : host;
-    drawMarked(place, part, sought);
+    drawHighlighted(place, part, highlight);
   }
   if (text !== line) host.append(el("span.more", ` … ${line.length - drawnMax} more`));
 }
@@ -59,24 +65,24 @@ function styleAfter(style, codes) {
   return next;
 }
 
-function drawMarked(place, text, sought) {
+function drawHighlighted(place, text, highlight) {
   let start = 0;
-  for (const found of sought ? text.matchAll(sought) : []) {
+  for (const found of highlight ? text.matchAll(highlight) : []) {
     if (!found[0]) continue;
-    drawSeen(place, text.slice(start, found.index));
-    drawSeen(place.appendChild(el("mark")), found[0]);
+    drawEscaped(place, text.slice(start, found.index));
+    drawEscaped(place.appendChild(el("mark")), found[0]);
     start = found.index + found[0].length;
   }
-  drawSeen(place, text.slice(start));
+  drawEscaped(place, text.slice(start));
 }
 
-function drawSeen(place, text) {
+function drawEscaped(place, text) {
   let start = 0;
-  for (const found of text.matchAll(UNSEEN)) {
+  for (const found of text.matchAll(INVISIBLE)) {
     const code = found[0].codePointAt(0);
     const hex = code.toString(16).toUpperCase();
     const shown = code < 256 ? `\\x${hex.padStart(2, "0")}` : `U+${hex}`;
-    // The style sheet makes a line break real where a row has room for it.
+    // The style sheet renders this as a real line break in wrapped rows.
     const mark = code === 10 ? el("span.break", el("span", "\n")) : el("span.unseen", shown);
     const isCrLf = code === 13 && text[found.index + 1] === "\n";
     place.append(text.slice(start, found.index), isCrLf ? "" : mark);

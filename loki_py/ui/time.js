@@ -1,4 +1,4 @@
-/** Times, spans and sizes: read from the address, printed for people. */
+/** Parses time ranges from the URL, and formats times, durations and sizes. */
 
 import { state } from "./state.js";
 
@@ -8,14 +8,14 @@ const STEPS_S = [
   ...[21600, 43200, 86400, 172800, 604800],
 ];
 const BARS_MAX = 150;
-/** By default the store refuses a query that is more than an hour longer than this. */
+/** By default the store rejects a range that is more than an hour longer than this. */
 const LONGEST_MS = 30 * UNITS_MS.d;
 
 /** Ranges that end now. */
 export const RANGES = ["5m", "15m", "1h", "3h", "6h", "12h", "24h", "2d", "7d", "30d"];
 
-/** Return the milliseconds of `now-1h`, of unix time in any unit, or of a date. */
-export function momentOf(text, nowMs = Date.now()) {
+/** Parse `now-1h`, a Unix time in s, ms or ns, or a date; return epoch milliseconds. */
+export function parseTime(text, nowMs = Date.now()) {
   const ago = /^now(?:-(\d+)([smhdw]))?$/.exec(text);
   if (ago) return nowMs - (ago[1] ? Number(ago[1]) * UNITS_MS[ago[2]] : 0);
   if (/^\d+$/.test(text)) {
@@ -24,12 +24,12 @@ export function momentOf(text, nowMs = Date.now()) {
   return Date.parse(text);
 }
 
-/** Return the range that is shown, and the distance of its bars, in milliseconds.
+/** Return the displayed range and its histogram step, in milliseconds.
  *
- * A range that ends now begins and ends with a bar: so no bar lacks lines, and the
- * counts are those of the lines below. */
+ * A relative range is aligned to whole steps, so that no bar is partial and the counts match the
+ * listed lines. */
 export function rangeOf({ from, to }, nowMs = Date.now()) {
-  let [fromMs, toMs] = [momentOf(from, nowMs), momentOf(to, nowMs)];
+  let [fromMs, toMs] = [parseTime(from, nowMs), parseTime(to, nowMs)];
   if (!(fromMs < toMs)) throw new Error(`the range from ${from} to ${to} is empty`);
   const isWide = (s) => (toMs - fromMs) / s <= 1e3 * BARS_MAX;
   const nice = 1e3 * (STEPS_S.find(isWide) ?? STEPS_S.at(-1));
@@ -42,17 +42,17 @@ export function rangeOf({ from, to }, nowMs = Date.now()) {
   return { fromMs, toMs, stepMs: fits ? nice : Math.ceil((toMs - fromMs) / 100) };
 }
 
-/** Return a range together with the time before it that the store compares it with. */
+/** Return the range extended by the preceding baseline period of "What changed?". */
 export function withBaseline({ fromMs, toMs }) {
   const spanMs = Math.max(toMs - fromMs, Math.min(5 * (toMs - fromMs), LONGEST_MS));
   return rangeOf({ from: `now-${Math.ceil(spanMs / 1e3)}s`, to: "now" }, toMs);
 }
 
-/** Return nanoseconds as text, as the API takes and gives them. */
+/** Convert milliseconds to the API's nanosecond string. */
 export const nsOf = (ms) => `${Math.round(ms)}000000`;
 export const msOf = (ns) => Number(ns.slice(0, -6));
 
-/** Return how far the chosen time zone is ahead of UTC at a moment. */
+/** Return the UTC offset of the chosen time zone at a timestamp. */
 const offsetMs = (ms) => (state.zone === "utc" ? 0 : -new Date(ms).getTimezoneOffset() * 6e4);
 const wallClockOf = (ms) => (Number.isFinite(ms) ? new Date(ms + offsetMs(ms)).toISOString() : "");
 
@@ -70,17 +70,18 @@ export function zoneName() {
   return `Local time (${offset.replace("GMT", "UTC")})`;
 }
 
-/** Return the time of a line, with its day if there are several. */
+/** Format a line's timestamp, with the date if `hasDay` is set. */
 export function stampOf(ms, hasDay) {
   const clock = `${clockOf(ms)}.${String(ms % 1000).padStart(3, "0")}`;
   return hasDay ? `${dayOf(ms).slice(5)} ${clock}` : clock;
 }
 
-/** Return round moments of a range with their labels, for an axis.
+/** Return axis ticks at round times, with their labels.
  * @returns {[ms: number, label: string][]}
  */
-export function ticksOf(fromMs, toMs, most = 8) {
-  const stepMs = 1e3 * (STEPS_S.find((s) => (toMs - fromMs) / 1e3 / s <= most) ?? STEPS_S.at(-1));
+export function ticksOf(fromMs, toMs, maxTicks = 8) {
+  const stepMs =
+    1e3 * (STEPS_S.find((s) => (toMs - fromMs) / 1e3 / s <= maxTicks) ?? STEPS_S.at(-1));
   const zoneMs = -offsetMs(fromMs);
   /** @type {[number, string][]} */
   const ticks = [];
@@ -91,14 +92,14 @@ export function ticksOf(fromMs, toMs, most = 8) {
   return ticks;
 }
 
-/** Return how the range is called. */
+/** Return the display name of a range. */
 export function rangeName({ from, to }) {
   const ago = /^now-(\d+)([smhdw])$/.exec(from);
   if (ago && to === "now") {
     const unit = { s: "second", m: "minute", h: "hour", d: "day", w: "week" }[ago[2]];
     return `Last ${ago[1]} ${unit}${ago[1] === "1" ? "" : "s"}`;
   }
-  const [fromMs, toMs] = [momentOf(from), momentOf(to)];
+  const [fromMs, toMs] = [parseTime(from), parseTime(to)];
   const end = dayOf(fromMs) === dayOf(toMs) ? "" : `${dayOf(toMs).slice(5)} `;
   const isThisYear = dayOf(fromMs).slice(0, 4) === dayOf(Date.now()).slice(0, 4);
   return `${dayOf(fromMs).slice(isThisYear ? 5 : 0)} ${clockOf(fromMs)} – ${end}${clockOf(toMs)}`;
@@ -117,10 +118,10 @@ const scaled = (value, base, units) => {
 /** Return a size, as `12 MB`. */
 export const sizeOf = (bytes) => scaled(bytes, 1e3, [" B", " kB", " MB", " GB", " TB"]);
 
-/** Return a number in few letters, as `1.2k`. */
+/** Return a number in compact form, as `1.2k`. */
 export const shortOf = (number) => scaled(number, 1e3, ["", "k", "M", "G", "T"]);
 
-/** Return a number as people write it, as `1,284`. */
+/** Return a number with thousands separators, as `1,284`. */
 export const countOf = (number) => number.toLocaleString("en");
 
 /** Return a measured number with four significant digits. */
@@ -130,5 +131,5 @@ export const numberOf = (number) => number.toLocaleString("en", { maximumSignifi
 export const spanOf = (s) =>
   s < 1 ? `${Math.round(s * 1e3)} ms` : s < 90 ? `${+s.toFixed(1)} s` : `${Math.round(s / 60)} min`;
 
-/** Return a duration as LogQL has it. */
+/** Return a duration in LogQL syntax. */
 export const durationOf = (ms) => (ms % 1e3 ? `${ms}ms` : `${ms / 1e3}s`);

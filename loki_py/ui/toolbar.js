@@ -23,9 +23,9 @@ export function drawToolbar(view, query, onBack) {
 
 function tabsOf(view, query, onBack) {
   const title = {
-    context: `Lines around one of ${state.stream}`,
+    context: `Context in ${state.stream}`,
     live: "New lines",
-    running: "The store",
+    running: "Administration",
   }[view];
   if (title) return [button("‹ Back", onBack), el("b.title", title)];
   // Narrow windows have room for the fields or for the result.
@@ -45,8 +45,8 @@ const toggle = (text, key, value, other) =>
   });
 
 function toolsOf(view, query) {
-  const looks = [toggle("Raw", "raw", "1", ""), toggle("Wrap", "wrap", "1", "")];
-  if (view === "context") return [...looks, button("More lines", null, { id: "widen" })];
+  const displayToggles = [toggle("Raw", "raw", "1", ""), toggle("Wrap", "wrap", "1", "")];
+  if (view === "context") return [...displayToggles, button("More lines", null, { id: "widen" })];
   if (view === "graph") {
     const countBy = ({ name, source }) => go({ by: `${name}|${source}`, stat: "" });
     const label = `${state.stat ? "percentiles of" : "by"} ${state.by.split("|")[0] || "level"} ▾`;
@@ -58,7 +58,7 @@ function toolsOf(view, query) {
     (await import("./download.js")).openDownload(anchor, query, rangeOf(state));
   return [
     toggle(state.order === "newest" ? "Newest first" : "Oldest first", "order", "oldest", "newest"),
-    ...looks,
+    ...displayToggles,
     button("Download", download, { id: "download" }),
   ];
 }

@@ -1,4 +1,4 @@
-/** Shapes that the modules share. Only the type checker reads this file. */
+/** Types shared by the modules. Only the type checker reads this file. */
 
 type Labels = Record<string, string>;
 

@@ -1,10 +1,10 @@
-/** Queries of before and saved views, which this browser keeps for each tenant. */
+/** Saved views and the query history, stored in the browser for each tenant. */
 
 import { searchableFields } from "./complete.js";
 import { button, el, link } from "./dom.js";
 import { openDialog } from "./popup.js";
 import { translate } from "./search.js";
-import { go, kept, queriesBefore, state } from "./state.js";
+import { go, recentQueries, state, storage } from "./state.js";
 import { rangeName } from "./time.js";
 
 const SAVED = [
@@ -23,7 +23,7 @@ const SAVED = [
   "stat",
 ];
 
-/** Show saved views and earlier queries, and let the reader save this view. */
+/** Show saved views and recent queries, and let the user save the current view. */
 export async function openViews() {
   const list = el("div.saved");
   const open = (changes) => (event) => {
@@ -35,11 +35,11 @@ export async function openViews() {
     open({ query, search: query === typed ? "" : typed })(event);
   };
   const draw = () => {
-    const views = kept.get("views", {});
+    const views = storage.get("views", {});
     const rows = Object.entries(views).map(([name, view]) => {
       const remove = () => {
         const { [name]: _, ...others } = views;
-        kept.set("views", others);
+        storage.set("views", others);
         draw();
       };
       const query = el("code", view.search || view.query || "all lines");
@@ -51,7 +51,7 @@ export async function openViews() {
   const save = () => {
     if (!name.value.trim()) return;
     const view = Object.fromEntries(SAVED.map((each) => [each, state[each]]));
-    kept.set("views", { ...kept.get("views", {}), [name.value.trim()]: view });
+    storage.set("views", { ...storage.get("views", {}), [name.value.trim()]: view });
     name.value = "";
     draw();
   };
@@ -61,7 +61,7 @@ export async function openViews() {
     save();
   });
   draw();
-  const before = queriesBefore().map((query) =>
+  const before = recentQueries().map((query) =>
     el(
       "p",
       link(query, (event) => rerun(event, query)),

@@ -1,7 +1,7 @@
-/** How to send the first line to a store that has none. */
+/** The welcome view of an empty store: how to send the first lines. */
 
-import { ask, BASE } from "./api.js";
-import { button, copy, el, link, tell } from "./dom.js";
+import { BASE, request } from "./api.js";
+import { button, copy, el, link, showToast } from "./dom.js";
 import { state } from "./state.js";
 
 const SAMPLE = [
@@ -11,8 +11,8 @@ const SAMPLE = [
   ["error", "POST /pay status=502 took=1.5s"],
 ];
 
-/** Return the ways in, with this store's address. */
-function waysOf() {
+/** Return a setup snippet for each client, with this store's address filled in. */
+function snippetsOf() {
   const address = BASE.replace(/\/$/, "");
   const push = `${address}/loki/api/v1/push`;
   const line = '{"streams":[{"stream":{"app":"web"},"values":[["\'$(date +%s%N)\'","hello"]]}]}';
@@ -51,14 +51,14 @@ logging.info("hello")`,
   };
 }
 
-/** Draw the ways in and return their heading; `refresh` is called when a sample was pushed. */
+/** Draw the setup snippets and return the heading; `refresh` is called after pushing a sample. */
 export function drawWelcome(host, title, refresh) {
   const heading = el("h2", title);
   const text = el("pre.code", { tabindex: 0 });
-  const ways = waysOf();
-  const tabs = Object.keys(ways).map((name) => button(name, () => show(name)));
+  const snippets = snippetsOf();
+  const tabs = Object.keys(snippets).map((name) => button(name, () => show(name)));
   const show = (name) => {
-    text.textContent = ways[name];
+    text.textContent = snippets[name];
     for (const tab of tabs) tab.setAttribute("aria-current", String(tab.textContent === name));
   };
   const sample = async () => {
@@ -69,14 +69,14 @@ export function drawWelcome(host, title, refresh) {
     }));
     const headers = { "Content-Type": "application/json" };
     try {
-      await ask(
+      await request(
         "loki/api/v1/push",
         {},
         { method: "POST", headers, body: JSON.stringify({ streams }) },
       );
       refresh();
     } catch (error) {
-      tell(error.message);
+      showToast(error.message);
     }
   };
   const push = button("Push a sample", sample, { class: "primary" });
@@ -84,7 +84,7 @@ export function drawWelcome(host, title, refresh) {
   document.body.dataset.view = "welcome";
   host.replaceChildren(
     heading,
-    el("p", "Send it some; this page shows them as soon as they are there. ", push),
+    el("p", "Send some lines; they appear here as soon as they arrive. ", push),
     el("nav", { "aria-label": "Ways to send lines" }, tabs),
     text,
     link("Copy", () => copy(text.textContent)),

@@ -1,4 +1,4 @@
-"""A store with logs of its last hour, and a browser that reads them."""
+"""Fixtures for the web UI tests: a store with an hour of logs, and a browser."""
 
 import json
 import os
@@ -20,7 +20,7 @@ QUERY_LIMITS = {
     "limits_config.max_query_length": "30d1h",
     "limits_config.max_query_series": "500",
 }
-"""The defaults, which `Server` lifts."""
+"""The default limits, restored because `Server` raises them."""
 expect.set_options(timeout=RESPONSE_MS_MAX)
 
 
@@ -48,12 +48,12 @@ def push_json(server, data, **headers):
         data,
         {"Content-Type": "application/json", **headers},
     )
-    with urllib.request.urlopen(request) as answer:
-        assert answer.status == 204
+    with urllib.request.urlopen(request) as response:
+        assert response.status == 204
 
 
 def state_of(page):
-    """Return what the address says."""
+    """Return the UI state from the page's URL."""
     query = urlsplit(page.url).query
     return {name: values[0] for name, values in parse_qs(query).items()}
 
@@ -68,52 +68,52 @@ def search(page, text):
 
 
 class Reader:
-    """One window of the browser, in which nothing may go wrong unseen.
+    """A browser window that records errors and fails the test when it is closed.
 
     Attributes:
-        wrong: errors of scripts, breaches of the page's policy, requests elsewhere.
+        errors: script errors, CSP violations and requests to other hosts.
     """
 
     def __init__(self, browser, server, **options):
         self.server = server
-        self.wrong = []
+        self.errors = []
         context = browser.new_context(
             **{"viewport": {"width": 1345, "height": 860}, **options}
         )
         context.grant_permissions(["clipboard-read", "clipboard-write"])
         self.page = context.new_page()
         self.page.set_default_timeout(RESPONSE_MS_MAX)
-        self.page.on("pageerror", lambda error: self.wrong.append(str(error)))
-        self.page.on("console", lambda said: self._check_said(said.text))
-        self.page.on("request", lambda asked: self._check_asked(asked.url))
+        self.page.on("pageerror", lambda error: self.errors.append(str(error)))
+        self.page.on("console", lambda message: self._check_console(message.text))
+        self.page.on("request", lambda request: self._check_request(request.url))
 
     def open(self, **state):
-        """Open the page with this in its address."""
+        """Open the web UI with this state in its URL."""
         self.page.goto(f"{self.server.url}/?{urlencode(state)}")
         return self.page
 
     def close(self):
         self.page.context.close()
-        assert self.wrong == []
+        assert self.errors == []
 
-    def _check_said(self, text):
+    def _check_console(self, text):
         if "Content Security Policy" in text or "Trusted" in text:
-            self.wrong.append(text)
+            self.errors.append(text)
 
-    def _check_asked(self, url):
+    def _check_request(self, url):
         if not url.startswith((self.server.url, "blob:")):
-            self.wrong.append(f"asked {url}")
+            self.errors.append(f"asked {url}")
 
 
-# Playwright's event loop runs in this thread until it is stopped: no test of another
-# module could run one.
+# Playwright's event loop runs in this thread until it is stopped. With a wider scope,
+# tests in other modules could not run their own event loop.
 @pytest.fixture(scope="module")
 def browser():
     program = require("chromium")
     # As root, Chromium does not start with its sandbox.
-    unboxed = ["--no-sandbox"] if os.geteuid() == 0 else []
+    sandbox_args = ["--no-sandbox"] if os.geteuid() == 0 else []
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=program, args=unboxed)
+        browser = playwright.chromium.launch(executable_path=program, args=sandbox_args)
         yield browser
         browser.close()
 
@@ -135,6 +135,6 @@ def window(browser, store):
 
 @pytest.fixture
 def open_page(window):
-    """Open the page with a state, as somebody who was never here."""
+    """Open the web UI with a state, as a new user with an empty localStorage."""
     yield window.open
     window.page.evaluate("localStorage.clear()")

@@ -1,4 +1,4 @@
-"""The mixed workload with an incident in its last minutes, and how one selects it."""
+"""The mixed workload with an incident in its last minutes, and how to select it."""
 
 from playwright.sync_api import expect
 from ui.conftest import push_json
@@ -12,7 +12,7 @@ START_NS = 1_767_261_600 * 10**9
 
 
 def push_incident(server, kind, *, megabytes, tenant="fake", **options):
-    """Push an hour; return its scenario, and the page's state for that hour."""
+    """Push an hour of logs; return the scenario and the UI state for that hour."""
     scenario = scenario_of(
         kind, megabytes=megabytes, start_ns=START_NS, span_ns=HOUR_NS, **options
     )

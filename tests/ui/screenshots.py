@@ -1,4 +1,4 @@
-"""Pictures of the page for its documentation: `scripts/screenshots`."""
+"""Screenshots of the web UI for the docs; run by `scripts/screenshots`."""
 
 import os
 import shutil
@@ -32,10 +32,10 @@ VIEWS = {
     "lines-dark": ({}, ("see .overview", "see .value")),
     "changes": ({"view": "changes", **ERRORS}, ("see .changes", "see .value")),
 }
-"""What is in the address, and what a reader does then."""
+"""For each screenshot: the UI state in the URL, and the steps to perform first."""
 
 
-def picture_of(browser, server, name, hour):
+def screenshot_of(browser, server, name, hour):
     """Return a PNG of one view."""
     state, steps = VIEWS[name]
     state = hour | state
@@ -53,22 +53,24 @@ def picture_of(browser, server, name, hour):
         found = page.locator(selector).first
         {"see": found.wait_for, "click": found.click, "point": found.hover}[verb]()
     page.locator("#meta:not(.busy)").wait_for(state="attached")
-    # So the rows are written in a way that is quick to read again.
-    how = {"format": "png", "optimizeForSpeed": True}
-    made = context.new_cdp_session(page).send("Page.captureScreenshot", how)["data"]
+    # This makes Chromium use one PNG filter for all rows, which is fast to decode.
+    options = {"format": "png", "optimizeForSpeed": True}
+    encoded = context.new_cdp_session(page).send("Page.captureScreenshot", options)[
+        "data"
+    ]
     context.close()
-    return b64decode(made)
+    return b64decode(encoded)
 
 
-def with_few_colours(png):
-    """Return the same picture with a palette, a third as large."""
+def with_palette(png):
+    """Convert a PNG to a palette image, about a third of the size."""
     width, height, _, kind = struct.unpack(">IIBB", png[16:26])
     channels = {2: 3, 6: 4}[kind]
     pixels = unfiltered(zlib.decompress(data_of(png)), width, height, channels)
     colours, which, counts = np.unique(
         pixels[..., :3].reshape(-1, 3), axis=0, return_inverse=True, return_counts=True
     )
-    # Of colours that look the same, the one that most pixels have.
+    # From each group of near-identical colours, keep the most frequent.
     order = np.argsort(-counts)
     _, firsts = np.unique(colours[order] // 8 @ [1_024, 32, 1], return_index=True)
     palette = colours[order[np.sort(firsts)[:COLOURS]]].astype(int)
@@ -78,10 +80,10 @@ def with_few_colours(png):
     head = struct.pack(">IIBBBBB", width, height, 8, 3, 0, 0, 0)
     parts = (b"IHDR", head), (b"PLTE", palette.astype(np.uint8).tobytes())
     parts = (*parts, (b"IDAT", zlib.compress(rows.tobytes(), 9)), (b"IEND", b""))
-    return png[:8] + b"".join(map(part_of, *zip(*parts, strict=True)))
+    return png[:8] + b"".join(map(png_chunk, *zip(*parts, strict=True)))
 
 
-def part_of(name, body):
+def png_chunk(name, body):
     check = struct.pack(">I", zlib.crc32(name + body))
     return struct.pack(">I", len(body)) + name + body + check
 
@@ -97,7 +99,7 @@ def data_of(png):
 
 
 def unfiltered(data, width, height, channels):
-    """Return the pixels of rows that are written as differences to the row above."""
+    """Return the pixels of rows that use the PNG "Up" filter."""
     rows = np.frombuffer(data, np.uint8).reshape(height, 1 + width * channels)
     assert set(rows[:, 0]) == {2}, "Chromium writes its rows in another way now"
     differences = rows[:, 1:].reshape(height, width, channels)
@@ -106,7 +108,7 @@ def unfiltered(data, width, height, channels):
 
 def main(names):
     IMAGES.mkdir(exist_ok=True)
-    unboxed = ["--no-sandbox"] if os.geteuid() == 0 else []
+    sandbox_args = ["--no-sandbox"] if os.geteuid() == 0 else []
     with (
         tempfile.TemporaryDirectory() as folder,
         Server(directory=Path(folder)) as server,
@@ -115,9 +117,9 @@ def main(names):
         server.start()
         _, hour = push_incident(server, "exception", megabytes=MEGABYTES)
         program = shutil.which("chromium")
-        browser = playwright.chromium.launch(executable_path=program, args=unboxed)
+        browser = playwright.chromium.launch(executable_path=program, args=sandbox_args)
         for name in names or VIEWS:
-            picture = with_few_colours(picture_of(browser, server, name, hour))
+            picture = with_palette(screenshot_of(browser, server, name, hour))
             (IMAGES / f"{name}.png").write_bytes(picture)
             sys.stdout.write(f"{name}: {len(picture):,} bytes\n")
         browser.close()

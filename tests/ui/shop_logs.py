@@ -1,6 +1,6 @@
-"""Logs of a small shop of its last 50 minutes: made up here, the same for every seed.
+"""Synthetic logs of a small shop for the last 50 minutes, deterministic per seed.
 
-A few minutes have many errors, as somebody who looks for them would find.
+They include an error spike of a few minutes.
 """
 
 import json

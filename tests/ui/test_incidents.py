@@ -1,4 +1,4 @@
-"""From the first view to the cause of an incident, and to lines of long ago."""
+"""Navigating from the first view to the cause of an incident, and to old lines."""
 
 import re
 import time
@@ -44,7 +44,7 @@ def test_the_cause_is_on_screen_within_three_clicks(
     assert services.count(scenario.incident.service) > len(services) / 2
 
 
-def test_a_store_with_only_old_lines_leads_to_them(open_page, store):
+def test_store_with_only_old_lines_links_to_the_newest(open_page, store):
     old = [({"app": "archive"}, [(time.time_ns() - 400 * DAY_NS, "long ago")])]
     push(store, old, **{"X-Scope-OrgID": "old"})
     page = open_page(tenant="old")

@@ -1,4 +1,4 @@
-"""The page to read logs on, as people use it: in a browser, on a real store."""
+"""End-to-end tests of the web UI, in a browser against a real store."""
 
 import csv
 import json
@@ -20,11 +20,11 @@ PARSERS = "| json | logfmt | drop __error__, __error_details__"
 PROGRAMS = Path(sys.executable).parent
 LONG_BYTES = 10_000_000
 CONTRASTS = Path(__file__).with_name("contrasts.js").read_text()
-"""Returns the texts that stand out less than WCAG AA asks for."""
+"""A script that returns the text nodes whose contrast is below WCAG AA."""
 
 
 def lines_in(page):
-    """Return the texts of the lines that are drawn."""
+    """Return the text of each rendered row."""
     expect(page.locator(".row").first).to_be_visible()
     return page.locator(".row .head p").all_inner_texts()
 
@@ -47,7 +47,7 @@ def test_first_view_has_the_newest_lines(open_page):
     assert times == sorted(times, reverse=True)
 
 
-def test_a_word_finds_its_lines_and_marks_them(open_page):
+def test_word_search_finds_and_highlights_matches(open_page):
     page = open_page()
     query_in(page).fill("timeout")
     page.keyboard.press("Enter")
@@ -72,7 +72,7 @@ def test_query_is_completed_and_its_errors_are_marked(open_page):
     expect(page.locator("#shade .wrong")).to_be_visible()
 
 
-def test_clicks_and_text_say_the_same_query(open_page):
+def test_filter_chips_edit_the_query_text(open_page):
     page = open_page()
     page.get_by_role("button", name="+ filter").click()
     page.get_by_role("button", name="By label…").click()
@@ -89,7 +89,7 @@ def test_clicks_and_text_say_the_same_query(open_page):
     expect(query_in(page)).to_have_value(SHOP)
 
 
-def test_dragging_over_the_histogram_shows_that_time(open_page):
+def test_dragging_over_the_histogram_zooms_in(open_page):
     page = open_page(query=SHOP)
     expect(page.locator("#histogram rect").nth(50)).to_be_visible()
     before = count_in(page)
@@ -109,7 +109,7 @@ def test_dragging_over_the_histogram_shows_that_time(open_page):
     expect(page.locator("#range")).to_have_text("Last 1 hour ▾")
 
 
-def test_an_opened_line_has_fields_to_search_by(open_page):
+def test_opened_line_shows_fields_with_filter_buttons(open_page):
     page = open_page(query='{app="payments"} |= "refused"')
     page.locator(".row .head").nth(2).click()
     detail = page.locator(".detail")
@@ -153,7 +153,7 @@ def test_fields_have_top_values_with_their_share(open_page):
     expect(page.locator(".row").first).to_contain_text("status=504")
 
 
-def test_a_table_has_columns_of_fields(open_page):
+def test_table_view_shows_fields_as_columns(open_page):
     page = open_page(query=SHOP, view="table")
     expect(page.locator(".heads")).to_contain_text("status")
 
@@ -163,7 +163,7 @@ def test_a_table_has_columns_of_fields(open_page):
     assert state_of(page)["columns"] == "trace_id"
 
 
-def test_metric_queries_are_drawn_with_values_under_the_pointer(open_page):
+def test_metric_query_is_shown_as_chart_with_tooltip_and_as_table(open_page):
     page = open_page(query=f"sum by (pod) (count_over_time({SHOP}[5m]))")
     expect(page.locator(".chart path.line")).to_have_count(3)
     page.locator(".chart").hover()
@@ -175,7 +175,7 @@ def test_metric_queries_are_drawn_with_values_under_the_pointer(open_page):
     expect(page.locator("#view thead")).to_contain_text("pod=shop-7f9c-x2")
 
 
-def test_keys_lead_to_the_lines_around_one(open_page):
+def test_keyboard_shortcuts_open_a_line_and_its_context(open_page):
     page = open_page(query=TIMEOUTS)
     expect(page.locator(".row").nth(5)).to_be_visible()
     for key in ("j", "j", "k", "j", "Enter"):
@@ -193,7 +193,7 @@ def test_keys_lead_to_the_lines_around_one(open_page):
     expect(page.get_by_role("button", name="Lines", exact=True)).to_be_visible()
 
 
-def test_patterns_are_counted_and_lead_to_their_lines(open_page):
+def test_patterns_show_their_share_and_link_to_their_lines(open_page):
     page = open_page(query=SHOP, view="patterns")
     served = page.locator(".patterns tr", has_text="served").first
     expect(served).to_contain_text("%")
@@ -204,7 +204,7 @@ def test_patterns_are_counted_and_lead_to_their_lines(open_page):
     assert all("served" in line for line in lines_in(page))
 
 
-def test_downloads_have_every_line_and_cells_stay_text(open_page, store):
+def test_downloads_have_every_line_and_csv_escapes_formulas(open_page, store):
     now_ns = time.time_ns()
     lines = [f"name={sign}cmd id={k}" for k, sign in enumerate("=+-@" * 600)]
     pairs = [(now_ns - 10**9 + k, line) for k, line in enumerate(lines)]
@@ -255,7 +255,9 @@ def test_views_are_saved_and_opened_again(open_page):
     assert state_of(page)["wrap"] == "1"
 
 
-def test_odd_lines_stay_text_and_leave_the_page_quick(open_page, store):
+def test_markup_and_control_characters_are_escaped_and_huge_lines_truncated(
+    open_page, store
+):
     now_ns = time.time_ns()
     odd = [
         "<img src=x onerror=alert(1)><script>alert(2)</script><b>bold</b>",
@@ -278,7 +280,7 @@ def test_odd_lines_stay_text_and_leave_the_page_quick(open_page, store):
     assert page.evaluate("document.body.textContent.length") < 200_000
 
 
-def test_many_lines_are_read_to_the_end_with_few_in_the_page(open_page, store):
+def test_long_result_scrolls_to_the_end_with_few_rows_in_the_dom(open_page, store):
     now_ns = time.time_ns()
     pairs = [(now_ns - 10**9 + k, f"n={k} of many") for k in range(9_000)]
     push(store, [({"app": "many"}, pairs)])
@@ -294,7 +296,7 @@ def test_many_lines_are_read_to_the_end_with_few_in_the_page(open_page, store):
     )
 
     assert page.locator(".row").count() < 100
-    # Rows are used again; whoever selects text finds them in order all the same.
+    # Rows are reused, but must end up in DOM order so that text selection works.
     page.wait_for_function(
         """() => {
           const rows = [...document.querySelectorAll(".row")];
@@ -320,7 +322,7 @@ def test_real_logs_have_levels_and_patterns(open_page, store):
     expect(page.locator(".row").first).to_be_visible()
 
 
-def test_operators_see_the_problems_of_a_cluster_as_text(open_page):
+def test_admin_view_shows_ring_problems_as_plain_text(open_page):
     page = open_page(query='{app="shop"}')
     ring = {"shards": [], "problems": ["Missing with their data: <b>write-1</b>."]}
     page.route("**/ring", lambda route: route.fulfill(json=ring))
@@ -333,7 +335,7 @@ def test_operators_see_the_problems_of_a_cluster_as_text(open_page):
         page.unroute("**/ring")
 
 
-def test_operators_see_streams_and_what_a_delete_would_take(open_page, store):
+def test_admin_view_lists_streams_and_counts_lines_before_a_delete(open_page, store):
     push(
         store,
         [({"app": "gone"}, [(time.time_ns() - 10**9, "a"), (time.time_ns(), "b")])],
@@ -351,7 +353,7 @@ def test_operators_see_streams_and_what_a_delete_would_take(open_page, store):
     expect(deletes.locator("tbody")).to_contain_text('{app="gone"}')
 
 
-def test_page_is_readable_in_light_dark_and_on_phones(open_page):
+def test_ui_is_readable_in_light_and_dark_mode_and_on_phones(open_page):
     page = open_page(query=TIMEOUTS)
     page.locator(".row .head").nth(1).click()
     expect(page.locator(".field .value").first).to_be_visible()
@@ -370,25 +372,25 @@ def test_page_is_readable_in_light_dark_and_on_phones(open_page):
         page.emulate_media(color_scheme="light")
 
 
-def test_tail_goes_on_without_a_gap_when_the_store_comes_back(open_page, store):
+def test_tail_resumes_without_a_gap_after_a_store_restart(open_page, store):
     page = open_page(query='{app="tail"}', view="live")
     expect(page.locator("#tools")).to_contain_text("lines/s")
 
-    def say(*texts):
+    def push_lines(*texts):
         push(store, [({"app": "tail"}, [(time.time_ns(), text) for text in texts])])
 
-    say("first")
+    push_lines("first")
     expect(page.locator(".row")).to_have_text([re.compile("first")])
     page.locator("#pause").click()
-    say("while paused")
+    push_lines("while paused")
     expect(page.locator("#tools")).to_contain_text("1 waiting")
     page.locator("#pause").click()
     expect(page.locator(".row")).to_have_count(2)
 
     store.restart()
-    say("before the page is back")
+    push_lines("before the page is back")
     expect(page.locator("#tools")).to_contain_text("lines/s")
-    say("after")
+    push_lines("after")
 
     expect(page.locator(".row .head p")).to_have_text(
         ["first", "while paused", "before the page is back", "after"]
@@ -397,7 +399,7 @@ def test_tail_goes_on_without_a_gap_when_the_store_comes_back(open_page, store):
 
 def test_a_refused_tail_names_the_likely_cause(browser, store):
     reader = Reader(browser, store)
-    # As a proxy that does not forward upgrades: the handshake gets a plain response.
+    # Simulate a proxy that drops the upgrade: the handshake gets a plain response.
     reader.page.add_init_script(
         """window.WebSocket = class extends WebSocket {
           constructor(url) { super(url.replace("/tail", "/no-upgrade")); }
@@ -445,7 +447,7 @@ def test_an_error_removes_the_previous_result(open_page):
     expect(page.locator(".row, .field, #counts b, .fill-info")).to_have_count(0)
 
 
-def test_the_way_back_from_the_context_keeps_the_position(open_page):
+def test_leaving_the_context_view_restores_the_scroll_position(open_page):
     page = open_page(query=SHOP)
     expect(page.locator(".field").first).to_be_visible()
     page.locator("#lines").evaluate("lines => lines.scrollTop = 4200")
@@ -460,19 +462,19 @@ def test_the_way_back_from_the_context_keeps_the_position(open_page):
         assert page.locator("#lines").evaluate("lines => lines.scrollTop") == 4200
 
 
-def test_an_opened_line_is_in_the_address(open_page):
+def test_opened_line_is_restored_from_the_url(open_page):
     page = open_page(query=SHOP, order="oldest")
     page.locator('.row[aria-posinset="4"] .head').click()
     text = page.locator(".open .head p").inner_text()
 
     page.reload()
     expect(page.locator(".open .head p")).to_have_text(text)
-    # From the other end it is far beyond the first page.
+    # In newest-first order the line is far beyond the first page.
     page = open_page(query=SHOP, open=state_of(page)["open"])
     expect(page.locator(".open .head p")).to_have_text(text)
 
 
-def test_services_are_sorted_and_lead_to_their_lines(open_page):
+def test_services_are_sortable_and_link_to_their_lines(open_page):
     page = open_page(to="now-5m")
     services = page.get_by_role("region", name="Services")
     names = services.locator("td:first-child")
@@ -488,7 +490,7 @@ def test_services_are_sorted_and_lead_to_their_lines(open_page):
     expect(page.locator(".row .service").first).to_have_text("payments")
 
 
-def test_graphs_are_by_any_label_or_field_and_legends_filter(open_page):
+def test_graph_groups_by_label_or_field_and_legend_adds_filters(open_page):
     page = open_page(query=SHOP, view="graph", by="trace_id|parsed")
     expect(page.locator("#view")).to_contain_text("trace_id has too many values")
     page.get_by_role("button", name="by trace_id").click()
@@ -515,7 +517,7 @@ def test_numeric_fields_have_percentiles(open_page):
     expect(legend).to_have_text(["duration=p99", "duration=p90", "duration=p50"])
 
 
-def test_a_table_is_sorted_by_amounts(open_page):
+def test_table_sorts_durations_numerically(open_page):
     page = open_page(query=SHOP, view="table", columns="duration")
     first = page.locator('.row[aria-posinset="1"] .cell')
 
@@ -525,7 +527,7 @@ def test_a_table_is_sorted_by_amounts(open_page):
     expect(first).to_have_text("3ms")
 
 
-def test_the_time_zone_is_named_and_can_be_utc(browser, store):
+def test_time_zone_is_shown_and_can_be_switched_to_utc(browser, store):
     ns = time.time_ns() - 10**9
     push(store, [({"app": "zone"}, [(ns, "now")])])
     reader = Reader(browser, store, timezone_id="Asia/Kolkata")

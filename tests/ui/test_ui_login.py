@@ -1,4 +1,4 @@
-"""The page of a store that asks for tokens, and that has no lines yet."""
+"""The web UI on an empty store that requires tokens."""
 
 import json
 import threading
@@ -16,7 +16,7 @@ TENANTS = ["team-a", "team-b"]
 
 
 @pytest.fixture(scope="module")
-def guarded(tmp_path_factory):
+def secured_store(tmp_path_factory):
     tokens = tmp_path_factory.mktemp("tokens") / "tokens.yaml"
     digest = sha256(TOKEN.encode()).hexdigest()
     own = {
@@ -37,15 +37,15 @@ def guarded(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def reader(browser, guarded):
-    reader = Reader(browser, guarded)
+def reader(browser, secured_store):
+    reader = Reader(browser, secured_store)
     yield reader
     reader.close()
 
 
 @pytest.fixture
-def neighbour():
-    """Another site on this machine, which asks the store as its reader would."""
+def other_origin():
+    """A page on another port of this host, from which to send cross-origin requests."""
 
     class Page(BaseHTTPRequestHandler):
         def do_GET(self):
@@ -69,14 +69,14 @@ def log_in(page, token):
     page.get_by_role("button", name="Log in").click()
 
 
-def test_reader_logs_in_pushes_a_sample_and_follows_a_tenant(reader, guarded):
+def test_user_logs_in_pushes_a_sample_tails_and_switches_tenant(reader, secured_store):
     page = reader.open()
     log_in(page, "wrong")
-    expect(page.get_by_role("alert")).to_contain_text("not known")
+    expect(page.get_by_role("alert")).to_contain_text("unknown")
     log_in(page, TOKEN)
 
     expect(page.locator("#tenant")).to_have_text("tenant team-a ▾")
-    expect(page.locator(".code")).to_contain_text(f"--addr={guarded.url}")
+    expect(page.locator(".code")).to_contain_text(f"--addr={secured_store.url}")
     [cookie] = page.context.cookies()
     assert (cookie["httpOnly"], cookie["secure"], cookie["sameSite"]) == (
         True,
@@ -96,10 +96,12 @@ def test_reader_logs_in_pushes_a_sample_and_follows_a_tenant(reader, guarded):
     expect(page.locator("#view h2")).to_have_text("This store has no lines yet")
 
 
-def test_pages_of_other_sites_can_not_use_the_login(reader, guarded, neighbour):
-    """Ports are no part of a site, so browsers send the cookie there too."""
+def test_cross_origin_pages_cannot_use_the_session_cookie(
+    reader, secured_store, other_origin
+):
+    """SameSite ignores the port, so the browser does send the cookie."""
     window = reader.page.context.new_page()
-    window.goto(neighbour)
+    window.goto(other_origin)
 
     window.evaluate(
         """async (url) => {
@@ -108,15 +110,15 @@ def test_pages_of_other_sites_can_not_use_the_login(reader, guarded, neighbour):
           await fetch(`${url}/loki/api/v1/push`, { ...how, body: "{}" });
           await fetch(`${url}/session`, { ...how, body });
         }""",
-        guarded.url,
+        secured_store.url,
     )
 
-    refused = guarded.log.read_text().count("status=403")
+    refused = secured_store.log.read_text().count("status=403")
     assert refused == 2
     window.close()
 
 
-def test_reader_logs_out(reader):
+def test_logout_deletes_the_session_cookie(reader):
     page = reader.open()
     page.locator("#more").click()
     page.get_by_role("button", name="Log out ann").click()

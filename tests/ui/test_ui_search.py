@@ -1,4 +1,4 @@
-"""Searches as people type them, over services whose formats differ."""
+"""The web UI's search syntax, over services with different log formats."""
 
 import csv
 import json
@@ -68,7 +68,7 @@ SEARCHES = {
     '{app="payments"} |= "card" timeout': "json",
     '{app="shop"} != "card" | logfmt | msg="odd" or took<1s': "fine odd",
 }
-"""Typed text, and the lines that it finds."""
+"""Search text -> the keys of the `LINES` that it must find."""
 
 
 @pytest.fixture(scope="module")
@@ -81,7 +81,7 @@ def store():
         yield server
 
 
-def test_typed_text_finds_its_lines(open_page):
+def test_search_syntax_finds_the_expected_lines(open_page):
     page = open_page(raw="1")
     for typed, names in SEARCHES.items():
         search(page, typed)
@@ -116,7 +116,7 @@ def test_rows_do_not_repeat_the_time_of_a_plain_line(open_page, store):
     expect(page.locator(".row .head p")).to_have_text(line)
 
 
-def test_sidebar_and_patterns_cover_both_formats_and_obey_filters(open_page):
+def test_sidebar_and_patterns_cover_json_and_logfmt_and_apply_filters(open_page):
     page = open_page(query='{app=~".+"} |= "card declined"', view="patterns")
     expect(page.locator(".patterns")).to_contain_text("payments")
     expect(page.locator(".patterns")).to_contain_text("shop")
