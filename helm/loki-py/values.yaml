@@ -1,49 +1,49 @@
-# Every value of the chart with its default. values.schema.json refuses the rest.
+# All chart values with their defaults. values.schema.json rejects unknown keys.
 
 nameOverride: ""
 fullnameOverride: ""
-# The domain of the cluster's services.
+# The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
-# Labels of every object.
+# Labels added to every object.
 commonLabels: {}
 
-# SingleBinary: every component in each process; one process needs nothing else,
+# SingleBinary: each process runs all components. One replica has no dependencies;
 # several need etcd and S3.
-# SimpleScalable: processes that write, that read, and the backend's; needs both.
+# SimpleScalable: separate write, read and backend processes; needs etcd and S3.
 deploymentMode: SingleBinary
 
 image:
   registry: ""
   repository: loki-py
-  # The chart's appVersion where it is empty. `latest` is refused.
+  # Defaults to the chart's appVersion. `latest` is rejected.
   tag: ""
-  # sha256:…; wins over the tag.
+  # sha256:…; takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
   # Names of secrets: [{name: registry}]
   pullSecrets: []
 
-# What the program is told. Its own keys are in config/loki-py.yaml.
+# Settings for loki-py. Its configuration keys are listed in config/loki-py.yaml.
 loki:
-  # With tenancy on, every request names its tenant in X-Scope-OrgID.
+  # Multi-tenancy: every request must name its tenant in X-Scope-OrgID.
   authEnabled: false
-  # Ingesters that hold each stream. A push is acknowledged by a majority of
-  # them, so 3 bears the loss of one. Used where etcd is.
+  # How many ingesters hold each stream. A push needs a majority of them, so 3 tolerates
+  # the loss of one. Applies only with etcd.
   replicationFactor: 1
-  # "::" where pods have IPv6 addresses only.
+  # Use "::" if pods have only IPv6 addresses.
   listenAddress: 0.0.0.0
   logLevel: info
   logFormat: logfmt
-  # How long requests may still run after SIGTERM.
+  # How long in-flight requests may run after SIGTERM.
   gracefulShutdownSeconds: 30
-  # Before SIGTERM: until then services stop sending requests here.
+  # Delay before SIGTERM, so that Services stop routing requests to the pod first.
   preStopSleepSeconds: 5
-  # limits_config: what every tenant may do.
+  # limits_config: the default limits of all tenants.
   limits: {}
-  # Limits of single tenants: {team-a: {ingestion_rate_mb: 50}}. In force within
-  # a minute or two after an upgrade, without a restart.
+  # Per-tenant limits: {team-a: {ingestion_rate_mb: 50}}. They take effect within a
+  # minute or two after an upgrade, without a restart.
   overrides: {}
-  # Any further keys of the program; they win over what the chart writes.
+  # Additional loki-py configuration; it overrides what the chart generates.
   config: {}
 
 storage:
@@ -52,13 +52,13 @@ storage:
   s3:
     bucket: ""
     region: ""
-    # host:port or URL; AWS where it is empty.
+    # host:port or URL; empty means AWS.
     endpoint: ""
     # true for most servers that are not AWS.
     forcePathStyle: false
-    # HTTP where the endpoint is no URL.
+    # Use plain HTTP if the endpoint has no scheme.
     insecure: false
-    # A secret with credentials. Where it is empty, the pod's role is used:
+    # A Secret with credentials. If empty, the pod's IAM role is used: see
     # serviceAccount.annotations.
     existingSecret: ""
     accessKeyIdKey: access_key_id
@@ -66,15 +66,15 @@ storage:
 
 ring:
   heartbeatPeriod: 5s
-  # Without a heartbeat for so long an instance is passed over.
+  # An instance without a heartbeat for this long is considered unhealthy.
   heartbeatTimeout: 60s
-  # One StatefulSet of ingesters in each; replicas of a stream are then in
-  # different zones, and `replicas` counts those of one zone.
+  # Each zone gets one StatefulSet of ingesters. A stream's replicas are then in
+  # different zones, and `replicas` is the number of pods per zone.
   #   - name: zone-a
   #     nodeSelector: {topology.kubernetes.io/zone: eu-central-1a}
   zones: []
 
-# Where instances find each other. Either the chart's own etcd or an external one.
+# The key-value store for the ring: either the chart's own etcd or an external one.
 etcd:
   # Run an etcd in this release.
   enabled: false
@@ -84,7 +84,7 @@ etcd:
     tag: v3.6.13
     digest: ""
     pullPolicy: IfNotPresent
-  # 1, 3 or 5; decided when the release is installed.
+  # 1, 3 or 5; cannot be changed after installation.
   replicas: 3
   resources:
     requests: {cpu: 100m, memory: 256Mi}
@@ -95,7 +95,7 @@ etcd:
     storageClass: ""
   terminationGracePeriodSeconds: 30
   podDisruptionBudget: {enabled: true, maxUnavailable: 1}
-  # none, soft or hard: members on different nodes.
+  # none, soft or hard: how strictly to keep members on different nodes.
   antiAffinity: soft
   nodeSelector: {}
   tolerations: []
@@ -103,7 +103,7 @@ etcd:
     # host:port, without a scheme.
     endpoints: []
     username: ""
-    # A secret with the user's password. It may hold no single quote.
+    # A Secret with the user's password, which must not contain a single quote.
     passwordSecret: ""
     passwordKey: password
     tls:
@@ -113,7 +113,8 @@ etcd:
       mutual: false
       serverName: ""
 
-# Parts of objects in S3 that queries have read. Either the chart's or external.
+# Caches byte ranges that queries read from S3: either the chart's own memcached or an
+# external one.
 memcached:
   enabled: false
   image:
@@ -123,7 +124,7 @@ memcached:
     digest: ""
     pullPolicy: IfNotPresent
   replicas: 2
-  # Memory for items; the container's limit must be some 20 % above it.
+  # Memory for items; set the container's limit about 20 % higher.
   memoryMb: 1024
   maxItemMb: 1
   connectionsMax: 4096
@@ -135,38 +136,38 @@ memcached:
   antiAffinity: soft
   nodeSelector: {}
   tolerations: []
-  # How long a query waits for an answer.
+  # How long a query waits for a response from memcached.
   timeout: 100ms
   external:
-    # host:port; dns+host:port is every address of a name.
+    # host:port; dns+host:port expands to every address that the name resolves to.
     addresses: []
 
-# Every component in each process; deploymentMode: SingleBinary.
+# Used with deploymentMode: SingleBinary; each process runs all components.
 singleBinary:
   replicas: 1
   resources:
     requests: {cpu: "1", memory: 2Gi}
     limits: {memory: 4Gi}
-  # WAL and blocks. Without it, what is not flushed is lost with the pod.
+  # The volume for the WAL and blocks. Without it, unflushed data is lost with the pod.
   persistence:
     enabled: true
     size: 50Gi
     storageClass: ""
-    # A volume of its own for the WAL, on a disk with a fast fsync.
+    # A separate volume for the WAL, on a disk with a fast fsync.
     wal:
       enabled: false
       size: 10Gi
       storageClass: ""
-  # Time for requests under way and, when a pod leaves for good, for its flush and 40 s.
+  # Must cover in-flight requests and, when a pod leaves the ring, its flush plus 40 s.
   terminationGracePeriodSeconds: 300
-  # Flush everything and leave the ring at every stop, also for a restart. This is for
-  # volumes that may not come back; scaling down does not need it.
+  # Flush everything and leave the ring on every shutdown, including restarts. Use it if
+  # volumes may not come back; scaling down does not need it.
   flushOnStop: false
   podDisruptionBudget: {enabled: true, maxUnavailable: 1}
   antiAffinity: soft
   nodeSelector: {}
   tolerations: []
-  # In the place of antiAffinity.
+  # If set, replaces antiAffinity.
   affinity: {}
   topologySpreadConstraints: []
   priorityClassName: ""
@@ -174,7 +175,7 @@ singleBinary:
   podLabels: {}
   extraArgs: []
   extraEnv: []
-  # As in a pod and its container, for rules or certificates: see README.md.
+  # Standard volumes and mounts, for example for rules or certificates: see README.md.
   extraVolumes: []
   extraVolumeMounts: []
 
@@ -208,7 +209,7 @@ write:
   extraVolumes: []
   extraVolumeMounts: []
 
-# Query frontends and queriers; they keep nothing.
+# Query frontends and queriers; stateless.
 read:
   replicas: 2
   autoscaling:
@@ -216,14 +217,14 @@ read:
     minReplicas: 2
     maxReplicas: 6
     targetCPUUtilizationPercentage: 70
-    # 0 is off.
+    # 0 disables scaling by memory.
     targetMemoryUtilizationPercentage: 0
-    # Seconds of less load before pods are taken away.
+    # How long the load must stay low before pods are removed.
     scaleDownStabilizationSeconds: 300
   resources:
     requests: {cpu: "1", memory: 1Gi}
     limits: {memory: 4Gi}
-  # Room for files that live as long as the pod.
+  # The size of the emptyDir for temporary files.
   scratchSize: 5Gi
   terminationGracePeriodSeconds: 60
   podDisruptionBudget: {enabled: true, maxUnavailable: 1}
@@ -240,8 +241,8 @@ read:
   extraVolumes: []
   extraVolumeMounts: []
 
-# Merges and deletes flushed data, and evaluates rules: see docs/compaction.md and
-# docs/rules.md. With 0 replicas nobody does.
+# Compacts and deletes flushed data, and evaluates rules: see docs/compaction.md and
+# docs/rules.md. With 0 replicas, none of this runs.
 backend:
   replicas: 1
   resources:
@@ -271,14 +272,14 @@ backend:
   extraVolumes: []
   extraVolumeMounts: []
 
-# Imports log files from buckets; there if loki.config.feeder has sources. They keep
-# nothing. With SingleBinary, those processes do this work.
+# Imports log files from buckets; stateless. Deployed only if loki.config.feeder has
+# sources. With SingleBinary, the feeder runs in those processes instead.
 feeder:
   replicas: 1
   resources:
     requests: {cpu: 500m, memory: 512Mi}
     limits: {memory: 2Gi}
-  # Room for the Parquet objects that are being read.
+  # The size of the emptyDir for the Parquet objects being imported.
   scratchSize: 5Gi
   terminationGracePeriodSeconds: 60
   podDisruptionBudget: {enabled: true, maxUnavailable: 1}
@@ -295,7 +296,8 @@ feeder:
   extraVolumes: []
   extraVolumeMounts: []
 
-# One address for pushes, queries and the web UI: nginx. Administration is not behind it.
+# nginx as a single address for pushes, queries and the web UI. It does not expose the
+# admin endpoints.
 gateway:
   enabled: false
   image:
@@ -306,14 +308,14 @@ gateway:
     pullPolicy: IfNotPresent
   replicas: 2
   service: {type: ClusterIP, port: 80, annotations: {}}
-  # The largest push; distributor.max_recv_msg_size is the program's own bound.
+  # The maximum push size; loki-py's own limit is distributor.max_recv_msg_size.
   bodySizeMax: 100m
   readTimeoutSeconds: 300
   basicAuth:
     enabled: false
     # A secret whose key .htpasswd holds users and hashes.
     existingSecret: ""
-    # The user's name is the tenant, whatever the request says.
+    # Use the user name as the tenant, ignoring the request's X-Scope-OrgID.
     tenantIsUser: false
   resources:
     requests: {cpu: 50m, memory: 64Mi}
@@ -332,14 +334,14 @@ service:
 
 serviceAccount:
   create: true
-  # The release's name where it is empty.
+  # Defaults to the release's full name.
   name: ""
   # For example eks.amazonaws.com/role-arn.
   annotations: {}
 
 rbac:
-  # Let the writers of a cluster read the replicas of their own StatefulSets, so that
-  # they flush when they are scaled away. README.md says what to do without it.
+  # Let a cluster's writers read the replica count of their own StatefulSet, so that
+  # they flush when they are scaled down. README.md describes scaling without it.
   create: true
 
 podSecurityContext:
@@ -356,36 +358,35 @@ containerSecurityContext:
   capabilities: {drop: [ALL]}
 
 probes:
-  # Until the process answers at all.
+  # Runs until the process first responds over HTTP.
   startup: {periodSeconds: 5, failureThreshold: 60, timeoutSeconds: 3}
   readiness: {periodSeconds: 5, failureThreshold: 3, timeoutSeconds: 3}
   liveness: {periodSeconds: 20, failureThreshold: 6, timeoutSeconds: 10}
 
 serviceMonitor:
   enabled: false
-  # Labels by which a Prometheus chooses its monitors.
+  # Labels that Prometheus uses to select its ServiceMonitors.
   labels: {}
   interval: 30s
   scrapeTimeout: 10s
-  # With loki.config.security: the secret with a token of the scope `metrics`, made by
-  # `loki-py token prometheus --scope metrics`, and its key there.
+  # With loki.config.security: the Secret and key that hold a token with the scope
+  # `metrics`. Create the token with `loki-py token prometheus --scope metrics`.
   existingSecret: ""
   secretKey: token
 
 networkPolicy:
   enabled: false
-  # Who may push and query: peers of a NetworkPolicy. Every pod of the namespace
-  # where the list is empty.
+  # NetworkPolicy peers that may push and query. If empty, every pod in the namespace.
   clients: []
-  # Who may read /metrics beside them.
+  # Additional peers that may read /metrics.
   monitoring: []
-  # Who may send events to the feeder beside them, such as MinIO.
+  # Additional peers that may send events to the feeder, such as MinIO.
   webhooks: []
   egress:
-    # Restrict what the program's pods connect to: each other, DNS, and the ports of
-    # the addresses in these values (S3, etcd, memcached, Alertmanager, Prometheus).
+    # Restrict egress from loki-py pods to the release's pods, DNS, and the ports of the
+    # addresses in these values (S3, etcd, memcached, Alertmanager, Prometheus).
     enabled: false
-    # Further TCP ports.
+    # Additional TCP ports.
     ports: [443]
-    # Further egress rules of a NetworkPolicy.
+    # Additional NetworkPolicy egress rules.
     extra: []

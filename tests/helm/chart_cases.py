@@ -1,4 +1,4 @@
-"""Values for the chart, what Helm makes of them, and how tests look at that."""
+"""Sets of chart values, and helpers to inspect the manifests rendered from them."""
 
 from functools import cache
 
@@ -191,7 +191,7 @@ def containers(name):
 
 
 def chosen(name, selector):
-    """Return the workloads whose pods a selector chooses."""
+    """Return the workloads whose pods match a selector."""
     wanted = selector.get("matchLabels", {})
     among = {e["key"]: e for e in selector.get("matchExpressions", [])}
     assert all(e["operator"] == "In" for e in among.values())

@@ -21,7 +21,7 @@ NOTES_AS_OBJECT = (
 
 
 class HelmFailed(Exception):
-    """Helm ended with an error; the message is what it printed."""
+    """Helm exited with an error; the message is its output."""
 
 
 def helm(*arguments, values: Mapping[str, Any], kubeconfig=os.devnull) -> str:
@@ -40,7 +40,7 @@ def helm(*arguments, values: Mapping[str, Any], kubeconfig=os.devnull) -> str:
 
 
 def rendered(values: Mapping[str, Any], release: str = "logs") -> list[Any]:
-    """Return the objects that the chart makes of the values."""
+    """Return the objects that the chart renders from the values."""
     text = helm("template", release, FOLDER, values=values)
     return [item for item in yaml.load_all(text, _UniqueKeys) if item is not None]
 
@@ -56,7 +56,7 @@ def notes(values: Mapping[str, Any]) -> str:
 
 
 def merged(base: Any, given: Mapping[str, Any]) -> Any:
-    """Return values as Helm merges them: mappings by key, null takes a key away."""
+    """Merge values as Helm does: mappings merge by key, and null removes a key."""
     result = deepcopy(base)
     for key, value in given.items():
         if value is None:
@@ -69,7 +69,7 @@ def merged(base: Any, given: Mapping[str, Any]) -> Any:
 
 
 class _UniqueKeys(yaml.CSafeLoader):
-    """A loader that refuses keys that come twice, as Kubernetes does."""
+    """A loader that rejects duplicate keys, as Kubernetes does."""
 
     def construct_mapping(self, node, deep=False):  # noqa: FBT002 - of the base class
         keys = [self.construct_object(key, deep=deep) for key, _ in node.value]

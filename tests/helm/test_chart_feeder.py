@@ -1,4 +1,4 @@
-"""Sources in the configuration give the release its feeders."""
+"""The chart deploys feeders if the configuration has feeder sources."""
 
 from chart_cases import chosen, named
 from test_chart_program import components, started
@@ -14,7 +14,7 @@ def test_feeders_run_only_with_sources_and_get_their_own_credentials():
     assert not of_readers.feeder.s3.access_key_id
 
 
-def test_policies_let_events_in_and_requests_to_the_sources_out():
+def test_network_policies_allow_webhooks_and_egress_to_the_sources():
     webhooks = named("feeder", "NetworkPolicy", "logs-loki-py-webhooks")["spec"]
     program = named("feeder", "NetworkPolicy", "logs-loki-py")["spec"]
     feeders = named("feeder", "Deployment", "logs-loki-py-feeder")

@@ -1,4 +1,4 @@
-"""The gateway's configuration in a real nginx, before a real store."""
+"""The gateway's configuration in a real nginx, in front of a real store."""
 
 import base64
 import json
@@ -56,7 +56,7 @@ def ports(tmp_path_factory):
 
 @pytest.fixture
 def browser(ports):
-    """Sends what a browser does over plain HTTP: Origin, and no Sec-Fetch-Site."""
+    """A client that mimics a browser on plain HTTP: Origin, but no Sec-Fetch-Site."""
     url = f"http://127.0.0.1:{ports[0]}"
     headers = {"Origin": url, "Authorization": credentials("team-a")}
     with httpx.Client(base_url=url, headers=headers, trust_env=False, timeout=30) as c:
@@ -87,14 +87,14 @@ def test_the_web_ui_may_push_and_other_sites_may_not(browser):
     assert push(browser, "other", {"Origin": "http://127.0.0.1"}).status_code == 403
 
 
-def test_the_iceberg_catalog_is_that_of_the_user(browser):
+def test_iceberg_catalog_is_limited_to_the_users_tenant(browser):
     own, other = (f"/iceberg/v1/namespaces/{t}/tables" for t in ("team-a", "team-b"))
 
     assert browser.get(own).json() == {"identifiers": []}
     assert browser.get(other).status_code == 403
 
 
-def test_a_tail_passes(browser, ports):
+def test_tail_is_proxied(browser, ports):
     push(browser, "tailed").raise_for_status()
     url = f"ws://127.0.0.1:{ports[0]}/loki/api/v1/tail?query=%7Bapp=%22tailed%22%7D"
     headers = {name: browser.headers[name] for name in ("Origin", "Authorization")}
@@ -105,7 +105,7 @@ def test_a_tail_passes(browser, ports):
     assert stream["values"][0][1] == "hello"
 
 
-def test_the_user_is_the_tenant_whatever_the_request_says(browser):
+def test_user_name_overrides_the_tenant_header(browser):
     push(browser, "of-a", {"X-Scope-OrgID": "team-b"}).raise_for_status()
 
     assert "of-a" in values_of(browser, "app", "team-a")
@@ -114,11 +114,11 @@ def test_the_user_is_the_tenant_whatever_the_request_says(browser):
 
 
 @pytest.mark.parametrize("path", ["/flush", "/config", "/metrics", "/ui/%2E%2E/config"])
-def test_administration_is_not_behind_it(browser, path):
+def test_admin_endpoints_are_not_exposed(browser, path):
     assert browser.get(path).status_code == 404
 
 
-def test_otlp_over_grpc_passes(browser, ports):
+def test_otlp_over_grpc_is_proxied(browser, ports):
     request = logs_service_pb2.ExportLogsServiceRequest()
     logs = request.resource_logs.add()
     logs.resource.attributes.add(key="service.name").value.string_value = "by-grpc"

@@ -48,7 +48,7 @@ SERVICE_MONITORS = {
         ],
     },
 }
-"""Stands for the definition of the Prometheus operator; it accepts any content."""
+"""A stub of the Prometheus operator's CRD; it accepts any content."""
 
 
 class Kubernetes:
@@ -135,7 +135,7 @@ def kubernetes(tmp_path_factory):
 
 
 def prepared(kubernetes):
-    """Add the namespace, and what the values expect to exist."""
+    """Create the namespace and the objects that the values refer to."""
     for path, item in {
         "/apis/apiextensions.k8s.io/v1/customresourcedefinitions": SERVICE_MONITORS,
         "/api/v1/namespaces": {"metadata": {"name": "obs", "labels": RESTRICTED}},
@@ -157,7 +157,7 @@ def test_every_pod_is_created(kubernetes, name):
     until(lambda: len(kubernetes.pods(name)) == pods_count(name), "pods are missing")
 
 
-def test_claim_templates_grow_as_the_readme_says_and_the_pods_stay(kubernetes):
+def test_readme_steps_for_growing_a_volume_keep_the_pods(kubernetes):
     larger = merged(SCALABLE, {"write": {"persistence": {"size": "100Gi"}}})
     writers = "/apis/apps/v1/namespaces/obs/statefulsets/grown-loki-py-write"
     kubernetes.helm("install", "grown", SCALABLE)
@@ -184,10 +184,10 @@ def test_claim_templates_grow_as_the_readme_says_and_the_pods_stay(kubernetes):
 
 @pytest.mark.parametrize("zones", [[], ZONES], ids=["plain", "zones"])
 @pytest.mark.parametrize("part", ["write", "singleBinary"])
-def test_upgrade_to_fewer_writers_is_recognized_by_the_pods_that_go(
+def test_scale_down_is_detected_by_exactly_the_removed_pods(
     kubernetes, tmp_path, monkeypatch, part, zones
 ):
-    """Each asks with the token of its service account, as it would at SIGTERM."""
+    """The check runs with each pod's service account token, as it would on SIGTERM."""
     release = f"fewer-{part.lower()}-{len(zones)}"
     base = merged(SCALABLE if part == "write" else CLUSTER, {"ring": {"zones": zones}})
     many, few = (2, 1) if zones else (5, 3)

@@ -1,4 +1,4 @@
-"""The parts beside the program: etcd, scaling, metrics, gateway, policies, notes."""
+"""Supporting objects: etcd, autoscaling, metrics, gateway, network policies, notes."""
 
 import re
 
@@ -21,7 +21,7 @@ from helm_program import merged, notes, rendered
 from loki_py.api.auth.access import Access, access_of
 
 
-def test_etcd_forgets_old_revisions_and_knows_its_members():
+def test_etcd_compacts_revisions_and_lists_all_members():
     item = named("scalable", "StatefulSet", "logs-loki-py-etcd")
     [container] = item["spec"]["template"]["spec"]["containers"]
     [cluster] = [a for a in container["args"] if a.startswith("--initial-cluster=")]
@@ -32,7 +32,7 @@ def test_etcd_forgets_old_revisions_and_knows_its_members():
     assert not re.search(r"\s", cluster)
 
 
-def test_readers_are_scaled_and_their_number_is_left_alone():
+def test_autoscaled_readers_have_no_fixed_replica_count():
     deployment = named("everything", "Deployment", "logs-loki-py-read")
     scaler = named("everything", "HorizontalPodAutoscaler", "logs-loki-py-read")
 
@@ -42,7 +42,7 @@ def test_readers_are_scaled_and_their_number_is_left_alone():
     assert named("scalable", "Deployment", "logs-loki-py-read")["spec"]["replicas"] == 2
 
 
-def test_metrics_are_asked_for_with_a_token_where_one_is_given():
+def test_service_monitor_uses_the_configured_token():
     [monitor] = of_kind("everything", "ServiceMonitor")
     [endpoint] = monitor["spec"]["endpoints"]
 
@@ -51,8 +51,8 @@ def test_metrics_are_asked_for_with_a_token_where_one_is_given():
     }
 
 
-def test_probes_ask_what_needs_no_token():
-    """With security on they would else restart every pod for ever."""
+def test_probes_use_paths_that_need_no_token():
+    """Otherwise, with security enabled, every pod would restart endlessly."""
     for _, _, spec in pods("everything"):
         container = spec["containers"][0]
         for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
@@ -83,7 +83,7 @@ def test_metrics_of_every_process_are_scraped_once():
 
 
 @pytest.mark.parametrize("name", ["everything", "single-gateway"])
-def test_gateway_leads_to_services_that_exist(name):
+def test_gateway_upstreams_are_existing_services(name):
     text = next(
         item["data"]["nginx.conf"]
         for item in of_kind(name, "ConfigMap")
@@ -105,8 +105,8 @@ def test_gateway_leads_to_services_that_exist(name):
     assert "location / { return 404; }" in text
 
 
-def test_otlp_over_grpc_is_served_by_those_who_take_pushes_and_the_gateway():
-    """The port of the service, of the pods and of the settings are one."""
+def test_otlp_grpc_port_is_exposed_by_writers_and_the_gateway():
+    """The Services and the configuration use the same port."""
     for name in ("everything", "single-gateway"):
         found = {
             service["metadata"]["labels"]["app.kubernetes.io/component"]
@@ -125,7 +125,7 @@ def test_otlp_over_grpc_is_served_by_those_who_take_pushes_and_the_gateway():
         assert config["otlp"]["grpc_listen_port"] == 4317
 
 
-def test_policies_name_ports_of_the_pods_they_are_for():
+def test_network_policies_cover_all_pods_and_name_existing_ports():
     for name in ("everything", "single-gateway"):
         for policy in of_kind(name, "NetworkPolicy"):
             pods_chosen = chosen(name, policy["spec"]["podSelector"])
@@ -184,7 +184,7 @@ def test_egress_is_open_to_the_addresses_in_the_values(values, ports):
     assert sorted(each["port"] for each in rules[-1]["ports"]) == sorted([443, *ports])
 
 
-def test_extra_volumes_are_mounted_in_every_component_that_takes_them():
+def test_extra_volumes_are_mounted_in_each_configured_component():
     found = {
         labels["app.kubernetes.io/component"]
         for name in ("everything", "single-s3")

@@ -1,4 +1,4 @@
-"""What the chart tells the program: its configuration, read by its own reader."""
+"""The configuration that the chart generates, parsed by loki_py's own loader."""
 
 import pytest
 from chart_cases import (
@@ -19,7 +19,7 @@ from loki_py.config.loader import parse_config
 
 
 def started(name, component):
-    """Return settings and ring with which the pods of a component start."""
+    """Return (config, ring config) for each workload of a component."""
     found = []
     for _, labels, spec in pods(name):
         if labels["app.kubernetes.io/component"] != component:
@@ -106,39 +106,39 @@ def test_objects_go_to_the_bucket_with_credentials_from_the_secret():
     assert names == ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]
 
 
-def test_what_is_not_on_a_volume_is_flushed_at_the_end():
+def test_ingester_without_a_volume_flushes_on_shutdown():
     [(config, _)] = started("no-volumes", "single-binary")
 
     assert config.ingester.flush_on_shutdown
 
 
 @each_set
-def test_writers_of_a_cluster_may_read_their_own_scale_and_nobody_else(name):
+def test_only_cluster_writers_may_read_their_own_scale(name):
     roles = of_kind(name, "Role")
     allowed = [each for role in roles for each in role["rules"][0]["resourceNames"]]
     writers = []
     for item, labels, spec in pods(name):
         is_writer = labels["app.kubernetes.io/component"] in {"write", "single-binary"}
-        asks = is_writer and "store: etcd" in config_text(name)
+        reads_scale = is_writer and "store: etcd" in config_text(name)
         own = f"--set=ingester.stateful_set.name={item['metadata']['name']}"
 
-        assert (own in spec["containers"][0].get("args", ())) == asks
-        assert ("serviceAccountToken" in str(spec.get("volumes"))) == asks
-        writers += [item["metadata"]["name"]] * asks
+        assert (own in spec["containers"][0].get("args", ())) == reads_scale
+        assert ("serviceAccountToken" in str(spec.get("volumes"))) == reads_scale
+        writers += [item["metadata"]["name"]] * reads_scale
 
     assert allowed == writers
     assert "stateful_set" not in config_text(name)  # older pods read that file too
 
 
 @pytest.mark.parametrize(("rbac", "asks"), [({"create": False}, False), (None, True)])
-def test_role_can_be_turned_off_and_is_there_for_reused_values(rbac, asks):
+def test_role_can_be_disabled_and_is_created_if_rbac_is_unset(rbac, reads_scale):
     text = str(rendered({**SCALABLE, "rbac": rbac}))
 
     for word in ("RoleBinding", "serviceAccountToken", "stateful_set"):
-        assert (word in text) == asks
+        assert (word in text) == reads_scale
 
 
-def test_instances_meet_in_the_charts_etcd():
+def test_ring_uses_the_charts_etcd():
     for component in ("write", "read", "backend"):
         [(_, ring)] = started("scalable", component)
         hosts = [endpoint.split(".")[0] for endpoint in ring.kvstore.etcd.endpoints]
@@ -152,7 +152,7 @@ def test_instances_meet_in_the_charts_etcd():
         )
 
 
-def test_instances_meet_in_an_external_etcd_with_password_and_certificates():
+def test_ring_uses_an_external_etcd_with_password_and_certificates():
     [(_, ring)] = started("scalable-external", "write")
     etcd = ring.kvstore.etcd
 
@@ -167,7 +167,7 @@ def test_instances_meet_in_an_external_etcd_with_password_and_certificates():
     ]
 
 
-def test_replication_and_address_are_told_where_there_is_a_ring():
+def test_replication_factor_and_address_are_set_only_with_etcd():
     [(config, _)] = started("scalable", "write")
     [(alone, _)] = started("defaults", "single-binary")
 
@@ -176,7 +176,7 @@ def test_replication_and_address_are_told_where_there_is_a_ring():
     assert (alone.common.replication_factor, alone.common.instance_addr) == (1, "")
 
 
-def test_ingesters_of_each_zone_say_their_zone():
+def test_ingesters_are_configured_with_their_zone():
     rings = [ring for _, ring in started("everything", "write")]
     sets = [
         i
@@ -194,7 +194,7 @@ def test_ingesters_of_each_zone_say_their_zone():
 
 
 @each_set
-def test_an_upgrade_takes_ingesters_of_one_zone_at_a_time(name):
+def test_zoned_stateful_sets_use_the_on_delete_update_strategy(name):
     for item in of_kind(name, "StatefulSet"):
         is_zone = "loki-py/zone" in item["spec"]["selector"]["matchLabels"]
         strategy = item["spec"]["updateStrategy"]["type"]
@@ -210,7 +210,7 @@ def test_the_wal_may_have_a_volume_of_its_own():
     assert started("everything", "write")[0][0].wal_directory == "/var/loki-py-wal/wal"
 
 
-def test_given_settings_win_and_limits_arrive():
+def test_user_config_limits_and_extra_args_are_applied():
     [(config, _)] = started("everything", "read")
 
     assert config.querier.concurrent_max == 8
@@ -219,7 +219,7 @@ def test_given_settings_win_and_limits_arrive():
     assert started("everything", "write")[0][0].ingester.head_bytes_max == 64 << 20
 
 
-def test_every_memcached_server_is_named():
+def test_config_lists_every_memcached_server():
     [(config, _)] = started("everything", "read")
     servers = config.chunk_store.cache.memcached.addresses.split(",")
     item = named("everything", "StatefulSet", "logs-loki-py-memcached")

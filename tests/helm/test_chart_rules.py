@@ -1,4 +1,4 @@
-"""What every object of the chart keeps to, whatever the values."""
+"""Invariants that the rendered objects satisfy for every set of values."""
 
 import re
 from collections import Counter
@@ -18,7 +18,7 @@ from chart_cases import (
 
 
 @each_set
-def test_objects_are_unique_and_of_the_release(name):
+def test_objects_have_unique_valid_names_and_belong_to_the_release(name):
     ids = Counter((i["kind"], i["metadata"]["name"]) for i in manifests(name))
 
     assert max(ids.values()) == 1, ids
@@ -47,7 +47,7 @@ def test_services_budgets_and_policies_select_pods_that_exist(name):
 
 
 @each_set
-def test_service_ports_are_named_and_lead_to_ports_of_every_pod(name):
+def test_service_ports_are_named_and_exist_on_every_selected_pod(name):
     for service in of_kind(name, "Service"):
         for workload in chosen(name, {"matchLabels": service["spec"]["selector"]}):
             pod = workload["spec"]["template"]["spec"]
@@ -68,24 +68,24 @@ def test_every_stateful_set_has_its_headless_service(name):
 
 @each_set
 def test_every_workload_has_a_disruption_budget(name):
-    kept = [
+    covered = [
         item["metadata"]["name"]
         for budget in of_kind(name, "PodDisruptionBudget")
         for item in chosen(name, budget["spec"]["selector"])
     ]
 
-    assert sorted(kept) == sorted(
+    assert sorted(covered) == sorted(
         item["metadata"]["name"] for item in of_kind(name, *WORKLOADS)
     )
 
 
 @each_set
-def test_probes_ask_named_ports_and_readiness_asks_ready(name):
+def test_probes_use_named_ports_and_only_readiness_uses_ready(name):
     for item, container in containers(name):
         ports = {port["name"] for port in container["ports"]}
         for kind in ("livenessProbe", "readinessProbe"):
-            asked = container[kind].get("httpGet") or container[kind]["tcpSocket"]
-            assert asked["port"] in ports, item
+            probe = container[kind].get("httpGet") or container[kind]["tcpSocket"]
+            assert probe["port"] in ports, item
         if container["name"] in {PROGRAM, "nginx"}:
             assert container["readinessProbe"]["httpGet"]["path"] == "/ready"
         if container["name"] == PROGRAM:
@@ -151,7 +151,7 @@ def test_config_maps_that_are_mounted_exist_and_all_are_used(name):
 
 
 @each_set
-def test_secrets_are_only_referred_to(name):
+def test_secrets_are_referenced_but_never_created(name):
     given = set(
         re.findall(
             r"'(s3-credentials|etcd-password|etcd-tls|users)'", str(VALUE_SETS[name])
@@ -176,7 +176,7 @@ def test_service_accounts_exist_unless_given(name):
 
 
 @each_set
-def test_a_pod_has_time_to_end(name):
+def test_grace_period_covers_pre_stop_sleep_and_shutdown(name):
     for _, _, spec in pods(name):
         grace = spec["terminationGracePeriodSeconds"]
         if spec["containers"][0]["name"] == PROGRAM:

@@ -1,4 +1,4 @@
-"""The values of the chart: which are refused, and that all are used."""
+"""The chart's values: invalid ones are rejected, and every value is used."""
 
 import json
 import re
@@ -33,7 +33,7 @@ BAD_VALUES = {
 
 
 @pytest.mark.parametrize("what", BAD_VALUES)
-def test_schema_refuses(what):
+def test_schema_rejects_invalid_values(what):
     with pytest.raises(HelmFailed, match="specifications of the schema"):
         rendered(BAD_VALUES[what])
 
@@ -43,7 +43,7 @@ def test_helm_lint_finds_nothing(values):
     assert "0 chart(s) failed" in helm("lint", "--strict", FOLDER, values=values)
 
 
-def test_schema_knows_every_value_and_values_name_every_key_of_it():
+def test_values_file_has_a_default_for_every_schema_key():
     def keys(schema, values, path=""):
         if "$ref" in schema:
             schema = SCHEMA["definitions"][schema["$ref"].rpartition("/")[2]]
@@ -60,15 +60,15 @@ def test_schema_knows_every_value_and_values_name_every_key_of_it():
 
 
 OPTIONAL = {"claims", "initialDelaySeconds", "successThreshold"}
-"""Keys of Kubernetes' own that may be given and have no default here."""
+"""Optional Kubernetes keys that have no default in values.yaml."""
 
-REFUSALS = {
-    "share a bucket": {"etcd": {"enabled": True}, "singleBinary": {"replicas": 3}},
-    "find each other in etcd": {"storage": S3, "deploymentMode": "SimpleScalable"},
-    "etcd.external.endpoints exclude": {
+INCONSISTENT_VALUES = {
+    "a shared bucket": {"etcd": {"enabled": True}, "singleBinary": {"replicas": 3}},
+    "need etcd for the ring": {"storage": S3, "deploymentMode": "SimpleScalable"},
+    "etcd.external.endpoints are mutually exclusive": {
         "etcd": {"enabled": True, "external": {"endpoints": ["etcd:2379"]}}
     },
-    "memcached.external.addresses exclude": {
+    "memcached.external.addresses are mutually exclusive": {
         "memcached": {"enabled": True, "external": {"addresses": ["cache:11211"]}}
     },
     "s3.bucket is empty": {"storage": {"type": "s3"}},
@@ -90,10 +90,10 @@ REFUSALS = {
 }
 
 
-@pytest.mark.parametrize("reason", REFUSALS)
-def test_chart_refuses_what_makes_no_store(reason):
+@pytest.mark.parametrize("reason", INCONSISTENT_VALUES)
+def test_chart_rejects_inconsistent_values(reason):
     with pytest.raises(HelmFailed, match=re.escape(reason)):
-        rendered(REFUSALS[reason])
+        rendered(INCONSISTENT_VALUES[reason])
 
 
 def test_chart_and_program_have_the_same_version():

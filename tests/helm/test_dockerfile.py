@@ -1,6 +1,6 @@
-"""The Dockerfile: pinned, from the lock with its hashes, without root.
+"""The Dockerfile: pinned base image, hash-locked packages, non-root user.
 
-No container runtime is at hand, so the text itself is held to rules.
+No container runtime is available, so these tests check the file's text.
 """
 
 import json
@@ -17,7 +17,7 @@ IGNORED = (ROOT / ".dockerignore").read_text().splitlines()
 
 
 def instructions(text):
-    """Return (word, rest) of each instruction, comments and line ends undone."""
+    """Return (keyword, arguments) pairs; drop comments and join continued lines."""
     lines = [line for line in text.splitlines() if not line.lstrip().startswith("#")]
     joined = "\n".join(lines).replace("\\\n", " ")
     return [
@@ -38,7 +38,7 @@ def only(stage, word):
     return found[0]
 
 
-def test_there_is_a_stage_that_builds_and_one_that_runs():
+def test_dockerfile_has_a_build_stage_and_a_runtime_stage():
     assert len(STARTS) == 2
 
 
@@ -90,13 +90,13 @@ def test_the_lock_is_copied_before_the_code():
     assert copies[-1].startswith("loki_py/")
 
 
-def test_last_stage_takes_only_the_installed_program():
+def test_runtime_stage_copies_only_the_installed_program():
     copies = [rest for word, rest in LAST if word == "COPY"]
 
     assert copies == ["--from=build /opt/loki-py /opt/loki-py"]
 
 
-def test_user_is_a_number_that_is_not_root_and_the_charts():
+def test_user_is_numeric_not_root_and_matches_the_chart():
     user = only(LAST, "USER")
     values = yaml.safe_load((ROOT / "helm" / "loki-py" / "values.yaml").read_text())
     context = values["podSecurityContext"]
@@ -116,7 +116,7 @@ def test_tini_is_the_first_process_and_passes_signals_on():
     assert "rm -rf /var/lib/apt/lists/*" in installed
 
 
-def test_health_check_asks_ready():
+def test_health_check_requests_ready():
     options, _, command = only(LAST, "HEALTHCHECK").partition("CMD ")
     program, flag, code = json.loads(command)
 
@@ -128,7 +128,7 @@ def test_health_check_asks_ready():
     assert "--start-period=" in options
 
 
-def test_command_keeps_data_on_the_volume_and_listens_to_all():
+def test_command_stores_data_on_the_volume_and_listens_on_all_interfaces():
     command = json.loads(only(LAST, "CMD"))
 
     assert command[0] == "serve"
@@ -137,8 +137,8 @@ def test_command_keeps_data_on_the_volume_and_listens_to_all():
     assert "3100" in only(LAST, "EXPOSE").split()
 
 
-def test_arguments_of_lokis_image_start_this_one():
-    """Compose files name the file that is in it; its data is below /loki."""
+def test_image_has_a_config_file_at_the_same_path_as_lokis_image():
+    """Compose files for Loki refer to this file and expect the data under /loki."""
     [text] = re.findall(
         r"printf '(.+?)' > /etc/loki/local-config.yaml", only(LAST, "RUN")
     )
@@ -164,7 +164,7 @@ def test_no_secret_is_passed_to_the_build():
     assert not [n for n in names if re.search("KEY|TOKEN|SECRET|PASSWORD", n)]
 
 
-def test_builder_is_sent_what_is_copied_and_nothing_else():
+def test_build_context_contains_only_the_copied_files():
     allowed = {line[1:].rstrip("/") for line in IGNORED if line.startswith("!")}
     copied = {
         source.rstrip("/")

@@ -1,12 +1,12 @@
 {{/*
-The program's configuration. What differs from pod to pod comes from the
-environment (--config.expand-env) or from --set. No secret is in it.
+The loki-py configuration file. Per-pod settings come from the
+environment (--config.expand-env) or from --set. It contains no secrets.
 */}}
 
 {{- define "loki-py.config" -}}
 {{- $written := include "loki-py.configWritten" . | fromYaml -}}
 {{- $text := toYaml (mergeOverwrite $written .Values.loki.config) -}}
-{{- /* In quotes: an address or a password must not be read as a number. */ -}}
+{{- /* Quoted, so that YAML does not parse an address or a password as a number. */ -}}
 {{- range $name := list "POD_NAME" "POD_IP" "ZONE" "ETCD_PASSWORD" -}}
 {{- $text = replace (printf "FROM_ENV_%s" $name) (printf "'${%s}'" $name) $text -}}
 {{- end -}}

@@ -1,6 +1,6 @@
 {{/*
-The TCP ports outside the release that the program connects to, as a JSON list: those
-of networkPolicy.egress.ports, and those of the addresses in the values.
+The TCP ports outside the release that loki-py connects to, as a JSON list:
+networkPolicy.egress.ports plus the ports of the addresses in the values.
 */}}
 
 {{- define "loki-py.egressPorts" -}}
@@ -13,7 +13,7 @@ of networkPolicy.egress.ports, and those of the addresses in the values.
 {{- $scheme := contains "://" $s3.endpoint | ternary "" ($s3.insecure | ternary "http://" "https://") -}}
 {{- $addresses = append $addresses (print $scheme $s3.endpoint) -}}
 {{- end -}}
-{{- /* Alertmanagers, receivers of remote writes, proxies, identity providers. The URLs below `server` are not connected to. */ -}}
+{{- /* Alertmanagers, remote-write receivers, proxies, identity providers. loki-py does not connect to the URLs under `server`. */ -}}
 {{- $settings := list (omit .Values.loki.config "server") .Values.loki.limits .Values.loki.overrides | toJson -}}
 {{- $addresses = concat $addresses (regexFindAll `https?://[^/?#,"\s]+` $settings -1) -}}
 {{- $ports := list -}}

@@ -1,5 +1,5 @@
 {{/*
-nginx before the program: pushes go to the writers, queries and the web UI to the
+nginx in front of loki-py: pushes go to the writers, queries and the web UI to the
 readers, rules to the backend. Other routes (flush, config, rings, metrics) get 404.
 Names are resolved when nginx starts; the addresses of services do not change.
 */}}
@@ -21,7 +21,7 @@ upstream {{ .upstream }} {
 {{- if .root.Values.gateway.basicAuth.enabled -}}
 auth_basic "logs";
 auth_basic_user_file /etc/loki-py/gateway-users/.htpasswd;
-# The user is known here; the password goes no further.
+# nginx authenticates the user, so do not forward the password.
 {{ .kind }}_set_header Authorization "";
 {{- if .root.Values.gateway.basicAuth.tenantIsUser }}
 {{ .kind }}_set_header X-Scope-OrgID $remote_user;
@@ -58,7 +58,7 @@ http {
     proxy_http_version 1.1;
     proxy_request_buffering off;
     proxy_read_timeout {{ int .Values.gateway.readTimeoutSeconds }}s;
-    # With its port: the program compares it with the Origin that a browser sends.
+    # Keep the port: loki-py compares Host with the Origin header that browsers send.
     proxy_set_header Host $http_host;
     proxy_set_header Upgrade $http_upgrade;
     proxy_set_header Connection $connection_wanted;

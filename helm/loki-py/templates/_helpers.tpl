@@ -1,4 +1,4 @@
-{{/* Names, labels, images: what every object shares. */}}
+{{/* Helpers for names, labels and images, shared by all objects. */}}
 
 {{- define "loki-py.name" -}}
 {{- default .Chart.Name .Values.nameOverride | trunc 63 | trimSuffix "-" -}}
@@ -29,13 +29,13 @@
 {{- printf "%s.%s.svc.%s" .name .root.Release.Namespace .root.Values.clusterDomain -}}
 {{- end -}}
 
-{{/* What selects every pod of the release. */}}
+{{/* Selector labels for every pod of the release. */}}
 {{- define "loki-py.releaseLabels" -}}
 app.kubernetes.io/name: {{ include "loki-py.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{/* What selects a component's pods. Takes root, component. */}}
+{{/* Selector labels for a component's pods. Takes root, component. */}}
 {{- define "loki-py.selectorLabels" -}}
 {{ include "loki-py.releaseLabels" .root }}
 app.kubernetes.io/component: {{ .component }}
@@ -73,7 +73,7 @@ app.kubernetes.io/managed-by: {{ .root.Release.Service }}
 {{- end -}}
 {{- end -}}
 
-{{/* Pods on different nodes. Takes root, component, values. */}}
+{{/* Spreads a component's pods over nodes. Takes root, component, values. */}}
 {{- define "loki-py.antiAffinity" -}}
 {{- if eq .values.antiAffinity "hard" -}}
 podAntiAffinity:
@@ -94,7 +94,7 @@ podAntiAffinity:
 {{- end -}}
 {{- end -}}
 
-{{/* Whether there is an etcd: "true" or nothing. */}}
+{{/* Whether etcd is configured: "true" or nothing. */}}
 {{- define "loki-py.hasEtcd" -}}
 {{- if or .Values.etcd.enabled .Values.etcd.external.endpoints -}}true{{- end -}}
 {{- end -}}
@@ -111,7 +111,7 @@ podAntiAffinity:
 {{- end -}}
 {{- end -}}
 
-{{/* The memcached servers, separated by commas; nothing where there are none. */}}
+{{/* The memcached servers, separated by commas; empty if there are none. */}}
 {{- define "loki-py.memcachedAddresses" -}}
 {{- if .Values.memcached.enabled -}}
 {{- $name := printf "%s-memcached" (include "loki-py.fullname" .) -}}

@@ -1,4 +1,4 @@
-{{/* Where the pods of etcd, memcached and the gateway run. Takes root, component, values. */}}
+{{/* Scheduling constraints for etcd, memcached and gateway pods. Takes root, component, values. */}}
 
 {{- define "loki-py.partPlacement" -}}
 affinity:

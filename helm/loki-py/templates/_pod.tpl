@@ -1,6 +1,6 @@
 {{/*
 The pod of a component. Takes root, component, target, values, zone (a mapping,
-empty where there are no zones), data (the volume at /var/loki-py: "claim" or
+empty without zones), data (the volume at /var/loki-py: "claim" or
 "scratch").
 */}}
 
@@ -19,7 +19,7 @@ metadata:
   labels:
     {{- include "loki-py.podLabels" . | nindent 4 }}
   annotations:
-    # Overrides are read again while the process runs, the rest is not.
+    # Restart pods if the configuration changes; only overrides are reloaded at runtime.
     checksum/config: {{ include "loki-py.config" .root | sha256sum }}
     {{- with .values.podAnnotations }}
     {{- toYaml . | nindent 4 }}
@@ -64,8 +64,8 @@ ports:
   {{- end }}
 securityContext:
   {{- toYaml .root.Values.containerSecurityContext | nindent 2 }}
-# /openapi.json answers in every state, and everybody: who waits for etcd, the bucket
-# or the replay of the WAL is not ready, and no better for being killed.
+# /openapi.json responds in every state and needs no token. A process that waits for
+# etcd, the bucket or WAL replay is not ready, but restarting it would not help.
 startupProbe:
   httpGet: {path: /openapi.json, port: http-metrics}
   {{- toYaml .root.Values.probes.startup | nindent 2 }}
@@ -82,7 +82,7 @@ resources:
   {{- toYaml .values.resources | nindent 2 }}
 volumeMounts:
   - {name: config, mountPath: /etc/loki-py/config, readOnly: true}
-  # A whole directory: changes do not reach single files that are mounted.
+  # Mount the whole directory: a subPath mount would not receive updates.
   - {name: runtime, mountPath: /etc/loki-py/runtime, readOnly: true}
   - {name: data, mountPath: /var/loki-py}
   - {name: tmp, mountPath: /tmp}
@@ -114,7 +114,7 @@ volumeMounts:
 {{- end }}
 {{- end }}
 {{- if include "loki-py.readsOwnScale" . }}
-{{- /* Not in the ConfigMap: pods of an earlier release would refuse the key. */}}
+{{- /* Not in the ConfigMap: pods of an earlier release would reject the key. */}}
 - --set=ingester.stateful_set.name={{ include "loki-py.statefulSetName" . }}
 {{- end }}
 {{- with .values.extraArgs }}
@@ -128,12 +128,12 @@ volumeMounts:
 - name: POD_IP
   valueFrom: {fieldRef: {fieldPath: status.podIP}}
 {{- if eq .component "feeder" }}
-# Copies of Parquet objects go to the volume of scratchSize.
+# Download Parquet objects to the volume that scratchSize limits.
 - name: TMPDIR
   value: /var/loki-py
 {{- end }}
 {{- if .root.Values.ring.zones }}
-# The program asks for a zone; what holds no streams is in none.
+# The configuration requires a zone; components without streams get a placeholder.
 - name: ZONE
   value: {{ default "unzoned" .zone.name | quote }}
 {{- end }}
@@ -156,7 +156,7 @@ volumeMounts:
 {{- end }}
 {{- end -}}
 
-{{/* Whether the WAL has a claim of its own: "true" or nothing. */}}
+{{/* Whether the WAL has its own volume claim: "true" or nothing. */}}
 {{- define "loki-py.hasWalClaim" -}}
 {{- if eq .data "claim" -}}
 {{- if and .values.persistence.enabled .values.persistence.wal.enabled -}}true{{- end -}}
@@ -164,8 +164,8 @@ volumeMounts:
 {{- end -}}
 
 {{/*
-Whether pods ask Kubernetes at their stop if they are scaled away: "true" or nothing.
-Takes root, component. `helm upgrade --reuse-values` may bring no `rbac`.
+Whether pods query Kubernetes at shutdown to detect a scale-down: "true" or nothing.
+Takes root, component. `rbac` may be missing after `helm upgrade --reuse-values`.
 */}}
 {{- define "loki-py.readsOwnScale" -}}
 {{- $isAllowed := dig "create" true (default dict .root.Values.rbac) -}}

@@ -1,4 +1,4 @@
-{{/* The service of a component, and one that names its pods. Takes root, component. */}}
+{{/* A component's Service and its headless Service. Takes root, component. */}}
 
 {{- define "loki-py.services" -}}
 ---
@@ -30,7 +30,7 @@ metadata:
     loki-py/variant: headless
 spec:
   clusterIP: None
-  # A process that is not ready can still be asked why.
+  # Keep unready pods reachable, so that /ready can report the reason.
   publishNotReadyAddresses: true
   ports:
     {{- include "loki-py.servicePorts" . | nindent 4 }}
@@ -52,7 +52,7 @@ spec:
 {{- end }}
 {{- end -}}
 
-{{/* Whether the pods of a component take pushes: "true" or nothing. Takes component. */}}
+{{/* Whether the pods of a component accept pushes: "true" or nothing. Takes component. */}}
 {{- define "loki-py.takesPushes" -}}
 {{- if or (eq .component "write") (eq .component "single-binary") -}}true{{- end -}}
 {{- end -}}

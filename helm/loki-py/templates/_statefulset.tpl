@@ -1,6 +1,6 @@
 {{/*
-The StatefulSet of a component that keeps data. Takes what "loki-py.podTemplate"
-takes.
+The StatefulSet of a stateful component. Takes the same arguments as
+"loki-py.podTemplate".
 */}}
 
 {{- define "loki-py.statefulSet" -}}
@@ -15,11 +15,11 @@ metadata:
 spec:
   replicas: {{ int .values.replicas }}
   serviceName: {{ $name }}-headless
-  # All start at once after an outage; upgrades still go one by one.
+  # Start all pods at once after an outage; upgrades still replace them one by one.
   podManagementPolicy: Parallel
   {{- if .zone }}
-  # StatefulSets know nothing of each other: left alone, an upgrade would take a pod
-  # of every zone, which may be every replica of a stream, at the same time.
+  # StatefulSets roll independently: a rolling update would stop one pod in every zone
+  # at the same time, which may be all replicas of a stream.
   updateStrategy: {type: OnDelete}
   {{- else }}
   updateStrategy: {type: RollingUpdate}
@@ -46,8 +46,8 @@ spec:
 
 {{/*
 A StatefulSet gets no pods if its name is longer than 52 characters: Kubernetes adds
-11 to it for a label. Only such names are shortened, since claims go by the name. The
-hash keeps them apart. Takes root, component, zone.
+11 to it for a label. Only such names are shortened, because claim names derive from
+the name. The hash keeps shortened names unique. Takes root, component, zone.
 */}}
 {{- define "loki-py.statefulSetName" -}}
 {{- $name := include "loki-py.componentName" . -}}
@@ -78,7 +78,7 @@ hash keeps them apart. Takes root, component, zone.
         storage: {{ .claim.size }}
 {{- end -}}
 
-{{/* The StatefulSets of a component, one in each zone. Takes the same without zone. */}}
+{{/* The StatefulSets of a component, one per zone. Takes the arguments of "loki-py.statefulSet" except zone. */}}
 {{- define "loki-py.statefulSets" -}}
 {{- $part := . -}}
 {{- range $zone := default (list (dict)) .root.Values.ring.zones }}

@@ -1,4 +1,4 @@
-{{/* Values that fit the schema and still make no store. */}}
+{{/* Rejects combinations of values that match the schema but cannot work. */}}
 
 {{- define "loki-py.validate" -}}
 {{- $ingesters := .Values.write -}}
@@ -13,25 +13,25 @@
 {{- $isCluster := or (eq .Values.deploymentMode "SimpleScalable") (gt $count 1) -}}
 {{- $factor := int .Values.loki.replicationFactor -}}
 {{- if and $isCluster (ne .Values.storage.type "s3") -}}
-{{- fail "several processes share a bucket: set storage.type to s3" -}}
+{{- fail "multiple processes need a shared bucket: set storage.type to s3" -}}
 {{- end -}}
 {{- if and $isCluster (not (include "loki-py.hasEtcd" .)) -}}
-{{- fail "several processes find each other in etcd: set etcd.enabled or etcd.external.endpoints" -}}
+{{- fail "multiple processes need etcd for the ring: set etcd.enabled or etcd.external.endpoints" -}}
 {{- end -}}
 {{- if and .Values.etcd.enabled .Values.etcd.external.endpoints -}}
-{{- fail "etcd.enabled and etcd.external.endpoints exclude each other" -}}
+{{- fail "etcd.enabled and etcd.external.endpoints are mutually exclusive" -}}
 {{- end -}}
 {{- if and .Values.memcached.enabled .Values.memcached.external.addresses -}}
-{{- fail "memcached.enabled and memcached.external.addresses exclude each other" -}}
+{{- fail "memcached.enabled and memcached.external.addresses are mutually exclusive" -}}
 {{- end -}}
 {{- if and (eq .Values.storage.type "s3") (not .Values.storage.s3.bucket) -}}
-{{- fail "storage.type is s3: storage.s3.bucket is empty" -}}
+{{- fail "storage.type is s3, but storage.s3.bucket is empty" -}}
 {{- end -}}
 {{- if gt $factor $count -}}
-{{- fail (printf "loki.replicationFactor is %d: there are only %d ingesters" $factor $count) -}}
+{{- fail (printf "loki.replicationFactor is %d, but there are only %d ingesters" $factor $count) -}}
 {{- end -}}
 {{- if and $zones (gt $factor $zones) -}}
-{{- fail (printf "loki.replicationFactor is %d: there are only %d zones" $factor $zones) -}}
+{{- fail (printf "loki.replicationFactor is %d, but there are only %d zones" $factor $zones) -}}
 {{- end -}}
 {{- $zoneNames := list -}}
 {{- range .Values.ring.zones -}}

@@ -57,7 +57,7 @@ spec:
               containerPort: 2380
           securityContext:
             {{- toYaml .Values.containerSecurityContext | nindent 12 }}
-          # Without a majority a member is not ready, and no better for being killed.
+          # Without a quorum a member is not ready, but restarting it would not help.
           startupProbe:
             httpGet: {path: "/health?serializable=true", port: client}
             periodSeconds: 5
@@ -96,7 +96,7 @@ metadata:
     loki-py/variant: headless
 spec:
   clusterIP: None
-  # Members find each other before any of them is ready.
+  # Members must resolve each other before any of them is ready.
   publishNotReadyAddresses: true
   ports:
     - name: client

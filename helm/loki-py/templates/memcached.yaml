@@ -2,8 +2,8 @@
 {{- $values := .Values.memcached -}}
 {{- $part := dict "root" . "component" "memcached" "values" $values -}}
 {{- $name := include "loki-py.componentName" $part -}}
-# A StatefulSet for its names: keys are spread over servers by name, and a pod that
-# comes back under another name would take a share of every server's keys.
+# A StatefulSet gives stable pod names. Keys are hashed to servers by name, so a pod
+# that came back under a new name would take over keys from every server.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

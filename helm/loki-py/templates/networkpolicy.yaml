@@ -48,12 +48,12 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "loki-py.releaseLabels" . | nindent 14 }}
-    # Names.
+    # DNS.
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
     {{- if include "loki-py.readsOwnScale" (dict "root" . "component" "write") }}
-    # The usual ports of Kubernetes' API server, which writers ask when they stop.
+    # The usual ports of the Kubernetes API server, which writers query at shutdown.
     - ports: [{port: 443}, {port: 6443}]
     {{- end }}
     {{- with include "loki-py.egressPorts" . | fromJsonArray }}
@@ -67,7 +67,7 @@ spec:
     {{- end }}
   {{- end }}
 ---
-# OpenTelemetry over gRPC, from the gateway where there is one.
+# OTLP over gRPC; only from the gateway if that is enabled.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

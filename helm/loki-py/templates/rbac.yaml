@@ -2,8 +2,8 @@
 {{- $part := dict "root" . "component" ($isScalable | ternary "write" "single-binary") -}}
 {{- if include "loki-py.readsOwnScale" $part -}}
 {{- $name := printf "%s-scale" (include "loki-py.fullname" .) -}}
-# A writer that is told to stop reads the replicas of its StatefulSet, to tell a restart
-# from scaling down.
+# At shutdown a writer reads the replica count of its StatefulSet, to distinguish a
+# restart from a scale-down.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

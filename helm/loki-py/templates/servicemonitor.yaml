@@ -17,7 +17,7 @@ spec:
       {{- include "loki-py.releaseLabels" . | nindent 6 }}
     matchExpressions:
       - {key: app.kubernetes.io/component, operator: In, values: [single-binary, write, read, backend, feeder]}
-      # The headless services name the same pods again.
+      # Skip the headless Services, which select the same pods.
       - {key: loki-py/variant, operator: NotIn, values: [headless]}
   endpoints:
     - port: http-metrics
