@@ -4,7 +4,7 @@
 
 The archive `tests/stored/NAME.tar.gz` has every kind of file that a single process
 keeps: packs, index files, flush records, patterns, block files that were not flushed,
-and a write-ahead log that a kill left behind; `results_file.json` in it has the query
+and a write-ahead log that a kill left behind; `answers.json` in it has the query
 results. `stored_formats.py` writes archives that also have the later formats.
 """
 

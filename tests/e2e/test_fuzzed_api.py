@@ -115,7 +115,7 @@ def test_long_queries_are_refused_before_they_cost_much(server, path, query):
         server.pid, lambda: requests.post(url, {"query": query})
     )
 
-    assert response.status_code in {200, 400} if path == "format_query" else {400}
+    assert response.status_code in ({200, 400} if path == "format_query" else {400})
 
 
 SCOPES = {"reader": {"read"}, "writer": {"write"}, "root": {"read", "write", "admin"}}

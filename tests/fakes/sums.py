@@ -1,13 +1,6 @@
-"""Helpers for rollup tests: an inline executor, and comparable matrix points."""
+"""Convert a matrix to values that rollup tests can compare."""
 
 import numpy as np
-
-
-class Threads:
-    """An executor that calls each function inline, without threads."""
-
-    async def call(self, function):
-        return function()
 
 
 def points_of(matrix):

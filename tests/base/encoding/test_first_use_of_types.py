@@ -57,4 +57,4 @@ def test_only_one_module_passes_our_types_to_msgspec_after_import_time():
         and (calls := [*calls_with_our_types(source)])
     }
 
-    assert list(found) == ["json_types.py"], found
+    assert list(found) == ["typed_json.py"], found

@@ -115,10 +115,10 @@ def test_no_other_module_makes_linux_only_calls():
     calls = re.compile(
         r"os\.(f(data)?sync|posix_fadvise|setpriority|sched_|RWF_)|\.madvise|\"/?proc/"
     )
-    package = Path(system.__file__).parent
+    package = Path(system.__file__).parents[2]
 
     found = [
         path.name for path in package.rglob("*.py") if calls.search(path.read_text())
     ]
 
-    assert found == ["base/system/linux.py"]
+    assert found == ["linux.py"]
