@@ -157,8 +157,15 @@ def test_every_route_is_documented_with_its_methods(described):
     assert sorted(headings) == sorted(expected)
 
 
+def parameter_table(text):
+    """Return the first table of parameters in the text, as {first cell: meaning}."""
+    table = text.partition("| parameter | meaning |\n")[2].partition("\n\n")[0]
+    return dict(re.findall(r"^\| (`.+?) \| (.+) \|$", table, re.MULTILINE))
+
+
 def test_every_route_is_documented_with_its_parameters_and_scope(described):
     parts = re.split(r"^### ", (DOCS / "api.md").read_text(), flags=re.MULTILINE)
+    common = parameter_table(parts[0])
     for part in parts[1:]:
         path = part.partition("\n")[0].split()[-1]
         operations = [*described[path].values()]
@@ -171,8 +178,10 @@ def test_every_route_is_documented_with_its_parameters_and_scope(described):
         is_push = operation["summary"] == "Push"
         scope = "write" if is_push else access
 
-        table = part.partition("| parameter | meaning |\n")[2].partition("\n\n")[0]
-        documented = re.findall(r"^\| `(.+?)` \| (.+) \|$", table, re.MULTILINE)
+        listed = part.partition("(#common-parameters): ")[2].partition(".\n")[0]
+        rows = {cell: common[cell] for cell in re.split(r",\s", listed) if cell}
+        rows |= parameter_table(part)
+        documented = [(cell.split("`")[1], text) for cell, text in rows.items()]
         assert sorted(documented) == sorted(expected.items()), path
         assert re.search(rf"Needs (the scope `{scope}`|{scope})\.", part), path
 
