@@ -20,13 +20,13 @@ class PeerFragment(Fragment):
     @property
     @abstractmethod
     def call_key(self) -> Hashable | None:
-        """Equal for fragments that one `evaluate` takes; None if the peer cannot."""
+        """Equal keys can share one `evaluate` call; None if that is unsupported."""
 
     @abstractmethod
     def evaluate(
         self, fragments: Sequence[Self], query: LeafSpec, stats: ReadStats
     ) -> Sequence[object]:
-        """Return a leaf's partial results over fragments of this call key.
+        """Return a leaf's partial results over fragments with this call key.
 
         Raises: Unavailable.
         """

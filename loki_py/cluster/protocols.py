@@ -1,7 +1,7 @@
-"""What components may ask of each other, in one process or across many.
+"""The interfaces between components, in one process or across many.
 
-Ingesters store, answer and are followed; the distributor and the querier see one of
-them, or an object that stands for all, through these protocols.
+Ingesters store entries and serve queries and tails. Through these protocols, the
+distributor and the querier call one ingester, or an object that represents all of them.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -21,16 +21,16 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class InstanceLost(Unavailable):
-    """An instance did not respond, or broke off; other replicas may have its data."""
+    """An instance did not respond or disconnected; other replicas may have its data."""
 
-    def __init__(self, instance_id: str, why: str) -> None:
-        super().__init__(f"ingester {instance_id}: {why}")
+    def __init__(self, instance_id: str, reason: str) -> None:
+        super().__init__(f"ingester {instance_id}: {reason}")
         self.instance_id = instance_id
 
 
 @dataclass(frozen=True, slots=True)
 class Discard:
-    """Entries of a stream that were refused for one reason, as metrics name it.
+    """Entries of a stream that were rejected for one reason (a metric label).
 
     Attributes:
         stream: position in the batch's `streams`; -1 if unknown.
@@ -47,9 +47,9 @@ class PushResult:
     """What an ingester did with a batch.
 
     Attributes:
-        rejected: position in the batch's `streams` to why (some of) its
-            entries were refused; everything not refused is durable.
-        discards: how much was refused, by stream and reason.
+        rejected: by position in the batch's `streams`, why some or all of the
+            stream's entries were rejected. All other entries are durable.
+        discards: how much was rejected, by stream and reason.
     """
 
     rejected: Mapping[int, LokiError] = field(default_factory=dict)
@@ -62,16 +62,16 @@ class Selection:
 
     Attributes:
         fragments: in the scan's order.
-        packs_covered: keys of packs all of whose entries the fragments hold, so
-            that the reader must not read those packs too.
+        packs_covered: keys of packs whose entries are all in the fragments; the
+            reader must skip those packs.
         chunks_matched: chunks that matched streams and time.
         missing: warnings about data that the ingester can no longer read.
         streams: the label sets that range digests refer to.
-        range_digests: given their largest number, returns what replicas are compared
-            by; None if entries must be compared instead. Blocking.
-        are_digests_cached: whether that is cheap enough for the event loop.
-        ingesters_count: how many answered.
-        skipped: chunks that are held and in no fragment.
+        range_digests: takes a maximum count and returns the digests for comparing
+            replicas; None if entries must be compared instead. Blocking.
+        are_digests_cached: whether that call is cheap enough for the event loop.
+        ingesters_count: how many ingesters responded.
+        skipped: chunks that the ingester has but that are in no fragment.
     """
 
     fragments: Sequence[Fragment]
@@ -101,7 +101,7 @@ class EntrySink(Protocol):
     """One ingester, or all of them, as a distributor sees it."""
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store the batch; returns once what is accepted is on disk, fsynced.
+        """Store the batch; returns once the accepted entries are fsynced.
 
         Raises: Unavailable if nothing of the batch was accepted.
         """
@@ -112,7 +112,7 @@ class EntrySource(Protocol):
     """One ingester, or all of them, as a querier sees it."""
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
-        """Return what matches the scan and is not (only) in object storage."""
+        """Return the matching fragments, except for data only in object storage."""
         ...
 
     async def series(
@@ -120,7 +120,7 @@ class EntrySource(Protocol):
     ) -> WithWarnings[Sequence[LabelSet]]:
         """Return the label sets of matching streams with entries in the interval.
 
-        No matchers select every stream.
+        An empty list of matchers selects every stream.
         """
         ...
 
@@ -140,7 +140,7 @@ class LabelledSource(EntrySource, Protocol):
         """Return the label names of the streams that `series` returns.
 
         Args:
-            name: the label whose values are wanted instead; None for names.
+            name: return the values of this label instead; None for label names.
         """
         ...
 
@@ -149,22 +149,22 @@ class IngesterClient(EntrySink, EntrySource, Protocol):
     """One ingester."""
 
     async def flush(self) -> None:
-        """Write everything held to object storage; returns when it is durable.
+        """Write all entries to object storage; returns when they are durable.
 
-        Raises: Unavailable if the object store refuses.
+        Raises: Unavailable if the write to the object store fails.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Arrivals:
-    """The entries that a tail has received since it last asked.
+    """The entries that a tail has received since it last polled.
 
     Attributes:
         batches: entries in the order in which they became durable.
-        dropped: entries, without lines, for which there was no room; not all of
-            them, if they are many.
-        dropped_count: how many there were.
+        dropped: entries, without lines, that did not fit in the buffer; only some
+            of them if there are many.
+        dropped_count: the total number of dropped entries.
     """
 
     batches: Sequence[EntryBatch]
@@ -173,17 +173,17 @@ class Arrivals:
 
 
 class Subscription(Protocol):
-    """The entries of some streams from now on, until it is closed."""
+    """Delivers the new entries of some streams until it is closed."""
 
     async def begun(self) -> None:
-        """Return when nothing that becomes durable from now on is missed.
+        """Wait until it is active: no entry that becomes durable later is missed.
 
         Raises: Unavailable.
         """
         ...
 
     async def arrivals(self) -> Arrivals:
-        """Return what came since the last call; wait while that is nothing.
+        """Return the entries received since the last call; wait if there are none.
 
         Raises: Unavailable if entries could be missed from now on.
         """
@@ -200,8 +200,8 @@ class EntryFeed(Protocol):
     def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
         """Subscribe to new entries of matching streams.
 
-        Every entry that becomes durable after it has begun comes once, after it
-        is durable, or is counted as dropped if the reader is too slow.
+        Every entry that becomes durable after the subscription has begun is delivered
+        once, after it is durable, or is counted as dropped if the reader is too slow.
 
         Raises: Unavailable.
         """
@@ -210,13 +210,13 @@ class EntryFeed(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class PatternsInMemory:
-    """What one instance counted and holds in memory.
+    """The pattern counts that one instance has in memory.
 
     Attributes:
-        writer: which instance.
-        rows: what it holds; rows of the same stream, pattern and time add up.
-        covered: keys of objects whose rows are among them, so that they must
-            not be read too.
+        writer: the instance.
+        rows: the counts; rows of the same stream, pattern and time add up.
+        covered: keys of objects whose rows are included in `rows`; the reader
+            must skip those objects.
     """
 
     writer: str
@@ -230,7 +230,7 @@ class PatternSource(Protocol):
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> PatternsInMemory:
-        """Return what it counted of matching streams in [start, end).
+        """Return its pattern counts for matching streams in [start, end).
 
         Counts that have left memory are already in the object store.
 
@@ -245,9 +245,9 @@ class PatternSources(Protocol):
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> Sequence[PatternsInMemory]:
-        """Return what they hold; replicas count the same lines.
+        """Return each instance's counts; replicas count the same lines.
 
-        Raises: Unavailable if too many of them do not answer.
+        Raises: Unavailable if too many instances do not respond.
         """
         ...
 
@@ -257,13 +257,13 @@ class ReadSource(EntrySource, PatternSource, Protocol):
 
 
 class PatternCounter(PatternSource, Protocol):
-    """Counts the patterns of what an ingester stores."""
+    """Counts the patterns of the lines that an ingester stores."""
 
     def offer(self, tenant: str, batch: EntryBatch, skip: Sequence[int]) -> None:
         """Take a sample of a batch that was stored; returns at once.
 
         Args:
-            skip: positions of streams that were refused.
+            skip: positions of streams that were rejected.
         """
         ...
 
@@ -275,7 +275,7 @@ class PatternCounter(PatternSource, Protocol):
         ...
 
     async def evict(self, tenant: str) -> None:
-        """Write a tenant's counts to object storage; keep none of its patterns here.
+        """Write a tenant's counts to object storage and drop its local patterns.
 
         Raises: OSError, Unavailable.
         """
@@ -293,10 +293,10 @@ class LocalCopies(Protocol):
     ) -> bool:
         """Flush the tenant's entries in [start, end) and delete their local copies.
 
-        Returns True once all that were acknowledged before the first call with this
+        Returns True once all entries acknowledged before the first call with this
         token are in packs, and in no head, WAL segment, block file or local pattern.
         Call again with the same token if it returns False: an ingester is down, or
-        queriers may not know its flush yet.
+        queriers may not have seen its flush yet.
         """
         ...
 
@@ -313,18 +313,18 @@ class LocalCopies(Protocol):
 
 
 class ServedIngester(IngesterClient, EntryFeed, PatternSource, LocalCopies, Protocol):
-    """All that one ingester does for others."""
+    """The full interface that one ingester serves to other components."""
 
     async def backfill(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store entries of any order at any rate, as `push` does otherwise.
+        """Store entries like `push`, but in any order and without a rate limit.
 
         Their streams do not count as active, and tails and patterns do not see them.
         """
         ...
 
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store what another ingester took from clients and has not flushed.
+        """Store entries that another ingester accepted and has not flushed.
 
-        As `push`, but rates and ages were checked before, and tails have seen it.
+        Like `push`, but rates and ages were already checked, and tails notified.
         """
         ...

@@ -1,4 +1,4 @@
-"""What became of the entries of a backfill."""
+"""The result of a backfill: how many entries were stored, rejected or hidden."""
 
 from collections import Counter
 
@@ -7,13 +7,13 @@ import msgspec
 BACKFILL_PATH = "/loki/api/v1/backfill"
 
 VERBATIM = "verbatim=true"
-"""The parameter with which entries are stored as they are."""
+"""The query parameter for storing entries unchanged."""
 
 RETENTION = "retention"
 """The key of `BackfillResult.hidden` that is not the id of a delete request."""
 
 ERRORS_MAX = 10
-"""Messages that a result keeps; the counts are complete."""
+"""Maximum number of error messages in a result; the counts are not capped."""
 
 
 class BackfillResult(msgspec.Struct):
@@ -21,10 +21,10 @@ class BackfillResult(msgspec.Struct):
 
     Attributes:
         stored: entries that are durable, hidden ones included.
-        refused: entries that break a rule, and would again.
-        hidden: how many stored entries retention, or each delete request, hides.
-        errors: why entries were refused.
-        tenant: whose entries they have become.
+        refused: entries that were rejected; a retry would be rejected too.
+        hidden: stored entries that are hidden by retention or by each delete request.
+        errors: why entries were rejected.
+        tenant: the tenant that the entries were stored for.
     """
 
     stored: int = 0

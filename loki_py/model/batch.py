@@ -18,19 +18,19 @@ Timestamps: TypeAlias = npt.NDArray[np.int64]
 Rows: TypeAlias = npt.NDArray[np.int64]
 
 METADATA_COLUMNS_MAX = 100
-"""Structured-metadata names that get a column; names beyond share a map."""
+"""How many structured-metadata names get a column; further names share a map."""
 
 LEVEL_NAMES = ("detected_level", "level")
-"""The last names to lose their column."""
+"""These names have priority for a column."""
 
 VIEW_BYTES = 16
-"""What says where a line lies in place."""
+"""The size of a string view, which points to a line that is read in place."""
 
 REST_TYPE = pa.map_(pa.large_string(), pa.large_string())
 
 _OFFSET = struct.Struct("=q")
 _CELLS_MAX = 1 << 13
-"""Short columns are measured as one, up to this many values: each call is costly."""
+"""Short columns are measured together, up to this many values: calls are expensive."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,16 +44,16 @@ class EntryBatch:
         streams: the label sets that the rows refer to; rows need not cover all.
         stream: uint32[n], row to position in `streams`.
         timestamp_ns: int64[n].
-        line: large_string[n], or string_view[n] where the reader asked for lines in
-            place; None where it asked not to load lines.
+        line: large_string[n], or string_view[n] if lines were requested in place;
+            None if lines were not loaded.
         metadata: name to nullable large_string[n]; null means the entry has no
             such name, and so does "", which entries of earlier versions may have.
             At most METADATA_COLUMNS_MAX names.
         metadata_rest: map<large_string, large_string>[n] with the names beyond
             METADATA_COLUMNS_MAX; None where there are none, as almost always.
-        fields: what a parser finds in the lines, by name, where that was asked for.
-            Queries ask for nothing else of lines then.
-        found: a text that a search has found in each of the lines, or "".
+        fields: the parsed fields of the lines, by name, if they were requested.
+            The query then does not need the lines themselves.
+        found: a string that a search has found in each of the lines, or "".
     """
 
     streams: Sequence[LabelSet]
@@ -70,7 +70,7 @@ class EntryBatch:
 
     @property
     def held_bytes(self) -> int:
-        """What the columns take in memory; lines in place lie in a file."""
+        """The columns' size in memory; lines read in place are in a file."""
         line = self.line
         if isinstance(line, pa.StringViewArray):
             size = VIEW_BYTES * len(line)
@@ -99,7 +99,7 @@ class EntryBatch:
         return total
 
     def total_line_bytes(self) -> int:
-        """Return the bytes of all lines together, at once."""
+        """Return the total size of all lines, usually in constant time."""
         return total_bytes_of(self.line)
 
     def total_metadata_bytes(self) -> int:
@@ -191,7 +191,7 @@ def _pair_bytes(
 
 
 def value_bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
-    """Return the byte length of each value of a text array, null is 0."""
+    """Return the byte length of each value of a string array, 0 for null."""
     if views.is_viewed(values):
         return views.lengths_of(values)
     offsets = offsets_of(values)
@@ -202,7 +202,7 @@ def value_bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
 
 
 def total_bytes_of(values: "pa.LargeStringArray") -> int:
-    """Return the bytes of all values of a text array, at once."""
+    """Return the total size of a string array's values, usually in constant time."""
     if values.null_count or views.is_viewed(values):
         return int(value_bytes_of(values).sum())
     return _span_bytes(values)
@@ -217,7 +217,7 @@ def offsets_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
 
 
 def bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
-    """Return all values of a text array as one text, without copying."""
+    """Return the concatenated bytes of a string array's values, without copying."""
     offsets = offsets_of(values)
     return np.frombuffer(values.buffers()[2] or b"", np.uint8)[offsets[0] : offsets[-1]]
 
@@ -234,7 +234,7 @@ def joined_arrays(parts: Sequence[npt.NDArray[Any]]) -> npt.NDArray[Any]:
 
 
 def has_empty(values: "pa.LargeStringArray") -> bool:
-    """Return whether some text of the column is "", null aside."""
+    """Return whether any non-null value of the column is ""."""
     offsets = offsets_of(values)
     is_empty = offsets[1:] == offsets[:-1]
     return bool(np.count_nonzero(is_empty) > values.null_count)
@@ -263,7 +263,7 @@ def _map_bytes(rest: "pa.MapArray") -> npt.NDArray[np.int64]:
 
 
 def concat(batches: Sequence[EntryBatch]) -> EntryBatch:
-    """Return one batch with the rows of all, in order.
+    """Return one batch with the rows of all batches, in order.
 
     All batches must share one `streams` object. A metadata name that a batch
     does not have is null in its rows. Names beyond METADATA_COLUMNS_MAX move
@@ -302,9 +302,9 @@ def concat(batches: Sequence[EntryBatch]) -> EntryBatch:
 
 
 def joined(batches: Sequence[EntryBatch]) -> EntryBatch:
-    """Return one batch with the rows of all, in order, under the streams of all.
+    """Concatenate the batches' rows and their `streams`, in order.
 
-    A label set of several batches then stands in several places.
+    A label set that is in several batches then occurs several times.
     """
     if len(batches) == 1:
         return batches[0]
@@ -351,7 +351,7 @@ def with_names_as_columns(batch: EntryBatch, names: Iterable[str]) -> EntryBatch
 def with_pairs(
     rest: "pa.MapArray", stays: npt.NDArray[np.bool_]
 ) -> "pa.MapArray | None":
-    """Return a map column with some of the pairs of its rows; None if none stays."""
+    """Return the map column with only the pairs marked in `stays`; None if empty."""
     offsets = np.asarray(rest.offsets)
     own = slice(offsets[0], offsets[-1])
     ends = np.append(0, np.cumsum(stays))[offsets - offsets[0]]

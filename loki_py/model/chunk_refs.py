@@ -1,4 +1,4 @@
-"""Chunk refs: one row per flushed chunk, as packs and index files share them."""
+"""Chunk refs: one row per flushed chunk, the same in packs and index files."""
 
 import polars as pl
 
@@ -16,9 +16,9 @@ CHUNK_COLUMNS: dict[str, type[pl.DataType]] = {
 }
 """Columns of a table of chunks within one pack, in this order.
 
-- `fingerprint`, `labels`: the stream, hash and canonical text.
+- `fingerprint`, `labels`: the stream's hash and canonical text.
 - `from`, `through`: ns of the oldest and of the newest entry, both inclusive.
-- `entries`, `bytes`: how many, and bytes of their lines.
-- `row_group_first`, `row_groups`: the row groups that hold any of it.
-- `row_first`, `rows`: its rows, counted through the whole pack.
+- `entries`, `bytes`: the number of entries, and the size of their lines.
+- `row_group_first`, `row_groups`: the row groups that contain part of the chunk.
+- `row_first`, `rows`: its rows, numbered across the whole pack.
 """

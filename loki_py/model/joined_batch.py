@@ -22,7 +22,7 @@ class NotJoinable(Exception):
 
 @dataclass(frozen=True, slots=True)
 class JoinedBatch:
-    """One batch in which each push has adjoining rows and label sets of its own.
+    """One batch in which each push has its own contiguous rows and label sets.
 
     Attributes:
         row_edges, stream_edges: where each push begins, and where the last one ends.
@@ -68,7 +68,8 @@ class JoinedBatch:
         """Return the entries of the pushes [first, end).
 
         They are copied: a slice would keep the bytes of other tenants in memory, and
-        Arrow would write some of them as padding. Nor do other pushes' names remain.
+        Arrow would write some of them as padding. Metadata names that only other
+        pushes use are dropped too.
         """
         batch = self.batch
         if end - first == len(self):
@@ -101,8 +102,8 @@ class JoinedBatch:
 def check_distinct_names(names: Collection[str]) -> None:
     """Check names that will become label names, in a batch of several pushes.
 
-    Raises: NotJoinable if there may be more than these, or if two become equal. Which
-        of the two wins depends on their order, and another push may have set that.
+    Raises: NotJoinable if the batch may have more names, or if two normalize to the
+        same name. Their order decides which wins, and another push may have set it.
     """
     is_full = len(names) >= METADATA_COLUMNS_MAX
     if is_full or len(set(map(normalized_name, names))) < len(names):

@@ -11,7 +11,7 @@ from loki_py.model.results import Labels
 
 MAP_TYPE = pa.map_(pa.large_string(), pa.large_string())
 
-_NO_TEXTS = pa.array([], pa.large_string())
+_NO_STRINGS = pa.array([], pa.large_string())
 
 
 class Pairs(NamedTuple):
@@ -33,7 +33,7 @@ def pairs_of_columns(columns: "Mapping[str, pa.LargeStringArray]") -> list[Pairs
 
 
 def joined_pairs(parts: Iterable[Pairs]) -> Pairs:
-    none = Pairs(np.zeros(0, np.int64), _NO_TEXTS, _NO_TEXTS)
+    none = Pairs(np.zeros(0, np.int64), _NO_STRINGS, _NO_STRINGS)
     rows, names, values = zip(none, *parts, strict=True)
     return Pairs(np.concatenate(rows), *map(pa.concat_arrays, (names, values)))
 

@@ -16,7 +16,7 @@ _SHORT_ESCAPES = {char: f"\\{letter}" for letter, char in _SHORT.items()}
 
 
 def _is_printable(text: str) -> bool:
-    """Return whether a text is printed as it is, but for its quotes."""
+    """Return whether a string needs no escaping, apart from any quotes in it."""
     return text.isascii() and text.isprintable() and "\\" not in text
 
 
@@ -48,8 +48,8 @@ class LabelSet:
     Two streams are the same stream if and only if their tenant and their
     label sets are equal; input order and spacing never matter.
 
-    There may be a million of them. So each attribute is made from the others when it is
-    first asked for, and is a plain slot from then on.
+    There may be a million of them. So each attribute is computed from the others on
+    first access, and is a plain slot from then on.
 
     Attributes:
         pairs: (name, value), sorted by name, names unique, values not empty.
@@ -71,13 +71,13 @@ class LabelSet:
     @classmethod
     def of(cls, labels: Mapping[str, str] | Iterable[tuple[str, str]]) -> "LabelSet":
         """Return the label set of `labels`; empty values mean "no label"."""
-        # `dict` comes first because it is found at once.
+        # `dict` comes first because checking for it is faster.
         items = labels.items() if isinstance(labels, (dict, Mapping)) else labels
         return cls(tuple(sorted([pair for pair in items if pair[1]])))
 
     @classmethod
     def of_text(cls, text: str) -> "LabelSet":
-        """Return the label set whose canonical text this is, as we wrote it."""
+        """Return the label set for canonical text that we wrote; not validated."""
         labels = cls.__new__(cls)
         labels.text = text
         return labels
@@ -129,7 +129,7 @@ def _fingerprint_of(labels: LabelSet) -> int:
 
 
 def pairs_of_canonical(text: str) -> tuple[tuple[str, str], ...]:
-    """Return the pairs whose canonical text this is; not checked."""
+    """Parse canonical text into pairs, without validating it."""
     if "\\" in text:
         return tuple([(m[1], _unescaped(m[2])) for m in _PAIR.finditer(text)])
     # {a= 1 , b= 2 }: names before values, and one token more at the end.
@@ -168,18 +168,18 @@ def normalized_name(name: str) -> str:
 
 
 def token_of(tenant: str, labels: LabelSet) -> int:
-    """Return where a stream lies on the ring, an unsigned 32-bit number.
+    """Return a stream's position on the ring, an unsigned 32-bit number.
 
-    The printed label set is hashed, not its pairs as they came: clients send
+    The printed label set is hashed, not its pairs as received: clients send
     the same labels in any order, and one stream must have one owner.
     """
     return mmh3.hash(f"{tenant}/{labels.text}".encode(), signed=False)
 
 
 def labels_of_canonical(text: str) -> LabelSet:
-    """Return the label set whose `text` this is.
+    """Parse and validate the canonical text of a label set.
 
-    Not for what clients write, which may be spaced and ordered freely.
+    Not for input from clients, which may be spaced and ordered freely.
 
     Raises: CorruptData if the text is not canonical.
     """

@@ -1,4 +1,4 @@
-"""Matchers: what a stream selector asks of one label."""
+"""Matchers: a stream selector's condition on one label."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Where objects lie in the bucket: keys from their parts.
+"""The layout of the bucket: build and parse object keys.
 
     <tenant>/packs/<yyyy-mm-dd>/<ulid>-<writer>.parquet
     <tenant>/index/<yyyy-mm-dd>/<ulid>-<writer>.parquet
@@ -10,8 +10,8 @@
     @compactor/…                                     see `compaction.holds`
     @feeder/…                                        see `importing.feeder.ledger`
 
-Tenant and writer are percent-encoded, so that neither can add a part or hide one. The
-day (UTC) is that of the newest entry that an object is about, whatever the writer's
+Tenant and writer are percent-encoded, so that neither can add or hide a path segment.
+The day (UTC) is that of the newest entry that an object covers, whatever the writer's
 clock says. Earlier releases used the day of writing for packs and index files.
 """
 
@@ -65,12 +65,12 @@ def pattern_key(tenant: str, *, about_ns: int, ulid: str, writer: str) -> str:
 
 
 def pattern_day_prefix(tenant: str, *, about_ns: int) -> str:
-    """Return what all keys of the patterns of one day, and no others, start with."""
+    """Return the key prefix that selects exactly one day's pattern objects."""
     return f"{prefix_of(tenant, 'patterns')}{day_of(about_ns)}/"
 
 
 def day_prefix(tenant: str, kind: ObjectKind, timestamp_ns: int) -> str:
-    """Return what all keys of a kind and day start with; later days sort after it."""
+    """Return the key prefix of a kind and day; later days sort after it."""
     return f"{prefix_of(tenant, kind)}{day_of(timestamp_ns)}/"
 
 
@@ -96,13 +96,13 @@ def parts_of_key(key: str) -> ObjectKey | None:
 
 
 def day_of(timestamp_ns: int) -> str:
-    """Return the folder of a time, yyyy-mm-dd; the first is that of 1970-01-01."""
+    """Return the day folder of a timestamp, yyyy-mm-dd; 1970-01-01 at the earliest."""
     seconds = max(timestamp_ns, 0) // 1_000_000_000
     return datetime.fromtimestamp(seconds, UTC).date().isoformat()
 
 
 def _part_of(name: str) -> str:
-    """Return the name as one part of a key; never empty, never dotted in front."""
+    """Encode the name as one path segment; never empty, never with a leading dot."""
     assert name
     part = quote(name, safe="")
     return "%2E" + part[1:] if part.startswith(".") else part

@@ -1,8 +1,8 @@
 """Rows of patterns: how many lines of a stream had which pattern, and when.
 
 A row counts the lines of one stream and level that had one pattern in one span
-of time. The same row may come twice; what it means then is said where rows are
-merged.
+of time. The same row may occur twice; the code that merges rows defines what that
+means.
 """
 
 from collections.abc import Mapping, Sequence
@@ -38,7 +38,7 @@ NO_ROWS: PatternRows = SCHEMA.empty_table()
 
 
 class RowsBuilder:
-    """Collects rows, each text once."""
+    """Collects rows, storing each distinct string once."""
 
     def __init__(self) -> None:
         self._numbers: tuple[dict[str, int], ...] = ({}, {}, {})
@@ -50,7 +50,7 @@ class RowsBuilder:
     def add(
         self, labels: LabelSet, level: str, pattern: str, samples: Mapping[int, float]
     ) -> None:
-        """Add a pattern's lines by the number of their span."""
+        """Add a pattern's line counts, keyed by span number."""
         for numbers, codes, text in zip(
             self._numbers, self._codes, (labels.text, level, pattern), strict=True
         ):
@@ -95,7 +95,7 @@ def selected_rows(
 ) -> PatternRows:
     """Return the rows of matching streams whose spans begin in [start, end).
 
-    Raises: CorruptData if a stream is no label set.
+    Raises: CorruptData if a stream is not a valid label set.
     """
     if not len(rows):
         return rows
@@ -111,30 +111,30 @@ def selected_rows(
     return rows.filter(chosen)
 
 
-def live_rows(rows: PatternRows, removals: Tombstones) -> PatternRows:
-    """Return the rows without those of which every line is deleted or expired.
+def live_rows(rows: PatternRows, tombstones: Tombstones) -> PatternRows:
+    """Drop the rows whose lines are all deleted or expired.
 
-    Lines that a filter deletes still count.
+    Lines deleted by a request with a filter are still counted.
     """
-    if not len(rows) or not removals:
+    if not len(rows) or not tombstones:
         return rows
-    over, runs = _as_runs(rows, removals)
-    return rows.filter(pa.array(~over.gone(runs)))
+    by_stream, runs = _as_runs(rows, tombstones)
+    return rows.filter(pa.array(~by_stream.gone(runs)))
 
 
-def untouched_rows(rows: PatternRows, removals: Tombstones) -> PatternRows:
-    """Return the rows of which no line can be deleted or expired.
+def untouched_rows(rows: PatternRows, tombstones: Tombstones) -> PatternRows:
+    """Return the rows that cannot include a deleted or expired line.
 
-    Their dictionaries keep no text of the other rows.
+    Their dictionaries retain no strings of the other rows.
     """
     if not len(rows):
         return rows
-    over, runs = _as_runs(rows, removals)
-    return compacted(rows.filter(pa.array(~over.touched(runs))))
+    by_stream, runs = _as_runs(rows, tombstones)
+    return compacted(rows.filter(pa.array(~by_stream.touched(runs))))
 
 
 def compacted(rows: PatternRows) -> PatternRows:
-    """Return the rows with dictionaries of only the texts that they use."""
+    """Return the rows with unused strings removed from their dictionaries."""
     columns = [
         column.cast(pa.string()).combine_chunks().dictionary_encode()
         if column.type == TEXTS
@@ -145,16 +145,18 @@ def compacted(rows: PatternRows) -> PatternRows:
 
 
 def texts_count(rows: PatternRows) -> int:
-    """Return how many texts the dictionaries hold, whether a row uses them or not."""
+    """Return how many strings the dictionaries hold, whether a row uses them or not."""
     columns = [column for column in rows.columns if column.type == TEXTS]
     return sum(len(column.combine_chunks().dictionary) for column in columns)
 
 
 def _as_runs(
-    rows: PatternRows, removals: Tombstones
+    rows: PatternRows, tombstones: Tombstones
 ) -> tuple[StreamTombstones, StreamRuns]:
     texts = rows["stream"].cast(pa.string()).combine_chunks().dictionary_encode()
     streams = [labels_of_canonical(text) for text in texts.dictionary.to_pylist()]
     stream = texts.indices.to_numpy().astype(np.uint32)
     times_ns = rows["time"].cast(pa.int64()).to_numpy()
-    return removals.over(streams), StreamRuns(stream, times_ns, times_ns + SPAN_NS - 1)
+    return tombstones.over(streams), StreamRuns(
+        stream, times_ns, times_ns + SPAN_NS - 1
+    )

@@ -1,4 +1,4 @@
-"""Query results: what the engine hands to whoever encodes or merges them.
+"""Query results: the engine's output, before it is encoded or merged.
 
 Rows and points stay columns; labels are few and are plain tuples. A result's
 labels may hold empty values: a parser stage can set a label to "".
@@ -89,7 +89,7 @@ class Matrix:
         values: Floats,
         present: Mask,
     ) -> "Matrix":
-        """Return the matrix of float64[s, p] values that count where present."""
+        """Return the matrix of float64[s, p] values at the points marked `present`."""
         offsets = np.append(0, present.sum(axis=1).cumsum())
         return cls(labels, timestamp_ns, offsets, present.nonzero()[1], values[present])
 
@@ -141,10 +141,10 @@ Data: TypeAlias = Streams | Matrix | Vector | Scalar
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What a query came to.
+    """The final result of a query.
 
     Attributes:
-        data: the result proper.
+        data: the entries or samples.
         rows_matched: entries that survived the pipeline (`totalPostFilterLines`).
         warnings: shown beside the result, in order.
     """

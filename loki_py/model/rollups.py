@@ -20,7 +20,7 @@ class Rollups:
 
     Attributes:
         stream: position in the scan's streams.
-        min_ns: a time that the query treats like those of all entries of the group.
+        min_ns: a timestamp that is in the same query bucket as all the group's entries.
         kind: position in the columns of `kinds`.
         kinds: by metadata name, its value in each combination that occurs.
         entries, line_bytes, metadata_bytes: the sums.
@@ -47,5 +47,5 @@ class RollupQuery(Protocol):
         ...
 
     def are_alike(self, min_ns: Rows, max_ns: Rows) -> npt.NDArray[np.bool_]:
-        """Return for each interval whether all its times count for the same points."""
+        """Return for each interval whether it is within one bucket of the query."""
         ...

@@ -11,14 +11,14 @@ from loki_py.model.labels import LabelSet
 
 @dataclass(frozen=True, slots=True)
 class StreamRuns:
-    """When each stream of a fragment has entries; three columns of equal length.
+    """The time ranges of each stream in a fragment; three columns of equal length.
 
-    A stream may stand in several runs. Bounds are exact or wider, both ends
+    A stream may have several runs. Bounds are exact or wider, both ends
     included; every row of the fragment lies in a run of its stream.
 
     Attributes:
         stream: position in the fragment's `streams`.
-        min_ns, max_ns: no row of the run is older, or newer.
+        min_ns, max_ns: lower and upper bound of the run's timestamps.
     """
 
     stream: StreamIndex
@@ -27,7 +27,7 @@ class StreamRuns:
 
     @classmethod
     def of(cls, stream: StreamIndex, timestamp_ns: Timestamps) -> "StreamRuns":
-        """Return the exact runs of rows, fastest if rows of a stream adjoin."""
+        """Return the exact runs of rows, fastest if a stream's rows are adjacent."""
         if len(stream) == 0:
             return cls(stream, timestamp_ns, timestamp_ns)
         starts = run_starts(stream)
@@ -53,7 +53,7 @@ class StreamRuns:
         return StreamRuns(self.stream[mask], self.min_ns[mask], self.max_ns[mask])
 
     def clipped(self, min_ns: int, max_ns: int) -> "StreamRuns":
-        """Return what the runs have between two timestamps, both included."""
+        """Return the runs clipped to [min_ns, max_ns], without those outside it."""
         low, high = np.maximum(self.min_ns, min_ns), np.minimum(self.max_ns, max_ns)
         return StreamRuns(self.stream, low, high).take(low <= high)
 
@@ -68,12 +68,12 @@ def run_starts(keys: "np.typing.NDArray[np.integer]") -> Rows:
 
 @dataclass(frozen=True, slots=True)
 class TimeRuns:
-    """The times of some rows, in runs that each belong to one stream.
+    """The timestamps of some rows, in runs that each belong to one stream.
 
-    Columns are as their source has them: there may be as many runs as rows.
+    The columns keep their source's layout: there may be as many runs as rows.
 
     Attributes:
-        numbers: by the source's number of a stream, its position in `streams`.
+        numbers: maps the source's stream number to a position in `streams`.
         stream: uint32[k], the source's number of each run's stream.
         rows: int64[k], how many rows each run has, possibly none.
         timestamp_ns: run after run, in several arrays; ascending within a run.

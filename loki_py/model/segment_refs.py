@@ -6,13 +6,13 @@ from typing import NamedTuple
 class SegmentRef(NamedTuple):
     """The first `size_bytes` bytes of one segment.
 
-    Numbers are used again after files were lost, so the random seed in the segment's
+    Numbers are reused after files are lost, so the random seed in the segment's
     header is part of its identity. The size matters because a backup can hold only the
     beginning of a segment.
 
     Attributes:
         crc: of all bytes of a damaged segment, to tell it from an intact copy. Block
-            files name no such segment.
+            files never refer to a damaged segment.
     """
 
     number: int

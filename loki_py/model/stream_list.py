@@ -1,7 +1,7 @@
 """Label sets of many streams, with columns of their labels.
 
-Most queries need one label of all streams. To make a dict of each costs ten times as
-much as a column, and memory.
+Most queries need one label of all streams. Building a dict per stream takes ten times
+as long as building a column, and more memory.
 """
 
 from abc import abstractmethod
@@ -43,7 +43,7 @@ class LabelColumn(NamedTuple):
 
 
 class StreamList(Sequence[LabelSet]):
-    """Label sets that never change, of which each label is a column too."""
+    """An immutable list of label sets that also provides each label as a column."""
 
     @property
     @abstractmethod
@@ -56,7 +56,7 @@ class StreamList(Sequence[LabelSet]):
 
     @staticmethod
     def of(streams: Sequence[LabelSet], *, is_reused: bool = False) -> "StreamList":
-        """Return the streams that the sequence has now.
+        """Return a snapshot of the sequence.
 
         Args:
             is_reused: whether later queries get the same objects. Their dicts are then
@@ -103,9 +103,9 @@ class _ListOfObjects(StreamList):
                 column = _from_texts(self._streams, name)
             elif name in self.names:
                 column = _from_dicts(self._streams, name)
-            else:  # parsers ask for every field of their lines
+            else:  # parsers look up every field of their lines
                 column = LabelColumn(np.full(len(self), MISSING), _NO_VALUES)
-            # Two threads may both come here; their columns are equal.
+            # Two threads may race here, harmlessly: their columns are equal.
             self._coded[name] = column
         return column
 
@@ -120,7 +120,7 @@ def _from_dicts(streams: Sequence[LabelSet], name: str) -> LabelColumn:
 
 def _from_texts(streams: Sequence[LabelSet], name: str) -> LabelColumn:
     texts = pl.Series([labels.text for labels in streams], dtype=pl.String)
-    # No value has a plain quote, so this is a name and not a part of a value.
+    # Quotes in values are escaped, so this matches a name and not part of a value.
     values = texts.str.extract(rf'(?:^\{{|", ){name}="([^"\\]*)"')
     escaped = texts.str.contains("\\", literal=True).arg_true()
     if len(escaped):

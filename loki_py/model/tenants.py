@@ -1,4 +1,4 @@
-"""What a tenant ID may be, by Loki's rules and with its texts."""
+"""Validate tenant IDs, with Loki's rules and error messages."""
 
 import re
 

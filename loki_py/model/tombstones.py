@@ -1,10 +1,10 @@
-"""Removals: which entries are deleted or expired, whatever holds them.
+"""Tombstones: which entries are deleted or expired, wherever they are stored.
 
-A deletion names streams, a time and perhaps a filter; a retention names an age by
-stream. Queries leave these entries out, and the compactor does not write them again,
-both by `Tombstones.over(streams)`.
+A delete request has a selector, a time range and an optional filter; retention sets a
+maximum age per stream. Queries skip these entries, and the compactor does not rewrite
+them; both use `Tombstones.over(streams)`.
 
-Pure: the caller says what time it is.
+Pure: the caller supplies the current time.
 """
 
 from collections.abc import Callable, Sequence
@@ -31,10 +31,10 @@ class Tombstone:
     """The entries that a delete request covers.
 
     Attributes:
-        matchers: what their streams match, all of them.
+        matchers: a stream must match all of them.
         start_ns, end_ns: the half-open interval [start_ns, end_ns).
-        filter: what else they must pass, as text; "" if nothing. It stands for
-            `passes` in comparisons.
+        filter: the filter that entries must also pass, as text; "" if none. It is
+            compared in place of `passes`.
         passes: returns which entries pass it; None if all do.
         id: of the delete request.
     """
@@ -55,8 +55,8 @@ class StreamRetention:
     """How long the entries of matching streams are retained.
 
     Attributes:
-        priority: of several that match a stream, the one with the highest counts;
-            of equal ones, the one with the shortest period.
+        priority: if several rules match a stream, the highest priority wins;
+            on a tie, the shortest period.
     """
 
     matchers: tuple[Matcher, ...]
@@ -105,7 +105,7 @@ FOR_EVER = Retention()
 
 @dataclass(frozen=True, slots=True)
 class Tombstones:
-    """All that is deleted or expired of one tenant at the time `now_ns`."""
+    """One tenant's delete requests and retention, as of `now_ns`."""
 
     requests: tuple[Tombstone, ...] = ()
     retention: Retention = FOR_EVER
@@ -113,18 +113,18 @@ class Tombstones:
 
     @property
     def expiry_ns(self) -> int:
-        """Entries of this time or later are not expired, whatever their stream."""
+        """Entries at or after this timestamp are not expired, whatever their stream."""
         shortest_ns = self.retention.shortest_ns
         return self.now_ns - shortest_ns if shortest_ns else FIRST_NS
 
     @property
     def retained_from_ns(self) -> int:
-        """Entries of an earlier time are expired, whatever their stream."""
+        """Entries before this timestamp are expired, whatever their stream."""
         longest_ns = self.retention.longest_ns
         return self.now_ns - longest_ns if longest_ns else FIRST_NS
 
     def within(self, *, start_ns: int, end_ns: int) -> "Tombstones":
-        """Return those that can concern entries of the time [start_ns, end_ns)."""
+        """Return the tombstones that can affect entries in [start_ns, end_ns)."""
         expires = start_ns < self.expiry_ns
         return Tombstones(
             tuple(
@@ -139,7 +139,7 @@ class Tombstones:
         return bool(self.requests) or self.expiry_ns != FIRST_NS
 
     def over(self, streams: Sequence[LabelSet]) -> "StreamTombstones":
-        """Return the removals that apply to these streams."""
+        """Return the tombstones that apply to these streams."""
         return StreamTombstones(self, streams)
 
 
@@ -147,17 +147,17 @@ NO_TOMBSTONES = Tombstones()
 
 
 class StreamTombstones:
-    """Removals for the streams that the `stream` columns of some entries index.
+    """Tombstones matched against the streams that `stream` columns index.
 
-    Each stream is matched once, at its first use. For any thread.
+    Each stream is matched once, at its first use. Thread-safe.
     """
 
-    def __init__(self, removals: Tombstones, streams: Sequence[LabelSet]) -> None:
-        self.removals = removals
+    def __init__(self, tombstones: Tombstones, streams: Sequence[LabelSet]) -> None:
+        self.removals = tombstones
         self._streams = streams
         self._is_known = np.zeros(len(streams), np.bool_)
-        self._matched = np.zeros((len(removals.requests), len(streams)), np.bool_)
-        self._kept_from_ns = np.full(len(streams), FIRST_NS)
+        self._matched = np.zeros((len(tombstones.requests), len(streams)), np.bool_)
+        self._retained_from_ns = np.full(len(streams), FIRST_NS)
 
     def touched(self, runs: StreamRuns) -> Mask:
         """Return bool by run, whether any entry in it may be removed."""
@@ -167,7 +167,7 @@ class StreamTombstones:
         at = np.flatnonzero(found)
         stream, oldest, newest = runs.stream[at], runs.min_ns[at], runs.max_ns[at]
         self._match(stream)
-        hit: Mask = oldest < self._kept_from_ns[stream]
+        hit: Mask = oldest < self._retained_from_ns[stream]
         for request, matched in zip(self.removals.requests, self._matched, strict=True):
             in_time = (oldest < request.end_ns) & (newest >= request.start_ns)
             hit |= matched[stream] & in_time
@@ -180,7 +180,7 @@ class StreamTombstones:
         Several deletions may cover a run together.
         """
         self._match(runs.stream)
-        left_ns = np.maximum(runs.min_ns, self._kept_from_ns[runs.stream])
+        left_ns = np.maximum(runs.min_ns, self._retained_from_ns[runs.stream])
         in_order = sorted(
             zip(self.removals.requests, self._matched, strict=True),
             key=lambda pair: pair[0].start_ns,
@@ -193,7 +193,7 @@ class StreamTombstones:
         return found
 
     def live(self, batch: EntryBatch) -> Mask:
-        """Return bool by row, whether the entry stays.
+        """Return bool by row, whether the entry is neither deleted nor expired.
 
         Args:
             batch: with all columns if a deletion has a filter; `stream` refers to
@@ -201,7 +201,7 @@ class StreamTombstones:
         """
         stream, timestamp_ns = batch.stream, batch.timestamp_ns
         self._match(stream)
-        is_live: Mask = timestamp_ns >= self._kept_from_ns[stream]
+        is_live: Mask = timestamp_ns >= self._retained_from_ns[stream]
         for request, matched in zip(self.removals.requests, self._matched, strict=True):
             hit = (timestamp_ns >= request.start_ns) & (timestamp_ns < request.end_ns)
             rows = np.flatnonzero(hit & is_live & matched[stream])
@@ -220,5 +220,5 @@ class StreamTombstones:
             ):
                 matched[position] = selects(request.matchers, labels)
             if period_ns := retention.period_ns_of(labels):
-                self._kept_from_ns[position] = now_ns - period_ns
+                self._retained_from_ns[position] = now_ns - period_ns
             self._is_known[position] = True

@@ -1,4 +1,4 @@
-"""What all parts of one running query share."""
+"""The state shared by all parts of one running query."""
 
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import dataclass, field
@@ -18,8 +18,8 @@ class QueryContext:
     """One attempt to run a query. Its threads stop when its `with` block ends.
 
     Attributes:
-        limits: those on bytes read apply; None for work that has no such limit.
-        memory: what the query holds of the memory for all queries.
+        limits: for the checks on chunks and bytes read; None to skip these checks.
+        memory: the query's reservation in the shared memory budget.
         explain: whether the plan is recorded for the response.
     """
 
@@ -38,7 +38,7 @@ class QueryContext:
         self._ended.set_result(None)
 
     def checkpoint(self) -> None:
-        """Let other tenants go first.
+        """Yield to other tenants.
 
         Raises: ClientGone if the query has ended.
         """
@@ -54,9 +54,9 @@ class QueryContext:
         return future.result()
 
     def expect(self, *, chunks_count: int, line_bytes: int) -> None:
-        """Count what the index says that a leaf will read.
+        """Record the index's estimate of what a leaf will read, and check the limits.
 
-        Raises: LimitBroken.
+        Raises: QueryLimitExceeded.
         """
         self._expected_bytes += line_bytes
         if self.limits is not None:
@@ -66,7 +66,7 @@ class QueryContext:
     def note_read(self, leaf_id: int, line_bytes: int) -> None:
         """Record how much a leaf has read so far.
 
-        Raises: LimitBroken.
+        Raises: QueryLimitExceeded.
         """
         self._read_bytes[leaf_id] = line_bytes
         if self.limits is not None:

@@ -1,4 +1,4 @@
-"""Run a query whose result leaves as Arrow batches while it is being read."""
+"""Run a query and stream its result as Arrow batches while reading."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -24,7 +24,7 @@ async def export(
     columns: Sequence[str] | None,
     send: "Callable[[pa.RecordBatch], None]",
 ) -> Sequence[str]:
-    """Send the whole result, under the limits of queries; return the warnings.
+    """Send the whole result, subject to the query limits; return the warnings.
 
     Args:
         request: its limit and direction are ignored.

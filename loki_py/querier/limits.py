@@ -1,6 +1,6 @@
 """Check queries against the limits of their tenant, with Loki's messages.
 
-A check that fails raises LimitBroken or another RequestRejected.
+A check that fails raises QueryLimitExceeded or another RequestRejected.
 Pure: the caller supplies the clock and the limits.
 """
 
@@ -49,18 +49,20 @@ def check_query(
     groups = [expr.matchers] if isinstance(expr, ast.LogQuery) else []
     groups += [each.query.matchers for each in ranges]
     count = sum(map(len, groups))
-    most = limits.query_matchers_max
-    if most and count > most:
+    maximum = limits.query_matchers_max
+    if maximum and count > maximum:
         raise QueryLimitExceeded(
             "max streams matchers per query exceeded, matchers-count > limit"
-            f" ({count} > {most})"
+            f" ({count} > {maximum})"
         )
     for matchers in groups:
         check_labels(limits, matchers)
-    most_ns = limits.query_range_ns_max
+    maximum_ns = limits.query_range_ns_max
     for each in ranges:
-        if most_ns and each.range_ns > most_ns:
-            requested, limit = map(print_prometheus_duration, (each.range_ns, most_ns))
+        if maximum_ns and each.range_ns > maximum_ns:
+            requested, limit = map(
+                print_prometheus_duration, (each.range_ns, maximum_ns)
+            )
             raise QueryLimitExceeded(
                 f"[interval] value exceeds limit: [{requested}] > [{limit}]"
             )
@@ -75,22 +77,22 @@ def check_labels(limits: Limits, matchers: Sequence[Matcher]) -> None:
             f"stream selector is missing required matchers [{', '.join(missing)}],"
             f" labels present in the query were [{', '.join(present)}]"
         )
-    least = limits.label_matchers_min
-    if len(present) < least:
+    minimum = limits.label_matchers_min
+    if len(present) < minimum:
         raise QueryLimitExceeded(
             "stream selector has less label matchers than required: (present:"
             f" [{', '.join(present)}], number_present: {len(present)},"
-            f" required_number_label_matchers: {least})"
+            f" required_number_label_matchers: {minimum})"
         )
 
 
 def check_entries(limits: Limits, limit: int) -> None:
     """Check the `limit` of a log query."""
-    most = limits.query_entries_max
-    if most and limit > most:
+    maximum = limits.query_entries_max
+    if maximum and limit > maximum:
         raise QueryLimitExceeded(
             "max entries limit per query exceeded, limit >"
-            f" max_entries_limit_per_query ({limit} > {most})"
+            f" max_entries_limit_per_query ({limit} > {maximum})"
         )
 
 
@@ -109,12 +111,12 @@ def clamped_span(
 
 def check_length(limits: Limits, length_ns: int) -> None:
     """Check the time range that a query reads, including ranges and offsets."""
-    most_ns = limits.query_length_ns_max
-    if most_ns and length_ns > most_ns:
+    maximum_ns = limits.query_length_ns_max
+    if maximum_ns and length_ns > maximum_ns:
         raise QueryLimitExceeded(
             "the query time range exceeds the limit (query length:"
             f" {print_go_duration(length_ns)},"
-            f" limit: {print_prometheus_duration(most_ns)})"
+            f" limit: {print_prometheus_duration(maximum_ns)})"
         )
 
 
@@ -123,11 +125,11 @@ def metadata_span(
 ) -> AllowedRange:
     """Return the time range that a request for labels may read.
 
-    It ends before it starts if all of it is too old. Checks its length too.
+    The range is empty (end before start) if all of it is too old. Checks its length.
     """
     lookback_ns = limits.query_lookback_ns_max
     if end_ns < start_ns:
-        # Loki has no text of its own for this.
+        # Loki has no separate message for this case.
         raise QueryLimitExceeded(
             "this data is no longer available, it is past now - max_query_lookback"
             f" ({print_prometheus_duration(lookback_ns)})"
@@ -141,18 +143,18 @@ def metadata_span(
 
 def check_bytes(limits: Limits, size_bytes: int) -> None:
     """Check the bytes of lines that a query reads, or would read."""
-    most = limits.query_bytes_read_max
-    if most and size_bytes > most:
+    maximum = limits.query_bytes_read_max
+    if maximum and size_bytes > maximum:
         raise QueryLimitExceeded(
             f"the query would read too many bytes (query: {size_text(size_bytes)},"
-            f" limit: {size_text(most)}); consider adding more specific stream"
+            f" limit: {size_text(maximum)}); consider adding more specific stream"
             " selectors or reduce the time range of the query"
         )
-    most = limits.querier_bytes_read_max
-    if most and size_bytes > most:
+    maximum = limits.querier_bytes_read_max
+    if maximum and size_bytes > maximum:
         raise QueryLimitExceeded(
             "query too large to execute on a single querier: (query:"
-            f" {size_text(size_bytes)}, limit: {size_text(most)}); consider adding"
+            f" {size_text(size_bytes)}, limit: {size_text(maximum)}); consider adding"
             " more specific stream selectors, reduce the time range of the query, or"
             " adjust parallelization settings"
         )
@@ -160,10 +162,10 @@ def check_bytes(limits: Limits, size_bytes: int) -> None:
 
 def check_chunks(limits: Limits, count: int) -> None:
     """Check how many chunks a query would read."""
-    most = limits.query_chunks_max
-    if most and count > most:
+    maximum = limits.query_chunks_max
+    if maximum and count > maximum:
         raise QueryLimitExceeded(
-            f"the query hit the max number of chunks limit (limit: {most} chunks,"
+            f"the query hit the max number of chunks limit (limit: {maximum} chunks,"
             f" matched: {count})"
         )
 

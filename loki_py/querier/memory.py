@@ -1,8 +1,8 @@
 """The memory budget of running queries, and each tenant's quota of it.
 
-It counts what grows with a query: fetched bytes, the batches being evaluated, partial
-results and their sum. A query that runs out releases everything, waits until it can
-reserve what it needs, and restarts. So no two queries wait for each other.
+It covers fetched bytes, the batches being evaluated, and partial and accumulated
+results, which all grow with a query. A query that runs out releases everything, waits
+until it can reserve what it needs, and restarts. So queries cannot deadlock.
 """
 
 import asyncio
@@ -26,18 +26,18 @@ RESTART_RATIO = 2
 """A query restarts with this many times what it needed, as it may need more later."""
 
 QUERY_MEMORY_BYTES = 1 << 30
-"""For all queries, by default."""
+"""The default budget for all queries together."""
 
 PREFETCH_BYTES_MAX = 64 << 20
 PREFETCH_RATIO = 8
-"""A leaf fetches ahead no more than that, nor than this part of its tenant's quota."""
+"""A leaf prefetches at most its tenant's quota / this ratio, or PREFETCH_BYTES_MAX."""
 
 
 class OutOfBudget(Exception):
     """A query needs more memory than it can have now.
 
     Attributes:
-        needed_bytes: what it would hold.
+        needed_bytes: the total that the query needs.
     """
 
     def __init__(self, needed_bytes: int) -> None:
@@ -46,10 +46,10 @@ class OutOfBudget(Exception):
 
 
 class QueryMemory:
-    """The memory for the running queries of a process. For any thread.
+    """The memory budget for the running queries of a process. Thread-safe.
 
     Attributes:
-        tenant_bytes_max: what the queries of one tenant get: three quarters of all.
+        tenant_bytes_max: the quota of one tenant: three quarters of the budget.
     """
 
     def __init__(
@@ -63,16 +63,16 @@ class QueryMemory:
 
     @property
     def taken(self) -> int:
-        """The bytes that all queries hold."""
+        """The bytes reserved by all queries."""
         return self._quota.taken
 
     async def run(
         self, tenant: str, query: "Callable[[Reservation], Awaitable[T]]"
     ) -> T:
-        """Return what the query returns; it may be called several times.
+        """Call `query` and return its result; restart it if it runs out of memory.
 
-        Raises: LimitExceeded if it needs more than one tenant may have, or than other
-            queries leave.
+        Raises: LimitExceeded if it needs more than a tenant's quota, or more than
+            other queries leave free.
         """
         reservation = Reservation(self, tenant)
         while True:
@@ -87,17 +87,17 @@ class QueryMemory:
             reservation = await self._wait_for(tenant, needed_bytes)
 
     def resize(self, reservation: "Reservation", size_bytes: int) -> bool:
-        """Let a query hold so much, if it may; return whether it does."""
+        """Resize the reservation if the quota allows it; return whether it did."""
         with self._lock:
             if reservation.is_released:
                 return True
             tenant, taken = reservation.tenant, reservation.taken
-            more = max(size_bytes, reservation.bytes_min) - taken
-            if more > 0 and not self._quota.take(tenant, more, own=taken):
+            delta = max(size_bytes, reservation.bytes_min) - taken
+            if delta > 0 and not self._quota.take(tenant, delta, own=taken):
                 return False
-            if more < 0:
-                self._quota.give(tenant, -more)
-            reservation.taken += more
+            if delta < 0:
+                self._quota.give(tenant, -delta)
+            reservation.taken += delta
             return True
 
     def _release(self, reservation: "Reservation") -> None:
@@ -106,18 +106,20 @@ class QueryMemory:
             reservation.taken, reservation.is_released = 0, True
 
     async def _wait_for(self, tenant: str, needed_bytes: int) -> "Reservation":
-        most = self.tenant_bytes_max
-        if needed_bytes > most:
+        bytes_max = self.tenant_bytes_max
+        if needed_bytes > bytes_max:
             raise LimitExceeded(
                 f"the query has to hold {size_text(needed_bytes)} or more at once, "
-                f"which is more than the {size_text(most)} for the queries of one "
+                f"which is more than the {size_text(bytes_max)} for the queries of one "
                 "tenant; consider more specific stream selectors, a shorter time "
                 "range, or fewer labels to group by",
                 status=400,
             )
-        reservation = Reservation(self, tenant, min(needed_bytes * RESTART_RATIO, most))
-        until_s = asyncio.get_running_loop().time() + self._wait_s_max
-        while asyncio.get_running_loop().time() < until_s:
+        reservation = Reservation(
+            self, tenant, min(needed_bytes * RESTART_RATIO, bytes_max)
+        )
+        deadline_s = asyncio.get_running_loop().time() + self._wait_s_max
+        while asyncio.get_running_loop().time() < deadline_s:
             if self.resize(reservation, 0):
                 return reservation
             await asyncio.sleep(POLL_S)
@@ -125,18 +127,18 @@ class QueryMemory:
             f"no room for the query, which has to hold {size_text(needed_bytes)} or "
             f"more: for {self._wait_s_max:g} s running queries have held too much of "
             f"the {size_text(self._quota.total)} for all tenants, of which one gets "
-            f"{size_text(most)} at most; try again, or run fewer at once"
+            f"{size_text(bytes_max)} at most; try again, or run fewer at once"
         )
 
 
 @dataclass(slots=True, eq=False)
 class Reservation:
-    """What one query holds. For any thread.
+    """The memory reserved by one query. Thread-safe.
 
     Attributes:
-        memory: where it counts; None if nowhere.
-        bytes_min: what stays reserved while the query holds less.
-        taken: what is reserved.
+        memory: the budget that it is charged to; None for no limit.
+        bytes_min: stays reserved even while the query uses less.
+        taken: the bytes reserved now.
     """
 
     memory: QueryMemory | None = None
@@ -155,7 +157,7 @@ class Reservation:
         return min(PREFETCH_BYTES_MAX, self.memory.tenant_bytes_max // PREFETCH_RATIO)
 
     def try_set(self, part: object, size_bytes: int) -> bool:
-        """Set what a part of the query holds, if there is room; return whether."""
+        """Set the size of one part of the query; return False if there is no room."""
         with self._lock:
             total = self._size_bytes - self._parts.get(part, 0) + size_bytes
             if self.memory is not None and not self.memory.resize(self, total):
@@ -166,6 +168,6 @@ class Reservation:
             return True
 
     def set(self, part: object, size_bytes: int) -> None:
-        """Do the same, but raise OutOfBudget if there is no room."""
+        """Like `try_set`, but raise OutOfBudget if there is no room."""
         if not self.try_set(part, size_bytes):
             raise OutOfBudget(self._size_bytes - self._parts.get(part, 0) + size_bytes)

@@ -1,4 +1,4 @@
-"""What a querier counts: its queue, its memory, the result cache, and what is read."""
+"""Querier metrics: the queue, memory, the result cache and bytes read."""
 
 from prometheus_client import CollectorRegistry
 
@@ -57,7 +57,7 @@ class QueryMetrics:
         self._series = TenantSeries()
 
     def read(self, tenant: str, stats: ReadStats) -> None:
-        """Count what one leaf has read, also if its query failed."""
+        """Count what one leaf has read, even if its query failed."""
         scanned = stats.head_bytes + stats.block_bytes + stats.metadata_bytes
         self._series.of(self._scanned, tenant, (tenant,)).inc(scanned)
         self._series.of(self._fetched, tenant, (tenant,)).inc(stats.compressed_bytes)

@@ -21,9 +21,9 @@ class RangeRequest:
         start_ns, end_ns: as requested; log queries return [start_ns, end_ns),
             metric queries evaluate at both ends.
         step_ns: between evaluations of a metric query, positive.
-        limit: entries that a log query returns at most, positive.
+        limit: maximum number of entries that a log query returns, positive.
         newest_first: the direction of a log query.
-        interval_ns: least time between entries of a stream, 0 for every entry.
+        interval_ns: minimum time between entries of a stream, 0 for every entry.
         categorized: return stream labels, metadata and parsed labels separately.
         tags: the caller's query tags, with lower-case names.
         afresh: bypass the result cache.
@@ -48,8 +48,8 @@ class InstantRequest:
     """A metric query at one time.
 
     Attributes:
-        shared: what other queries of the tenant at this time have read; None if there
-            are none.
+        shared: range results shared with the tenant's other queries at this time;
+            None if there are no such queries.
         explain: also return the physical plan.
     """
 
@@ -67,7 +67,7 @@ class MetadataRequest:
     """A request for the labels and streams that have entries in [start, end].
 
     Attributes:
-        selectors: texts of stream selectors, any of which a stream must match;
+        selectors: stream selectors, of which a stream must match at least one;
             none means every stream.
     """
 
@@ -138,7 +138,7 @@ class QueryResponse:
     """The result of a query, with its cost.
 
     Attributes:
-        warnings: shown beside the result: what is missing, what was lossy.
+        warnings: about missing or lossy data; shown with the result.
     """
 
     result: Result

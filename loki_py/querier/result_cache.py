@@ -1,12 +1,12 @@
 """Partial results of metric queries, cached by the fragment that they came from.
 
-Packs, blocks and the closed sections of heads never change, so neither does what a leaf
-of a plan makes of one. All grids of one step have their points at its multiples;
-therefore a result is valid for every time range whose rows of the fragment it contains.
-A panel that is refreshed reads only what is new.
+Packs, blocks and the closed sections of heads never change, so neither does a leaf's
+partial result for one of them. Evaluation points are always multiples of the step, so a
+result is valid for any time range if it covers the fragment's rows in that range.
+A refreshed dashboard panel reads only new data.
 
-A missing or damaged result is computed again. Results also expire; otherwise they would
-hide for ever that a fragment was damaged later.
+A missing or damaged result is computed again. Results also expire; otherwise later
+damage to a fragment would never be noticed.
 """
 
 import struct
@@ -44,7 +44,7 @@ from loki_py.storage.cache import (
 from loki_py.wire.messages import MapResponse, SamplesHeader
 
 RESULTS_BYTES_MAX = 64 << 20
-"""Memory for the results of all tenants; those used longest ago go first."""
+"""Memory for the results of all tenants; least recently used are evicted first."""
 
 RESULT_BYTES_MAX = 1 << 20
 """A larger result is not cached: reading the fragment again costs about as much."""
@@ -67,10 +67,10 @@ class _Header(msgspec.Struct, array_like=True):
 
 
 class ResultCache:
-    """The result cache of a process. For any thread.
+    """The result cache of a process. Thread-safe.
 
     Args:
-        far: caches results for all processes; None if there is only this one.
+        far: the cache shared by all processes; None if there is only this one.
         clock: for the age of results.
     """
 
@@ -87,13 +87,13 @@ class ResultCache:
 
     @property
     def size_bytes(self) -> int:
-        """Of the results in this process."""
+        """The size of the results cached in this process."""
         return self._near.size
 
     def of_leaf(
         self, query: QuerySpec, expr: LogQuery | MetricExpr, leaf: int
     ) -> "LeafResults | None":
-        """Return the results of one leaf; None if there are none to use or to store.
+        """Return the cache for one leaf; None if its results are not cached.
 
         Log queries are not cached, nor are single points, which are rarely repeated.
         """
@@ -122,12 +122,12 @@ class LeafResults:
     """The results of one leaf of a plan over one grid; a `plan.planner.LeafCache`.
 
     Attributes:
-        near: for local fragments, whose keys other processes do not know.
-        plan: the leaf without its range of time, and the steps of the grid.
+        near: the in-process cache, for local fragments: their keys are not shared.
+        plan: part of the cache key: the step and the leaf, without its time range.
         now_s: when the query started.
-        shift: between the buckets of these windows and those that are stored; 0 if
-            samples come with their times instead of buckets.
-        inside: the first bucket, or time, of the windows, and the one after the last.
+        shift: added to a bucket of these windows to get the stored bucket; 0 if
+            samples have timestamps instead of buckets.
+        inside: the half-open range of buckets, or timestamps, that the windows cover.
     """
 
     near: Cache
@@ -160,7 +160,7 @@ class LeafResults:
                 continue
             fragment = fragments[key]
             if header.start_ns <= fragment.min_ns and fragment.max_ns < header.end_ns:
-                found[key] = () if partial is None else (self._placed(partial),)
+                found[key] = () if partial is None else (self._rebased(partial),)
         stats.results_asked += len(fragments)
         stats.results_found += len(found)
         return found
@@ -169,21 +169,21 @@ class LeafResults:
         parts = [part for each in partials for part in each]
         if any(part.failure for part in parts):
             return
-        whole = None  # no line matched, which is worth remembering too
+        merged = None  # no line matched, which is worth caching too
         if parts:
-            whole = joined(parts)
-            if sum(column.nbytes for column in whole.block.fields) > RESULT_BYTES_MAX:
+            merged = joined(parts)
+            if sum(column.nbytes for column in merged.block.fields) > RESULT_BYTES_MAX:
                 return
-            when = whole.block.when + self.shift
-            whole = replace(whole, block=replace(whole.block, when=when))
-        payload = _encoded(self.windows.start_ns, self.windows.end_ns, whole)
+            when = merged.block.when + self.shift
+            merged = replace(merged, block=replace(merged.block, when=when))
+        payload = _encoded(self.windows.start_ns, self.windows.end_ns, merged)
         if len(payload) <= RESULT_BYTES_MAX:
             cache = self.near if task.fragment.is_local else self.all
             cache.put_many({task.cache_key: encode_value(task.cache_key, payload)})
             stats.results_stored += 1
 
-    def _placed(self, partial: RangePartial) -> RangePartial:
-        """Return the samples that these windows cover, by their buckets."""
+    def _rebased(self, partial: RangePartial) -> RangePartial:
+        """Return the samples that these windows cover, renumbered to their buckets."""
         block, (first, end) = partial.block, self.inside
         when = block.when - self.shift
         inside = (when >= first) & (when < end)

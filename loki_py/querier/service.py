@@ -1,6 +1,6 @@
 """Run queries under their tenant's limits: parse, select, plan, execute.
 
-Owns nothing; whoever made the executor and the sources closes them.
+Owns nothing; the caller that created the executor and the sources closes them.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ from loki_py.scan.spec import ReadStats, Skipped
 T = TypeVar("T")
 
 INLINE_FINISH_BYTES_MAX = 64 << 10
-"""An instant query that holds so little is finished without a thread."""
+"""An instant query that has reserved at most this much finishes on the event loop."""
 
 _NS_PER_S = 1_000_000_000
 
@@ -68,7 +68,7 @@ class Querier:
     Args:
         overrides: the limits of each tenant.
         results: the result cache; by default one in this process.
-        memory: what the running queries of all tenants share.
+        memory: the budget shared by the running queries of all tenants.
         shards: divides large queries among queriers; None if there are no others.
     """
 
@@ -104,7 +104,7 @@ class Querier:
         return await self._response(tenant, query, explain=request.explain)
 
     def log_spec(self, tenant: str, request: RangeRequest) -> QuerySpec | None:
-        """Return what the tenant's limits leave of a query; None if it is too old.
+        """Return the query clamped to the tenant's limits; None if it is too old.
 
         Raises: RequestRejected.
         """
@@ -128,7 +128,7 @@ class Querier:
         rules.check_length(limits, request.end_ns - start_ns + rules.reach_ns_of(expr))
         end_ns = request.end_ns
         if is_log and start_ns == end_ns:
-            # An interval of no length holds its start, as in Loki.
+            # A zero-length interval includes its start, as in Loki.
             end_ns += 1
         spec = QuerySpec(
             request.query,
@@ -230,7 +230,7 @@ class Querier:
         *,
         explain: bool = False,
     ) -> tuple[T, QueryCost, tuple[str, ...]]:
-        """Return a query's value, cost and warnings, once it was admitted and has run.
+        """Wait for admission and run a query; return its value, cost and warnings.
 
         The attempt is repeated if it runs out of memory, or loses an ingester or a pack
         that others can replace. The tenant's timeout covers all attempts.
@@ -274,7 +274,7 @@ class Querier:
             chunks_count=selected.chunks_matched, line_bytes=selected.line_bytes
         )
         if leaf.spec and any(each.live_from_ns for each in selected.tenants):
-            # Entries expire in the middle of fragments, which ingesters do not know.
+            # Retention can cut through fragments, and ingesters are unaware of that.
             afresh = replace(leaf.spec.query, afresh=True)
             leaf = replace(leaf, spec=replace(leaf.spec, query=afresh))
         run = LeafRun(leaf, context, self._executor.threads_of(context.tenant))
@@ -361,7 +361,7 @@ class _Query:
     """A parsed query.
 
     Attributes:
-        is_too_old: whether all that it could read is beyond the lookback limit.
+        is_too_old: whether its whole time range is beyond the lookback limit.
         shared: see `InstantRequest`.
     """
 

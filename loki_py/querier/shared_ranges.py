@@ -1,4 +1,4 @@
-"""Ranges that several queries need at one time: each is read once.
+"""Range aggregations shared by queries with one evaluation time; each is read once.
 
 For example, a recording rule counts errors and an alerting rule compares the same
 count with a threshold.
@@ -10,7 +10,7 @@ from loki_py.logql.ast import RangeAggregation
 from loki_py.logql.plan import MetricPlan, RangeResult
 
 RANGES_MAX = 100
-"""Ranges that are cached for one evaluation time."""
+"""Maximum number of ranges cached for one evaluation time."""
 
 
 class SharedRanges:

@@ -1,4 +1,4 @@
-"""What the sources of entries and the evaluators of queries share. Pure.
+"""Types shared by the sources of entries and the evaluators of queries. Pure.
 
 A query describes what it needs as a `Scan` (`spec`), with hints for readers:
 `prefilter`, `line_search` and `line_fields`. Sources respond with `fragments`, which

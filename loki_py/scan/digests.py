@@ -23,7 +23,7 @@ _HALF = np.uint64(32)
 
 @dataclass(frozen=True, slots=True)
 class Digests:
-    """Entries by their hashes.
+    """The hash and timestamp of each of n entries.
 
     Attributes:
         keys: u64[n].
@@ -40,7 +40,7 @@ class Digests:
         return Digests(self.keys[rows], self.timestamp_ns[rows])
 
     def held_in(self, others: "Digests") -> npt.NDArray[np.bool_]:
-        """Return bool[n], whether the others, sorted by key, have each entry too."""
+        """Return bool[n], whether each entry is also in `others` (sorted by key)."""
         if not len(others):
             return np.zeros(len(self), np.bool_)
         at = np.searchsorted(others.keys, self.keys)
@@ -85,10 +85,10 @@ def _with_content(batch: EntryBatch, keys: _Keys) -> _Keys:
 
 
 def _pairs_of(batch: EntryBatch) -> "_Keys | None":
-    """Return u64[n]: a hash of each entry's metadata, 0 for none; None for no name.
+    """Return u64[n]: a hash of each entry's metadata, 0 if it has none.
 
-    A sum over names and values, so that neither their order counts nor which of
-    the names have columns and which are in the map.
+    Returns None if the batch has no metadata. The hash is a sum over the pairs, so it
+    depends neither on their order nor on whether a name has a column or is in the map.
     """
     if not batch.metadata and batch.metadata_rest is None:
         return None

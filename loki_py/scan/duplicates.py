@@ -1,7 +1,7 @@
-"""Drop the entries that several origins have, reading each of them once.
+"""Deduplicate entries that several origins have, reading each origin once.
 
 An entry belongs to the first origin that claims its hash (`digests.py`). Only rows in
-overlaps are hashed, and only after a line search has dropped what cannot match.
+overlaps are hashed, and only after a line search has dropped rows that cannot match.
 """
 
 import threading
@@ -39,7 +39,7 @@ class _Claim:
 
 
 class DuplicateFilter:
-    """The entries that were claimed during one scan. For any thread.
+    """The entries that were claimed during one scan. Thread-safe.
 
     Reading the same rows again gives the same result.
     """
@@ -54,13 +54,13 @@ class DuplicateFilter:
         return 16 * sum(len(claim.digests) for claim in self._claims)
 
     def unique(self, batch: EntryBatch, origin: str, stats: ReadStats) -> EntryBatch:
-        """Return the rows that no other origin has claimed; they must be whole."""
+        """Return the rows that no other origin has claimed; needs all columns."""
         times = batch.timestamp_ns
         runs = StreamRuns(batch.stream, times, times)
         rows = np.flatnonzero(self.overlaps.touched(batch.streams, runs))
         if not len(rows):
             return batch
-        if 2 * len(rows) > len(batch):  # hashing the others costs less than a copy
+        if 2 * len(rows) > len(batch):  # hashing all rows costs less than a copy
             digests = digests_of(batch).take(rows)
         else:
             digests = digests_of(batch.take(rows))
@@ -99,6 +99,6 @@ class DuplicateFilter:
         return is_own
 
     def forget(self, is_done: Callable[[int, int], bool]) -> None:
-        """Free the claims for whose oldest and newest timestamp `is_done` is true."""
+        """Free the claims for which `is_done(min_ns, max_ns)` is true."""
         with self._lock:
             self._claims = [c for c in self._claims if not is_done(c.min_ns, c.max_ns)]

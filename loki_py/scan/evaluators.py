@@ -1,7 +1,7 @@
-"""Evaluators: what turns the entries of a scan into its result.
+"""Evaluators turn the entries of a scan into its result.
 
-The executor calls `map` on worker threads and `add` in scan order. It never looks into
-a partial result.
+The executor calls `map` on worker threads and `add` in scan order. It treats partial
+results as opaque.
 """
 
 from collections.abc import Callable, Sequence
@@ -28,12 +28,12 @@ class RollupEvaluator(RollupQuery, Protocol[Partial_co]):
 
 @dataclass(frozen=True, slots=True)
 class Shortcuts(Generic[Partial]):
-    """Cheaper ways to the partial results of `map`; None if there is no such way.
+    """Cheaper ways to compute the result of `map`; each is None if not supported.
 
     Attributes:
         from_times: from the timestamps of each stream alone.
-        from_runs: the line bytes from a fragment's metadata, or None if that is not
-            enough. `map` then gets the rows without their lines.
+        from_runs: from the line bytes in a fragment's metadata; returns None if they
+            are not enough. `map` then gets the rows without their lines.
         from_rollups: from the sums that are stored in packs.
         of_parts: maps one batch, and returns a partial result for each of its parts,
             which end before the given rows. So small tasks can share a batch.
@@ -46,7 +46,7 @@ class Shortcuts(Generic[Partial]):
 
 
 class Evaluator(Protocol[Partial]):
-    """Turns batches into partial results, and accumulates those."""
+    """Turns batches into partial results, and accumulates them."""
 
     @property
     def by_line(self) -> bool:
@@ -91,7 +91,7 @@ class EarlyStop(Protocol):
         ...
 
     def enough(self, bound_ns: int, /) -> bool:
-        """Return whether the fragments that are left cannot change the result.
+        """Return whether the remaining fragments cannot change the result.
 
         Args:
             bound_ns: their newest timestamp if the scan is newest first; else their

@@ -25,14 +25,14 @@ from loki_py.scan.spec import ALL_METADATA, Columns, ReadStats
 
 
 class Fragment(ABC):
-    """Entries that can be read together. Methods block, and are for any thread.
+    """Entries that can be read together. Methods block and are thread-safe.
 
     Fragments of one origin never repeat an entry. Fragments of different origins may:
     replicas, an entry pushed twice, a block file and the pack made from it.
 
     Attributes:
         is_local: whether the rows are in memory or in a mapped file, so that reading
-            waits for no other machine.
+            needs no network request.
     """
 
     __slots__ = ()
@@ -52,7 +52,7 @@ class Fragment(ABC):
     @property
     @abstractmethod
     def runs(self) -> StreamRuns:
-        """When each stream has entries; bounds are exact or wider."""
+        """The time ranges of each stream's entries; bounds are exact or wider."""
 
     @property
     @abstractmethod
@@ -68,22 +68,22 @@ class Fragment(ABC):
 
     @property
     def waits(self) -> bool:
-        """Whether `fetch` is likely to wait, so that it is worth a thread."""
+        """Whether `fetch` is likely to block, so that it is worth a thread."""
         return not self.is_local
 
     @property
     def run_bytes(self) -> npt.NDArray[np.int64] | None:
-        """The line bytes of each run; None if the lines must be read to know."""
+        """The line bytes of each run; None if unknown without reading the lines."""
         return None
 
     @property
     def line_bytes_max(self) -> int:
-        """The lines that reading it decodes or copies; 0 if that is not known."""
+        """The line bytes that a read decodes or copies; 0 if unknown."""
         return 0 if self.run_bytes is None else int(self.run_bytes.sum())
 
     @property
     def cache_key(self) -> str:
-        """Names the rows, whatever the scan's time range; "" if they may change."""
+        """Identifies the rows for any scan's time range; "" if they may change."""
         return ""
 
     @abstractmethod
@@ -101,7 +101,7 @@ class Fragment(ABC):
         return None
 
     def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
-        """Do the part of `read` that waits; return the part that only computes."""
+        """Do the I/O of `read`; return a function that does the remaining CPU work."""
         return lambda: self.read(columns, stats)
 
     def restrict(self, scope: Scope) -> "Fragment | None":
@@ -119,7 +119,7 @@ class ScopedFragment(Fragment):
 
     @classmethod
     def of(cls, whole: Fragment, scope: Scope) -> Fragment | None:
-        """Return the fragment itself if all of it is in the scope, None if nothing."""
+        """Return the fragment itself if all rows are in the scope, None if none is."""
         all_runs = whole.runs
         runs = scope.runs_of(all_runs)
         if not len(runs.stream):
@@ -190,7 +190,7 @@ class FragmentGroup(Fragment):
 
 @dataclass(frozen=True, slots=True)
 class BatchFragment(Fragment):
-    """Rows that are already in memory; they count as those of a head."""
+    """Rows that are already in memory; read statistics count them as head rows."""
 
     batch: EntryBatch
     origin: str = ""

@@ -1,4 +1,4 @@
-"""Fields of lines as columns: what pack writers promote, and queries ask for."""
+"""Fields of lines as columns: pack writers promote them, and queries request them."""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import Protocol
@@ -21,17 +21,17 @@ class ParsedLines(Protocol):
 
     @property
     def counts(self) -> Mapping[str, int]:
-        """By the name of each field, how many lines have it."""
+        """The number of lines that have each field, by field name."""
         ...
 
     @property
     def failed(self) -> npt.NDArray[np.bool_]:
-        """The lines whose result depends on more than their fields."""
+        """The lines with a parse error; their fields do not determine the result."""
         ...
 
     @property
     def foreign(self) -> frozenset[str] | None:
-        """The names that the other stage finds in the remaining lines, if known."""
+        """The names that the other parser finds in lines without errors, if known."""
         ...
 
     def column(self, name: str) -> "pa.LargeStringArray":
@@ -48,20 +48,20 @@ class LineParser(Protocol):
 
 
 class WantedFields(Protocol):
-    """The fields that a query needs if it needs nothing else of lines."""
+    """The fields that a query needs, if it does not need the lines themselves."""
 
     @property
     def parsers(self) -> Collection[str]:
-        """The stages whose fields will do, as in `ParsedLines`."""
+        """The parser stages whose fields are acceptable, as in `ParsedLines`."""
         ...
 
     @property
     def runs_both(self) -> bool:
-        """Whether the query runs both stages; the other must then find none of them."""
+        """Whether the query runs both parsers; the other must find no needed field."""
         ...
 
     def needed_of(
         self, streams: Sequence[LabelSet], stream: StreamIndex
     ) -> frozenset[str]:
-        """Return the names of the fields that are needed of these streams."""
+        """Return the names of the fields needed for these streams."""
         ...

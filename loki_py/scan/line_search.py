@@ -1,6 +1,6 @@
-"""How a reader leaves out lines that cannot pass a query's first filters.
+"""How a reader skips lines that cannot pass a query's first filters.
 
-Stored lines lie one after the other, so many of them are searched as one string, and
+Stored lines are contiguous, so many of them are searched as one string, and
 only lines with a hit become rows. `logql/stages/search.py` implements both protocols.
 """
 
@@ -14,11 +14,11 @@ from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet
 
 SEARCHED_ROWS_MIN = 2_048
-"""Fewer lines are not searched: to filter them one by one is as fast."""
+"""Fewer lines are not searched: filtering them one by one is as fast."""
 
 
 Span: TypeAlias = tuple[int, Rows]
-"""Adjoining lines in a buffer: where offset 0 lies, and their offsets with the end."""
+"""Adjacent lines in a buffer: the base position, and their n + 1 offsets from it."""
 
 
 Terms: TypeAlias = tuple[bytes, int, int, bool]
@@ -29,9 +29,9 @@ class Hits(NamedTuple):
     """The lines that may pass.
 
     Attributes:
-        rows: ascending, counted through all spans.
-        views: where they lie in the buffer.
-        found: what each of them is sure to contain, or "".
+        rows: ascending, numbered across all spans.
+        views: their positions in the buffer.
+        found: a string that each of them is known to contain, or "".
     """
 
     rows: Rows
@@ -51,7 +51,7 @@ class Needle(Protocol):
         ...
 
     def note_hits(self, hits_count: int, rows_count: int) -> None:
-        """Take the outcome of a search; a common needle is not used again."""
+        """Record a search's outcome; a needle that hits too often is not used again."""
         ...
 
     def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
@@ -60,12 +60,12 @@ class Needle(Protocol):
 
 
 class LineSearch(Protocol):
-    """The texts that lines must contain; shared by the threads of a query."""
+    """The strings that lines must contain; shared by the threads of a query."""
 
     def needle_for(
         self, streams: Sequence[LabelSet], metadata_names: Collection[str] | None
     ) -> Needle | None:
-        """Return what to search for in such entries; None if nothing is worth it.
+        """Return what to search for in such entries; None if it would not pay off.
 
         Args:
             metadata_names: of their structured metadata; None if not all are known.
@@ -73,5 +73,5 @@ class LineSearch(Protocol):
         ...
 
     def matching(self, batch: EntryBatch) -> EntryBatch:
-        """Return the rows that may pass, or more."""
+        """Return the rows that may pass, and possibly others."""
         ...

@@ -1,7 +1,7 @@
 """Where fragments of one scan may repeat each other's entries.
 
-That takes runs of one stream, from two origins, that share a timestamp. Only the bounds
-of runs are compared, and only of fragments that overlap another origin in time.
+Duplicates require runs of one stream, from two origins, that overlap in time. Only the
+bounds of runs are compared, and only for fragments that overlap another origin in time.
 
 Pure: nothing is read here.
 """
@@ -24,14 +24,14 @@ _Mask = npt.NDArray[np.bool_]
 
 
 class _Intervals(NamedTuple):
-    """Time ranges with both ends included, each of one key."""
+    """Time ranges with both ends included, each with a key."""
 
     key: _Ints
     min_ns: Timestamps
     max_ns: Timestamps
 
     def covered(self, depth: int) -> "_Intervals":
-        """Return where at least `depth` intervals of a key meet; sorted, disjoint."""
+        """Return where >= `depth` intervals of a key overlap; sorted, disjoint."""
         keys, times = np.tile(self.key, 2), np.concatenate((self.min_ns, self.max_ns))
         is_end = np.repeat([False, True], len(self.key))
         order = np.lexsort((is_end, times, keys))
@@ -40,21 +40,21 @@ class _Intervals(NamedTuple):
         return _Intervals(keys[edges[::2]], times[edges[::2]], times[edges[1::2]])
 
     def meet(self, min_ns: Timestamps, max_ns: Timestamps) -> _Mask:
-        """Return which time ranges meet one of sorted, disjoint intervals."""
+        """Return which time ranges overlap these intervals (sorted and disjoint)."""
         at = self.max_ns.searchsorted(min_ns)
         met: _Mask = np.append(self.min_ns, END_NS)[at] <= max_ns
         return met & (at < len(self.key))
 
 
 def _shared(key: _Ints, origin: _Ints, min_ns: _Ints, max_ns: _Ints) -> _Intervals:
-    """Return, for each key, when the intervals of two origins or more meet."""
+    """Return, for each key, where the intervals of two or more origins overlap."""
     count = int(origin.max(initial=0)) + 1
     each = _Intervals(key * count + origin, min_ns, max_ns).covered(1)
     return each._replace(key=each.key // count).covered(2)
 
 
 def overlap_in_time(fragments: Sequence[Fragment], origins: Sequence[str]) -> _Mask:
-    """Return which fragments share some time with a fragment of another origin."""
+    """Return which fragments overlap in time with a fragment of another origin."""
     if len(set(origins)) < 2:
         return np.zeros(len(fragments), np.bool_)
     low = np.array([each.min_ns for each in fragments], np.int64)
@@ -71,7 +71,7 @@ class Overlaps:
     """For each stream, the time ranges in which several origins have entries.
 
     Attributes:
-        numbers: the same for equal label sets of different sources.
+        numbers: stream numbers, the same for equal label sets of different sources.
     """
 
     def __init__(self, intervals: _Intervals, numbers: StreamNumbers) -> None:
@@ -85,15 +85,17 @@ class Overlaps:
     def of(cls, fragments: Sequence[Fragment]) -> "Overlaps | None":
         """Return where the fragments overlap; None if nowhere."""
         in_time = overlap_in_time(fragments, [each.origin for each in fragments])
-        some = [fragments[at] for at in np.flatnonzero(in_time).tolist()]
-        if not some:
+        candidates = [fragments[at] for at in np.flatnonzero(in_time).tolist()]
+        if not candidates:
             return None
-        numbers, runs = StreamNumbers(), [each.runs for each in some]
+        numbers, runs = StreamNumbers(), [each.runs for each in candidates]
         streams = [
             numbers.of(each.streams, own.stream)
-            for each, own in zip(some, runs, strict=True)
+            for each, own in zip(candidates, runs, strict=True)
         ]
-        origin = _numbered([each.origin for each in some]).repeat([*map(len, streams)])
+        origin = _numbered([each.origin for each in candidates]).repeat(
+            [*map(len, streams)]
+        )
         joined = StreamRuns.joined(runs)
         found = _shared(np.concatenate(streams), origin, joined.min_ns, joined.max_ns)
         return cls(found, numbers) if len(found.key) else None
@@ -101,12 +103,14 @@ class Overlaps:
     def touched(self, streams: Sequence[LabelSet], runs: StreamRuns) -> _Mask:
         """Return which runs may have an entry that another origin has too."""
         found = self._times.meet(runs.min_ns, runs.max_ns)
-        some = runs.take(found)
-        number = self.numbers.of(streams, some.stream)
-        at = self._positions.searchsorted(self._position_of(number, some.min_ns))
+        candidates = runs.take(found)
+        number = self.numbers.of(streams, candidates.stream)
+        at = self._positions.searchsorted(self._position_of(number, candidates.min_ns))
         key, min_ns, max_ns = (each.take(at, mode="clip") for each in self._intervals)
         found[found] = (
-            (key == number) & (min_ns <= some.max_ns) & (max_ns >= some.min_ns)
+            (key == number)
+            & (min_ns <= candidates.max_ns)
+            & (max_ns >= candidates.min_ns)
         )
         return found
 
@@ -119,7 +123,7 @@ class Overlaps:
         )
 
     def widest_gap(self, fragment: Fragment) -> tuple[int, int] | None:
-        """Return the half-open range without overlap that has most of a fragment."""
+        """Return the half-open range without overlap that covers most of a fragment."""
         starts = np.append(FIRST_NS, np.minimum(self._times.max_ns, END_NS - 1) + 1)
         ends = np.append(self._times.min_ns, END_NS)
         bounds = fragment.min_ns, fragment.max_ns + 1
@@ -128,6 +132,6 @@ class Overlaps:
         return (int(starts[at]), int(ends[at])) if widths[at] > 0 else None
 
     def _position_of(self, number: _Ints, timestamp_ns: Timestamps) -> _Ints:
-        """Return one integer that sorts as stream and timestamp do among the ends."""
+        """Return a sort key: stream number, then the timestamp's rank in `_ends_ns`."""
         rank = self._ends_ns.searchsorted(timestamp_ns)
         return number * (len(self._ends_ns) + 1) + rank

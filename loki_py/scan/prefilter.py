@@ -10,14 +10,14 @@ from typing import NamedTuple, Protocol
 from loki_py.model.batch import EntryBatch, Rows
 
 SEARCHED_STRINGS_MAX, SEARCHED_BYTES_MIN = 3, 3
-"""To search for more alternatives, or shorter ones, costs as much as the filter."""
+"""Searching for more alternatives, or shorter ones, costs as much as the filter."""
 
 
 class LineNeedle(NamedTuple):
-    """Strings of which a line contains one, in upper or lower case.
+    """Strings of which a line must contain one, ignoring case.
 
     Attributes:
-        is_exact: whether it is one string, which the line contains as it is written.
+        is_exact: whether it is a single string that must match case-sensitively.
     """
 
     strings: tuple[str, ...]
@@ -44,7 +44,7 @@ class LabelNeedle(NamedTuple):
 
 
 class RowFilter(Protocol):
-    """The filters of a query that need no line."""
+    """The filters of a query that do not read the line."""
 
     @property
     def metadata(self) -> frozenset[str]:
@@ -61,10 +61,10 @@ class Prefilter:
     """Conditions by which a reader may skip entries; it is free to ignore them.
 
     Attributes:
-        lines: a stored line satisfies each of them.
-        labels: sets of labels; an entry has one of each set.
-        parsed: (name, value) that an entry has after its parsers. Unless its stream or
-            metadata has the name, the line contains the value, or has an escape.
+        lines: a stored line must satisfy each of them.
+        labels: sets of labels; an entry must have one label of each set.
+        parsed: (name, value) that an entry must have after parsing. Unless its stream
+            or metadata has the name, the line contains the value or an escape sequence.
     """
 
     lines: tuple[LineNeedle, ...] = ()
@@ -78,7 +78,7 @@ class Prefilter:
 
     @property
     def literals(self) -> tuple[str, ...]:
-        """The strings that a line contains exactly."""
+        """The strings that a line must contain verbatim."""
         return tuple(each.strings[0] for each in self.lines if each.is_exact)
 
     @property

@@ -1,11 +1,11 @@
 """Range digests: the count and hash sum of each stream's entries in each time slice.
 
 Replicas with the same entries of a stream and slice have equal digests there; those
-with different entries have unequal ones, but for a chance of 1 in 2^64. So most of what
-replicas hold is known to be equal without reading an entry.
+with different entries have different digests, except with a chance of 1 in 2^64. So
+most of the replicas' data is known to be equal without reading an entry.
 
-A slice is 2^shift ns long and begins at a multiple of that, so that slices of one
-length are made of those of a shorter one.
+A slice is 2^shift ns long and begins at a multiple of that, so shorter slices can be
+merged into longer ones.
 
 Pure.
 """
@@ -26,7 +26,7 @@ SHIFT_MAX = 43
 """The longest: 2.4 hours."""
 
 DIGESTS_MAX = 4_096
-"""The most digests that describe one selection, unless there are more streams."""
+"""Maximum number of digests for one selection, unless there are more streams."""
 
 _Ints = npt.NDArray[np.int64]
 _Sums = npt.NDArray[np.uint64]
@@ -129,7 +129,7 @@ def shift_of(start_ns: int, end_ns: int, *, slices_max: int) -> int:
 def _summed(
     shift: int, stream: StreamIndex, slices: _Ints, count: _Ints, total: _Sums
 ) -> RangeDigests:
-    """Return each stream and slice once, in order.
+    """Return the sums by stream and slice, sorted.
 
     Rows are usually in order, so neighbours are added first and sorted only if needed.
     """

@@ -45,10 +45,10 @@ class Scope:
     def span_within(
         self, span: tuple[int, int], min_ns: int, max_ns: int
     ) -> tuple[int, int]:
-        """Return the span, narrowed by the ends of the hull that cut off some time.
+        """Return the span, narrowed by the hull's ends that cut into [min_ns, max_ns].
 
-        The span is part of a cache key. An end that moves with each query, far from
-        these timestamps, must not change it.
+        The span is part of a cache key. An end that moves with each query but is
+        outside these timestamps must not change it.
         """
         start_ns, end_ns = self.hull
         return (

@@ -10,22 +10,22 @@ from loki_py.scan.line_search import LineSearch
 from loki_py.scan.prefilter import Prefilter
 
 ALL_METADATA = None
-"""Stands for "every structured-metadata name" in `Columns.metadata`."""
+"""Means "every structured-metadata name" in `Columns.metadata`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """Which columns a reader must load beside stream and timestamp.
+    """Which columns a reader must load besides stream and timestamp.
 
     Attributes:
         line: whether lines are needed.
         metadata: the metadata names needed; ALL_METADATA (None) for all.
-        in_place: whether lines may come as views of where they lie, good for as
-            long as the batch is.
-        search: finds lines that a reader may leave out; it may also keep them. The
+        in_place: whether lines may be zero-copy views of the stored data, valid for
+            as long as the batch is.
+        search: finds lines that a reader may skip; skipping is optional. The
             planner compiles it from `Scan.prefilter`.
-        limit: if positive, a reader may leave out each row that this many others are
-            newer than, or older than unless `newest_first`.
+        limit: if positive, a reader may skip all but this many of the newest rows,
+            or of the oldest unless `newest_first`.
     """
 
     line: bool = True
@@ -36,7 +36,7 @@ class Columns:
     newest_first: bool = field(default=True, compare=False)
 
     def whole(self) -> "Columns":
-        """Return the same with all that identifies an entry: line and metadata."""
+        """Return a copy that loads all that identifies an entry: line and metadata."""
         return replace(self, line=True, metadata=ALL_METADATA)
 
 
@@ -48,12 +48,12 @@ class Scan:
     """One selection of entries, as the logical plan needs it.
 
     Attributes:
-        matchers: what streams must match, all of them.
+        matchers: a stream must match all of them.
         start_ns, end_ns: the half-open interval [start_ns, end_ns).
         columns: what to load.
         newest_first: in which order the fragments are wanted.
-        prefilter: what every entry of interest contains.
-        fields: what readers that have it may return in place of lines.
+        prefilter: what every matching entry must contain.
+        fields: promoted fields that a reader may return instead of lines.
         rows_wanted: the limit of a log query that every row passes; else 0.
     """
 
@@ -69,29 +69,29 @@ class Scan:
 
 @dataclass(slots=True)
 class ReadStats:
-    """What reading really cost. Processes exchange the counts under these names.
+    """The actual cost of reading. Processes exchange the counts under these names.
 
     Attributes:
         head_rows, head_bytes: entries and their line bytes read from heads.
         block_rows, block_bytes: the same from local blocks and packs, uncompressed.
         metadata_bytes: structured metadata of what was read.
         compressed_bytes: bytes fetched from packs.
-        chunks_matched: chunks that the index named for the matchers and the time.
+        chunks_matched: chunks that the index lists for the matchers and time range.
         chunks_read: chunks of which anything was read.
         units_read: fragments whose entries were read, here or in another process.
         units_timed: fragments of which only timestamps were read.
         units_repeated: fragments not read because others hold all of their entries.
-        units_unneeded: scan tasks not run because the limit was reached before.
+        units_unneeded: scan tasks not run because the limit was already reached.
         chunks_repeated: chunks of packs not read because another replica's are equal.
         chunks_deleted: chunks not read because tombstones cover them.
         rows_filtered: entries of packs whose metadata ruled them out.
         rows_promoted: entries whose promoted fields were read in place of the line.
         blocks_searched: blocks whose lines were searched before rows were read.
-        blocks_without: those of them that hold nothing of what was sought.
+        blocks_without: searched blocks that had no match.
         duplicates: rows dropped as duplicates.
         packs_fetched: packs of which anything was fetched.
-        groups_without: row groups that, by their Bloom filters, lack what is sought.
-        rows_without: the entries of wanted streams in them.
+        groups_without: row groups ruled out by their Bloom filters.
+        rows_without: the entries of matching streams in those row groups.
         rows_summed: entries of packs that rollups counted.
         results_asked: scan tasks that were looked up in the result cache.
         results_found: those that were found, and so not read.
@@ -139,15 +139,15 @@ _counts_of = attrgetter(*_COUNTS)
 
 @dataclass(frozen=True, slots=True)
 class Skipped:
-    """Chunks that a selection passed over, each counted once.
+    """Chunks that a selection skipped, each counted once.
 
-    A chunk is what one head, one block or one pack has of one stream.
+    A chunk is the entries of one stream in one head, block or pack.
 
     Attributes:
-        outside_time: of another time; their stream may match or not.
-        other_streams: of streams that do not match; their time may match or not.
-        held_locally: of packs all of whose entries an ingester holds.
-        other_replicas: of replicas that equal another, which is read.
+        outside_time: outside the time range, whether or not their stream matches.
+        other_streams: of streams that do not match, whatever their time.
+        held_locally: of packs whose entries are all available on an ingester.
+        other_replicas: of replicas that are identical to the replica that is read.
     """
 
     outside_time: int = 0

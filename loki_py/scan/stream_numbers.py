@@ -1,4 +1,4 @@
-"""Numbers for label sets, the same for equal ones of different sources."""
+"""Stream numbers: equal label sets from different sources get the same number."""
 
 import threading
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ _Ints = npt.NDArray[np.int64]
 
 
 class StreamNumbers:
-    """Gives out the numbers, from 0 on; for any thread."""
+    """Assigns the numbers, starting at 0. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -21,7 +21,7 @@ class StreamNumbers:
         self._tables: dict[int, tuple[Sequence[LabelSet], _Ints]] = {}
 
     def of(self, streams: Sequence[LabelSet], stream: StreamIndex) -> _Ints:
-        """Return the number of each position that `stream` names in `streams`."""
+        """Return the number of `streams[i]` for each i in `stream`."""
         known = self._tables.get(id(streams))
         if known is None:
             known = (streams, np.full(len(streams), -1, dtype=np.int64))
