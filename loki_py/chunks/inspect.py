@@ -1,8 +1,8 @@
-"""What is in a pack or a block file, as rows for people and programs.
+"""Describe the contents of a pack or a block file as rows of tables.
 
-Tables follow each other; a row that has other keys than the one before it
-starts the next table. Footers and directories are read, log data is not decoded;
-with `check`, its checksums are compared. Times are ns, inclusive. Pure.
+A row whose keys differ from the previous row's starts a new table. Footers and
+directories are read, log data is not decoded; with `check`, its checksums are verified.
+Times are ns, inclusive. Pure.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

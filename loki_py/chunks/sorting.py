@@ -1,8 +1,8 @@
 """Order entries by stream and time, and find exact duplicates.
 
-Streams are ordered by the caller's ranks (`pack_order`), or else by fingerprint and
-canonical text; entries of equal timestamp stay in order of arrival. Two entries are one
-entry if their stream, timestamp, line and metadata are equal.
+Streams are ordered by the caller's ranks (`pack_order_of`), or else by fingerprint and
+canonical text; entries of equal timestamp stay in order of arrival. Two entries are
+duplicates if their stream, timestamp, line and metadata are equal.
 
 Pure and vectorised: lines are compared only among rows that agree in stream,
 timestamp and line length already.
@@ -38,8 +38,8 @@ def sort_and_deduplicate(
 ) -> tuple[EntryBatch, int]:
     """Return the batch in file order and how many duplicates were dropped.
 
-    Of equal entries the first arrival stays. The result keeps `streams`; a
-    batch that is in order already is returned as it is.
+    The first of several duplicates is retained. The result has the same `streams`; a
+    batch that is already in order is returned as it is.
 
     Args:
         ranks: by position in `streams`; `stream_ranks` if None.
@@ -63,7 +63,7 @@ def sort_and_deduplicate(
 
 
 def rows_of_equal_times(stream: StreamIndex, timestamp_ns: Timestamps) -> Rows:
-    """Return the rows whose stream and time another row has too, ascending."""
+    """Return the rows that share stream and timestamp with another row, ascending."""
     if not len(stream):
         return _NO_ROWS
     keys = _packed([stream, timestamp_ns])
@@ -112,7 +112,7 @@ def stream_ranks(streams: Sequence[LabelSet], stream: StreamIndex) -> StreamInde
     """Return, by position in `streams`, where the stream comes in file order.
 
     Equal label sets get equal ranks. Only streams that occur in `stream` are
-    looked at; the others' ranks mean nothing.
+    ranked; the ranks of the others are undefined.
     """
     used = np.flatnonzero(np.bincount(stream, minlength=len(streams)))
     found = [streams[position] for position in used.tolist()]
@@ -131,7 +131,7 @@ def stream_ranks(streams: Sequence[LabelSet], stream: StreamIndex) -> StreamInde
 
 
 def _ranks_of_fingerprints(prints: npt.NDArray[np.uint64]) -> StreamIndex | None:
-    """Return where each stream comes in file order; None if two prints are equal."""
+    """Return each stream's rank in file order; None if two fingerprints are equal."""
     order = np.argsort(prints)
     ordered = prints[order]
     if (ordered[1:] == ordered[:-1]).any():
@@ -142,12 +142,12 @@ def _ranks_of_fingerprints(prints: npt.NDArray[np.uint64]) -> StreamIndex | None
 
 
 def file_order_of(labels: LabelSet) -> tuple[int, str]:
-    """Return what label sets are sorted by if the caller has no ranks."""
+    """Return the sort key of a label set, used if the caller has no ranks."""
     return labels.fingerprint, labels.text
 
 
 def _order_of(rank: StreamIndex, timestamp_ns: Timestamps) -> Rows | None:
-    """Return the stable order by (rank, timestamp), None if it is that already."""
+    """Return the stable order by (rank, timestamp), None if already sorted."""
     span_bits = (int(timestamp_ns.max()) - int(timestamp_ns.min())).bit_length()
     if int(rank.max()).bit_length() + span_bits > _KEY_BITS:
         return np.lexsort((timestamp_ns, rank))
@@ -160,11 +160,11 @@ def _order_of(rank: StreamIndex, timestamp_ns: Timestamps) -> Rows | None:
 def _later_equals(
     batch: EntryBatch, order: Rows | None, same: npt.NDArray[np.bool_]
 ) -> Rows:
-    """Return the places in the order whose row equals an earlier one of its group.
+    """Return the positions in `order` whose row repeats an earlier row of its group.
 
     Args:
-        order: the rows of the batch in file order; None if they are in it.
-        same: bool[n - 1], whether place i + 1 is in the group of place i.
+        order: the rows of the batch in file order; None if already sorted.
+        same: bool[n - 1], whether positions i and i + 1 are in the same group.
     """
     group = np.concatenate(([0], np.cumsum(~same)))
     tied = np.concatenate((same, [False]))
@@ -183,7 +183,7 @@ def _later_equals(
 
 
 def _rows_of_shared_times(batches: Sequence[EntryBatch]) -> Rows:
-    """Return rows, counted through all batches, whose key another batch has too.
+    """Return the rows, numbered across all batches, whose key is in another batch too.
 
     The key of a row is its stream, timestamp and line length.
     """
@@ -247,8 +247,8 @@ def _group_ids(columns: Sequence[npt.NDArray[np.integer]]) -> _Ints:
 def _packed(columns: Sequence[npt.NDArray[np.integer]]) -> npt.NDArray[np.uint64]:
     """Return uint64[n], equal exactly for rows that agree in every column.
 
-    Columns are laid side by side in the bits of one number while they fit;
-    if they do not, what is there is renumbered first.
+    Columns are packed into the bits of one number. If the next column does not fit,
+    the values are first replaced by dense ids.
     """
     packed = np.zeros(len(columns[0]), dtype=np.uint64)
     bits_used = 0

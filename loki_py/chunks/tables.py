@@ -53,7 +53,7 @@ def numbers_of(
 
 
 def starts_of(number: "pa.Array", count: int) -> npt.NDArray[np.int64]:
-    """Return where the rows of each number below `count` start, and where all end.
+    """Return the first row of each number below `count`, followed by the end.
 
     Args:
         number: ascending.

@@ -27,8 +27,8 @@ def buffers_of(rows: "pa.RecordBatch") -> list[Buffer]:
     sink = _Sink()
     with pa.ipc.new_stream(sink, rows.schema, options=_OPTIONS) as writer:
         writer.write_batch(rows)
-        pieces = list(sink)
+        buffers = list(sink)
     schema_bytes = len(rows.schema.serialize())
     while schema_bytes:  # a stream begins with its schema
-        schema_bytes -= len(pieces.pop(0))
-    return pieces
+        schema_bytes -= len(buffers.pop(0))
+    return buffers

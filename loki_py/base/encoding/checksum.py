@@ -11,7 +11,7 @@ Buffer: TypeAlias = Any
 
 
 def crc32c(buffer: Buffer, *, seed: int = 0) -> int:
-    """Return the CRC-32C of the bytes that follow those whose CRC is `seed`."""
+    """Return the CRC-32C of a buffer, continuing from the CRC `seed`."""
     if not isinstance(buffer, bytes | pa.Buffer):
         # The C function takes only read-only buffers; a pyarrow Buffer wraps any other
         # without a copy.

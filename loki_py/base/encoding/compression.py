@@ -1,7 +1,7 @@
-"""Decompress request bodies without ever holding more than a cap.
+"""Decompress request bodies within a size limit.
 
-The cap bounds what comes out, and it is enforced while bytes come out: a bomb
-costs at most the cap, whatever its headers claim.
+The limit applies to the decompressed size and is enforced during decompression, so a
+decompression bomb costs at most the limit, whatever its headers claim.
 """
 
 import zlib
@@ -17,7 +17,7 @@ from loki_py.errors import BodyTooLarge, ValidationFailed
 
 CHUNK_BYTES = 1 << 20
 SNAPPY_RATIO_MAX = 32
-"""No snappy element makes more than 64 bytes from 3; beyond this, headers lie."""
+"""A snappy element expands 3 bytes to at most 64; a higher ratio means a bad header."""
 
 ZSTD_WINDOW_BYTES_MAX = 128 << 20
 """The largest window that a zstd frame may need: that of compression level 22."""
@@ -31,7 +31,7 @@ def decompress(body: bytes, *, encoding: str, decoded_bytes_max: int) -> bytes:
     """Return the decoded body; `encoding` is one of `ENCODINGS`.
 
     Raises:
-        BodyTooLarge: more than `decoded_bytes_max` would come out.
+        BodyTooLarge: the decoded body would exceed `decoded_bytes_max`.
         ValidationFailed: the encoding is unknown, or the bytes do not match it.
     """
     decode = ENCODINGS.get(encoding)
@@ -81,12 +81,12 @@ def _streamed(codec: str, body: bytes, decoded_bytes_max: int) -> bytes:
 
 
 def _zstd(body: bytes, decoded_bytes_max: int) -> bytes:
-    import zstandard  # noqa: PLC0415  # few clients send zstd; a start does not pay
+    import zstandard  # noqa: PLC0415  # rarely needed; keeps startup fast
 
     decoder = zstandard.ZstdDecompressor(max_window_size=ZSTD_WINDOW_BYTES_MAX)
     reader_of = partial(decoder.stream_reader, read_across_frames=True)
     # The reader does not report a truncated frame. So we append a frame of our own,
-    # which comes out only if the body ends at the end of a frame.
+    # which is decoded only if the body ends at a frame boundary.
     with suppress(zstandard.ZstdError):
         reader = reader_of(body + _ZSTD_END_FRAME)
         chunks = _chunks_of(reader, decoded_bytes_max, uncounted=len(_ZSTD_END))

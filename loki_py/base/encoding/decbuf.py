@@ -1,7 +1,7 @@
 """Bounds-checked reading of numbers, strings and bytes from a buffer.
 
-Every reader of a format of ours goes through here; bytes from a disk or a wire are
-never sliced directly. Integers are little-endian, as Arrow's are.
+All readers of our own formats use this; bytes from the disk or the network are never
+sliced directly. Integers are little-endian, as Arrow's are.
 """
 
 import struct

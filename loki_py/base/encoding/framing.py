@@ -1,4 +1,4 @@
-"""Split bytes into checked frames and join frames into bytes.
+"""Split bytes into checksummed frames and join frames into bytes.
 
 Format (docs/formats/README.md):
 
@@ -10,9 +10,9 @@ payload and zeros. `header_crc` is the CRC-32C of the 12 bytes before it,
 continued from `seed`, which differs from file to file. So neither a frame of another
 file nor a log line that looks like a frame passes as one.
 
-Because the header has a checksum of its own, a reader that meets a changed
-payload knows where the next frame starts, and one that meets a changed header
-knows not to trust its length.
+Because the header has a checksum of its own, a reader that finds a corrupt payload
+knows where the next frame starts, and a reader that finds a corrupt header knows not to
+trust its length.
 
 Pure: bytes in, bytes out. Shared by the WAL and by block files.
 
@@ -34,7 +34,7 @@ from loki_py.errors import BadChecksum, CorruptData, TruncatedData
 FRAME_ALIGNMENT = 8
 FRAME_HEADER_BYTES = 16
 FRAME_PAYLOAD_BYTES_MAX = 256 << 20
-"""No payload is longer; a length beyond it is refused before it is used."""
+"""A larger length in a header is rejected before it is used."""
 
 FRAME_KIND_MIN = 1
 """Kind 0 is never used, so that zeros cannot pass as a frame."""
@@ -52,7 +52,7 @@ class ValidFrame(NamedTuple):
 
     Attributes:
         offset: where its header starts.
-        kind: what its payload is; numbered by the format that uses frames.
+        kind: the type of its payload; defined by the format that uses frames.
         payload: a pyarrow Buffer on the reader's bytes, not a copy.
         end: where the next frame starts.
     """
@@ -69,7 +69,7 @@ class DamagedRange(NamedTuple):
     Attributes:
         offset: where they start.
         end: where the next good frame, or the end of the bytes, is.
-        reason: what is wrong, with numbers.
+        reason: the error message.
         torn: the bytes end inside the frame or are all zeros, as after an interrupted
             write; no frame follows.
     """
@@ -102,8 +102,8 @@ def decode_frame(buffer: Buffer, offset: int, *, seed: int) -> ValidFrame:
 
     Raises:
         TruncatedData: the buffer ends inside the frame.
-        BadChecksum: header or payload changed; `iter_frames_or_damage` continues after
-            either.
+        BadChecksum: the header or payload is corrupt; `iter_frames_or_damage` continues
+            after either.
     """
     frame, payload_crc = frame_at(buffer, offset, seed=seed)
     start = offset + FRAME_HEADER_BYTES
@@ -116,13 +116,13 @@ def decode_frame(buffer: Buffer, offset: int, *, seed: int) -> ValidFrame:
 
 
 def frame_at(buffer: Buffer, offset: int, *, seed: int) -> tuple[ValidFrame, int]:
-    """Return the frame that starts at `offset`, and what its payload's CRC should be.
+    """Return the frame that starts at `offset`, and its payload's expected CRC.
 
-    For readers that have checksums of parts of the payload, and compare those.
+    The payload is not verified; this is for readers that verify only parts of it.
 
     Raises:
         TruncatedData: the buffer ends inside the frame.
-        BadChecksum: the header changed.
+        BadChecksum: the header is corrupt.
     """
     length, kind, payload_crc = _checked_header(buffer, offset, seed=seed)
     start, end = offset + FRAME_HEADER_BYTES, offset + frame_bytes(length)
@@ -137,7 +137,7 @@ def frame_at(buffer: Buffer, offset: int, *, seed: int) -> tuple[ValidFrame, int
 def iter_frames_or_damage(
     buffer: Buffer, *, offset: int = 0, seed: int
 ) -> Iterator[ValidFrame | DamagedRange]:
-    """Yield every good frame from `offset` on, and what lies between them.
+    """Yield every valid frame from `offset` on, and the damaged ranges between them.
 
     The yielded spans [offset, end) cover the bytes without gap or overlap.
     """
@@ -202,7 +202,7 @@ def _damage(buffer: Buffer, offset: int, reason: str, *, seed: int) -> DamagedRa
     except CorruptData:
         pass
     else:
-        # The length can be trusted: what was lost ends where it says.
+        # The header is valid, so the damage ends with this frame.
         end = offset + frame_bytes(length)
         return DamagedRange(offset, min(end, len(buffer)), reason, end > len(buffer))
     found = find_frame(buffer, offset + FRAME_ALIGNMENT, seed=seed)

@@ -1,12 +1,12 @@
-"""What our Parquet files share: metadata keys, and a checksum over the whole file.
+"""Metadata keys and a whole-file checksum, shared by our Parquet files.
 
 Format, numbers little-endian:
 
     file  := "PAR1" row_group* check footer footer_bytes:u32le "PAR1"
     check := crc:u32le magic:u8[8]
 
-`crc` is the CRC-32C of all bytes of the file but the twelve of `check`. For
-files that are read whole; Parquet readers do not see it.
+`crc` is the CRC-32C of the whole file except the twelve bytes of `check`. It is meant
+for files that are read in full; Parquet readers ignore it.
 
 Pure: bytes in, bytes out.
 """

@@ -1,8 +1,8 @@
-"""Texts by view: columns whose bytes stay where they lie.
+"""Arrow string views: string columns that point into existing buffers.
 
-A view is sixteen bytes: a length, then the text itself where it has at most
-INLINE_BYTES bytes, else its first four bytes, the number of a buffer and the
-position in it. Rows of a file are selected so without copying a line.
+A view is sixteen bytes: a length, then the string itself if it has at most
+INLINE_BYTES bytes, else its first four bytes, a buffer index and an offset in that
+buffer. Rows of a file can thus be selected without copying their lines.
 """
 
 from collections.abc import Sequence
@@ -41,7 +41,7 @@ def views_of(values: "pa.StringViewArray") -> Views:
 
 
 def lengths_of(values: "pa.StringViewArray") -> Rows:
-    """Return the bytes of each text of a column without null, int64[n]."""
+    """Return the byte length of each string in a column without nulls, int64[n]."""
     return views_of(values)[:, 0].astype(np.int64)
 
 
@@ -51,7 +51,7 @@ def viewed(views: Views, root: "pa.Buffer") -> "pa.StringViewArray":
 
 
 def root_of(values: "pa.StringViewArray") -> "pa.Buffer | None":
-    """Return the one buffer that long texts lie in; None where there are others."""
+    """Return the only data buffer; None unless there is exactly one and no nulls."""
     buffers = values.buffers()
     return (
         buffers[-1] if len(buffers) == _ONE_BUFFER and not values.null_count else None
@@ -59,10 +59,10 @@ def root_of(values: "pa.StringViewArray") -> "pa.Buffer | None":
 
 
 def viewed_in(root: "pa.Buffer", start: Rows, length: Rows) -> "pa.StringViewArray":
-    """Return the column of the texts `root[start:start + length]`.
+    """Return the column of the strings `root[start:start + length]`.
 
     Args:
-        root: at most ROOT_BYTES_MAX bytes, of which no text takes the last
+        root: at most ROOT_BYTES_MAX bytes; no string may extend into the last
             INLINE_BYTES.
     """
     raw = np.frombuffer(root, np.uint8)
@@ -87,7 +87,7 @@ def viewed_in(root: "pa.Buffer", start: Rows, length: Rows) -> "pa.StringViewArr
 
 
 def taken(values: "pa.StringViewArray", rows: Rows) -> "pa.StringViewArray":
-    """Return the given rows of a column without null; its bytes are shared."""
+    """Return the given rows of a column without nulls; its bytes are shared."""
     views = views_of(values).take(rows, axis=0)
     return pa.Array.from_buffers(
         _VIEWS,
@@ -97,9 +97,9 @@ def taken(values: "pa.StringViewArray", rows: Rows) -> "pa.StringViewArray":
 
 
 def joined(columns: "Sequence[pa.Array]") -> "pa.Array":
-    """Return one column of all rows, of views where all columns are.
+    """Concatenate columns; the result has views only if all of them do.
 
-    Columns that share one buffer are joined without naming it twice.
+    If all columns share one data buffer, the result lists it only once.
     """
     if len(columns) == 1:
         return columns[0]

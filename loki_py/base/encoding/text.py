@@ -1,7 +1,7 @@
 """Detect the encoding of text files, and decode them.
 
-A file that does not mark its encoding is UTF-8. Notepad marks UTF-8, PowerShell's `>`
-writes UTF-16. Code pages cannot be distinguished, so nothing is guessed.
+The default is UTF-8. Notepad writes UTF-8 with a byte order mark, PowerShell's `>`
+writes UTF-16. Code pages cannot be distinguished, so they are not guessed.
 
 Pure.
 """
@@ -47,7 +47,7 @@ def encoding_of(start: bytes) -> str:
 
 
 def in_utf8(chunks: Iterable[bytes], encoding: str = "") -> Iterator[bytes]:
-    """Yield the same text in UTF-8, as it comes.
+    """Transcode the chunks to UTF-8 incrementally.
 
     Bytes that are invalid in the encoding come out as invalid UTF-8.
 

@@ -1,7 +1,7 @@
-"""Decode values of our types, by decoders that one thread makes at a time.
+"""Decode values with msgspec, creating decoders under a lock.
 
-When msgspec meets a type for the first time, it looks at its fields. A second thread
-that meets the type meanwhile ends the process with a segmentation fault.
+msgspec inspects the fields of a type on first use. If a second thread uses the type at
+the same time, the process crashes with a segmentation fault.
 """
 
 from threading import Lock
@@ -10,13 +10,13 @@ from typing import Any, TypeVar
 import msgspec
 
 _Kind = TypeVar("_Kind")
-_one_at_a_time = Lock()
+_lock = Lock()
 _decoders: "dict[type, msgspec.json.Decoder[Any]]" = {}
 
 
 def decoder_of(kind: type[_Kind]) -> "msgspec.json.Decoder[_Kind]":
     """Return the decoder of a type, which any thread may use."""
-    with _one_at_a_time:
+    with _lock:
         decoder = _decoders.get(kind)
         if decoder is None:
             decoder = _decoders[kind] = msgspec.json.Decoder(kind)
@@ -24,7 +24,7 @@ def decoder_of(kind: type[_Kind]) -> "msgspec.json.Decoder[_Kind]":
 
 
 def unpacked(data: bytes, kind: type[_Kind]) -> _Kind:
-    """Return the value that MessagePack holds.
+    """Decode MessagePack.
 
     Raises: msgspec.DecodeError.
     """
@@ -33,7 +33,7 @@ def unpacked(data: bytes, kind: type[_Kind]) -> _Kind:
 
 
 def coerced(text: bytes, kind: type[_Kind]) -> _Kind:
-    """Return the value that JSON holds, whose numbers may be strings.
+    """Decode JSON, accepting strings in place of numbers.
 
     Raises: msgspec.DecodeError.
     """
@@ -42,7 +42,7 @@ def coerced(text: bytes, kind: type[_Kind]) -> _Kind:
 
 
 def converted(value: object, kind: type[_Kind]) -> _Kind:
-    """Return a value of the type with the attributes that another one has.
+    """Convert an object to the type by reading its attributes.
 
     Raises: msgspec.ValidationError.
     """

@@ -11,9 +11,9 @@ Words: TypeAlias = npt.NDArray[np.uint64]
 WORD_BYTES = 8
 
 MASKS: Words = np.array([(1 << 8 * size) - 1 for size in range(9)], np.uint64)
-"""By count, that many bytes of a word; the lowest, which come first in memory."""
+"""`MASKS[n]` selects the lowest n bytes of a word, which come first in memory."""
 
 
 def words_of(raw: "Bytes | bytes") -> Words:
-    """Return the eight bytes from each position on, uint64[len(raw) - 7], in place."""
+    """Return a view of the word at every byte offset, uint64[len(raw) - 7]."""
     return np.ndarray((len(raw) - 7,), dtype="<u8", buffer=raw, strides=(1,))

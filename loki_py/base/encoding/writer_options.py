@@ -14,7 +14,7 @@ PARQUET_OPTIONS = {
     "use_compliant_nested_type": True,
     "use_deprecated_int96_timestamps": False,
     "write_page_checksum": True,
-    "write_page_index": False,  # our own bytes stand between row groups and footer
+    "write_page_index": False,  # we put our own data between row groups and footer
 }
 
 

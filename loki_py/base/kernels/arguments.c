@@ -1,4 +1,4 @@
-/* Where sandbox.py puts the structure that it calls a kernel with. */
+/* The buffer in which sandbox.py passes a kernel its arguments. */
 #include "bytes.h"
 
 enum { ARGUMENTS_MAX = 64 };

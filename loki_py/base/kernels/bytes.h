@@ -1,5 +1,5 @@
-/* What the kernels share. Inputs have PADDING bytes behind them (sandbox.py), so that
- * a kernel may read a little beyond any input, and write a little beyond any output. */
+/* Definitions shared by all kernels. Inputs and outputs are followed by PADDING bytes
+ * (sandbox.py), so a kernel may read a little past any input and write past any output. */
 #ifndef BYTES_H
 #define BYTES_H
 
@@ -8,8 +8,8 @@
 #include <stdint.h>
 #include <wasm_simd128.h>
 
-/* Defines what sandbox.py calls with a structure of 32-bit numbers: the kernel finds
- * it in `arguments`. */
+/* Define and export a kernel. sandbox.py passes it a structure of 32-bit numbers in
+ * `arguments`. */
 #define KERNEL(name, type) \
     static void name(type *); \
     __attribute__((export_name(#name))) void name##_kernel(void) { name((type *)arguments); } \
@@ -22,7 +22,7 @@ typedef uint32_t u32;
 typedef uint64_t u64;
 typedef int64_t i64;
 
-/* A text as Arrow's string_view has it (base/encoding/string_views.py). */
+/* A string in Arrow's string_view layout (base/encoding/string_views.py). */
 enum { INLINE_BYTES = 12 };
 struct view {
     u32 size;
@@ -44,7 +44,7 @@ static inline v128_t equal(const u8 *at, v128_t bytes) {
 
 static inline u32 least(u32 a, u32 b) { return a < b ? a : b; }
 
-/* Copy in whole steps, and return the end of the copy. */
+/* Copy STEP bytes at a time, possibly past `size`; return the end of the copy. */
 static inline u8 *copy(u8 *to, const u8 *from, u32 size) {
     for (u32 i = 0; i < size; i += STEP)
         wasm_v128_store(to + i, wasm_v128_load(from + i));

@@ -1,6 +1,6 @@
 /* Count timestamps by series and bucket (logql/exec/time_counts.py).
  *
- * A pair of series and bucket mostly gets one cell. It gets another one if a different
+ * A pair of series and bucket usually gets one cell. It gets another one if a different
  * pair has used its slot in between; the caller adds those up. */
 #include "bytes.h"
 
@@ -72,8 +72,8 @@ KERNEL(count_times, struct counts)(struct counts *given) {
             add_long_run(given, in.series[in.number[in.stream[run++]]], in.time, rows);
             continue;
         }
-        /* Short runs become a series for each row: the end of a loop over the rows of
-         * each run could not be predicted. */
+        /* Expand short runs to one series number per row: a loop over the rows of each
+         * run would cause branch mispredictions. */
         for (rows = 0; run < in.runs && in.rows[run] <= STRIDE && rows < GATHERED_MAX; run++) {
             v128_t own = wasm_u32x4_splat(in.series[in.number[in.stream[run]]]);
             wasm_v128_store(series + rows, own);

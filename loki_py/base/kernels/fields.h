@@ -51,7 +51,7 @@ struct extraction {
 
     u32 adds_names;  /* also extract names that were not given */
     u32 stops_early; /* leave a line as soon as it has all given names */
-    u32 last_wins;   /* of two values of a name in a line; else the first */
+    u32 last_wins;   /* if a name occurs twice in a line; else the first wins */
     u32 is_strict, keeps_empty;
 
     u32 names_max, name_bytes_max, hash_seed; /* `names_max` is a power of two */
@@ -113,7 +113,7 @@ static inline bool same_bytes(const u8 *a, const u8 *b, u32 size) {
     return true;
 }
 
-/* Whether U+FFFD is here, which stands for bytes that were not UTF-8. */
+/* Whether U+FFFD is here, the replacement for invalid UTF-8. */
 static inline bool is_replacement(const u8 *at) {
     return at[0] == REPLACEMENT_START && at[1] == 0xBF && at[2] == 0xBD;
 }
@@ -178,7 +178,7 @@ static inline bool needs_underscore(const u8 *path_end, struct span key) {
 }
 
 /* Append a plain or narrowed key to `job.path`, which ends at `to`; return the new end.
- * All but letters and digits becomes `_`. */
+ * Characters other than letters and digits become `_`. */
 static inline u8 *append_key(u8 *to, struct span key) {
     if (needs_underscore(to, key))
         *to++ = '_';
@@ -205,7 +205,7 @@ static inline u32 hash_of(const u8 *text, u32 size) {
     return (hash ^ hash >> 32) * 0x9E3779B97F4A7C15u >> 32;
 }
 
-/* The slot that has the name's number, or the one with NONE where it belongs. */
+/* The slot with the name's number, or else the empty slot (NONE) to insert it into. */
 static inline u32 *slot_of(const u8 *text, u32 size) {
     for (u32 i = hash_of(text, size);; i++) {
         u32 *slot = &job.slot[i & (2 * job.names_max - 1)];
@@ -234,7 +234,7 @@ static inline bool is_in_row(u32 name) {
     return job.name[name].cell - first_cell < total.cells - first_cell;
 }
 
-/* The number of the name that a key has in the object that `job.path` names up to
+/* The number of the label name for a key of the object whose path is `job.path` up to
  * `path_end`; NONE if the current row needs no value for it. */
 __attribute__((always_inline)) static inline u32 wanted_name(u8 *path_end, struct span key) {
     u32 size = path_end - job.path + needs_underscore(path_end, key) + size_of(key);

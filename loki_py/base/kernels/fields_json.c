@@ -7,7 +7,7 @@
 
 enum { DEPTH_MAX = 100 }; /* objects that are nested deeper are skipped */
 
-/* The bytes of a value, with its quotes or brackets: the first one says what it is. */
+/* The bytes of a value, with its quotes or brackets: the first byte gives its type. */
 typedef struct span value;
 
 static inline bool is_space(u8 byte) {
@@ -43,7 +43,7 @@ static inline u32 between(u32 quotes) {
 
 /* The end of the object or array that starts at `at`; NULL if it is not closed. */
 static const u8 *block_end(const u8 *at, const u8 *end) {
-    u8 open = *at, close = open + 2; /* so ASCII has ] and } */
+    u8 open = *at, close = open + 2; /* in ASCII, '[' + 2 is ']' and '{' + 2 is '}' */
     u32 level = 0, in_string = 0;    /* no bits, or all */
     while (at < end) {
         u32 quoted = between(bits_at(at, '"')) ^ in_string;
@@ -170,8 +170,8 @@ static inline struct span name_part(const struct member *member) {
     return key.is_plain ? key.text : narrowed(key_scratch(member->path_end), key.text);
 }
 
-/* Call `visit` for each member, until one fails or the row is complete. Which error is
- * reported where a line ends is Loki's choice. */
+/* Call `visit` for each member, until one fails or the row is complete. The errors
+ * for truncated lines match Loki's. */
 __attribute__((always_inline)) static inline enum error
 for_each_member(struct span rest, u8 *path_end, u32 depth,
                 enum error visit(const struct member *, u32 depth)) {
@@ -200,7 +200,7 @@ for_each_member(struct span rest, u8 *path_end, u32 depth,
 
 /* ---- `| json`: every scalar, under the keys that lead to it. */
 
-/* If there are steps, only objects whose name begins one of them are read. */
+/* If there are steps, only objects whose name is a prefix of a step are read. */
 static bool is_worth_reading(const u8 *path_end) {
     u32 size = path_end - job.path;
     for (const struct step *step = job.steps; step->kind != END; step++)
@@ -274,7 +274,7 @@ KERNEL(packed_fields, struct extraction)(struct extraction *given) {
     for_each_line(given, unpack_line);
 }
 
-/* ---- `| json name="path"`: the value at each path. Errors beside a path do not count. */
+/* ---- `| json name="path"`: the value at each path. Errors outside the paths are ignored. */
 
 /* Skip a value and the comma after it. */
 static bool skip_item(struct span *rest) {
@@ -322,10 +322,10 @@ static u8 *write_any(value found) {
     }
 }
 
-enum { SHARED_MAX = 8 }; /* steps that a path takes over from the one before it */
+enum { SHARED_MAX = 8 }; /* steps that a path can share with the previous path */
 
-/* The steps are those of `given_count` paths. Each begins with the NUMBER of first steps
- * that it shares with the one before it, and has an END. */
+/* `job.steps` holds `given_count` paths. Each begins with the NUMBER of leading steps that
+ * it shares with the previous path, and ends with END. */
 static enum error read_paths(struct span line) {
     if (!size_of(line))
         return OK;
@@ -333,7 +333,7 @@ static enum error read_paths(struct span line) {
         return NOT_JSON;
     enum error first_error = OK;
     const struct step *step = job.steps;
-    struct span after[1 + SHARED_MAX]; /* so many steps; `at` is NULL if one failed */
+    struct span after[1 + SHARED_MAX]; /* the input after n steps; `at` is NULL if one failed */
     after[0] = line;
     for (u32 path = 0; path < job.given_count; path++, step++) {
         u32 depth = least(step->number, SHARED_MAX);

@@ -3,12 +3,12 @@
  *     line := (space* pair)*        pair := key | key=bare | key="quoted"
  *
  * Keys and bare values have no space, `=` or `"`; every control character is a space. A
- * malformed pair is skipped, or ends a strict reading. */
+ * malformed pair is skipped, or ends the line in strict mode. */
 #include "fields.h"
 
 struct pair {
     struct span key, value;
-    bool is_decoded; /* whether the value lies at `value_start()`, not in the line */
+    bool is_decoded; /* whether the value is at `value_start()`, not in the line */
 };
 
 /* The first space, or `=` or `"` unless `only_space`; or `end`. */
@@ -23,7 +23,7 @@ static inline const u8 *word_end(const u8 *at, const u8 *end, bool only_space) {
     return end;
 }
 
-/* The escapes are those of JSON and `\'`. Half a surrogate pair becomes U+FFFD. */
+/* The escapes are those of JSON and `\'`. A lone surrogate becomes U+FFFD. */
 static const u8 *copy_logfmt_escape(const u8 *at, u8 **to) {
     if (at[1] == '\'') {
         *(*to)++ = '\'';
@@ -65,7 +65,7 @@ static inline enum error unexpected(u8 byte) {
     return byte == '=' ? UNEXPECTED_EQUALS : UNEXPECTED_QUOTE;
 }
 
-/* Read the pair that `rest` starts with. After an error, `rest` starts at its position. */
+/* Read the pair that `rest` starts with. After an error, `rest` starts at the error. */
 static inline enum error read_pair(struct span *rest, struct pair *pair) {
     const u8 *key_end = plain_end(rest->at, rest->end, '=');
     bool is_plain = key_end == rest->end || *key_end < 0x80;

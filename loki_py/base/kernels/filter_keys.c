@@ -1,7 +1,7 @@
 /* The Bloom filters of packs: keys of n-grams and of metadata values, and their bits.
  * See chunks/pack/bloom_filters.py. Stored filters depend on every constant here.
  *
- * A key is left out if it was written shortly before; other repeats do no harm. */
+ * A key is skipped if it was written recently; other duplicates are harmless. */
 #include "bytes.h"
 
 enum { GRAM_BYTES = 6, RANK_LOW = 1 << 12 };
@@ -17,12 +17,12 @@ struct keys {
 
 static u32 recent[1 << (32 - RECENT_SHIFT)];
 
-/* Of a block of grams and its margins. */
+/* Scratch for one block of n-grams and its margins. */
 static u16 rank[WIDE], window[WIDE + 2 * LANES];
 
 static void forget_keys(void) {
     for (u32 slot = 0; slot < sizeof recent / sizeof *recent; slot++)
-        recent[slot] = ~slot << RECENT_SHIFT; /* no key of this slot */
+        recent[slot] = ~slot << RECENT_SHIFT; /* a key that never maps to this slot */
 }
 
 static inline u32 *add_key(u32 *to, u32 key) {
@@ -143,7 +143,7 @@ KERNEL(value_keys, struct pairs)(struct pairs *pairs) {
     enum { SEEN = 256 };
     u64 seen[SEEN], name = 0;
     for (u32 slot = 0; slot < SEEN; slot++)
-        seen[slot] = slot + 1; /* no hash of this slot */
+        seen[slot] = slot + 1; /* a hash that never maps to this slot */
     u32 *to = pairs->key;
     for (u32 row = 0; row < pairs->values.count; row++) {
         if (row < pairs->names.count)
@@ -169,7 +169,7 @@ struct filter {
 
 enum { BITS_PER_KEY = 4, SEEN_SHIFT = 11 };
 
-/* Counts too few if keys meet in the bitmap: by 2 % for the keys of a full row group. */
+/* Undercounts if keys collide in the bitmap: by 2 % for the keys of a full row group. */
 static u32 distinct_count(const u32 *key, u32 count) {
     static u32 seen[1 << (32 - SEEN_SHIFT - 5)];
     __builtin_memset(seen, 0, sizeof seen);

@@ -1,6 +1,6 @@
-/* Read JSON from bytes that end with quotes: each text ends there at the latest, and
- * nothing else may follow it. Functions return the place behind what they read, or NULL
- * where something else stands, and take NULL for a place to pass it on. */
+/* Read JSON from input that is padded with quotes, so every string ends in the padding at
+ * the latest, and no other token can continue there. Functions return the position after
+ * what they read, or NULL on a mismatch. They pass a NULL position on, so calls can be chained. */
 #ifndef JSON_H
 #define JSON_H
 
@@ -19,17 +19,17 @@ static inline const u8 *expect(const u8 *at, u8 symbol) {
     return *at == symbol ? at + 1 : NULL;
 }
 
-/* Read where a list or an object begins, and whether it has anything in it. */
+/* Read the opening bracket of an array or object; `more` is false if it is empty. */
 static inline const u8 *begin(const u8 *at, u8 open, bool *more) {
     at = expect(at, open);
     if (!at)
         return NULL;
     at = past_space(at);
-    *more = *at != open + 2; /* so ASCII has ] and } */
+    *more = *at != open + 2; /* in ASCII, '[' + 2 is ']' and '{' + 2 is '}' */
     return *more ? at : at + 1;
 }
 
-/* Read what is behind an item, and whether there is another one. */
+/* Read the comma or closing bracket after an item; `more` is true after a comma. */
 static inline const u8 *next(const u8 *at, u8 close, bool *more) {
     if (!at)
         return NULL;
@@ -87,7 +87,7 @@ static inline u8 *write_utf8(u8 *to, u32 code) {
     return to;
 }
 
-/* `\uXXXX`, or two of them for a character beyond 16 bits; half of one is none. */
+/* `\uXXXX`, or two of them for a character beyond 16 bits; a lone surrogate is invalid. */
 static inline const u8 *copy_unicode(const u8 *at, u8 **to) {
     int code = hex_number(at + 2);
     at += 6;

@@ -42,7 +42,7 @@ static u64 xxh64(const u8 *at, u32 size, u64 seed) {
     return hash ^ hash >> 32;
 }
 
-/* Strings as Arrow's large_string has them, from the first offset on. */
+/* Strings in Arrow's large_string layout; `bytes` begins at the first offset. */
 struct strings {
     const u8 *bytes;
     const i64 *offset;
@@ -92,7 +92,7 @@ struct row_keys {
     struct cells cells;
     struct strings names;
     const u32 *by_name; /* the cells in the order of their names */
-    u32 *by_row, *next; /* scratch: one for each cell, and for each row and one more */
+    u32 *by_row, *next; /* scratch: `count` and `rows` + 1 elements */
     u8 *out;            /* the key of each row, followed by 0xff */
 };
 

@@ -1,11 +1,11 @@
-/* Find the level that each line names, in a field or in its text (distributor/levels.py).
+/* Detect the log level of each line, from a field or a word (distributor/levels.py).
  *
- * Lines within braces are JSON: of their keys, the first that is a level's and has a text
- * counts. In other lines that is a field `name=value` outside quotes, by the order of the
- * names. A level word counts wherever it stands alone. */
+ * A line within braces is JSON: the first level key with a string value is used. In other
+ * lines, a field `name=value` outside quotes is used; earlier names in the list take
+ * precedence. If that gives no level, the first standalone level word is used. */
 #include "json.h"
 
-/* Words, each behind a byte with its size and one with its code; the last has no size. */
+/* A list of words, each preceded by a size byte and a code byte; size 0 ends the list. */
 typedef const u8 *words;
 
 struct levels {
@@ -13,7 +13,7 @@ struct levels {
     const i64 *line; /* count + 1 offsets; `text` begins at the first of them */
     u32 count, json_depth_max;
     words json_names, names, values, texts;
-    const u8 *before, *behind; /* for each byte, whether it may stand beside a word */
+    const u8 *before, *behind; /* by byte value: whether it may precede or follow a word */
     u8 *key; /* as long as `text` */
     u8 *code;
 };
@@ -29,7 +29,7 @@ static inline bool spells(const u8 *at, const u8 *word, u32 size, bool any_case)
     return true;
 }
 
-/* The entry of a list that is a whole text. */
+/* The list entry that equals the whole string, or NULL. */
 static words find(words list, const u8 *at, ptrdiff_t size, bool any_case) {
     for (; *list; list += 2 + *list)
         if (*list == size && spells(at, list + 2, size, any_case))

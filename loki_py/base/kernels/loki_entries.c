@@ -13,10 +13,10 @@ struct chunk {
     struct { u32 is_valid, pairs; } *found;
     struct texts symbol, line;
     i64 *time;
-    struct { u32 row, name, value; } *pair; /* room for one in two bytes */
+    struct { u32 row, name, value; } *pair; /* capacity: one per two input bytes */
 };
 
-/* These take a value off the input, which is empty after any error. */
+/* These functions consume a value from the input, which is empty after any error. */
 static u64 take_number(struct span *input, bool *is_valid) {
     u64 number;
     input->at = read_varint(input->at, &number, is_valid);
@@ -39,7 +39,7 @@ static void append(struct texts *texts, u32 row, struct span text) {
     texts->offset[row + 1] = texts->offset[row] + (text.end - text.at);
 }
 
-/* A number beyond the table becomes that of the first symbol beyond it. */
+/* A symbol number that is out of range is clamped to `symbols_count`. */
 static u32 take_symbol(const struct chunk *chunk, struct span *input, bool *is_valid) {
     u64 number = take_number(input, is_valid);
     return number < chunk->symbols_count ? number : chunk->symbols_count;

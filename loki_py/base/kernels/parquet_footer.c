@@ -19,7 +19,7 @@ struct chunk { i64 offset, length, start, end, plain_bytes; };
 
 struct footer {
     const u8 *text;
-    u32 size, room; /* room: of each of the next three */
+    u32 size, room; /* room: the capacity of each of the next three arrays */
     struct column *columns;
     struct chunk *chunks;
     i64 *rows; /* by row group */
@@ -65,7 +65,7 @@ static void chunk_metadata(struct cursor *in, struct chunk *chunk) {
             chunk->length = natural(in);
             chunk->end = position(in);
         } else if (field.id == DATA_OFFSET || field.id == DICTIONARY_OFFSET) {
-            i64 offset = natural(in); /* a dictionary comes later here, and first there */
+            i64 offset = natural(in); /* a dictionary page is listed later but stored first */
             chunk->offset = offset ? offset : chunk->offset;
         } else {
             skip(in, field.type, 0);

@@ -14,13 +14,13 @@ struct frames {
     const u8 *data; /* the column chunks, one after another */
     u32 chunks;
     const i64 *lengths;
-    u32 room; /* of `pages` */
+    u32 room; /* the capacity of `pages` */
     struct page *pages;
     u8 *frames;
     struct found { u32 is_valid, pages, frames_bytes; } *found;
 };
 
-/* Return the next so many bytes. */
+/* Consume and return the next `size` bytes. */
 static inline struct cursor part(struct cursor *in, u64 size) {
     const u8 *start = in->at;
     if (has_failed(in) || size > (u32)(in->end - in->at)) {

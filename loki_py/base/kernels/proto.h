@@ -12,7 +12,7 @@ enum { VARINT, FIXED64, BYTES, FIXED32 = 5 };
 #define TAG(number, type) ((number) << 3 | (type))
 
 struct field {
-    u64 tag, number; /* the latter of a varint */
+    u64 tag, number; /* `number` is the value of a varint field */
     struct span bytes;
 };
 
@@ -29,7 +29,7 @@ static inline const u8 *read_varint(const u8 *at, u64 *number, bool *is_valid) {
     return at + 1;
 }
 
-/* Take the next field off a message; false at its end, and after any error. */
+/* Consume the next field of a message; false at its end, and after any error. */
 static inline bool next_field(enum outcome *outcome, struct span *message, struct field *field) {
     if (message->at == message->end || *outcome != DECODED)
         return false;

@@ -1,7 +1,7 @@
-/* The columns that the decoders of pushes write (wire/push_columns.py).
+/* The output columns of the push decoders (wire/push_columns.py).
  *
- * Streams, rows and pairs beyond the room for them are counted, and all written to one
- * spare place; the caller then tries again with more room. */
+ * Streams, rows and pairs beyond the capacity (`room`) are counted, and all written to one
+ * spare slot; the caller then retries with larger buffers. */
 #ifndef PUSH_H
 #define PUSH_H
 
@@ -18,7 +18,7 @@ enum outcome {
     TOO_MANY_FIELDS,
 };
 
-/* Texts, one behind the other, and their offsets. */
+/* Concatenated strings and their offsets. */
 struct texts {
     u8 *to;
     i64 *offset;
@@ -28,9 +28,9 @@ struct counts { u32 streams, rows, pairs; };
 
 struct push {
     const u8 *body;
-    const u32 *body_end; /* `body` has several bodies, one behind the other */
-    u32 bodies, metadata_bytes_max; /* the latter of one entry in JSON */
-    struct counts room, *count, *count_after; /* the last for each body */
+    const u32 *body_end; /* `body` holds several concatenated bodies */
+    u32 bodies, metadata_bytes_max; /* the limit is per entry, in JSON */
+    struct counts room, *count, *count_after; /* `count_after`: running totals by body */
     enum outcome *outcome;
     struct stream { u32 labels_start, labels_end, rows; } *stream;
     i64 *time, *pair_row;
@@ -50,7 +50,7 @@ static inline void read_bodies(struct push *push, void read(struct push *, struc
     }
 }
 
-/* Note that a text was written from `texts->to` up to `end`. */
+/* Record the string that was written from `texts->to` up to `end`. */
 static inline void add_text(struct texts *texts, u32 number, u8 *end) {
     texts->offset[number + 1] = texts->offset[number] + (end - texts->to);
     texts->to = end;

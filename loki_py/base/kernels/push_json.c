@@ -2,7 +2,7 @@
  *
  *     {"streams": [{"stream": {name: text}, "values": [[ns, line], …]}, …]}
  *
- * An entry may have an object of texts behind its line, its structured metadata. A body
+ * An entry may have an object of strings after its line, its structured metadata. A body
  * of any other form, valid or not, is left to the caller. */
 #include "json.h"
 #include "push.h"
@@ -97,7 +97,7 @@ static const u8 *read_stream(const u8 *at, struct push *push) {
     return labels.at ? at : NULL;
 }
 
-/* A truncated body is read on into the next one, and so does not end where it should. */
+/* Parsing a truncated body runs into the next one; the check of the end position detects it. */
 static void read_request(struct push *push, struct span body) {
     bool more;
     const u8 *at = begin(expect_key(expect(body.at, '{'), "streams"), '[', &more);

@@ -3,8 +3,8 @@
  *     request := 1:group*             group := 1:resource 2:scope_logs*
  *     scope_logs := 1:scope 2:record*
  *
- * Unknown fields are skipped. Of a field that occurs twice, the last one counts. Items
- * beyond the room for them are only counted; the caller then tries again with more. */
+ * Unknown fields are skipped. If a field occurs twice, the last one wins. Items beyond
+ * the capacity (`room`) are only counted; the caller then retries with larger buffers. */
 #include "proto.h"
 
 /* The fields of a LogRecord, and their wire types. */
@@ -31,12 +31,12 @@ struct items { u32 resources, scopes, rows, pairs; };
 
 struct otlp {
     const u8 *body;
-    const u32 *body_end; /* `body` has several requests, one behind the other */
+    const u32 *body_end; /* `body` holds several concatenated requests */
     u32 bodies, record_fields_max;
-    struct items room, *count_after; /* the latter for each request */
+    struct items room, *count_after; /* `count_after`: running totals by request */
     struct {
         enum outcome outcome;
-        u32 tag, wire_type; /* of an error in a record: its field, and the right type */
+        u32 tag, wire_type; /* after an error in a record: the field and its expected type */
         u32 other_bodies, other_values;
         struct items count;
     } *state;
@@ -68,7 +68,7 @@ static u8 *write_decimal(u8 *to, i64 number) {
     return end;
 }
 
-/* An id of zeros is not set. */
+/* An all-zero id counts as unset. */
 static u8 *write_id(u8 *to, struct span id) {
     u8 *end = to, bits = 0;
     for (; id.at < id.end; bits |= *id.at++) {
@@ -117,7 +117,7 @@ static void read_attribute(struct otlp *otlp, struct span attribute) {
             (struct other){pair, range_of(otlp, value)};
 }
 
-/* The number in a field, 0 if it is not set. Times beyond 63 bits become the largest. */
+/* The number in a field, 0 if it is not set. Timestamps are clamped to INT64_MAX. */
 static inline i64 number_of(const struct field *field) {
     u64 number = field->number;
     if ((field->tag & 7) == VARINT)
@@ -145,7 +145,7 @@ static void add_record(struct otlp *otlp, const struct field field[FIELDS_END]) 
     add_text(strings, string++, copy_to(strings, field[EVENT_NAME].bytes));
 }
 
-/* Spans and metrics have the same outline, so the known fields of a record are checked. */
+/* Trace and metric requests have the same outer structure, so check a record's known fields. */
 static inline enum outcome checked(const struct field *field) {
     u32 number = field->tag >> 3, size = field->bytes.end - field->bytes.at;
     if ((field->tag & 7) != WIRE_TYPES[number])

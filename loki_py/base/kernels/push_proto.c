@@ -1,6 +1,6 @@
 /* Decode the protobuf body of a push into columns; wire/push_proto.py has its grammar.
  *
- * Unknown fields are skipped. Of a field that occurs twice, the last one counts. */
+ * Unknown fields are skipped. If a field occurs twice, the last one wins. */
 #include "proto.h"
 
 static const i64 NS_PER_S = 1000000000, SECONDS_MAX = INT64_MAX / 1000000000 - 1;

@@ -1,4 +1,4 @@
-/* Print entries (api/query/encode.py) and points (api/query/numbers.py) as the JSON of an answer:
+/* Print entries (api/query/encode.py) and points (api/query/numbers.py) as the JSON of a response:
  *
  *     ,["<nanoseconds>","<line>"<extra>]
  *     ,[<seconds>,"<value>"]
@@ -103,7 +103,7 @@ struct points {
     const u8 *time;   /* the JSON of each step's time, and a comma */
     const u32 *time_start;
     const u32 *step;  /* of each point */
-    const i64 *value; /* of each point: itself, or from -1 down the number of its text */
+    const i64 *value; /* of each point: the value, or if negative ~index into `text_start` */
     const u8 *text;
     const i64 *text_start;
     u8 *out;

@@ -20,10 +20,10 @@ import numpy.typing as npt
 import wasmtime
 
 PADDING = 128
-"""Bytes behind each input and output that a kernel may read or write."""
+"""Bytes after each input and output that a kernel may read or write."""
 
 RETAINED_BYTES_MAX = 32 << 20
-"""A memory that had to be larger is given back after the call."""
+"""A memory that grew beyond this size is released after the call."""
 
 _LOCKED_BYTES_MAX = 128 << 10
 """Shorter inputs are copied without releasing the GIL, which would take longer."""
@@ -38,7 +38,7 @@ _FILE = Path(__file__).with_name("kernels.wasm")
 
 
 class Output(NamedTuple):
-    """Room for values that a kernel writes; it is not cleared before."""
+    """A buffer that a kernel writes to; it is not zeroed first."""
 
     kind: type[np.generic]
     length: int
@@ -75,7 +75,7 @@ class Sandbox:
         return len(self._bytes)
 
     def bytes_for(self, arguments: Sequence[Any]) -> int:
-        """Return a size of the memory with which `run` does not have to grow it."""
+        """Return a memory size that is enough to `run` with these arguments."""
         total: int = self._first + 2 * PADDING * len(arguments)
         for each in arguments:
             if isinstance(each, Output):
@@ -169,7 +169,7 @@ def run(kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
 
 
 def release_memories() -> None:
-    """Give back the memories of all threads; a new one takes 0.2 ms.
+    """Release the memories of all threads; creating a new one takes 0.2 ms.
 
     Outputs that are in use stay valid.
     """

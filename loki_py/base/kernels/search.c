@@ -1,9 +1,9 @@
-/* Find the lines that contain one of some strings (logql/stages/search.py). Adjoining
- * lines are searched as one string, and only a hit is looked up in their offsets. */
+/* Find the lines that contain any of several strings (logql/stages/search.py). Adjacent
+ * lines are searched as one string; their offsets are consulted only after a hit. */
 #include "bytes.h"
 
 struct terms {
-    const u8 *needles; /* each after a byte with its size */
+    const u8 *needles; /* each preceded by a size byte */
     u32 needles_bytes;
     u32 case_bit;     /* set in each byte before it is compared, as in the needles; or 0 */
     u32 with_escapes; /* also find lines with a backslash or U+FFFD */
@@ -17,12 +17,12 @@ struct lines {
 
 struct search {
     const u8 *text;    /* the lines of all spans */
-    const i64 *offset; /* for each span, one more than it has lines */
-    const struct { i64 rows, start; } *span; /* `start` is where its offset 0 lies */
+    const i64 *offset; /* rows + 1 offsets for each span */
+    const struct { i64 rows, start; } *span; /* `start` is the buffer position of its offset 0 */
     u32 spans, first_row;
     struct terms terms;
     u8 *is_hit;       /* scratch: one for each line of a span */
-    i64 *row;         /* counted through all spans, from `first_row` on */
+    i64 *row;         /* numbered across all spans, from `first_row` on */
     struct view *view;
     u32 *count;
 };
@@ -47,8 +47,8 @@ static inline v128_t alike(const u8 *at, v128_t case_bits, v128_t bytes) {
     return wasm_i8x16_eq(wasm_v128_load(at) | case_bits, bytes);
 }
 
-/* The first hit from `at` on, or a place at or after `end`. Only places where the
- * first, the middle and the last byte are right are compared. */
+/* The first hit from `at` on, or a position at or after `end`. Only positions where
+ * the first, the middle and the last byte match are compared in full. */
 __attribute__((always_inline)) static inline const u8 *
 next_hit(const u8 *at, const u8 *end, struct needle needle, bool with_escapes) {
     u32 size = needle.size;
@@ -131,14 +131,14 @@ KERNEL(find_lines, struct search)(struct search *given) {
     *s.count = count;
 }
 
-/* Parquet's data pages of plain texts without nulls, decompressed (chunks/pack/page_search.py). */
+/* Decompressed Parquet data pages of PLAIN strings without nulls (chunks/pack/page_search.py). */
 struct page_search {
     const u8 *text;
     const struct { u32 values, size; } *page;
     u32 pages, is_nullable;
     struct terms terms;
     const bool *is_wanted; /* by line, like `is_hit` and `size` */
-    i64 *offset;           /* scratch: one more than a page has lines */
+    i64 *offset;           /* scratch: the lines of a page + 1 */
     u8 *is_hit;
     u32 *size;
     u8 *hits; /* the wanted lines with a hit, one after another */
@@ -147,7 +147,7 @@ struct page_search {
 
 enum { LENGTH_BYTES = 4 };
 
-/* Go behind bytes that follow their length; false if they do not end within `size`. */
+/* Skip a length-prefixed value; false if it does not end within `size`. */
 static inline bool skip_sized(const u8 *text, u32 size, u32 *at, u32 *length) {
     __builtin_memcpy(length, text + *at, LENGTH_BYTES);
     if ((u64)*at + LENGTH_BYTES + *length > size)

@@ -1,4 +1,4 @@
-/* Read Thrift's compact protocol, in which Parquet has its footer and page headers. */
+/* Read Thrift's compact protocol, which Parquet uses for its footer and page headers. */
 #ifndef THRIFT_H
 #define THRIFT_H
 

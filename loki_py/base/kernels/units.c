@@ -1,4 +1,4 @@
-/* Read texts such as `12.5ms` as a number times its unit (logql/stages/conversions.py). */
+/* Parse strings such as `12.5ms` as a number times its unit (logql/stages/conversions.py). */
 #include "bytes.h"
 
 enum { WHOLE_DIGITS_MAX = 7 };
@@ -9,7 +9,7 @@ struct scaled {
     u32 units;
     const u64 *unit; /* its bytes, followed by zeros */
     const double *scale;
-    double *value; /* NaN unless the text is digits, perhaps a dot and digits, and a unit */
+    double *value; /* NaN unless the string is digits, an optional fraction and a unit */
 };
 
 static inline u32 read_digits(const struct view *view, u32 at, u64 *number) {

@@ -1,4 +1,4 @@
-"""The clock, as a value that services are given, and names made of its time."""
+"""The clock that is injected into services, and time-ordered ids."""
 
 import os
 import time
@@ -14,7 +14,7 @@ class Clock(Protocol):
         ...
 
     def monotonic_ns(self) -> int:
-        """Return nanoseconds that never go back, for spans and buckets."""
+        """Return monotonic nanoseconds, for durations and rate limits."""
         ...
 
 
@@ -44,7 +44,7 @@ class ManualClock:
 
 
 def new_ulid(now_ns: int, *, after: str = "") -> str:
-    """Return an id for a key that sorts behind another one, whatever the clock does."""
+    """Return a ULID that sorts after the one in key `after`, despite clock jumps."""
     if after:
         now_ns = max(now_ns, made_ns_of(after.rpartition("/")[2]) + 1_000_000)
     return ulid_of(now_ns, os.urandom(ULID_RANDOM_BYTES))

@@ -1,4 +1,4 @@
-"""Start services in order, stop them in reverse, and say what is not ready."""
+"""Start services in order, stop them in reverse, and report readiness."""
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -18,11 +18,11 @@ class Service(Protocol):
     """Something that runs from `start` to `stop`."""
 
     async def start(self) -> None:
-        """Return when it serves; raise if it never will."""
+        """Return once the service is running; raise if it cannot start."""
         ...
 
     async def stop(self) -> None:
-        """Finish what was accepted, then close; called once, after `start`."""
+        """Finish accepted work, then close; called once, after `start`."""
         ...
 
 
@@ -56,8 +56,8 @@ class Lifecycle:
     Attributes:
         services: name to service; a service may use those before it.
         checks: further reasons not to be ready.
-        draining: set when the process was told to stop; it finishes what it
-            has and is not ready for more.
+        draining: set once shutdown begins; the process finishes its current work and
+            reports that it is not ready.
     """
 
     services: Mapping[str, Service]
@@ -70,15 +70,15 @@ class Lifecycle:
 
     @property
     def is_running(self) -> bool:
-        """Whether every service runs and none was told to stop."""
+        """Whether all services are running and shutdown has not begun."""
         return not self.draining and all(
             state is ServiceState.RUNNING for state in self.states.values()
         )
 
     async def start(self) -> None:
-        """Start every service in order; the first that fails ends it.
+        """Start every service in order; stop at the first failure.
 
-        Raises: what the failing service raised; those started before it run.
+        Raises: that service's error; the services before it keep running.
         """
         for name, service in self.services.items():
             self.states[name] = ServiceState.STARTING
@@ -91,7 +91,7 @@ class Lifecycle:
             _log.debug("service runs", service=name)
 
     async def stop(self) -> None:
-        """Stop what runs, last started first; a failure does not skip the rest.
+        """Stop the running services in reverse order, continuing after failures.
 
         Raises: the first failure, after every service was asked to stop.
         """

@@ -38,7 +38,7 @@ class LogLevel:
     def set(self, name: str) -> None:
         """Drop events below `name` from now on.
 
-        Raises: ValueError, with the text that Loki answers.
+        Raises: ValueError, with the same message as Loki.
         """
         if name not in LEVELS:
             raise ValueError(f'unrecognized log level "{name}"')
@@ -94,7 +94,7 @@ def logger_of(component: str) -> structlog.typing.FilteringBoundLogger:
 
 @dataclass(slots=True)
 class Throttle:
-    """Lets one event a period through and counts the others.
+    """Allows one event per period and counts the dropped ones.
 
     For events that clients cause: a flood of them must not become a flood of
     log lines.
@@ -105,7 +105,7 @@ class Throttle:
     _dropped: int = 0
 
     def take(self, now_ns: int) -> int | None:
-        """Return how many were dropped since the last, None to drop this one."""
+        """Return the number dropped since the last allowed event; None to drop it."""
         if now_ns < self._next_ns:
             self._dropped += 1
             return None

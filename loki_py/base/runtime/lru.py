@@ -18,8 +18,8 @@ class Lru(Generic[T]):
 
     Args:
         idle_s_max: each `put` also evicts the values that were unused for this long.
-        on_evict: called, under the lock, with each value that the cache evicts or is
-            too small for; not with those that the caller replaces or drops.
+        on_evict: called, under the lock, with each value that is evicted or too large
+            to store; not with values that the caller replaces or drops.
 
     Attributes:
         size: the sum of the sizes of all values.

@@ -1,4 +1,4 @@
-"""The process's metrics: a registry, and what every server counts."""
+"""The process's metrics: the registry, and the metrics common to all servers."""
 
 import platform
 from collections.abc import Callable
@@ -21,7 +21,7 @@ from loki_py.base.runtime.logs import LEVELS
 from loki_py.base.runtime.lru import Lru
 
 TENANTS_MAX = 10_000
-"""Tenants, the most recent ones, that have series of their own."""
+"""Only this many of the most recently active tenants have their own series."""
 
 _SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100)
 
@@ -50,7 +50,7 @@ _Series = dict[tuple[Counter, tuple[str, ...]], Counter]
 
 
 class TenantSeries:
-    """Series of counters for the most recent tenants; those of others restart at 0."""
+    """Counter series of recently active tenants; evicted series restart at 0."""
 
     def __init__(self) -> None:
         self._series = Lru[_Series](TENANTS_MAX, on_evict=_unregister)
@@ -72,7 +72,7 @@ def _unregister(series: _Series) -> None:
 
 
 def new_registry(version: str) -> CollectorRegistry:
-    """Return a registry that knows the process, its memory and its build."""
+    """Return a registry with process, platform, GC and build metrics."""
     registry = CollectorRegistry(auto_describe=True)
     ProcessCollector(registry=registry)
     PlatformCollector(registry=registry)
@@ -106,7 +106,7 @@ class RequestMetrics:
             registry=registry,
         )
         new = Metrics(registry, "loki_")
-        waiting = new.gauge(
+        in_flight = new.gauge(
             "inflight_requests",
             "Requests that wait for their response.",
             "method",
@@ -116,11 +116,11 @@ class RequestMetrics:
             "panic_total", "Requests that failed for an unexpected reason."
         )
         self._durations_of = cache(durations.labels)
-        self._waiting_of = cache(waiting.labels)
+        self._in_flight_of = cache(in_flight.labels)
 
     def in_flight(self, method: str, route: str) -> AbstractContextManager[object]:
         """Count a request for as long as the context lasts; `route` as in `observe`."""
-        return self._waiting_of(method, route).track_inprogress()
+        return self._in_flight_of(method, route).track_inprogress()
 
     def observe(
         self, *, method: str, route: str, status: int, duration_ns: int

@@ -15,10 +15,10 @@ _log = logger_of("reloading")
 
 
 def failure_text(error: Exception) -> str:
-    """Return the log text for a file that was not loaded.
+    """Return the log message for a file that failed to load.
 
-    For an unexpected error that is only its type and place, because its text may quote
-    secrets from the file.
+    For an unexpected error, only its type and source location are given, because its
+    message may quote secrets from the file.
     """
     if isinstance(error, ConfigInvalid):
         return str(error)

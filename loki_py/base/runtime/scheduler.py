@@ -1,14 +1,14 @@
 """Share a process among tenants: quotas, admission, threads and CPU priority.
 
 One rule divides every bounded resource (`Quota`): a tenant may hold up to
-HELD_PER_FREE times what it leaves free. Alone it gets three quarters, and the next
-tenant always finds something left. `FairSemaphore` and `FairThreadPool` queue what
-exceeds the quota, round robin over the tenants.
+HELD_PER_FREE times the amount that remains free. A single tenant thus gets three
+quarters, and some capacity always remains for the next one. `FairSemaphore` and
+`FairThreadPool` queue work that exceeds the quota, round robin over the tenants.
 
 The CPU cannot be divided that way, because threads share the GIL: beside two busy
 threads a small request takes ten times as long as alone. So long work pauses at its
 checkpoints (`base/runtime/checkpoints.py`) while a tenant that has used less CPU has a
-young request (`Scheduler`).
+*young* request, one that started less than PRIORITY_S ago (`Scheduler`).
 """
 
 import asyncio
@@ -44,7 +44,7 @@ PAUSE_S_MAX = 0.05
 """The longest pause at one checkpoint, so that long work always makes progress."""
 
 USAGE_RATIO = 2
-"""Work pauses for tenants that have used this many times less CPU than its own."""
+"""Work pauses for tenants that have used this many times less CPU than its tenant."""
 
 USAGE_HALF_LIFE_S = 1.0
 
@@ -53,10 +53,10 @@ USAGE_S_MIN = 0.001
 
 
 class Quota:
-    """What each tenant holds of one total. Not thread-safe.
+    """Tracks each tenant's usage of one limited resource. Not thread-safe.
 
     Args:
-        each_max: what one tenant may hold however much is free; 0 for no such bound.
+        each_max: the limit per tenant, however much is free; 0 for no limit.
     """
 
     def __init__(self, total: int, *, each_max: int = 0) -> None:
@@ -178,7 +178,7 @@ class FairSemaphore:
 
 
 class Scheduler:
-    """Pauses long work for young requests of lighter tenants. For any thread.
+    """Pauses long work for young requests of tenants that used less CPU. Thread-safe.
 
     Args:
         now_s: a monotonic clock.
@@ -239,7 +239,7 @@ class Scheduler:
         self.pause(PAUSE_S_MAX, is_lighter)
 
     def pause(self, seconds_max: float, goes_first: "Callable[[Job], bool]") -> None:
-        """Wait until no request that goes first is young, or for so long."""
+        """Wait while a young request satisfies `goes_first`, at most `seconds_max`."""
         with self._lock:
             end_s = self.now_s() + seconds_max
             while True:
@@ -293,10 +293,10 @@ class Job:
 
 
 class BackgroundJob:
-    """Work that no client waits for. It pauses for any young request, half the time.
+    """Background work. It pauses for any young request, up to half of the time.
 
     Args:
-        is_urgent: returns whether the work must not pause any more; for any thread.
+        is_urgent: returns whether the work must not pause any more; thread-safe.
     """
 
     tenant = ""
@@ -324,11 +324,11 @@ class BackgroundJob:
 
 
 class FairThreadPool:
-    """Threads of which each tenant uses a part; a tenant's work starts in order.
+    """A thread pool with a quota per tenant; each tenant's work starts in order.
 
     Args:
         count: threads of the pool; none is started before it is needed.
-        each_max: what one tenant uses of them at most.
+        each_max: the maximum number of threads per tenant.
     """
 
     def __init__(
@@ -340,7 +340,7 @@ class FairThreadPool:
         self._queue = FairQueue[Callable[[], None]](Quota(count, each_max=each_max))
 
     def of(self, tenant: str = "") -> Executor:
-        """Return the threads of a tenant; by default, of the current job's."""
+        """Return an executor for a tenant; by default, for the current job's tenant."""
         job = current_job.get()
         return _TenantExecutor(self, tenant or (job.tenant if job else ""))
 

@@ -17,7 +17,7 @@ BACKOFF_S_MAX = 2.0
 def backoff_s(
     failures: int, *, min_s: float = BACKOFF_S_MIN, max_s: float = BACKOFF_S_MAX
 ) -> float:
-    """Return how long to wait after so many failures in a row.
+    """Return how long to wait after this many consecutive failures.
 
     The pause doubles each time. Up to half of it is left out at random, so that
     processes do not all retry at once.
@@ -27,9 +27,9 @@ def backoff_s(
 
 
 async def end_task(task: "asyncio.Task[Any] | None") -> None:
-    """Cancel a task, and wait until it has ended; None has ended already.
+    """Cancel a task, and wait until it has ended; do nothing for None.
 
-    Raises: what the task itself failed with.
+    Raises: the task's exception, if it failed.
     """
     if task is None:
         return
@@ -77,7 +77,7 @@ class TaskService(ABC):
 async def in_own_thread(function: Callable[[], T], *, name: str) -> T:
     """Call a function that may block for long, on a daemon thread.
 
-    If the caller is cancelled, the thread runs on, and the process may exit without it.
+    If the caller is cancelled, the thread keeps running but does not delay the exit.
     """
     done: Future[T] = Future()
     done.set_running_or_notify_cancel()

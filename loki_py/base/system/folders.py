@@ -1,4 +1,4 @@
-"""Create folders, and make the names in them durable. Blocking."""
+"""Create folders, and make their directory entries durable. Blocking."""
 
 import os
 from pathlib import Path
@@ -7,9 +7,9 @@ from loki_py.base.system.linux import sync_file
 
 
 def make_folder(folder: Path) -> None:
-    """Make the folder with its parents, and make them and the names in it durable.
+    """Create the folder and its parents, and fsync all of them.
 
-    What exists is synced too: a killed process may have just created it.
+    Existing folders are synced too: a killed process may have just created them.
     """
     chain = [folder.absolute(), *folder.absolute().parents]
     changed = {path.parent for path in chain if not path.exists()}
@@ -23,7 +23,7 @@ def make_folder(folder: Path) -> None:
 
 
 def sync_folder(folder: Path) -> None:
-    """Make the names in the folder durable."""
+    """Make the folder's directory entries durable."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         sync_file(descriptor)

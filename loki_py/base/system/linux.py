@@ -1,7 +1,8 @@
-"""System calls that only Linux has, each with what other systems do instead.
+"""Linux-specific system calls, each with a fallback for other systems.
 
-No other module makes them. Every function looks for its call when it runs, so tests can
-take the call away. The fallbacks are meant for macOS, and are tested on Linux only.
+No other module makes these calls. Each function checks at call time whether its system
+call exists, so tests can remove it. The fallbacks are meant for macOS, and are tested
+on Linux only.
 """
 
 import ctypes
@@ -17,7 +18,7 @@ from pathlib import Path, PurePosixPath
 IS_LINUX = sys.platform == "linux"
 
 _MADV_POPULATE_READ = 22
-"""Since Linux 5.14; older kernels answer EINVAL."""
+"""Since Linux 5.14; older kernels return EINVAL."""
 
 _EHWPOISON = 133
 _UNSUPPORTED = frozenset({errno.ENOTSUP, errno.ENOTTY, errno.EINVAL})
@@ -69,7 +70,7 @@ def is_cached(descriptor: int, offset: int) -> bool:
         return False
     try:
         return os.preadv(descriptor, [bytearray(1)], offset, os.RWF_NOWAIT) == 1
-    except OSError:  # it is not, or the file system does not say
+    except OSError:  # not cached, or the file system cannot tell
         return False
 
 
@@ -92,17 +93,17 @@ def release_pages(address: int, length: int) -> None:
 
 
 def lower_thread_priority(niceness: int) -> None:
-    """Make this thread nicer than the process; only Linux has a value per thread."""
+    """Raise this thread's niceness above the process's; only Linux supports that."""
     if IS_LINUX:
-        with suppress(OSError):  # it was started by a thread that is nicer still
+        with suppress(OSError):  # the thread may have inherited a higher niceness
             own = os.getpriority(os.PRIO_PROCESS, os.getpid()) + niceness
             os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), own)
 
 
 def cgroup_memory_limits(root: Path) -> list[int]:
-    """Return the memory limits of our cgroup and of those around it, if any.
+    """Return the memory limits of our cgroup and of its ancestors, if any.
 
-    A container may see its own cgroup as the outermost.
+    A container may see its own cgroup as the root.
     """
     limits = []
     groups = dict(line.split(":", 2)[1:] for line in _lines(root / "proc/self/cgroup"))

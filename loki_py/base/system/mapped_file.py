@@ -1,4 +1,4 @@
-"""Files mapped for reading: no descriptor stays open, and damage is an error.
+"""Read-only memory-mapped files that keep no descriptor open and report damage.
 
 Touching a mapped page that was truncated away, or that the disk cannot read, kills the
 process with SIGBUS. `check` probes the pages first, which leaves only the window
@@ -33,16 +33,16 @@ _libc.mmap.argtypes = [
 ]  # fmt: skip
 _libc.munmap.argtypes = [ctypes.c_void_p, ctypes.c_size_t]
 
-# mincore never waits for the disk, so it may keep Python's lock.
+# mincore never waits for the disk, so it need not release the GIL.
 _mincore = ctypes.PyDLL(None).mincore
 _mincore.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p]
 _BYTE = ctypes.c_char * 1
 
 
 class MappedFile:
-    """One file's bytes; mapped as long as this or a buffer of it is in use.
+    """A file that stays mapped while this object or one of its buffers is in use.
 
-    `mmap.mmap` would keep a descriptor for each file, and a process may have few.
+    `mmap.mmap` would keep a descriptor for each file, and descriptors are limited.
 
     Attributes:
         size_bytes: length of the file when it was opened.
@@ -52,7 +52,7 @@ class MappedFile:
     def __init__(self, path: Path) -> None:
         """Map the file.
 
-        Raises: OSError; TruncatedData where it is empty.
+        Raises: OSError; TruncatedData if it is empty.
         """
         self._path = path
         with path.open("rb") as opened:
@@ -74,9 +74,9 @@ class MappedFile:
         return pa.foreign_buffer(self._address, self.size_bytes, self)
 
     def check(self, offset: int, length: int) -> None:
-        """Have the system read these bytes.
+        """Make the kernel page in these bytes.
 
-        Raises: CorruptData if it cannot.
+        Raises: CorruptData if they cannot be read.
         """
         start = offset & -mmap.PAGESIZE
         end = min(offset + length, self.size_bytes)
@@ -100,7 +100,7 @@ class MappedFile:
         )
 
     def check_again(self, offset: int, length: int) -> None:
-        """Do the same for bytes that were checked before, if the file was not cut."""
+        """A faster `check` for bytes checked before; assumes no truncation since."""
         start = offset & -mmap.PAGESIZE
         if not self._is_cached(start, offset + length - start):
             self.check(offset, length)
@@ -118,12 +118,12 @@ class MappedFile:
         """Return whether the system has all these pages in memory.
 
         This takes a thirtieth of the time of `madvise`, which visits each page. It
-        can miss that the file was cut, so the last page is always visited.
+        can miss a truncation, so the last page is always visited.
         """
         cached = bytearray(max(-(-length // mmap.PAGESIZE), 1))
         failed: int = _mincore(self._address + start, length, _BYTE.from_buffer(cached))
         return failed == 0 and 0 not in cached
 
     def release_pages(self) -> None:
-        """Give mapped pages back to the system; readers only pay to map again."""
+        """Release the mapped pages; a later read only has to fault them in again."""
         release_pages(self._address, self.size_bytes)

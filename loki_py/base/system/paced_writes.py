@@ -1,6 +1,6 @@
 """Write large files without holding up the write-ahead log.
 
-Pushes wait for the log's next sync, and that waits while the disk writes other files.
+Pushes wait for the WAL's next sync, which is delayed while the disk writes other files.
 """
 
 from collections.abc import Callable, Iterable

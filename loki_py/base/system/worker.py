@@ -1,6 +1,6 @@
 """Worker processes: a child that answers pickled requests over pipes, one at a time.
 
-Arrays and buffers travel beside the pickle, so neither side copies them under the GIL:
+Arrays and buffers are sent out of band, so neither side copies them under the GIL:
 
     message := count:u64le  size:u64le[count]  pickle  buffer*
 
@@ -95,12 +95,12 @@ def serve(handler_of: Callable[[Any], Callable[[Any], object]]) -> None:
     """The child's side: respond to requests until standard input ends.
 
     Args:
-        handler_of: gets the parent's settings, and returns what handles a request.
+        handler_of: gets the parent's settings, and returns the request handler.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is meant for the parent
     requests = os.fdopen(os.dup(sys.stdin.fileno()), "rb", buffering=0)
     responses = os.fdopen(os.dup(sys.stdout.fileno()), "wb", buffering=0)
-    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # no print may get into the pipe
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # keep prints out of the pipe
     try:
         handle = handler_of(_read(requests))
         while True:

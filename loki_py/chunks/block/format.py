@@ -20,13 +20,13 @@ its schema, which is fixed or, for METADATA, named in `blocks`.
 
 A block is the rows of one tenant, about BLOCK_BYTES of lines and metadata, in
 file order (`sorting`), as up to three sections, so that a reader touches only
-what it needs. Which rows belong to which stream is said by `runs` alone.
+what it needs. Only `runs` records which rows belong to which stream.
 
-Pure: writing to a temporary name, fsync, rename and mapping are the caller's.
+Pure: the caller writes to a temporary name, fsyncs, renames and maps the file.
 
 Invariants:
-- The trailer is written last: a file without a good one is torn as a whole.
-- Every byte is covered by a checksum that is compared before the byte is used:
+- The trailer is written last: a file without a valid trailer is incomplete.
+- Every byte is covered by a checksum that is verified before the byte is used:
   that of its section; or, for lines, those of the section's head and of the runs
   that are read.
 """
@@ -54,13 +54,13 @@ VERSION_OF_IDS = 4
 TRAILER_MAGIC = 0x4B4C425A
 
 BLOCK_BYTES = 1 << 20
-"""Lines and metadata of a block: at least this, up to the row that passes it."""
+"""A block ends with the row at which its lines and metadata reach this size."""
 
 BLOCK_ROWS_MAX = 1 << 16
 """Rows of a block, however short its lines are."""
 
 SCHEMAS_CACHED_MAX = 64
-"""Schemas of METADATA sections that are remembered; most blocks have the same."""
+"""Schemas of METADATA sections that are cached; most blocks share one."""
 
 RUN_CHECKED_BYTES = 4 << 10
 """Runs of a block have checksums if their lines have this many bytes on average."""
@@ -168,7 +168,7 @@ def metadata_schema(names: tuple[str, ...], *, has_rest: bool) -> "pa.Schema":
 
 
 def encode_header(header: BlockFileHeader) -> tuple[bytes, int]:
-    """Return preamble and header frame, and the seed of the frames behind them."""
+    """Return preamble and header frame, and the seed of the frames after them."""
     texts = header.ingester_id.encode(), header.file_id.encode()
     payload = b"".join(
         [
@@ -185,7 +185,7 @@ def encode_header(header: BlockFileHeader) -> tuple[bytes, int]:
 
 
 def decode_header(buffer: "pa.Buffer") -> tuple[BlockFileHeader, int]:
-    """Return the header, and the seed of the frames behind it.
+    """Return the header, and the seed of the frames after it.
 
     Raises:
         TruncatedData, BadMagic, BadChecksum, UnknownVersion.
@@ -230,7 +230,7 @@ def decode_trailer(buffer: "pa.Buffer") -> int:
     """Return where the footer starts.
 
     Raises:
-        TruncatedData: no good trailer ends the bytes, or they are not all there.
+        TruncatedData: the trailer is missing or invalid, or the file is incomplete.
     """
     start = len(buffer) - TRAILER_BYTES
     if start < PREAMBLE_BYTES:

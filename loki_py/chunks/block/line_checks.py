@@ -1,4 +1,4 @@
-"""Checksums of parts of the lines of a block, so that few runs are read alone."""
+"""Per-run checksums of a block's lines, to read a few runs without verifying all."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from loki_py.errors import BadChecksum
 from loki_py.model.batch import bytes_of, offsets_of, total_bytes_of
 
 CHECK_COST_BYTES = 16 << 10
-"""To compare a checksum costs about as much as to compute it over so many bytes."""
+"""The fixed cost of verifying one checksum, about that of hashing this many bytes."""
 
 _Ints = npt.NDArray[np.int64]
 _Crcs = npt.NDArray[np.uint32]
@@ -21,13 +21,13 @@ _Crcs = npt.NDArray[np.uint32]
 
 @dataclass(frozen=True, slots=True)
 class LineChecks:
-    """What the footer says of the lines of a block.
+    """The checksums that the footer stores for the lines of a block.
 
     Attributes:
-        head_bytes: the bytes of the section's payload before the lines; 0 where
+        head_bytes: the bytes of the section's payload before the lines; 0 if
             the runs have no checksums.
         head_crc: their CRC-32C.
-        runs: uint32, the CRC-32C of the lines of each run; 0 where there is none.
+        runs: uint32, the CRC-32C of the lines of each run; 0 if there is none.
     """
 
     head_bytes: int
@@ -42,7 +42,7 @@ class LineChecks:
         row_first: _Ints,
         rows: _Ints,
     ) -> "LineChecks":
-        """Return the checksums of a section; of small runs there are none.
+        """Return the checksums of a section; small runs get none.
 
         Args:
             payload: of the section, as `buffers_of` returns it for `lines`.
@@ -56,12 +56,12 @@ class LineChecks:
         return cls(sum(map(len, head)), crc32c_of_all(head), crcs)
 
     def are_less(self, rows: int, line_bytes: int, *, of_bytes: int) -> bool:
-        """Return whether comparing some runs costs less than the whole section.
+        """Return whether verifying some runs is cheaper than verifying the section.
 
         Args:
-            rows: how many runs.
-            line_bytes: their bytes.
-            of_bytes: those of the block.
+            rows: the number of runs.
+            line_bytes: the size of their lines.
+            of_bytes: the size of all lines of the block.
         """
         cost = self.head_bytes + line_bytes + CHECK_COST_BYTES * rows
         return self.head_bytes > 0 and cost < of_bytes
@@ -69,7 +69,7 @@ class LineChecks:
     def lines_of(
         self, payload: "pa.Buffer", row_first: _Ints, rows: _Ints
     ) -> "pa.LargeStringArray":
-        """Return the lines of a block, of which only these runs may be used.
+        """Return all lines of a block; only these runs are verified and safe to use.
 
         Raises: BadChecksum.
         """

@@ -1,4 +1,4 @@
-"""The parts of a block file that a scan wants: which runs of rows of which blocks.
+"""The parts of a block file that a scan needs: selected runs, grouped by block.
 
 A run is the rows of one stream in one block; they are sorted by time.
 """
@@ -20,7 +20,7 @@ Runs: TypeAlias = Mapping[str, npt.NDArray[Any]]
 
 
 class PartSize(NamedTuple):
-    """Neighbouring blocks are one part until a column of their runs has this sum."""
+    """Adjacent blocks form one part while `column` sums to at most `sum_max`."""
 
     column: Literal["rows", "line_bytes"]
     sum_max: int
@@ -29,11 +29,11 @@ class PartSize(NamedTuple):
 BY_BLOCK = PartSize("rows", 0)
 
 SPAN_ROWS_MIN = 12
-"""Spans of adjoining rows that are shorter on average are taken row by row, and are not
-searched: a call for each span would cost more."""
+"""If spans of adjacent rows are shorter on average, rows are gathered individually and
+not searched: a call for each span would cost more."""
 
 Spans: TypeAlias = list[tuple[int, slice]]
-"""Adjoining rows in file order, each with their block."""
+"""Slices of adjacent rows in file order, each with its block."""
 
 
 @dataclass(frozen=True)
@@ -43,8 +43,8 @@ class BlockPart:
     Attributes:
         runs: the wanted runs, in file order; streams by position in
             `BlockFile.streams`.
-        blocks: by position of a block in the file, which of `runs` it has.
-        min_ns, max_ns: the wanted times, as far as the runs reach; both included.
+        blocks: by block number, the block's slice of `runs`.
+        min_ns, max_ns: the wanted time range, clipped to the runs; both inclusive.
         rows_max, line_bytes: the size of the whole runs.
         is_cut: whether some rows of the runs may be outside the wanted times.
     """
@@ -60,16 +60,16 @@ class BlockPart:
 
     @cached_property
     def name(self) -> str:
-        """Names the runs among all of their file; begins with the tenant."""
+        """A cache key for these runs within their file; begins with the tenant."""
         return cache_key_of(self.tenant, key_part_of(self.runs["run"]))
 
     @cached_property
     def spans(self) -> Spans | None:
-        """The rows of the whole runs; None if too few of them adjoin."""
+        """The rows of the whole runs; None if the spans would be too short."""
         return self.spans_of(self.runs["row_first"], self.runs["rows"], self.rows_max)
 
     def spans_of(self, first: Rows, rows: Rows, count: int) -> Spans | None:
-        """Return the same for some rows of each run, `count` in all."""
+        """Return `spans` for a subrange of each run, with `count` rows in total."""
         last, block = first + rows, self.runs["block"]
         is_edge = np.ones(len(first) + 1, np.bool_)
         is_edge[1:-1] = (first[1:] != last[:-1]) | (block[1:] != block[:-1])
@@ -168,11 +168,11 @@ def _grouped(runs: Runs, size: PartSize) -> Iterator[list[int]]:
     block = runs["block"]
     ends = [*((block[1:] != block[:-1]).nonzero()[0] + 1).tolist(), len(block)]
     sums = np.add.reduceat(runs[size.column], [0, *ends[:-1]]).tolist()
-    edges, held = [0], 0
+    edges, total = [0], 0
     for end, more in zip(ends, sums, strict=True):
-        if len(edges) > 1 and held + more > size.sum_max:
+        if len(edges) > 1 and total + more > size.sum_max:
             yield edges
-            edges, held = edges[-1:], 0
+            edges, total = edges[-1:], 0
         edges.append(end)
-        held += more
+        total += more
     yield edges

@@ -1,6 +1,6 @@
 """Read a block file: a directory from its footer, then parts of blocks.
 
-Pure: bytes come from a buffer, a memory map as a rule; nothing is opened here.
+Pure: bytes come from a buffer, usually a memory map; nothing is opened here.
 """
 
 import hashlib
@@ -44,7 +44,7 @@ SELECTIONS_CACHED_MAX = 8
 """Selections of a file that are cached, since queries often repeat their streams."""
 
 CACHED_RUNS_MAX = 16_384
-"""A selection with more runs is cached only if it has all, which is no copy."""
+"""A selection with more runs is cached only if it has all runs, which needs no copy."""
 
 _IN_MEMORY = InMemory()
 
@@ -56,7 +56,7 @@ class BlockFile:
         header: where the entries came from.
         id: equal for copies of this file, and for no other. Older versions have none
             in the header, so theirs is a hash of header and footer.
-        tenants: who has entries here, ascending.
+        tenants: the tenants with entries in the file, sorted.
         file_bytes: size of the file.
     """
 
@@ -93,7 +93,7 @@ class BlockFile:
     def streams(self, tenant: str) -> Sequence[LabelSet]:
         """Return the tenant's label sets by stream number; the same object always.
 
-        Sorted by (fingerprint, text). Empty where the tenant has no entries.
+        Sorted by (fingerprint, text). Empty if the tenant has no entries.
         """
         found = self._streams.get(tenant)
         if found is None:
@@ -103,7 +103,7 @@ class BlockFile:
         return found
 
     def share_streams(self, tenant: str, streams: Sequence[LabelSet]) -> None:
-        """Have `streams` return these, which are equal, but held already."""
+        """Make `streams` return these equal label sets, which are already in memory."""
         assert len(streams) == self.streams_count(tenant)
         self._streams[tenant] = streams
 
@@ -127,7 +127,7 @@ class BlockFile:
     def has_streams_of(self, other: "BlockFile", tenant: str) -> bool:
         """Return whether both files have the same streams of a tenant, by number.
 
-        Raises: CorruptData where one of the footers can not be touched any more.
+        Raises: CorruptData if one of the footers cannot be read any more.
         """
         self.check_footer()
         other.check_footer()
@@ -185,7 +185,7 @@ class BlockFile:
         return any(block.has_rest for block in self._blocks_of(tenant))
 
     def directory_rows(self) -> Iterator[dict[str, Any]]:
-        """Yield what the directory says of each block, for people to look at."""
+        """Yield the directory entry of each block, for display."""
         for block, entry in enumerate(self._blocks):
             row = entry._asdict()
             row["tenant"] = self.tenants[row["tenant"]]
@@ -198,7 +198,7 @@ class BlockFile:
         self._sections.medium.check(start, self.file_bytes - start)
 
     def check(self, block: int) -> None:
-        """Compare the checksums of a block.
+        """Verify the checksums of a block.
 
         Raises: BadChecksum, BadMagic.
         """
@@ -234,7 +234,7 @@ class BlockFile:
         extent = self._extents.get(tenant)
         if extent is None:
             return ()
-        # Every time that covers the file is the same selection.
+        # Clip the range, so that all ranges that cover the file share one cache key.
         start_ns, end_ns = max(start_ns, extent.min_ns), min(end_ns, extent.max_ns + 1)
         if start_ns >= end_ns:
             return ()
@@ -249,7 +249,7 @@ class BlockFile:
         parts = parts_of(tenant, runs, wanted, size, start_ns=start_ns, end_ns=end_ns)
         count = sum(len(part.runs["run"]) for part in parts)
         if (is_in_footer := count == len(runs["run"])) or count <= CACHED_RUNS_MAX:
-            # Threads that meet here lose one of their selections, nothing more.
+            # A race between threads only loses a cache entry.
             newest = list(self._selections.items())[1 - SELECTIONS_CACHED_MAX :]
             self._selections = dict([*newest, (key, (parts, is_in_footer))])
         return parts
@@ -260,7 +260,7 @@ class BlockFile:
         Reads only the sections that `columns` asks for.
 
         Raises:
-            BadChecksum: the bytes of one of its blocks changed; others still read.
+            BadChecksum: one of its blocks is corrupt; other blocks remain readable.
         """
         streams = self.streams(part.tenant)
         rows = self.rows(part, streams, np.arange(len(streams), dtype=np.uint32))

@@ -19,14 +19,14 @@ from loki_py.scan.line_search import SEARCHED_ROWS_MIN, Hits
 from loki_py.scan.spec import Columns, ReadStats
 
 SEARCHED_ALONE_MAX = 48
-"""Up to so many runs are cut to a time one by one; more by one binary search in all."""
+"""Up to this many runs are bisected one by one; more use a vectorised binary search."""
 
 _Portions: TypeAlias = list[tuple[int, Any]]
 """Rows in file order: a block with a slice, or with an array of rows in it."""
 
 
 class BlockRows:
-    """One reading of a part; methods raise CorruptData.
+    """A single read of a part; methods raise CorruptData.
 
     Args:
         streams: the label sets that results refer to.
@@ -59,7 +59,7 @@ class BlockRows:
         return TimeRuns(self._streams, self._numbers, stream, self._rows, times)
 
     def keep_first(self, count: int, *, newest_first: bool) -> None:
-        """Leave out each row that at least `count` others are newer (older) than."""
+        """Narrow the rows to the `count` newest or oldest ones, including ties."""
         if not 0 < count < self._count:
             return
         times = joined_arrays(self._times_of(self._portions()))
@@ -160,7 +160,7 @@ class BlockRows:
         return total
 
     def _portions_of(self, rows: Rows) -> tuple[_Portions, Rows]:
-        """Return some of the rows, counted through all runs, and the run of each."""
+        """Group rows (numbered across all runs) by block; also return their runs."""
         ends = self._rows.cumsum()
         run = ends.searchsorted(rows, "right")
         rows = rows + (self._first + self._rows - ends)[run]

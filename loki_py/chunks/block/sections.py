@@ -1,4 +1,4 @@
-"""The sections of a block file as columns, after their checksums were compared."""
+"""The sections of a block file as columns, with verified checksums."""
 
 from bisect import bisect_right
 from collections.abc import Hashable, Sequence
@@ -31,10 +31,10 @@ OFFSET_COLUMNS = {
 
 
 class Medium(Protocol):
-    """What the bytes of a file lie on; see `base.system.mapped_file.MappedFile`."""
+    """The storage that backs a file; see `base.system.mapped_file.MappedFile`."""
 
     def state(self) -> Hashable:
-        """Return what stays equal while checksums need not be compared again."""
+        """Return a value that changes when checksums must be verified again."""
         ...
 
     def check(self, offset: int, length: int) -> None:
@@ -47,7 +47,7 @@ class Medium(Protocol):
 
 
 class InMemory:
-    """Bytes that can always be read, and are compared with their checksum each time."""
+    """Bytes that can always be read, and whose checksums are verified on every read."""
 
     def state(self) -> Hashable:
         return object()
@@ -58,7 +58,7 @@ class InMemory:
 
 
 class BlockEntry(NamedTuple):
-    """What the footer says of a block: a row of `blocks.BLOCKS_SCHEMA`."""
+    """The footer's entry for a block: a row of `blocks.BLOCKS_SCHEMA`."""
 
     tenant: int
     timestamps_offset: int
@@ -80,7 +80,7 @@ class Lines(NamedTuple):
 
     Attributes:
         offsets: of the column's values.
-        start: where offset 0 lies in the file.
+        start: the file position of offset 0.
     """
 
     column: "pa.LargeStringArray"
@@ -89,7 +89,7 @@ class Lines(NamedTuple):
 
 
 class Sections:
-    """Reads sections. Threads share it without a lock: what they store is equal.
+    """Reads sections. Needs no lock, because racing threads cache equal values.
 
     Methods take the medium's `state`, which costs a system call, and raise CorruptData.
     """
@@ -108,7 +108,7 @@ class Sections:
         names = OFFSET_COLUMNS.values()
         self._edges = sorted({end, *(getattr(b, n) for b in directory for n in names)})
         self._decoded: dict[int, tuple[Hashable, Any]] = {}
-        self._compared_in_part: dict[int, Hashable] = {}
+        self._partly_verified: dict[int, Hashable] = {}
 
     def times(self, block: int, state: Hashable) -> Timestamps:
         times: Timestamps = self.section(FrameKind.TIMESTAMPS, block, state)
@@ -120,7 +120,7 @@ class Sections:
         return columns
 
     def lines(self, block: int, part: BlockPart, state: Hashable) -> Lines:
-        """Return the lines of a block, of which only the part's may be used."""
+        """Return all lines of a block; only the part's lines are safe to use."""
         entry = self.directory[block]
         offset, own = entry.lines_offset, part.blocks[block]
         lines: Lines | None = self._cached(offset, state)
@@ -139,15 +139,15 @@ class Sections:
         line_bytes = int(runs["line_bytes"].sum())
         if not checks.are_less(len(checks.runs), line_bytes, of_bytes=entry.line_bytes):
             lines = self.section(FrameKind.LINES, block, state)
-        elif self._compared_in_part.get(offset) == state:
-            # The second reader compares the whole section, so that later ones compare
-            # nothing. If that fails, the part may still be intact.
+        elif self._partly_verified.get(offset) == state:
+            # The second read verifies the whole section, so that later reads need no
+            # verification. If that fails, the part may still be intact.
             with suppress(CorruptData):
                 lines = self.section(FrameKind.LINES, block, state)
         if lines is not None:
             return lines
-        self._compared_in_part[offset] = state
-        # If the file was cut within the lines, their last byte is gone too.
+        self._partly_verified[offset] = state
+        # Checking the last byte detects a truncation anywhere within the lines.
         self.medium.check(offset, FRAME_HEADER_BYTES + checks.head_bytes)
         self.medium.check(offset + self._length_of(offset) - 1, 1)
         frame, _ = frame_at(self.buffer, offset, seed=self._seed)
@@ -177,8 +177,8 @@ class Sections:
         )
 
     def _cached(self, offset: int, state: Hashable) -> Any:
-        compared, found = self._decoded.get(offset, (None, None))
-        return found if compared == state else None
+        verified_state, found = self._decoded.get(offset, (None, None))
+        return found if verified_state == state else None
 
     def _decode(self, kind: FrameKind, block: int, payload: "pa.Buffer") -> Any:
         entry, read = self.directory[block], pa.ipc.read_record_batch
@@ -195,7 +195,7 @@ class Sections:
 
     def _lines_of(self, column: "pa.LargeStringArray") -> Lines:
         _, offsets, data = column.buffers()
-        # If all lines are empty, `data` does not lie in the file.
+        # If all lines are empty, `data` does not point into the file.
         address = data.address if data else offsets.address + offsets.size
         return Lines(column, offsets_of(column), address - self.buffer.address)
 

@@ -28,8 +28,8 @@ def encode_block_file(
 ) -> Iterator[Buffer]:
     """Yield, in order, the buffers that make up one block file.
 
-    The caller writes them to a temporary name, fsyncs and renames; a file that
-    is not whole is refused by `BlockFile`.
+    The caller writes them to a temporary name, fsyncs and renames; `BlockFile`
+    rejects an incomplete file.
 
     Args:
         batches: (tenant, batch); each tenant at most once and in ascending
@@ -60,7 +60,7 @@ def encode_block_file(
 
 
 class _FooterBuilder:
-    """What the footer says, gathered while blocks go by.
+    """Collects the contents of the footer while blocks are written.
 
     Attributes:
         end: where the next section starts.
@@ -75,7 +75,7 @@ class _FooterBuilder:
         self._runs_crcs: list[npt.NDArray[np.uint32]] = []
 
     def add_tenant(self, tenant: str, batch: EntryBatch, starts: list[int]) -> None:
-        """Number the batch's streams and note their runs.
+        """Number the batch's streams and record their runs.
 
         Args:
             starts: the first row of each block that will be added.
@@ -87,7 +87,7 @@ class _FooterBuilder:
         stream_starts = np.concatenate(([0], changes))
         positions = batch.stream[stream_starts]
         assert np.bincount(positions).max() == 1, "rows are not in file order"
-        # In the order in which they lie in memory, then in that of the file.
+        # Read the label sets in memory order, then rearrange them into file order.
         texts = pa.array([each.text for each in batch.streams], pa.large_string())
         labels = texts.take(pa.array(positions))
         tenants = np.full(len(labels), number, np.uint32)
@@ -129,13 +129,13 @@ class _FooterBuilder:
         kind, payload = self._section(
             FrameKind.LINES, pa.record_batch([lines], blocks.LINES_SCHEMA)
         )
-        self._note_line_checks(payload, lines)
+        self._record_line_checks(payload, lines)
         yield kind, payload
 
-    def _note_line_checks(
+    def _record_line_checks(
         self, payload: list[Buffer], lines: "pa.LargeStringArray"
     ) -> None:
-        """Note the checksums of the lines of each run of the block added last."""
+        """Record the checksums of the lines of each run of the block added last."""
         block = len(self._blocks) - 1
         runs = self._runs[-1]
         first, end = np.searchsorted(runs["block"].to_numpy(), [block, block + 1])

@@ -7,8 +7,8 @@ line that contains it:
 - each n-gram has a rank, a number made of its first four bytes;
 - indexed are those with a rank below 4,096, and the lowest of any 7 neighbours.
 
-So every needle of 12 bytes has an indexed n-gram, and many shorter ones have. The lines
-of a row group are taken as one string; n-grams across their ends do no harm.
+So every needle of 12 bytes has an indexed n-gram, as do many shorter ones. The lines of
+a row group are treated as one string; n-grams that span two lines are harmless.
 
 A key's highest bits choose one of `PARTITIONS`. A pack stores each partition of all its
 row groups together, so a search reads one byte range per key.
@@ -42,12 +42,12 @@ GRAM_BYTES = 6
 PARTITIONS = 64
 
 WINDOW = 7
-"""Of any so many neighbouring n-grams, at least one is indexed. A wider window chooses
-a subset of these, so earlier releases, which assume 11, still find every line."""
+"""At least one of this many consecutive n-grams is indexed. A wider window chooses a
+subset of these, so earlier releases, which assume 11, still find every line."""
 
 KEYS_PER_VALUE = 3
-"""At 4 bits a key, an absent key seems present in one row group of seven. So a metadata
-value has several keys, all in one partition: then it is one of 270."""
+"""At 4 bits per key, the false positive rate is 1 in 7 row groups. So a metadata value
+has several keys, all in one partition, which lowers the rate to 1 in 270."""
 
 NEEDLE_BYTES_MAX = 256
 """The rest of a longer needle would hardly exclude more row groups."""
@@ -57,7 +57,7 @@ ESCAPED = (1 << 32) - 1
 `\\u0061`: a parser may find a value there that the line does not contain."""
 
 _PLAIN = re.compile(r"[-.:\w]+", re.ASCII)
-"""Values that lines can spell in no other way but with such escapes."""
+"""Values that appear in a line either literally or with such escapes."""
 
 _GRID_BYTES = 8
 _PARTITION_SHIFT = 26
@@ -83,13 +83,13 @@ def filter_of(batches: Iterable[EntryBatch]) -> Bytes:
 
 
 def partitions_of(filters: Sequence[Bytes]) -> Iterator[bytes]:
-    """Yield each partition of a pack: that of all its row groups, in order."""
+    """Yield each partition of a pack, concatenated over its row groups."""
     for number in range(PARTITIONS):
         yield b"".join(each[number].data for each in filters)
 
 
 def ngram_keys(text: Bytes, window: int = WINDOW) -> Keys:
-    """Return the keys of the indexed n-grams, and ESCAPED if it applies; some twice."""
+    """Return the keys of the indexed n-grams, plus ESCAPED if needed; may repeat."""
     outputs = Output(np.uint32, len(text) + 1), Output(np.uint32, 1)
     keys, count = run("ngram_keys", text, len(text), window, *outputs)
     return keys[: count[0]].copy()
@@ -113,7 +113,7 @@ def _name_column(name: str) -> "pa.LargeStringArray":
 
 
 def _value_keys(names: "pa.LargeStringArray", values: "pa.LargeStringArray") -> Keys:
-    """Return the keys of the values that are not empty; one name may stand for all."""
+    """Return the keys of the non-empty values; a single name applies to all of them."""
     keys, count = run(
         "value_keys",
         *(bytes_of(names), offsets_of(names), len(names)),
@@ -124,7 +124,7 @@ def _value_keys(names: "pa.LargeStringArray", values: "pa.LargeStringArray") -> 
 
 
 @dataclass(frozen=True, slots=True)
-class _Text:
+class _StringKeys:
     """The keys of a string in lines, for each way in which n-grams were chosen.
 
     Attributes:
@@ -135,7 +135,7 @@ class _Text:
     in_grid: tuple[_AllOf, ...]
 
     @classmethod
-    def of(cls, text: str) -> "_Text":
+    def of(cls, text: str) -> "_StringKeys":
         data = text.encode()[:NEEDLE_BYTES_MAX]
         ranked = {}
         for window in (WINDOW, UNNAMED_WINDOW):
@@ -159,7 +159,7 @@ def _grid_keys(data: bytes) -> _AllOf:
 
 
 @dataclass(frozen=True, slots=True)
-class _Label:
+class _LabelKeys:
     """The keys of a `LabelNeedle`.
 
     Attributes:
@@ -170,15 +170,17 @@ class _Label:
     name: str
     in_streams: Mask
     in_metadata: _AllOf
-    in_lines: _Text | None
+    in_lines: _StringKeys | None
 
     @classmethod
-    def of(cls, needle: LabelNeedle, streams: StreamList) -> "_Label":
+    def of(cls, needle: LabelNeedle, streams: StreamList) -> "_LabelKeys":
         name, value, parsed = needle
         codes, values = streams.coded(name)
         code = pc.index(values, value).as_py()
         keys = _value_keys(_name_column(name), pa.array([value], pa.large_string()))
-        text = _Text.of(value if _PLAIN.fullmatch(value) else "") if parsed else None
+        text = (
+            _StringKeys.of(value if _PLAIN.fullmatch(value) else "") if parsed else None
+        )
         return cls(name, (codes == code) & (code >= 0), tuple(keys.tolist()), text)
 
     def alternatives(self, footer: PackFooter) -> Iterator[_AllOf]:
@@ -193,15 +195,15 @@ class _Label:
 class BloomQuery:
     """The needles of a scan as keys; each tuple is a set of alternatives."""
 
-    lines: Sequence[tuple[_Text, ...]]
-    labels: Sequence[tuple[_Label, ...]]
+    lines: Sequence[tuple[_StringKeys, ...]]
+    labels: Sequence[tuple[_LabelKeys, ...]]
 
     @classmethod
     def of(
         cls, prefilter: Prefilter, streams: Sequence[LabelSet]
     ) -> "BloomQuery | None":
         """Return the query for selections of `streams`; None if filters cannot help."""
-        lines = [tuple(map(_Text.of, each.strings)) for each in prefilter.lines]
+        lines = [tuple(map(_StringKeys.of, each.strings)) for each in prefilter.lines]
         lines = [
             texts
             for texts in lines
@@ -209,13 +211,13 @@ class BloomQuery:
         ]
         listed = StreamList.of(streams)
         labels = [
-            tuple(_Label.of(needle, listed) for needle in each)
+            tuple(_LabelKeys.of(needle, listed) for needle in each)
             for each in prefilter.labels
         ]
         return cls(lines, labels) if lines or labels else None
 
     def clauses(self, selection: PackSelection) -> Iterator[tuple[list[_AllOf], Mask]]:
-        """Yield alternatives that a run needs one of, and the runs that are exempt."""
+        """Yield each clause's alternatives (one must match) and the exempt runs."""
         footer, none = selection.footer, np.zeros(len(selection.stream), np.bool_)
         for texts in self.lines:
             yield [keys for text in texts for keys in text.alternatives(footer)], none
@@ -267,12 +269,14 @@ def _groups_with(
     """Return by row group whether it may have all keys.
 
     Args:
-        sizes: the bytes that each row group has of a partition.
+        sizes: by row group, its number of bytes in each partition.
     """
     first = np.where(sizes > 0, np.cumsum(sizes) - sizes, 0)
     probes = np.array([[key * p & 0xFFFFFFFF for p in _PROBES] for key in keys])
     place = probes[..., None] * (8 * sizes) >> 32
     pairs = zip(keys, first + (place >> 3), strict=True)
-    held = np.array([partitions[key >> _PARTITION_SHIFT].take(at) for key, at in pairs])
-    found: Mask = (held >> (place & 7) & 1).all(axis=(0, 1)) & (sizes > 0)
+    probed = np.array(
+        [partitions[key >> _PARTITION_SHIFT].take(at) for key, at in pairs]
+    )
+    found: Mask = (probed >> (place & 7) & 1).all(axis=(0, 1)) & (sizes > 0)
     return found

@@ -1,4 +1,4 @@
-"""Decode all of a pack in each way that queries do, to show that they can. Pure."""
+"""Verify a pack by decoding all of it in every way that queries do. Pure."""
 
 from collections import Counter
 
@@ -18,7 +18,7 @@ from loki_py.scan.line_search import Terms
 from loki_py.scan.spec import Columns
 
 PART_BYTES = 4 << 20
-"""Lines that are decoded at once."""
+"""Bytes of lines that are decoded at once."""
 
 _SPACE: Terms = (b"\x01 ", 2, 0, False)
 """The search for a space, which most lines have."""
@@ -28,7 +28,7 @@ def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
     """Decode the footer, the rows, the promoted fields and the rollups of a pack.
 
     Args:
-        footer_bytes: what the index says that readers need of its end.
+        footer_bytes: the size of the pack's tail that readers fetch, from the index.
 
     Raises: CorruptData.
     """

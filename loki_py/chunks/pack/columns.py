@@ -33,7 +33,7 @@ ZSTD_LEVEL = 1
 DICTIONARY_BYTES_MAX = 32 << 10
 """If a column chunk has more distinct values, such as ids, the rest of it is PLAIN."""
 
-_DATA_PAGE_BYTES = 8 << 20  # one page a column chunk, but for giant rows
+_DATA_PAGE_BYTES = 8 << 20  # one page per column chunk, except for huge rows
 _WRITE_BATCH_ROWS = 1024  # how often the size of a dictionary is checked
 _ENCODINGS = {
     "timestamp": "DELTA_BINARY_PACKED",
@@ -52,7 +52,7 @@ class PackColumns:
     def __init__(
         self, metadata_names: Sequence[str], *, has_rest: bool, has_fields: bool = False
     ) -> None:
-        if has_rest:  # rollups count by these columns, also what came in a batch's map
+        if has_rest:  # rollups need these as columns, even if a batch's map has them
             metadata_names = [*dict.fromkeys((*metadata_names, *ROLLUP_NAMES))]
         self.metadata = metadata_columns_of(metadata_names)
         self._has_rest = has_rest or len(metadata_names) > len(self.metadata)
@@ -64,7 +64,7 @@ class PackColumns:
         return len(self._schema)
 
     def normalized(self, batch: EntryBatch) -> EntryBatch:
-        """Return the batch with each metadata name where the pack has it.
+        """Move each metadata name to where the pack stores it: a column or the map.
 
         Equal entries then have equal columns, wherever they came from.
         """
@@ -138,7 +138,7 @@ def _runs_of(parts: Sequence[EntryBatch]) -> tuple[list[LabelSet], Rows]:
 
 
 def _label_maps(streams: Sequence[LabelSet], counts: Rows) -> "pa.MapArray":
-    """Return the labels of each row, coded, of runs of so many rows."""
+    """Return each row's labels, dictionary-encoded; `counts` are the run lengths."""
     pairs = [pair for labels in streams for pair in labels.pairs]
     sizes = np.array([len(labels.pairs) for labels in streams])
     first = np.cumsum(sizes) - sizes

@@ -2,7 +2,7 @@
 
 Only the wanted column chunks are touched, and each is verified before it is decoded.
 Row groups of several packs can be decoded as one table, because a table has a fixed
-cost that exceeds that of a small service's rows in one pack.
+cost that exceeds the cost of decoding a small service's rows in one pack.
 """
 
 from collections.abc import Collection, Hashable, Mapping, Sequence
@@ -35,7 +35,7 @@ class FetchedRows(NamedTuple):
 
 
 def layout_of(selection: PackSelection, columns: Columns) -> Hashable:
-    """Return what is equal for rows whose columns can be decoded as one table."""
+    """Return a key that is equal for selections that can be decoded as one table."""
     metadata = _metadata_columns([selection], columns)
     scan = id(selection.streams), selection.start_ns, selection.end_ns
     return scan, selection.footer.version, selection.footer.has_rest, *metadata.items()
@@ -53,7 +53,7 @@ def _metadata_columns(
 
 
 def column_names_of(selections: Sequence[PackSelection], columns: Columns) -> list[str]:
-    """Return the columns of the files that hold these columns of a batch."""
+    """Return the Parquet columns that are needed for these columns of a batch."""
     has_nanos = selections[0].footer.version > 1
     names = ["timestamp", "nanos"] if has_nanos else ["timestamp"]
     names += ["line"] if columns.line else []
@@ -63,7 +63,7 @@ def column_names_of(selections: Sequence[PackSelection], columns: Columns) -> li
 def metadata_names_of(
     selections: Sequence[PackSelection], columns: Columns
 ) -> list[str]:
-    """Return those of them that hold metadata."""
+    """Return the Parquet columns that are needed for the wanted metadata."""
     names = list(_metadata_columns(selections, columns).values())
     if selections[0].footer.has_rest and columns.metadata != frozenset():
         names.append(REST)
@@ -72,11 +72,11 @@ def metadata_names_of(
 
 @dataclass(frozen=True, slots=True)
 class Decoded:
-    """Columns of the row groups of some selections, and which of their rows they want.
+    """Decoded columns of the row groups of some selections, and the selected rows.
 
     Attributes:
         table: columns with all rows.
-        ends: by selection, the row of the table before which its row groups end.
+        ends: by selection, the table row at which its row groups end (exclusive).
     """
 
     selections: Sequence[PackSelection]
@@ -95,7 +95,7 @@ class Decoded:
             ends.append(ends[-1] + each.rows_stored)
         first = selections[0]
         if "timestamp" not in table.column_names:
-            times = np.full(ends[-1], first.min_ns)  # all count as in time
+            times = np.full(ends[-1], first.min_ns)  # treat all rows as in range
         else:
             times = _whole(table["timestamp"]).view(pa.int64()).to_numpy()
         if "nanos" in table.column_names:  # version 1 has ns in `timestamp`
@@ -118,7 +118,7 @@ class Decoded:
         return self.rows.numbers.searchsorted([0, *self.ends])
 
     def selections_of(self, rows: Rows) -> list[PackSelection]:
-        """Return some of the wanted rows, ascending, to read their other columns."""
+        """Return selections of some wanted rows (ascending), to read other columns."""
         in_pack = joined_arrays([*map(_decoded_rows_of, self.selections)])
         numbers = self.rows.of_numbers(in_pack)[rows]
         spans = pairwise(rows.searchsorted(self.edges).tolist())
@@ -159,7 +159,7 @@ class Decoded:
 
 
 def _sizes_and_skipped(selection: PackSelection) -> tuple[Rows, Rows]:
-    """Return by selected row group its rows, and the unselected ones' before it."""
+    """Return each selected row group's row count, and the rows skipped before it."""
     footer, groups = selection.footer, selection.row_groups
     ends = footer.row_ends[groups]
     sizes = ends - footer.row_starts[groups]
@@ -167,7 +167,7 @@ def _sizes_and_skipped(selection: PackSelection) -> tuple[Rows, Rows]:
 
 
 def _decoded_rows_of(selection: PackSelection) -> Rows:
-    """Return all rows of the selected row groups, counted through the pack."""
+    """Return all rows of the selected row groups, as row numbers in the pack."""
     sizes, skipped = _sizes_and_skipped(selection)
     return np.arange(selection.rows_stored) + np.repeat(skipped, sizes)
 

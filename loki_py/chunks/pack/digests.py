@@ -27,15 +27,17 @@ PackDigests = npt.NDArray[np.uint64]
 
 
 def pack_digests_of(batch: EntryBatch) -> PackDigests:
-    """Return the digests of whole entries; few if they are sorted as in a pack."""
+    """Return a digest per run of equal stream and time slice; needs whole entries."""
     stream, slices = batch.stream, batch.timestamp_ns >> SLICE_SHIFT
     is_start = np.ones(len(batch), np.bool_)
     is_start[1:] = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
     starts = is_start.nonzero()[0]
     used, at = np.unique(stream[starts], return_inverse=True)
-    prints = np.array([batch.streams[n].fingerprint for n in used.tolist()], np.uint64)
+    fingerprints = np.array(
+        [batch.streams[n].fingerprint for n in used.tolist()], np.uint64
+    )
     sums = np.add.reduceat(keys_in_stream(batch), starts)
-    return np.stack((prints[at], slices[starts].view(np.uint64), sums))
+    return np.stack((fingerprints[at], slices[starts].view(np.uint64), sums))
 
 
 def encode_pack_digests(parts: Sequence[PackDigests]) -> str:

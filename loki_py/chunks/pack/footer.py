@@ -1,6 +1,6 @@
-"""The footer of a pack: where its columns, Bloom filters and rollups lie.
+"""The footer of a pack: the locations of its columns, Bloom filters and rollups.
 
-Differences between the format's versions end here, as far as possible. Pure.
+This module hides the differences between format versions, as far as possible. Pure.
 """
 
 import json
@@ -26,17 +26,17 @@ from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.scan.line_fields import WantedFields
 
 UNNAMED_WINDOW = 11
-"""Of the Bloom filters of packs that do not name theirs."""
+"""The Bloom filter window of packs whose footer does not specify one."""
 
 
 @dataclass(frozen=True, slots=True)
 class FilterLayout:
-    """Where the Bloom filters of a pack lie.
+    """The location and parameters of a pack's Bloom filters.
 
     Attributes:
         start: offset of the first partition.
         partition_bytes: each row group's share of a partition; empty without filters.
-        window: of how many neighbouring n-grams one was chosen by its rank.
+        window: one of this many consecutive n-grams was chosen by its rank.
         in_grid: whether n-grams were chosen by position, as flushes of version 2 did.
         has_metadata: whether they cover metadata values.
     """
@@ -49,7 +49,7 @@ class FilterLayout:
 
 
 class RollupBlock(NamedTuple):
-    """The rollups of some consecutive rows, and where they lie.
+    """The rollups of some consecutive rows, and their location in the pack.
 
     Attributes:
         interval_ns: their resolution; 0 in version 2, where it differs by stream.
@@ -98,8 +98,8 @@ class PackFooter:
     Attributes:
         version, tenant, writer: as written.
         is_merged: whether the compactor wrote it.
-        object_bytes, rows: size of the object, and its entries.
-        parquet: its columns, and where their chunks lie.
+        object_bytes, rows: size of the object, and number of entries.
+        parquet: its columns, and the locations of the column chunks.
         row_groups: one row per row group, `pack_format.ROW_GROUP_COLUMNS`.
         row_starts, row_ends, line_bytes, min_ns, max_ns: by row group.
         metadata_columns: the column of each metadata name that has one.
@@ -197,8 +197,8 @@ class PackFooter:
 
     @property
     def memory_bytes(self) -> int:
-        """About what the footer takes in memory."""
-        # Tables and checksums are there twice: decoded, and beside Parquet's footer.
+        """The approximate size of the footer in memory."""
+        # Tables and checksums are in memory twice: decoded, and in the raw summary.
         tables_bytes = len(self._chunks) + 2 * len(self._digests)
         checksums_bytes = self.checksums.ends.nbytes + self.checksums.crcs.nbytes
         return self.parquet.memory_bytes + 2 * (tables_bytes + checksums_bytes)

@@ -94,7 +94,7 @@ class Checksums:
     def checked(
         self, fetched: Fetched, ranges: Sequence[ByteRange]
     ) -> "list[pa.Buffer]":
-        """Return these bytes, verified; `fetched` has those that are `covering` them.
+        """Return these bytes, verified; `fetched` must include their `covering` ranges.
 
         Raises: CorruptData.
         """
@@ -144,10 +144,10 @@ def encode_end(
     lengths: Sequence[int],
     crcs: Sequence[int],
 ) -> tuple[bytes, int]:
-    """Return what ends a pack, and how many of its last bytes readers need.
+    """Return the end of a pack, and how many of its last bytes readers need.
 
     Args:
-        footer: what Parquet would end the file with.
+        footer: the standard Parquet footer, with its length and magic.
         lengths, crcs: of the byte ranges before it.
     """
     assert len(_footer_of(pa.py_buffer(footer))) == len(footer)
@@ -170,7 +170,7 @@ def decode_end(tail: "pa.Buffer", *, object_bytes: int) -> PackTrailer:
     """Return the summary at the end of an object, verified.
 
     Raises:
-        TruncatedData: the object is cut, or the tail too short.
+        TruncatedData: the object is truncated, or the tail is too short.
         BadMagic, BadChecksum.
     """
     fixed = len(tail) - _FIXED_BYTES

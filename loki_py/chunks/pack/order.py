@@ -2,8 +2,8 @@
 
 Streams are sorted by service, in block files too. In a merged pack, each service is
 also cut into time slices, so the order is (service, slice, stream, time). The rows of
-one service and slice are a *segment*. Row groups end with segments, so that a query for
-one service or one hour reads little else. Pure.
+one service and slice are a *segment*. Row groups end at segment boundaries, so that a
+query for one service or one hour reads little else. Pure.
 """
 
 from collections.abc import Sequence
@@ -23,16 +23,16 @@ ROW_GROUP_BYTES = 1 << 20
 """Approximate size of a row group: its lines, and a part of its metadata."""
 
 MERGED_ROW_GROUP_BYTES = 1_280 << 10
-"""The same in merged packs, where real logs compress 1 % better so."""
+"""The same in merged packs, where this size compresses real logs 1 % better."""
 
 ROW_GROUP_ROWS_MAX = 1 << 16
 """Rows of a row group, however short its lines are."""
 
 SLACK_RATIO = 4
-"""A row group may differ from its size by this part of it, to end with a stream."""
+"""A row group may differ from its target size by 1/this, to end at a stream's end."""
 
 COLUMN_SHARE = 1 / 400
-"""Segments share a row group if they are smaller than this part of its size for each
+"""Segments share a row group if they are smaller than this fraction of its size per
 column, because even an empty column chunk takes some 150 bytes."""
 
 
@@ -57,7 +57,7 @@ def pack_order_of(
 
 @dataclass(slots=True)
 class RowGroupCutter:
-    """Decides where row groups end while batches go by.
+    """Decides where row groups end as batches are appended.
 
     Attributes:
         size_bytes: the size to aim at.

@@ -3,8 +3,8 @@
 Copying lines costs as much as decompressing them. So pages are decompressed straight
 into the kernel's memory, a few at a time, and searched while the CPU has them cached.
 
-The kernels know the pages that we write: version 1, zstd, plain, without nulls. pyarrow
-decodes all others.
+The kernels support only the pages that we write: version 1, zstd, plain, without nulls.
+pyarrow decodes all others.
 """
 
 from collections.abc import Iterator, Sequence
@@ -24,7 +24,7 @@ from loki_py.model.runs import run_starts
 from loki_py.scan.line_search import Terms
 
 SLICE_BYTES = 2 << 20
-"""About so much is decompressed and searched per call."""
+"""About this many bytes are decompressed and searched per call."""
 
 _PAGE_BYTES_MIN = 8
 
@@ -33,8 +33,8 @@ class PageHits(NamedTuple):
     """The result of a search among some rows.
 
     Attributes:
-        rows, lines: the positions of those that may pass, and their lines.
-        line_bytes: by position, for all of them.
+        rows, lines: the positions and lines of the rows that may match.
+        line_bytes: the line length of every searched row.
     """
 
     rows: Rows
@@ -45,12 +45,12 @@ class PageHits(NamedTuple):
 def searched_pages(
     excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows, terms: Terms
 ) -> PageHits | None:
-    """Return which of some rows may pass; None unless the pages are as we write them.
+    """Return which of the rows may match; None if the page format is not supported.
 
     Args:
-        excerpt: of one column of texts.
+        excerpt: of one string column.
         data: the bytes of its ranges.
-        rows: ascending, counted through its row groups.
+        rows: ascending, numbered across its row groups.
     """
     if (found := _pages_of(excerpt, data)) is None:
         return None
@@ -62,7 +62,7 @@ def searched_pages(
     is_wanted[rows] = True
     try:
         parts = [*_searched(pages, frames, is_wanted, terms, excerpt)]
-    except (zstandard.ZstdError, _OtherPages):
+    except (zstandard.ZstdError, _UnsupportedPages):
         return None
     is_hit, sizes, text = (np.concatenate(each) for each in zip(*parts, strict=True))
     line_bytes = sizes.take(rows).astype(np.int64)
@@ -94,7 +94,7 @@ def _pages_of(
     return listed, frames[:frames_bytes]
 
 
-class _OtherPages(Exception):
+class _UnsupportedPages(Exception):
     """Pages have nulls, or other sizes than their headers say."""
 
 
@@ -123,7 +123,7 @@ def _searched(
             *(Output(np.uint8, size_bytes), Output(np.uint32, 2)),
         )
         if not is_valid:
-            raise _OtherPages
+            raise _UnsupportedPages
         yield is_hit.copy(), sizes.copy(), text[:text_bytes].copy()
 
 
@@ -131,5 +131,5 @@ def _read_into(reader: "zstandard.ZstdDecompressionReader", room: memoryview) ->
     while room:
         size_bytes = reader.readinto(room)
         if not size_bytes:
-            raise _OtherPages
+            raise _UnsupportedPages
         room = room[size_bytes:]

@@ -1,7 +1,7 @@
 """Parquet's footer as a table of column chunks, and excerpts of the file. Pure.
 
 pyarrow parses a footer as a whole, into a kilobyte for each column chunk, and a merged
-pack has up to 50,000. So a kernel only notes where they are. A read gives pyarrow an
+pack has up to 50,000. So a kernel only records their offsets. A read gives pyarrow an
 *excerpt*: a Parquet file in memory with just the column chunks that it wants, which is
 decoded without calls back into Python.
 
@@ -25,10 +25,10 @@ from loki_py.errors import Undecodable
 from loki_py.model.batch import Rows
 
 _CHUNK_BYTES_MIN = 16
-"""No column chunk takes less of a footer."""
+"""The minimum size of a column chunk's entry in a footer."""
 
 _I32, _I64, _LIST, _STOP = b"\x15", b"\x16", b"\x19", b"\x00"
-"""What begins the field with the next id, and what ends a structure."""
+"""Headers of a field with the next id, by type, and the end marker of a structure."""
 
 _NO_NAME = b"\x48\x00"
 """Field 4 of a schema element, empty."""
@@ -49,7 +49,7 @@ def _number(number: int) -> bytes:
 
 
 def _structs(count: int) -> bytes:
-    """Return the header of a list of so many structures."""
+    """Return the header of a list of `count` structures."""
     return bytes([count << 4 | 0x0C]) if count < 15 else b"\xfc" + varint(count)
 
 
@@ -74,7 +74,7 @@ class ParquetFooter:
         rows: by row group.
         column_names: the top-level columns, in order.
 
-    Raises: Undecodable if it is no footer.
+    Raises: Undecodable if it is not a valid footer.
     """
 
     def __init__(self, footer: "pa.Buffer") -> None:
@@ -110,11 +110,11 @@ class ParquetFooter:
         return len(self._text) + self._chunks.nbytes
 
     def parsed(self) -> "pq.FileMetaData":
-        """Return all of it as pyarrow has it, with statistics; slow."""
+        """Parse the whole footer with pyarrow, including statistics; slow."""
         return _parsed([self._text])
 
     def excerpt(self, row_groups: Rows, names: Collection[str]) -> "Excerpt":
-        """Return some columns of some row groups, which ascend."""
+        """Return some columns of some row groups; `row_groups` must be ascending."""
         columns = sorted(map(self._columns.__getitem__, names), key=_first_leaf)
         leaves = [leaf for column in columns for leaf in column.leaves]
         chunks = self._chunks[row_groups[:, None], leaves].tolist()
@@ -161,7 +161,7 @@ class Excerpt(NamedTuple):
         return f"columns {names} of {len(self.rows)} row groups{place}"
 
     def ranges(self) -> list[ByteRange]:
-        """Return their bytes in the file, ascending; those that adjoin as one range."""
+        """Return the chunks' byte ranges, ascending, with adjacent ones merged."""
         joined: list[ByteRange] = []
         start = end = -1
         for offset, length, _, _, _ in chain.from_iterable(self.chunks):
@@ -174,7 +174,7 @@ class Excerpt(NamedTuple):
         return joined
 
     def file_of(self, data: Iterable["pa.Buffer"]) -> "pa.NativeFile":
-        """Return the Parquet file that has only them, given the bytes of `ranges`."""
+        """Return a Parquet file of only these chunks, given the bytes of `ranges`."""
         elements_count = sum(column.elements_count for column in self.columns)
         footer = [
             *(_I32, _number(2)),  # version

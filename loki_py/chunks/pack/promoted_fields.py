@@ -19,7 +19,7 @@ from loki_py.model.batch import EntryBatch, bytes_of, total_bytes_of, value_byte
 from loki_py.scan.line_fields import LineParser, ParsedLines
 
 FIELDS_SHARE = 0.05
-"""What promoted fields may add to a service's compressed lines, by their entropy."""
+"""Size budget of promoted fields (by entropy), as a share of the compressed lines."""
 
 UNPARSED_SHARE = 0.1
 """A row group gets no fields if more of its bytes would have to be stored twice."""
@@ -28,7 +28,7 @@ LINES_SHARE_MIN = 0.2
 """The share of lines that must have a field."""
 
 ROWS_MIN = 64
-"""Fewer lines say too little to choose fields by."""
+"""Fewer lines are too small a sample for choosing fields."""
 
 NAMES_MAX = 256
 """Field names of a service that are considered, and listed in the footer."""
@@ -41,7 +41,8 @@ class _Layout:
     """The fields chosen for a service.
 
     Attributes:
-        seen, foreign: all that its parser finds, and the other one; None if too many.
+        seen, foreign: the field names that its parser finds, and those that the other
+            parser finds; None if there are too many.
     """
 
     number: int

@@ -33,7 +33,7 @@ _TEXT_TYPE = pa.large_string()
 _CODED_TYPE = pa.dictionary(pa.int32(), pa.string())
 
 RangeReader: TypeAlias = Callable[[int, int], pa.Buffer]
-"""(offset, length) to exactly these bytes of the object; may raise LokiError."""
+"""Returns exactly the object's bytes at (offset, length); may raise LokiError."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class Pack:
     """A footer with the object's bytes, for callers that fetch one range at a time.
 
     Attributes:
-        source: the whole object, or what reads ranges of it.
+        source: the whole object, or a function that reads ranges of it.
     """
 
     footer: PackFooter
@@ -94,9 +94,9 @@ def row_read(
     """Return the read of the selected rows, in file order.
 
     Args:
-        fields: what suffices in place of lines. If some row groups have it, the batch
-            has dictionary-encoded `fields`, and its `line` is null in the rows that
-            they describe.
+        fields: the fields that can be read instead of lines. If some row groups have
+            them, the batch has dictionary-encoded `fields`, and its `line` is null in
+            the rows that they describe.
     """
     if not selection:
         lines = pa.nulls(0, _TEXT_TYPE) if columns.line else None

@@ -1,7 +1,7 @@
 """Count chunks by their rollups, and find the rows that are left to read. Pure.
 
-The functions take many packs at once, because a step on the few thousand rollups of one
-pack costs less than the call that makes it.
+The functions take many packs at once, because a numpy operation on the few thousand
+rollups of one pack costs less than its call overhead.
 """
 
 from collections.abc import Callable, Sequence
@@ -38,7 +38,7 @@ Excluded: TypeAlias = Callable[[StreamRuns], _Mask]
 
 
 class PackRollups(NamedTuple):
-    """Chunks, and the intact ones of their `blocks_for`.
+    """Chunks, and the decoded tables of their intact rollup blocks (`blocks_for`).
 
     Attributes:
         exclude: marks the spans that must be read anyway.
@@ -52,7 +52,7 @@ class PackRollups(NamedTuple):
 def blocks_for(
     packs: Sequence[PackChunks], query: RollupQuery
 ) -> list[list[RollupBlock]]:
-    """Return for chunks of one scan the blocks that can count them, if any can."""
+    """Return for each pack of a scan the rollup blocks that can count its chunks."""
     found = []
     for chunks, chosen_ns in zip(packs, _intervals_for(packs, query), strict=True):
         footer, starts = chunks.footer, chunks.row_first
@@ -93,7 +93,7 @@ def _have_metadata(chunks: PackChunks, wanted: frozenset[str] | None) -> bool:
 
 
 def _intervals_for(packs: Sequence[PackChunks], query: RollupQuery) -> list[int | None]:
-    """Return by pack hours if all of them fit the query, else minutes if most do."""
+    """Choose each pack's resolution: hours if all fit the query, minutes if most do."""
     low, high = _bounds_by_pack(packs)
     scanned = np.stack([low, high]).clip(packs[0].start_ns, packs[0].end_ns - 1)
     found: list[int | None] = [None] * len(packs)
@@ -169,7 +169,7 @@ def _near(table: RollupTable, chunks: PackChunks) -> RollupColumns:
 def counted(
     packs: Sequence[PackRollups], query: RollupQuery
 ) -> tuple[Rollups, list[PackSelection | None]]:
-    """Return the rollups that fit the query, and by pack the rows that they leave.
+    """Return the rollups that fit the query, and each pack's rows left to read.
 
     Args:
         packs: of one scan; each has a table.
@@ -210,7 +210,7 @@ def _streams_of(
         [each.row_first + (at << _PACK_SHIFT) for at, each in enumerate(packs)]
     )
     ends = starts + np.concatenate([each.rows for each in packs])
-    # By chunk, where the stretch of adjoining chunks ends that it is part of.
+    # For each chunk, the end row of the run of adjacent chunks that contains it.
     last = np.flatnonzero(np.append(starts[1:] != ends[:-1], True))
     reach = np.repeat(ends[last], np.diff(last, prepend=-1))
     counts = np.diff(columns.row.searchsorted(starts), append=len(columns.row))

@@ -103,7 +103,7 @@ class RollupWriter:
         self._blocks: list[tuple[RollupBlock, bytes]] = []
 
     def append(self, batch: EntryBatch, line_bytes: Rows, metadata_bytes: Rows) -> None:
-        """Count one or more rows, which have ROLLUP_NAMES as columns if at all."""
+        """Count a non-empty batch; ROLLUP_NAMES must be columns, not in the map."""
         kinds, kind = _kinds_of(batch)
         starts_run = np.append(True, batch.stream[1:] != batch.stream[:-1])
         slot = slots_of(batch.timestamp_ns, MINUTE_NS)

@@ -2,8 +2,8 @@
 
 Every entry is counted twice: by the minute and by the hour. Entries at the very start
 of an interval have a *slot* of their own, because an hour is [10:00, 11:00) in one
-query and (10:00, 11:00] in another. The rows of one stream and slot adjoin; they are a
-*span*.
+query and (10:00, 11:00] in another. The rows of one stream and slot are adjacent; they
+are a *span*.
 
 A block holds the rollups of some consecutive rows as a zstd-compressed Arrow IPC stream
 (docs/formats/pack.md). Pure.

@@ -17,7 +17,7 @@ class RowSelection:
 
     Attributes:
         stream: uint32, the stream of each selected row.
-        start, end: the span [start, end), where `rows` is None.
+        start, end: the span [start, end), if `rows` is None.
         rows: the selected rows, ascending.
     """
 

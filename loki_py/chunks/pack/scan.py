@@ -26,7 +26,7 @@ from loki_py.scan.spec import TIMES_ONLY, Columns
 
 
 class Scanned(NamedTuple):
-    """The rows that may pass, and the rows and line bytes that were decoded."""
+    """The rows that may match, and how many rows and line bytes were decoded."""
 
     batch: EntryBatch
     rows: int
@@ -46,7 +46,7 @@ def scanned(
 ) -> Iterator[Scanned]:
     """Yield `row_read` of each part, without the rows that the search rules out.
 
-    Neighbours that store the columns alike are decoded and searched together.
+    Adjacent parts with the same column layout are decoded and searched together.
 
     Raises: CorruptData.
     """

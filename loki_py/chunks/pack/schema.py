@@ -36,7 +36,7 @@ _FIXED = ("stream", "timestamp", "nanos", SERVICE, "labels", "line", REST)
 
 
 def metadata_id_of(name: str) -> int:
-    """Return the field id of a metadata name; writers need not agree on anything."""
+    """Return the field id of a metadata name; a hash needs no coordination."""
     return METADATA_IDS[crc32c(name.encode()) % len(METADATA_IDS)]
 
 

@@ -25,14 +25,14 @@ _FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
 class PackSelection:
     """Runs of rows in file order, each of one stream and one row group.
 
-    It stands for those of the rows whose time is in [start_ns, end_ns), and is false if
-    it has no runs.
+    It selects the rows of these runs whose time is in [start_ns, end_ns), and is falsy
+    if it has no runs.
 
     Attributes:
         streams: the label sets that `stream` refers to.
         stream, row_group: by run.
-        row_first, rows: where each run lies, counted through the whole pack.
-        from_ns, through_ns: no row of the run is older, or newer.
+        row_first, rows: each run's first row number in the pack, and its length.
+        from_ns, through_ns: inclusive bounds of each run's timestamps.
     """
 
     footer: PackFooter
@@ -75,7 +75,7 @@ class PackSelection:
         from_ns = np.maximum(oldest[chunk], footer.min_ns[group])
         through_ns = np.minimum(newest[chunk], footer.max_ns[group])
         # A row group with the end of one stream and the start of the next has wide
-        # bounds. Neighbours with one stream only narrow them, as chunks are sorted.
+        # bounds. Chunks are sorted, so adjacent single-stream row groups narrow them.
         is_whole = rows == (footer.row_ends - footer.row_starts)[group]
         continues = chunk[1:] == chunk[:-1]
         before = np.flatnonzero(continues & is_whole[:-1])
@@ -122,7 +122,7 @@ class PackSelection:
 
     @property
     def line_bytes_max(self) -> int:
-        """The lines of those row groups, which are decoded as a whole."""
+        """The line bytes of those row groups, which are decoded as a whole."""
         return int(self.footer.line_bytes[self.row_groups].sum())
 
     @property
@@ -167,20 +167,20 @@ class PackSelection:
         return replace(some, start_ns=start_ns, end_ns=end_ns)
 
     def within(self, starts: Rows, ends: Rows) -> "PackSelection":
-        """Return the rows that lie in some intervals, ascending and disjoint."""
+        """Return the rows within some row intervals (ascending and disjoint)."""
         own = self.row_first, self.row_first + self.rows
         run, _, first, rows = _overlaps(*own, starts, ends)
         return replace(self.take(run), row_first=first, rows=rows)
 
     def without(self, starts: Rows, ends: Rows) -> "PackSelection":
-        """Return the rows that lie outside such intervals."""
+        """Return the rows outside such intervals."""
         starts, ends = np.append(0, ends), np.append(starts, self.footer.rows)
         return self.within(starts[starts < ends], ends[starts < ends])
 
     def leading(self, rows_count: int, *, newest_first: bool) -> npt.NDArray[np.bool_]:
-        """Return the runs of the row groups that probably have the first so many rows.
+        """Mark the runs of the row groups that likely hold the first `rows_count` rows.
 
-        The estimate takes the rows of a run to be evenly spread over its time.
+        The estimate assumes that a run's rows are evenly spread over its time range.
         """
         near, far = self.from_ns.astype(float), self.through_ns.astype(float)
         first = float(self.min_ns)
@@ -200,7 +200,7 @@ class PackSelection:
         return leads.repeat(np.diff(starts, append=len(self.rows)))
 
     def split(self, line_bytes_max: int) -> "list[PackSelection]":
-        """Return parts of whole row groups, each with about so many bytes of lines."""
+        """Return parts of whole row groups, each with about this many line bytes."""
         # Row groups with short lines may be large because of their metadata.
         least = -(-line_bytes_max // PART_ROW_GROUPS_MAX)
         sizes = np.maximum(self.footer.line_bytes[self.row_groups], least)
@@ -215,7 +215,7 @@ class PackSelection:
 class PackChunks:
     """Some chunks of a pack in file order, as the index has them; at least one.
 
-    They stand for their rows whose time is in [start_ns, end_ns). The attributes are
+    It selects their rows whose time is in [start_ns, end_ns). The attributes are
     like those of `PackSelection`.
 
     Raises: Undecodable if they end after the pack's last row.

@@ -1,8 +1,8 @@
 """Write a pack: sorted batches in, one Parquet object out.
 
-Pure but for the sink that is passed in. Memory is bounded by what one call of `append`
-brings, one row group, the chunk table, and the Bloom filters and rollups, which are
-about a tenth of what is written.
+Pure except for the sink that is passed in. Memory is bounded by one appended batch, one
+row group, the chunk table, and the Bloom filters and rollups, which are about a tenth
+of the output.
 """
 
 import hashlib
@@ -38,14 +38,14 @@ from loki_py.model.runs import run_starts
 from loki_py.scan.line_fields import LineParser
 
 METADATA_WEIGHT_RATIO = 4
-"""A byte of metadata counts as this part of a byte of lines: few queries read it."""
+"""This many bytes of metadata count as one byte of lines: few queries read metadata."""
 
 # How Parquet's page headers begin. Their pages begin with the magic number of zstd.
 _DATA_HEADER, _DICTIONARY_HEADER = b"\x15\x00", b"\x15\x04"
 
 
 class ByteSink(Protocol):
-    """Takes bytes in order; a file, or what uploads parts."""
+    """Receives bytes in order: a file or a multipart upload."""
 
     def write(self, data: Any, /) -> object: ...
 
@@ -77,7 +77,7 @@ class PackWriter:
 
     Args:
         sink: where the bytes go, in order.
-        writer: the instance that writes, for people who look into the file.
+        writer: the instance that writes, recorded for debugging.
         metadata_names: every metadata name that will occur as a column.
         has_rest: whether any batch has `metadata_rest`.
         is_merged: whether the compactor writes it.
@@ -124,7 +124,7 @@ class PackWriter:
         return len(self._row_groups) * len(self._columns)
 
     def append(self, batch: EntryBatch, slices: Rows | None = None) -> None:
-        """Write rows that follow all earlier ones in the order of `pack_order`.
+        """Write rows that follow all earlier ones in the order of `pack_order_of`.
 
         Args:
             slices: by row, a number for its time slice; None if there is only one.
@@ -266,7 +266,7 @@ class _ChunkList:
         self._bytes += sizes
 
     def chunks(self, row_group_rows: Sequence[int]) -> pl.DataFrame:
-        """Return the chunk table of a pack with row groups of so many rows."""
+        """Return the chunk table of a pack whose row groups have these row counts."""
         rows = np.array(self._rows, dtype=np.int64)
         ends = np.cumsum(rows)
         row_group_ends = np.cumsum(np.array(row_group_rows, dtype=np.int64))
@@ -290,10 +290,10 @@ class _ChunkList:
 
 
 class _CheckedSink:
-    """Passes bytes on, and records their size, hash and checksums.
+    """Forwards bytes to a sink, and records their size, hash and checksums.
 
-    Parquet writes to it as to a file, a page or its header at a time; `drain` passes
-    that on. So a Parquet writer that closes itself after an error writes nothing.
+    Parquet writes one page or page header at a time, which is buffered until `drain`.
+    So a Parquet writer that closes itself after an error writes nothing to the sink.
     """
 
     closed = False
@@ -311,9 +311,9 @@ class _CheckedSink:
         """Do nothing; called by Parquet."""
 
     def drain(self) -> None:
-        """Pass on what Parquet wrote, with a checksum for each data page.
+        """Forward the buffered bytes, with a checksum for each data page.
 
-        Headers and dictionaries share that of their page, which keeps the footer small.
+        Headers and dictionaries share their page's checksum, to keep the footer small.
         If pages are not recognized, readers only fetch more than they need.
         """
         ranges: list[bytes] = []
@@ -329,7 +329,7 @@ class _CheckedSink:
         self.write_ranges([*ranges, b"".join(parts)])
 
     def write_ranges(self, ranges: Iterable[bytes]) -> None:
-        """Pass on byte ranges that each get a checksum."""
+        """Forward byte ranges that each get a checksum."""
         for data in filter(None, ranges):
             self._lengths.append(len(data))
             self._crcs.append(crc32c(data))
