@@ -1,7 +1,7 @@
 """The query language: text to syntax tree, tree to text, tree to results.
 
 Reading order: `ast`; `literals`, `lexer`, `cursor`, `parser` with its parts
-`parser_metric` and `parser_log`; `regexps`, `patterns` (what else stands in strings),
+`parser_metric` and `parser_log`; `regexps`, `patterns` (syntax inside strings),
 `checks`, `required_strings`, `prefilter`; `printer`; `template`; then `plan`,
 `query_spec`, `row_test`, `field_table`, `stages` and `exec`.
 """

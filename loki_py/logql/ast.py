@@ -68,7 +68,7 @@ class Extraction:
     """`name="expression"` of a json or logfmt stage.
 
     Attributes:
-        expression: as written; the name itself where none was written.
+        expression: as written; defaults to the name.
     """
 
     name: str
@@ -76,12 +76,12 @@ class Extraction:
 
     @property
     def path(self) -> tuple[str | int, ...]:
-        """What a json stage reads: keys as str, array positions as int."""
+        """The path that a json stage reads: keys as str, array positions as int."""
         return parse_path(self.expression)
 
     @property
     def key(self) -> str:
-        """What a logfmt stage reads, spelled as a label name."""
+        """The key that a logfmt stage reads, spelled as a label name."""
         return parse_key(self.expression)
 
 
@@ -103,7 +103,7 @@ class LogfmtParser:
 
 @dataclass(frozen=True, slots=True)
 class RegexpParser:
-    """`| regexp`: the pattern compiles, has a named group and no name twice."""
+    """`| regexp`: the pattern compiles, has a named group, and names are unique."""
 
     pattern: str
 
@@ -131,7 +131,7 @@ COMPARISONS: dict[str, Callable[[Any, Any], Any]] = {
     "<": operator.lt,
     "<=": operator.le,
 }
-"""What operators do with two numbers, or with columns of them."""
+"""The function of each comparison operator; works on numbers and on columns."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,7 +206,7 @@ LabelFilter: TypeAlias = (
 
 @dataclass(frozen=True, slots=True)
 class LabelFilterStage:
-    """`| filter`: one pipe, one tree."""
+    """`| filter`: the whole filter expression that follows one pipe."""
 
     filter: LabelFilter
 
@@ -239,7 +239,7 @@ class LabelTemplate:
 
 @dataclass(frozen=True, slots=True)
 class LabelFormat:
-    """`| label_format a=b, c="{{.d}}"`: no target twice."""
+    """`| label_format a=b, c="{{.d}}"`: targets are unique."""
 
     assignments: tuple[LabelRename | LabelTemplate, ...]
 
@@ -251,10 +251,10 @@ class Decolorize:
 
 @dataclass(frozen=True, slots=True)
 class LabelTarget:
-    """A label that drop or keep names: always, or only where the value matches.
+    """A label named by drop or keep, with an optional condition on its value.
 
     Attributes:
-        matcher: the condition on the label called `name`; None for always.
+        matcher: the condition on the label called `name`; None if unconditional.
     """
 
     name: str
@@ -305,7 +305,7 @@ class LogQuery:
 
 
 class UnwrapConversion(Enum):
-    """How an unwrapped label becomes a number, by text; absent means float."""
+    """How an unwrapped label becomes a number; without a conversion, as a float."""
 
     BYTES = "bytes"
     DURATION = "duration"
@@ -318,7 +318,7 @@ class Unwrap:
 
     Attributes:
         conversion: None for plain floats.
-        filters: what follows, one tree a pipe, evaluated after the conversion.
+        filters: the label filters that follow, one per pipe; run after the conversion.
     """
 
     label: str
@@ -328,7 +328,7 @@ class Unwrap:
 
 @dataclass(frozen=True, slots=True)
 class LogRange:
-    """The entries that a range aggregation looks at, per evaluation time T.
+    """The entries that a range aggregation reads, per evaluation time T.
 
     The window is (T - offset_ns - range_ns, T - offset_ns].
     """
@@ -439,7 +439,7 @@ class BinaryOp(Enum):
 
     @property
     def precedence(self) -> int:
-        """How tightly the operator binds, 1 (or) to 6 (power, from the right)."""
+        """How tightly the operator binds, 1 (or) to 6 (power, right-associative)."""
         return _PRECEDENCE[self.value]
 
     @property
@@ -476,7 +476,7 @@ class VectorMatching:
     Attributes:
         labels: of `on`, or of `ignoring` where `on` is false.
         on: whether series match on the labels, or on all others.
-        include: labels of the "one" side that the result takes.
+        include: labels of the "one" side that are copied to the result.
     """
 
     labels: tuple[str, ...]

@@ -67,7 +67,7 @@ def range_parameter(function: RangeFunction, text: str | None) -> float | None:
 def check_range(
     function: RangeFunction, log_range: LogRange, grouping: Grouping | None
 ) -> None:
-    """Check that a function goes with its range and grouping."""
+    """Check that a function is valid with its range and grouping."""
     name = function.value
     if grouping is not None and function in _UNGROUPED:
         raise TextInvalid(f"grouping not allowed for {name} aggregation")
@@ -83,7 +83,7 @@ def check_range(
 def vector_parameter(
     function: VectorFunction, text: str | None, grouping: Grouping | None
 ) -> int | None:
-    """Return the k of a vector aggregation, which goes with its grouping."""
+    """Validate a vector aggregation's parameter and grouping; return its k, if any."""
     name = function.value
     if function not in _WITH_K:
         if text is not None:

@@ -12,13 +12,13 @@ DEPTH_MAX = 200
 """How deep parentheses, calls and chains of operators may nest in a query."""
 
 EXPECTED_MAX = 4
-"""An error message names the tokens that would do only up to this many."""
+"""An error message lists the expected tokens only if there are at most this many."""
 
 _CHILDREN = ("left", "right", "operand")
-"""The attributes of filters and metrics that hold others."""
+"""The attributes of filters and metrics that hold child nodes."""
 
 _BEFORE_REGEXPS = frozenset({"=~", "!~", "|~", "regexp", "or", ","})
-"""After these a string is, or may be, a regular expression."""
+"""After these tokens a string is, or may be, a regular expression."""
 
 _TOO_DEEP = f"parse error : query nests deeper than {DEPTH_MAX} levels"
 
@@ -60,7 +60,7 @@ class Cursor:
         return self._ahead
 
     def _weigh(self, pattern: str) -> None:
-        """Refuse regular expressions that would take long to compile."""
+        """Reject regular expressions that would take long to compile."""
         self._regexps_weight += weight_of(pattern)
         if self._regexps_weight > WEIGHT_MAX:
             raise QueryInvalid(
@@ -86,7 +86,7 @@ class Cursor:
         if token.kind not in kinds:
             raise self.unexpected(kinds)
         if token.kind == IDENTIFIER and not str(token.value).isidentifier():
-            # A stray character is read as a name, but a label cannot be called so.
+            # A stray character is lexed as an identifier, but is not a valid label.
             raise self.unexpected()
         return self.take()
 
@@ -94,12 +94,12 @@ class Cursor:
         return str(self.expect(*kinds).value)
 
     def check(self, *kinds: str) -> None:
-        """Refuse the next token unless it is of one of the kinds; do not move on."""
+        """Reject the next token unless it is of one of the kinds; do not consume it."""
         if self.kind not in kinds:
             raise self.unexpected(kinds)
 
     def close(self) -> None:
-        """Take the `)` after an expression, where too many tokens would do to name."""
+        """Consume the `)` after an expression; the error lists no expected tokens."""
         if not self.take_if(")"):
             raise self.unexpected()
 
@@ -121,8 +121,8 @@ class Cursor:
         """Return the error for the next token.
 
         Args:
-            expected: all kinds that would do here, in the order in which Loki names
-                them; empty stands for "many".
+            expected: all kinds that are valid here, in Loki's order; empty if there
+                are too many to list.
         """
         token = self.peek()
         message = f"syntax error: unexpected {token.kind}"

@@ -22,13 +22,13 @@ JSON, LOGFMT = "json", "logfmt"
 SCHEMA = {"row": pl.Int64} | dict.fromkeys(
     ("name", "value", "source", "parser"), pl.String
 )
-"""`row` is the line's. `parser` is "" unless `parsed_by` found the field."""
+"""`row` is the line's row number. `parser` is "" unless `parsed_by` found the field."""
 
 _STAGES: dict[str, ast.Stage] = {JSON: ast.JsonParser(), LOGFMT: ast.LogfmtParser()}
 
 
 def parsed_by(parser: str, frame: Frame, rows: Mask) -> Frame:
-    """Return a copy of some rows, with all that JSON or LOGFMT finds in them."""
+    """Return a copy of some rows, with all fields that JSON or LOGFMT extracts."""
     checkpoint()
     part = frame.copy()
     part.filter(rows)

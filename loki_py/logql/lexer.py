@@ -2,8 +2,8 @@
 
 The rules are those of Go's text/scanner with LogQL's additions: durations and
 sizes are one token, `[…]` is one token, and function names are tokens only
-where an argument list follows. Tokens are made on demand, so an error in
-the text shows only if nothing before it is wrong. Linear in the text.
+where an argument list follows. Tokens are produced on demand, so a lexical error is
+reported only if no error precedes it. Time is linear in the length of the text.
 """
 
 import re
@@ -27,7 +27,7 @@ from loki_py.logql.literals import (
 
 END, IDENTIFIER, STRING, NUMBER = "$end", "IDENTIFIER", "STRING", "NUMBER"
 BYTES, DURATION, RANGE, FLAG = "BYTES", "DURATION", "RANGE", "FUNCTION_FLAG"
-"""Kinds of tokens whose text varies; all others are of a kind of their own."""
+"""Kinds of tokens whose text varies; every other token has its own kind."""
 
 FUNCTIONS: dict[str, str] = {
     "ip": "ip",
@@ -83,8 +83,8 @@ _WITH_UNITS = (
     (_BYTES_TAIL, parse_size_literal, BYTES),
 )
 _FLAG = re.compile(r"--[a-z-]+")
-# Blanks and comments, then one group with a token. What stays open at the end of the
-# text is taken as well, so nothing is read twice.
+# Blanks and comments, then one group with a token. An unterminated token matches up to
+# the end of the text, so nothing is scanned twice.
 _ROUGH_TOKEN = re.compile(
     r"\s+|#[^\n]*|//[^\n]*|/\*(?s:.*?)(?:\*/|\Z)"
     r'|("[^"\\]*(?:\\(?s:.)[^"\\]*)*"?|`[^`]*`?|\[[^\]]*\]?|[\w.]+|[|!=<>][=~>]|\S)'
@@ -93,7 +93,7 @@ _ARGUMENTS = re.compile(r"\s*(?:\(|(?i:by|without)\s*\()")
 
 
 def error_at(message: str, line: int, column: int) -> QueryInvalid:
-    """Return the error that Loki's clients know for a place in the text."""
+    """Return a parse error with its position, in Loki's format."""
     if line == 0 and column == 0:
         return QueryInvalid(f"parse error : {message}")
     return QueryInvalid(f"parse error at line {line}, col {column}: {message}")
@@ -106,7 +106,7 @@ def has_tokens(text: str, count: int) -> bool:
 
 
 class Lexer:
-    """The tokens of one query text, in order; END for ever after the last."""
+    """The tokens of one query text, in order; then END on every further call."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -115,7 +115,7 @@ class Lexer:
         self._line_start = 0
 
     def next(self) -> Token:
-        """Return the next token; raise QueryInvalid if the text is not one."""
+        """Return the next token; raise QueryInvalid on a lexical error."""
         blank = _BLANK.match(self._text, self._at)
         assert blank is not None
         self._move(blank.end())
@@ -138,7 +138,7 @@ class Lexer:
         for length in (2, 1):
             symbol = text[start : start + length]
             if symbol in SYMBOLS and len(symbol) == length:
-                # Two characters are read one ahead, which loses the line.
+                # Two-character symbols need look-ahead, so their line is 0.
                 return self._token(symbol, "", start + length, ahead=length == 2)
         return self._token(IDENTIFIER, char, start + 1)
 
@@ -235,7 +235,7 @@ class Lexer:
 
 
 def _number_fault(number: str) -> str | None:
-    """Return what Go's scanner says against a number, None if it is well formed."""
+    """Return the error of Go's scanner for a number; None if it is well formed."""
     lower = number.lower()
     if lower.startswith("0x"):
         return "hexadecimal literal has no digits" if lower == "0x" else None

@@ -21,9 +21,9 @@ NS_PER = {
 }
 DURATION_NS_MAX = 2**63 - 1
 FLOAT_EXPONENT_MIN = 6
-"""Powers of ten from here on are printed as `1e+06`."""
+"""Numbers with at least this decimal exponent are printed like `1e+06`."""
 DURATION_TEXT_MAX = 128
-"""Characters of a duration; longer text is not one."""
+"""The maximum length of a duration, in characters."""
 
 _PROMETHEUS_UNITS = (
     ("y", 365 * 24 * 3600 * 1000),
@@ -84,7 +84,7 @@ def print_prometheus_duration(duration_ns: int) -> str:
         return "0s"
     parts = []
     for unit, size in _PROMETHEUS_UNITS:
-        # Years and weeks are only used where nothing would remain.
+        # Years and weeks are used only if they leave no remainder.
         if unit in {"y", "w"} and total % size:
             continue
         count, rest = divmod(rest, size)
@@ -187,7 +187,7 @@ def print_float(value: float, *, exponent: bool = True) -> str:
 
 
 def parse_size(text: str) -> float:
-    """Return the bytes of a size as people write it: `5`, `1.5 kb`, `2 MiB`."""
+    """Return the bytes of a human-readable size: `5`, `1.5 kb`, `2 MiB`."""
     split = _SIZE.fullmatch(text)
     assert split is not None
     value = parse_float(split.group(1).replace(",", ""))
@@ -200,7 +200,7 @@ def parse_size(text: str) -> float:
     return float(int(size))
 
 
-# Everything of a double-quoted literal up to its end or its first error.
+# Matches a double-quoted literal up to its end or its first error.
 QUOTED_PREFIX = re.compile(
     r'"(?:[^"\\\n]+|\\(?:[abfnrtv\\"]|[0-7]{3}|x[0-9a-fA-F]{2}'
     r"|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}))*"

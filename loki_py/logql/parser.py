@@ -1,4 +1,4 @@
-"""Parse LogQL. `parse` is the entry; errors are QueryInvalid with Loki's exact
+"""Parse LogQL. `parse` is the entry point; errors are QueryInvalid with Loki's exact
 messages.
 
 Recursive descent over one token of look-ahead: linear in the text, bounded in
@@ -23,7 +23,7 @@ PARSED_CHARS_MAX = 1_000
 """Parsed queries up to this length are cached, because dashboards repeat theirs."""
 
 TOKENS_MAX = 4_000
-"""Tokens of one query: reading more would hold up everybody else's requests."""
+"""The maximum tokens per query; parsing more would delay all other requests."""
 
 
 def parse(text: str) -> Expr:
@@ -41,9 +41,9 @@ _cached = lru_cache(PARSED_CACHED_MAX)(_checked)
 
 
 def parse_form(text: str) -> Expr:
-    """Return the query without looking into its stages' templates and patterns.
+    """Return the query without validating its stages' templates and patterns.
 
-    This is what formatting a query checks; `parse` is for running it.
+    Use this to format a query, and `parse` to run it.
     """
     return _parse(text, allows_any_selector=False)
 

@@ -46,7 +46,7 @@ def _matcher(cursor: Cursor, name: str = "") -> Matcher:
 
 
 def _parsed(parse: Callable[[str], T], text: str, prefix: str = "") -> T:
-    """Return the value in a token's text; an error in it is one of the query."""
+    """Parse a token's text; raise any error in it as QueryInvalid."""
     try:
         return parse(text)
     except TextInvalid as error:
@@ -63,8 +63,8 @@ def parse_label_filter(cursor: Cursor) -> ast.LabelFilter:
 def _filters(cursor: Cursor, precedence: int) -> ast.LabelFilter:
     """Return operands joined by operators of at least this precedence.
 
-    `and` binds tighter than `or`. A comma, or nothing, takes all that follows
-    as its right side, whatever stands around it.
+    `and` binds tighter than `or`. A comma, or no operator at all, takes everything
+    that follows as its right side, regardless of precedence.
     """
     with cursor.nested():
         left = _primary(cursor)
@@ -107,7 +107,7 @@ def _primary(cursor: Cursor) -> ast.LabelFilter:
 
 
 def parse_number(cursor: Cursor) -> float:
-    """Return a number with its sign, as literals and number filters have it."""
+    """Return the signed number of a literal or a number filter."""
     if cursor.kind not in {"+", "-", NUMBER}:
         raise cursor.unexpected()
     is_negative = cursor.kind != NUMBER and cursor.take().kind == "-"

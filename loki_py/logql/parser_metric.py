@@ -45,8 +45,8 @@ _ONE_GROUP = ast.Grouping(())
 _Modifier: TypeAlias = tuple[bool, ast.VectorMatching | None]
 """Whether a comparison returns 0 or 1, and how series match."""
 
-_STAND_IN = ast.Vector(0)
-"""Takes the place of a node that has a fault; never leaves a failed parse."""
+_PLACEHOLDER = ast.Vector(0)
+"""Replaces a node that has a fault; the parse then fails, so callers never see it."""
 
 
 class MetricParser:
@@ -57,7 +57,7 @@ class MetricParser:
         self.faults: list[str] = []
 
     def parse(self) -> ast.Expr:
-        """Return the expression; it ends where the text ends.
+        """Return the expression, which must span the whole text.
 
         Raises: QueryInvalid for the first syntax error.
         """
@@ -79,7 +79,7 @@ class MetricParser:
                     return left
                 cursor.take()
                 modifier = self._modifier()
-                # Powers group from the right, all others from the left.
+                # `^` is right-associative; all other operators are left-associative.
                 right = self._expr(op.precedence + (op is not ast.BinaryOp.POWER))
                 left = self._joined(op, modifier, left, right, mark)
 
@@ -114,7 +114,7 @@ class MetricParser:
     def _fault(self, mark: int, message: str) -> ast.MetricExpr:
         """Record a fault; it replaces those of its operands, recorded since `mark`."""
         self.faults[mark:] = [message]
-        return _STAND_IN
+        return _PLACEHOLDER
 
     def _modifier(self) -> _Modifier:
         cursor = self._cursor
@@ -223,7 +223,7 @@ class MetricParser:
         return ast.LabelReplace(operand, target, replacement, source, pattern)
 
     def _metric(self, expr: ast.Expr) -> ast.MetricExpr:
-        """Check that an argument is a metric; a log query lacks its operator."""
+        """Check that an argument is a metric; a log query here is a syntax error."""
         if isinstance(expr, ast.LogQuery):
             raise self._cursor.unexpected()
         return expr
@@ -261,7 +261,7 @@ def _log_range(cursor: Cursor) -> ast.LogRange:
 
 
 def _selector_range(cursor: Cursor, *, in_parentheses: bool) -> ast.LogRange:
-    """Return a range; if it began with a parenthesis, also take the closing one."""
+    """Return a range; if it began with a parenthesis, also consume the closing one."""
     matchers = parse_matchers(cursor)
     stages, unwrap = parse_pipeline(cursor, allows_unwrap=True)
     is_closed = in_parentheses and cursor.take_if(")")

@@ -23,7 +23,7 @@ _KEY_TOKEN = re.compile(
 )
 _END = "$end"
 _INDEX_MAX = 2**63 - 1
-_DIGITS_MAX = 4_000  # `int` refuses much longer numbers
+_DIGITS_MAX = 4_000  # `int` rejects much longer numbers
 
 
 def parse_path(text: str) -> tuple[str | int, ...]:
@@ -121,7 +121,7 @@ def parse_ip_pattern(text: str) -> IpRange:
     """Return the addresses that `192.168.0.1`, `10.0.0.0/8` or `::1-::9` name."""
     with suppress(ValueError):
         address, slash, bits = text.partition("/")
-        if slash and bits == str(int(bits)):  # Go takes no sign and no leading 0
+        if slash and bits == str(int(bits)):  # Go allows no sign and no leading 0
             network = ip_network((address, int(bits)), strict=False)
             return IpRange(network.version, int(network[0]), int(network[-1]))
         first_text, dash, last_text = text.partition("-")
@@ -146,7 +146,7 @@ class Capture:
 
 
 PATTERN_CHARS_MAX = 16_384
-"""Longer patterns are refused before they are taken apart."""
+"""Longer patterns are rejected before they are parsed."""
 
 PatternPart: TypeAlias = str | Capture
 """A literal (never empty) or a capture."""
@@ -155,7 +155,7 @@ PatternPart: TypeAlias = str | Capture
 def parse_pattern(text: str) -> tuple[PatternPart, ...]:
     """Return the parts of a `| pattern` stage.
 
-    No two captures are neighbours, names are unique, and there is at least one.
+    No two captures are adjacent, names are unique, and at least one capture is named.
     """
     parts = _parts_of(text)
     names = [part.name for part in parts if isinstance(part, Capture) and part.name]

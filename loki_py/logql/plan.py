@@ -1,8 +1,7 @@
-"""Plans: what a query reads, how batches become partial results, what they sum to.
+"""Query plans: the scans of a query, and the evaluators that compute its result.
 
-Pure: whoever runs a plan reads the fragments of every leaf's scan (on threads, if
-it likes), maps each batch, adds the partial results in scan order, and asks
-for the result.
+Pure: the executor reads the fragments of every leaf's scan (optionally on threads),
+maps each batch to a partial result, adds these in scan order, and calls `finish`.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -135,13 +134,13 @@ def plan_of(
         expr: the parsed query.
         start_ns, end_ns: log queries read [start_ns, end_ns), and that one
             nanosecond where the two are equal; metric queries have points from
-            start_ns to end_ns, both rounded outwards to
-            multiples of the step; an instant query is evaluated at end_ns.
+            start_ns to end_ns, both rounded outwards to multiples of the step; an
+            instant query is evaluated at end_ns.
         step_ns: between points; range metric queries only.
         limit, forward, interval_ns: log queries only; of the first `limit` entries,
-            those at least the interval apart.
+            only those at least `interval_ns` apart are returned.
         categorize: keep the label categories apart; log queries only.
-        series_max: series that a metric query may return; 0 is no bound.
+        series_max: the most series that a metric query may return; 0 for no limit.
 
     Raises: QueryInvalid for an instant log query.
     """
@@ -200,7 +199,7 @@ def _metric_plan(
     leaves = []
     for aggregation in ranges:
         windows = windows_of(aggregation, grid)
-        # If the range's series are the result's, too many end the query at once.
+        # If the range's series are the final result, enforce the series limit early.
         is_result = aggregation == result_range_of(grouped)
         evaluator = evaluator_of(
             aggregation, windows, series_max=series_max if is_result else 0

@@ -19,7 +19,7 @@ _Labels = tuple[LabelNeedle, ...]
 
 
 def prefilter_of(stages: Sequence[ast.Stage]) -> Prefilter:
-    """Return what entries that pass the stages have, as they are stored."""
+    """Return the conditions that a stored entry must meet to pass the stages."""
     filters, rest = split_line_filters(stages)
     lines = (needle for each in filters for needle in _line_needles(each))
     return Prefilter(

@@ -104,7 +104,7 @@ def print_stage(stage: ast.Stage) -> str:  # noqa: C901 - one case a stage
 
 
 def print_label_filter(tree: ast.LabelFilter) -> str:
-    """Return a label filter; and, or are in parentheses."""
+    """Return a label filter; `and` and `or` expressions are put in parentheses."""
     match tree:
         case ast.StringFilter():
             return str(tree.matcher)
@@ -212,7 +212,7 @@ def _leg(parent: ast.BinaryOperation, leg: ast.MetricExpr) -> str:
     text = pretty(leg)
     if not isinstance(leg, ast.BinaryOperation) or "\n" not in text:
         return text
-    # Equal operators group from the left, powers from the right.
+    # Operators of equal precedence are left-associative, except for `^`.
     groups_here = (leg is parent.left) != (parent.op is ast.BinaryOp.POWER)
     binds = leg.op.precedence >= parent.op.precedence + (not groups_here)
     return text if binds else _call("", text)

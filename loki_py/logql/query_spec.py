@@ -1,4 +1,4 @@
-"""A query with its parameters, from which any process can make the same plan. Pure."""
+"""A query with its parameters, from which any process can build the same plan. Pure."""
 
 from dataclasses import dataclass
 

@@ -7,7 +7,7 @@ import re2
 from loki_py.logql.literals import TextInvalid
 
 _PROGRAM_BYTES_MAX = 4 << 20
-"""RE2's memory limit for one expression; it refuses a larger one within 25 ms."""
+"""RE2's memory limit for one expression; it rejects a larger one within 25 ms."""
 
 _EXPENSIVE_PROGRAM_BYTES_MAX = 16 << 10
 _EXPENSIVE_CHARS_MAX = 1_000
@@ -15,7 +15,7 @@ _EXPENSIVE_CHARS_MAX = 1_000
 
 _TOO_LARGE = "expression too large"
 
-# RE2's reasons in C++ and in Go; the quoted excerpt is the same but for one.
+# RE2's reasons in C++ and in Go; the quoted excerpt differs in only one case.
 _GO_REASONS = {
     "missing )": "missing closing )",
     "missing ]": "missing closing ]",
@@ -29,7 +29,7 @@ _GO_REASONS = {
 }
 _NO_EXCERPT = {"trailing backslash at end of expression"}
 _LOOKBEHIND = re.compile(r"\(\?<[=!]")
-# Skips escapes and classes; what is left of interest are named groups.
+# Skips escapes and classes; captures only the names of groups.
 _NAMED_GROUP = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\(\?P?<([^>]*)>", re.DOTALL)
 
 
@@ -40,7 +40,7 @@ def compile_regexp(pattern: str) -> "re2._Regexp":
     """
     if weight_of(pattern) > WEIGHT_MAX:
         if len(pattern) <= _EXPENSIVE_CHARS_MAX:
-            # With so little memory RE2 says what is wrong with it, or that it is large.
+            # With little memory, RE2 quickly reports a syntax error or "too large".
             _compiled(pattern, program_bytes_max=_EXPENSIVE_PROGRAM_BYTES_MAX)
         raise TextInvalid(f"error parsing regexp: {_TOO_LARGE}: ``")
     return _compiled(pattern, program_bytes_max=_PROGRAM_BYTES_MAX)
@@ -68,7 +68,7 @@ def _message(pattern: str, error: Exception) -> str:
     reason = _GO_REASONS.get(reason, reason)
     lookbehind = _LOOKBEHIND.search(pattern)
     if lookbehind and excerpt == lookbehind.group():
-        # Go takes `(?<` for the start of a name.
+        # Go reads `(?<` as the start of a named group.
         rest = pattern[lookbehind.start() :]
         head, bracket, _ = rest.partition(">")
         reason, excerpt = "invalid named capture", head + bracket
@@ -77,16 +77,16 @@ def _message(pattern: str, error: Exception) -> str:
 
 
 WEIGHT_MAX = 262_144
-"""What all regular expressions of a query may weigh together: 20 ms on a slow core."""
+"""The maximum total weight of a query's regular expressions: 20 ms on a slow core."""
 
 _DOT = 16
-"""`.` stands for every form that a character has in UTF-8."""
+"""The weight of `.`, which must match every UTF-8 form of a character."""
 
 _CLASS = 2_000
-"""`\\pL` and the like."""
+"""The weight of a Unicode class such as `\\pL`."""
 
 _REPEATED_MAX = 1_000
-"""RE2 refuses more by itself."""
+"""RE2 itself rejects more repetitions."""
 
 # A Unicode class with its own repetition, or the repetition of something else.
 _COSTLY = re.compile(
@@ -96,9 +96,9 @@ _COSTLY = re.compile(
 
 
 def weight_of(pattern: str) -> int:
-    """Return about how many instructions the pattern has at most, from its text.
+    """Estimate from its text an upper bound on the pattern's instruction count.
 
-    Beyond WEIGHT_MAX the rest is not read.
+    Stops reading once the weight exceeds WEIGHT_MAX.
 
     RE2 unrolls repetitions, and a Unicode class has hundreds of ranges, so a few bytes
     can take a second to compile and block the event loop.
@@ -111,7 +111,7 @@ def weight_of(pattern: str) -> int:
         elif found["group"] is None:
             weight += _count(found["least"], found["most"])
         elif copies < _REPEATED_MAX:
-            # Groups may stand in each other, and then their copies multiply.
+            # Groups may be nested, and then their copies multiply.
             copies *= _count(found["least"], found["most"])
         if weight > WEIGHT_MAX:
             break

@@ -1,7 +1,7 @@
 """The strings that line filters require of a line.
 
-Of regular expressions only what is certain is used; patterns with parts that are not
-known here give nothing.
+A regular expression contributes only the strings that every match must contain. A
+pattern with syntax that this module does not know contributes none.
 """
 
 import re
@@ -13,7 +13,7 @@ from loki_py.logql import ast
 from loki_py.logql.patterns import parse_line_pattern
 
 ALTERNATIVES_MAX = 16
-"""More alternatives than this are not looked for."""
+"""A clause with more alternatives than this is not searched for."""
 
 Clause: TypeAlias = tuple[str, ...]
 """Alternative strings."""
@@ -33,11 +33,11 @@ _TOKEN = re.compile(
 )
 _ONCE_OR_MORE = re.compile(r"\+|\{0*[1-9]")
 _FOLDED = re.compile(r"[ksKS]|[^\x00-\x7f]")
-"""Letters that may be equal to others than those that differ in one bit."""
+"""Letters with non-ASCII case folding."""
 
 
 def required_strings(stage: ast.LineFilter) -> list[Clause]:
-    """Return clauses; a line that passes has a string of each, in any case."""
+    """Return clauses; a passing line contains one string of each, ignoring case."""
     if stage.op.is_negative or any(term.is_ip for term in stage.terms):
         return []
     each = [_clauses_of(stage.op, term.value) for term in stage.terms]
@@ -53,7 +53,7 @@ def _clauses_of(op: ast.LineFilterOp, value: str) -> list[Clause]:
 
 
 def _any_of(each: Iterable[Sequence[Clause]]) -> list[Clause]:
-    """Return one clause for several alternatives: of each its most selective one."""
+    """Merge alternatives into one clause, using the most selective clause of each."""
     strings: list[str] = []
     for clauses in each:
         if not clauses:
@@ -69,9 +69,9 @@ class _Group:
     Attributes:
         done: the clauses of the alternatives before the current one.
         clauses: of the current alternative.
-        text: the characters that follow each other at its end.
-        last: the clauses of a group that has just ended; they count unless it may
-            be left out.
+        text: the run of literal characters at its end.
+        last: the clauses of a group that has just ended; they count unless the group
+            is optional.
     """
 
     done: list[list[Clause]] = field(default_factory=list)
@@ -98,7 +98,7 @@ class _Group:
 
 
 def regexp_clauses(pattern: str) -> list[Clause]:
-    """Return clauses; a match has a string of each, in upper or lower case."""
+    """Return clauses; a match contains one string of each, ignoring case."""
     groups = [_Group()]
     at = 0
     while at < len(pattern):
@@ -144,7 +144,7 @@ def _joined(alternatives: Sequence[list[Clause]]) -> list[Clause]:
 
 
 def _without_folded(clauses: Iterable[Clause]) -> list[Clause]:
-    """Return the longest substrings without letters of unusual case variants."""
+    """Return the longest substrings that have no letter with non-ASCII case folding."""
     return [
         tuple(max(_FOLDED.split(text), key=len) for text in strings)
         for strings in clauses

@@ -1,7 +1,7 @@
-"""Which entries the stages of a log query let through, for deleting them.
+"""Find the entries that pass the stages of a log query, for delete requests.
 
-An entry that the query would return is deleted, also one that is returned with an
-error label.
+An entry that the query would return is deleted, even if it is returned with an error
+label.
 """
 
 from collections.abc import Sequence
@@ -17,14 +17,14 @@ from loki_py.model.tombstones import Mask, RowTest
 
 
 def row_test_of(stages: Sequence[ast.Stage]) -> RowTest | None:
-    """Return the test of which entries pass; None if all do. Threads may share it."""
+    """Return a thread-safe test for which entries pass; None if all do."""
     if not any(map(_is_filter, stages)):
         return None
     pipeline = filtering(stages)
 
     def passes(batch: EntryBatch) -> Mask:
         found = np.zeros(len(batch), np.bool_)
-        # Only what was pushed decides, never a column that was derived from it.
+        # Use only the pushed data, never a column that was derived from it.
         pushed = EntryBatch(
             batch.streams,
             batch.stream,

@@ -59,7 +59,7 @@ def _spread(
     fields: Fields,
     merge: Callable[[Ints, Fields], tuple[Ints, Fields]],
 ) -> tuple[Ints, Fields]:
-    """Return what `merge` makes of the points of runs, without listing all of them.
+    """Apply `merge` to the points of runs, without materializing every point.
 
     A run consists of spans of 2**k steps, one for each bit of its length. From the
     longest spans down, those that start in the same cell are merged and then halved.

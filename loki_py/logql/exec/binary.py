@@ -37,7 +37,7 @@ _NOT_UNIQUE = "multiple matches for labels: grouping labels must ensure unique m
 def binary(
     node: ast.BinaryOperation, left: StepTable | float, right: StepTable | float
 ) -> StepTable:
-    """Return the operation's result; the parser has folded those of two numbers.
+    """Return the operation's result; the parser has already folded two constants.
 
     Raises: QueryInvalid if series do not match one to one, or as grouped.
     """
@@ -125,7 +125,7 @@ def _with_included(
 ) -> tuple[list[Key], Ints]:
     """Return the labels of the distinct pairs of matched series, and each match's pair.
 
-    They are those of the "many" side, with the named ones from the "one" side.
+    A pair has the labels of the "many" side, plus `names` from the "one" side.
     """
     pairs, pair = np.unique(many_series * len(one) + one_series, return_inverse=True)
     own = grouped_keys(many.keys, Grouping(names, without=True))
@@ -143,7 +143,7 @@ def _with_included(
 def _applied(
     node: ast.BinaryOperation, left: Floats, right: Floats, *, compared: Floats
 ) -> tuple[Floats, Mask]:
-    """Return the values, and which of them stay.
+    """Return the values, and a mask of those to keep.
 
     Args:
         compared: the values that a comparison returns where it is true.

@@ -31,7 +31,7 @@ class DistinctRows:
         """Group rows without lines by stream, metadata and promoted fields.
 
         Args:
-            apart: rows that must not share a group with the others.
+            apart: marks rows that must not share a group with unmarked rows.
         """
         assert batch.fields is not None
         rows = np.arange(len(batch))
@@ -67,7 +67,7 @@ class DistinctRows:
         return cls(batch, group)
 
     def rows_of(self, passed: Rows) -> Rows:
-        """Return the rows that these entries stand for."""
+        """Return the rows that these entries represent."""
         return self.expanded(passed)[0]
 
     def expanded(self, passed: Rows) -> tuple[Rows, Rows]:

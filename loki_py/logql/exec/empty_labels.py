@@ -13,7 +13,7 @@ from loki_py.logql.stages.label_filter import names_of
 from loki_py.model.matchers import Matcher, MatchType
 
 SPLIT_RANGE_NS = 3_600 * 10**9
-"""Loki splits the longer ranges of instant queries."""
+"""Loki splits the ranges of instant queries that are longer than this."""
 
 _ADDITIVE = {
     RangeFunction.COUNT_OVER_TIME,
@@ -65,7 +65,7 @@ def average_without_empty(expr: ast.MetricExpr) -> ast.MetricExpr:
 
 
 def long_sum_without_empty(expr: ast.MetricExpr) -> ast.MetricExpr:
-    """Make a sum that was pushed into a long range of an instant query drop them."""
+    """Drop empty labels in a sum pushed into a long range of an instant query."""
     match expr:
         case ast.VectorAggregation(
             VectorFunction.SUM, ast.RangeAggregation() as operand, _, grouping

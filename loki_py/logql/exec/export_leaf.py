@@ -48,11 +48,11 @@ def schema_of(columns: Sequence[str] | None, *, is_metric: bool) -> "pa.Schema":
 
 
 class ExportEvaluator:
-    """Passes on the entries of a log query as they are found, and holds none.
+    """Streams the entries of a log query as they are found, without buffering.
 
     Args:
         labels: see `schema_of`.
-        send: takes each batch, on one thread; may block.
+        send: called with each batch, on one thread; may block.
     """
 
     held_bytes = 0

@@ -28,7 +28,7 @@ ERROR = "__error__"
 ERROR_DETAILS = "__error_details__"
 LINE = "__line__"
 DUPLICATE_SUFFIX = "_extracted"
-_LITTLE_BYTES = 1 << 16
+_RECOUNT_BYTES_MIN = 1 << 16
 
 
 class Frame:
@@ -36,16 +36,16 @@ class Frame:
 
     Label columns are String with null for "has no such label". A parsed label
     hides a metadata label of its name, and both hide a stream label. Errors
-    are labels of their own kind.
+    are stored separately from these categories.
 
     Attributes:
         line: the current lines; None if nothing reads them.
         columns, sparse: the parsed labels. Those in `sparse` have names that occur
             nowhere else in the frame; one moves to `columns` when it is used by name.
-        made: the bytes that templates made of all rows, by label; those of lines
-            under LINE.
-        labels_bytes: what parsed labels take, or more: columns may share memory, or
-            may have been replaced.
+        made: the bytes of template output for all rows, by target label; output for
+            the line is under LINE.
+        labels_bytes: an upper bound on the size of parsed labels: columns may share
+            memory, or may have been replaced.
     """
 
     __slots__ = (
@@ -94,7 +94,7 @@ class Frame:
 
     @property
     def lines(self) -> pl.Series:
-        """The current lines; the plan asked for them."""
+        """The current lines; the plan must have requested them."""
         assert self.line is not None
         return self.line
 
@@ -107,7 +107,7 @@ class Frame:
         return self.columns
 
     def parsed_value(self, name: str) -> pl.Series | None:
-        """Return the parsed label per row, null where missing; None if nowhere."""
+        """Return the parsed label per row, null where missing; None if all lack it."""
         for index, cells in enumerate(self.sparse):
             if name in cells.numbers:
                 self.columns[name] = cells.column(name)
@@ -115,9 +115,9 @@ class Frame:
         return self.columns.get(name)
 
     def value(self, name: str) -> pl.Series | None:
-        """Return the label's value per row, null where missing; None if nowhere.
+        """Return the label per row, null where missing; None if no row has it.
 
-        The details of errors show in results alone; here they are missing.
+        This does not expose `__error_details__`; results read it separately.
         """
         return self.error if name == ERROR else self.labelled(name)
 
@@ -149,12 +149,12 @@ class Frame:
         return None if has is None else has[self.stream]
 
     def names(self) -> list[str]:
-        """Return every label name that some row may have, errors aside."""
+        """Return every label name that some row may have, except error labels."""
         sparse = [name for cells in self.sparse for name in cells.names]
         return self.dense_names() + sparse
 
     def dense_names(self) -> list[str]:
-        """Return the same without the names in `sparse`."""
+        """Return `names()` without the names in `sparse`."""
         return list(dict.fromkeys([*self.table.names(), *self.metadata, *self.columns]))
 
     def set_parsed(
@@ -181,8 +181,8 @@ class Frame:
             bounds.check_labels(self.count_labels(), lines=len(self))
 
     def count_labels(self) -> int:
-        """Return how many bytes parsed labels take; an upper bound if that is small."""
-        if self.labels_bytes > _LITTLE_BYTES:
+        """Return the size of parsed labels in bytes; only an upper bound if small."""
+        if self.labels_bytes > _RECOUNT_BYTES_MIN:
             sizes = (values.str.len_bytes().sum() for values in self.columns.values())
             sparse_bytes = sum(cells.size_bytes for cells in self.sparse)
             self.labels_bytes = sum(map(int, sizes)) + sparse_bytes
@@ -214,15 +214,15 @@ class Frame:
             self.made[target] = self.made.pop(source)
 
     def made_besides(self, name: str = "") -> int:
-        """Return how many bytes templates made, except for the label `name`."""
+        """Return the bytes of template output, except for the label `name`."""
         return sum(self.made.values()) - self.made.get(name, 0)
 
     def copy(self) -> "Frame":
         """Return an equal frame that can be changed independently."""
-        twin = copy(self)
+        clone = copy(self)
         for name in ("metadata", "columns", "sparse", "removed", "made"):
-            setattr(twin, name, copy(getattr(self, name)))
-        return twin
+            setattr(clone, name, copy(getattr(self, name)))
+        return clone
 
     def set_error(self, where: Mask, error: str, details: pl.Series) -> None:
         """Set the error of rows; older details stay if the new error has none."""
@@ -317,7 +317,7 @@ def frame_of(
 
     Args:
         rows: which rows; None for all.
-        lines: of those rows; None where nobody reads them.
+        lines: of those rows; None if nothing reads them.
     """
     frame = Frame(
         table,

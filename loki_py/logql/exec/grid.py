@@ -1,9 +1,9 @@
 """Evaluation times, and windows over them as runs of buckets.
 
-The time line is cut at every edge that a window can have: at each evaluation
-time T and, if the range is no multiple of the step, at each T - range. A
-window is then a run of whole buckets, all runs are equally long, and entries
-are summed up once per bucket however many windows they are in.
+The time axis is cut at every possible window edge: at each evaluation time T and, if
+the range is not a multiple of the step, at each T - range. A window is then a run of
+whole buckets, all runs are equally long, and entries are aggregated once per bucket,
+however many windows contain them.
 """
 
 from dataclasses import dataclass
@@ -77,7 +77,7 @@ class Windows:
 
     @property
     def has_gaps(self) -> bool:
-        """Whether some times lie in no window."""
+        """Whether some timestamps fall between the windows."""
         return self._whole == 0
 
     @property
@@ -103,18 +103,18 @@ class Windows:
         """Return each time's bucket, -1 if no window covers it."""
         step_ns = self._step_ns
         back = self.grid.start_ns - self.offset_ns - timestamp_ns
-        behind = back // step_ns
+        steps_back = back // step_ns
         if self._whole == 0:
-            in_window = back - behind * step_ns < self._part_ns
-            return np.where(in_window & (behind <= 0), -behind, -1)
+            in_window = back - steps_back * step_ns < self._part_ns
+            return np.where(in_window & (steps_back <= 0), -steps_back, -1)
         if self._part_ns == 0:
-            return self._whole - 1 - behind
-        second = back - behind * step_ns < self._part_ns
-        return 2 * (self._whole - behind) + second
+            return self._whole - 1 - steps_back
+        second = back - steps_back * step_ns < self._part_ns
+        return 2 * (self._whole - steps_back) + second
 
     @cached_property
     def edges_ns(self) -> "Ints | None":
-        """The edges of the buckets; None if these are too many, or no plain spans.
+        """The bucket edges; None if buckets are too many, uneven or not contiguous.
 
         Bucket k holds the times in (edges[k], edges[k + 1]].
         """

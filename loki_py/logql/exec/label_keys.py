@@ -91,7 +91,7 @@ def ranks_of(keys: Sequence[Any]) -> Indices:
 
 @dataclass(frozen=True, slots=True)
 class KeyedLabels(Sequence[Labels]):
-    """Label sets that stay keys until somebody reads them."""
+    """Label sets stored as keys and decoded on access."""
 
     keys: Sequence[Key]
 
@@ -136,8 +136,9 @@ class LabelPart(NamedTuple):
         """Return the labels of some rows, or of all.
 
         Args:
-            joined: a column for each name, one after another, because a call of Polars
-                costs as much as a thousand values; null where a row lacks the label.
+            joined: a column for each name, one after another, because one Polars call
+                costs as much as processing 1,000 values; null where a row lacks the
+                label.
         """
         size = len(joined) // len(names)
         if rows is not None:

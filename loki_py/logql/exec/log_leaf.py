@@ -41,14 +41,14 @@ from loki_py.scan.fragments import no_rows
 from loki_py.scan.spec import Columns
 
 _SLACK = 8
-"""Rows are cut back to the limit once this many times the limit are held."""
+"""Buffered rows are trimmed to the limit once they exceed this multiple of it."""
 
 QUICK_ROWS_MAX = 1_000
 QUICK_BYTES_MAX = 1 << 20
-"""Such a result is made in about a millisecond, if it has no labels but a level."""
+"""A result this small takes about a millisecond, if its only metadata is a level."""
 
 _STREAMS_UNUSED_MAX = 16
-"""To leave out so few streams costs more than to look at them."""
+"""With at most this many streams, dropping unused ones costs more than it saves."""
 
 _FRAME_ROWS_MAX = 10_000
 """Rows of the result that go through the whole pipeline together."""
@@ -68,9 +68,9 @@ _NO_ROWS = no_rows((), Columns())
 class LogEvaluator:
     """Collect the entries of a log query.
 
-    Surviving is decided per batch with only the labels that filters read; the
-    whole pipeline runs at the end, on the rows that are returned, less the filters
-    on lines that they passed as they came.
+    Each batch is filtered with only the labels that the filters read. The whole
+    pipeline runs at the end, on the returned rows only, and without the line filters
+    that the stored lines have already passed.
     """
 
     def __init__(
@@ -121,7 +121,7 @@ class LogEvaluator:
         )
 
     def add(self, partial: LogPartial) -> None:
-        """Take a partial result; one thread, in scan order."""
+        """Add a partial result; one thread, in scan order."""
         self.rows_matched += partial.matched
         if len(partial.rows) == 0:
             return
@@ -129,11 +129,11 @@ class LogEvaluator:
         self._held_rows += len(partial.rows)
         self._held_bytes += partial.rows.held_bytes
         if self._held_rows > self.limit * _SLACK:
-            self._cut_back()
+            self._trim_to_limit()
 
     @property
     def held_bytes(self) -> int:
-        """The bytes of the rows, twice: the result is made of copies."""
+        """Twice the bytes of the buffered rows, because the result copies them."""
         return 2 * self._held_bytes
 
     @property
@@ -152,7 +152,7 @@ class LogEvaluator:
         )
 
     def bytes_of(self, partial: LogPartial) -> int:
-        """Return what a partial result takes in memory."""
+        """Return the memory size of a partial result, in bytes."""
         return partial.rows.held_bytes
 
     def enough(self, bound_ns: int) -> bool:
@@ -171,13 +171,13 @@ class LogEvaluator:
         return sum(int(np.count_nonzero(mask)) for mask in final) >= self.limit
 
     def collected(self) -> list[LogPartial]:
-        """Return what was added and may be among the result, in few partials.
+        """Return the added rows that may be in the result, merged into few partials.
 
-        Adding them elsewhere comes to the same.
+        Adding them to another evaluator gives the same result.
         """
         if self._held_rows > self.limit:
-            self._cut_back()
-        # They are turned round again where they are added.
+            self._trim_to_limit()
+        # Backward order is restored below, since the receiver reverses them too.
         held = self._held if self._forward else self._held[::-1]
         batches = _joined_batches(held)
         if not self._forward:
@@ -187,8 +187,8 @@ class LogEvaluator:
 
     def finish(self) -> Streams:
         if self._held_rows > self.limit:
-            self._cut_back()
-        # Arrival decides between equal times, and the newest fragment was read first.
+            self._trim_to_limit()
+        # Arrival order breaks timestamp ties, and the newest fragment was read first.
         held = self._held if self._forward else self._held[::-1]
         if not held:
             none = _NO_ROWS.timestamp_ns
@@ -198,15 +198,15 @@ class LogEvaluator:
         batch = joined([with_used_streams(each) for each in _joined_batches(held)])
         table = StreamTable(batch.streams)
         frames = []
-        made = OutputBudget(len(batch))
+        budget = OutputBudget(len(batch))
         labels_bytes = 0
         for start in range(0, len(batch), _FRAME_ROWS_MAX):
             checkpoint()
             part = batch.slice(start, min(start + _FRAME_ROWS_MAX, len(batch)))
             frame = self._whole.run(part, table)
-            made.add(frame.made_besides())
+            budget.add(frame.made_besides())
             labels_bytes += frame.count_labels()
-            check_labels(labels_bytes, lines=made.lines)
+            check_labels(labels_bytes, lines=budget.lines)
             frames.append(frame)
         return self._streams_of(frames, batch)
 
@@ -218,7 +218,7 @@ class LogEvaluator:
         if self._interval_ns:
             order = _spaced(order, times, self._interval_ns)
         rank = index[order]
-        # Small integers are sorted by counting.
+        # NumPy uses a radix sort for small integer types.
         grouped = order[
             rank.astype(np.min_scalar_type(len(labels))).argsort(kind="stable")
         ]
@@ -239,11 +239,11 @@ class LogEvaluator:
         labels: Sequence[Labels],
         index: Rows,
     ) -> Rows:
-        """Return the first rows, up to the limit, in the order of Loki.
+        """Return the first rows, up to the limit, in Loki's order.
 
         That is by time; then by the hash of the stream, in either direction; then by
-        the text of the labels; then by arrival, the last first if backward. Rows of one
-        time whose order nobody can see may come in another.
+        the text of the labels; then by arrival, the last first if backward. Rows with
+        equal timestamps may be ordered differently if the response cannot show it.
 
         Args:
             times: of all rows of the frames.
@@ -260,21 +260,21 @@ class LogEvaluator:
         arrival = np.arange(len(times)) * (1 if self._forward else -1)
         order = np.lexsort((arrival, index, when))
         tied = np.zeros(len(times), np.bool_)
-        # Arrival alone decides between rows of one stream with the same labels.
+        # Rows of one stream with the same labels are ordered by arrival alone.
         stream = joined_arrays([frame.stream for frame in frames])
         kind = stream.astype(np.int64) * len(labels) + index
-        # Lines of several streams that are shown as one; all where some are left out.
-        seen = same_time & (
+        # A tie is visible within one result stream, or always if an interval is set.
+        visible = same_time & (
             self._interval_ns > 0 or index[order[1:]] == index[order[:-1]]
         )
-        if (kind[order[1:]] != kind[order[:-1]])[seen].any():
-            tied[order[1:][seen]] = tied[order[:-1][seen]] = True
+        if (kind[order[1:]] != kind[order[:-1]])[visible].any():
+            tied[order[1:][visible]] = tied[order[:-1][visible]] = True
         if 0 < limit < len(order) and same_time[limit - 1]:
             at_limit = times == times[order[limit]]
             if np.ptp(kind[at_limit]):
                 tied |= at_limit
         if tied.any():
-            streams, texts = _places(frames[0].table, stream, labels, index, tied)
+            streams, texts = _tie_breakers(frames[0].table, stream, labels, index, tied)
             order = np.lexsort((arrival, texts, streams, when))
         return order[:limit]
 
@@ -288,14 +288,14 @@ class LogEvaluator:
     def _best(self, timestamp_ns: npt.NDArray[np.int64]) -> Rows:
         """Return the rows at or before the limit-th in query order, in row order."""
         edge = self._edge_of(timestamp_ns)
-        self._cut_off(edge)
+        self._update_cutoff(edge)
         keep = timestamp_ns <= edge if self._forward else timestamp_ns >= edge
         return np.flatnonzero(keep)
 
-    def _cut_off(self, edge_ns: int) -> None:
-        """Note that as many rows as are wanted are no older (newer) than this.
+    def _update_cutoff(self, edge_ns: int) -> None:
+        """Record that at least `limit` rows are no older (forward: newer) than this.
 
-        Threads may do so at once: whichever edge stays is one.
+        Threads may race here: whichever edge is stored last is a valid cutoff.
         """
         known_ns = self._cutoff_ns
         choose = min if self._forward else max
@@ -305,10 +305,10 @@ class LogEvaluator:
         at = self.limit - 1 if self._forward else len(timestamp_ns) - self.limit
         return int(np.partition(timestamp_ns, at)[at])
 
-    def _cut_back(self) -> None:
+    def _trim_to_limit(self) -> None:
         times = np.concatenate([batch.timestamp_ns for batch in self._held])
         edge = self._edge_of(times)
-        self._cut_off(edge)
+        self._update_cutoff(edge)
         cut = [self._within_cutoff(batch) for batch in self._held]
         self._held = [batch for batch in cut if len(batch)]
         self._held_rows = sum(map(len, self._held))
@@ -363,7 +363,7 @@ def with_used_streams(batch: EntryBatch) -> EntryBatch:
 
 def _filtering_stages(stages: Sequence[ast.Stage]) -> Sequence[ast.Stage]:
     """Return the leading stages that decide which lines survive."""
-    # A parser applies label filters, wherever they stand, to what it extracts.
+    # A parser applies label filters, at any position, to the labels it extracts.
     parsers_filter = any(isinstance(s, ast.LabelFilterStage) for s in stages)
     places = [
         place
@@ -396,14 +396,14 @@ def _merged(
     )
 
 
-def _places(
+def _tie_breakers(
     table: StreamTable,
     stream: StreamIndex,
     labels: Sequence[Labels],
     index: Rows,
     tied: Mask,
 ) -> tuple[Hashes, Rows]:
-    """Return by row the hash of its stream and the place of its labels' text.
+    """Return by row the hash of its stream and the rank of its printed labels.
 
     Both are 0 where a row is not tied.
     """
@@ -416,7 +416,7 @@ def _places(
 
 
 def _spaced(order: Rows, times: Rows, interval_ns: int) -> Rows:
-    """Return the rows that lie at least the interval after the previous one."""
+    """Return the rows that are at least the interval after the previous one."""
     distance = np.abs(times[order] - times[order[:1]])
     chosen = []
     at = 0

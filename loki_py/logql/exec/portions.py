@@ -1,4 +1,4 @@
-"""Evaluate a batch whole, or in portions if templates make too much text of it."""
+"""Evaluate a batch whole, or in portions if template output is too large."""
 
 from collections.abc import Callable, Iterator
 from typing import TypeVar
@@ -13,13 +13,13 @@ T = TypeVar("T")
 def in_portions(
     batch: EntryBatch, evaluated: Callable[[EntryBatch], T]
 ) -> Iterator[tuple[int, T]]:
-    """Yield the first row of each portion and what comes of it, in order.
+    """Yield the first row of each portion and its result, in order.
 
-    Raises: TemplatesTooLarge if they make too much of one line.
+    Raises: TemplatesTooLarge if the output for a single line is too large.
     """
-    waiting = [(0, len(batch))]
-    while waiting:
-        start, end = waiting.pop()
+    pending = [(0, len(batch))]
+    while pending:
+        start, end = pending.pop()
         part = batch if end - start == len(batch) else batch.slice(start, end)
         checkpoint()
         try:
@@ -28,6 +28,6 @@ def in_portions(
             if end - start < 2:
                 raise
             middle = (start + end) // 2
-            waiting += [(middle, end), (start, middle)]
+            pending += [(middle, end), (start, middle)]
             continue
         yield start, result

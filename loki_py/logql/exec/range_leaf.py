@@ -52,34 +52,34 @@ _ORDERED = frozenset(
         RangeFunction.RATE_COUNTER,
     }
 )
-"""Functions that see the order of rows with equal timestamps. It would change where
-some samples come from promoted fields and others from lines."""
+"""Functions that depend on the order of rows with equal timestamps. That order would
+change if some samples came from promoted fields and others from lines."""
 
 _SERIES_MAX = 1_000_000
 """Distinct label sets that a range may have; hashed series do not count."""
 
 _SERIES_BYTES = 200
-"""About what a label set takes in memory, besides the bytes of its key."""
+"""The approximate memory per label set, excluding the bytes of its key."""
 
 _SAMPLE_BYTES = 48
-"""About what a sample or state takes, until its window has its value."""
+"""The approximate memory per sample or state, until its window is computed."""
 
 _LABEL_BYTES_MAX = 512 * 1024 * 1024
-"""What the keys of a range's label sets may take together."""
+"""The maximum total size of the keys of a range's label sets."""
 
 _WIDE_ROWS_MAX = 4096
-"""Rows whose labels are all extracted at a time: a template that reads all labels
-makes a column of each name that one of them has."""
+"""Rows per batch when all labels are extracted: a template that reads all labels
+creates a column for every name that occurs in any of the rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProjectedRange(RangeAggregation):
-    """A range aggregation of whose series the query reads only some labels.
+    """A range aggregation where the query reads only some labels of each series.
 
     Attributes:
         shown: the labels that are read.
-        merges: whether series that are equal in those may be one series. If not, a
-            hash of all their labels tells them apart.
+        merges: whether series that agree in these labels may be merged. If not, a hash
+            of all their labels distinguishes them.
     """
 
     shown: Grouping = Grouping(labels=())  # noqa: RUF009  it is frozen
@@ -95,9 +95,9 @@ class RangePartial:
 
     Attributes:
         labels: the label sets that `block.series` refers to.
-        block: what the summary takes.
+        block: the input for `Summary.add`.
         matched: entries that survived the pipeline.
-        failure: an error to raise, where a sample has one.
+        failure: the error to raise, if a sample has one.
     """
 
     labels: Sequence[Labels]
@@ -107,12 +107,12 @@ class RangePartial:
 
 
 class _Samples(NamedTuple):
-    """What the pipeline makes of a batch.
+    """The pipeline's output for one batch.
 
     Attributes:
         block, ranks: the samples with their timestamps; see `Summary.block_of`.
         rows, matched: the row of each sample, and the rows that survived the pipeline.
-        made: the bytes of the labels, where templates made some of them.
+        budgeted_bytes: the size of the labels if templates produced any, else 0.
         failure, failed_row: the error of the first sample that has one, and its row.
     """
 
@@ -121,7 +121,7 @@ class _Samples(NamedTuple):
     ranks: Floats
     rows: Rows
     matched: Rows
-    made: int
+    budgeted_bytes: int
     failure: QueryInvalid | None
     failed_row: int
 
@@ -184,7 +184,7 @@ class RangeEvaluator:
         series_max: `add` fails as soon as there are more label sets; 0 for no limit.
 
     Attributes:
-        fields: what suffices of lines; None where they are needed.
+        fields: the promoted fields that can replace lines; None if lines are needed.
         rollup_metadata: see `model.rollups.RollupQuery`.
     """
 
@@ -245,20 +245,20 @@ class RangeEvaluator:
     def map_apart(
         self, batch: EntryBatch, ends: Rows
     ) -> list[tuple[RangePartial, ...]]:
-        """Return `map` of each part of a batch; after a failure, that for all parts.
+        """Return `map` of each part of a batch; on a failure, every part returns it.
 
         Args:
-            ends: the row before which each part ends.
+            ends: the exclusive end row of each part.
         """
         size = _WIDE_ROWS_MAX if self._pipeline.extracts_all else max(len(batch), 1)
         by_part: list[list[RangePartial]] = [[] for _ in ends]
-        held = OutputBudget(len(batch))
+        budget = OutputBudget(len(batch))
         for at in range(0, len(batch), size):
             some = batch.slice(at, min(at + size, len(batch)))
             failed = {}
             for rows, alike in split_by_fields(some):
                 for start, samples in in_portions(alike, self._samples_of):
-                    held.add(samples.made)
+                    budget.add(samples.budgeted_bytes)
                     own_ends = rows.searchsorted(ends - at) - start
                     for part, partial in self._partials_of(samples, own_ends):
                         by_part[part].append(partial)
@@ -356,13 +356,13 @@ class RangeEvaluator:
             rows, at = distinct.expanded(frame.row)
             fields, ranks = tuple(each[at] for each in fields), ranks[at]
             block = SampleBlock(series[at], batch.timestamp_ns[rows], fields)
-        made = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
-        return _Samples(labels, block, ranks, rows, matched, made, failure, failed_row)
+        size = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
+        return _Samples(labels, block, ranks, rows, matched, size, failure, failed_row)
 
     def add(self, partial: Sequence[RangePartial]) -> None:
-        """Take the partial results of a batch; one thread, in scan order.
+        """Add the partial results of a batch; one thread, in scan order.
 
-        Raises: QueryInvalid where a sample in a window has an error.
+        Raises: QueryInvalid if a sample in a window has an error.
         """
         for each in partial:
             self._add(each)
@@ -396,12 +396,12 @@ class RangeEvaluator:
 
     @property
     def held_bytes(self) -> int:
-        """About what the series and their samples take in memory."""
+        """The approximate memory size of the series and their samples."""
         labels = len(self._label_sets.keys) * _SERIES_BYTES + self._label_bytes
         return labels + self._summary.held * _SAMPLE_BYTES
 
     def bytes_of(self, partial: Sequence[RangePartial]) -> int:
-        """Return about what a partial result takes in memory."""
+        """Return the approximate memory size of a partial result."""
         series = sum(len(each.labels) for each in partial)
         samples = sum(len(each.block.series) for each in partial)
         keys = sum(_key_bytes(each.labels) for each in partial)
@@ -447,7 +447,7 @@ def _failed_in(frame: Frame) -> Mask:
 
 
 def pipeline_failure(frame: Frame) -> QueryInvalid | None:
-    """Return the error that a metric query ends with where a sample has one."""
+    """Return the error that fails a metric query if a sample has an error label."""
     failed = _failed_in(frame)
     if not failed.any():
         return None

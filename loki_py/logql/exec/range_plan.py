@@ -39,18 +39,18 @@ _IDEMPOTENT = {
 
 
 class _Use(NamedTuple):
-    """What a query reads of a range's series; see `ProjectedRange`. None is all."""
+    """The labels that a query reads of a range (None: all); see `ProjectedRange`."""
 
     shown: Grouping | None
     merges: bool = False
 
 
 def with_pushed_groupings(expr: ast.MetricExpr) -> ast.MetricExpr:
-    """Return an equal expression whose ranges are grouped as early as possible.
+    """Return an equivalent expression whose ranges are grouped as early as possible.
 
-    `sum by (a) (rate(…))` sums what it counts, so counting by `a` at once is the same
-    and makes few series of many; the same holds for `max` of `max_over_time`. Where
-    series must stay apart, as in `avg by (a) (avg_over_time(…))`, only `a` is built.
+    `sum by (a) (rate(…))` sums counts, so counting by `a` directly gives the same
+    result with far fewer series; the same holds for `max` of `max_over_time`. If series
+    must stay separate, as in `avg by (a) (avg_over_time(…))`, only label `a` is built.
     """
     expr = rewritten(rewritten(expr, average_without_empty), _with_pushed_sum)
     uses: dict[ast.MetricExpr, set[_Use]] = {}
@@ -92,12 +92,12 @@ def _with_pushed_sum(expr: ast.MetricExpr) -> ast.MetricExpr:
 def _uses_in(
     expr: ast.MetricExpr, shown: Grouping | None
 ) -> Iterator[tuple[ast.RangeAggregation, _Use]]:
-    """Yield the ranges of an expression of which the labels `shown` are read."""
+    """Yield each range and its use, given that only `shown` is read of `expr`."""
     match expr:
         case ast.RangeAggregation():
             yield expr, _Use(shown)
         case ast.VectorAggregation(function, operand) if function in TOPS | SORTS:
-            yield from _uses_in(operand, None)  # ties go by all labels
+            yield from _uses_in(operand, None)  # all labels break ties
         case ast.VectorAggregation(function, ast.RangeAggregation() as operand):
             merges = _IDEMPOTENT.get(function) is operand.function
             yield operand, _Use(expr.grouping or ONE_GROUP, merges)
@@ -151,7 +151,7 @@ def all_ranges_of(expr: ast.Expr) -> Iterator[ast.RangeAggregation]:
 
 
 def ranges_of(expr: ast.MetricExpr) -> list[ast.RangeAggregation]:
-    """Return the distinct ones, which are the leaves of the plan."""
+    """Return the distinct range aggregations, which are the leaves of the plan."""
     return list(dict.fromkeys(all_ranges_of(expr)))
 
 
@@ -184,7 +184,7 @@ def _pipeline(aggregation: ast.RangeAggregation, also: frozenset[str]) -> Pipeli
     names = None
     if grouping is not None and not grouping.without:
         names = frozenset(grouping.labels)
-    # Hints change what parsers find, so they follow the grouping that Loki knows.
+    # Hints change what parsers find, so they use the same grouping as Loki.
     hints = hints_of(stages, grouping=names, also=also)
     if isinstance(aggregation, ProjectedRange) and aggregation.merges:
         shown = aggregation.shown

@@ -1,4 +1,4 @@
-"""Reductions: how samples of one series and bucket become one, and then a value.
+"""Reductions: how samples of one series and bucket fold into a state, then a value.
 
 A reduction's state is a tuple of float64 arrays whose first is the number of
 samples; if that is 0 the others do not matter.
@@ -22,12 +22,12 @@ class Reduction:
     """An associative summary of samples.
 
     Attributes:
-        begin: (values, timestamps, ranks among samples of equal time) to the
-            state of single samples.
-        fold: (group of each state, number of groups, states in time order) to
+        begin: maps (values, timestamps, ranks among samples of equal time) to the
+            states of single samples.
+        fold: maps (group of each state, number of groups, states in time order) to
             the state of each group.
-        combine: earlier state, later state, element by element.
-        ranks: whether `begin` looks at ranks.
+        combine: merges earlier and later states, element by element.
+        ranks: whether `begin` uses ranks.
     """
 
     begin: Callable[[Floats, Ints, Floats], Fields]
@@ -77,7 +77,7 @@ def _ones(values: Floats) -> Floats:
 
 def _sum(group: Ints, count: int, weights: Floats) -> Floats:
     if len(weights) and weights.strides == (0,):
-        # A constant, as the state of plain entries is.
+        # A broadcast constant, such as the state of plain entries.
         return np.bincount(group, minlength=count) * weights[:1]
     return np.bincount(group, weights=weights, minlength=count).astype(np.float64)
 
@@ -116,24 +116,26 @@ MAX = _extreme(np.fmax)
 def _moments_fold(group: Ints, count: int, fields: Fields) -> Fields:
     number, mean, spread = fields
     total = _sum(group, count, number)
-    # Means are taken as distances from one of the group's, so that equal values
-    # do not deviate, and large ones lose no digits.
-    one = np.zeros(count)
-    there = number > 0
-    one[group[there]] = mean[there]
+    # Means are computed relative to one member of the group, so that equal values
+    # have zero variance and large values lose no precision.
+    reference = np.zeros(count)
+    nonempty = number > 0
+    reference[group[nonempty]] = mean[nonempty]
     with np.errstate(all="ignore"):
-        middle = one + _sum(group, count, number * (mean - one[group])) / total
-        away = np.square(mean - middle[group])
-        rest = _sum(group, count, spread + number * away)
-    return total, middle, rest
+        group_mean = (
+            reference + _sum(group, count, number * (mean - reference[group])) / total
+        )
+        squared = np.square(mean - group_mean[group])
+        rest = _sum(group, count, spread + number * squared)
+    return total, group_mean, rest
 
 
 def _moments_combined(a: Fields, b: Fields) -> Fields:
     total = a[0] + b[0]
     with np.errstate(all="ignore"):
-        apart = b[1] - a[1]
-        mean = a[1] + apart * b[0] / total
-        spread = a[2] + b[2] + np.square(apart) * a[0] * b[0] / total
+        delta = b[1] - a[1]
+        mean = a[1] + delta * b[0] / total
+        spread = a[2] + b[2] + np.square(delta) * a[0] * b[0] / total
     return (
         total,
         np.where(a[0] == 0, b[1], np.where(b[0] == 0, a[1], mean)),
@@ -187,10 +189,10 @@ LAST = _edge(last=True)
 
 @dataclass(frozen=True, slots=True)
 class SampleFunction:
-    """A function of samples: a reduction, and what its state means.
+    """A function of samples: a reduction, and how its state becomes a value.
 
     Attributes:
-        value: (state, range in seconds) to the value, where there are samples.
+        value: maps (state, range in seconds) to the value; valid if there are samples.
     """
 
     reduction: Reduction
@@ -226,7 +228,7 @@ RATE_OF_ENTRIES = SampleFunction(COUNT, lambda state, seconds: state[0] / second
 
 
 def _group_variance(state: Fields) -> Floats:
-    """As in Loki, a group of one series has none, even if it is infinite or NaN."""
+    """As in Loki, a group of one series has variance 0, even if it is Inf or NaN."""
     return np.where(state[0] == 1, 0.0, state[2] / state[0])
 
 

@@ -23,7 +23,7 @@ from loki_py.logql.stages.label_cells import Cells
 from loki_py.model.results import Labels
 
 _ROWS_PER_GROUP = 16
-"""With this many rows per group, groups that do not occur may be listed."""
+"""With at least this many rows per group, unused groups may be returned as well."""
 
 _DENSE_NAMES_MAX = 4
 """Up to this many sparse labels are grouped as columns, which finds equal rows fast."""
@@ -32,7 +32,7 @@ _CELLS_MAX = 500_000
 """Values of columns that are hashed at a time; the kernel gets a copy of them."""
 
 _PYTHON_ROWS_MAX = 64
-"""So few keys cost less in Python than the calls that prepare the kernel's input."""
+"""Up to this many keys are cheaper to build in Python than to pass to the kernel."""
 
 _KEY_ROWS_MAX = 8192
 """Rows whose keys are built at a time; each key repeats the labels of its stream."""
@@ -166,7 +166,7 @@ def _distinct(frame: Frame, labels: _LabelSelection) -> tuple[Sequence[Labels], 
 
 
 def _representatives(frame: Frame, labels: _LabelSelection) -> tuple[Rows, Rows]:
-    """Return rows that have all combinations of the labels, and one for each row."""
+    """Return rows that cover all label combinations, and each row's index in them."""
     every = np.arange(len(frame))
     if labels.sparse:
         return every, every

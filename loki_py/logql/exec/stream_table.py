@@ -28,7 +28,7 @@ class StreamTable:
         self._groups: dict[tuple[str, ...], tuple[list[Labels], StreamIndex]] = {}
 
     def column(self, name: str) -> pl.Series | None:
-        """Return the label's value by stream, null where missing; None if nowhere."""
+        """Return the label by stream, null where missing; None if no stream has it."""
         if name not in self._columns:
             codes, values = self._listed.coded(name)
             column = None
@@ -73,7 +73,7 @@ class StreamTable:
         return self._groups[names]
 
     def joined_columns(self, names: Sequence[str], streams: StreamIndex) -> pl.Series:
-        """Return the named labels of some streams; see `Part.of_columns`."""
+        """Return the named labels of some streams; see `LabelPart.of_columns`."""
         labels = [self.streams[i].as_dict for i in streams.tolist()]
         values = [each.get(name) for name in names for each in labels]
         return pl.Series(values, dtype=pl.String)
@@ -105,7 +105,7 @@ class StreamTables:
         """Return the table of the sequence; a grown sequence gets a new one."""
         table = self._tables.get(id(streams))
         if table is None or table.streams is not streams or table.count < len(streams):
-            # Two threads may both come here; the tables are equal, one stays.
+            # Two threads may race here; their tables are equal, so either can win.
             table = StreamTable(streams)
             self._tables[id(streams)] = table
         return table

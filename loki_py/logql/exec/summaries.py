@@ -26,7 +26,7 @@ from loki_py.logql.exec.whole_windows import counter_rates, quantiles
 from loki_py.model.results import Floats
 
 SLICE_CELLS = 250_000
-"""The buckets with samples, of whole series, whose windows are computed at a time."""
+"""Non-empty buckets whose windows are computed per slice; a series is never split."""
 
 _HELD_STATES_MAX = 1_000_000
 """States are folded when they exceed this, and twice what the last fold left."""
@@ -61,7 +61,7 @@ class SampleBlock:
 
 
 def hash_field(hashes: Hashes) -> Floats:
-    """Return 62 bits of each hash as a finite float, which travels like any field."""
+    """Return 62 bits of each hash as a finite float, so that it can be a field."""
     return (hashes >> np.uint64(2)).view(np.float64)
 
 
@@ -80,7 +80,7 @@ Valued = Callable[[WindowRuns], tuple[WindowRuns, Floats]]
 
 
 class Summary(ABC):
-    """What is retained of samples until all are seen.
+    """Accumulates samples or their states until the scan is complete.
 
     Attributes:
         ranks: whether samples of equal time must come with ranks.
@@ -102,11 +102,11 @@ class Summary(ABC):
 
     @abstractmethod
     def block_of(self, samples: SampleBlock, ranks: Floats) -> SampleBlock:
-        """Return what samples with their timestamps add; thread-safe."""
+        """Convert timestamped samples into a block for `add`; thread-safe."""
 
     @abstractmethod
     def _by_cell(self, block: SampleBlock) -> tuple[Ints, Valued]:
-        """Return the cells with samples, in order, and the function to value runs.
+        """Return the non-empty cells in order, and a function that evaluates runs.
 
         A cell is series * buckets + bucket; the runs will be runs of these cells.
         """
@@ -328,7 +328,7 @@ class SampleSummary(Summary):
 
 
 def _distinct_cells(cell: Ints) -> tuple[Ints, Ints]:
-    """Return the distinct ones of sorted cells, and the offsets of their samples."""
+    """Return the distinct values of sorted cells, and the offsets of their samples."""
     starts = np.flatnonzero(np.diff(cell, prepend=-1))
     return cell[starts], np.append(starts, len(cell))
 

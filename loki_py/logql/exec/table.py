@@ -41,7 +41,7 @@ class StepTable:
     def of_points(
         cls, keys: Sequence[Key], steps_count: int, cell: Ints, value: Floats
     ) -> "StepTable":
-        """Return the table of points in any order; see `cells`."""
+        """Build a table from points in any order; see `cells`."""
         order = cell.argsort(kind="stable")
         series, step = np.divmod(cell[order], steps_count)
         table = cls(keys, steps_count, series, step, np.ones_like(step), value[order])
@@ -57,7 +57,7 @@ class StepTable:
         return len(self.keys)
 
     def cells(self, group: Ints) -> Ints:
-        """Return group * steps_count + start of each run, for groups by series."""
+        """Return group * steps_count + start for each run; `group` is by series."""
         return group[self.series] * self.steps_count + self.start
 
     def filter(self, keep: Mask) -> "StepTable":
@@ -78,7 +78,7 @@ class StepTable:
     def points(self) -> "StepTable":
         """Return the same table with runs of one step.
 
-        Raises: LimitExceeded if they are more than VALUES_MAX.
+        Raises: LimitExceeded if there are more than VALUES_MAX points.
         """
         count = int(self.length.sum())
         if count == len(self.length):
@@ -101,7 +101,7 @@ class StepTable:
         return self.reordered(ranks_of(self.keys))
 
     def distinct(self) -> "StepTable":
-        """Return the points, with series of equal labels as one.
+        """Return the points, merging series with equal labels.
 
         Raises: QueryInvalid if two of them have a point at the same step.
         """

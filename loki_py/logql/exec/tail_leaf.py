@@ -23,7 +23,7 @@ class TailEntries:
 
     Attributes:
         labels: the label sets that rows refer to.
-        labels_index: int64[n], row to position in those.
+        labels_index: int64[n], each row's position in `labels`.
         timestamp_ns: int64[n].
         line: large_string[n].
         categories: set if labels are categorized; `labels` are then those of
@@ -76,8 +76,8 @@ class TailEvaluator:
     def entries_of(self, batch: EntryBatch) -> TailEntries:
         """Return the entries of the batch that survive, oldest first.
 
-        Entries of one time come in the order of queries: by the hash of their
-        stream, then as they arrived.
+        Entries with equal timestamps are ordered as in queries: by the hash of their
+        stream, then by arrival.
 
         Raises: TemplatesTooLarge.
         """

@@ -25,8 +25,8 @@ def counted(
 
     Args:
         table: of the runs' streams.
-        names: the labels that make a series.
-        windows: with `edges_ns`, between which all times lie.
+        names: the labels that identify a series.
+        windows: with `edges_ns`, which must enclose all timestamps.
     """
     edges_ns = windows.edges_ns
     assert edges_ns is not None

@@ -69,7 +69,7 @@ def data_of(
 
 
 def result_range_of(expr: ast.MetricExpr) -> ast.RangeAggregation | None:
-    """Return the range each of whose label sets becomes a series of the result."""
+    """Return the range whose label sets map one to one to result series, if any."""
     match expr:
         case ast.RangeAggregation():
             return None if expr.function is RangeFunction.ABSENT_OVER_TIME else expr
@@ -83,7 +83,7 @@ def result_range_of(expr: ast.MetricExpr) -> ast.RangeAggregation | None:
 
 
 def _slices(expr: ast.MetricExpr, leaves: Leaves, grid: Grid) -> Iterator[StepTable]:
-    """Yield the series of an expression; in several slices where a range has them."""
+    """Yield the series of an expression; in slices if the range's table is sliced."""
     match expr:
         case ast.RangeAggregation():
             yield from leaves[expr].slices()
@@ -130,7 +130,7 @@ def _sorts(expr: ast.MetricExpr) -> bool:
 def label_replaced(node: ast.LabelReplace, table: StepTable) -> StepTable:
     """Return the table with the target label rewritten if the source matches.
 
-    Series may come to have the same labels.
+    Series may end up with the same labels.
 
     Raises: LimitExceeded if a value would be too long.
     """

@@ -17,7 +17,7 @@ _OVERLAP_MAX = 16
 """Each window is sorted on its own if the average sample is in at most this many."""
 
 _EXTRAPOLATION = 1.1
-"""A gap to the window's edge below this many mean gaps is thought to be filled."""
+"""Rates are extrapolated to a window's edge if it is within this many mean gaps."""
 
 
 def quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Floats:
@@ -94,14 +94,14 @@ def _chosen(rank: Ints, lows: Ints, highs: Ints, places: Ints) -> Ints:
 
 
 def _places(quantile: float, counts: Ints) -> tuple[Ints, Ints, Floats]:
-    """Return the two samples around a quantile, by place, and the second's weight."""
+    """Return the two samples around a quantile, by rank, and the second's weight."""
     rank = quantile * (counts - 1)
     lower = np.floor(rank).astype(np.int64)
     return lower, np.minimum(lower + 1, counts - 1), rank - lower
 
 
 def _between(below: Floats, above: Floats, weight: Floats) -> Floats:
-    with np.errstate(invalid="ignore"):  # an infinity that does not count
+    with np.errstate(invalid="ignore"):  # an infinity with weight 0
         result: Floats = below * (1 - weight) + above * weight
     return result
 
@@ -116,14 +116,14 @@ def counter_rates(
 ) -> Floats:
     """Return the per-second increase of a counter in each window.
 
-    A fall is a reset: the counter is thought to have begun at zero again. The
-    increase between the first and the last sample is extrapolated towards both
-    ends of the window: to the very end if that is near, for the samples' spacing,
-    else by half that spacing; and not to where the counter would have been below zero.
+    A decrease is a reset: the counter is assumed to have restarted at zero. The
+    increase between the first and the last sample is extrapolated towards both ends
+    of the window: to the edge if it is near, relative to the samples' spacing, else by
+    half that spacing; but never to where the counter would have been below zero.
 
     Args:
         times_ns, values: the samples, sorted by series and time.
-        runs: each window's samples [lows, highs), never none.
+        runs: each window's samples [lows, highs), never empty.
         ends_ns: each window's last timestamp.
     """
     lows, last = runs[0], runs[1] - 1

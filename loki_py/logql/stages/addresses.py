@@ -54,7 +54,7 @@ def _v4_in(strings: pl.Series, wanted: IpRange) -> Mask:
 
 def holds(text: str, wanted: IpRange) -> bool:
     """Return whether the text contains a wanted IPv6 address."""
-    # Times of day are made of the same characters; they are no addresses.
+    # Times of day use the same characters, but are not addresses.
     runs = (run for run in _V6.findall(text) if "::" in run or run.count(":") > 5)
     return any(_is_wanted(run, wanted) for run in runs)
 

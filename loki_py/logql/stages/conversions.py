@@ -44,8 +44,8 @@ _SIZE_MAX = 2.0**64
 _DURATION_MAX = 2.0**43
 """Longer durations, in nanoseconds, need more digits than a float has."""
 
-_NOISE_SHARE = 1e-15
-"""How far, as a share, a product may be from the whole number that it stands for."""
+_RELATIVE_TOLERANCE = 1e-15
+"""The relative error up to which a product is rounded to the nearest integer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ class Converted:
     Attributes:
         values: float64[n]; meaningless where bad or missing.
         bad: where a string is not a number.
-        details: why, per row; null elsewhere.
+        details: the error message of each bad row; null elsewhere.
     """
 
     values: Floats
@@ -77,7 +77,7 @@ def floats_of(strings: pl.Series) -> Converted:
 
 
 def parse_value(text: str) -> float:
-    """Return the number that a label value is; `_` may stand between digits.
+    """Parse a label value as a number; `_` is allowed between digits.
 
     Raises: TextInvalid.
     """
@@ -93,13 +93,13 @@ def durations_ns_of(strings: pl.Series) -> Converted:
     values, plain = scaled_numbers(strings, _NS_PER_UNIT)
     plain &= values < _DURATION_MAX
     whole = np.rint(values)
-    is_whole = np.abs(values - whole) <= _NOISE_SHARE * values
+    is_whole = np.abs(values - whole) <= _RELATIVE_TOLERANCE * values
     values = np.where(is_whole, whole, np.floor(values))
     return _converted(strings, values, plain, parse_go_duration)
 
 
 def sizes_of(strings: pl.Series) -> Converted:
-    """Return the bytes that each string means: `5KB`, `1.5 MiB`, `42`."""
+    """Parse each string as a size in bytes: `5KB`, `1.5 MiB`, `42`."""
     values, plain = scaled_numbers(strings, _SPELLED_SIZES)
     plain &= values < _SIZE_MAX
     return _converted(strings, np.floor(values), plain, parse_size)
@@ -123,7 +123,7 @@ def scaled_numbers(
 def _converted(
     strings: pl.Series, values: Floats, plain: Mask, parse: Callable[[str], float]
 ) -> Converted:
-    """Return the values that are plain; other strings are read by the parser."""
+    """Keep `values` where `plain` is set; convert the other strings with `parse`."""
     bad = np.zeros(len(strings), dtype=np.bool_)
     left = ~plain & present_in(strings)
     if not left.any():
@@ -145,7 +145,7 @@ def _converted(
 
 
 def _parsed(text: str, parse: Callable[[str], float]) -> tuple[float, str | None]:
-    """Return the number, or NaN and why the string is none."""
+    """Return the number, or NaN and the error message."""
     try:
         return float(parse(text)), None
     except TextInvalid as error:

@@ -51,14 +51,14 @@ def _without_late_duplicates(frame: Frame, cells: Cells) -> Cells:
     """Where the fields `a` and `a_extracted` become one label, keep the first."""
     for name in cells.names:
         stem = name.removesuffix(DUPLICATE_SUFFIX)
-        if stem == name or (meet := taken_mask(frame, stem)) is None:
+        if stem == name or (collides := taken_mask(frame, stem)) is None:
             continue
         if (taken := taken_mask(frame, name)) is not None:
-            meet = meet & ~taken
+            collides = collides & ~taken
         both = np.union1d(cells.positions_of(stem), cells.positions_of(name))
         row = cells.row[both]
         keep = np.ones(len(cells), np.bool_)
-        keep[both[1:][(row[1:] == row[:-1]) & meet[row[1:]]]] = False
+        keep[both[1:][(row[1:] == row[:-1]) & collides[row[1:]]]] = False
         cells = cells.where(keep)
     return cells
 
@@ -124,7 +124,7 @@ def _set_new(frame: Frame, name: str, values: pl.Series) -> Mask:
 
 
 def taken_mask(frame: Frame, name: str) -> Mask | None:
-    """Return where a row has the name as stream or metadata label; None if nowhere."""
+    """Return where a row has the name as stream or metadata label; None if none has."""
     taken = frame.stream_has(name)
     metadata = frame.metadata.get(name)
     if metadata is not None:

@@ -36,22 +36,22 @@ ENTRY = ""
 """The name under which `packed_fields` returns the packed line. No label has it."""
 
 SLICE_BYTES = 2 << 20
-"""About so many bytes of lines go into one call, so that they stay in the CPU cache."""
+"""About this many bytes of lines go into one call, so they stay in the CPU cache."""
 
 _ROW_BYTES = 64
-"""What a row counts in a slice besides its line, for the size of its results."""
+"""The bytes added per row when sizing a slice, to account for the row's results."""
 _GAP_BYTES_MAX = 512
 """Smaller gaps between lines are copied with them."""
 _RANGE_ROWS_MIN = 32
-"""Copying one byte range costs about as much as gathering so many lines."""
+"""Copying one byte range costs about as much as gathering this many lines."""
 _NAMES_FIRST = 1 << 10
-"""The size of the table of names in a first try; it grows if a slice needs more."""
+"""The initial size of the name table; it grows if a slice needs more."""
 _NAME_BYTES = 64
 """Room for each name in the table, on average."""
 _CELL_BYTES = 24
 """A row, a name and a view."""
 _HASH_SEED = hash(__name__) % 2**32
-"""Differs between processes, so that nobody can prepare keys that collide."""
+"""Differs between processes, so that an attacker cannot precompute colliding keys."""
 
 _END, _STRING, _NUMBER = range(3)
 _NONE = 2**32 - 1
@@ -110,7 +110,7 @@ class Fields:
         return self.cells.column(name)
 
     def spread(self, rows: Mask) -> "Fields":
-        """Return the fields of more lines, of which these are the chosen `rows`."""
+        """Expand to all lines, given the mask `rows` of those that were parsed."""
         error, error_at = np.zeros(len(rows), np.uint8), np.zeros(len(rows), np.uint32)
         error[rows] = self.error
         if self.error_at is None:
@@ -150,7 +150,8 @@ def json_fields(
 
     Args:
         names: the distinct label names to extract; None for all.
-        stops_early: leave a line when it has all `names`, and miss later errors.
+        stops_early: stop parsing a line once all `names` are found; later errors are
+            missed.
         objects_of: if given, a nested object is read only if its name is a prefix of
             one of these. Errors in other objects are missed.
     """
@@ -171,7 +172,7 @@ def json_paths(lines: Lines, paths: dict[str, Path]) -> Fields:
 
 
 def packed_fields(lines: Lines, names: Sequence[str] | None = None) -> Fields:
-    """Return the strings of valid objects that have `_entry`, and that as ENTRY."""
+    """Return the string fields of valid objects with `_entry`, which is named ENTRY."""
     options = _Options(adds_names=names is None, last_wins=True)
     return _extract("packed_fields", lines, [ENTRY, *(names or ())], options)
 
@@ -230,7 +231,7 @@ def _extract(
 ) -> Fields:
     """Run a kernel on one slice of the lines after the other.
 
-    Raises: TemplatesTooLarge if names and values need more memory than labels may.
+    Raises: TemplatesTooLarge if names and values exceed the memory limit for labels.
     """
     extraction = _FieldCollector(kernel, names, options, steps)
     for lines_slice in _slices_of(lines):
@@ -246,14 +247,14 @@ class _LineSlice(NamedTuple):
 
     @classmethod
     def of(cls, views: Views, buffers: "Sequence[pa.Buffer]") -> "_LineSlice":
-        """Take the byte ranges in which lines adjoin; gather scattered lines first."""
+        """Use the byte ranges of adjacent lines; gather scattered lines first."""
         is_long = views[:, 0] > INLINE_BYTES
         rows = slice(None) if is_long.all() else np.flatnonzero(is_long)
         size, _, buffer, start = views[rows].T
         if not len(size):
             return cls(views, [])
         end = start + size
-        # The difference has no sign, so it is also large where lines go backwards.
+        # The difference is unsigned, so it is also large where lines go backwards.
         breaks = (start[1:] - end[:-1] > _GAP_BYTES_MAX) | (buffer[1:] != buffer[:-1])
         edges = np.flatnonzero(np.concatenate([[True], breaks, [True]]))
         if len(edges) > 2 + len(size) // _RANGE_ROWS_MIN:
@@ -344,8 +345,8 @@ class _FieldCollector:
         if self._options.adds_names:
             # The shortest pair is a letter and a space. Unused room costs no memory.
             cells, needed = line_bytes // 2 + rows, name_bytes + value_bytes
-        held = sum(buffer.size for buffer in self._buffers)
-        check_labels(held + needed, lines=self._rows + rows)
+        used = sum(buffer.size for buffer in self._buffers)
+        check_labels(used + needed, lines=self._rows + rows)
         return run(
             self._kernel,
             *(lines.views.ravel(), rows, self._rows, lines.text),

@@ -49,7 +49,7 @@ from loki_py.logql.template.utf8 import size_of, valid
 TEMPLATE_ERROR = "TemplateFormatErr"
 LINE_FUNCTION, TIME_FUNCTION = "__line__", "__timestamp__"
 _ENTRY_FUNCTIONS = frozenset({LINE_FUNCTION, TIME_FUNCTION})
-_FILLINGS_MAX = 100
+_TEMPLATES_CACHED_MAX = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ class TemplatePart:
 
     Attributes:
         names: the labels that they read; None for any.
-        functions: what they call.
+        functions: the functions that they call.
     """
 
     body: tuple[nodes.Node, ...]
@@ -85,7 +85,7 @@ class TemplatePart:
 
     @property
     def field(self) -> str | None:
-        """The label, or LINE_FUNCTION, whose value they print if that is all."""
+        """The label, or LINE_FUNCTION, if the part only prints its value."""
         match self.body:
             case (nodes.Action(nodes.Pipe(_, (nodes.Command(_, (only,)),), ())),):
                 if only == nodes.Function(only.at, LINE_FUNCTION):
@@ -96,7 +96,7 @@ class TemplatePart:
         return None
 
     @property
-    def is_apart(self) -> bool:
+    def is_independent(self) -> bool:
         """Whether the nodes around it can be evaluated without it."""
         return self.names is not None and not any(
             isinstance(node, nodes.Action) and node.pipe.variables for node in self.body
@@ -104,7 +104,7 @@ class TemplatePart:
 
 
 def _nodes_in(node: object) -> Iterator[object]:
-    """Yield a part of a template's tree and all that is in it, but for `.` of `.a`."""
+    """Yield a template node and all its descendants, except the `.` of `.a`."""
     yield node
     children: Iterable[object] = ()
     if isinstance(node, tuple):
@@ -119,7 +119,7 @@ def _nodes_in(node: object) -> Iterator[object]:
 
 @dataclass(frozen=True, slots=True)
 class Rendered:
-    """What a template makes of rows.
+    """A template's output for some rows.
 
     Attributes:
         texts: null if the template failed.
@@ -136,8 +136,8 @@ class FrameTemplate:
     """A template for frames.
 
     Attributes:
-        reads: the labels that it looks at; None if that is not known.
-        reads_entry: whether it looks at the line or the timestamp.
+        reads: the labels that it reads; None if that is not known.
+        reads_entry: whether it reads the line or the timestamp.
     """
 
     def __init__(self, source: str, *, name: str) -> None:
@@ -147,35 +147,35 @@ class FrameTemplate:
         self.reads_entry = bool(self._whole.functions & _ENTRY_FUNCTIONS)
         self._parts = [self._whole]
         parts = [TemplatePart.of(node) for node in self._tree.body]
-        if len(parts) > 1 and all(part.is_apart for part in parts):
+        if len(parts) > 1 and all(part.is_independent for part in parts):
             self._parts = parts
 
     def fill(self, frame: Frame, *, size: int = 0) -> Rendered:
-        """Return what the template makes of each row.
+        """Render the template for each row.
 
         Args:
-            size: the bytes that templates have made of the rows before.
+            size: the bytes that earlier templates produced for these rows.
 
         Raises: TemplatesTooLarge.
         """
         if self._parts != [self._whole]:
             with suppress(UnicodeEncodeError):  # where parts cut a character in two
-                filled = self._joined(self._parts, frame, size)
-                if filled is not None:
-                    return filled
-        filled = self._joined([self._whole], frame, size)
-        assert filled is not None
-        return filled
+                rendered = self._joined(self._parts, frame, size)
+                if rendered is not None:
+                    return rendered
+        rendered = self._joined([self._whole], frame, size)
+        assert rendered is not None
+        return rendered
 
     def _joined(
         self, parts: Sequence[TemplatePart], frame: Frame, size: int
     ) -> Rendered | None:
-        """Return what some parts make of each row; None if that is too long for one."""
-        held = OutputBudget(len(frame), size)
+        """Render and join parts for each row; None if the joined output is too long."""
+        budget = OutputBudget(len(frame), size)
         texts, details = [], NULL
         for part in parts:
-            made, failures = self._column(part, frame, held)
-            texts.append(made)
+            output, failures = self._column(part, frame, budget)
+            texts.append(output)
             if failures is not None:
                 details = details.zip_with(details.is_not_null(), failures)
         total = sum(int(each.str.len_bytes().sum()) for each in texts)
@@ -189,9 +189,9 @@ class FrameTemplate:
         return None if is_long else Rendered(whole, details, total)
 
     def _column(
-        self, part: TemplatePart, frame: Frame, held: OutputBudget
+        self, part: TemplatePart, frame: Frame, budget: OutputBudget
     ) -> tuple[pl.Series, pl.Series | None]:
-        """Return what a part makes of each row, and why it fails there.
+        """Return a part's output for each row, and the error messages, if any.
 
         Raises: UnicodeEncodeError if it cuts a character in two.
         """
@@ -201,9 +201,9 @@ class FrameTemplate:
             return constant("", len(frame)) if values is None else or_empty(
                 values
             ), None
-        times, back = frame.timestamp_ns, None
-        if TIME_FUNCTION not in part.functions:  # else hardly two rows are alike
-            first, back = combined(list(map(codes_of, columns.values())), len(frame))
+        times, inverse = frame.timestamp_ns, None
+        if TIME_FUNCTION not in part.functions:  # timestamps rarely repeat
+            first, inverse = combined(list(map(codes_of, columns.values())), len(frame))
             at = pl.Series(first)
             columns = {name: values[at] for name, values in columns.items()}
             times = times[first]
@@ -212,18 +212,18 @@ class FrameTemplate:
         entries = TemplateInputs(lists, lines, times.tolist())
         texts: list[str | None] = [None] * len(times)
         details: list[str | None] = [None] * len(times)
-        for rows, made in outcomes_of(self._tree, part.body, entries):
-            if isinstance(made, TemplateError):
-                details[rows[0]] = str(made)
+        for rows, outcome in outcomes_of(self._tree, part.body, entries):
+            if isinstance(outcome, TemplateError):
+                details[rows[0]] = str(outcome)
                 continue
-            together = "".join(made)
-            held.add(size_of(together))
+            together = "".join(outcome)
+            budget.add(size_of(together))
             is_final = together.isascii() or part is not self._whole
-            for row, text in zip(rows, made, strict=True):
+            for row, text in zip(rows, outcome, strict=True):
                 texts[row] = text if is_final else valid(text)
         found = [pl.Series(each, dtype=pl.String) for each in (texts, details)]
-        if back is not None:
-            found = [each[pl.Series(back)] for each in found]
+        if inverse is not None:
+            found = [each[pl.Series(inverse)] for each in found]
         return found[0], found[1] if None in texts else None
 
 
@@ -232,29 +232,29 @@ def _columns_read(part: TemplatePart, frame: Frame) -> dict[str, pl.Series]:
     names = part.names
     if names is None:
         names = frozenset([*frame.names(), ERROR, ERROR_DETAILS])
-    seen = {name: _seen_of(frame, name) for name in sorted(names)}
+    columns = {name: _label_values(frame, name) for name in sorted(names)}
     if LINE_FUNCTION in part.functions:
-        seen[LINE_FUNCTION] = frame.lines
-    return {name: values for name, values in seen.items() if values is not None}
+        columns[LINE_FUNCTION] = frame.lines
+    return {name: values for name, values in columns.items() if values is not None}
 
 
-def _seen_of(frame: Frame, name: str) -> pl.Series | None:
-    """Return what templates see of a label."""
+def _label_values(frame: Frame, name: str) -> pl.Series | None:
+    """Return a label's values as templates see them, including error details."""
     return frame.error_details if name == ERROR_DETAILS else frame.value(name)
 
 
-_template_of = lru_cache(_FILLINGS_MAX)(FrameTemplate)
+_template_of = lru_cache(_TEMPLATES_CACHED_MAX)(FrameTemplate)
 
 
 def line_format(stage: ast.LineFormat, wants: Wants) -> Apply:  # noqa: ARG001
-    """Replace the lines by what the template makes of the labels."""
-    filling = _template_of(stage.template, name=LINE)
+    """Replace each line with the template's output."""
+    template = _template_of(stage.template, name=LINE)
 
     def apply(frame: Frame) -> None:
-        filled = filling.fill(frame, size=frame.made_besides(MADE_LINE))
-        frame.made[MADE_LINE] = filled.size
-        _set_failures(frame, filled)
-        texts = filled.texts
+        rendered = template.fill(frame, size=frame.made_besides(MADE_LINE))
+        frame.made[MADE_LINE] = rendered.size
+        _set_failures(frame, rendered)
+        texts = rendered.texts
         if texts.null_count():
             texts = texts.zip_with(texts.is_not_null(), frame.lines)
         frame.line = texts
@@ -263,9 +263,9 @@ def line_format(stage: ast.LineFormat, wants: Wants) -> Apply:  # noqa: ARG001
 
 
 def label_format(stage: ast.LabelFormat, wants: Wants) -> Apply:  # noqa: ARG001
-    """Rename labels, or set them to what a template makes of the labels.
+    """Rename labels, or set them to a template's output.
 
-    Every template of a stage sees the labels as they are at its first one.
+    Every template of a stage sees the labels as they were before its first template.
     """
     steps = [
         (one.target, one.source)
@@ -275,24 +275,24 @@ def label_format(stage: ast.LabelFormat, wants: Wants) -> Apply:  # noqa: ARG001
     ]
 
     def apply(frame: Frame) -> None:
-        seen: Frame | None = None
+        snapshot: Frame | None = None
         for target, source in steps:
             if isinstance(source, str):
                 frame.rename(source, target)
                 continue
-            seen = seen or frame.copy()
-            filled = source.fill(seen, size=frame.made_besides(target))
-            frame.made[target] = filled.size
-            _set_failures(frame, filled)
-            frame.set_parsed(target, filled.texts)
+            snapshot = snapshot or frame.copy()
+            rendered = source.fill(snapshot, size=frame.made_besides(target))
+            frame.made[target] = rendered.size
+            _set_failures(frame, rendered)
+            frame.set_parsed(target, rendered.texts)
 
     return apply
 
 
-def _set_failures(frame: Frame, filled: Rendered) -> None:
-    if filled.details.null_count() < len(filled.details):
-        failed: Mask = present_in(filled.details)
-        frame.set_error(failed, TEMPLATE_ERROR, filled.details)
+def _set_failures(frame: Frame, rendered: Rendered) -> None:
+    if rendered.details.null_count() < len(rendered.details):
+        failed: Mask = present_in(rendered.details)
+        frame.set_error(failed, TEMPLATE_ERROR, rendered.details)
 
 
 def _line_effects(stage: ast.LineFormat) -> Effects:

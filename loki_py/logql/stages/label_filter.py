@@ -59,11 +59,11 @@ def test_of(node: ast.LabelFilter) -> Test:
     match node:
         case ast.AndFilter(left, right):
             first, second = test_of(left), test_of(right)
-            # Both see all rows: the errors of either may matter to what follows.
+            # Both see all rows: later stages may depend on the errors of either.
             return lambda frame, rows: first(frame, rows) & second(frame, rows)
         case ast.OrFilter(left, right):
             one, other = test_of(left), test_of(right)
-            # The right side sees only rows that the left one refused, so that
+            # The right side sees only rows that the left one rejected, so that
             # its errors do not appear where they do not matter.
             return lambda frame, rows: (
                 (passed := one(frame, rows)) | other(frame, rows & ~passed)

@@ -1,6 +1,6 @@
 """`| json`, `| logfmt` and `| unpack`: each extracts what later stages need.
 
-Loki's parsers leave a line as soon as it has all labels that the query requires
+Loki's parsers stop reading a line once they have all labels that the query requires
 (`Hints.required`), so an error after that point is not reported here either.
 """
 
@@ -55,7 +55,7 @@ LOGFMT_ERROR = "LogfmtParserErr"
 _ERRORS = frozenset({ERROR, ERROR_DETAILS})
 
 _Extract: TypeAlias = Callable[[Frame, pl.Series, Sequence[str] | None], Fields]
-"""(frame, some of its lines, the names to extract or None for all) to their fields."""
+"""Maps (frame, some of its lines, names to extract or None for all) to the fields."""
 
 
 def json(stage: ast.JsonParser, wants: Wants) -> Apply:
@@ -114,7 +114,7 @@ def unpack(stage: ast.UnpackParser, wants: Wants) -> Apply:  # noqa: ARG001
 
 
 def exposed_by(stage: ast.JsonParser | ast.LogfmtParser, wants: Wants) -> Names:
-    """Return the labels whose fields can replace valid lines; None if none can."""
+    """Return the labels to read from promoted fields; None if lines must be parsed."""
     is_json = isinstance(stage, ast.JsonParser)
     if stage != (ast.JsonParser() if is_json else ast.LogfmtParser()):
         return None
@@ -219,7 +219,7 @@ def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
 def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
     """Set a label for each named key, to its last value."""
     keys = {o.name: o.key for o in stage.extractions if is_wanted_stem(o.name, wants)}
-    # Other keys are no label names, so no pair has them.
+    # Other keys are not valid label names, so no pair has them.
     names = sorted({key for key in keys.values() if key.isidentifier()})
 
     def apply(frame: Frame) -> None:
@@ -236,7 +236,7 @@ def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
 def _set_expression(
     frame: Frame, name: str, values: pl.Series, skipped: Mask | None
 ) -> None:
-    """Set what an expression found, also over the label of an earlier parser.
+    """Set an expression's values, overwriting the label of an earlier parser.
 
     Where it found nothing it sets "", unless the row has a label of that name.
     """

@@ -1,4 +1,4 @@
-"""Pipelines: stages in order, each compiled for what the later ones read."""
+"""Pipelines: stages in order, each compiled to produce only what later ones read."""
 
 from collections.abc import Sequence
 from itertools import takewhile
@@ -27,7 +27,7 @@ from loki_py.scan.spec import Columns
 
 
 class Pipeline:
-    """Stages in order, compiled for what the caller reads of their result.
+    """Stages in order, compiled to produce only what the caller reads.
 
     Attributes:
         columns: what a reader must load for it.
@@ -57,7 +57,7 @@ class Pipeline:
         self.by_line = self.extracts_all or any(each.is_slow for each in effects)
         self._reads_line = wants.line
         names = wants.labels
-        # Whether a stored name is taken decides what a parsed label is called.
+        # Metadata is needed too: a name collision renames a parsed label.
         self._metadata = None
         if names is not None:
             self._metadata = metadata_sources(names - {ERROR, ERROR_DETAILS})
@@ -92,7 +92,7 @@ class Pipeline:
         return frame
 
     def _passing(self, batch: EntryBatch) -> tuple[pl.Series, Rows | None]:
-        """Return the lines that pass the leading filters, and their rows unless all."""
+        """Return the lines that pass leading filters, and their rows (None: all)."""
         lines, rows = pl.Series(batch.line), None
         tests = [test for found, test in self._line_tests if found != batch.found]
         for test in tests:
@@ -138,31 +138,37 @@ def hints_of(
     return Hints(
         required=None if required is None else metadata_sources(required),
         preserve_error=required is not None and ERROR in required,
-        filters=_early_filters(stages, only_sure=bool(grouping)),
+        filters=_early_filters(stages, only_equivalent=bool(grouping)),
     )
 
 
-def _early_filters(stages: Sequence[ast.Stage], *, only_sure: bool) -> dict[str, Test]:
-    """Return what parsers apply to the labels that they find.
+def _early_filters(
+    stages: Sequence[ast.Stage], *, only_equivalent: bool
+) -> dict[str, Test]:
+    """Return the filters that parsers apply to labels as they extract them.
 
-    Loki has them apply the first filter of each label wherever it stands, so that
-    it sees the label as parsed, and an error that it sets is seen by the stages
-    before it. Only where series are grouped by labels the stages keep their order.
+    In Loki, parsers apply the first filter of each label regardless of its position,
+    so the filter sees the label as parsed, and earlier stages see any error that it
+    sets. Stages keep their order only if series are grouped by labels.
 
     Args:
-        only_sure: whether to leave out what does not come to the same as filtering
-            where the filter stands.
+        only_equivalent: whether to omit filters whose result could differ from
+            filtering at their own position.
     """
     filters: dict[str, Test] = {}
     for stage in stages:
         effects = effects_of(stage)
-        if effects.alters_labels and (only_sure or not effects.is_overtaken):
+        if effects.alters_labels and (only_equivalent or not effects.is_overtaken):
             break
         if not isinstance(stage, ast.LabelFilterStage):
             continue
         if isinstance(stage.filter, ast.AndFilter | ast.OrFilter):
             continue
-        test = early_test_of(stage.filter) if only_sure else filter_test(stage.filter)
+        test = (
+            early_test_of(stage.filter)
+            if only_equivalent
+            else filter_test(stage.filter)
+        )
         if test is not None:
             (name,) = names_of(stage.filter)
             filters.setdefault(name, test)

@@ -1,6 +1,6 @@
 """Promoted fields: parser stages find them for packs, and use them instead of lines.
 
-A column holds what the stage finds in the line. Which label that becomes is decided at
+A column holds the value that the stage extracts from the line. Its label is chosen at
 query time, in the same way as without the column.
 """
 
@@ -87,13 +87,13 @@ def split_by_fields(batch: EntryBatch) -> Iterator[tuple[Rows, EntryBatch]]:
 
 @dataclass(frozen=True, slots=True)
 class PromotedFields:
-    """A parser stage that can do with fields in place of lines.
+    """A parser stage that can read promoted fields instead of lines.
 
     Attributes:
-        parsers: JSON or LOGFMT: those whose fields will do.
-        exposed: the labels that are wanted of it.
+        parsers: the parsers (JSON, LOGFMT) whose promoted fields it can use.
+        exposed: the labels that it must produce.
         wants: what later stages read.
-        runs_both: whether it stands for `| json | logfmt`.
+        runs_both: whether it replaces `| json | logfmt`.
     """
 
     parsers: frozenset[str]
@@ -130,7 +130,7 @@ class PromotedFields:
 
 @dataclass(frozen=True, slots=True)
 class QueryFields:
-    """What a query needs of lines; see `scan.line_fields.WantedFields`."""
+    """The fields of lines that a query needs; see `scan.line_fields.WantedFields`."""
 
     stage: PromotedFields
     tables: StreamTables

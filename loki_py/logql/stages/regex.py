@@ -1,4 +1,4 @@
-"""Regular expressions on columns, with RE2's meaning.
+"""Regular expressions on columns, with RE2's semantics.
 
 Patterns run in the engine that is faster on columns (Rust's) where their
 syntax means the same in both, and in RE2 itself everywhere else.
@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from loki_py.logql.exec.frame import Mask, or_empty, true_in
 
-# What may stand in a pattern that both engines read alike, after translation.
+# The tokens that mean the same in both engines, after translation.
 # Everything else, such as \pN, \Q…\E, \C, nested classes or set operations in
 # a class, goes to RE2.
 _TOKEN = re.compile(
@@ -37,7 +37,7 @@ _GROUP = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-"""What starts a capturing group, and the places where a parenthesis is literal."""
+"""Matches the start of a capturing group, and constructs in which `(` is literal."""
 
 _ANY_AT_EDGES = re.compile(
     r"(?P<flags>(?:\(\?[ims]+\))?)(?:\.\*\??)?(?P<rest>(?:\\.|[^\\])*?)(?:\.\*\??)?",
@@ -124,7 +124,7 @@ def _without_any_at_edges(pattern: str) -> str:
 
 
 def _capturing_only(pattern: str, names: Sequence[str]) -> str:
-    """Return the pattern in which no other groups capture."""
+    """Return the pattern with all groups except `names` made non-capturing."""
 
     def rewritten(token: re.Match[str]) -> str:
         if token["open"] is None:

@@ -21,10 +21,10 @@ NEEDLE_BYTES_MAX = 64
 """Only the end of a longer string is searched for, to bound the cost of a false hit."""
 
 CASE_BIT = 0x20
-"""By which upper and lower case differ in ASCII."""
+"""The bit in which upper and lower case differ in ASCII."""
 
 SLICE_BYTES = 4 << 20
-"""About so much is searched per call, so that its copy stays in the CPU's cache."""
+"""About this many bytes are searched per call, so their copy stays in the CPU cache."""
 
 COMMON_RATIO = 0.5
 """A needle that this share of a batch's lines contains is not used again."""
@@ -35,9 +35,9 @@ class _KernelNeedle:
     """A `scan.line_search.Needle`.
 
     Attributes:
-        strings: of which a line must contain one.
-        label: whose value the string is, if a parser is to find it. Then lines with a
-            backslash or U+FFFD may pass too, since they may spell it differently.
+        strings: a line must contain one of them.
+        label: set if the string is the value of this parsed label. Lines with a
+            backslash or U+FFFD then pass too, since they may spell it differently.
         found: see `Hits`.
         case_bit: CASE_BIT if case is ignored, else 0.
     """

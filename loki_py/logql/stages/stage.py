@@ -15,7 +15,7 @@ on several threads, and on some rows twice.
 """
 
 Test: TypeAlias = Callable[[Frame, Mask], Mask]
-"""(frame, rows that are looked at) to the rows that pass; may set errors."""
+"""Maps (frame, rows to test) to the rows that pass; may set errors."""
 
 Names: TypeAlias = frozenset[str] | None
 """Label names; None stands for every name."""
@@ -27,13 +27,13 @@ Node = TypeVar("Node")
 
 @dataclass(frozen=True, slots=True)
 class Hints:
-    """What the whole query wants of its parsers.
+    """Query-wide hints for parsers.
 
     Attributes:
         required: the only labels that can matter to the result; None for all. A
-            parser that met all of them in a line leaves the rest of it unread.
+            parser stops reading a line once it has found all of them.
         preserve_error: rows whose parsing failed are results, not failures.
-        filters: label filters by the one name they look at. A parser that sets
+        filters: label filters by the one name they read. A parser that sets
             the name in a line applies them at once.
     """
 
@@ -44,10 +44,10 @@ class Hints:
 
 @dataclass(frozen=True, slots=True)
 class Wants:
-    """What later stages and the result read of what a stage leaves.
+    """The parts of a stage's output that later stages and the result read.
 
     Attributes:
-        labels: label names, errors by their label names; None for all.
+        labels: label names, including error labels; None for all.
         line: whether the line is read.
     """
 
@@ -64,7 +64,7 @@ class Writes(Enum):
 
     NOTHING = auto()
     PARTS_OF_LINE = auto()
-    """Only substrings of the line, or what JSON or logfmt escapes in them stand for."""
+    """Only substrings of the line, possibly with JSON or logfmt escapes decoded."""
     ANYTHING = auto()
 
 

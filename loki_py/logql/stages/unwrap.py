@@ -33,7 +33,7 @@ _CONVERSIONS: dict[UnwrapConversion | None, Callable[[pl.Series], Converted]] = 
 
 
 def unwrapped(unwrap: Unwrap) -> tuple[Callable[[Frame], Floats], frozenset[str]]:
-    """Return the function to the samples of a frame, and the labels that it reads.
+    """Return a function that extracts a frame's samples, and the labels it reads.
 
     It drops the rows that lack the label.
     """

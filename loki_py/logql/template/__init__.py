@@ -1,7 +1,7 @@
-"""Go text/template as line_format and label_format have it.
+"""Go text/template for line_format and label_format.
 
-Reading order: `template` (the entry), `lexer`, `nodes`, `parser`,
-`bounds` (how much may be made), `values`, `signatures`, `builtins`,
+Reading order: `template` (the entry point), `lexer`, `nodes`, `parser`,
+`bounds` (output limits), `values`, `signatures`, `builtins`,
 `functions`, `strings`, `replacing` (regular expressions), `utf8`, `numbers`, `printf`,
 `gotime`, `methods` (of times), `errors`.
 """

@@ -10,7 +10,7 @@ from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.utf8 import size_of
 
 TEXT_BYTES_MAX = 4 * 1024 * 1024
-"""The longest text that a function, or a template as a whole, makes of a line."""
+"""The maximum output of a function, or of a whole template, for one line."""
 
 ON_THE_WAY_BYTES_MAX = 16 * 1024 * 1024
 """All results of a template's functions for one line, including intermediate ones."""
@@ -24,13 +24,13 @@ stages can copy each line many times."""
 
 
 class TemplatesTooLarge(LimitExceeded):
-    """Templates or parsers make more than may be held at once; fewer lines may do."""
+    """Template or parser output exceeds its memory limit; fewer lines may fit."""
 
     status = 400
 
 
 def checked_size(size: int) -> int:
-    """Return the size of a text to be made; raise CallFailed if it is too large."""
+    """Return the size of a string to be built; raise CallFailed if it is too large."""
     if size > TEXT_BYTES_MAX:
         raise CallFailed(f"text of {size} bytes is longer than {TEXT_BYTES_MAX}")
     return size
@@ -49,7 +49,7 @@ def collected(parts: Iterable[str], separator: str = "") -> str:
 
 
 def memory_of(text: str) -> int:
-    """Return the memory of a text; for a short one, its length is exact enough."""
+    """Return the memory size of a string; for a short one, its length suffices."""
     return getsizeof(text) if len(text) > 1024 else len(text)
 
 
@@ -71,7 +71,7 @@ class OutputBudget:
 
 
 def check_labels(size: int, *, lines: int) -> None:
-    """Raise TemplatesTooLarge where labels of some lines take more than they may."""
+    """Raise TemplatesTooLarge if the labels of these lines exceed LABELS_BYTES_MAX."""
     if size > LABELS_BYTES_MAX:
         raise TemplatesTooLarge(
             f"parsers make labels of {size} bytes of {lines} lines, which is more than "

@@ -105,7 +105,7 @@ def _call(function: Value, *_: Value) -> Value:
 
 
 BUILTINS: dict[str, Signature] = {
-    # `and` and `or` stop at the argument that decides; the executor sees to it.
+    # `and` and `or` short-circuit; `Execution` implements that.
     "and": Signature("a*a", lambda *values: values[-1]),
     "or": Signature("a*a", lambda *values: values[-1]),
     "not": Signature("a", lambda value: not is_true(value)),

@@ -4,12 +4,12 @@ from loki_py.logql.literals import TextInvalid
 
 
 class TemplateInvalid(ValueError):
-    """Source that is no template; the message is Go's, place included."""
+    """Invalid template source; the message is Go's, with the position."""
 
 
 class TemplateError(ValueError):
-    """A template that failed on one entry; the message is Go's, place included."""
+    """A template that failed on one entry; the message is Go's, with the position."""
 
 
 class CallFailed(TextInvalid):
-    """A function refuses its arguments."""
+    """A function rejects its arguments."""

@@ -27,7 +27,7 @@ JSON_DEPTH_MAX = 100
 """A document that nests deeper counts as invalid."""
 
 _VALUE_BYTES = 64
-"""What an empty list or a number takes, and its place in a list."""
+"""The memory size of an empty list or a number, including its slot in a list."""
 
 _UNIX_SIZES = {5: 86_400 * NS, 10: NS, 13: 1_000_000, 16: 1_000, 19: 1}
 """Nanoseconds of one unit, by how many digits the number has."""
@@ -38,9 +38,9 @@ def _default(fallback: Value, *given: Value) -> Value:
 
 
 def _from_json(text: str) -> Value:
-    """Return what a document holds; nil for a broken one.
+    """Parse a JSON document; return nil if it is invalid.
 
-    Raises: CallFailed where that would take too much memory.
+    Raises: CallFailed if the result would take too much memory.
     """
     weight = _json_weight(text)
     if weight > ON_THE_WAY_BYTES_MAX:
@@ -48,7 +48,7 @@ def _from_json(text: str) -> Value:
             f"values of {weight} bytes are more than {ON_THE_WAY_BYTES_MAX}"
         )
     try:
-        value = json.loads(text, parse_int=float, parse_constant=_refused)
+        value = json.loads(text, parse_int=float, parse_constant=_reject_constant)
     except (ValueError, RecursionError):
         return None
     return value if _is_shallow(value) else None
@@ -74,7 +74,7 @@ def _is_shallow(value: Value) -> bool:
     return False
 
 
-def _refused(name: str) -> None:
+def _reject_constant(name: str) -> None:
     raise ValueError(name)
 
 

@@ -22,7 +22,7 @@ LOCAL = timezone(timedelta(), "UTC")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LAYOUTS_MAX = 256
 _LAYOUT_CHARS_MAX = 256
-"""Longer layouts are not remembered."""
+"""Longer layouts are not cached."""
 
 MONTHS = (
     "January", "February", "March", "April", "May", "June", "July", "August",
@@ -49,9 +49,9 @@ class GoTime:
         return format_time(self, "2006-01-02 15:04:05.999999999 -0700 MST")
 
     def when(self) -> datetime:
-        """Return the calendar's fields, without what is below a second.
+        """Return the time as a datetime, truncated to the second.
 
-        Years outside 1 to 9999 are shown as the nearest of them.
+        Years outside 1 to 9999 are clamped to that range.
         """
         seconds = self.ns // NS
         try:
@@ -79,7 +79,7 @@ def zone_named(name: str) -> tzinfo:
 def zone_text(when: datetime) -> str:
     """Return the abbreviation of a datetime's zone, its offset if it has none."""
     if isinstance(when.tzinfo, timezone) and when.utcoffset():
-        return _shown_offset("-0700", _offset_seconds(when))
+        return _format_offset("-0700", _offset_seconds(when))
     return when.tzname() or ""
 
 
@@ -88,13 +88,13 @@ def _offset_seconds(when: datetime) -> int:
 
 
 _Printer: TypeAlias = Callable[[datetime, int], str]
-"""(datetime, nanoseconds below a second) to what a layout shows."""
+"""Maps (datetime, nanoseconds within the second) to the text of a layout element."""
 
 
 def format_time(time: GoTime, layout: str) -> str:
     """Return the instant in a layout made of Go's reference time.
 
-    Raises: CallFailed where that is too long.
+    Raises: CallFailed if the result is too long.
     """
     when, fraction_ns = time.when(), time.ns % NS
     is_short = len(layout) <= _LAYOUT_CHARS_MAX
@@ -116,7 +116,7 @@ def _elements_of(layout: str) -> Iterator[str | _Printer]:
         if match.start() > at:
             yield layout[at : match.start()]
         element = match.group()
-        yield _ELEMENTS[element][2] if element in _ELEMENTS else _shown_other(element)
+        yield (_ELEMENTS[element][2] if element in _ELEMENTS else _printer_of(element))
         at = match.end()
     if at < len(layout):
         yield layout[at:]
@@ -163,10 +163,10 @@ _ELEMENTS: dict[str, tuple[str, str, _Printer]] = {
 its printer. Zones are parsed only as abbreviations such as UTC and CEST."""
 
 
-def _shown_other(element: str) -> _Printer:
-    """Return what shows an offset, or what is below a second."""
+def _printer_of(element: str) -> _Printer:
+    """Return the printer for a zone offset or for fractional seconds."""
     if element[0] in "-Z":
-        return lambda when, _: _shown_offset(element, _offset_seconds(when))
+        return lambda when, _: _format_offset(element, _offset_seconds(when))
     count = len(element) - 1
 
     def fraction(_: datetime, fraction_ns: int) -> str:
@@ -179,7 +179,7 @@ def _shown_other(element: str) -> _Printer:
     return fraction
 
 
-def _shown_offset(element: str, offset: int) -> str:
+def _format_offset(element: str, offset: int) -> str:
     if element[0] == "Z" and offset == 0:
         return "Z"
     sign = "-" if offset < 0 else "+"
@@ -190,10 +190,10 @@ def _shown_offset(element: str, offset: int) -> str:
 
 
 def parse_time(layout: str, text: str, zone: tzinfo = LOCAL) -> GoTime:
-    """Return the instant that a text in a layout names.
+    """Parse a time string according to a Go layout.
 
     Args:
-        zone: where the text has no offset of its own.
+        zone: used if the text has no offset of its own.
 
     Raises: TextInvalid.
     """
@@ -216,7 +216,7 @@ def parse_time(layout: str, text: str, zone: tzinfo = LOCAL) -> GoTime:
         )
         roles.append(role)
         parts.append(f"({pattern})")
-        # A fraction after seconds is taken even where the layout has none.
+        # A fraction after seconds is accepted even if the layout has none.
         if element in {"05", "5"} and layout[at : at + 1] not in {".", ","}:
             roles.append("fraction")
             parts.append("((?:[.,][0-9]+)?)")

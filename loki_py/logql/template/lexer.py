@@ -19,7 +19,7 @@ class TemplateToken:
     Attributes:
         kind: a group of `_INSIDE`; `text`, `keyword`, `bool`, `nil`, `error`, `EOF`; or
             the item itself if it is punctuation.
-        text: as written; for an error what is wrong.
+        text: as written; for an error, its message.
         at: offset in the source.
         line: from 1.
     """
@@ -46,7 +46,7 @@ _LEFT = re.compile(r"\{\{(-[ \t\r\n])?(/\*)?")
 _RIGHT = re.compile(r"\}\}|[ \t\r\n]-\}\}[ \t\r\n]*")
 """Delimiters of actions, with the marks that trim the text beside them."""
 
-# What may stand in an action, by kind. A blank before `-}}` belongs to that.
+# The tokens inside an action, by kind. A blank before `-}}` is part of the delimiter.
 _INSIDE = re.compile(
     r"""
     (?P<space>[ \t\r\n]+?(?=[ \t\r\n]-\}\})|[ \t\r\n]+)
@@ -79,7 +79,7 @@ _NAME_END = re.compile(r"[ \t\r\n.,|:()]|\}\}|\Z")
 
 
 class _LexError(ValueError):
-    """What is wrong at the current place."""
+    """A lexical error at the current position."""
 
 
 class TemplateLexer:
@@ -109,8 +109,8 @@ class TemplateLexer:
             if self._at < len(source):
                 yield self._item("text", len(source))
             yield self._item("EOF", self._at)
-        except _LexError as wrong:
-            yield TemplateToken("error", str(wrong), self._at, self._line)
+        except _LexError as error:
+            yield TemplateToken("error", str(error), self._at, self._line)
 
     def _item(self, kind: str, end: int) -> TemplateToken:
         item = TemplateToken(kind, self._source[self._at : end], self._at, self._line)

@@ -1,7 +1,7 @@
 """The methods of Go's times, durations, months, weekdays and zones.
 
-A template calls them as fields: `{{__timestamp__.Format "15:04"}}`. Adding one is a
-row of METHODS; its function gets the value first, then the arguments.
+A template calls them as fields: `{{__timestamp__.Format "15:04"}}`. To add one, add a
+row to METHODS; its function gets the value first, then the arguments.
 """
 
 from datetime import UTC, datetime, timedelta, tzinfo
@@ -24,7 +24,7 @@ _RFC3339_NANO = "2006-01-02T15:04:05.999999999Z07:00"
 
 
 def _uncallable(name: str, second: str = "") -> Signature:
-    """Return a method with three results, or with two of which `second` is the type."""
+    """Return a method that fails: it has three results, or a non-error `second`."""
     fault = f"function {name} has 3 return values; should be 1 or 2"
     if second:
         fault = f"invalid function signature for {name}: second return value should "
@@ -33,12 +33,12 @@ def _uncallable(name: str, second: str = "") -> Signature:
 
 
 def _sub(time: GoTime, other: GoTime) -> Duration:
-    apart = time.ns - other.ns
-    return Duration(max(-DURATION_NS_MAX - 1, min(apart, DURATION_NS_MAX)))
+    delta = time.ns - other.ns
+    return Duration(max(-DURATION_NS_MAX - 1, min(delta, DURATION_NS_MAX)))
 
 
 def _add_date(time: GoTime, years: int, months: int, days: int) -> GoTime:
-    """Return the time with its date moved; the 31st of a short month is in the next."""
+    """Return the time with its date moved; excess days roll into the next month."""
     when = time.when()
     year, month = divmod(when.year * 12 + when.month - 1 + years * 12 + months, 12)
     try:
@@ -97,7 +97,7 @@ def _rounded(duration: int, unit: int) -> Duration:
 
 
 _TIME = {
-    "Add": Signature("d", lambda time, apart: GoTime(time.ns + apart, time.zone)),
+    "Add": Signature("d", lambda time, delta: GoTime(time.ns + delta, time.zone)),
     "AddDate": Signature("iii", _add_date),
     "After": Signature("t", lambda time, other: time.ns > other.ns),
     "Before": Signature("t", lambda time, other: time.ns < other.ns),

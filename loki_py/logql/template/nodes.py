@@ -48,7 +48,7 @@ class Function:
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """`.a.b`, `$x.a.b` or `(pipeline).a.b`: names that lead on from an operand."""
+    """`.a.b`, `$x.a.b` or `(pipeline).a.b`: a chain of fields on an operand."""
 
     at: int
     operand: "Operand"
@@ -118,7 +118,7 @@ class Branch:
 
     Attributes:
         kind: which of the three.
-        otherwise: what `else` holds; empty where there is none.
+        otherwise: the body of `else`; empty if there is none.
     """
 
     kind: str
@@ -155,7 +155,7 @@ class Tree:
     """A parsed template.
 
     Attributes:
-        name: what errors call it.
+        name: its name in error messages.
         definitions: bodies of `define` and `block` by name.
     """
 

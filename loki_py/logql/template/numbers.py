@@ -38,7 +38,7 @@ def wrapped(value: int) -> int:
 
 
 def to_int(value: Value) -> int:
-    """Return a value as an integer; what is no number is 0."""
+    """Return a value as an integer; 0 if it is not a number."""
     match value:
         case bool() | int():
             return wrapped(int(value))
@@ -65,7 +65,7 @@ def _int_of_text(text: str) -> int:
 
 
 def to_float(value: Value) -> float:
-    """Return a value as a float; what is no number is 0."""
+    """Return a value as a float; 0 if it is not a number."""
     if not isinstance(value, str):
         return float(value) if isinstance(value, int | float) else 0.0
     try:
@@ -83,7 +83,7 @@ def divided(left: int, right: int) -> int:
 
 
 def remainder(left: int, right: int) -> int:
-    """Return what `divided` leaves, with the sign of `left`."""
+    """Return the remainder of `divided`, with the sign of `left`."""
     return left - divided(left, right) * right
 
 
@@ -113,7 +113,7 @@ def decimal_divide(left: Decimal, right: Decimal) -> Decimal:
 
 
 def rounded(value: float, places: int, round_on: float = 0.5, *_: float) -> float:
-    """Return the value rounded up where its rest reaches `round_on`."""
+    """Round to `places` digits: up if the remainder reaches `round_on`, else down."""
     scale = math.pow(10, max(min(places, 300), -300))
     scaled = scale * value
     if not math.isfinite(scaled):

@@ -43,7 +43,7 @@ class _Parser:
     def tree(self) -> nodes.Tree:
         body, end = self._list()
         if end is not None:
-            raise self._wrong(f"unexpected {{{{{end.text}}}}}")
+            raise self._error(f"unexpected {{{{{end.text}}}}}")
         return nodes.Tree(self._name, self._source, body, self._definitions)
 
     # Items, with space where it matters.
@@ -55,27 +55,27 @@ class _Parser:
     def _back(self, item: TemplateToken) -> None:
         self._ahead.append(item)
 
-    def _next_solid(self) -> TemplateToken:
+    def _next_non_space(self) -> TemplateToken:
         item = self._next()
         while item.kind == "space":
             item = self._next()
         return item
 
-    def _peek_solid(self) -> TemplateToken:
-        item = self._next_solid()
+    def _peek_non_space(self) -> TemplateToken:
+        item = self._next_non_space()
         self._back(item)
         return item
 
-    def _wrong(self, message: str) -> TemplateInvalid:
+    def _error(self, message: str) -> TemplateInvalid:
         return TemplateInvalid(f"template: {self._name}:{self._last.line}: {message}")
 
     def _unexpected(self, item: TemplateToken, where: str) -> TemplateInvalid:
         if item.kind == "error":
-            return self._wrong(item.text)
-        return self._wrong(f"unexpected {item} in {where}")
+            return self._error(item.text)
+        return self._error(f"unexpected {item} in {where}")
 
     def _expect(self, kind: str, where: str) -> TemplateToken:
-        item = self._next_solid()
+        item = self._next_non_space()
         if item.kind != kind:
             raise self._unexpected(item, where)
         return item
@@ -83,7 +83,7 @@ class _Parser:
     def _deeper(self) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise self._wrong(f"nests deeper than {DEPTH_MAX} levels")
+            raise self._error(f"nests deeper than {DEPTH_MAX} levels")
 
     # Lists of nodes.
 
@@ -96,7 +96,7 @@ class _Parser:
                 continue
             if item.kind != "{{":
                 raise self._unexpected(item, "input")
-            word = self._next_solid()
+            word = self._next_non_space()
             if word.text in _BLOCK_ENDS:
                 return tuple(found), word
             if word.kind == "keyword":
@@ -110,7 +110,7 @@ class _Parser:
     def _block(self) -> tuple[tuple[nodes.Node, ...], TemplateToken]:
         body, end = self._list()
         if end is None:
-            raise self._wrong("unexpected EOF")
+            raise self._error("unexpected EOF")
         return body, end
 
     def _keyword(self, word: TemplateToken) -> nodes.Node | None:
@@ -119,7 +119,7 @@ class _Parser:
         if word.text in {"break", "continue"}:
             self._expect("}}", f"{{{{{word.text}}}}}")
             if not self._ranges:
-                raise self._wrong(f"{{{{{word.text}}}}} outside {{{{range}}}}")
+                raise self._error(f"{{{{{word.text}}}}} outside {{{{range}}}}")
             return nodes.Jump(word.text)
         if word.text == "define":
             if self._depth:
@@ -133,8 +133,8 @@ class _Parser:
             pipe = self._pipeline("block clause")
             self._definitions[name] = self._defined("block clause")
             return nodes.Call(word.at, name, pipe)
-        if self._peek_solid().kind == "}}":
-            self._next_solid()
+        if self._peek_non_space().kind == "}}":
+            self._next_non_space()
             return nodes.Call(word.at, name)
         return nodes.Call(word.at, name, self._pipeline("template clause"))
 
@@ -148,7 +148,7 @@ class _Parser:
         self._depth -= 1
         self._variables = variables
         if end.text != "end":
-            raise self._wrong(f"unexpected {{{{else}}}} in {where}")
+            raise self._error(f"unexpected {{{{else}}}} in {where}")
         self._expect("}}", "end")
         return body
 
@@ -169,15 +169,15 @@ class _Parser:
         return nodes.Branch(kind, pipe, body, otherwise)
 
     def _otherwise(self, kind: str) -> tuple[nodes.Node, ...]:
-        word = self._next_solid()
+        word = self._next_non_space()
         if word.text == kind and kind in {"if", "with"}:
-            # `else if` shares the `end` of the whole.
+            # `else if` shares the `end` of the outer `if`.
             return (self._control(kind),)
         if word.kind != "}}":
             raise self._unexpected(word, "else")
         body, end = self._block()
         if end.text != "end":
-            raise self._wrong(f"expected end; found {{{{{end.text}}}}}")
+            raise self._error(f"expected end; found {{{{{end.text}}}}}")
         self._expect("}}", "end")
         return body
 
@@ -185,19 +185,19 @@ class _Parser:
 
     def _pipeline(self, where: str, end: str = "}}") -> nodes.Pipe:
         self._deeper()
-        at = self._peek_solid().at
+        at = self._peek_non_space().at
         variables, assigns = self._declarations(where)
         commands: list[nodes.Command] = []
-        while (item := self._next_solid()).kind != end:
+        while (item := self._next_non_space()).kind != end:
             if item.kind not in _OPERANDS:
                 raise self._unexpected(item, where)
             self._back(item)
             commands.append(self._command())
         if not commands:
-            raise self._wrong(f"missing value for {where}")
+            raise self._error(f"missing value for {where}")
         for stage, command in enumerate(commands[1:], start=2):
             if _is_plain(command.operands[0]):
-                raise self._wrong(f"non executable command in pipeline stage {stage}")
+                raise self._error(f"non executable command in pipeline stage {stage}")
         if not assigns:
             self._variables.extend(variables)
         self._depth -= 1
@@ -206,29 +206,29 @@ class _Parser:
     def _declarations(self, where: str) -> tuple[tuple[str, ...], bool]:
         names: list[str] = []
         while True:
-            variable = self._peek_solid()
+            variable = self._peek_non_space()
             if variable.kind != "variable":
                 return tuple(names), False
-            self._next_solid()
+            self._next_non_space()
             after = self._next()
-            solid = after if after.kind != "space" else self._next_solid()
-            if solid.kind in {"=", ":="}:
+            non_space = after if after.kind != "space" else self._next_non_space()
+            if non_space.kind in {"=", ":="}:
                 names.append(variable.text)
-                return tuple(names), solid.kind == "="
-            if solid.kind != ",":
-                self._back(solid)
-                if after is not solid:
+                return tuple(names), non_space.kind == "="
+            if non_space.kind != ",":
+                self._back(non_space)
+                if after is not non_space:
                     self._back(after)
                 self._back(variable)
                 return tuple(names), False
             names.append(variable.text)
             if where != "range" or len(names) > 1:
-                raise self._wrong(f"too many declarations in {where}")
-            if self._peek_solid().kind != "variable":
-                raise self._wrong("range can only initialize variables")
+                raise self._error(f"too many declarations in {where}")
+            if self._peek_non_space().kind != "variable":
+                raise self._error("range can only initialize variables")
 
     def _command(self) -> nodes.Command:
-        at = self._peek_solid().at
+        at = self._peek_non_space().at
         operands: list[nodes.Operand] = []
         while True:
             operand = self._operand()
@@ -243,7 +243,7 @@ class _Parser:
                 raise self._unexpected(item, "operand")
             break
         if not operands:
-            raise self._wrong("empty command")
+            raise self._error("empty command")
         return nodes.Command(at, tuple(operands))
 
     def _operand(self) -> nodes.Operand | None:
@@ -261,15 +261,15 @@ class _Parser:
             return nodes.Path(at, operand.operand, (*operand.names, *names))
         if _is_plain(operand):
             shown = str(operand).replace('"', '\\"')
-            raise self._wrong(f'unexpected . after term "{shown}"')
+            raise self._error(f'unexpected . after term "{shown}"')
         return nodes.Path(at, operand, tuple(names))
 
-    def _term(self) -> nodes.Operand | None:  # noqa: C901 - one case a kind of item
-        item = self._next_solid()
+    def _term(self) -> nodes.Operand | None:  # noqa: C901 - one case per kind of item
+        item = self._next_non_space()
         match item.kind:
             case "identifier":
                 if item.text not in self._functions:
-                    raise self._wrong(f'function "{item.text}" not defined')
+                    raise self._error(f'function "{item.text}" not defined')
                 return nodes.Function(item.at, item.text)
             case ".":
                 return nodes.Variable(item.at, ".")
@@ -277,7 +277,7 @@ class _Parser:
                 return nodes.Constant(item.at, "nil", None)
             case "variable":
                 if item.text not in self._variables:
-                    raise self._wrong(f'undefined variable "{item.text}"')
+                    raise self._error(f'undefined variable "{item.text}"')
                 return nodes.Variable(item.at, item.text)
             case "field":
                 dot = nodes.Variable(item.at, ".")
@@ -299,11 +299,11 @@ class _Parser:
         if literal[0] == '"':
             prefix = QUOTED_PREFIX.match(literal)
             if prefix is None or prefix.end() != len(literal) - 1:
-                raise self._wrong("invalid syntax")
+                raise self._error("invalid syntax")
         try:
             return unquote(literal)
         except TextInvalid as error:
-            raise self._wrong(str(error)) from None
+            raise self._error(str(error)) from None
 
     def _number(self, item: TemplateToken) -> nodes.Constant:
         at, text = item.at, item.text
@@ -311,7 +311,7 @@ class _Parser:
             with suppress(TextInvalid):
                 if len(char := unquote(text)) == 1:
                     return nodes.Constant(at, text, ord(char), ord(char), ord(char))
-            raise self._wrong(f"malformed character constant: {text}")
+            raise self._error(f"malformed character constant: {text}")
         with suppress(ValueError, OverflowError):
             whole = int(text, 8 if re.fullmatch("[+-]?0[0-9]+", text) else 0)
             return nodes.Constant(at, text, whole, whole, float(whole))
@@ -319,7 +319,7 @@ class _Parser:
             real = parse_float(text.replace("_", ""))
             as_int = int(real) if real.is_integer() else None
             return nodes.Constant(at, text, real, as_int, real)
-        raise self._wrong(f'illegal number syntax: "{text}"')
+        raise self._error(f'illegal number syntax: "{text}"')
 
 
 def _is_plain(operand: nodes.Operand) -> bool:

@@ -13,7 +13,7 @@ from loki_py.logql.template.values import PRINTED_BY_NAME, Value, shown, type_na
 from loki_py.model.labels import quote
 
 WIDTH_MAX = 10_000
-"""Widths and precisions beyond are refused, they would only fill memory."""
+"""Larger widths and precisions are rejected; they would only waste memory."""
 
 _VERB = re.compile(
     r"%(?P<flags>[-+# 0]*)(?P<width>\*|[0-9]*)(?:\.(?P<precision>\*|[0-9]*))?"
@@ -52,43 +52,43 @@ def sprintf(layout: str, *values: Value) -> str:
 
     Errors show in the output, as `%!d(string=x)`; they do not fail.
 
-    Raises: CallFailed for a width beyond WIDTH_MAX, and for too long a text.
+    Raises: CallFailed if a width exceeds WIDTH_MAX or the result is too long.
     """
     return collected(_parts(layout, list(values)))
 
 
-def _parts(layout: str, waiting: list[Value]) -> Iterator[str]:
+def _parts(layout: str, arguments: list[Value]) -> Iterator[str]:
     at = 0
     for match in _VERB.finditer(layout):
         yield layout[at : match.start()]
         at = match.end()
-        yield _formatted(match, waiting)
+        yield _formatted(match, arguments)
     yield layout[at:]
-    if waiting:
-        yield f"%!(EXTRA {collected(map(_typed, waiting), ', ')})"
+    if arguments:
+        yield f"%!(EXTRA {collected(map(_typed, arguments), ', ')})"
 
 
-def _formatted(match: "re.Match[str]", waiting: list[Value]) -> str:
+def _formatted(match: "re.Match[str]", arguments: list[Value]) -> str:
     verb = match["verb"]
     if not verb:
         return "%!(NOVERB)"
     if verb == "%":
         return "%"
-    width = _size(match["width"], waiting)
+    width = _size(match["width"], arguments)
     precision = None
     if match["precision"] is not None:
-        precision = _size(match["precision"] or "0", waiting)
+        precision = _size(match["precision"] or "0", arguments)
     flags = match["flags"]
     if width is not None and width < 0:
         flags, width = flags + "-", -width
-    if not waiting:
+    if not arguments:
         return f"%!{verb}(MISSING)"
-    return _verb(verb, _Spec(flags, width, precision), waiting.pop(0))
+    return _verb(verb, _Spec(flags, width, precision), arguments.pop(0))
 
 
-def _size(text: str, waiting: list[Value]) -> int | None:
+def _size(text: str, arguments: list[Value]) -> int | None:
     if text == "*":
-        value = waiting.pop(0) if waiting else None
+        value = arguments.pop(0) if arguments else None
         size = value if isinstance(value, int) else None
     else:
         size = int(text[:9]) if text else None

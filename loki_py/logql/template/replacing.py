@@ -19,7 +19,7 @@ from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.utf8 import size_of, text_of, valid
 
 MATCHES_MAX = 100_000
-"""Matches of a regular expression in one text."""
+"""The maximum matches of a regular expression in one string."""
 
 _REFERENCE = re.compile(r"\$(?:(\$)|\{(\w+)\}|(\w+))")
 """`$1`, `${1}`, `$name`, `${name}` and `$$`."""
@@ -50,8 +50,8 @@ def regexp_replaced(pattern: str, text: str, new: str, *, expands: bool = True) 
     regexp, text = _compiled(pattern), valid(text)
     parts = replacement_of(new, regexp) if expands else [new]
     if len(text) * len(parts) > _SHORT_CHARS_MAX:
-        # At most a match for each character, each with all literals; and each group's
-        # matches are together at most the text.
+        # Upper bound: one match per character, each emitting all literals; and a
+        # group's matches together are no longer than the input.
         most = (size_of(text) + 1) * (size_of(new) + 1)
         if len(text) >= MATCHES_MAX or most > TEXT_BYTES_MAX:
             _check_size(pattern, text, parts)
@@ -105,11 +105,11 @@ def _matches(regexp: "re2._Regexp", text: str) -> "Iterator[re2._Match]":
 
 
 def _checked_count(pattern: str, text: str, *, count_max: int, bytes_each: int) -> int:
-    """Return the number of matches, each of which will make at least `bytes_each`.
+    """Return the number of matches, each of which will produce at least `bytes_each`.
 
-    Longer and longer prefixes are searched, so a refusal does not read all of the text.
+    Growing prefixes are searched, so a rejection need not read the whole text.
 
-    Raises: CallFailed if they are too many, or will make too much.
+    Raises: CallFailed if there are too many matches, or the output would be too long.
     """
     end = MATCHES_MAX + 1
     while True:

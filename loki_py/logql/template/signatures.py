@@ -1,4 +1,4 @@
-"""What a template function takes, and how arguments that do not fit fail."""
+"""Signatures of template functions, and the errors for mismatched arguments."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -25,12 +25,12 @@ class Signature:
     """A function of templates.
 
     Attributes:
-        kinds: one letter a parameter (KINDS); what follows `*` may come
-            any number of times, also never.
+        kinds: one letter per parameter (KINDS); the letter after `*` may repeat zero
+            or more times.
         call: takes values of these kinds; raises CallFailed.
         weight: estimates from the arguments the memory of a result that is not a
             string; None if that is negligible.
-        grows: whether a result may be much longer than what it is made of.
+        grows: whether a result may be much longer than the arguments.
         fault: why a template cannot call this method, if it cannot.
     """
 
@@ -48,12 +48,12 @@ class Signature:
 
     @cached_property
     def fixed(self) -> str:
-        """The kinds of the parameters that must be there."""
+        """The kinds of the required parameters."""
         return self.kinds.partition("*")[0]
 
     @cached_property
     def more(self) -> str:
-        """The kind of all further arguments, "" where there may be none."""
+        """The kind of the variadic arguments; "" if the function is not variadic."""
         return self.kinds.partition("*")[2]
 
     def kind_of(self, position: int) -> str:
@@ -70,7 +70,7 @@ class Signature:
 
 
 def constant_of(constant: Constant, kind: str) -> Value:
-    """Return a constant as an argument of this kind; None if it can be none."""
+    """Return a constant as an argument of this kind; None if it does not fit."""
     match kind:
         case "s" if isinstance(constant.value, str):
             return constant.value
@@ -85,7 +85,7 @@ def constant_of(constant: Constant, kind: str) -> Value:
 
 
 def kind_fault(kind: str, value: Value) -> str | None:
-    """Return why the value is no valid argument of this kind, if it is not."""
+    """Return why the value is not a valid argument of this kind; None if it is."""
     if value is None:
         return f"invalid value; expected {KIND_NAMES[kind]}"
     if type(value) is KINDS[kind]:

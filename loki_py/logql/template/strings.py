@@ -1,6 +1,6 @@
 """String functions of templates; lengths and positions are bytes, as in Go.
 
-They raise CallFailed where Go's refuse their arguments, and for too long a text.
+They raise CallFailed if Go would reject the arguments, or if the result is too long.
 """
 
 import base64
@@ -39,7 +39,7 @@ def truncated(count: int, text: str) -> str:
 
 
 def substring(start: int, end: int, text: str) -> str:
-    """Return bytes [start, end); a negative bound stands for the text's own."""
+    """Return bytes [start, end); a negative bound means the string's start or end."""
     size = size_of(text)
     if start < 0:
         if not 0 <= end <= size:
@@ -54,7 +54,7 @@ def substring(start: int, end: int, text: str) -> str:
 
 
 def lowered(text: str) -> str:
-    """Return the text in lower case, each character for itself."""
+    """Return the text in lower case, mapping each character separately."""
     lower = text.lower()
     # A sigma's lower case depends on its neighbours.
     if len(lower) == len(text) and "\u03a3" not in text:
@@ -115,14 +115,14 @@ def replaced(text: str, old: str, new: str, count: int) -> str:
 
 
 def aligned_left(count: int, text: str) -> str:
-    """Return exactly `count` characters: the first, or all and spaces after."""
+    """Return exactly `count` characters: truncate or pad on the right."""
     if count < 0 or count == len(text):
         return text
     return text[:count].ljust(checked_size(count))
 
 
 def aligned_right(count: int, text: str) -> str:
-    """Return exactly `count` characters: the last, or spaces and all."""
+    """Return exactly `count` characters: truncate or pad on the left."""
     if count < 0 or count == len(text):
         return text
     return text[max(0, len(text) - count) :].rjust(checked_size(count))

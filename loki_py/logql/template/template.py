@@ -38,16 +38,16 @@ from loki_py.logql.template.values import (
 from loki_py.model.labels import quote
 
 STEPS_MAX = 100_000
-"""Rounds of all loops of a template for one entry."""
+"""The maximum iterations of all loops of a template, for one entry."""
 
 DEPTH_MAX = 100
 """How deep control structures and calls of templates may nest at run time."""
 
 _ENTRIES_MAX = 1_000
-"""Entries that are run side by side."""
+"""The maximum entries that are evaluated together."""
 
-_PARTINGS_MAX = 8
-"""Entries that part ways more often are each run alone."""
+_SPLITS_MAX = 8
+"""After a group has been split this many times, its entries are run one by one."""
 
 LINE, LABEL = "line", "label"
 """The names under which errors show templates of line_format and label_format."""
@@ -59,7 +59,7 @@ _Argument: TypeAlias = nodes.Operand | Column
 
 
 class _Divergence(Exception):
-    """Entries can not go on together, but those with equal keys may.
+    """The entries take different paths; those with equal keys may be rerun together.
 
     Attributes:
         keys: of each entry; empty if each must be run alone.
@@ -134,34 +134,34 @@ def compile_template(source: str, *, name: str = LINE) -> nodes.Tree:
 def outcomes_of(
     tree: nodes.Tree, body: Sequence[nodes.Node], entries: TemplateInputs
 ) -> Iterator[tuple[Sequence[int], Sequence[str] | TemplateError]]:
-    """Yield some entries and what nodes print for each of them, or why one fails.
+    """Yield groups of rows with their outputs, or a single row with its error.
 
     Strings may hold stray bytes, see `utf8`.
     """
     count = len(entries)
-    waiting: list[tuple[Sequence[int], int]] = [
+    pending: list[tuple[Sequence[int], int]] = [
         (range(start, min(start + _ENTRIES_MAX, count)), 0)
         for start in range(0, count, _ENTRIES_MAX)
     ]
-    while waiting:
-        rows, partings = waiting.pop()
+    while pending:
+        rows, splits = pending.pop()
         own = entries if len(rows) == count else entries.take(rows)
         run = Execution(tree, FUNCTIONS, len(own), own.entry_value)
         try:
             yield rows, run.outputs(body, own)
         except TemplateError as error:
             yield rows, error
-        except _Divergence as parted:
-            keys = parted.keys if partings < _PARTINGS_MAX else ()
-            together: dict[Hashable, list[int]] = {}
+        except _Divergence as divergence:
+            keys = divergence.keys if splits < _SPLITS_MAX else ()
+            groups: dict[Hashable, list[int]] = {}
             for row, key in zip(rows, keys or rows, strict=True):
-                together.setdefault(key, []).append(row)
-            waiting += [(group, partings + 1) for group in together.values()]
+                groups.setdefault(key, []).append(row)
+            pending += [(group, splits + 1) for group in groups.values()]
 
 
 @dataclasses.dataclass(slots=True)
 class Execution:
-    """One run of a tree; make a new one for every run. Others may inherit from it.
+    """One run of a tree; make a new one for every run. May be subclassed.
 
     `.` is a variable like others: `with` and `range` declare it anew.
 
@@ -177,7 +177,7 @@ class Execution:
     entry_value: Callable[[str], Column | None] = lambda _: None
     _output: list[Column] = field(default_factory=list)
     _size: int = 0
-    _made: int = 0
+    _used: int = 0
     _steps: int = 0
     _depth: int = 0
     _variables: list[tuple[str, Column | TemplateInputs]] = field(default_factory=list)
@@ -194,9 +194,9 @@ class Execution:
     def outputs(
         self, body: Iterable[nodes.Node], dot: Column | TemplateInputs
     ) -> list[str]:
-        """Return what nodes print if `.` is each of these values at their beginning.
+        """Return the output of the nodes for each initial value of `.`.
 
-        Raises: TemplateError for a single value; _PartWays for several.
+        Raises: TemplateError for a single value; _Divergence for several.
         """
         self._run(self.tree.name, body, dot)
         if not self._output:
@@ -267,7 +267,7 @@ class Execution:
         return jump
 
     def _truth(self, values: Column) -> bool:
-        """Return whether `if` takes the values for true, all of them or none."""
+        """Return the common truth value; raise _Divergence if the entries differ."""
         truths = list(map(is_true, values))
         if truths.count(truths[0]) < len(truths):
             raise _Divergence(truths)
@@ -320,7 +320,7 @@ class Execution:
             node.name, body, nothing if node.pipe is None else self._pipeline(node.pipe)
         )
 
-    # Values. Arguments are operands, and after them what comes through the pipe.
+    # Values. Arguments are the operands, followed by the piped value.
 
     def _pipeline(self, pipe: nodes.Pipe) -> Column:
         values: list[Column] = []
@@ -376,7 +376,7 @@ class Execution:
         raise self._failure(variable, f"undefined variable: {variable}")
 
     def _path(self, path: nodes.Path, arguments: Sequence[_Argument]) -> Column:
-        """Return what a chain of names leads to; a last method takes the arguments."""
+        """Resolve a chain of names; if the last is a method, it gets the arguments."""
         self._at = path
         if isinstance(path.operand, nodes.Variable):
             values = self._variable(path.operand)
@@ -451,10 +451,10 @@ class Execution:
     def _arguments(
         self, signature: Signature, arguments: Sequence[_Argument], node: nodes.Operand
     ) -> list[Column]:
-        """Return the arguments' values, which are of the kinds that the function takes.
+        """Return the arguments' values, checked against the signature.
 
         Args:
-            node: where errors place what comes through the pipe, if nothing is before.
+            node: the error position for a piped value that no operand precedes.
         """
         columns = []
         for position, argument in enumerate(arguments):
@@ -492,7 +492,7 @@ class Execution:
         columns: Sequence[Column],
         node: nodes.Operand | nodes.Command,
     ) -> Column:
-        """Return what a function makes of each entry's arguments.
+        """Call a function with each entry's arguments and return the results.
 
         The results' memory is counted; after each call if they may be large.
         """
@@ -511,10 +511,10 @@ class Execution:
         return results
 
     def _count(self, size: int, node: nodes.Operand | nodes.Command) -> None:
-        self._made += size
-        if self._made > ON_THE_WAY_BYTES_MAX:
+        self._used += size
+        if self._used > ON_THE_WAY_BYTES_MAX:
             message = (
-                f"functions make {self._made} bytes of the line, which is more than "
+                f"functions make {self._used} bytes of the line, which is more than "
                 f"{ON_THE_WAY_BYTES_MAX}"
             )
             raise self._failure(node, message)
@@ -532,7 +532,7 @@ class Execution:
         return self._failed(f"{place}: {valid(message)}", f":{line}:{column}")
 
     def _failed(self, message: str, place: str = "") -> Exception:
-        """Return the error for one entry; for several, one that runs each alone."""
+        """Return one entry's error; for several, _Divergence to run each alone."""
         if self.count > 1:
             return _Divergence()
         return TemplateError(f"template: {self.tree.name}{place}: {message}")

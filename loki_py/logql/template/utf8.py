@@ -1,14 +1,14 @@
 """Strings as Go has them: bytes, which need not be UTF-8.
 
-A byte that is no part of a character stands in a string as Python's lone surrogate
-for it, until the template has printed: cut characters may be joined again.
+A byte that is not part of a valid character is stored as a lone surrogate
+(`surrogateescape`) until rendering ends, because split characters may be rejoined.
 """
 
 import re
 
 _STRAY = re.compile("[\ud800-\udfff]")
 _HALF = re.compile("[\ud800-\udc7f\udd00-\udfff]")
-"""Halves of characters that JSON may name alone, and that stand for no byte."""
+"""Lone surrogates that JSON escapes can produce, and that do not represent a byte."""
 
 
 def raw(text: str) -> bytes:

@@ -1,7 +1,7 @@
 """Values inside a template: how Go types, tests, prints and compares them.
 
 A value is a str, int, float, bool, None (nil), a time or the result of its methods,
-or what JSON holds: lists and dicts of values.
+or a JSON container: lists and dicts of values.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -56,7 +56,7 @@ class Location:
 
 
 class TextMap(dict[str, str]):
-    """A map of strings; what it lacks is an empty string, not nil."""
+    """A map of strings; a missing key gives an empty string, not nil."""
 
     __slots__ = ()
 
@@ -96,7 +96,7 @@ def type_name(value: Value) -> str:
 
 
 def is_true(value: Value) -> bool:
-    """Return whether `if` takes the value for true: not zero, not empty."""
+    """Return whether `if` treats the value as true: not zero, not empty."""
     return isinstance(value, GoTime | Location) or bool(value)
 
 
@@ -126,7 +126,7 @@ def printed(value: Value) -> str:
 
 
 def joined(values: Iterable[Value]) -> str:
-    """Return values as Go's Sprint does: a space between two that are no strings.
+    """Return values as Go's Sprint does: a space between two non-strings.
 
     Raises: CallFailed.
     """
