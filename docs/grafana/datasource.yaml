@@ -7,7 +7,7 @@ datasources:
     type: loki
     access: proxy
     url: http://localhost:3100
-    # With security on, the token is the password; the user name says nothing.
+    # With security on, the token is the password; the user name is ignored.
     # basicAuth: true
     # basicAuthUser: grafana
     # secureJsonData:
