@@ -1,7 +1,7 @@
-"""Merge flushed packs into few large ones, and remove what is no longer needed.
+"""Merge flushed packs into a few large ones, and remove data that is no longer needed.
 
-A merge hides the objects that it replaces. They are destroyed after a delay, if the new
-packs verify and the reason still holds; otherwise the merge is undone.
+A merge hides the objects that it replaces. They are deleted after a delay if the new
+packs verify and the merge's reason still applies; otherwise the merge is undone.
 
 Reading order: pure: `catalog`, `schedule`, `size_limits`, `retention_rules`, `plan`,
 `merge`. In the child process of `process`: `external_sort`, `output`, `rewrite`,

@@ -1,4 +1,4 @@
-"""What the compactor knows about the index of one tenant. Pure."""
+"""The compactor's in-memory view of one tenant's index. Pure."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -17,9 +17,9 @@ class FileSummary:
     """An index file without its chunks.
 
     Attributes:
-        oldest_ns, newest_ns: bounds of its entries, both included; 0 if it has none.
+        oldest_ns, newest_ns: inclusive time bounds of its entries; 0 if it has none.
         has_duplicates: whether two of its packs may hold the same entry.
-        flushed_ns: the least of its packs; see `PackRef`.
+        flushed_ns: the earliest flush time of its packs; see `PackRef`.
     """
 
     key: str
@@ -61,17 +61,17 @@ class FileSummary:
 
     @property
     def size_limit(self) -> str:
-        """The setting for which this file hides those that it replaces, or ""."""
+        """The size limit setting that made this merge hide its sources, or ""."""
         return self.merge.size_limit if self.merge else ""
 
     @property
     def is_in_place(self) -> bool:
-        """Whether its entries are distinct, and all of the day of its folder."""
+        """Whether its entries are distinct and all belong to its folder's day."""
         is_of_day = day_of(self.oldest_ns) == self.day == day_of(self.newest_ns)
         return is_of_day and not self.has_duplicates
 
     def due_of(self, due: Due) -> Due | None:
-        """Return what may remove entries of this file; None if nothing can."""
+        """Return the due removals that may affect this file; None if there are none."""
         return due.within(
             oldest_ns=self.oldest_ns,
             newest_ns=self.newest_ns,
@@ -128,7 +128,7 @@ class Catalog:
         return sorted(merge.replaces & self.keys())
 
     def unindexed(self) -> list[str]:
-        """Return the packs that no index file names, as its own or as replaced."""
+        """Return the packs that no index file lists, as its own or as replaced."""
         files = self.files.values()
         replaced = {key for file in files if file.merge for key in file.merge.packs}
         return sorted(self.packs - pack_keys_of(files) - replaced)

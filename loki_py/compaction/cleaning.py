@@ -1,15 +1,15 @@
-"""Finish or undo the merges of a tenant. Only here are its packs and index destroyed.
+"""Finish or undo a tenant's merges; only this step of a round deletes indexed data.
 
 The last index file of a merge hides the sources and records why. The merge stays open
 for a delay, and then ends in one of two ways:
 
-- Finished, if the new packs verify and every reason still holds: the sources are
+- Finished, if the new packs verify and every reason still applies: the sources are
   deleted, index files first.
-- Undone, as soon as a reason no longer holds or a new pack is lost: the sources stay.
+- Undone, as soon as a reason no longer applies or a new pack is lost: the sources stay.
 
-Either way the last file is then exchanged for a copy that replaces nothing. So sources
-that are left, or that are restored from a backup later, count again. A backup may have
-the last file too; then the merge is open again, and its reasons are checked again.
+Either way the last file is then swapped for a copy that replaces nothing. So sources
+that remain, or are later restored from a backup, become live again. If the backup also
+has the last file, the merge is open again and its reasons are checked again.
 
 Blocking; used by one thread at a time.
 """
@@ -33,7 +33,7 @@ from loki_py.storage.removal import Reason, remove_object
 
 
 def reason_of(record: MergeRecord) -> Reason:
-    """Return why the sources of a merge are deleted; of several, the gravest."""
+    """Return why a merge's sources are deleted; the most severe reason wins."""
     if record.size_limit:
         return Reason.SIZE_LIMIT
     if record.requests or record.late_requests:
@@ -46,7 +46,7 @@ class Cleaner:
     """Ends the open merges of one tenant by the rules that are in force now.
 
     Attributes:
-        suspect: packs that could not be read lately.
+        suspect: packs that recently failed to be read.
     """
 
     store: ObjectStore
@@ -65,21 +65,21 @@ class Cleaner:
             ripe: the last index files of the merges whose delay is over.
             checks_all: whether to verify the new packs of the other merges too.
 
-        Raises: Unavailable; the next round goes on.
+        Raises: Unavailable; the next round resumes the work.
         """
         catalog = self.catalog
         for merge in reversed(catalog.open_merges()):
             if self.remains_of(merge) and (objection := self.objection_to(merge)):
                 self._undo(merge, objection)
         waiting = catalog.open_merges()
-        # The new packs of a merge are needed to verify it, even if they have been
-        # merged again. So it ends before the merge that replaced them.
+        # Verifying a merge needs its new packs, even if they have been merged again. So
+        # a merge must end before the later merge that replaced its packs.
         while first := _next_of(waiting, catalog):
             waiting.remove(first)
             self._end(first, is_ripe=first.key in ripe, checks_all=checks_all)
 
     def remains_of(self, merge: FileSummary) -> list[str]:
-        """Return the objects that finishing the merge deletes, in that order."""
+        """Return the objects that finishing the merge deletes, in deletion order."""
         catalog = self.catalog
         sources = catalog.sources_of(merge)
         packs = set(merge.merge.packs if merge.merge else ())
@@ -87,7 +87,7 @@ class Cleaner:
         return [*sources, *sorted(packs & catalog.packs - pack_keys_of(others))]
 
     def erased(self) -> frozenset[str]:
-        """Return those of `Due.erasing` for which no merge has anything to delete."""
+        """Return the ids in `Due.erasing` whose merges have nothing left to delete."""
         waiting = (
             merge.merge.requests
             for merge in self.catalog.open_merges()
@@ -96,7 +96,7 @@ class Cleaner:
         return self.due.erasing.difference(*waiting)
 
     def objection_to(self, merge: FileSummary) -> str:
-        """Return why the sources of a merge are needed after all, or ""."""
+        """Return why the merge must be undone, or "" if it is still justified."""
         record, due = merge.merge, self.due
         if record is None:
             return "an earlier release made it, and did not record why"
@@ -123,7 +123,7 @@ class Cleaner:
         return is_known and self.jobs.run(is_still_expired, merge.replaces, then, now)
 
     def _end(self, merge: FileSummary, *, is_ripe: bool, checks_all: bool) -> None:
-        """Finish the merge if it is ripe; undo it at any time if a new pack is bad."""
+        """Finish the merge if its delay is over; undo it if a new pack is bad."""
         catalog, remains = self.catalog, self.remains_of(merge)
         if remains:
             assert merge.merge is not None
@@ -156,11 +156,11 @@ class Cleaner:
     def _undo(
         self, merge: FileSummary, why: str, *, without: Collection[str] = ()
     ) -> None:
-        """Let the sources count again.
+        """Make the merge's sources live again.
 
         Args:
-            without: new packs that are bad. The index stops naming them only if all
-                sources are there; otherwise queries have to report the loss.
+            without: new packs that are bad. They are removed from the index only if all
+                sources still exist; otherwise queries have to report the loss.
         """
         catalog = self.catalog
         packs = set(merge.merge.packs if merge.merge else ())
@@ -172,7 +172,7 @@ class Cleaner:
         self.report.undone(merge.day, why)
 
     def _close(self, file: FileSummary, without: Collection[str] = ()) -> None:
-        """Exchange an index file for one that replaces nothing."""
+        """Swap an index file for a copy that replaces nothing."""
         catalog = self.catalog
         others = (each for each in catalog.live() if each is not file)
         needed = pack_keys_of([file]).difference(without, pack_keys_of(others))
@@ -188,24 +188,24 @@ class Cleaner:
 
 
 def _outputs_of(merge: FileSummary, catalog: Catalog) -> list[FileSummary]:
-    """Return the index files that a merge wrote and that exist, the last one first."""
+    """Return the merge's output index files that still exist, the last one first."""
     siblings = merge.merge.siblings if merge.merge else ()
     return [merge, *filter(None, map(catalog.files.get, siblings))]
 
 
 def _follows(merge: FileSummary, other: FileSummary, catalog: Catalog) -> bool:
-    """Return whether a merge replaced what the other one wrote."""
+    """Return whether `merge` replaced an output of `other`."""
     return any(file.key in merge.replaces for file in _outputs_of(other, catalog))
 
 
 def _is_blocked(merge: FileSummary, catalog: Catalog) -> bool:
-    """Return whether an earlier merge with sources left needs this one's sources."""
+    """Return whether an earlier, unfinished merge still needs this merge's sources."""
     earlier = (each for each in catalog.open_merges() if _follows(merge, each, catalog))
     return any(map(catalog.sources_of, earlier))
 
 
 def _next_of(waiting: list[FileSummary], catalog: Catalog) -> FileSummary | None:
-    """Return a merge that still exists and follows none of the others."""
+    """Return a merge that still exists and replaced no other waiting merge's output."""
     waiting[:] = [merge for merge in waiting if merge.key in catalog.files]
     for merge in waiting:
         if not any(_follows(merge, other, catalog) for other in waiting):

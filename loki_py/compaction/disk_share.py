@@ -1,4 +1,4 @@
-"""Measure what a single process stores on the disk that has its packs. Blocking."""
+"""Measure a single process's usage of the disk that holds its packs. Blocking."""
 
 import os
 from collections.abc import Collection
@@ -12,7 +12,7 @@ from shutil import disk_usage
 class DiskShare:
     """The share of that disk that the process may use.
 
-    Folders may be relative, links, inside each other, or on other disks.
+    Folders may be relative paths, symlinks, nested, or on other disks.
 
     Attributes:
         share_max: above 0 and up to 1.
@@ -37,7 +37,7 @@ class DiskShare:
         return self._bytes_below(self.objects.resolve())
 
     def local_bytes(self) -> int:
-        """Return the size of everything on that disk but the object store."""
+        """Return our usage of that disk, excluding the object store."""
         return sum(map(self._bytes_below, self._roots() - {self.objects.resolve()}))
 
     def _roots(self) -> set[Path]:

@@ -1,8 +1,8 @@
-"""Sort more rows than fit into memory, by way of temporary files. Blocking.
+"""Sort more rows than fit into memory, using temporary files. Blocking.
 
-Rows are sorted a *run* at a time. Each run is written as an Arrow file and leaves some
-samples of its keys in memory. The samples divide the order into *steps* of equal size,
-and a step takes its rows from every run. Equal entries always meet in one step.
+Rows are sorted a *run* at a time. Each run is written as an Arrow file, and samples of
+its keys stay in memory. The samples divide the sort order into *steps* of equal size,
+and a step reads its rows from every run. Equal entries always fall into the same step.
 """
 
 from collections.abc import Iterator, Sequence
@@ -19,13 +19,13 @@ from loki_py.model.batch import EntryBatch, Rows, concat
 from loki_py.model.labels import LabelSet
 
 RUN_BYTES = 16 << 20
-"""Rows that are sorted in memory. If there are no more, no file is written."""
+"""Size of the rows sorted in memory at once. Smaller inputs need no file."""
 
 STEP_BYTES = 8 << 20
-"""Rows of a step, about."""
+"""Approximate size of the rows of one step."""
 
 SAMPLES_PER_STEP = 128
-"""A step may be too large by the distance of two samples for each run."""
+"""For each run, a step may exceed its size by the distance between two samples."""
 
 _Key: TypeAlias = tuple[int, int]
 """A key of `MergeOrder`, and a timestamp."""
@@ -35,7 +35,7 @@ _FIXED_COLUMNS = ("key", "stream", "timestamp", "line", "rest")
 
 @dataclass(frozen=True, slots=True)
 class _Run:
-    """A sorted file, samples of its keys from the first on, and the last key."""
+    """A sorted file, samples of its keys starting with the first, and its last key."""
 
     path: Path
     samples: Rows
@@ -90,7 +90,7 @@ class ExternalSort:
         self._runs: list[_Run] = []
 
     def add(self, batch: EntryBatch) -> None:
-        """Take rows; those with equal stream and time stay in the order of arrival."""
+        """Add rows; those with equal stream and timestamp stay in arrival order."""
         if len(batch):
             self._streams = batch.streams
             self._pending.append(batch)

@@ -6,7 +6,7 @@ Compactors record the time, and whether overrides set retention, in the object s
     @compactor/<ulid>.json
 
 A process compares its clock with that record plus the time that has passed on its
-monotonic clock since it read it. Holds of single tenants come from `installations`.
+monotonic clock since it read it. Per-tenant holds come from `installations`.
 
 Blocking; used by one thread at a time.
 """
@@ -35,10 +35,10 @@ RECORD_NS = HOUR_NS
 """How often the time is recorded."""
 
 NEAR_NS = 2 * HOUR_NS
-"""A clock this near to the recorded time, or to the newest entry, is trusted."""
+"""A clock this close to the recorded time, or to the newest entry, is trusted."""
 
 FAR_NS = 100 * DAY_NS
-"""No holiday explains a larger difference: only an operator can accept it."""
+"""Downtime cannot explain a larger clock difference; an operator must confirm it."""
 
 PROBATION_NS = DAY_NS
 """A smaller difference is accepted once the process has run with it for this long."""
@@ -50,10 +50,10 @@ log = logger_of("compactor")
 
 
 class StoreRecord(msgspec.Struct, frozen=True):
-    """What a compactor last found to be normal.
+    """The last state that a compactor trusted.
 
     Attributes:
-        has_overrides: whether the overrides set how long any tenant's entries stay.
+        has_overrides: whether the overrides set retention for any tenant.
     """
 
     now_ns: int
@@ -63,7 +63,7 @@ class StoreRecord(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True)
 class Holds:
-    """Finds out whether it is safe to destroy anything.
+    """Decides whether it is safe to delete any data.
 
     Attributes:
         has_overrides: returns the current value of `StoreRecord.has_overrides`.
@@ -96,7 +96,7 @@ class Holds:
 
     def _update_record(self, *, write: bool) -> None:
         if self._record is None or self.reason() or not self._is_near():
-            self._read(write=write)  # another compactor may know better by now
+            self._read(write=write)  # another compactor may have a newer record
         assert self._record is not None
         if self.reason():
             return
@@ -111,17 +111,17 @@ class Holds:
             self._write(record)
 
     def needs_all_listings(self) -> bool:
-        """Return whether `update` would list every tenant, for want of a record."""
+        """Return whether `update` would list every tenant because no record exists."""
         return not self._keys() and any(self.store.list(""))
 
     def saw_entry(self, timestamp_ns: int) -> None:
-        """Trust the clock after a pause if clients have sent entries of its time."""
+        """Trust the clock after downtime if an entry's timestamp agrees with it."""
         is_fresh = abs(self.clock.now_ns() - timestamp_ns) <= NEAR_NS
         if is_fresh and NEAR_NS < self._gap_ns() <= FAR_NS:
             self._trust(self.clock.now_ns())
 
     def confirm(self) -> None:
-        """Accept the clock and the retention as they are.
+        """Accept the current clock and retention settings.
 
         Raises: Unavailable.
         """
@@ -130,11 +130,11 @@ class Holds:
         self.installations.confirm(now_ns=self.clock.now_ns())
 
     def reason_of(self, tenant: str) -> str:
-        """Return why nothing of a tenant may be removed now, or ""."""
+        """Return why deletion is suspended for a tenant, or ""."""
         return self.reason() or self.installations.reason(tenant)
 
     def reason(self) -> str:
-        """Return why nothing of any tenant may be removed now, or ""."""
+        """Return why deletion is suspended for all tenants, or ""."""
         if self._record is None:
             return ""
         if abs(self._gap_ns()) > FAR_NS:
@@ -153,7 +153,7 @@ class Holds:
         )
 
     def retention_now_ns(self) -> int:
-        """Return the time by which entries may be removed as expired."""
+        """Return the time to use as "now" when removing expired entries."""
         is_ahead = self._gap_ns() > NEAR_NS
         return self._expected_ns() if is_ahead else self.clock.now_ns()
 
@@ -197,9 +197,9 @@ class Holds:
             return None
 
     def _last_write_ns(self) -> int:
-        """Return when the newest index file was written, in a store without record.
+        """Return when the newest index file was written, for a store without a record.
 
-        Files of this process do not count, because they have its clock.
+        Files of this process are ignored, because its clock is the one being checked.
         """
         own = range(self._started_ns - MINUTE_NS, self.clock.now_ns() + MINUTE_NS)
         times = (

@@ -23,10 +23,10 @@ def summarize(
 ) -> tuple[list[FileSummary], dict[str, str]]:
     """Return the readable index files, and the problem of each damaged one.
 
-    Files that are gone by now are left out.
+    Files that have been deleted meanwhile are skipped.
 
     Raises:
-        UnknownVersion: a newer release wrote one, so it is unknown which files count.
+        UnknownVersion: a newer release wrote a file, so the live files are unknown.
         Unavailable.
     """
     files, damaged = [], {}
@@ -43,7 +43,7 @@ def summarize(
 
 
 def index_pack(space: Workspace, tenant: str, key: str) -> FileSummary:
-    """Write an index file for a pack that has none, beside it.
+    """Write an index file for an unindexed pack, in the folder of the pack's day.
 
     Raises: CorruptData, ObjectNotFound, Unavailable.
     """
@@ -51,7 +51,7 @@ def index_pack(space: Workspace, tenant: str, key: str) -> FileSummary:
 
 
 def copy_index(space: Workspace, key: str, without: Collection[str]) -> FileSummary:
-    """Write an index file that names the same packs as another, and replaces nothing.
+    """Write an index file that lists the same packs as another, and replaces nothing.
 
     Args:
         without: packs to leave out.
@@ -67,7 +67,7 @@ def copy_index(space: Workspace, key: str, without: Collection[str]) -> FileSumm
         deletes_applied=file.deletes_applied,
         flushed_ns=file.flushed_ns,
     )
-    # The copy keeps the time of the original, because it brings the day nothing new.
+    # The copy keeps the original's timestamp, because it adds no data to the day.
     ulid = new_ulid(0, after=key)
     copy = ObjectKey(file.tenant, "index", folder_of(key), ulid, space.writer)
     return space.put_index(copy.text, data)
@@ -76,7 +76,7 @@ def copy_index(space: Workspace, key: str, without: Collection[str]) -> FileSumm
 def is_still_expired(
     space: Workspace, keys: Iterable[str], then: Tombstones, now: Tombstones
 ) -> bool:
-    """Return whether all entries of these files that were expired then are so now.
+    """Return whether all entries of these files that `then` expired are still expired.
 
     Raises: Superseded, Unavailable.
     """
@@ -90,7 +90,7 @@ def is_still_expired(
     then_ns, now_ns = bounds_of(then), bounds_of(now)
     for pack in stored.packs:
         runs = pack.runs
-        # The part of each chunk between the two bounds was dropped, and is wanted now.
+        # The part of each chunk between the two bounds was dropped but is retained now.
         start_ns = np.maximum(runs.min_ns, now_ns[runs.stream])
         if ((start_ns <= runs.max_ns) & (start_ns < then_ns[runs.stream])).any():
             return False

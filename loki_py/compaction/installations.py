@@ -1,4 +1,4 @@
-"""Notice retention that is shorter than it was, or than that of another installation.
+"""Detect retention that is shorter than before, or than another installation's.
 
 Each installation records its rules in the object store (docs/formats/compactor.md):
 
@@ -37,8 +37,8 @@ ABANDONED_NS = 7 * DAY_NS
 """An installation whose record is older no longer uses the store."""
 
 RECORDS_MAX = 100
-"""Each empty disk leaves a record behind. Older ones are not read, and are deleted once
-they are abandoned."""
+"""How many of the newest records are read. Each start with an empty disk leaves a
+record behind; older ones are deleted once they are abandoned."""
 
 LISTINGS_MAX = 3
 
@@ -48,11 +48,11 @@ log = logger_of("compactor")
 
 
 class InstallationRecord(msgspec.Struct, frozen=True):
-    """What one installation retains.
+    """The retention rules of one installation.
 
     Attributes:
-        instance: the process that wrote it and its installation, for people.
-        rules: where an override has vanished, still those from before.
+        instance: the process that wrote it and its installation, for messages.
+        rules: a tenant whose override has disappeared keeps its previous rules here.
         dismissed: the keys of other records that an operator has overruled.
     """
 
@@ -67,7 +67,7 @@ class _StoredRecords(NamedTuple):
     """The records in the store.
 
     Attributes:
-        others: by key, oldest first, those that are not abandoned.
+        others: the other records that are not abandoned, by key, oldest first.
         outdated: the keys to delete once we have written a new record.
     """
 
@@ -96,7 +96,7 @@ class Installations:
     _cache: dict[str, InstallationRecord | None] = field(default_factory=dict)
 
     def reason(self, tenant: str) -> str:
-        """Return why nothing of the tenant may be removed now, or ""."""
+        """Return why deletion is suspended for the tenant, or ""."""
         rules = self.rules()
         if not rules.is_enabled:
             return ""
@@ -118,7 +118,7 @@ class Installations:
 
     @property
     def may_hold(self) -> bool:
-        """Whether `reason` may have one for some tenant."""
+        """Whether `reason` may suspend deletion for some tenant."""
         return bool(self._others or self._held(self.rules()))
 
     def update(self, *, now_ns: int, write: bool = True) -> None:
@@ -151,7 +151,7 @@ class Installations:
     def confirm(self, *, now_ns: int) -> None:
         """Accept the rules, and ignore other installations until they write again.
 
-        Their records stay, because each is its writer's memory of vanished overrides.
+        Their records stay, because each writer needs its own to detect lost overrides.
 
         Raises: Unavailable.
         """
@@ -222,13 +222,13 @@ class Installations:
 
 
 def _unknown(key: str) -> InstallationRecord:
-    """Return what an unreadable record may say, even our own: retain everything."""
+    """Return a stand-in for an unreadable record, even ours: it retains everything."""
     instance = f"its record {key} cannot be read"
     return InstallationRecord(instance, _made_ns_of(key), InstallationRules())
 
 
 def _distinct(records: Iterable[InstallationRecord]) -> list[InstallationRecord]:
-    """Return the last of the records with equal rules."""
+    """Deduplicate records by their rules, keeping the last."""
     return list({msgspec.json.encode(each.rules): each for each in records}.values())
 
 

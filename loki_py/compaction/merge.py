@@ -1,7 +1,7 @@
 """The order of a merge's output, and its division into passes. Pure.
 
 The order is (service, time slice, stream, time), see `chunks/pack/order.py`. The length
-of a service's slices follows from its rate. A *pass* is a stretch of that order which
+of a service's slices depends on its log rate. A *pass* is a range of that order which
 is small enough to be sorted on the local disk.
 """
 
@@ -23,16 +23,16 @@ SLICES_NS = tuple(60 * MINUTE_NS * hours for hours in (1, 2, 3, 4, 6, 8, 12, 24)
 """Lengths of slices; each divides a day."""
 
 SHORT_SLICES_NS = tuple(MINUTE_NS * minutes for minutes in (15, 5, 1))
-"""Lengths for services of which one stream would fill a pass."""
+"""Slice lengths for services in which a single stream would fill a pass."""
 
 SLICE_BYTES_MIN = 192 << 10
-"""Lines in a slice, on average. Smaller row groups would compress badly."""
+"""Minimum average line bytes per slice. Smaller row groups would compress badly."""
 
 CHUNK_BYTES_MIN = 8 << 10
-"""Lines for each chunk that slices add to the index, on average."""
+"""Minimum average line bytes for each chunk that slicing adds to the index."""
 
 PASS_BYTES = 512 << 20
-"""Uncompressed rows of a pass, about."""
+"""Approximate uncompressed size of a pass."""
 
 _Floats = npt.NDArray[np.float64]
 
@@ -41,9 +41,9 @@ class InputChunks(NamedTuple):
     """The chunks of all inputs, as columns.
 
     Attributes:
-        from_ns, through_ns: their bounds, cut to the time of the merge.
-        line_bytes: their share of the lines that remain without the replicas' copies.
-        size_bytes: about what they take uncompressed, with metadata and copies.
+        from_ns, through_ns: their time bounds, clipped to the merge's time range.
+        line_bytes: their share of the line bytes that remain after deduplication.
+        size_bytes: estimated uncompressed size, including metadata and duplicates.
     """
 
     stream: StreamIndex
@@ -66,7 +66,7 @@ class MergeOrder:
     """The order of one merge.
 
     Attributes:
-        rank: by stream, its position among the streams of a slice.
+        rank: for each stream, its position among the streams of a slice.
     """
 
     def __init__(self, streams: Sequence[LabelSet], chunks: InputChunks) -> None:
@@ -87,12 +87,12 @@ class MergeOrder:
         self._first_key = np.cumsum(keys) - keys
 
     def slices_of(self, batch: EntryBatch) -> Rows:
-        """Return by row the number of its time slice."""
+        """Return the number of each row's time slice."""
         slices: Rows = batch.timestamp_ns // self._slice_ns[self._service[batch.stream]]
         return slices
 
     def keys_of(self, batch: EntryBatch) -> Rows:
-        """Return by row a number that sorts like (service, slice, stream)."""
+        """Return for each row a number that sorts like (service, slice, stream)."""
         service = self._service[batch.stream]
         slices = self.slices_of(batch) - self._first_slice[service]
         first = self._first_key - self._first_rank
@@ -101,7 +101,7 @@ class MergeOrder:
         return keys
 
     def sorted(self, batch: EntryBatch) -> tuple[EntryBatch, int]:
-        """Return one or more rows in order, and how many duplicates were dropped."""
+        """Sort a non-empty batch; return it and the number of duplicates dropped."""
         keys = self.keys_of(batch)
         starts = run_starts(keys)
         _, first, number = np.unique(
@@ -115,7 +115,7 @@ class MergeOrder:
         return replace(found, stream=batch.stream[starts[first]][found.stream]), dropped
 
     def passes(self, bytes_max: int) -> Iterator[Pass]:
-        """Yield passes in order, of about this size at most, that cover all rows."""
+        """Yield passes in order that cover all rows, each up to about `bytes_max`."""
         chunks, count = self._chunks, len(self._streams_counts)
         sizes = np.bincount(self._service[chunks.stream], chunks.size_bytes, count)
         ends = (self._first_rank + self._streams_counts).tolist()
@@ -146,7 +146,7 @@ class MergeOrder:
                 yield Pass(ranks[part.start : part.stop], *span)
 
     def _slice_lengths(self) -> Rows:
-        """Return by service the shortest slices that are worth their cost."""
+        """Return for each service the shortest slice length that is worth its cost."""
         chunks, count = self._chunks, len(self._service)
         oldest, newest = _extents(
             chunks.stream, chunks.from_ns, chunks.through_ns, count=count
@@ -180,7 +180,7 @@ def _extents(
 
 
 def _bytes_in(chunks: InputChunks, start_ns: int, end_ns: int) -> _Floats:
-    """Return each chunk's bytes in a time, assuming that they are spread evenly."""
+    """Return each chunk's bytes in a time range, assuming an even spread."""
     first, last = (each.astype(np.float64) for each in chunks[1:3])
     last += MINUTE_NS / 60  # no chunk is shorter than a float's precision
     overlap = np.minimum(last, end_ns) - np.maximum(first, start_ns)
@@ -189,7 +189,7 @@ def _bytes_in(chunks: InputChunks, start_ns: int, end_ns: int) -> _Floats:
 
 
 def _groups(sizes: npt.NDArray[np.number], bytes_max: int) -> Iterator[range]:
-    """Yield neighbours that fit the size together; a larger one stands alone."""
+    """Yield ranges of adjacent items that fit `bytes_max`; a larger item is alone."""
     ends = np.cumsum(sizes)
     at = 0
     while at < len(sizes):

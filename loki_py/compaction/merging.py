@@ -42,10 +42,10 @@ log = logger_of("compactor")
 
 @dataclass(frozen=True, slots=True)
 class MergeJob:
-    """Live index files of a tenant that become new ones.
+    """Live index files of a tenant to be merged into new ones.
 
     Attributes:
-        files: in the order of their flushes, which entries with equal timestamps keep.
+        files: in flush order, which is preserved for entries with equal timestamps.
         known: all index files of the tenant when the job was planned.
         upgrades: rewrite the packs in any case, to get them in the current format.
     """
@@ -62,7 +62,7 @@ class MergeJob:
 
     @property
     def day(self) -> str:
-        """The folder of the last index file: whoever needs a source reads it too."""
+        """The folder of the last index file; every reader of a source also reads it."""
         return day_of(max(file.newest_ns for file in self.files))
 
 
@@ -72,7 +72,7 @@ class PublishedMerge:
 
     Attributes:
         files: the new index files.
-        rows, duplicates, removed: rows written, and rows dropped for either reason.
+        rows, duplicates, removed: rows written, deduplicated, and deleted or expired.
         line_bytes: bytes of the lines written.
     """
 
@@ -89,7 +89,7 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
     """Do the merge; return None if there is nothing to change.
 
     Raises:
-        PackDamaged: the other files can be merged without those that name the pack.
+        PackDamaged: the merge can be retried without the files that list the pack.
         Superseded, Unavailable, OSError: a later try may work.
     """
     stored, removals, plan = _planned(space, job)
@@ -133,7 +133,7 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
 
 
 def preview_merge(space: Workspace, job: MergeJob) -> MergeRecord:
-    """Return what the merge would replace, and for which reasons at most."""
+    """Return what the merge would replace, and every reason that may apply."""
     stored, removals, plan = _planned(space, job)
     return _record_of(job, stored, plan, removals.removals)
 
@@ -166,16 +166,16 @@ def _planned(
 def _record_of(
     job: MergeJob, stored: IndexContents, plan: MergePlan, removals: Tombstones
 ) -> MergeRecord:
-    """Return the replaced packs, and those of the removals that concern them."""
+    """Return a record of the replaced packs and the tombstones that affect them."""
     unchanged = {pack.ref.key for pack in plan.unchanged}
     replaced = [pack for pack in stored.packs if pack.ref.key not in unchanged]
 
-    def concerns(some: Tombstones) -> bool:
+    def affects(some: Tombstones) -> bool:
         over = some.over(stored.streams)
         return any(over.touched(pack.runs).any() for pack in replaced)
 
-    ids = [each.id for each in removals.requests if concerns(Tombstones((each,)))]
-    expires = concerns(replace(removals, requests=()))
+    ids = [each.id for each in removals.requests if affects(Tombstones((each,)))]
+    expires = affects(replace(removals, requests=()))
     return MergeRecord(
         packs=tuple(pack.ref.key for pack in replaced),
         requests=tuple(each for each in ids if each not in job.due.processed),
@@ -267,9 +267,9 @@ class _Uploads:
         return key
 
     def remove(self) -> None:
-        """Delete them after a failure, since a full disk needs the room.
+        """Delete the uploaded packs after a failure, since the disk may be full.
 
-        Packs that stay are indexed and merged away later, like those of a crash.
+        Packs that remain are indexed and merged later, like those left by a crash.
         """
         store, job = self.space.store, self.job
         try:

@@ -1,4 +1,4 @@
-"""Write sorted rows to packs, one at a time for each span of time. Blocking."""
+"""Write sorted rows to packs, with one open pack per time span. Blocking."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -12,7 +12,7 @@ from loki_py.index.files import PackEntry
 from loki_py.model.batch import EntryBatch, Rows
 
 PACK_BYTES = 128 << 20
-"""After this many compressed bytes another pack begins."""
+"""A new pack is started after this many compressed bytes."""
 
 COLUMN_CHUNKS_MAX = 50_000
 """The same for column chunks, each of which takes 1 KB in a querier's memory."""
@@ -31,7 +31,7 @@ class _OpenPack:
 
 @dataclass(slots=True)
 class SpanPacks:
-    """Packs of rows that come in file order; each has rows of one span.
+    """Writes rows that arrive in file order to packs; each pack covers one span.
 
     Attributes:
         folder: where packs are written before their upload.
@@ -61,7 +61,7 @@ class SpanPacks:
             self._append(each, batch.filter(span == each), slices[span == each])
 
     def close(self) -> None:
-        """Finish all packs; `entries` has them then."""
+        """Finish all packs and add them to `entries`."""
         for span in list(self._open):
             self._finish(span)
 

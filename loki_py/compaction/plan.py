@@ -68,7 +68,7 @@ class IndexContents:
     packs: tuple[StoredPack, ...]
 
     def entry_of(self, pack: StoredPack) -> PackEntry:
-        """Return what a new index file says of a pack that stays."""
+        """Return the index entry of an unchanged pack, for a new index file."""
         numbers, place = np.unique(
             pack.chunks["stream"].to_numpy(), return_inverse=True
         )
@@ -90,7 +90,7 @@ class IndexContents:
 
 
 def stored_of(files: Sequence[IndexFile]) -> IndexContents:
-    """Return what the files describe; a pack that several name counts once.
+    """Return the contents of the files; a pack that several list is included once.
 
     Raises: CorruptData if labels are not canonical.
     """
@@ -124,13 +124,13 @@ class Merge:
 
     @property
     def files_count(self) -> int:
-        """The number of the packs' index files; as many packs are read at once."""
+        """The number of the packs' index files."""
         return len({pack.file for pack in self.packs})
 
 
 @dataclass(frozen=True, slots=True)
 class MergePlan:
-    """What becomes of the packs.
+    """Which packs stay and which are rewritten.
 
     Attributes:
         unchanged: packs that stay.
@@ -171,8 +171,8 @@ def passes_of(
     """Yield merges that together cover each row of the packs once.
 
     Args:
-        days_of: reads on which days a pack has entries. It is needed where a few
-            stray timestamps stretch a pack over years.
+        days_of: reads the days on which a pack has entries. It is needed when a few
+            outlier timestamps stretch a pack's time range over years.
     """
     days = [
         set(pack.days if len(pack.days) <= DAYS_AT_ONCE_MAX else days_of(pack))

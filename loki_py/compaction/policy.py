@@ -23,18 +23,18 @@ K = TypeVar("K", bound=Hashable)
 
 @dataclass(slots=True)
 class AgeClock(Generic[K]):
-    """Measures how old things are, also if a clock that was ahead has dated them."""
+    """Measures the age of items, even if a clock that was ahead timestamped them."""
 
     clock: Clock
     _first_seen: dict[K, tuple[int, int]] = field(default_factory=dict)
 
     def of(self, made_ns: Mapping[K, int | None]) -> dict[K, int]:
-        """Return the age of each thing, and forget all others.
+        """Return the age of each item, and forget all other items.
 
-        A thing is at least as old as the first call that named it.
+        An item is at least as old as the first call that included it.
 
         Args:
-            made_ns: when each was made; None if that is unknown.
+            made_ns: when each was created; None if that is unknown.
         """
         now = wall_ns, monotonic_ns = self.clock.now_ns(), self.clock.monotonic_ns()
         self._first_seen = {key: self._first_seen.get(key, now) for key in made_ns}
@@ -46,7 +46,7 @@ class AgeClock(Generic[K]):
 
 @dataclass(slots=True)
 class CompactionPolicy:
-    """Says for all tenants what is due.
+    """Decides for each tenant which removals are due.
 
     Attributes:
         is_enabled: `compactor.retention_enabled`; nothing is due without it.
@@ -62,7 +62,7 @@ class CompactionPolicy:
     _ages: dict[str, AgeClock[str]] = field(default_factory=dict)
 
     def due_of(self, tenant: str) -> Due:
-        """Return what may be removed of a tenant; nothing while deletion is held.
+        """Return a tenant's due removals; none while deletion is suspended.
 
         Raises: DataUnreadable, Unavailable.
         """
@@ -85,7 +85,7 @@ class CompactionPolicy:
         return self.at_present(Due(due, processed, erasing, retention_of(limits)))
 
     def at_present(self, due: Due) -> Due:
-        """Return the same rules at the latest time that can be trusted."""
+        """Return the same rules with `now_ns` set to the latest trusted time."""
         return replace(due, now_ns=self.holds.retention_now_ns())
 
     def cutoff_of(self, tenant: str, catalog: Catalog, disk: Cutoff) -> Cutoff:
@@ -103,6 +103,6 @@ class CompactionPolicy:
 
 
 def disk_cutoff_of(catalogs: Iterable[Catalog], bytes_max: int) -> Cutoff:
-    """Return which days of all tenants must go for their packs to fit the disk."""
+    """Return which days of all tenants to drop so that their packs fit the disk."""
     usage = sum(map(usage_of, catalogs), Counter[str]())
     return cutoff_of(usage, bytes_max, "disk_share_max")

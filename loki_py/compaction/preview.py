@@ -25,7 +25,7 @@ class PlannedAction:
         action: `hide` (by a merge; it is deleted after the delay), `wait` (it is hidden
             already), `delete` or `restore`.
         reason: a value of `storage.removal.Reason`.
-        detail: the requests or the limit; when waiting ends; why it is restored.
+        detail: the request ids or the limit; when the wait ends; why it is restored.
     """
 
     tenant: str
@@ -45,15 +45,15 @@ def preview_of(
 ) -> list[PlannedAction]:
     """Return the plan for a tenant whose requests and objects were just listed.
 
-    For a filter it names the packs that may match, since no line is read.
+    No line is read, so for a request with a filter it lists the packs that may match.
 
     Raises: LokiError, OSError.
     """
     is_held = bool(tools.policy.holds.reason_of(own.tenant))
     cutoff = tools.policy.cutoff_of(own.tenant, own.catalog, disk)
-    rows = [*_hidden_next(own, tools, kind, cutoff)]
+    rows = [*_new_merge_actions(own, tools, kind, cutoff)]
     if not is_held:
-        rows += _hidden_before(own, tools, cutoff, report)
+        rows += _open_merge_actions(own, tools, cutoff, report)
         patterns = tools.patterns.plan(own.tenant, own.pattern_tombstones(kind))
         rows += [
             PlannedAction(own.tenant, k, 0, "delete", why.value) for k, why in patterns
@@ -65,7 +65,7 @@ def preview_of(
     ]
 
 
-def _hidden_next(
+def _new_merge_actions(
     own: TenantCompactor, tools: CompactorContext, kind: Round, cutoff: Cutoff
 ) -> Iterator[PlannedAction]:
     for job in own.due_merges(kind):
@@ -82,7 +82,7 @@ def _hidden_next(
             yield PlannedAction(own.tenant, key, 0, "hide", reason.value, cutoff.limit)
 
 
-def _hidden_before(
+def _open_merge_actions(
     own: TenantCompactor, tools: CompactorContext, cutoff: Cutoff, report: Report
 ) -> Iterator[PlannedAction]:
     cleaner, delays_ns = own.cleaner(cutoff, report), own.delays_left_ns()

@@ -1,8 +1,7 @@
 """Run the compactor's jobs in a child process.
 
-Merging takes memory and the interpreter's lock for minutes. In a process of its own,
-with low priority, it holds up neither pushes nor queries; and when it ends, the system
-has all of its memory back.
+Merging uses much memory and holds the GIL for minutes. In a separate low-priority
+process it delays neither pushes nor queries, and all its memory is freed when it exits.
 """
 
 from collections.abc import Callable
@@ -25,7 +24,7 @@ class JobRunner(Protocol):
     ) -> T:
         """Return the result of the job. Blocking.
 
-        Raises: what it raises; Unavailable if the process died.
+        Raises: whatever the job raises; Unavailable if the process died.
         """
         ...
 
@@ -34,7 +33,7 @@ class JobRunner(Protocol):
         ...
 
     def close(self) -> None:
-        """End the process, and let all later jobs fail."""
+        """End the process, and make all later jobs fail."""
         ...
 
 

@@ -61,8 +61,8 @@ class DayReport:
     """What a round did for one day of a tenant; the fields are those of the API.
 
     Attributes:
-        entries, duplicates, removed: rows written, and dropped for either reason.
-        problem: why something is left to do; "" if nothing went wrong.
+        entries, duplicates, removed: rows written, deduplicated, deleted or expired.
+        problem: the error that left work undone; "" if there was none.
     """
 
     tenant: str
@@ -84,7 +84,7 @@ class Report:
     """The events of one round for one tenant.
 
     Attributes:
-        days: by day; "" has what concerns the whole tenant.
+        days: by day; the key "" holds events that concern the whole tenant.
     """
 
     tenant: str

@@ -11,7 +11,7 @@ from loki_py.model.tombstones import FOR_EVER, Retention
 
 
 class RetentionRules(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What removes the old entries of one tenant.
+    """The rules that remove the old entries of one tenant.
 
     Attributes:
         bytes_max: `retention_bytes`; 0 is no limit.
@@ -23,7 +23,7 @@ class RetentionRules(msgspec.Struct, frozen=True, omit_defaults=True):
     given: tuple[str, ...] = ()
 
     def is_shorter_than(self, other: "RetentionRules") -> bool:
-        """Return whether these may remove an entry that the others retain."""
+        """Return whether these rules may remove an entry that `other` retains."""
         return _is_lower(self.bytes_max, other.bytes_max) or _is_shorter(
             self.retention, other.retention
         )
@@ -50,13 +50,13 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.tenants.get(tenant, self.defaults)
 
     def is_shorter_than(self, other: "InstallationRules", tenant: str) -> bool:
-        """Return whether these may remove an entry of the tenant that others retain."""
+        """Return whether these rules may remove a tenant's entry that `other` keeps."""
         other = other if other.is_enabled else InstallationRules()
         is_shorter = self.of_tenant(tenant).is_shorter_than(other.of_tenant(tenant))
         return is_shorter or _is_lower(self.disk_share_max, other.disk_share_max)
 
     def lost_overrides(self, before: "InstallationRules", tenant: str) -> list[str]:
-        """Return the limits that the tenant no longer sets, if that removes more."""
+        """Return the tenant's dropped overrides, if they shorten its retention."""
         then, now = before.of_tenant(tenant), self.of_tenant(tenant)
         lost = [name for name in then.given if name not in now.given]
         return lost if lost and now.is_shorter_than(then) else []
@@ -64,7 +64,7 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
 
 @dataclass(slots=True)
 class ActiveRetentionRules:
-    """Returns the present rules; they are made again only if the overrides change."""
+    """Returns the current rules; they are rebuilt only if the overrides change."""
 
     overrides: Overrides
     disk_share_max: float = 0.0
@@ -95,7 +95,7 @@ def _rules_of(limits: Limits) -> RetentionRules:
 
 
 def _is_lower(limit: float, other: float) -> bool:
-    """Compare two limits, of which 0 is none."""
+    """Compare two limits, where 0 means unlimited."""
     return bool(limit) and (not other or limit < other)
 
 

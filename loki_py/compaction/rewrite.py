@@ -39,7 +39,7 @@ from loki_py.storage.fetch import prefetched
 from loki_py.storage.packs import open_pack
 
 READ_BYTES = 4 << 20
-"""Lines that are decoded at once."""
+"""Line bytes that are decoded at once."""
 
 AHEAD_BYTES = 12 << 20
 """Compressed bytes that are fetched ahead."""
@@ -47,7 +47,7 @@ AHEAD_BYTES = 12 << 20
 FETCH_THREADS = 16
 
 EXPANSION_RATIO = 8
-"""Uncompressed size of a pack to its stored size, where its lines do not say more."""
+"""Assumed compression ratio of a pack, unless its line bytes show a larger size."""
 
 
 class PackDamaged(CorruptData):
@@ -69,7 +69,7 @@ class Rewriter:
         folder: where packs are written before their upload.
         streams: the label sets that chunks and `removals` refer to by number.
         pack_bytes: compressed size of a new pack.
-        rows, duplicates, removed: rows written so far, and dropped for either reason.
+        rows, duplicates, removed: rows written, deduplicated, and deleted or expired.
     """
 
     store: ObjectStore
@@ -107,7 +107,7 @@ class Rewriter:
             has_rest = any(footer.has_rest for footer in footers)
             columns = PackColumns(names, has_rest=has_rest)
             order = MergeOrder(self.streams, _chunks_of(inputs, merge))
-            # Half of the free space is left for the new packs and for others.
+            # Half of the free space is left for the new packs and other writers.
             room_bytes = max(shutil.disk_usage(self.folder).free // 2, RUN_BYTES // 2)
             output = self._output(merge, names, has_rest=has_rest)
             try:
@@ -124,7 +124,7 @@ class Rewriter:
         names = ("from", "through", "row_first", "rows")
         numbers = [pack.chunks[name].to_numpy() for name in names]
         stream = pack.chunks["stream"].to_numpy()
-        with _naming(pack):
+        with _translating_pack_errors(pack):
             opened = open_pack(self.store, pack.ref)
             selection = PackSelection.of(opened.footer, self.streams, stream, numbers)
         return _Input(pack, opened, selection)
@@ -175,7 +175,7 @@ class _Input:
     selection: PackSelection
 
     def read(self, offset: int, length: int) -> pa.Buffer:
-        with _naming(self.pack):
+        with _translating_pack_errors(self.pack):
             data = self.opened.read(offset, length)
             if len(data) != length:
                 raise TruncatedData(f"range has {len(data)} bytes of {length}")
@@ -205,13 +205,13 @@ def _batches(
     )
     requests = (((source, read), source.read, read.ranges) for source, read in reads)
     for (source, read), buffers in prefetched(pool, requests, bytes_max=AHEAD_BYTES):
-        with _naming(source.pack):
+        with _translating_pack_errors(source.pack):
             batch = read.decode(SparseFile(buffers))
         yield batch
 
 
 def _chunks_of(inputs: Sequence[_Input], merge: Merge) -> InputChunks:
-    """Return the chunks that have rows in the time of the merge."""
+    """Return the chunks that have rows in the merge's time range."""
     first_ns, last_ns = max(merge.start_ns, -(1 << 63)), min(merge.end_ns, 1 << 63) - 1
     frames = []
     for each in inputs:
@@ -239,7 +239,7 @@ def _chunks_of(inputs: Sequence[_Input], merge: Merge) -> InputChunks:
 
 
 @contextmanager
-def _naming(pack: StoredPack) -> Iterator[None]:
+def _translating_pack_errors(pack: StoredPack) -> Iterator[None]:
     """Turn errors about a pack into PackDamaged."""
     key = pack.ref.key
     try:

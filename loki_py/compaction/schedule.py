@@ -4,8 +4,8 @@ Recent files are merged in size tiers, so that an entry is rewritten a logarithm
 number of times. Copies of replicas are merged at once. When a day is closed, all of its
 files become one.
 
-A group is in the order of its flushes, because entries of one stream and timestamp keep
-the order of the files.
+A group is in flush order, because entries with the same stream and timestamp keep the
+order of their files.
 
 Pure.
 """
@@ -20,10 +20,10 @@ FILES_AT_ONCE_MAX = 100
 """More index files are merged in several steps."""
 
 TIER_FILES = 8
-"""Files of one tier are merged if there are this many, or if some are copies."""
+"""Files of one tier are merged if there are this many, or if some are replicas."""
 
 TIER_RATIO = 1.5
-"""A file belongs to a tier if it is at most this many times all smaller ones."""
+"""A file is in a tier if it is at most this many times the sum of all smaller ones."""
 
 Group = tuple[FileSummary, ...]
 
@@ -33,17 +33,17 @@ def groups_of(
 ) -> list[Group]:
     """Return the merges that are due among live files; no file is in two.
 
-    Files with entries of other days are divided first, on their own: a few late lines
-    must not have the whole of those days rewritten.
+    Files with entries of other days are split by day first, separately, so that a few
+    late lines do not cause those whole days to be rewritten.
 
     Args:
-        closed_ns: a day is closed once it has been over, and has got no new file, for
-            this long. None closes all days.
+        closed_ns: a day is closed once this much time has passed since both its end and
+            its last new file. None closes all days.
     """
     files = sorted(files, key=lambda f: (f.flushed_ns, f.oldest_ns, f.newest_ns, f.key))
     misplaced = {file.key for file in files if not file.is_in_place}
     groups = list(_runs(files, misplaced))
-    # The days that they add to wait for them, or they would be merged twice.
+    # Days that these files add entries to must wait, or they would be merged twice.
     spans = [(file.oldest_ns, file.newest_ns) for group in groups for file in group]
     days: dict[str, list[FileSummary]] = {}
     for file in files:
@@ -61,7 +61,7 @@ def groups_of(
 
 
 def _runs(files: Sequence[FileSummary], chosen: Collection[str]) -> Iterator[Group]:
-    """Yield the chosen files in groups that can be merged without changing any order.
+    """Yield the chosen files in groups that can be merged without reordering entries.
 
     The result of a merge takes the place of its first source. So a file cannot join a
     group if that moves it ahead of another with which it may share a timestamp.
@@ -89,7 +89,7 @@ def _is_closed(files: Sequence[FileSummary], now_ns: int, closed_ns: int) -> boo
 
 
 def _smallest_tier(files: Sequence[FileSummary]) -> set[str]:
-    """Return the keys of the smallest files of a day, as far as they are alike."""
+    """Return the keys of a day's smallest files that form one size tier."""
     files = sorted(files, key=lambda file: file.size_bytes)
     sizes = [file.size_bytes for file in files]
     smaller = list(accumulate(sizes, initial=0))
@@ -104,11 +104,11 @@ def _is_due(tier: Group) -> bool:
 
 
 def _overlap(one: FileSummary, other: FileSummary) -> bool:
-    """Return whether half of the shorter file's time lies within the other's."""
+    """Return whether the files overlap by at least half of the shorter time range."""
     shorter_ns = min(each.newest_ns - each.oldest_ns for each in (one, other))
     return 2 * _shared_ns(one, other) >= shorter_ns
 
 
 def _shared_ns(one: FileSummary, other: FileSummary) -> int:
-    """Return how long both have entries: 0 if they touch, less if they are apart."""
+    """Return the overlap of two time ranges: 0 if they touch, negative if disjoint."""
     return min(one.newest_ns, other.newest_ns) - max(one.oldest_ns, other.oldest_ns)

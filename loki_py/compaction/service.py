@@ -1,8 +1,8 @@
 """Run the compactor's rounds over all tenants that belong to this process.
 
-The work follows from the object store alone, so a crash loses nothing. If two
-compactors both think they own a tenant, they waste work but lose no data. One tenant's
-failure is counted, and the others go on.
+All work is derived from the object store, so a crash loses nothing. If two compactors
+both think they own a tenant, they waste work but lose no data. One tenant's failure is
+counted, and the other tenants are still processed.
 
 Owns three tasks, and one more during a round; the work is done on threads and in the
 merge process.
@@ -33,7 +33,7 @@ from loki_py.storage.inventory import tenants_in
 T = TypeVar("T")
 
 IDLE_ROUNDS = 6
-"""An idle tenant is listed in one round of this many, because listings cost money."""
+"""An idle tenant is listed only once in this many rounds, as listings cost money."""
 
 REASONS_MAX = 20
 """Tenants whose holds are logged and shown."""
@@ -57,8 +57,8 @@ class CompactorProgress:
     """What the status page shows.
 
     Attributes:
-        due: tenants that wait in this round.
-        running: the tenant that is worked on.
+        due: tenants that are still waiting in this round.
+        running: the tenant being processed.
         done: the work of the last round that had any.
     """
 
@@ -73,9 +73,9 @@ class Compactor:
 
     Attributes:
         identify: returns the id of this installation, which all its compactors share.
-        interval_ns: between rounds; 0 works only on request.
+        interval_ns: time between rounds; with 0, rounds run only on request.
         owns: returns whether this compactor is responsible for a tenant.
-        disk: the limit of a single process on its own disk, and what gives way first.
+        disk: a single process's disk limit, and the hot tier, which is shrunk first.
         scratch: the `Workspace.folder` of its jobs.
     """
 
@@ -88,7 +88,7 @@ class Compactor:
     scratch: Path | None = None
     progress: CompactorProgress = field(default_factory=CompactorProgress)
     _tenants: dict[str, TenantCompactor] = field(default_factory=dict)
-    _rests: dict[str, int] = field(default_factory=dict)
+    _rounds_to_skip: dict[str, int] = field(default_factory=dict)
     _one_at_a_time: asyncio.Lock = field(default_factory=asyncio.Lock)
     _has_worked: asyncio.Event = field(default_factory=asyncio.Event)
     _tasks: list[asyncio.Task[None]] = field(default_factory=list)
@@ -102,7 +102,7 @@ class Compactor:
         """Abort the running round; the next compactor begins it again."""
         for task in self._tasks:
             await end_task(task)
-        with contextlib.suppress(LokiError, OSError):  # its caller has got that
+        with contextlib.suppress(LokiError, OSError):  # already raised to its caller
             await end_task(self._work)
         await asyncio.to_thread(self.tools.jobs.close)
 
@@ -132,11 +132,11 @@ class Compactor:
 
         Raises: Unavailable if the object store cannot be listed.
         """
-        return await self._alone(lambda: self._round(Round(True, closed)))
+        return await self._run_exclusively(lambda: self._round(Round(True, closed)))
 
     async def run_scheduled(self) -> Sequence[DayReport]:
         """Do a round as the timer does."""
-        return await self._alone(lambda: self._round(Round()))
+        return await self._run_exclusively(lambda: self._round(Round()))
 
     async def preview(
         self, *, closed: bool = False
@@ -147,10 +147,12 @@ class Compactor:
         """
         kind = Round(True, closed)
         await self._identify()
-        return await self._alone(lambda: asyncio.to_thread(self._preview, kind))
+        return await self._run_exclusively(
+            lambda: asyncio.to_thread(self._preview, kind)
+        )
 
     async def confirm(self) -> None:
-        """Accept the clock and the retention as they are.
+        """Accept the current clock and retention settings.
 
         Raises: Unavailable.
         """
@@ -158,20 +160,22 @@ class Compactor:
         log.warning(
             "an operator confirms clock and retention", held="; ".join(self.held())
         )
-        await self._alone(lambda: asyncio.to_thread(self.tools.policy.holds.confirm))
+        await self._run_exclusively(
+            lambda: asyncio.to_thread(self.tools.policy.holds.confirm)
+        )
         self.metrics.held.set(0)
 
     async def _run(self) -> None:
-        await self._logged(self._alone(self._record_start))
+        await self._logged(self._run_exclusively(self._record_start))
         while self.interval_ns:
             await asyncio.sleep(self.interval_ns / 1e9)
             await self._logged(self.run_scheduled())
 
     async def _renew(self) -> None:
-        """Show other installations that we exist, also if rounds are rare."""
+        """Renew our record for other installations, even if rounds are rare."""
         while not 0 < self.interval_ns <= RENEWAL_NS:
             await asyncio.sleep(RENEWAL_NS / 1e9)
-            await self._logged(self._alone(self._update_installations))
+            await self._logged(self._run_exclusively(self._update_installations))
 
     async def _logged(self, work: Coroutine[Any, Any, object]) -> None:
         try:
@@ -179,10 +183,10 @@ class Compactor:
         except Exception as error:  # noqa: BLE001  # the next round may work
             Report("", self.metrics).failed("", error)
 
-    async def _alone(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Do work when no other is running.
+    async def _run_exclusively(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Run `work` exclusively, after any other work has ended.
 
-        It goes on if the caller is cancelled, because its threads would.
+        It continues if the caller is cancelled, because its threads cannot be stopped.
         """
         await self._one_at_a_time.acquire()
         self._work = task = asyncio.create_task(work(), name="compaction")
@@ -205,7 +209,7 @@ class Compactor:
                     await asyncio.to_thread(self.tools.jobs.stop)
 
     async def _record_start(self) -> None:
-        """Record the time for the next start, unless that is work for a round."""
+        """Record the time for the next start, unless that needs listing all tenants."""
         await asyncio.to_thread(self._empty_scratch)
         if await asyncio.to_thread(self.tools.policy.holds.needs_all_listings):
             await self._update_installations()
@@ -256,7 +260,7 @@ class Compactor:
                         await own.finish(kind, disk, reports[name])
         for name in due:
             is_busy = self._tenants[name].is_busy or reports[name].days
-            self._rests[name] = 0 if is_busy else IDLE_ROUNDS - 1
+            self._rounds_to_skip[name] = 0 if is_busy else IDLE_ROUNDS - 1
         for name, own in self._tenants.items():
             if "" not in reports[name].days:
                 sizes = (file.size_bytes for file in own.catalog.live())
@@ -268,7 +272,7 @@ class Compactor:
         return done
 
     def _empty_scratch(self) -> None:
-        """Remove the files of an interrupted merge, which may have deleted lines."""
+        """Remove an interrupted merge's files, which may contain deleted lines."""
         if self.scratch is not None:
             shutil.rmtree(self.scratch, ignore_errors=True)  # the next round retries
 
@@ -282,12 +286,14 @@ class Compactor:
         for name in before.keys() - self._tenants.keys():
             with contextlib.suppress(KeyError):
                 self.metrics.stored_bytes.remove(name)
-        self._rests = {name: self._rests.get(name, 0) for name in self._tenants}
+        self._rounds_to_skip = {
+            name: self._rounds_to_skip.get(name, 0) for name in self._tenants
+        }
 
     def _is_due(self, tenant: str, kind: Round) -> bool:
         """Return whether the tenant is listed in this round, and count the round."""
-        self._rests[tenant] -= 1
-        return kind.is_manual or self._rests[tenant] < 0
+        self._rounds_to_skip[tenant] -= 1
+        return kind.is_manual or self._rounds_to_skip[tenant] < 0
 
     @contextlib.contextmanager
     def _working_on(
@@ -296,13 +302,13 @@ class Compactor:
         self.progress.running, self.progress.due = report.tenant, waiting
         try:
             yield
-        except Exception as error:  # noqa: BLE001  # the other tenants go on
+        except Exception as error:  # noqa: BLE001  # continue with other tenants
             report.failed("", error)
         finally:
             self.progress.running, self.progress.due = None, ()
 
     async def _make_room(self) -> Cutoff:
-        """Drop the local copies that exceed the disk's share; return what else must."""
+        """Shrink the hot tier to fit the disk share; return which days to drop too."""
         if self.disk is None:
             return Cutoff()
         share, hot_tier = self.disk

@@ -1,4 +1,4 @@
-"""Decide which days of a tenant no longer fit a limit of bytes. Pure."""
+"""Decide which days of a tenant no longer fit a size limit. Pure."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -20,8 +20,8 @@ class Cutoff:
 def usage_of(catalog: Catalog) -> Counter[str]:
     """Return the bytes of a tenant's packs by the day of their newest entry.
 
-    Days that a size limit has hidden count until they are destroyed. So the same rule
-    that hid them shows whether they fit again.
+    Days that a size limit has hidden still count until they are deleted, so the rule
+    that hid them also shows whether they fit again.
     """
     hidden = [
         catalog.files[key]
@@ -41,7 +41,7 @@ def usage_of(catalog: Catalog) -> Counter[str]:
 
 
 def cutoff_of(usage: Mapping[str, int], bytes_max: int, limit: str) -> Cutoff:
-    """Return the fewest oldest days that must go; the newest day always stays."""
+    """Return the cutoff that drops the fewest oldest days; the newest always stays."""
     left, cutoff = sum(usage.values()), Cutoff()
     for day, following in pairwise(sorted(usage)):
         if left <= bytes_max:
@@ -54,7 +54,7 @@ def cutoff_of(usage: Mapping[str, int], bytes_max: int, limit: str) -> Cutoff:
 def days_over(
     files: Iterable[FileSummary], cutoff: Cutoff
 ) -> dict[str, list[FileSummary]]:
-    """Return the files whose entries all lie before the cutoff, by day."""
+    """Return the files whose entries are all before the cutoff, by day."""
     days: dict[str, list[FileSummary]] = {}
     for file in files:
         if (day := day_of(file.newest_ns)) < cutoff.first_day:

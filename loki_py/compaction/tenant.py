@@ -44,16 +44,16 @@ PASSES_MAX = 8
 """A merge can make another one due; a round follows this many such steps."""
 
 FAILURES_MAX = 3
-"""After this many failed merges, the tenant's others wait for the next round."""
+"""After this many failed merges, the tenant's other merges wait for the next round."""
 
 UPGRADES_MAX = 4
 """Files that one pass rewrites only for their format, so that a round stays short."""
 
 UNINDEXED_NS_MAX = 10 * MINUTE_NS
-"""How long the writer of a pack gets to index it; the delay, if that is shorter."""
+"""How long a pack's writer gets to index it; capped at the deletion delay."""
 
 BUSY_NS = HOUR_NS
-"""A tenant is idle if nothing is left to do and its index has not grown for so long."""
+"""A tenant is idle if no work is left and its index has not grown for this long."""
 
 
 class PatternFiles(Protocol):
@@ -82,7 +82,7 @@ class LakeTables(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class CompactorContext:
-    """What the work on all tenants shares.
+    """The dependencies and settings that all `TenantCompactor`s share.
 
     Attributes:
         closed_ns: see `schedule.groups_of`.
@@ -108,10 +108,10 @@ class Round:
     """How thorough a round is.
 
     Attributes:
-        is_manual: an operator started it: what was quarantined is tried again, the
+        is_manual: an operator started the round. Quarantined objects are retried, the
             packs of open merges are verified, and entries that have expired since
-            midnight go too. Otherwise each round would rewrite packs for the few
-            entries that expired since the last.
+            midnight are removed too. Scheduled rounds skip those entries, or each would
+            rewrite packs for the few that expired since the previous round.
         closed: treat all days as closed, including today.
     """
 
@@ -119,7 +119,7 @@ class Round:
     closed: bool = False
 
     def scheduled(self, due: Due) -> Due:
-        """Return the part of what is due that this round removes."""
+        """Return the due removals that this round applies."""
         midnight_ns = due.now_ns // DAY_NS * DAY_NS
         return due if self.is_manual else replace(due, now_ns=midnight_ns)
 
@@ -137,7 +137,7 @@ class TenantCompactor:
         self.bad_packs: dict[str, str] = {}
         self._tools = tools
         self._due = Due()
-        # The evicted requests, each with the unindexed packs that may hold its text.
+        # The evicted requests, each with the unindexed packs that may hold its entries.
         self._evicted: dict[DeleteRequest, set[str]] = {}
         self._tried: dict[str, tuple[Due, bool]] = {}  # by file: did nothing match?
         self._outdated: Collection[str] = ()
@@ -163,7 +163,7 @@ class TenantCompactor:
         return self.catalog.damaged | self.bad_packs
 
     async def merge(self, kind: Round, report: Report) -> None:
-        """Index stray packs, and do the merges that are due.
+        """Index the unindexed packs, and run the merges that are due.
 
         Raises: LokiError, OSError.
         """
@@ -174,14 +174,14 @@ class TenantCompactor:
         # Entries that ingesters still hold must be in packs before these are listed.
         evicted = [r for r in self._due.unprocessed if await self._evict(r)]
         await asyncio.to_thread(self.refresh)
-        # Nearly every listing meets a flush between its pack and its index file. Packs
-        # that appear after the first listing have only entries that were pushed later.
+        # Nearly every listing catches a flush that has written its pack but not yet its
+        # index file. Packs that appear after the first listing hold only later pushes.
         strays = set(self.catalog.unindexed())
         self._evicted = {r: strays & self._evicted.get(r, strays) for r in evicted}
         await asyncio.to_thread(self._index_strays, report)
         await self._merge_all(kind, report)
-        # Before any pack is deleted. A failure must not keep deletion from going on;
-        # `finish` tries again and reports it.
+        # Update the lake table before any pack is deleted. A failure must not block
+        # deletion; `finish` retries and reports it.
         with contextlib.suppress(Exception):
             await self._update_table()
         if self._outdated:
@@ -220,7 +220,7 @@ class TenantCompactor:
         listed = set(keys_of(tools.store, self.tenant, "index"))
         new = listed - catalog.keys()
         files, damaged = tools.jobs.run(summarize, new) if new else ([], {})
-        # After the index, so that no pack of a listed file seems to be missing.
+        # List packs after the index, so that no indexed pack appears to be missing.
         packs = set(keys_of(tools.store, self.tenant, "packs"))
         for key in catalog.keys() - listed:
             catalog.remove(key)
@@ -238,12 +238,16 @@ class TenantCompactor:
         """Return the merges to do next; no file is in two."""
         tools, due = self._tools, kind.scheduled(self._due)
         live = self.catalog.live()
-        sound = [f for f in live if pack_keys_of([f]).isdisjoint(self.bad_packs)]
+        readable = [f for f in live if pack_keys_of([f]).isdisjoint(self.bad_packs)]
         closed_ns = None if kind.closed else tools.closed_ns
-        groups = groups_of(sound, now_ns=tools.clock.now_ns(), closed_ns=closed_ns)
+        groups = groups_of(readable, now_ns=tools.clock.now_ns(), closed_ns=closed_ns)
         grouped = {file.key for group in groups for file in group}
-        groups += [(f,) for f in live if f.key not in grouped and self._is_new(f, due)]
-        old = [f for f in sound if not pack_keys_of([f]).isdisjoint(self._outdated)]
+        groups += [
+            (f,)
+            for f in live
+            if f.key not in grouped and self._has_untried_removals(f, due)
+        ]
+        old = [f for f in readable if not pack_keys_of([f]).isdisjoint(self._outdated)]
         grouped = {file.key for group in groups for file in group}
         alone = [(file,) for file in reversed(old) if file.key not in grouped]
         return [
@@ -271,15 +275,15 @@ class TenantCompactor:
         return {key: max(self._tools.delay_ns - ages[key], 0) for key in merges}
 
     def pattern_tombstones(self, kind: Round) -> Tombstones:
-        """Return what may be removed from patterns, which cannot be undone."""
+        """Return the tombstones for stored patterns, where removal cannot be undone."""
         due = kind.scheduled(self._due)
         age_ns = self._rule_ages.of({due.retention: None})[due.retention]
         if due.retention == FOR_EVER or age_ns < self._tools.delay_ns:
             due = replace(due, retention=FOR_EVER, now_ns=0)
         return due.removals()
 
-    def _is_new(self, file: FileSummary, due: Due) -> bool:
-        """Return whether something may be due for a file that was not tried on it."""
+    def _has_untried_removals(self, file: FileSummary, due: Due) -> bool:
+        """Return whether a file has due removals that were not yet tried on it."""
         own = file.due_of(due)
         return own is not None and self._tried.get(file.key, (None,))[0] != own
 
@@ -301,8 +305,9 @@ class TenantCompactor:
     def _index_strays(self, report: Report) -> None:
         """Index the packs that have been without an index file for a while.
 
-        If their writer is only slow, two files name them, which is harmless. Packs
-        beside a damaged index file stay as they are: it may name them once restored.
+        If their writer is only slow, two index files list them, which is harmless.
+        Packs of a day with a damaged index file are skipped: once restored, it may list
+        them.
         """
         tools = self._tools
         in_doubt = set(map(folder_of, self.catalog.damaged))
@@ -338,7 +343,7 @@ class TenantCompactor:
                     replaced = await asyncio.to_thread(self._merge, job, report)
                 except NotReady:
                     raise
-                except Exception as error:  # noqa: BLE001  # other days go on
+                except Exception as error:  # noqa: BLE001  # continue with other days
                     report.failed(job.day, error)
                     failed.append(job.keys)
                     if len(failed) >= FAILURES_MAX:
@@ -403,7 +408,7 @@ class TenantCompactor:
             self._tools.on_changed(self.tenant)
 
     def _mark_processed(self, kind: Round) -> None:
-        """Clean the patterns; then mark the requests whose text is in no live file."""
+        """Scrub the patterns, then mark requests whose entries are in no live file."""
         tools, due = self._tools, self._due
         if tools.policy.holds.reason_of(self.tenant):
             return

@@ -41,7 +41,7 @@ _BY_INDEXING = f"wait for the compactor to index it, or {_REBUILD}"
 _Errors = dict[str, CorruptData | ObjectNotFound]
 
 OnPack = Callable[[int, int], None]
-"""Called with the bytes of a tenant's packs that are checked, and of all."""
+"""Progress callback; gets the checked and the total bytes of a tenant's packs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class Finding:
 
 
 def repair_of(error: Exception, if_damaged: str) -> str:
-    """Return the repair for a file; one that is intact must not be given up."""
+    """Return the repair advice for a file; an intact file must never be discarded."""
     if isinstance(error, UnknownVersion):
         return _UPGRADE
     return _REPORT if isinstance(error, Undecodable) else if_damaged
@@ -61,10 +61,10 @@ def repair_of(error: Exception, if_damaged: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class RebuiltDay:
-    """What `rebuild_index` leaves of a day.
+    """The state of one day after `rebuild_index`.
 
     Attributes:
-        lost: the keys of missing packs that the index no longer names.
+        lost: the keys of missing packs that were removed from the index.
         problems: why packs could not be indexed.
     """
 
@@ -131,7 +131,7 @@ def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Findin
 
 
 def rebuild_index(space: Workspace, tenant: str) -> Iterator[RebuiltDay]:
-    """Index all packs that lack an index file, and stop naming those that are gone.
+    """Index all packs that lack an index file, and remove missing packs from the index.
 
     Nothing else may write to the store. A damaged index file stays while any pack is
     unreadable, since it may be the only record of what is missing.
@@ -166,9 +166,9 @@ def _incomplete(catalog: Catalog) -> Iterator[FileSummary]:
 
 
 def _drop_lost_packs(space: Workspace, catalog: Catalog, file: FileSummary) -> None:
-    """Exchange a file for one without its missing packs, and undo the merge it is of.
+    """Swap an index file for a copy without its missing packs, and undo its merge.
 
-    A copy replaces nothing, so the sources that are left of that merge count again.
+    A copy replaces nothing, so the remaining sources of that merge become live again.
     """
     merges = [
         m for m in catalog.open_merges() if m.merge and file.key in m.merge.siblings

@@ -1,4 +1,4 @@
-"""What the jobs of the merge process work with, and how they publish index files.
+"""The resources of the merge process's jobs, and how they publish index files.
 
 Blocking.
 """
@@ -74,7 +74,7 @@ class Workspace:
     ) -> FileSummary:
         """Write a new index file into the folder of a day.
 
-        Raises: Unavailable; the file may exist all the same.
+        Raises: Unavailable; the file may have been written nevertheless.
         """
         data = encode_index_file(
             packs,

@@ -1,4 +1,4 @@
-"""Deletion and retention: which entries are gone, for queries and the compactor.
+"""Deletion and retention: which entries queries hide and the compactor removes.
 
 Reading order: `requests` (a delete request, its text and its file), `retention` (how
 long entries are retained), `store` (requests as objects), `active` (what queries must

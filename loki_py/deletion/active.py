@@ -17,8 +17,8 @@ from loki_py.deletion.store import DeleteStore
 from loki_py.model.tombstones import FOR_EVER, NO_TOMBSTONES, Tombstone, Tombstones
 
 REFRESH_NS = 30_000_000_000
-"""How old a listing may be. Only requests made by another process whose message was
-lost take so long to have an effect."""
+"""Maximum age of a listing. A request takes this long to have an effect only if another
+process created it and the change notification was lost."""
 
 TENANTS_MAX = 10_000
 """Tenants whose requests are cached."""
@@ -28,11 +28,11 @@ DISABLED = "disabled"
 
 
 @dataclass(slots=True, eq=False)
-class _Known:
+class _CachedTombstones:
     """A tenant's deletions as last listed.
 
     Attributes:
-        listed_ns: when, monotonic; None if they have changed since.
+        listed_ns: monotonic time of the listing; None if they have changed since.
         changes: how often they changed.
     """
 
@@ -47,54 +47,54 @@ class _Known:
 
 
 class ActiveTombstones:
-    """Serves all tenants; used on one event loop."""
+    """Caches the tombstones of all tenants; used on one event loop."""
 
     def __init__(self, store: DeleteStore, overrides: Overrides, clock: Clock) -> None:
         self._store = store
         self._overrides = overrides
         self._clock = clock
-        self._tenants = Lru[_Known](TENANTS_MAX)
+        self._tenants = Lru[_CachedTombstones](TENANTS_MAX)
         self._retention_of = lru_cache(TENANTS_MAX)(retention_of)
 
     def of(self, tenant: str) -> Tombstones:
-        """Return what queries of the tenant must omit; call `prepare` first."""
+        """Return the tombstones for the tenant's queries; call `prepare` first."""
         limits = self._overrides.limits_of(tenant)
-        known = self._tenants.get(tenant)
+        cached = self._tenants.get(tenant)
         is_off = limits.deletion_mode == DISABLED
-        requests = () if known is None or is_off else known.removals
+        requests = () if cached is None or is_off else cached.removals
         retention = self._retention_of(limits)
         if not requests and retention is FOR_EVER:
             return NO_TOMBSTONES
         return Tombstones(requests, retention, self._clock.now_ns())
 
     def is_prepared(self, tenant: str) -> bool:
-        """Return whether the tenant's requests are known."""
-        known = self._tenants.get(tenant)
-        if known is None or known.listed_ns is None:
+        """Return whether the tenant's cached requests are up to date."""
+        cached = self._tenants.get(tenant)
+        if cached is None or cached.listed_ns is None:
             return False
-        return self._clock.monotonic_ns() - known.listed_ns < REFRESH_NS
+        return self._clock.monotonic_ns() - cached.listed_ns < REFRESH_NS
 
     async def prepare(self, tenant: str) -> None:
-        """List the tenant's requests if that is due.
+        """List the tenant's requests unless the cached ones are up to date.
 
         Raises: DataUnreadable, Unavailable.
         """
-        known = self._tenants.get(tenant) or _Known()
-        self._tenants.put(tenant, known)
-        async with known.listing:
+        cached = self._tenants.get(tenant) or _CachedTombstones()
+        self._tenants.put(tenant, cached)
+        async with cached.listing:
             if self.is_prepared(tenant):
                 return
-            changes, now_ns = known.changes, self._clock.monotonic_ns()
+            changes, now_ns = cached.changes, self._clock.monotonic_ns()
             listed = await asyncio.to_thread(self._store.list, tenant)
-            known.removals = tuple(tombstone_of(each.request) for each in listed)
-            if changes == known.changes:
-                known.listed_ns = now_ns
+            cached.removals = tuple(tombstone_of(each.request) for each in listed)
+            if changes == cached.changes:
+                cached.listed_ns = now_ns
 
     def changed(self, tenant: str) -> None:
         """List the tenant's requests again before its next query."""
-        if (known := self._tenants.get(tenant)) is not None:
-            known.change()
+        if (cached := self._tenants.get(tenant)) is not None:
+            cached.change()
 
     def all_changed(self) -> None:
-        for known in self._tenants.values():
-            known.change()
+        for cached in self._tenants.values():
+            cached.change()

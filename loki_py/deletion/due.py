@@ -17,9 +17,9 @@ class Due:
     Attributes:
         requests: delete requests whose cancel period is over, oldest first.
         processed: ids of the requests that are processed and still in force.
-        erasing: ids of the processed requests whose hidden packs are not known to be
-            destroyed. That goes on if they are cancelled.
-        retention, now_ns: entries that these rules have expired by then go too.
+        erasing: ids of the processed requests whose hidden packs may still exist. Those
+            packs are deleted even if the request is cancelled.
+        retention, now_ns: entries that are expired at `now_ns` are removed too.
     """
 
     requests: tuple[DeleteRequest, ...] = ()

@@ -68,7 +68,7 @@ def _crc_of(request: DeleteRequest) -> int:
 
 
 def decode_request(data: bytes) -> DeleteRequest:
-    """Return the request of a file.
+    """Decode a request file.
 
     Raises: CorruptData.
     """
@@ -99,7 +99,7 @@ def deleting_query(text: str) -> ast.LogQuery:
 
 
 def has_filter(query: ast.LogQuery) -> bool:
-    """Return whether the query may leave out entries of its streams."""
+    """Return whether the query may match only some entries of its streams."""
     return row_test_of(query.stages) is not None
 
 

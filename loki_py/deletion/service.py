@@ -29,11 +29,11 @@ PROCESSED = (
 
 @dataclass(frozen=True, slots=True)
 class Deletions:
-    """Serves all tenants.
+    """The delete request operations of all tenants.
 
     Attributes:
         cancel_ns: how long a request can be cancelled without force.
-        interval_ns_max: the longest `max_interval`.
+        interval_ns_max: the largest allowed `max_interval`.
         notify: called with a tenant whose requests changed.
     """
 

@@ -34,7 +34,7 @@ from loki_py.model.object_keys import prefix_of
 from loki_py.storage.abc import ObjectStore
 
 REQUESTS_MAX = 10_000
-"""Requests of a tenant that are not cancelled: every query looks at them."""
+"""Limit on a tenant's requests that are not cancelled, as every query checks them."""
 
 _ID_BYTES = 4
 _ORDER_NS = 1_000_000_000
@@ -42,7 +42,7 @@ _NAME = re.compile(r"[0-9A-Z]{26}-[0-9a-f]{8}\.(request|cancelled|processed|eras
 
 
 def marker_of(key: str, state: RequestState) -> str:
-    """Return the key of the marker that a request is in another state."""
+    """Return the key of the marker object that records this state of a request."""
     return f"{key.rpartition('.')[0]}.{state.value}"
 
 
@@ -87,8 +87,8 @@ class DeleteStore:
         live = self._live(tenant)
         if len(live) >= REQUESTS_MAX:
             raise LimitExceeded(f"{len(live)} delete requests; limit is {REQUESTS_MAX}")
-        # Requests of one millisecond are listed in order too. A request that was made
-        # with a clock far ahead must not date the later ones.
+        # Keys must also order requests within one millisecond. But a request from a
+        # clock that was far ahead must not push later requests into the future.
         bound = f"{prefix_of(tenant, 'deletes')}{new_ulid(now_ns + _ORDER_NS)}"
         ulid = new_ulid(now_ns, after=max((k for k in live if k < bound), default=""))
         request = DeleteRequest(
@@ -116,7 +116,7 @@ class DeleteStore:
     ) -> tuple[Sequence[ListedRequest], frozenset[str]]:
         """Return `list`, and the ids for `Due.erasing`.
 
-        Requests that size limits of earlier releases made are left out: they would
+        Requests that earlier releases created for size limits are left out: they would
         hide later pushes, and the compactor applies the limits without them.
 
         Raises: DataUnreadable if a file is damaged; Unavailable.

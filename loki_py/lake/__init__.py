@@ -3,8 +3,8 @@
 The table is a view of the live index. The compactor publishes a snapshot of it after
 each change, and everything else reads the newest snapshot.
 
-Reading order: `table` says what a snapshot holds, `selection` chooses its packs, and
-`snapshots` says where it is stored. `publishing` writes it with `iceberg`. `sql`
-queries it. `sink` has `clickhouse` copy it. `extra` checks that the optional libraries
-are installed.
+Reading order: `table` defines the contents of a snapshot, `selection` chooses its
+packs, and `snapshots` locates it in the store. `publishing` writes it with `iceberg`.
+`sql` queries it. `sink` copies it to ClickHouse with `clickhouse`. `extra` checks that
+the optional libraries are installed.
 """

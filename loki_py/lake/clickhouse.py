@@ -34,7 +34,7 @@ from loki_py.storage.packs import open_pack
 TABLE = "otel_logs"
 
 INSERT_BYTES = 32 << 20
-"""Lines that are read and inserted at once."""
+"""Line bytes that are read and inserted at once."""
 
 _CREATE = f"""
 CREATE TABLE IF NOT EXISTS {TABLE} (
@@ -112,11 +112,11 @@ def options_of(dsn: str) -> dict[str, Any]:
     if parts.scheme == "chdb":
         return {"dsn": dsn}
     pairs = parse_qsl(parts.query)
-    asked = (text.lower() not in _NO for name, text in pairs if name == "secure")
+    secure_flags = (text.lower() not in _NO for name, text in pairs if name == "secure")
     query = urlencode([pair for pair in pairs if pair[0] != "secure"])
     return {
         "dsn": parts._replace(query=query).geturl(),
-        "secure": parts.scheme == "https" or any(asked),
+        "secure": parts.scheme == "https" or any(secure_flags),
     }
 
 
@@ -126,14 +126,16 @@ def _replace(
     staging = f"{TABLE}_staging_{digest_of([space.writer])[:16]}"
     client.command(f"DROP TABLE IF EXISTS {staging} SYNC")
     client.command(f"CREATE TABLE {staging} AS {TABLE}")
-    same = {
+    constants = {
         "Tenant": tenant,
         "Day": date.fromisoformat(name),
         "Digest": _digest(day),
     }
     for file in day.files:
         for batch in _batches_of(space.store, file):
-            columns = {key: pa.repeat(value, len(batch)) for key, value in same.items()}
+            columns = {
+                key: pa.repeat(value, len(batch)) for key, value in constants.items()
+            }
             client.insert_arrow(staging, pa.table(_columns_of(batch) | columns))
             space.at_step("rows inserted")
     # A repeated insert, or another server behind a load balancer, would show here.

@@ -46,7 +46,7 @@ _TIME_ID, _SERVICE_ID = 2, 4
 
 
 class _Output(io.BytesIO):
-    """Stands for pyiceberg's `OutputFile` and for its stream."""
+    """An in-memory stand-in for pyiceberg's `OutputFile` and its stream."""
 
     def __init__(self, location: str) -> None:
         super().__init__()
@@ -56,7 +56,7 @@ class _Output(io.BytesIO):
         return self
 
     def close(self) -> None:
-        """Keep the bytes."""
+        """Do nothing, so that the bytes stay readable."""
 
     def __len__(self) -> int:
         return self.tell()

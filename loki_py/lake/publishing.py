@@ -82,7 +82,7 @@ def write_snapshot(
 
 @dataclass(slots=True)
 class Publisher:
-    """Keeps the tables up to date; the compactor's `Tables`.
+    """Keeps the tables up to date; implements the compactor's `LakeTables`.
 
     Attributes:
         location: returns the URL of the store.
@@ -130,7 +130,7 @@ class Publisher:
     def _remove_replaced(
         self, tenant: str, snapshots: Mapping[str, Sequence[SnapshotPart]]
     ) -> None:
-        """Remove the snapshots, whole or not, that were replaced a delay ago."""
+        """Remove snapshots, complete or not, replaced at least `delay_ns` ago."""
         ages = self._ages.setdefault(tenant, AgeClock(self.clock))
         made = {name: written_ns_of(name) for name in committed(snapshots)}
         ripe = (name for name, age in ages.of(made).items() if age >= self.delay_ns)

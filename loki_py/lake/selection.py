@@ -42,11 +42,11 @@ _SPANS = {"fingerprint": pl.UInt64, "from": pl.Int64, "through": pl.Int64}
 
 @dataclass(frozen=True, slots=True)
 class _Pack:
-    """What is needed of a footer.
+    """The data that is needed from a pack's footer.
 
     Attributes:
-        file: takes the position of the layout; None if the format is too old.
-        spans: the times of each chunk, if they were asked for.
+        file: builds the `DataFile` from a layout index; None if the format is too old.
+        spans: the time range of each chunk, if requested.
     """
 
     key: str

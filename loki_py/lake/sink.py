@@ -1,4 +1,4 @@
-"""Keep one ClickHouse target up to date, apart from the compactor and other targets.
+"""Keep one ClickHouse target current, independent of the compactor and other targets.
 
 Owns a task, and a child process while it works.
 """
@@ -50,7 +50,7 @@ class Sink:
         await asyncio.to_thread(self.jobs.close)
 
     def note(self, tenant: str, name: str) -> None:
-        """Take note of a tenant's current snapshot; from any thread."""
+        """Record a tenant's current snapshot. Thread-safe."""
         if self._task is not None:
             self._task.get_loop().call_soon_threadsafe(self._note, tenant, name)
 
@@ -83,7 +83,7 @@ class Sink:
     async def _copy(self, tenant: str, name: str) -> None:
         try:
             days = await asyncio.to_thread(self.jobs.run, sync_tenant, self.dsn, tenant)
-        except Exception as error:  # the other tenants go on
+        except Exception as error:  # continue with other tenants
             self._problems[tenant] = reason = str(error) or type(error).__name__
             self._due.pop(tenant, None)
             self.failures.inc()

@@ -93,16 +93,16 @@ def connect(
     if folder == location:
         database.register_filesystem(_Packs(store, table))
         folder = f"{_PROTOCOL}://"
-    # A column's name has no fixed meaning across packs, so each layout is read apart.
+    # A column name's meaning varies between packs, so each layout is read separately.
     paths: dict[str, list[str]] = {}
     for day in table.days.values():
         selected = [_columns_of(table, layout) for layout in day.layouts]
         for file in day.files:
             paths.setdefault(selected[file.layout], []).append(folder + file.key)
-    nothing = [f"NULL::{kind} AS {_name(name)}" for name, kind in _TYPES.items()]
-    no_rows = _columns_of(table, PackLayout({}, has_rest=False), nothing)
+    nulls = [f"NULL::{kind} AS {_identifier(name)}" for name, kind in _TYPES.items()]
+    no_rows = _columns_of(table, PackLayout({}, has_rest=False), nulls)
     parts = [
-        f"SELECT {columns} FROM read_parquet([{', '.join(map(_text, files))}], "  # noqa: S608
+        f"SELECT {columns} FROM read_parquet([{', '.join(map(_literal, files))}], "  # noqa: S608
         "hive_partitioning = false)"
         for columns, files in paths.items()
     ]
@@ -113,18 +113,18 @@ def connect(
 
 def _columns_of(table: LakeTable, layout: PackLayout, fixed: Sequence[str] = ()) -> str:
     """Return the expressions for the table's columns in packs of this layout."""
-    columns = [*(fixed or map(_name, _TYPES))]
+    columns = [*(fixed or map(_identifier, _TYPES))]
     columns.append(REST if layout.has_rest else f"NULL::{_MAP} AS {REST}")
     for name, column in table.columns.items():
         stored = layout.metadata.get(name)
-        value = "NULL::VARCHAR" if stored is None else _name(stored)
-        columns.append(f"{value} AS {_name(column)}")
+        value = "NULL::VARCHAR" if stored is None else _identifier(stored)
+        columns.append(f"{value} AS {_identifier(column)}")
     return ", ".join(columns)
 
 
-def _name(text: str) -> str:
+def _identifier(text: str) -> str:
     return '"' + text.replace('"', '""') + '"'
 
 
-def _text(text: str) -> str:
+def _literal(text: str) -> str:
     return "'" + text.replace("'", "''") + "'"

@@ -15,7 +15,7 @@ TABLE = "logs"
 FIXED_COLUMNS = ("timestamp", "nanos", SERVICE, "labels", "line", REST)
 
 METADATA_COLUMNS_MAX = 1_000
-"""Further names of structured metadata are not in the table."""
+"""Structured metadata names beyond this limit get no column in the table."""
 
 
 class DataFile(Struct, frozen=True):
@@ -50,13 +50,13 @@ class PackLayout(Struct, frozen=True):
 
 
 class TableDay(Struct, frozen=True):
-    """What the table has of one day (UTC).
+    """The table's contents for one UTC day.
 
     Attributes:
         inputs: the digest of the live packs that `files` were chosen from.
-        missing_ns: the oldest entry that was left out; None if there is none.
+        missing_ns: the timestamp of the oldest omitted entry; None if there is none.
         outdated: the packs that were left out because of their format.
-        is_final: False if a pack could not be read, which is tried again.
+        is_final: False if a pack could not be read, so the day is retried.
     """
 
     inputs: str
@@ -115,7 +115,7 @@ class SnapshotState(Struct, frozen=True):
 
 
 def digest_of(texts: Iterable[str]) -> str:
-    """Return a name for a set of texts."""
+    """Return an order-independent digest of the strings."""
     return hashlib.sha256("\n".join(sorted(texts)).encode()).hexdigest()[:32]
 
 

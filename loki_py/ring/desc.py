@@ -2,7 +2,7 @@
 
 Format (version 1): one key per instance, `<ring>/instances/<instance id>`, its value
 JSON with the fields of `_Wire`. A reader ignores fields that it does not know and
-refuses versions that it does not know.
+rejects versions that it does not know.
 
 Invariants:
 - Two processes that hold the same entries build the same ring from them.
@@ -28,7 +28,7 @@ class InstanceState(Enum):
     """The states of an instance; one that has left has no entry."""
 
     PENDING = "PENDING"
-    """Started, and reads its disk. May hold data if it already has tokens."""
+    """Started, and is reading its disk. May hold data if it already has tokens."""
     JOINING = "JOINING"
     """Has its tokens and serves reads; accepts no pushes yet."""
     ACTIVE = "ACTIVE"
@@ -44,7 +44,7 @@ class Placement(msgspec.Struct, frozen=True):
     zone_aware: bool = False
 
     def weakest(self, other: "Placement") -> "Placement":
-        """Return what holds for entries of both placements."""
+        """Return the guarantees that both placements provide."""
         return Placement(
             min(self.replication_factor, other.replication_factor),
             self.zone_aware and other.zone_aware,
@@ -56,12 +56,12 @@ class Placement(msgspec.Struct, frozen=True):
 
 
 class Holding(msgspec.Struct, frozen=True):
-    """What a holder key says about the unflushed entries on an instance's disk.
+    """A holder key's description of the unflushed entries on an instance's disk.
 
     Attributes:
-        placement: the weakest of any of them.
+        placement: the weakest placement of any of the entries.
         since_ns: none was pushed before this time.
-        serial: the disk has reached this number; one with a lower number is a copy.
+        serial: a counter stored on the disk; a disk with a lower value is an old copy.
     """
 
     placement: Placement
@@ -70,10 +70,10 @@ class Holding(msgspec.Struct, frozen=True):
 
 
 class Repair(msgspec.Struct, frozen=True):
-    """What makes a holder key a repair marker: the entries on that disk are gone.
+    """Turns a holder key into a repair marker: the entries on that disk are lost.
 
     Attributes:
-        cause: for people; a key of `repairs.CAUSES`.
+        cause: for messages; a key of `repairs.CAUSES`.
         waiting: the holders that have yet to flush what they had at `began_ns`.
         lost_with: if not empty, the lost holders that together may have been a quorum.
     """
@@ -96,7 +96,7 @@ class InstanceDesc:
         heartbeat_ns: its last heartbeat, by its own clock.
         cluster_id, disk_id: see `identity`; empty in entries of `f25f94c5` and earlier.
         release: the version of its program; empty in those entries too.
-        reads: the newest version that it reads of each shared format, by name.
+        reads: the newest version of each shared format that it can read, by name.
         holding, repair: only in the keys of `holders`.
         seen_ns: when we saw the heartbeat, in contact time (`RingDesc`); not written.
     """
@@ -119,7 +119,7 @@ class InstanceDesc:
 
     @property
     def identity(self) -> str:
-        """Whom a call to this instance is meant for."""
+        """The cluster, instance and disk that a call to this instance is meant for."""
         return identity_of(self.cluster_id, self.instance_id, self.disk_id)
 
 
@@ -133,15 +133,15 @@ class RingDesc:
 
     Attributes:
         instances: by id.
-        as_of_ns: *contact time*: it stands still while the store cannot be reached,
-            so that heartbeats do not age because we could not read them.
+        as_of_ns: *contact time*, a clock that pauses while the store is unreachable, so
+            that heartbeats do not age just because we could not read them.
     """
 
     instances: Mapping[str, InstanceDesc] = field(default_factory=dict)
     as_of_ns: int = 0
 
     def is_healthy(self, instance_id: str, *, heartbeat_ns_max: int) -> bool:
-        """Whether the instance's heartbeat is young enough; 0 accepts any age."""
+        """Whether the instance's heartbeat is recent enough; 0 accepts any age."""
         if not heartbeat_ns_max:
             return True
         age_ns = self.as_of_ns - self.instances[instance_id].seen_ns
@@ -165,17 +165,17 @@ class RingDesc:
         )
 
     def without_forgotten(self, *, forget_ns: int) -> "RingDesc":
-        """Return the ring without those whose heartbeat is older than that."""
-        kept = {
+        """Return the ring without instances silent for longer than `forget_ns`."""
+        remaining = {
             name: instance
             for name, instance in self.instances.items()
             if self.is_healthy(name, heartbeat_ns_max=forget_ns)
         }
-        return RingDesc(kept, self.as_of_ns)
+        return RingDesc(remaining, self.as_of_ns)
 
 
 class _Wire(msgspec.Struct, omit_defaults=True):
-    """An instance as JSON; names are the format."""
+    """An instance as JSON; the field names are part of the stored format."""
 
     version: int
     instance_id: str = msgspec.field(name="id")

@@ -1,8 +1,8 @@
 """Change the holder keys and repair markers of a ring, each time in one transaction.
 
-A change is decided on keys that were just read, and is written on the condition that
-those it touches are unchanged. A new marker also writes the epoch key, so that of two
-disks that are lost at once, the second marker knows of the first.
+A change is computed from freshly read keys, and is written only if the keys that it
+touches are unchanged. A new marker also writes the epoch key, so that if two disks are
+lost at once, the second marker takes the first into account.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -19,20 +19,20 @@ from loki_py.ring.repairs import Keys
 from loki_py.ring.settings import RingSettings
 
 ATTEMPTS_MAX = 1_000
-"""Attempts at one change; one fails only if another process has made its own."""
+"""Attempts per change; an attempt fails only if another process made a change."""
 
 Changes: TypeAlias = Mapping[str, InstanceDesc | None]
 """New values by name; None deletes the key."""
 
 Claim: TypeAlias = Callable[[InstanceDesc | None], tuple[InstanceDesc, str | None]]
-"""Takes the stored key of our id, if any. Returns our key, and the cause of a repair if
-the entries that the stored one stood for are gone."""
+"""Receives the stored key of our id, if any. Returns our new key, and the cause of a
+repair if the entries that the stored key represented are lost."""
 
 _log = logger_of("ring")
 
 
 class HolderKeys:
-    """The writes of one process. All may raise KvUnavailable and CorruptData."""
+    """Writes holder keys. All methods may raise KvUnavailable and CorruptData."""
 
     def __init__(self, kv: KvStore, settings: RingSettings, clock: Clock) -> None:
         self._kv = kv
@@ -56,7 +56,7 @@ class HolderKeys:
         return written
 
     async def release(self, own: InstanceDesc) -> None:
-        """Delete the key of this process, whose entries are all elsewhere too."""
+        """Delete this process's key, once all its entries are also stored elsewhere."""
 
         def changes_of(keys: Keys) -> Changes:
             key = keys.get(own.instance_id)
@@ -69,7 +69,7 @@ class HolderKeys:
         await self._change(changes_of)
 
     async def forget(self, instance_id: str) -> None:
-        """Give up the data of an instance, and begin the repair."""
+        """Declare the data of an instance lost, and begin the repair."""
 
         def changes_of(keys: Keys) -> Changes:
             if instance_id not in repairs.holders_in(keys):
@@ -93,7 +93,7 @@ class HolderKeys:
                 _log.info("repair ended", marker=name)
 
     async def accept(self, name: str) -> None:
-        """End the warning about a possible loss; its repair goes on if it still runs.
+        """Clear the warning about a possible loss; a running repair continues.
 
         Raises: ValidationFailed if there is no such loss.
         """
@@ -119,7 +119,7 @@ class HolderKeys:
         *,
         owner: InstanceDesc | None = None,
     ) -> Changes:
-        """Write what the function decides, while `owner` has its ring entry."""
+        """Write the changes from `changes_of`, if `owner` still has its ring entry."""
         prefix = self._holders.instances_prefix
         for _ in range(ATTEMPTS_MAX):
             expected = await self._entry_of(owner) if owner else {}

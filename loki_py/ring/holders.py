@@ -1,11 +1,11 @@
 """A ring whose members hold data, and which of them are missing.
 
 The store deletes an instance's entry when its lease ends, but the instance still has
-its data. So each instance that may hold data has a second key, without a lease. It
-writes that key before it accepts the first push. The key is removed when all its data
-is elsewhere, and becomes a marker when that data is gone (`repairs`). Readers count an
-instance with that key and without an entry as missing. Otherwise an instance that has
-been down for hours would silently be left out of query results.
+its data. So each instance that may hold data, a *holder*, has a second key without a
+lease. It writes that key before it accepts the first push. The key is removed when all
+its data is stored elsewhere, and becomes a marker when that data is lost (`repairs`).
+Readers count an instance with that key and without an entry as missing. Otherwise an
+instance that has been down for hours would silently be left out of query results.
 
 Owns two watchers. Start it before the components that use it, and stop it after them.
 """
@@ -67,15 +67,15 @@ class DataRing(RingWatcher):
 
     @property
     def all_setbacks(self) -> int:
-        """Grows whenever either watcher finds that the store has gone back."""
+        """How often either watcher has found that the store was rolled back."""
         return self.setbacks + self._holders.setbacks
 
     def stamp(self) -> str:
-        """Return which holder keys a read relies on now; see `views`."""
+        """Return the version of the holder keys that a read relies on; see `views`."""
         return self._views.stamp(is_away=self.is_away)
 
     def is_outdated(self, stamp: str) -> bool:
-        """Return whether we know better than the process with that stamp."""
+        """Return whether the process with that stamp has stale holder keys."""
         now_ns = self._clock.monotonic_ns()
         return not self.is_away and self._views.is_outdated(stamp, now_ns=now_ns)
 
@@ -99,7 +99,7 @@ class DataRing(RingWatcher):
 
     @property
     def shown(self) -> RingDesc:
-        """The ring; ingesters that left it with data are in it as unhealthy."""
+        """The ring, with ingesters that left while holding data shown as unhealthy."""
         ring = self.ring
         silent_ns = ring.as_of_ns - 2 * self.settings.forget_ns - 1
         gone = {
@@ -135,6 +135,6 @@ class DataRing(RingWatcher):
         return reason or (_SETTLING if self.is_settling else None)
 
     async def forget(self, instance_id: str) -> None:
-        """Give up the data that an instance has, and remove it from the ring."""
+        """Declare the data of an instance lost, and remove it from the ring."""
         await self.writes.forget(instance_id)
         await super().forget(instance_id)

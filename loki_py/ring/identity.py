@@ -1,4 +1,4 @@
-"""Who this process is: its cluster, its disk, and the formats that it reads.
+"""This process's identity: its cluster, its disk, and the formats that it reads.
 
 Addresses and instance ids are reused, so ring entries and calls also name the cluster
 and the disk.
@@ -18,14 +18,14 @@ CLUSTER_KEY = "installation"
 
 @dataclass(slots=True)
 class OwnIdentity:
-    """What this process adds to its entries in all rings.
+    """The identity fields that this process adds to its entries in all rings.
 
     Attributes:
-        prefix: of the keys of all rings.
+        prefix: the key prefix of all rings.
         new_id: becomes the cluster's id if the store has none.
         disk_id: set before the first registration; empty without an ingester.
-        cluster_id: from the first registration on. It does not change afterwards,
-            because callers name the one that they have seen in our entry.
+        cluster_id: set at the first registration. It never changes afterwards, because
+            callers send the id that they have seen in our entry.
     """
 
     kv: KvStore
@@ -37,7 +37,7 @@ class OwnIdentity:
     cluster_id: str = ""
 
     async def stored_cluster_id(self) -> str:
-        """Return the cluster's id; a store that has lost it gets ours.
+        """Return the cluster's id; if the store has lost it, write ours.
 
         Raises: KvUnavailable.
         """

@@ -50,7 +50,7 @@ class _TokenFile(msgspec.Struct):
 
 
 def read_tokens(path: Path) -> tuple[int, ...]:
-    """Return the tokens that were written last, none if there is no file."""
+    """Return the saved tokens; empty if there is no valid file."""
     try:
         found = decoder_of(_TokenFile).decode(path.read_bytes())
     except FileNotFoundError:
@@ -91,7 +91,7 @@ class Lifecycler(TaskService):
     """This process as one instance of one ring. Used on one event loop.
 
     Attributes:
-        store_error: why the store refused the last heartbeat; empty if it did not.
+        store_error: why the store rejected the last heartbeat; empty if it did not.
     """
 
     def __init__(
@@ -130,7 +130,7 @@ class Lifecycler(TaskService):
         self._trouble = "not registered yet"
         self._key = settings.instance_key(own.instance_id)
         self._wakeup = asyncio.Event()
-        self._beaten = asyncio.Event()
+        self._heartbeat_attempted = asyncio.Event()
 
     async def start(self) -> None:
         """Register as PENDING and begin to send heartbeats.
@@ -138,7 +138,7 @@ class Lifecycler(TaskService):
         Returns after the first try, even if it fails.
         """
         await super().start()
-        await self._beaten.wait()
+        await self._heartbeat_attempted.wait()
 
     @property
     def is_registered(self) -> bool:
@@ -170,14 +170,14 @@ class Lifecycler(TaskService):
     async def give_up_tokens(self) -> None:
         """Stop, and delete the tokens file.
 
-        With tokens, the next start would count as missing until it has read its disk.
+        With tokens, the restarted instance counts as missing until it reads its disk.
         """
         await self.stop()
         if self._tokens_path is not None:
             await asyncio.to_thread(self._tokens_path.unlink, missing_ok=True)
 
     def reason_not_ready(self) -> str | None:
-        """Return why others do not find us in the ring, None if they do.
+        """Return why other instances do not see us in the ring; None if they do.
 
         If we were ACTIVE when the store became unreachable, they still do.
         """
@@ -236,7 +236,7 @@ class Lifecycler(TaskService):
             self._note_state(desc)
 
     async def _register(self, *, joins: bool = False) -> None:
-        """Write our entry if there is none, or one of another process.
+        """Write our entry if it is missing or was written by another process.
 
         Raises: InstanceSuperseded.
         """
@@ -259,7 +259,7 @@ class Lifecycler(TaskService):
             except RevisionConflict:
                 continue
             self._was_registered = True
-            await self._keep_tokens(desc)
+            await self._save_tokens(desc)
             self._note_state(desc)
             return
         raise KvUnavailable(f"{CLAIMS_MAX} attempts to register conflicted")
@@ -302,7 +302,7 @@ class Lifecycler(TaskService):
         }
 
     def _check_not_superseded(self, found: InstanceDesc | None) -> None:
-        """Give way to a later start; an earlier one's entry is from a snapshot."""
+        """Raise if a newer process has our id; an older entry is from a snapshot."""
         if (
             found is not None
             and self._was_registered
@@ -314,7 +314,7 @@ class Lifecycler(TaskService):
                 f"at {found.address}"
             )
 
-    async def _keep_tokens(self, desc: InstanceDesc) -> None:
+    async def _save_tokens(self, desc: InstanceDesc) -> None:
         if self._tokens_path is None or desc.state is InstanceState.PENDING:
             return
         try:
@@ -357,7 +357,7 @@ class Lifecycler(TaskService):
                 failures += 1
                 _log.exception("heartbeat failed", ring=self.settings.name)
                 self._note_trouble(repr(error))
-            self._beaten.set()
+            self._heartbeat_attempted.set()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._wakeup.wait()

@@ -2,7 +2,7 @@
 
 The owner of a token is the instance with the first token strictly greater,
 wrapping at the end. Further replicas are the next different instances, in
-different zones if the ring is zone-aware. Instances that cannot take writes are not in
+different zones if the ring is zone-aware. Instances that accept no writes are not in
 the table, so the next ones take their place.
 
 Pure: a table is built from a `RingDesc` once and looks up a thousand tokens in one
@@ -29,12 +29,12 @@ NOBODY = -1
 
 @dataclass(frozen=True, slots=True)
 class Ownership:
-    """The tokens of which one instance is a replica.
+    """The tokens for which one instance is a replica.
 
     Attributes:
         share: their fraction of all tokens.
         ends: ascending; the first token after each interval.
-        is_own: bool by interval.
+        is_own: for each interval, whether the instance is a replica.
     """
 
     share: float
@@ -55,10 +55,10 @@ class ReplicaTable:
     """The replica set of every interval between two tokens.
 
     Attributes:
-        instances: those in the table; replica sets are positions in it.
+        instances: the instances in the table; replica sets are indices into this.
         tokens: ascending; may be empty.
-        replicas: int32[len(tokens), replication factor], in ring order, filled
-            up with NOBODY.
+        replicas: int32[len(tokens), replication factor], in ring order, padded with
+            NOBODY.
     """
 
     instances: tuple[InstanceDesc, ...]
@@ -81,7 +81,7 @@ class ReplicaTable:
         return tuple(self.instances[i] for i in row.tolist() if i != NOBODY)
 
     def ownership_of(self, instance_id: str) -> Ownership | None:
-        """Return what an instance owns; None if that is nothing."""
+        """Return the token ranges that an instance owns; None if it owns none."""
         names = [instance.instance_id for instance in self.instances]
         if instance_id not in names:
             return None
@@ -115,7 +115,7 @@ def build_table(
 
 
 class TableCache:
-    """Caches the last table while the instances in it stay the same processes."""
+    """Caches the last table until an instance changes or restarts."""
 
     def __init__(self, *, replication_factor: int, zone_aware: bool) -> None:
         self._replication_factor = replication_factor

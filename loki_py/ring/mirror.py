@@ -2,15 +2,15 @@
 
 Trouble in the store must not look like the death of instances:
 
-- Ages are measured in *contact time*, which passes only when some heartbeat arrives.
-  So it stands still while the store cannot be reached or refuses writes. A long silence
-  counts only in part: heartbeats from that time are still to come.
+- Ages are measured in *contact time*, which advances only when a heartbeat arrives. So
+  it pauses while the store is unreachable or rejects writes. A long silence counts only
+  in part, because delayed heartbeats may still arrive.
 - Instances whose entries vanish during or right after an outage get time to register
-  again, because their leases may have ended only for that reason. A former leader of
-  etcd that wakes up ends leases too, so in a ring whose instances say when they leave,
-  an ACTIVE one always gets a few heartbeats.
-- If the store has gone back to a snapshot or lost its data, what we remember counts,
-  and `corrections` says how to bring the store up to date.
+  again, because the outage alone may have ended their leases. A former etcd leader that
+  resumes also ends leases, so in a ring whose instances announce that they are leaving,
+  an ACTIVE instance always gets a grace period of a few heartbeats.
+- If the store was rolled back to a snapshot or lost its data, our state takes
+  precedence, and `corrections` returns the writes that bring the store up to date.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -24,7 +24,7 @@ from loki_py.ring.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.settings import RingSettings
 
 GRACE_HEARTBEATS = 3
-"""How long an ACTIVE instance outlives an entry that was deleted unannounced."""
+"""Grace period of an ACTIVE instance whose entry was deleted unannounced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,8 +32,8 @@ class Correction:
     """A key that is out of date in the store.
 
     Attributes:
-        revision: that it has there; 0 if it is absent.
-        instance: its right value; None if it should not exist.
+        revision: its revision in the store; 0 if it is absent.
+        instance: its correct value; None if it should not exist.
     """
 
     key: str
@@ -46,7 +46,7 @@ class RingMirror:
 
     Attributes:
         refused: instances whose entries this program cannot read, and why.
-        revision: the store's, up to which we know all writes.
+        revision: the store revision up to which we have seen all writes.
         heard_ns: the wall clock when the store last responded.
     """
 
@@ -58,9 +58,9 @@ class RingMirror:
         self.revision = 0
         self._outdated: set[str] = set()
         self._unconfirmed: set[str] = set()  # without a heartbeat since an outage
-        self._grace_ns: dict[str, int] = {}  # its end, monotonic
+        self._grace_ns: dict[str, int] = {}  # end of the grace period, monotonic
         self._contact_ns = 0
-        self._beaten_ns = 0  # monotonic
+        self._last_heartbeat_ns = 0  # monotonic
         self.heard_ns = 0
         self.refused: dict[str, str] = {}
         self.is_loaded = False
@@ -78,9 +78,9 @@ class RingMirror:
             self._unconfirmed = set(self._instances)
 
     def has_gone_back(self, listing: KvListing) -> bool:
-        """Whether the listing cannot follow from what we have seen.
+        """Whether the listing shows that the store was rolled back.
 
-        In one history, we would have seen every write up to our revision.
+        Without a rollback, we would have seen every write up to our revision.
         """
         return listing.revision < self.revision or any(
             entry.revision <= self.revision
@@ -89,15 +89,16 @@ class RingMirror:
         )
 
     def load(self, listing: KvListing, *, is_corrected: bool = False) -> None:
-        """Take over all keys.
+        """Update the mirror from a listing of all keys.
 
         Args:
-            is_corrected: others have dealt with a store that went back, and know more.
+            is_corrected: other processes have already corrected the rolled-back store,
+                so the listing is newer than our state.
         """
         found = {self._name_of(key): entry for key, entry in listing.entries.items()}
         self._instances = dict(self._instances)
         if self.has_gone_back(listing) and not is_corrected:
-            self._keep_ours(found)
+            self._load_after_rollback(found)
         else:
             known = self._revisions
             changed = {n: e for n, e in found.items() if known.get(n) != e.revision}
@@ -111,7 +112,7 @@ class RingMirror:
         self.heard_ns, self.is_loaded, self.is_away = self._clock.now_ns(), True, False
 
     def apply(self, changes: Sequence[KvChange]) -> None:
-        """Take over the changes of a watch."""
+        """Apply the changes of a watch."""
         self._pass_time(has_heartbeat=any(change.entry for change in changes))
         self._instances = dict(self._instances)
         for change in changes:
@@ -126,7 +127,7 @@ class RingMirror:
         self.heard_ns = self._clock.now_ns()
 
     def corrections(self) -> list[Correction]:
-        """Return what the store has wrong since it went back; repair markers last."""
+        """Return the writes that correct a rolled-back store; repair markers last."""
         found = [
             Correction(
                 self._settings.instance_key(name),
@@ -146,7 +147,7 @@ class RingMirror:
         }
 
     def note_corrected(self, key: str) -> None:
-        """Record that some process has written the key; the store counts again."""
+        """Record that some process has written the key, so we trust the store again."""
         name = self._name_of(key)
         self._outdated.discard(name)
         self._revisions.setdefault(name, 0)
@@ -154,12 +155,12 @@ class RingMirror:
     def _pass_time(self, *, has_heartbeat: bool) -> None:
         now_ns = self._clock.monotonic_ns()
         if self.is_away:
-            self._beaten_ns = now_ns
+            self._last_heartbeat_ns = now_ns
         elif has_heartbeat:
-            silence_ns = max(now_ns - self._beaten_ns, 0)
+            silence_ns = max(now_ns - self._last_heartbeat_ns, 0)
             counted_ns_max = self._settings.heartbeat_timeout_ns // 2
             self._contact_ns += min(silence_ns, counted_ns_max or silence_ns)
-            self._beaten_ns = now_ns
+            self._last_heartbeat_ns = now_ns
 
     def _put(self, name: str, entry: KvEntry) -> None:
         self._revisions[name] = entry.revision
@@ -196,8 +197,8 @@ class RingMirror:
                     del self._instances[name]
         self._unconfirmed &= self._instances.keys()
 
-    def _keep_ours(self, found: Mapping[str, KvEntry]) -> None:
-        """Take from a store that went back only what was written there since."""
+    def _load_after_rollback(self, found: Mapping[str, KvEntry]) -> None:
+        """After a rollback, accept only the keys that were written since then."""
         self.away()
         self._pass_time(has_heartbeat=False)
         self._revisions, self.refused = {}, {}
@@ -215,8 +216,8 @@ class RingMirror:
     def _is_current(self, stored: InstanceDesc, known: InstanceDesc | None) -> bool:
         if known is not None:
             return stored.heartbeat_ns >= known.heartbeat_ns
-        # If it is older than our last contact, it had been deleted by then. Clocks may
-        # differ, but a live instance writes its keys again, and a marker is kept:
+        # If it predates our last contact, it had been deleted by then. Clocks may
+        # differ, but a live instance rewrites its keys, and a marker is always kept:
         # repeating a repair does no harm.
         return stored.heartbeat_ns > self.heard_ns or stored.repair is not None
 

@@ -1,4 +1,4 @@
-"""What follows when the entries of a holder are gone. Pure.
+"""The repair that follows when a holder's entries are lost. Pure.
 
 Entries that were on a quorum are then on fewer disks. The holder's key becomes a
 *repair marker*, which reads count as a missing instance. Every other holder flushes
@@ -36,7 +36,7 @@ def holders_in(keys: Keys) -> dict[str, InstanceDesc]:
 
 
 def waiting_for(marker: InstanceDesc, holders: Collection[str]) -> tuple[str, ...]:
-    """Return who has yet to sign; one that left for good has flushed everything."""
+    """Return the holders yet to sign; a holder without a key has flushed everything."""
     assert marker.repair is not None
     return tuple(name for name in marker.repair.waiting if name in holders)
 
@@ -49,7 +49,7 @@ def running_in(keys: Keys) -> dict[str, InstanceDesc]:
 
 
 def losses_in(keys: Keys) -> dict[str, InstanceDesc]:
-    """Return the markers that stand for entries of which no copy may be left."""
+    """Return the markers for entries that may have lost all their copies."""
     return {
         n: each for n, each in keys.items() if each.repair and each.repair.lost_with
     }
@@ -58,11 +58,11 @@ def losses_in(keys: Keys) -> dict[str, InstanceDesc]:
 def cause_of(
     former: InstanceDesc, own: InstanceDesc, *, was_member: bool
 ) -> str | None:
-    """Return why a starting holder lacks what its former key stood for; None if not.
+    """Return why a starting holder lacks its former key's entries; None if it has them.
 
     Args:
         was_member: whether the disk was used in a ring before. It is the only evidence
-            if the key is of a release without disk ids.
+            if the key was written by a release without disk ids.
     """
     if not former.disk_id:
         return None if was_member else NEW_DISK
@@ -120,7 +120,7 @@ def event_of(marker: InstanceDesc) -> str:
 
 
 def warning_of(marker: InstanceDesc) -> str:
-    """Return what responses say about a possible loss."""
+    """Return the warning that responses include about a possible loss."""
     assert marker.repair is not None
     since_ns, until = _since_ns_of(marker), print_time(marker.repair.began_ns)
     when = f"between {print_time(since_ns)} and" if since_ns else "before"

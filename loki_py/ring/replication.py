@@ -2,8 +2,8 @@
 
 A read is complete if the instances without a response cannot be the quorum of any
 acknowledged entry. With zones, their zones are counted, because two replicas of an
-entry are never in the same zone. What counts is the placement with which their entries
-were written, not the one that is configured now.
+entry are never in the same zone. This uses the placement with which their entries were
+written, not the one that is configured now.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -21,7 +21,7 @@ def quorum_of(replica_count: int) -> int:
 
 
 def lost_domains_max(replication_factor: int) -> int:
-    """Return how many instances (or zones) a read may do without.
+    """Return how many missing instances (or zones) a read tolerates.
 
     An acknowledged entry is stored in a quorum of them, whatever the ring looked like
     then. If fewer than a quorum are missing, at least one copy is left.
@@ -30,9 +30,9 @@ def lost_domains_max(replication_factor: int) -> int:
 
 
 def placement_of(holders: Iterable[InstanceDesc], configured: Placement) -> Placement:
-    """Return the weakest placement of the entries of at least one holder.
+    """Return the weakest placement among the holders, which must not be empty.
 
-    The configured one stands in for a holder that does not say.
+    The configured placement is used for a holder that records none.
     """
     placements = (h.holding.placement if h.holding else configured for h in holders)
     return reduce(Placement.weakest, placements)
@@ -64,7 +64,7 @@ class ReadSet:
         missing: instances that may hold entries and cannot respond.
         lost: the markers of running repairs.
         holders: the holder keys, by instance id.
-        warnings: about entries that may be lost for good.
+        warnings: about entries that may be permanently lost.
         why_empty: the error if there are no instances.
     """
 
@@ -98,7 +98,7 @@ def read_set(
 
 
 def _serves_entries_of(instance: InstanceDesc, holder: InstanceDesc | None) -> bool:
-    """Whether a process serves the entries that its holder key stands for."""
+    """Whether a process serves the entries that its holder key represents."""
     if holder is not None and (holder.disk_id or instance.disk_id):
         # It writes the key once it has read and checked its disk, before it joins.
         return holder.started_ns == instance.started_ns
@@ -141,7 +141,7 @@ class ReadTracker:
         return ReadOutcome.PENDING
 
     def reason_lost(self) -> str:
-        """Return which instances are missing, and how many may be."""
+        """Return a message naming the missing instances and how many are tolerated."""
         if not self.instances.asked and not self.instances.missing:
             return self.instances.why_empty
         gone: Mapping[str, str] = {
@@ -173,7 +173,7 @@ class ReadTracker:
         return [self.instances.holders.get(i.instance_id, i) for i in instances]
 
     def _may_hide(self, silent: Iterable[InstanceDesc]) -> bool:
-        """Whether they and the missing ones may have the only copies of an entry."""
+        """Whether `silent` and missing instances may hold all copies of an entry."""
         absent = self._holders_of((*self.instances.missing, *silent))
         return bool(absent) and may_be_quorum(
             [*absent, *self.instances.lost], self._configured

@@ -16,14 +16,14 @@ class RingSettings:
     """The settings of one ring; the same for all its members and readers.
 
     Attributes:
-        name: that of a component, such as `ingester`, or `member` for all processes.
-        prefix: of the keys of all rings, with its slash at the end.
+        name: a component such as `ingester`, or `member` for all processes.
+        prefix: the key prefix of all rings, with a trailing slash.
         heartbeat_period_ns: between two heartbeats of an instance.
         heartbeat_timeout_ns: age of a heartbeat at which its instance counts
             as unhealthy; 0 never.
         full_read_period_ns: how often a watcher reads all keys.
-        is_leased: whether keys end with the process that wrote them.
-        announces_leaving: whether instances are LEAVING before their entries go.
+        is_leased: whether keys expire with the process that wrote them.
+        announces_leaving: whether instances are LEAVING before their entry is deleted.
     """
 
     name: str
@@ -78,7 +78,7 @@ class RingSettings:
 
     @property
     def corrected_key(self) -> str:
-        """The key that says when a store that went back was first corrected."""
+        """The key that records when a rolled-back store was first corrected."""
         return f"{self.keys_prefix}corrected"
 
     def instance_key(self, instance_id: str) -> str:

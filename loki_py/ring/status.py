@@ -1,4 +1,4 @@
-"""What operators have to know about a cluster, as one process sees it. Pure."""
+"""The cluster status for operators, as one process sees it. Pure."""
 
 from collections.abc import Iterable, Mapping
 
@@ -9,7 +9,7 @@ from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, Placement
 
 UNKNOWN_RELEASE = "f25f94c5 or earlier"
-"""Stands for the releases whose ring entries do not name them."""
+"""The name shown for releases whose ring entries carry no version."""
 
 
 class RunningRepair(msgspec.Struct, frozen=True):
@@ -20,14 +20,14 @@ class RunningRepair(msgspec.Struct, frozen=True):
 
 
 class PossibleLoss(msgspec.Struct, frozen=True):
-    """Entries of which no copy may be left; an operator accepts it by its `id`."""
+    """Entries that may have lost all copies; an operator accepts the loss by `id`."""
 
     id: str
     warning: str
 
 
 class Release(msgspec.Struct, frozen=True):
-    """A version of the program, the formats that it reads, and who runs it."""
+    """A version of the program, the formats it reads, and the instances running it."""
 
     version: str
     reads: Mapping[str, int]
@@ -51,7 +51,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     releases: tuple[Release, ...] = ()
 
     def problems(self) -> list[str]:
-        """Return a sentence for everything that is not as it should be."""
+        """Return a message for each problem."""
         found = [f"Possible loss: {each.warning}." for each in self.losses]
         if self.read_error:
             found.append(
@@ -98,7 +98,7 @@ def losses_in(keys: repairs.Keys) -> tuple[PossibleLoss, ...]:
 
 
 def releases_of(instances: Iterable[InstanceDesc]) -> tuple[Release, ...]:
-    """Group the entries of any rings by what their programs are."""
+    """Group the entries of any rings by release and readable formats."""
     names: dict[tuple[str, tuple[tuple[str, int], ...]], set[str]] = {}
     for each in instances:
         release = each.release or UNKNOWN_RELEASE, tuple(sorted(each.reads.items()))

@@ -1,10 +1,10 @@
 """Choose an instance's tokens so that load is spread evenly.
 
-Tokens drawn at random leave instances up to 30 % off the mean with 128 tokens. Here a
-new instance cuts ranges of equal size out of what its peers own, always from the peer
-that owns most, until it owns its even share. Which interval of that peer is cut is
-decided by a hash, because regular patterns repeat the same neighbours, and replicas are
-placed on neighbours.
+Random tokens leave instances up to 30 % off the mean with 128 tokens. Here a new
+instance takes ranges of equal size from its peers, always from the peer that owns the
+most, until it owns its even share. A hash decides which interval of that peer is split,
+because regular patterns repeat the same neighbours, and replicas are placed on
+neighbours.
 
 Pure and deterministic: equal arguments, equal tokens.
 """
@@ -113,7 +113,7 @@ def _free_token(instance_id: str, number: int, used: set[int]) -> int:
 
 
 def _intervals_of(owners: Mapping[str, Sequence[int]]) -> dict[str, dict[int, int]]:
-    """Return per owner: its token to the width of the interval that ends there."""
+    """Map each owner's tokens to the widths of the intervals that end at them."""
     pairs = sorted((token, name) for name, own in owners.items() for token in own)
     intervals: dict[str, dict[int, int]] = {name: {} for name in owners}
     previous = pairs[-1][0] - TOKEN_END if pairs else 0

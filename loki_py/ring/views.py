@@ -1,10 +1,10 @@
-"""Tell whether another process reads with outdated holder keys. Pure.
+"""Detect whether another process reads with outdated holder keys. Pure.
 
-A process notices only after some seconds that it is cut off from the store, and never
-that its watch lags. So every read says which keys it relies on, and the ingesters that
-it calls compare that with their own. A holder waits NOTICE_S after a change of its key
-before it relies on that. By then a reader either knows of the change, or is refused by
-every ingester that does.
+A process needs some seconds to notice that it is cut off from the store, and never
+notices that its watch lags. So every read carries a stamp of the keys that it relies
+on, and the ingesters that it calls compare the stamp with their own keys. A holder
+waits NOTICE_S after changing its key before it relies on the change. By then a reader
+either has seen the change, or is rejected by every ingester that has.
 """
 
 from collections import deque
@@ -15,10 +15,10 @@ from loki_py.config.units import NS_PER_S
 NOTICE_S = 1.0
 
 LAG_NS_MAX = NS_PER_S // 2
-"""A reader may be this much behind, as watches are in ordinary operation."""
+"""A reader may lag by this much, as watches do in normal operation."""
 
 VIEWS_MAX = 100
-"""Views of the last LAG_NS_MAX that are remembered."""
+"""Maximum number of views remembered from the last LAG_NS_MAX."""
 
 
 class _View(NamedTuple):
@@ -28,7 +28,7 @@ class _View(NamedTuple):
 
 
 class Views:
-    """What this process has known of the holder keys lately."""
+    """The recent versions (views) of the holder keys that this process has seen."""
 
     def __init__(self) -> None:
         self._views = deque[_View](maxlen=VIEWS_MAX)
@@ -41,7 +41,7 @@ class Views:
             self._views.append(_View(digest, revision, now_ns))
 
     def stamp(self, *, is_away: bool) -> str:
-        """Return what a read says; without the store, any other view is better."""
+        """Return the stamp for a read; if the store is down, any other view wins."""
         digest = self._views[-1].digest if self._views else ""
         return f"{digest}@{0 if is_away else self._revision}"
 

@@ -1,8 +1,8 @@
 """Keep a snapshot of a ring: watch its keys, and read all of them now and then.
 
 Owns one task. Start it before the components that use it, and stop it after them. While
-the store cannot be reached, the last snapshot stays in use; if the store has gone back
-in time, the snapshot is written to it. A process that has never read the ring is not
+the store cannot be reached, the last snapshot stays in use; if the store was rolled
+back, the snapshot is written to it. A process that has never read the ring is not
 ready.
 """
 
@@ -31,8 +31,8 @@ SETTLE_NS = 5 * NS_PER_S
 processes have by then written back what it may have lost."""
 
 CORRECTING_NS = 15 * NS_PER_S
-"""How long after the first correction of a store other processes add theirs. One that
-comes later would bring back what has been deleted meanwhile."""
+"""How long after the first correction of a store other processes may add theirs. A
+later correction would bring back keys that have been deleted meanwhile."""
 
 _log = logger_of("ring")
 
@@ -41,7 +41,7 @@ class RingWatcher(TaskService):
     """One ring as this process sees it. Used on one event loop.
 
     Attributes:
-        setbacks: how often the store has gone back in time.
+        setbacks: how often the store was rolled back.
         on_change: called after each change of the snapshot.
     """
 
@@ -84,7 +84,7 @@ class RingWatcher(TaskService):
 
     @property
     def is_settling(self) -> bool:
-        """Whether all that we know is from a store that has only just come back."""
+        """Whether our only state comes from a store that has just recovered."""
         settled_ns = self._settled_ns
         return settled_ns is not None and self._clock.monotonic_ns() < settled_ns
 
@@ -137,7 +137,7 @@ class RingWatcher(TaskService):
         return listing.revision
 
     async def _was_corrected(self) -> bool:
-        """Return whether the setback was noticed long ago; else record the time."""
+        """Return whether the rollback was noticed long ago; else record the time."""
         key, now_ns = self.settings.corrected_key, self._clock.now_ns()
         entry = (await self._kv.read(key)).entries.get(key)
         corrected_ns = int(entry.value) if entry and entry.value.isdigit() else 0
@@ -148,7 +148,7 @@ class RingWatcher(TaskService):
         return False
 
     async def _correct(self) -> None:
-        """Write what the store has lost; the next full read finds what remains."""
+        """Write back the keys that the store lost; the next full read retries."""
         for each in self._mirror.corrections():
             value = encode_instance(each.instance) if each.instance else None
             try:
@@ -186,7 +186,7 @@ class RingWatcher(TaskService):
     async def _follow(self, revision: int) -> None:
         """Apply changes until it is time for a full read.
 
-        Raises: TimeoutError when it is; KvUnavailable, RevisionCompacted.
+        Raises: TimeoutError when a full read is due; KvUnavailable, RevisionCompacted.
         """
         watch = self._kv.watch(self.settings.instances_prefix, after_revision=revision)
         async with (

@@ -1,4 +1,4 @@
-"""What a store of objects promises, whatever is behind it."""
+"""The interface and guarantees of an object store, whatever its backend."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -7,10 +7,10 @@ from typing import Protocol
 from loki_py.errors import Unavailable
 
 KEY_BYTES_MAX = 1024
-"""Longer keys are refused; S3 has the same limit."""
+"""Longer keys are rejected; S3 has the same limit."""
 
 KEY_PART_BYTES_MAX = 255
-"""No part between slashes is longer; file systems have the same limit."""
+"""Maximum length of a key part between slashes; file systems have the same limit."""
 
 
 class StoreRefused(Unavailable):
@@ -18,7 +18,7 @@ class StoreRefused(Unavailable):
 
 
 class ObjectInput(Protocol):
-    """An open object, for several threads at once. It holds nothing to close."""
+    """An open object that threads may read concurrently. It needs no closing."""
 
     def size(self) -> int: ...
 
@@ -64,24 +64,24 @@ class ObjectStore(Protocol):
         """Yield the keys that start with `prefix`, in ascending order.
 
         `prefix` need not end at a slash. Keys put or deleted meanwhile may or
-        may not be among them. Objects whose names are no valid keys are left out.
+        may not be included. Objects whose names are not valid keys are skipped.
         """
         ...
 
     def folders(self, prefix: str) -> Iterator[str]:
-        """Yield what keys have between `prefix` and the next slash, ascending.
+        """Yield the key parts between `prefix` and the next slash, ascending.
 
         `prefix` is empty or ends at a slash. Only valid parts of keys are yielded.
         """
         ...
 
     def delete(self, key: str) -> None:
-        """Remove the object; a key that is not there is no error."""
+        """Remove the object; a missing key is not an error."""
         ...
 
 
 class Bucket(ObjectStore, Protocol):
-    """An object store behind a network.
+    """A remote object store.
 
     Attributes:
         was_reachable: whether `start` reached it.
@@ -91,10 +91,10 @@ class Bucket(ObjectStore, Protocol):
 
     @property
     def is_silent(self) -> bool:
-        """Whether the request that ended last got no response."""
+        """Whether the most recently finished request got no response."""
 
     def start(self) -> None:
-        """Connect; if it is only unreachable, go on. Raises: StoreRefused."""
+        """Connect; an unreachable bucket is not an error. Raises: StoreRefused."""
 
     def give_up_if_silent(self) -> None:
         """From now on, once a request gets no response, fail all others at once."""
@@ -103,10 +103,10 @@ class Bucket(ObjectStore, Protocol):
 
 
 def check_key(key: str) -> None:
-    """Refuse a key that is too long, or has a part that is empty or starts with `.`.
+    """Reject a key that is too long, or has a part that is empty or starts with `.`.
 
     Raises: ValueError. Tenant names are percent-encoded before they get into a
-    key, so only a bug of ours gets here.
+    key, so only a bug in our code can cause this.
     """
     if len(key.encode()) > KEY_BYTES_MAX:
         raise ValueError(f"key is {len(key.encode())} bytes; limit is {KEY_BYTES_MAX}")
@@ -123,7 +123,7 @@ def check_key(key: str) -> None:
 
 
 def is_key(key: str) -> bool:
-    """Return whether `check_key` accepts a key; those of others may be any text."""
+    """Return whether `check_key` accepts a key; foreign keys may be any string."""
     try:
         check_key(key)
     except ValueError:  # also UnicodeEncodeError

@@ -1,8 +1,8 @@
 """AWS credentials that may appear, or be replaced, while the process runs.
 
-A client of boto3 looks for credentials once. If a sidecar writes their file a moment
-later, or rotates the keys in it, the client fails for good. Importing this module
-imports boto3. Does I/O.
+A boto3 client looks for credentials only once. If a sidecar writes their file shortly
+afterwards, or rotates the keys in it, the client fails permanently. Importing this
+module imports boto3. Does I/O.
 """
 
 import threading
@@ -29,9 +29,9 @@ _FILE_METHODS = frozenset({"shared-credentials-file", "config-file"})
 
 
 class FoundCredentials(Credentials):  # type: ignore[misc]
-    """Looks for credentials when a request is signed; for any thread.
+    """Looks for credentials when a request is signed. Thread-safe.
 
-    Once they are found, only their file is read again, if they have one.
+    Once they are found, they are only reloaded from their file, if they came from one.
 
     Args:
         new_session: returns a new session of botocore.

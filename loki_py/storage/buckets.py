@@ -13,22 +13,22 @@ from loki_py.storage.abc import Bucket
 NewBuckets: TypeAlias = Callable[
     [Sequence[StorageConfig], CollectorRegistry], Sequence[Bucket]
 ]
-"""Returns a client for each place, not yet connected. They share their metrics."""
+"""Returns an unconnected client for each storage config. They share their metrics."""
 
 BUCKETS = {"s3": "loki_py.storage.s3"}
-"""By `BucketConfig.scheme`, the module whose `new_buckets` is a `NewBuckets`. Only
-the one in use is imported, because the libraries of clouds are slow to load."""
+"""For each `BucketConfig.scheme`, the module whose `new_buckets` is a `NewBuckets`.
+Only the module in use is imported, because cloud SDKs are slow to load."""
 
 
 def buckets_of(
-    places: Sequence[StorageConfig], registry: CollectorRegistry
+    configs: Sequence[StorageConfig], registry: CollectorRegistry
 ) -> Iterator[Bucket]:
-    """Yield a client for each of some remote places."""
-    for scheme, alike in groupby(places, _scheme_of):
+    """Yield a client for each remote storage config."""
+    for scheme, group in groupby(configs, _scheme_of):
         new_buckets: NewBuckets = import_module(BUCKETS[scheme]).new_buckets
-        yield from new_buckets(list(alike), registry)
+        yield from new_buckets(list(group), registry)
 
 
-def _scheme_of(place: StorageConfig) -> str:
-    assert place.remote is not None
-    return place.remote.scheme
+def _scheme_of(config: StorageConfig) -> str:
+    assert config.remote is not None
+    return config.remote.scheme

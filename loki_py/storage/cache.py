@@ -1,4 +1,4 @@
-"""Caches for bytes of the object store, and the checked frame around their values.
+"""Caches for object store data, and the checksummed frame around their values.
 
     value := "LKC" version:u8  key:u8[16]  length:u32le  crc:u32le  payload
 
@@ -31,7 +31,7 @@ FRAME_BYTES = _HEAD.size
 
 
 class Cache(Protocol):
-    """Bytes by key, kept as long as there is room. Thread-safe; no method raises.
+    """Maps keys to bytes, and evicts them when full. Thread-safe; no method raises.
 
     Objects are immutable, so values never become stale.
     """
@@ -75,7 +75,7 @@ def encode_value(key: bytes, payload: bytes) -> bytes:
 
 
 def decode_value(key: bytes, value: bytes) -> bytes | None:
-    """Return the payload, None if the value is not what was stored by `key`."""
+    """Return the payload; None if the value is corrupt or belongs to another key."""
     if len(value) < FRAME_BYTES:
         return None
     magic, stored_key, length, crc = _HEAD.unpack_from(value)
@@ -103,7 +103,7 @@ class EmbeddedCache(Lru[bytes]):
 
 
 class TieredCache:
-    """A near cache in front of a far one; hits of the far one are copied to it."""
+    """A near cache in front of a far one; far hits are copied into the near cache."""
 
     def __init__(self, near: Cache, far: Cache) -> None:
         self._near = near
@@ -131,10 +131,10 @@ _SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25)
 
 
 class CacheMetrics:
-    """Everything that caches count; each attribute is one metric.
+    """The cache metrics; each attribute is one metric.
 
-    Counts of keys are gauges that only grow: Loki's names do not end in
-    `_total`, as the names of counters do here.
+    Key counts are gauges that only grow, because Loki's names for them lack the
+    `_total` suffix that counters get here.
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:

@@ -1,4 +1,4 @@
-"""A cache in memcached servers, each of which may be slow, dead or gone.
+"""A cache in memcached servers, each of which may be slow, down or removed.
 
 Owns threads that talk to the servers. Whatever a server does, a caller waits at most
 `call_ns_max` per 16 values that it reads, and never for a write. The values of a failed
@@ -34,13 +34,13 @@ Request: TypeAlias = Callable[[Client], Any]
 DEFAULT_PORT = 11_211
 
 KEYS_MAX = 16
-"""Values in one request: as many as arrive within 100 ms."""
+"""Maximum values per request: about as many as can be received within 100 ms."""
 
 PENDING_MAX = 64
-"""Requests that wait for a thread or are at work; beyond it they are dropped."""
+"""Maximum queued and running requests; further ones are dropped."""
 
 WRITTEN_BYTES_PER_S_MIN = 4 << 20
-"""A write times out if the server takes its bytes more slowly than this."""
+"""A write times out if the server accepts its bytes more slowly than this."""
 
 PROBE_NS = 5 * NS_PER_S
 """How long to wait before trying a failed server, or a failed look-up, again."""
@@ -50,9 +50,9 @@ log = logger_of("memcached")
 
 @dataclass(slots=True)
 class Breaker:
-    """Opens after failures in a row; then one probe passes every `probe_ns`.
+    """A circuit breaker: opens after consecutive failures, and closes on a success.
 
-    A success closes it. Thread-safe.
+    While it is open, one probe passes every `probe_ns`. Thread-safe.
     """
 
     failures_max: int = 5
@@ -99,15 +99,15 @@ class _Server:
         """Return the response. Raises whatever the client raises."""
         timeout_s = self.timeout_s + sent_bytes / WRITTEN_BYTES_PER_S_MIN
         try:
-            return self._ask(self._idle.pop(), request, timeout_s)
+            return self._call(self._idle.pop(), request, timeout_s)
         except TimeoutError:
             raise
         except Exception:  # noqa: BLE001
             # No connection was idle, or it was stale because the server restarted.
             new = Client(self.address, connect_timeout=self.timeout_s, no_delay=True)
-            return self._ask(new, request, timeout_s)
+            return self._call(new, request, timeout_s)
 
-    def _ask(self, client: Client, request: Request, timeout_s: float) -> Any:
+    def _call(self, client: Client, request: Request, timeout_s: float) -> Any:
         client.timeout = timeout_s
         if client.sock is not None:
             client.sock.settimeout(timeout_s)
@@ -129,7 +129,7 @@ class MemcachedCache:
     """A `Cache` in memcached; keys are spread over the servers by hash.
 
     Args:
-        namespace: caches with different ones share no values.
+        namespace: caches with different namespaces share no values.
     """
 
     def __init__(
@@ -150,7 +150,7 @@ class MemcachedCache:
         self._timeout_s = config.call_ns_max / NS_PER_S
         self._pool = ThreadPoolExecutor(config.connections_max, "memcached")
         self._pending = threading.BoundedSemaphore(PENDING_MAX)
-        self._complaints = Throttle(60 * NS_PER_S)
+        self._warning_throttle = Throttle(60 * NS_PER_S)
         self._lock = threading.Lock()
         self._servers: Mapping[str, _Server] = {}
         self._look_up_ns = 0
@@ -193,13 +193,13 @@ class MemcachedCache:
         return [self._namespace + key.hex() for key in keys]
 
     def _get(self, names: Sequence[str], silent: set[_Server]) -> dict[str, bytes]:
-        """Return what arrives within one timeout; adds failed servers to `silent`."""
+        """Return the values received within one timeout; add failures to `silent`."""
         now_ns = self._clock.monotonic_ns()
         calls = {}
         for server, own in self._spread(names):
             if server not in silent and server.breaker.may_pass(now_ns=now_ns):
                 request = methodcaller("get_many", own)
-                if call := self._submit(self._ask, "GetMulti", server, request):
+                if call := self._submit(self._call, "GetMulti", server, request):
                     calls[server] = call
         done, _ = wait(calls.values(), self._timeout_s)
         found: dict[str, bytes] = {}
@@ -223,13 +223,13 @@ class MemcachedCache:
             own = {name: values[name] for name in names}
             # Without a reply we would not notice that the connection is stale.
             request = methodcaller("set_many", own, noreply=False)
-            self._ask("PutMulti", server, request, sum(map(len, own.values())))
+            self._call("PutMulti", server, request, sum(map(len, own.values())))
 
     def _delete(self, names: Sequence[str]) -> None:
         for server, own in self._spread(names, may_block=True):
             if not server.breaker.is_open:
                 request = methodcaller("delete_many", own, noreply=False)
-                self._ask("Delete", server, request)
+                self._call("Delete", server, request)
 
     def _submit(self, call: Callable[..., Any], *args: Any) -> Future[Any] | None:
         if not self._pending.acquire(blocking=False):
@@ -242,7 +242,7 @@ class MemcachedCache:
         future.add_done_callback(lambda _: self._pending.release())
         return future
 
-    def _ask(
+    def _call(
         self, method: str, server: _Server, request: Request, sent_bytes: int = 0
     ) -> Any:
         """Return a server's response, None if the request failed."""
@@ -252,7 +252,7 @@ class MemcachedCache:
             response, status = server.send(request, sent_bytes), "200"
         except MemcacheServerError as error:
             # The server is alive, but a value is too large for it, for example.
-            self._complain(server, str(error))
+            self._warn(server, str(error))
         except Exception as error:  # noqa: BLE001  # a cache must never fail a query
             self._failed(server, f"{type(error).__name__}: {error}")
         seconds = self._metrics.memcached_seconds.labels(f"Memcache.{method}", status)
@@ -262,10 +262,10 @@ class MemcachedCache:
     def _failed(self, server: _Server, reason: str) -> None:
         server.breaker.failed(now_ns=self._clock.monotonic_ns())
         self._metrics.breaker_open.set(int(self.is_open))
-        self._complain(server, reason)
+        self._warn(server, reason)
 
-    def _complain(self, server: _Server, reason: str) -> None:
-        if self._complaints.take(self._clock.monotonic_ns()) is not None:
+    def _warn(self, server: _Server, reason: str) -> None:
+        if self._warning_throttle.take(self._clock.monotonic_ns()) is not None:
             log.warning("memcached does not respond", server=server.name, reason=reason)
 
     def _spread(

@@ -1,8 +1,8 @@
-"""An object store with a cache before it: objects in pages, misses in runs.
+"""An object store with a cache in front of it, which holds objects in pages.
 
-A page is a fixed part of an object. What is read is looked up page by page;
-neighbouring pages that the cache does not have are one request to the store.
-A value that does not verify is a miss. Does I/O.
+A page is a fixed-size part of an object. Reads are looked up page by page; adjacent
+missing pages are fetched from the store in one request. A value that does not verify is
+a miss. Does I/O.
 """
 
 import struct
@@ -24,15 +24,15 @@ from loki_py.storage.cache import (
 from loki_py.storage.ranges import RangeInput
 
 PAGE_BYTES = 128 << 10
-"""Bytes in one value of the cache. Opening an object fetches as much of its end, so
-the last page needs no further request."""
+"""Bytes in one cache value. Opening an object fetches this much of its end, so the last
+page needs no further request."""
 
 _SIZE = struct.Struct("<Q")
 _SIZE_NAME = "size"
 
 
 class CachingStore:
-    """An `ObjectStore` that reads from a cache what the cache has.
+    """An `ObjectStore` that serves reads from a cache where possible.
 
     Results are those of the store, with one difference: bytes of an
     object that another process deleted may still be read for a while.
@@ -59,8 +59,8 @@ class CachingStore:
             if len(found) == len(pages):
                 return b"".join(found[page] for page in pages)
         data = self._store.get(key)
-        self._keep_size(key, len(data))
-        self._keep_pages(key, 0, data)
+        self._put_cached_size(key, len(data))
+        self._put_cached_pages(key, 0, data)
         return data
 
     def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
@@ -70,13 +70,13 @@ class CachingStore:
 
         def opened() -> ObjectInput:
             with lock:
-                # The first page of the tail begins before it.
+                # The tail's first page may start before the tail, so fetch one more.
                 return opened_once(key, tail_bytes and tail_bytes + PAGE_BYTES)
 
         size = self._cached_size(key)
         if size is None:
             size = opened().size()
-            self._keep_size(key, size)
+            self._put_cached_size(key, size)
         fetch = partial(self._fetch, key, opened, size)
         return RangeInput(fetch, size=size)
 
@@ -87,7 +87,7 @@ class CachingStore:
         return self._store.folders(prefix)
 
     def delete(self, key: str) -> None:
-        """Remove the object, and its size from the cache, so that it is gone."""
+        """Remove the object and its cached size, so that later reads do not find it."""
         self._store.delete(key)
         self._cache.forget([cache_key(object_key=key, what=_SIZE_NAME)])
 
@@ -112,7 +112,7 @@ class CachingStore:
             data = opened().read_at(end - start, start)
             if len(data) != end - start:
                 raise TruncatedData(f"{len(data)} bytes of {end - start} came")
-            found.update(self._keep_pages(key, run[0], data))
+            found.update(self._put_cached_pages(key, run[0], data))
         joined = b"".join(found[page] for page in pages)
         start = offset - first * PAGE_BYTES
         return joined[start : start + length]
@@ -124,14 +124,14 @@ class CachingStore:
                 return int(_SIZE.unpack(payload)[0])
         return None
 
-    def _keep_size(self, key: str, size: int) -> None:
+    def _put_cached_size(self, key: str, size: int) -> None:
         name = cache_key(object_key=key, what=_SIZE_NAME)
         self._cache.put_many({name: encode_value(name, _SIZE.pack(size))})
 
     def _cached_pages(
         self, key: str, pages: Sequence[int], size: int
     ) -> Mapping[int, bytes]:
-        """Return the pages that the cache has whole."""
+        """Return the pages that are cached completely."""
         names = {_page_key(key, page): page for page in pages}
         found = self._looked_up(list(names))
         return {
@@ -140,7 +140,7 @@ class CachingStore:
             if len(payload) == min(PAGE_BYTES, size - names[name] * PAGE_BYTES)
         }
 
-    def _keep_pages(self, key: str, first: int, data: bytes) -> dict[int, bytes]:
+    def _put_cached_pages(self, key: str, first: int, data: bytes) -> dict[int, bytes]:
         """Cache whole pages from number `first` on, and return them."""
         pages = {
             first + number: data[number * PAGE_BYTES : (number + 1) * PAGE_BYTES]
@@ -175,7 +175,7 @@ def _page_key(key: str, page: int) -> bytes:
 
 
 def _runs(pages: Sequence[int]) -> Iterator[Sequence[int]]:
-    """Yield pages that follow each other together."""
+    """Yield runs of consecutive pages."""
     numbered = enumerate(pages)
     for _, run in groupby(numbered, key=lambda item: item[1] - item[0]):
         yield [page for _, page in run]

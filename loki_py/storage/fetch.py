@@ -1,7 +1,7 @@
 """Fetch byte ranges of objects: coalesced, concurrently, ahead of their use.
 
-A request to S3 takes tens of milliseconds however small it is, so readers name their
-ranges first, and threads that do nothing but wait fetch them while others decode.
+An S3 request takes tens of milliseconds however small it is, so readers declare their
+ranges first, and I/O threads fetch them while other threads decode.
 """
 
 from collections import deque
@@ -69,8 +69,8 @@ def prefetched(
     """Yield each item with its bytes, in order, while later ones are being fetched.
 
     Args:
-        reads: items, each with the reader of its object and its ranges; taken lazily.
-        bytes_max: what may be fetched ahead, besides the item that is next.
+        reads: items, each with the reader of its object and its ranges; read lazily.
+        bytes_max: how many bytes may be prefetched in addition to the next item.
 
     Raises: ObjectNotFound, TruncatedData, Unavailable.
     """

@@ -1,8 +1,8 @@
 """Objects in a directory, each a file, written by write-then-rename.
 
 The guarantees of `ObjectStore` hold on any file system whose rename is atomic
-and whose fsync tells the truth; nothing is weaker than the protocol. Several
-processes may share the directory.
+and whose fsync is reliable; nothing is weaker than the protocol. Several processes may
+share the directory.
 """
 
 import contextlib
@@ -28,7 +28,7 @@ TAIL_BYTES = 32 << 10
 """Opening an object reads this much of its end: the footer of most packs."""
 
 CACHED_READS_MIN = 64
-"""After so many reads in a row from the page cache, the next are expected there."""
+"""After this many consecutive page cache hits, further reads are expected to hit."""
 
 
 class FilesystemStore:
@@ -49,7 +49,7 @@ class FilesystemStore:
 
         Raises: Unavailable if the directory cannot be written.
         """
-        with _answering(self._root):
+        with _translating_os_errors(self._root):
             make_folder(self._unfinished)
             for leftover in self._unfinished.iterdir():
                 _remove_unless_in_use(leftover)
@@ -57,7 +57,7 @@ class FilesystemStore:
     def put(self, key: str, source: bytes | Path) -> None:
         """Write a temporary file, sync it, rename it, and sync the folders."""
         target = self._path_of(key)
-        with _answering(key):
+        with _translating_os_errors(key):
             unfinished = self._unfinished / secrets.token_hex(8)
             try:
                 with unfinished.open("xb") as file:
@@ -77,7 +77,7 @@ class FilesystemStore:
 
     def get(self, key: str) -> bytes:
         path = self._path_of(key)
-        with _finding(key):
+        with _translating_not_found(key):
             return path.read_bytes()
 
     def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
@@ -93,28 +93,28 @@ class FilesystemStore:
         return RangeInput(fetch, size=size, held=tail)
 
     def list(self, prefix: str) -> Iterator[str]:
-        """Yield keys folder by folder; memory is that of the largest folder."""
+        """Yield keys folder by folder; memory use is bounded by the largest folder."""
         check_prefix(prefix)
         above = prefix[: prefix.rfind("/") + 1]
-        with _answering(f"{prefix}*"):
+        with _translating_os_errors(f"{prefix}*"):
             yield from _keys_below(self._root, above, prefix)
 
     def folders(self, prefix: str) -> Iterator[str]:
-        """Yield the names of folders; of empty ones too."""
+        """Yield the names of folders, including empty ones."""
         check_prefix(prefix)
-        with _answering(f"{prefix}*"):
+        with _translating_os_errors(f"{prefix}*"):
             entries = _entries_of(self._root, prefix)
             yield from sorted(entry.name for entry in entries if entry.is_dir())
 
     def delete(self, key: str) -> None:
         """Remove the file, durably; its folder stays."""
         path = self._path_of(key)
-        with contextlib.suppress(ObjectNotFound), _finding(key):
+        with contextlib.suppress(ObjectNotFound), _translating_not_found(key):
             path.unlink()
             sync_folder(path.parent)
 
     def size(self, key: str) -> int:
-        with _finding(key):
+        with _translating_not_found(key):
             found = self._path_of(key).stat()
         if not stat.S_ISREG(found.st_mode):
             raise ObjectNotFound(f"no object {key}")
@@ -126,11 +126,11 @@ class FilesystemStore:
 
     def _read_range(self, path: Path, key: str, offset: int, length: int) -> bytes:
         """Return these bytes, fewer if the file ends."""
-        with _finding(key):
-            # Searches read many short ranges, and a file object costs more than these.
+        with _translating_not_found(key):
+            # Searches read many short ranges; a file object costs more than the read.
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             try:
-                # Threads may lose each other's counts, which are only a hint.
+                # Threads may overwrite each other's counts; the count is only a hint.
                 is_hit = is_cached(descriptor, offset + length // 2)
                 self._cached_reads = self._cached_reads + 1 if is_hit else 0
                 return _read_at(descriptor, offset, length)
@@ -147,7 +147,7 @@ class FilesystemStore:
 
 
 @contextlib.contextmanager
-def _answering(what: object) -> Iterator[None]:
+def _translating_os_errors(what: object) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -155,8 +155,8 @@ def _answering(what: object) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _finding(key: str) -> Iterator[None]:
-    with _answering(key):
+def _translating_not_found(key: str) -> Iterator[None]:
+    with _translating_os_errors(key):
         try:
             yield
         except (FileNotFoundError, NotADirectoryError, IsADirectoryError) as error:
@@ -166,7 +166,7 @@ def _finding(key: str) -> Iterator[None]:
 def _read_at(descriptor: int, offset: int, length: int) -> bytes:
     found = os.pread(descriptor, length, offset)
     while len(found) < length:
-        # More than 2 GB, or a signal.
+        # A short read: more than 2 GB were requested, or a signal interrupted it.
         more = os.pread(descriptor, length - len(found), offset + len(found))
         if not more:
             break
@@ -175,7 +175,7 @@ def _read_at(descriptor: int, offset: int, length: int) -> bytes:
 
 
 def _keys_below(root: Path, folder: str, prefix: str) -> Iterator[str]:
-    """Yield the keys below a folder ("" or ending in a slash), ascending as texts."""
+    """Yield the keys below a folder ("" or ending in a slash), sorted as strings."""
     entries = _entries_of(root, folder)
     keys = (folder + entry.name + ("/" if entry.is_dir() else "") for entry in entries)
     for key in sorted(key for key in keys if key.startswith(prefix)):
@@ -200,7 +200,7 @@ def _entries_of(root: Path, folder: str) -> list[os.DirEntry[str]]:
 
 def _remove_unless_in_use(leftover: Path) -> None:
     gone_or_in_use = contextlib.suppress(FileNotFoundError, BlockingIOError)
-    # NFS locks only what is open for writing.
+    # On NFS, the lock needs a file that is open for writing.
     with gone_or_in_use, leftover.open("r+b") as file:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         leftover.unlink()

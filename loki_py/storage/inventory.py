@@ -1,6 +1,6 @@
 """List and check our own objects: tenants, index files and packs.
 
-Keys that do not have the form of ours belong to somebody else and are never returned.
+Keys that do not match our format belong to other programs and are never returned.
 
 Blocking; called on threads.
 """
@@ -90,7 +90,7 @@ def read_entry(store: ObjectStore, tenant: str, key: str) -> PackEntry:
 def unindexed_entries(
     store: ObjectStore, tenant: str, named: Collection[str]
 ) -> tuple[list[PackEntry], dict[str, str]]:
-    """Return the entries of all packs but these, and the problems of unreadable ones.
+    """Return the entries of the packs not in `named`, and the errors of bad ones.
 
     Raises: Unavailable.
     """

@@ -1,4 +1,4 @@
-"""Open packs that an index file names. Blocking; called on threads."""
+"""Open packs that an index file lists. Blocking; called on threads."""
 
 import pyarrow as pa
 

@@ -1,7 +1,7 @@
 """Delete objects. No other module does, and each deletion needs a reason.
 
-The reasons are positive: the caller knows why the object is no longer needed. That no
-index names an object is not among them.
+The caller must know why the object is no longer needed. That no index file lists an
+object is never a sufficient reason.
 
 Blocking; called on threads.
 """
@@ -21,11 +21,11 @@ class Reason(Enum):
     REPLACED = "replaced"
     """Newer objects, which exist and verify, hold its content."""
     EXPIRED = "expired"
-    """What newer objects do not hold of it is older than the retention period."""
+    """Its entries are past the retention period; any others are in newer objects."""
     SIZE_LIMIT = "size_limit"
     """It belongs to the oldest days of a tenant or disk that is over its limit."""
     DELETE_REQUEST = "delete_request"
-    """A user asked to delete what newer objects do not hold of it."""
+    """A user requested the deletion; any other content is in newer objects."""
     FAILED_WRITE = "failed_write"
     """The caller wrote it for an operation that is known to have failed."""
     SOURCE_GONE = "source_gone"

@@ -1,11 +1,11 @@
 """Objects in an S3 bucket, or on a server that speaks S3's protocol.
 
-boto3 does the work: it signs requests, sends them again and uploads large objects in
-parts. `_Retries` tells it when to try again. Importing this module imports
-boto3, which costs time and memory: only what uses S3 does it. Does I/O.
+boto3 does the work: it signs requests, retries them and uploads large objects in parts.
+`_Retries` decides when it retries. Importing this module imports boto3, which costs
+time and memory, so only code that uses S3 imports it. Does I/O.
 
-What was put is visible to every verb at once. A put whose response got lost is put
-again, which is harmless because keys are unique.
+A stored object is immediately visible to every operation. A put whose response was lost
+is retried, which is harmless because keys are unique.
 """
 
 import base64
@@ -43,31 +43,31 @@ from loki_py.storage.aws_credentials import session_of
 from loki_py.storage.ranges import RangeInput
 
 PART_BYTES = 8 * 1024 * 1024
-"""One part of a large object; S3 wants 5 MiB at least."""
+"""Part size of a multipart upload; S3 requires at least 5 MiB."""
 
 WHOLE_PARTS_MAX = 2
-"""Objects of more than so many parts are uploaded in parts."""
+"""Objects larger than this many parts use a multipart upload."""
 
 PART_THREADS = 4
 """Parts of one object that are uploaded at once; their bytes are in memory."""
 
 TAIL_BYTES = 128 << 10
-"""Fetched at least when an object is opened: a small pack's rollups end there too."""
+"""Minimum tail fetched when an object is opened; it covers a small pack's rollups."""
 
 LIST_KEYS_MAX = 1_000
-"""Keys in one response; S3 gives no more."""
+"""Keys per listing response; S3 returns no more."""
 
 RETRIES_LEFT_MAX = 100
-"""Retries that all requests together may use before one succeeds.
+"""The retry budget that all requests share.
 
-Each retry takes one, each successful request gives back what it took and one more. So
-an error now and then is always tried again, and a store that is down gets few requests.
+Each retry uses one token; a successful request returns its tokens plus one. So an
+occasional error is always retried, and a store that is down gets few requests.
 """
 
 CHECKSUM_NAME = "crc32c"
-"""The object's own header that holds the CRC-32C of all of it, in hex."""
+"""The user metadata header that holds the CRC-32C of the whole object, in hex."""
 
-REGION_OF_LOOKALIKES = "us-east-1"
+FALLBACK_REGION = "us-east-1"
 """The region in signatures if an endpoint is configured without a region."""
 
 _NOT_FOUND = frozenset({"NoSuchKey", "404", "NotFound"})
@@ -85,7 +85,7 @@ _BUSY = frozenset(
     }
 )
 _NOT_IMPLEMENTED = "NotImplemented"
-_NO_ANSWER = (BotoCoreError, HTTPError, OSError, TruncatedData)
+_NO_RESPONSE = (BotoCoreError, HTTPError, OSError, TruncatedData)
 _SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25)
 
 log = logger_of("s3")
@@ -148,17 +148,17 @@ class S3Store:
         self.was_reachable = False
 
     def start(self) -> None:
-        """Make the client; check once whether the bucket is there.
+        """Create the client, and check once that the bucket exists.
 
-        If the bucket is only unreachable or busy, we log that and go on, because the
+        If the bucket is only unreachable or busy, we log that and continue, because the
         local disk can be written and read without the bucket.
 
-        Raises: StoreRefused if there is no such bucket, or no right to use it.
+        Raises: StoreRefused if the bucket does not exist or access is denied.
         """
         self._client = new_client(self._config)
         events = self._client.meta.events
         for operation in ("PutObject", "UploadPart"):
-            events.register(f"provide-client-params.s3.{operation}", self._add_sum)
+            events.register(f"provide-client-params.s3.{operation}", self._add_checksum)
         try:
             with _errors_of("S3.List", self._config.bucket):
                 self._client.list_objects_v2(
@@ -171,7 +171,7 @@ class S3Store:
             self._retries.is_silent = not _code_of(error.__cause__)
             log.warning("bucket does not respond", error=str(error))
         events.register("request-created.s3", self._retries.note_sent)
-        events.register("needs-retry.s3", self._retries.note_answer)
+        events.register("needs-retry.s3", self._retries.note_response)
 
     @property
     def is_silent(self) -> bool:
@@ -187,8 +187,8 @@ class S3Store:
     def put(self, key: str, source: bytes | Path) -> None:
         """Upload the bytes with their checksum, large ones in parts.
 
-        If the server refuses headers with CRC-32C, this and later uploads use MD5,
-        which every server knows.
+        If the server rejects CRC-32C headers, this and later uploads use MD5, which
+        every server supports.
         """
         check_key(key)
         checksum = self._checksum
@@ -218,10 +218,10 @@ class S3Store:
             file.seek(0)
             try:
                 self._client.upload_fileobj(
-                    file, **self._place(key), ExtraArgs=extra, Config=self._transfer
+                    file, **self._location(key), ExtraArgs=extra, Config=self._transfer
                 )
             except ClientError as error:
-                # The parts may be an object already, and only the response was lost.
+                # The upload may have completed, and only its response was lost.
                 if _code_of(error) != "NoSuchUpload" or not self._has(key, size):
                     raise
 
@@ -231,8 +231,8 @@ class S3Store:
         except ObjectNotFound:
             return False
 
-    def _add_sum(self, params: dict[str, Any], model: Any, **_: object) -> None:
-        """Add the header by which the server checks what it gets."""
+    def _add_checksum(self, params: dict[str, Any], model: Any, **_: object) -> None:
+        """Add the checksum header with which the server verifies the upload."""
         data = params["Body"] = params["Body"].read()
         if self._checksum == "crc32c":
             params["ChecksumCRC32C"] = _base64_of(crc32c(data).to_bytes(4, "big"))
@@ -284,29 +284,29 @@ class S3Store:
         check_key(key)
         # S3 itself does not report a missing key, but some compatible servers do.
         with suppress(ObjectNotFound), _errors_of("S3.DeleteObject", key):
-            self._client.delete_object(**self._place(key))
+            self._client.delete_object(**self._location(key))
 
     def size(self, key: str) -> int:
         check_key(key)
         with _errors_of("S3.HeadObject", key):
-            return int(self._client.head_object(**self._place(key))["ContentLength"])
+            return int(self._client.head_object(**self._location(key))["ContentLength"])
 
-    def _place(self, key: str) -> Mapping[str, str]:
+    def _location(self, key: str) -> Mapping[str, str]:
         return {"Bucket": self._config.bucket, "Key": self._prefix + key}
 
     def _get(self, key: str, **wanted: str) -> tuple[bytes, Mapping[str, Any]]:
-        """Return the bytes of one response, all of them, and the response.
+        """Return the complete body of a GET, and the response.
 
         boto3 does not retry if the response ends too early.
         """
         for tries in itertools.count(1):
-            response = self._client.get_object(**self._place(key), **wanted)
+            response = self._client.get_object(**self._location(key), **wanted)
             try:
                 with response["Body"] as body:
                     data: bytes = body.read()
                 if len(data) == _size_of(response):
                     _check(data, response.get("Metadata", {}).get(CHECKSUM_NAME))
-            except _NO_ANSWER as error:
+            except _NO_RESPONSE as error:
                 pause_s = self._retries.pause_s("S3.GetObject", tries)
                 if pause_s is None:
                     error.add_note(f"tried {tries} times")
@@ -321,7 +321,7 @@ class S3Store:
         end = offset + length
         with _errors_of("S3.GetObject", key):
             data, response = self._get(key, Range=f"bytes={offset}-{end - 1}")
-        # A server that knows no ranges sends everything.
+        # A server without range support sends the whole object.
         return data if "ContentRange" in response else data[offset:end]
 
     def _tail(self, key: str, length: int) -> tuple[int, bytes]:
@@ -333,7 +333,7 @@ class S3Store:
                 raise
         else:
             return _size_of(response), data
-        # The object is empty, or the server takes only ranges that the object has.
+        # The object is empty, or the server rejects ranges longer than the object.
         size = self.size(key)
         length = min(size, length)
         return size, self._range(key, size - length, length) if size else b""
@@ -342,15 +342,15 @@ class S3Store:
 def new_buckets(
     places: Sequence[StorageConfig], registry: CollectorRegistry
 ) -> Sequence[Bucket]:
-    """Return a client for each place; see `storage.buckets`."""
+    """Return a client for each storage config; see `storage.buckets`."""
     metrics = S3Metrics(registry)
     return [S3Store(each.s3, metrics, prefix=each.prefix) for each in places]
 
 
 class _Retries:
-    """Decides which requests boto3 sends again, and when. For any thread.
+    """Decides which requests boto3 retries, and when. Thread-safe.
 
-    boto3 has rules of its own, but they take no pauses from a configuration.
+    boto3 has its own retry rules, but their backoff is not configurable.
     """
 
     def __init__(self, config: S3BackoffConfig, metrics: S3Metrics) -> None:
@@ -362,12 +362,12 @@ class _Retries:
         self._lock = threading.Lock()
 
     def note_sent(self, request: Any, **_: object) -> None:
-        """See `request-created` among botocore's events."""
+        """Handle botocore's `request-created` event."""
         if self.is_silent and self.gives_up:
             raise ConnectionError("not sent: no responses, and the process is stopping")
         request.context["sent_ns"] = time.monotonic_ns()
 
-    def note_answer(
+    def note_response(
         self,
         operation: Any,
         attempts: int,
@@ -376,9 +376,9 @@ class _Retries:
         caught_exception: Exception | None,
         **_: object,
     ) -> float | None:
-        """Return after how many seconds to try again, None for never.
+        """Return the seconds to wait before a retry; None for no retry.
 
-        See `needs-retry` among botocore's events: each response is one, good or not.
+        Handles botocore's `needs-retry` event, which fires for every response.
         """
         name = "List" if operation.name == "ListObjectsV2" else operation.name
         parsed = {} if response is None else response[1]
@@ -402,7 +402,7 @@ class _Retries:
         return pause_s
 
     def pause_s(self, operation: str, tries: int) -> float | None:
-        """Return how long to wait after so many tries, None if it was the last one."""
+        """Return the backoff after this many tries; None if no retry is allowed."""
         if tries > self._config.retries_max or (self.is_silent and self.gives_up):
             return None
         with self._lock:
@@ -419,17 +419,17 @@ class _Retries:
 
 
 def new_client(config: S3Config) -> Any:
-    """Return a client of the bucket's service; nothing is asked of it yet.
+    """Return an S3 client, without sending any request.
 
     Its own retries are turned off.
 
-    Raises: Unavailable if the settings do not make a client.
+    Raises: Unavailable if no client can be created from the settings.
     """
     http = config.http
     options = BotoConfig(
         signature_version="s3v4",
-        # Later defaults add checksums in forms that look-alikes do not know, and
-        # check ranges against the checksum of the whole object.
+        # Newer defaults add checksum formats that S3-compatible servers do not support,
+        # and check ranges against the checksum of the whole object.
         request_checksum_calculation="when_required",
         response_checksum_validation="when_required",
         s3={"addressing_style": "path" if config.force_path_style else "virtual"},
@@ -445,7 +445,7 @@ def new_client(config: S3Config) -> Any:
         session = session_of(config, config.region)
         region = session.region_name
         if config.endpoint and not region:
-            region = REGION_OF_LOOKALIKES
+            region = FALLBACK_REGION
         return session.client(
             "s3",
             region_name=region,
@@ -485,14 +485,14 @@ def _errors_of(operation: str, key: str) -> Iterator[None]:
     """Raise errors of boto3 as ObjectNotFound and Unavailable."""
     try:
         yield
-    except (ClientError, *_NO_ANSWER) as error:
+    except (ClientError, *_NO_RESPONSE) as error:
         if _code_of(error) in _NOT_FOUND:
             raise ObjectNotFound(f"no object {key}") from error
         kind = StoreRefused if _code_of(error) in _REFUSED else Unavailable
-        raise kind(f"s3: {operation} of {key}: {_text_of(error)}") from error
+        raise kind(f"s3: {operation} of {key}: {_message_of(error)}") from error
 
 
-def _text_of(error: Exception) -> str:
+def _message_of(error: Exception) -> str:
     if not isinstance(error, ClientError):
         return "; ".join([*str(error).split("\n"), *getattr(error, "__notes__", ())])
     metadata = error.response.get("ResponseMetadata", {})
@@ -503,16 +503,16 @@ def _text_of(error: Exception) -> str:
 
 
 def _code_of(error: BaseException | None) -> str:
-    """Return S3's code of an error, empty if it is none of S3's."""
+    """Return the S3 error code; empty if the error did not come from S3."""
     if not isinstance(error, ClientError):
         return ""
     return str(error.response.get("Error", {}).get("Code", ""))
 
 
 def _refuses_checksum(error: BaseException | None) -> bool:
-    """Return whether a server does not know the headers with checksums.
+    """Return whether the error means that the server rejects checksum headers.
 
-    Backblaze B2 calls them by name; others say that something is not implemented.
+    Backblaze B2 names the header in its error; others respond with `NotImplemented`.
     """
     if _code_of(error) == _NOT_IMPLEMENTED:
         return True
@@ -521,7 +521,7 @@ def _refuses_checksum(error: BaseException | None) -> bool:
 
 
 def _size_of(response: Mapping[str, Any]) -> int:
-    """Return the size of the object of which the response has a range, or all."""
+    """Return the size of the whole object, even if the response is for a range."""
     ranged = str(response.get("ContentRange", ""))
     total = ranged.rpartition("/")[2]
     return int(total) if total.isdecimal() else int(response["ContentLength"])

@@ -1,5 +1,5 @@
 """The shared key-value store of the rings.
 
-Reading order: `abc` (what callers may rely on), `etcd`, `notifications` (of changes
-that all processes must learn of).
+Reading order: `abc` (the interface), `etcd`, `notifications` (broadcasts changes to all
+processes).
 """

@@ -39,7 +39,7 @@ class KvListing:
     """The keys with a prefix, all read at the same revision.
 
     Attributes:
-        revision: of the whole store; watch from the next one.
+        revision: the revision of the whole store; watch from the next one.
         entries: by key.
     """
 
@@ -87,8 +87,8 @@ class KvStore(Protocol):
 
         Args:
             puts: values by key, None to delete the key; all or none are written.
-            lease: the keys are deleted when this lease ends; 0 keeps them. A lease that
-                they had before no longer counts.
+            lease: the keys are deleted when this lease ends; 0 means no lease. It
+                replaces any lease that they had before.
             expected: the revision that a key must still have; 0 if it must not exist.
 
         Raises: RevisionConflict, LeaseGone.
@@ -102,7 +102,7 @@ class KvStore(Protocol):
     def watch(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[KvChange], None]:
-        """Yield the changes of a prefix after a revision, in order, without end.
+        """Yield the changes of a prefix after a revision, in order, indefinitely.
 
         The first yield is empty and says that the watch has started. The caller closes
         the generator with `aclose`.
@@ -116,7 +116,7 @@ class KvStore(Protocol):
         ...
 
     async def keep_alive(self, lease: int) -> None:
-        """Extend the lease to its full time from now.
+        """Renew the lease for its full TTL.
 
         Raises: LeaseGone.
         """

@@ -41,12 +41,12 @@ Metadata = tuple[tuple[str, str], ...]
 
 MESSAGE_BYTES_MAX = 64 << 20
 # Pings detect a server that is frozen or cut off, which TCP does not report. etcd
-# refuses more than one in 5 s. The minimum reconnect backoff also limits a single
+# rejects more than one in 5 s. The minimum reconnect backoff also limits a single
 # attempt to connect, including the TLS handshake.
 _OPTIONS: tuple[tuple[str, int | str], ...] = (
     ("grpc.keepalive_time_ms", 6_000),
     ("grpc.keepalive_timeout_ms", 3_000),
-    ("grpc.http2.ping_timeout_ms", 3_000),  # newer releases of gRPC go by this one
+    ("grpc.http2.ping_timeout_ms", 3_000),  # newer gRPC releases use this option
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 2_000),
@@ -126,7 +126,7 @@ class EtcdKv:
     async def watch(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[KvChange], None]:
-        """Yield the changes of each response of etcd."""
+        """Yield the changes in each watch response from etcd."""
         create = {**_range_of(prefix), "start_revision": after_revision + 1}
         call: Any = None
         try:
@@ -150,7 +150,7 @@ class EtcdKv:
                 call.cancel()
 
     async def grant(self, ttl_s: int) -> int:
-        """Return a lease whose number etcd chose."""
+        """Return a new lease; etcd chooses its id."""
         request = rpc.LeaseGrantRequest(TTL=ttl_s)
         response = await self._unary(rpc.LeaseStub, "LeaseGrant", request)
         return int(response.ID)
@@ -200,7 +200,7 @@ class EtcdKv:
 
     @asynccontextmanager
     async def _failing_over(self) -> AsyncIterator[None]:
-        """Raise errors of gRPC as ours, and use the next server for the retry."""
+        """Translate gRPC errors into ours, and use the next server for the retry."""
         endpoint = self._endpoint
         try:
             yield
@@ -208,8 +208,8 @@ class EtcdKv:
             text = f"etcd at {endpoint}: {error.code().name}: {error.details()}"
             if error.code() is grpc.StatusCode.NOT_FOUND:
                 raise LeaseGone(text) from error
-            # All servers of a full etcd refuse writes. And calls that fail together
-            # move on once, or they could skip every healthy server.
+            # If etcd is full, all its servers reject writes. Concurrent failures switch
+            # the endpoint only once, or they could skip every healthy server.
             is_full = error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
             has_others = len(self._settings.endpoints) > 1
             if has_others and not is_full and endpoint == self._endpoint:

@@ -17,7 +17,7 @@ _log = logger_of("news")
 
 
 class TenantNotifications(TaskService):
-    """Sends and receives these messages.
+    """Sends and receives the change notifications of one topic.
 
     Args:
         key: one for each topic; its value is the tenant of the last change.
