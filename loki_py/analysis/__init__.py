@@ -1,4 +1,4 @@
-"""What the store finds out about logs without being asked for it in LogQL.
+"""Automatic analysis of logs, beyond what LogQL queries compute.
 
 `patterns` counts the patterns of lines as they are pushed. `insights` analyzes a sample
 of a query's result.

@@ -1,11 +1,11 @@
-"""Make entries of rows: join their parts, and keep equal times apart. Pure.
+"""Build entries from rows: join multi-line entries, make timestamps distinct. Pure.
 
 Decoders deliver frames with the columns
 
     line        text
-    time        unix ns; null takes that of the row before
+    time        unix ns; null inherits the previous row's
     continues   the row belongs to the entry before it (optional)
-    is_partial  the next row goes on in the middle of this line (optional)
+    is_partial  the line is incomplete and continues in the next row (optional)
     label:NAME, metadata:NAME   text, or null
 
 Rows continue only entries with the same labels.
@@ -31,10 +31,10 @@ LABEL, METADATA = "label:", "metadata:"
 LEVEL = f"{METADATA}detected_level"
 
 ENTRY_BYTES_MAX = 100_000
-"""A longer stack trace goes on in another entry, to stay below `max_line_size`."""
+"""A longer stack trace continues in a new entry, to stay below `max_line_size`."""
 
 TIMES_MAX = 250_000
-"""Distinct timestamps whose entries are counted; the least recent are forgotten."""
+"""Distinct timestamps whose entries are counted; the least recent are evicted."""
 
 
 def batches_of(
@@ -43,10 +43,10 @@ def batches_of(
     """Yield the entries of one source.
 
     Args:
-        labels: of all entries, unless a column has the label.
-        given: of all entries, whatever the columns say; "" removes a label.
+        labels: default labels; a label column overrides them.
+        given: labels that override the columns; "" removes a label.
 
-    Raises: what `frames` raises, after the entries before that point.
+    Raises: any error of `frames`, after yielding the entries before that point.
     """
     times = DistinctTimes()
     for entries in _entries_of(frames):
@@ -58,7 +58,7 @@ def batches_of(
 
 def _entries_of(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
     """Yield whole entries; the last of each stream waits for the next frame."""
-    held = pl.DataFrame()
+    pending = pl.DataFrame()
     try:
         for frame in frames:
             if "continues" not in frame.columns:
@@ -67,14 +67,16 @@ def _entries_of(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
                 if "is_partial" not in frame.columns:
                     frame = frame.with_columns(is_partial=False)  # noqa: PLW2901
                 new = frame.with_columns(is_new=True)
-                entries = _joined(pl.concat([held, new], how="diagonal"))
+                entries = _joined(pl.concat([pending, new], how="diagonal"))
                 waits = entries["is_last"] & (entries["is_new"] | entries["is_partial"])
-                held = entries.filter(waits).drop("is_last").with_columns(is_new=False)
+                pending = (
+                    entries.filter(waits).drop("is_last").with_columns(is_new=False)
+                )
                 yield _trimmed(entries.filter(~waits))
     except Unreadable:  # after an I/O error the next run reads the whole entry
-        yield _trimmed(held)
+        yield _trimmed(pending)
         raise
-    yield _trimmed(held)
+    yield _trimmed(pending)
 
 
 def _trimmed(entries: pl.DataFrame) -> pl.DataFrame:
@@ -116,7 +118,7 @@ def _joined(rows: pl.DataFrame) -> pl.DataFrame:
 
 
 def _is_overflowing(sizes: Ints, continues: np.ndarray) -> np.ndarray:
-    """Return the rows with which an entry passes another ENTRY_BYTES_MAX."""
+    """Return the rows at which an entry crosses a multiple of ENTRY_BYTES_MAX."""
     before = np.cumsum(sizes) - sizes
     within = before - np.maximum.accumulate(np.where(continues, 0, before))
     found: np.ndarray = np.diff(within // ENTRY_BYTES_MAX, prepend=0) > 0

@@ -1,10 +1,10 @@
-"""Remember in a file how far an import has come, until it has ended.
+"""Record an import's progress in a file, so that an interrupted import can resume.
 
 A checkpoint only saves time: without it, the import sends duplicates, which the store
-drops. So the file is not synced, and an import that cannot write it goes on. It is
+drops. So the file is not synced, and an import that cannot write it continues. It is
 removed at the end, because the store may be a new one the next time.
 
-    file := (version-hash SPACE (entries | "all") NEWLINE)*      the last line counts
+    file := (version-hash SPACE (entries | "all") NEWLINE)*      the last line wins
 
 Blocking.
 """
@@ -29,8 +29,8 @@ class Checkpoints:
     """A `pipeline.ImportProgress`, and a context manager that ends the import.
 
     Args:
-        command: what tells this import from others: store, tenant and sources.
-        resumes: whether an earlier file counts.
+        command: identifies this import: store, tenant and sources.
+        resumes: whether to resume from an existing file.
     """
 
     def __init__(self, folder: Path, command: str, *, resumes: bool = True) -> None:
@@ -39,7 +39,7 @@ class Checkpoints:
         self._file: TextIO | None = None
         with suppress(OSError):
             if resumes:
-                # A kill may have cut the last line.
+                # A kill may have truncated the last line.
                 lines = self._path.read_text(errors="replace").split("\n")[:-1]
                 self._known = dict(line.partition(" ")[::2] for line in lines)
         with suppress(OSError):

@@ -25,7 +25,7 @@ _ARCHIVE = re.compile(rb"PK\x03\x04|.{257}ustar", re.DOTALL)
 _JOURNAL_FILE = b"LPKSHHRH"
 _CONTROL = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")
 _ZEROS = re.compile(rb"^\0+|\0{16,}")
-"""A power cut leaves them in a text, and so does truncating it while it is open."""
+"""NUL bytes left in a text file by a power cut, or by truncating it while open."""
 _JSON_ARRAY = re.compile(rb'\s*(?:\{\s*"Records"\s*:\s*)?\[\s*\{\s*"')
 _ENDINGS = re.compile(
     r"(?i)(?:[-._](?:[0-9][-0-9T_]*|gz|zst|bz2|xz|log|txt|out|jsonl?|ndjson|[ct]sv|parquet))+$"
@@ -36,7 +36,7 @@ _SERVICE_LABELS = {"service_name", *Limits().discover_service_name}
 def batches_of(
     source: Source, options: FileOptions, notes: Notes
 ) -> Iterator[EntryBatch]:
-    """Yield the entries of a file; the same file always gives the same.
+    """Yield the entries of a file; decoding is deterministic.
 
     Raises:
         NotALog: it is binary.

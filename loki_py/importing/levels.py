@@ -1,6 +1,6 @@
 """Levels that the store's own detection does not know. Pure.
 
-Each function returns null where it finds none, and the store then looks at the line.
+Each function returns null where it finds none, and the store then inspects the line.
 """
 
 import polars as pl
@@ -31,14 +31,14 @@ _IN_TEXT = (
     r"|^[-0-9]{5,10} [0-9:.]{12} +[0-9]+ +[0-9]+ ([VDIWEF]) "
     # Error logs of nginx and Apache.
     r"|\[(?:[a-z_0-9]*:)?(emerg|alert|crit|error|warn|notice|info|debug|trace)[1-8]?\]"
-    # Usual words are here so that they win if they come first.
+    # The standard levels are included so that they win if they come first.
     r"|(?:(?-u:\b)|\x1b\[[0-9;]*m)(TRACE|DEBUG|INFO|WARN(?:ING)?|ERROR|FATAL|CRITICAL"
     r"|SEVERE|NOTICE|CRIT|EMERG|FINE(?:R|ST)?)(?-u:\b)"
 )
 
 
 def levels_of_values(values: pl.Series) -> pl.Series:
-    """Return the levels that the values of a field stand for, numbers included."""
+    """Map the values of a level field to levels, numeric values included."""
     lower = values.str.strip_chars().str.to_lowercase()
     return lower.replace_strict(_LEVELS, default=None, return_dtype=pl.String)
 

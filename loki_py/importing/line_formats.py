@@ -1,4 +1,4 @@
-"""Decode lines into the rows of `assembly`: text, logfmt, JSON, and what wraps them.
+"""Decode lines into the rows of `assembly`: text, logfmt, JSON, and their wrappers.
 
 Pure.
 """
@@ -26,12 +26,12 @@ TIME_NAMES = (
     "asctime", "time_iso8601", "time_local", "timemillis", "t_date", "date",
 )  # fmt: skip
 LEVEL_NAMES = ("level", "lvl", "severity", "levelname", "loglevel", "log_level", "l")
-"""Both by preference; letter case and signs around a name do not matter."""
+"""Both in order of preference; case and punctuation around a name are ignored."""
 
 SAMPLE_BATCHES_MAX = 3
 
 FIELDS_TRIED_MAX = 50
-"""Fields of other names in which a time is looked for."""
+"""Maximum number of fields with other names that are searched for a timestamp."""
 
 JOURNAL_FIELDS_MAX = 64
 """Fields of journal entries that become structured metadata."""
@@ -55,14 +55,14 @@ _STACK_TRACE = (
     r"|During handling of the above |The above exception was |goroutine [0-9]+ \["
     r"|created by |[\w.$]+(?:Exception|Error|Throwable)(?::|$)|[\w./*()-]+\(.*\)$)"
 )
-"""Lines that go on with the one before, where each has a time of its own."""
+"""Continuation lines, for formats in which every line has its own timestamp."""
 
 Decode = Callable[[pl.Series], pl.DataFrame]
 
 
 @dataclass(frozen=True, slots=True)
 class LineFile:
-    """What the decoders of one file share."""
+    """The state shared by the decoders of one file."""
 
     options: FileOptions
     modified_ns: int
@@ -75,7 +75,7 @@ class LineFile:
 def frames_of(batches: Iterable[pl.Series], file: LineFile) -> Iterator[pl.DataFrame]:
     """Yield the rows of a file, in the format that its first lines have.
 
-    Raises: Unreadable if they have no time; what `batches` raises.
+    Raises: Unreadable if they have no timestamp; any error of `batches`.
     """
     decode = None
     last_ns: int | None = None
@@ -86,7 +86,7 @@ def frames_of(batches: Iterable[pl.Series], file: LineFile) -> Iterator[pl.DataF
                 continue
             decode = _decoder_of(sample, file)
         frame = decode(lines)
-        # Lines before the first time get that; those without one, the time before.
+        # A line without a timestamp gets the previous one; leading lines get the first.
         times = frame["time"].forward_fill()
         last_ns = times.drop_nulls().first() if last_ns is None else last_ns  # type: ignore[assignment]
         if last_ns is None:
@@ -99,7 +99,7 @@ def frames_of(batches: Iterable[pl.Series], file: LineFile) -> Iterator[pl.DataF
 
 
 def named_first(names: Iterable[str], wanted: Sequence[str]) -> list[str]:
-    """Return those of the names that are wanted, the most wanted first."""
+    """Return the names that match `wanted`, in the order of `wanted`."""
     plain = {name: normalized_name(name or "_").strip("_").lower() for name in names}
     found = (name for name in plain if plain[name] in wanted)
     return sorted(found, key=lambda name: wanted.index(plain[name]))
@@ -110,7 +110,7 @@ def time_field_of(
 ) -> tuple[str, TimeReader] | None:
     """Return the field that holds the time, and its reader.
 
-    Of fields with other names than the usual, a mere number is not believed.
+    A plain number counts as a timestamp only if the field's name suggests one.
     """
     given = file.options.time_field
     if given and given not in columns:
@@ -213,7 +213,7 @@ def _text_decoder(sample: pl.Series, file: LineFile) -> Decode:
 def _fields_decoder(
     parse: Callable[..., Fields], sample: pl.Series, file: LineFile
 ) -> Decode | None:
-    """Return a decoder for lines that have their time in a field, if these do."""
+    """Return a decoder for lines with a timestamp field; None if there is none."""
     options = file.options
     fields = parse(sample.head(10 * SAMPLE_ROWS))
     is_record = np.zeros(len(fields.error), np.bool_)
@@ -227,7 +227,7 @@ def _fields_decoder(
     if options.time_format == FILE_TIME or not (found := time_field_of(columns, own)):
         return None
     time_name, reader = found
-    # Programs that write to one file may differ in their names.
+    # Programs that write to one file may use different field names.
     times = [time_name, *([] if given else named_first(fields.names, TIME_NAMES))]
     levels = named_first(fields.names, LEVEL_NAMES)
     levels = [_label_name_of(options.level_field)] if options.level_field else levels
@@ -270,15 +270,15 @@ def _frame_of(lines: pl.Series, times: Ints, continues: Any) -> pl.DataFrame:
 def _wrapped(
     raw: pl.Series, inner: pl.Series, times: Ints, notes: Notes
 ) -> pl.DataFrame:
-    """Return the rows of lines that a runtime has wrapped one by one.
+    """Return the rows of lines that a runtime has wrapped in a record each.
 
-    A line that is no such record, as a crash leaves them, is stored as it is.
+    A line that is not such a record, for example after a crash, is stored unchanged.
     """
-    if (is_odd := (times == NO_TIME) & (raw != "").to_numpy()).any():
+    if (is_malformed := (times == NO_TIME) & (raw != "").to_numpy()).any():
         notes.warn(
             "some lines are not of the file's format, and are stored as they are"
         )
-    lines = raw.zip_with(pl.Series(is_odd), inner.fill_null(""))
+    lines = raw.zip_with(pl.Series(is_malformed), inner.fill_null(""))
     levels = levels_of_text(lines)
     if (is_json := lines.str.starts_with("{")).any():
         values = json_fields(lines, ["level"]).column("level")
@@ -287,8 +287,8 @@ def _wrapped(
     return frame.with_columns(levels.alias(LEVEL))
 
 
-def _soon_after(frame: pl.DataFrame) -> pl.DataFrame:
-    """Let a line continue the one before it only within a second."""
+def _limit_continuations(frame: pl.DataFrame) -> pl.DataFrame:
+    """Treat a line as a continuation only within a second of the previous one."""
     gap = pl.col("time").diff().over([n for n in frame.columns if n.startswith(LABEL)])
     is_soon = (gap.abs() < NS_PER_S).fill_null(True)
     return frame.with_columns(continues=pl.col("continues") & is_soon)
@@ -303,7 +303,7 @@ def _docker(lines: pl.Series, reader: TimeReader, notes: Notes) -> pl.DataFrame:
         is_partial=~text.str.ends_with("\n").fill_null(True)
         & pl.Series(times != NO_TIME),
     )
-    return _soon_after(frame)
+    return _limit_continuations(frame)
 
 
 def _cri(lines: pl.Series, reader: TimeReader, notes: Notes) -> pl.DataFrame:
@@ -313,7 +313,7 @@ def _cri(lines: pl.Series, reader: TimeReader, notes: Notes) -> pl.DataFrame:
         parts["stream"].alias(f"{LABEL}stream"),
         is_partial=(parts["tag"] == "P").fill_null(False),
     )
-    return _soon_after(frame)
+    return _limit_continuations(frame)
 
 
 def _journal(lines: pl.Series, _: TimeReader, notes: Notes) -> pl.DataFrame:
@@ -344,11 +344,11 @@ def _journal(lines: pl.Series, _: TimeReader, notes: Notes) -> pl.DataFrame:
             for name in names
         }.values(),
     )
-    return _soon_after(frame)
+    return _limit_continuations(frame)
 
 
 def _binary_message(line: str) -> str:
-    """Return a message that journalctl printed as numbers for its control bytes."""
+    """Decode a message with control bytes, which journalctl prints as numbers."""
     try:
         return bytes(msgspec.json.decode(line)["MESSAGE"]).decode(errors="replace")
     except (msgspec.DecodeError, KeyError, TypeError, ValueError):

@@ -10,10 +10,10 @@ from loki_py.importing.options import Notes, Unreadable
 from loki_py.wire.text import texts_of
 
 LINE_BYTES_MAX = 8 << 20
-"""A longer line is skipped without being held; stores refuse far shorter ones."""
+"""A longer line is skipped without being buffered; stores reject far shorter ones."""
 
 ENDLESS_BYTES = 1 << 30
-"""At a line of this size the source is given up, because it may never end."""
+"""A line of this size aborts the source, because the line may never end."""
 
 
 def lines_of(
@@ -21,32 +21,34 @@ def lines_of(
 ) -> Iterator[pl.Series]:
     """Yield the whole lines of each chunk, without their line ends.
 
-    Raises: Unreadable for an endless line; what `chunks` raises, in which case the
-    line that it cut is not yielded.
+    Raises: Unreadable for an endless line; any error of `chunks`, in which case the
+    truncated line is not yielded.
     """
-    held: list[bytes] = []
-    held_bytes = lines_count = 0
+    buffered: list[bytes] = []
+    buffered_bytes = lines_count = 0
     for chunk in chunks:
         first, last = chunk.find(b"\n"), chunk.rfind(b"\n")
-        held_bytes += len(chunk) if first < 0 else first
-        is_long = held_bytes > line_bytes_max
+        buffered_bytes += len(chunk) if first < 0 else first
+        is_long = buffered_bytes > line_bytes_max
         if first < 0:
-            held = [] if is_long else [*held, chunk]
-            if held_bytes >= ENDLESS_BYTES:
+            buffered = [] if is_long else [*buffered, chunk]
+            if buffered_bytes >= ENDLESS_BYTES:
                 raise Unreadable(f"line {lines_count + 1} has no end after 1 GiB")
             continue
         if is_long:
             lines_count += 1
-            notes.skip(1, _too_long(lines_count, held_bytes, line_bytes_max))
-        whole = [chunk[first + 1 : last + 1]] if is_long else [*held, chunk[: last + 1]]
-        held, held_bytes = [chunk[last + 1 :]], len(chunk) - last - 1
+            notes.skip(1, _too_long(lines_count, buffered_bytes, line_bytes_max))
+        whole = (
+            [chunk[first + 1 : last + 1]] if is_long else [*buffered, chunk[: last + 1]]
+        )
+        buffered, buffered_bytes = [chunk[last + 1 :]], len(chunk) - last - 1
         if len(lines := _split(b"".join(whole), notes)):
             lines_count += len(lines)
             yield lines
-    if held_bytes > line_bytes_max:
-        notes.skip(1, _too_long(lines_count + 1, held_bytes, line_bytes_max))
-    elif held_bytes:
-        yield _split(b"".join([*held, b"\n"]), notes)
+    if buffered_bytes > line_bytes_max:
+        notes.skip(1, _too_long(lines_count + 1, buffered_bytes, line_bytes_max))
+    elif buffered_bytes:
+        yield _split(b"".join([*buffered, b"\n"]), notes)
 
 
 def _too_long(number: int, size_bytes: int, bytes_max: int) -> str:

@@ -28,10 +28,10 @@ _ABSENT = {errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG}
 
 
 class LokiObjects(Protocol):
-    """Keys with slashes, and their bytes; both methods raise OSError."""
+    """Read-only objects under slash-separated keys; both methods raise OSError."""
 
     def sizes(self, folder: str) -> Iterator[tuple[str, int]]:
-        """Yield key and size of all below a folder, which is "" or ends in a slash."""
+        """Yield key and size of each object below `folder` ("" or ending in "/")."""
         ...
 
     def read(self, key: str) -> bytes: ...
@@ -98,7 +98,7 @@ def objects_of(source: str, *, s3_endpoint: str = "") -> LokiObjects:
 
 
 class ChunkReader:
-    """Finds chunks under any form of key, the one that worked last first."""
+    """Finds chunks under any key format, trying the last successful format first."""
 
     def __init__(self, objects: LokiObjects) -> None:
         self._objects = objects
@@ -125,7 +125,7 @@ class ChunkReader:
 
 
 def keys_of(tenant: str, ref: ChunkRef) -> tuple[str, ...]:
-    """Return the keys that a chunk may have; the first is that of today's buckets."""
+    """Return the keys that a chunk may have; the first is Loki's current format."""
     stream = f"{tenant}/{ref.fingerprint:x}"
     last = f"{ref.from_ms:x}:{ref.through_ms:x}:{ref.checksum:x}"
     old = f"{stream}:{last}"

@@ -1,6 +1,6 @@
 """Find out which chunks Loki's bucket has for each tenant and day. Blocking.
 
-Only the index says which chunks count: those that a deletion has replaced stay in the
+Only the index says which chunks are live: those replaced by a deletion stay in the
 bucket for a while. It has a table for each day, `<prefix><days since 1970>/`, with
 files of all tenants from ingesters, and `<tenant>/` files once it is compacted.
 """
@@ -27,7 +27,7 @@ from loki_py.model.tenants import check_tenant
 NS_MAX = (1 << 63) - 1
 
 CHUNK_DAYS_MAX = 4_000
-"""Bounds the days under which a chunk is listed that was found by its key."""
+"""Maximum days under which a chunk is listed if it was found by key, without index."""
 
 _INDEX_FILE = re.compile(r"(?:[^/]*[^/0-9])?([0-9]{1,6})/(?:([^/]+)/)?([^/]+)")
 _DELETES = "delete_requests/"
@@ -124,7 +124,7 @@ class ChunkCatalog:
                 self.problems[key] = str(error)
 
     def read_keys(self, objects: LokiObjects) -> None:
-        """Add all chunks that there are; raises OSError."""
+        """Add every chunk found by listing keys; raises OSError."""
         self.warnings.append(
             "without the index, lines that Loki has deleted may come back"
         )
@@ -169,7 +169,7 @@ class ChunkCatalog:
             self._add(owner or tenant, day, ref)
 
     def _read_deletes(self, objects: LokiObjects, key: str) -> None:
-        """Warn of open requests, which a Bolt database has as the word `received`."""
+        """Warn of pending delete requests, which BoltDB marks as `received`."""
         if "sqlite" in key or b"received" in _unpacked(objects, key):
             self.warnings.append(
                 f"{key}: Loki may have delete requests that are pending. Their lines "

@@ -3,12 +3,12 @@
     object  := head_bytes:u32  head  body_bytes:u32  body
     head    := JSON in framed snappy, with the labels as `metric`
     body    := magic  format:u8  codec:u8  [symbols crc]  (block crc)*  table crc  tail
-    symbols := count:varint  compressed texts
+    symbols := count:varint  compressed strings
     table   := count:varint  (entries min_ns max_ns offset plain_bytes stored_bytes)*
     tail    := [symbols_bytes:u64  symbols_offset:u64  table_bytes:u64] table_offset:u64
 
 Only format 4 has what is in brackets. Format 2 lacks `plain_bytes`, and format 1 also
-`codec`. What blocks and symbols hold is in `base/kernels/loki_entries.c`.
+`codec`. For the contents of blocks and symbols, see `base/kernels/loki_entries.c`.
 """
 
 from collections.abc import Iterator
@@ -31,7 +31,7 @@ from loki_py.wire.push_columns import copied_texts
 from loki_py.wire.text import decode_json
 
 PLAIN_BYTES_MAX = 256 << 20
-"""Of a chunk's entries. Loki cuts a chunk at 1.5 MB, compressed."""
+"""Maximum decompressed size of a chunk. Loki cuts a chunk at 1.5 MB, compressed."""
 
 _MAGIC = bytes.fromhex("012ee56a")
 _GZIP, _SNAPPY = 1, 4
@@ -92,7 +92,7 @@ def batch_of_chunk(data: bytes) -> EntryBatch:
         stored = BigEndianReader(body.checked(size))
         symbols_count = stored.unsigned()
         symbols = unpack(stored.data[stored.at :])
-    # Blocks follow each other; Loki too does so where a stored offset is wrong.
+    # Read the blocks consecutively, as Loki does when a stored offset is wrong.
     sizes = list(_block_sizes(body.data, version))
     blocks = [unpack(body.checked(stored_bytes)) for _, stored_bytes in sizes]
     count = sum(entries for entries, _ in sizes)
@@ -115,7 +115,7 @@ def _labels_of(reader: BigEndianReader) -> LabelSet:
 
 
 def _block_sizes(body: bytes, version: int) -> Iterator[tuple[int, int]]:
-    """Yield the entries and the stored bytes of each block."""
+    """Yield the entry count and the stored size of each block."""
     offset = BigEndianReader(body, len(body) - 8).fixed(8)
     end = len(body) - (32 if version == 4 else 8) - CRC_BYTES
     table = BigEndianReader(BigEndianReader(body, offset).checked(max(end - offset, 0)))
@@ -147,7 +147,7 @@ def _decoded(
     if not is_valid:
         raise Unreadable("its entries are not in a known format")
     table, line = map(copied_texts, texts[::2], texts[1::2], (symbols_count, count))
-    # Loki leaves numbers beyond the table when it deletes, and reads them as "".
+    # After a delete, Loki leaves out-of-range symbol indices and reads them as "".
     table = pa.concat_arrays([table, _NO_TEXT])
     pair = pair[: 3 * pairs].reshape(-1, 3).astype(np.int64)
     row, name, value = pair[value_bytes_of(table)[pair[:, 1]] > 0].T

@@ -1,4 +1,4 @@
-"""Turn the chunks of a tenant's day into batches, with replicas' copies once.
+"""Turn the chunks of a tenant's day into batches, deduplicating replicas.
 
 Owns a few threads while it is iterated. Blocking.
 """
@@ -23,9 +23,9 @@ DOWNLOADS_MAX = 8
 
 BATCH_BYTES = 4 << 20
 BATCH_CHUNKS_MAX = 1_000
-"""Chunks are gathered up to one of these."""
+"""A batch ends when it reaches either limit."""
 
-_LOKIS_OWN = "__aggregated_metric__", "__pattern__"
+_DERIVED_STREAM_LABELS = "__aggregated_metric__", "__pattern__"
 """Labels of the streams that Loki derives from others."""
 
 
@@ -34,8 +34,8 @@ def batches_of_day(
 ) -> Iterator[EntryBatch]:
     """Yield the day's entries; a chunk that cannot be read is noted and left out.
 
-    Chunks come by stream and start. So only entries of the next chunk's stream, from
-    its start on, may still have copies; these wait for the next batch.
+    Chunks are sorted by stream and start. So only entries of the next chunk's stream,
+    from its start on, may still have duplicates; these are deferred to the next batch.
 
     Raises: OSError.
     """
@@ -49,9 +49,11 @@ def batches_of_day(
             waits &= is_next[merged.stream]
             if not waits.all():
                 yield merged.filter(~waits)
-            held = merged.filter(waits)
-            held = replace(held, streams=batch.streams, stream=held.stream * 0)
-            gathered, size_bytes = [held], 0
+            deferred = merged.filter(waits)
+            deferred = replace(
+                deferred, streams=batch.streams, stream=deferred.stream * 0
+            )
+            gathered, size_bytes = [deferred], 0
         gathered.append(batch)
         size_bytes += batch.held_bytes
     if gathered:
@@ -59,7 +61,7 @@ def batches_of_day(
 
 
 def _merged(batches: list[EntryBatch]) -> EntryBatch:
-    """Return batches of one stream each as one, without duplicates."""
+    """Merge single-stream batches into one, without duplicates."""
     places = dict.fromkeys(batch.streams[0] for batch in batches)
     streams = list(places)
     place_of = {labels: np.uint32(at) for at, labels in enumerate(streams)}
@@ -84,7 +86,7 @@ def _chunks_of(
             continue
         times = batch.timestamp_ns
         batch = batch.filter((day.start_ns <= times) & (times < day.end_ns))
-        if len(batch) and not any(map(batch.streams[0].get, _LOKIS_OWN)):
+        if len(batch) and not any(map(batch.streams[0].get, _DERIVED_STREAM_LABELS)):
             yield ref, batch
 
 

@@ -25,7 +25,7 @@ _TENANT_LABEL = b"__loki_tenant__"
 
 
 class ChunkRef(NamedTuple):
-    """What names a chunk of a tenant. The times are unix milliseconds, both included.
+    """Identifies a chunk of a tenant. The times are unix milliseconds, both inclusive.
 
     Attributes:
         checksum: the CRC-32C of the whole object.

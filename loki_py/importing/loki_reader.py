@@ -1,4 +1,4 @@
-"""Read the numbers and texts of Loki's files, with bounds and checksums. Pure.
+"""Read the numbers and strings of Loki's files, checking bounds and checksums. Pure.
 
 Integers of a fixed size are big-endian. All methods raise Unreadable.
 """
@@ -15,7 +15,7 @@ _VARINT_BITS_MAX = 70
 
 @dataclass(slots=True)
 class BigEndianReader:
-    """A position in bytes that moves forward."""
+    """A cursor over a byte string."""
 
     data: bytes
     at: int = 0
@@ -27,7 +27,7 @@ class BigEndianReader:
         return self.data[self.at - size : self.at]
 
     def checked(self, size: int) -> bytes:
-        """Return bytes that are followed by their CRC-32C."""
+        """Return `size` bytes, after verifying the CRC-32C that follows them."""
         data = self.take(size)
         if crc32c(data) != self.fixed(CRC_BYTES):
             raise Unreadable("a part of it has a wrong checksum")

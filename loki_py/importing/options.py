@@ -1,4 +1,4 @@
-"""What a user says about files, and what a decoder found out about one. Pure."""
+"""The user's options for importing files, and a decoder's notes about one. Pure."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -11,7 +11,7 @@ RATIO_MAX = 200
 """Real logs shrink to a hundredth at best; more suggests a decompression bomb."""
 
 PROBLEMS_MAX = 10
-"""Messages about one source; further ones are only counted."""
+"""Maximum problems, and warnings, reported per source; further ones are dropped."""
 
 
 class Format(StrEnum):
@@ -36,16 +36,16 @@ class DateOrder(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class FileOptions:
-    """Overrides of what would be guessed; each has an option of `import files`.
+    """Overrides of auto-detection; each has an option of `import files`.
 
     Attributes:
         labels: for all entries; an empty value removes a label.
         zone: of times without an offset; None is the machine's.
-        year: of the first line, if lines have none; 0 goes by the file's time.
+        year: of the first line, if lines have none; 0 infers it from the file's mtime.
         time_regex: finds the time in a line: its first group, or the whole match.
-        time_format: for strptime, or `file` for the time of the file.
+        time_format: for strptime, or `file` for the file's mtime.
         joins_lines: whether stack traces stay with their first line.
-        ratio_max: how many times its own size a file may unpack to; 0 for any.
+        ratio_max: the maximum decompression ratio; 0 for no limit.
     """
 
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -65,11 +65,11 @@ class FileOptions:
 
 
 class Unreadable(ValidationFailed):
-    """A source cannot be imported, or not beyond this point; the text says why."""
+    """A source cannot be imported, or not beyond this point; the message says why."""
 
 
 class NotALog(Unreadable):
-    """A source is binary. It is skipped, which is no failure."""
+    """A source is binary. It is skipped, which is not a failure."""
 
 
 @dataclass(slots=True)
@@ -80,8 +80,8 @@ class Notes:
         recognized: what it guessed, by topic, for a dry run.
         read_bytes: of the source as it is stored.
         skipped: entries that were left out.
-        problems: why; any makes the import fail in the end.
-        warnings: what was imported, but perhaps not as the user wants.
+        problems: error messages; any of them makes the import fail at the end.
+        warnings: about data that was imported, but perhaps not as intended.
     """
 
     recognized: dict[str, str] = field(default_factory=dict)

@@ -1,7 +1,7 @@
 """Decode OTLP files, as the OpenTelemetry Collector's file exporter writes them.
 
-That is JSON with a request on each line, or protobuf requests that each follow their
-length. A file may also be a single request. Pure.
+That is JSON with a request on each line, or protobuf requests that each have a length
+prefix. A file may also be a single request. Pure.
 """
 
 import re
@@ -28,7 +28,7 @@ _LENGTH_BYTES = 4
 
 
 def is_otlp(head: bytes) -> bool:
-    """Return whether a file that starts so is OTLP."""
+    """Return whether a file that starts with these bytes is OTLP."""
     is_binary = re.search(rb"[\x00-\x08\x0e-\x1a]", head[:1024]) is not None
     return bool(
         _JSON.match(head) or _is_framed(head) or (is_binary and _PROTO.match(head))
@@ -38,7 +38,7 @@ def is_otlp(head: bytes) -> bool:
 def batches_of(
     chunks: Iterator[bytes], labels: Mapping[str, str], modified_ns: int, notes: Notes
 ) -> Iterator[EntryBatch]:
-    """Yield the entries as a push to `/otlp/v1/logs` with default rules makes them.
+    """Yield the entries that a push to `/otlp/v1/logs` with default rules produces.
 
     Args:
         labels: added to those of the resources; "" removes one.
@@ -96,18 +96,18 @@ def _requests(
 
 
 def _framed(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    held = bytearray()
+    buffered = bytearray()
     for chunk in chunks:
-        held += chunk
-        while len(held) >= _LENGTH_BYTES:
-            end = _LENGTH_BYTES + int.from_bytes(held[:_LENGTH_BYTES])
+        buffered += chunk
+        while len(buffered) >= _LENGTH_BYTES:
+            end = _LENGTH_BYTES + int.from_bytes(buffered[:_LENGTH_BYTES])
             _check_size(end)
-            if len(held) < end:
+            if len(buffered) < end:
                 break
-            yield bytes(held[_LENGTH_BYTES:end])
-            del held[:end]
-    if held:
-        raise Unreadable(f"its last request is cut off after {len(held):,} bytes")
+            yield bytes(buffered[_LENGTH_BYTES:end])
+            del buffered[:end]
+    if buffered:
+        raise Unreadable(f"its last request is cut off after {len(buffered):,} bytes")
 
 
 def _check_size(size_bytes: int) -> None:

@@ -16,7 +16,7 @@ from loki_py.model.backfill import BackfillResult
 from loki_py.model.batch import EntryBatch
 
 REQUESTS_MAX = 2
-"""Batches on their way at once: one is stored while the other is sent."""
+"""Maximum batches in flight: one is stored while the other is sent."""
 
 REQUEST_BYTES = 2 << 20
 REQUEST_ROWS_MAX = 50_000
@@ -44,7 +44,7 @@ class ImportItem:
 
 
 class ImportProgress(Protocol):
-    """Remembers how far an interrupted import had come."""
+    """Records the progress of an import, so that it can resume."""
 
     def stored_of(self, item: ImportItem) -> int | None:
         """Return how many of its first entries are stored; None if all are."""
@@ -62,7 +62,7 @@ class Totals:
         resumed: of these, the ones that an earlier run had stored.
         skipped: entries that a decoder left out.
         failed, binary, finished_before: numbers of sources.
-        bounds_ns: of the entries read, both included.
+        bounds_ns: the lowest and highest timestamp of the entries read.
         shared_labels: the pairs that all streams have.
     """
 
@@ -94,8 +94,8 @@ class Import:
     """Stores the entries of sources; a source that fails does not stop the others.
 
     Attributes:
-        report: called with a source and what went wrong, or what is worth a warning.
-        on_progress: called with the bytes of all sources that are read.
+        report: called with a source and an error or warning message.
+        on_progress: called with the total bytes read so far.
     """
 
     sink: Sink
@@ -105,7 +105,7 @@ class Import:
     totals: Totals = field(default_factory=Totals)
 
     def run(self, items: Iterable[ImportItem]) -> Totals:
-        """Import all; raises what the sink does, since the next batch would too."""
+        """Import all items; a sink error aborts, as later batches would fail too."""
         with ThreadPoolExecutor(REQUESTS_MAX, thread_name_prefix="import") as pool:
             for item in items:
                 self.totals.sources += 1
@@ -118,7 +118,7 @@ class Import:
         return self.totals
 
     def _import(self, item: ImportItem, stored: int, pool: ThreadPoolExecutor) -> None:
-        """Decode the source from its start, and send all but the first entries."""
+        """Decode the source from its start, and send the entries after `stored`."""
         totals, notes, result = self.totals, Notes(), BackfillResult()
         sent: deque[tuple[Future[BackfillResult], int]] = deque()
         position = 0

@@ -35,7 +35,7 @@ class Source:
 
 
 def sources_of(paths: Iterable[str], *, s3_endpoint: str = "") -> list[Source]:
-    """Return what the arguments name, each once; folders with all that is below them.
+    """Return the sources that the paths name, deduplicated; folders are recursive.
 
     Raises: Unreadable if an argument names nothing, or a folder cannot be listed.
     """
@@ -131,9 +131,9 @@ def _files(pattern: str) -> Iterator[Source]:
 
 
 def _below(folder: str) -> Iterator[Source]:
-    """Yield the files of a folder, without hidden ones; links to folders are left."""
+    """Yield the files below a folder, skipping hidden ones and symlinks to folders."""
 
-    def unlisted(error: OSError) -> None:
+    def on_listing_error(error: OSError) -> None:
         name = str(error.filename)
 
         def fail() -> BinaryIO:
@@ -142,7 +142,7 @@ def _below(folder: str) -> Iterator[Source]:
         failed.append(Source(name, 0, 0, fail))
 
     failed: list[Source] = []
-    for parent, folders, names in os.walk(folder, onerror=unlisted):
+    for parent, folders, names in os.walk(folder, onerror=on_listing_error):
         folders[:] = sorted(name for name in folders if not name.startswith("."))
         for name in sorted(names):
             path = Path(parent, name)

@@ -1,8 +1,8 @@
 """Decode CSV, as spreadsheets save it, and Parquet into the rows of `assembly`.
 
 The message column is the line, and the other columns are structured metadata. A table
-without such a column gets each row as a JSON object. Pure but for the reader of Parquet
-that it is given.
+without such a column gets each row as a JSON object. Pure, except that it reads the
+Parquet file that it is given.
 """
 
 import csv
@@ -42,7 +42,7 @@ TITLE_ROWS_MAX = 20
 """Rows that may precede the header."""
 
 QUOTED_BYTES_MAX = 1 << 20
-"""A quote that is open for longer is taken for a stray one."""
+"""A quote that is open for longer is treated as a stray one."""
 
 BATCH_BYTES = 1_500_000
 BATCH_ROWS_MAX = 20_000
@@ -61,16 +61,16 @@ class CsvLayout:
 
 
 def csv_layout_of(head: bytes, *, delimiter: str, is_csv: bool) -> CsvLayout | None:
-    """Return how a text with this start is laid out; None if it is no table.
+    """Detect the CSV layout from the start of a file; None if it is not a table.
 
     Args:
-        is_csv: its name or the user says so. Otherwise a column must be named as times
-            are, because lines of a log have commas too.
+        is_csv: the file name or the user says that it is CSV. Otherwise a column must
+            have a typical timestamp name, because log lines contain commas too.
     """
     lines = head[: 64 << 10].decode(errors="replace").split("\n")[:200]
-    said = re.match(r'"?sep=(.)"?\s*$', lines[0])
+    declared = re.match(r'"?sep=(.)"?\s*$', lines[0])
     found = []
-    for each in delimiter or (said[1] if said else DELIMITERS):
+    for each in delimiter or (declared[1] if declared else DELIMITERS):
         reader = csv.reader(lines, delimiter=each)
         try:
             rows = [(row, reader.line_num) for row in reader]
@@ -113,21 +113,21 @@ def csv_tables(
 
     Raises: Unreadable.
     """
-    held, to_skip = b"", layout.start
+    buffered, to_skip = b"", layout.start
     for chunk in chunks:
-        held += chunk
-        while to_skip and b"\n" in held:
-            held, to_skip = held.partition(b"\n")[2], to_skip - 1
-        end = _end_of_rows(held)
-        if len(held) - end > QUOTED_BYTES_MAX:
-            end = held.rfind(b"\n") + 1
-        if len(held) - end > LINE_BYTES_MAX:
+        buffered += chunk
+        while to_skip and b"\n" in buffered:
+            buffered, to_skip = buffered.partition(b"\n")[2], to_skip - 1
+        end = _end_of_rows(buffered)
+        if len(buffered) - end > QUOTED_BYTES_MAX:
+            end = buffered.rfind(b"\n") + 1
+        if len(buffered) - end > LINE_BYTES_MAX:
             raise Unreadable(f"a row has no end in {LINE_BYTES_MAX:,} bytes")
         if end and not to_skip:
-            yield from _parsed(held[:end], layout, notes)
-            held = held[end:]
+            yield from _parsed(buffered[:end], layout, notes)
+            buffered = buffered[end:]
     if not to_skip:
-        yield from _parsed(held, layout, notes)
+        yield from _parsed(buffered, layout, notes)
 
 
 def _end_of_rows(data: bytes) -> int:
@@ -139,10 +139,10 @@ def _end_of_rows(data: bytes) -> int:
 
 
 def _parsed(data: bytes, layout: CsvLayout, notes: Notes) -> Iterator[pl.DataFrame]:
-    odd: dict[int, list[list[str]]] = {}
+    repaired: dict[int, list[list[str]]] = {}
 
     def on_invalid(row: "pyarrow.csv.InvalidRow") -> str:
-        odd[row.number - 1] = _fitted(row.text, layout)
+        repaired[row.number - 1] = _repaired_rows(row.text, layout)
         return "skip"
 
     text = data.decode(errors="replace")
@@ -159,7 +159,7 @@ def _parsed(data: bytes, layout: CsvLayout, notes: Notes) -> Iterator[pl.DataFra
             pyarrow.csv.ParseOptions(
                 delimiter=layout.delimiter,
                 newlines_in_values=True,
-                ignore_empty_lines=False,  # so that the numbers of rows are exact
+                ignore_empty_lines=False,  # so that row numbers are exact
                 invalid_row_handler=on_invalid,
             ),
             pyarrow.csv.ConvertOptions(
@@ -168,14 +168,14 @@ def _parsed(data: bytes, layout: CsvLayout, notes: Notes) -> Iterator[pl.DataFra
         )
     except pa.ArrowInvalid as error:
         raise Unreadable(f"it is not CSV: {error}") from None
-    frame = _with_rows(pl.DataFrame(table), odd).select(pl.all().replace("", None))
+    frame = _with_rows(pl.DataFrame(table), repaired).select(pl.all().replace("", None))
     yield frame.filter(pl.any_horizontal(pl.all().is_not_null()))
 
 
-def _fitted(text: str, layout: CsvLayout) -> list[list[str]]:
-    """Return the rows of a text that has too few or too many fields for one.
+def _repaired_rows(text: str, layout: CsvLayout) -> list[list[str]]:
+    """Repair a row that has too few or too many fields; return the resulting rows.
 
-    Further fields go into the last. If a quote is never closed, each line is a row.
+    Extra fields go into the last one. If a quote is never closed, each line is a row.
     """
     width, delimiter = len(layout.names), layout.delimiter
     lines = re.split("[\r\n]+", text)
@@ -194,14 +194,16 @@ def _fields_of(line: str, delimiter: str) -> list[str]:
         return line.split(delimiter)
 
 
-def _with_rows(frame: pl.DataFrame, odd: dict[int, list[list[str]]]) -> pl.DataFrame:
-    """Return the frame with rows put back at the numbers that they had."""
-    if not odd:
+def _with_rows(
+    frame: pl.DataFrame, repaired: dict[int, list[list[str]]]
+) -> pl.DataFrame:
+    """Return the frame with the repaired rows back at their original positions."""
+    if not repaired:
         return frame
-    rows = [row for each in odd.values() for row in each]
+    rows = [row for each in repaired.values() for row in each]
     numbers = np.append(
-        np.delete(np.arange(len(frame) + len(odd)), list(odd)),
-        np.repeat(list(odd), [len(each) for each in odd.values()]),
+        np.delete(np.arange(len(frame) + len(repaired)), list(repaired)),
+        np.repeat(list(repaired), [len(each) for each in repaired.values()]),
     )
     both = pl.concat([frame, pl.DataFrame(rows, frame.schema, orient="row")])
     return both[np.argsort(numbers, kind="stable")]
@@ -214,10 +216,10 @@ def parquet_tables(file: BinaryIO) -> Iterator[pl.DataFrame]:
     """
     try:
         parquet = pq.ParquetFile(file, buffer_size=1 << 20, pre_buffer=False)
-        facts = parquet.metadata
-        groups = map(facts.row_group, range(facts.num_row_groups))
+        metadata = parquet.metadata
+        groups = map(metadata.row_group, range(metadata.num_row_groups))
         row_bytes = sum(each.total_byte_size for each in groups) / max(
-            facts.num_rows, 1
+            metadata.num_rows, 1
         )
         rows = int(np.clip(BATCH_BYTES / max(row_bytes, 1), 1, BATCH_ROWS_MAX))
         for batch in parquet.iter_batches(rows, use_threads=False):
@@ -247,12 +249,14 @@ def _plain(column: "pa.Array") -> pl.Series:
 
 
 def frames_of(tables: Iterable[pl.DataFrame], file: LineFile) -> Iterator[pl.DataFrame]:
-    """Yield the rows of `assembly`, by the columns that the first table has.
+    """Yield the rows of `assembly`, with column roles taken from the first table.
 
-    Raises: Unreadable if they have no time; what `tables` raises.
+    Raises: Unreadable if they have no timestamp; any error of `tables`.
     """
     columns = None
-    for table in _with_serials_read(filter(len, tables), file.options.time_field):
+    for table in _with_serial_dates_converted(
+        filter(len, tables), file.options.time_field
+    ):
         columns = columns or _ColumnRoles.of(table, file)
         times = columns.times_of(table)
         if missing := int(np.count_nonzero(times == NO_TIME)):
@@ -265,10 +269,10 @@ def frames_of(tables: Iterable[pl.DataFrame], file: LineFile) -> Iterator[pl.Dat
         yield frame.filter(times != NO_TIME)
 
 
-def _with_serials_read(
+def _with_serial_dates_converted(
     tables: Iterable[pl.DataFrame], given: str
 ) -> Iterator[pl.DataFrame]:
-    """Yield the tables with timestamps where a spreadsheet has counted days."""
+    """Yield the tables with spreadsheet serial dates converted to timestamps."""
     names = None
     for table in tables:
         if names is None:
@@ -285,7 +289,7 @@ def _with_serials_read(
 
 @dataclass(frozen=True, slots=True)
 class _ColumnRoles:
-    """Attributes: time: one column, or that of the date and that of the time of day."""
+    """Attributes: time: one column, or a date column and a time-of-day column."""
 
     time: Sequence[str]
     reader: TimeReader

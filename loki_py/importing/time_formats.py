@@ -1,4 +1,4 @@
-"""The ways in which logs write times, as regular expressions with named groups. Pure.
+"""Timestamp formats of logs, as regular expressions with named groups. Pure.
 
 The groups are `year`, `month` (a number or a name), `day`, `hour`, `minute`, `second`,
 `fraction` or `millis`, `half` (AM or PM) and `zone`; or `epoch` and `fraction`; or the
@@ -13,7 +13,7 @@ MONTHS = (
 )  # fmt: skip
 
 SEARCH_CHARS = 200
-"""A time that is not at the start of its line is looked for this far."""
+"""How far into a line a timestamp is searched for if it is not at the start."""
 
 _MONTH_NAME = rf"(?P<month>(?i:{'|'.join(MONTHS)}))[a-z]{{0,6}}\.?"
 _WEEKDAY = r"(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]{0,6},? +)?"
@@ -46,12 +46,12 @@ _START = r"^(?:\x1b\[[0-9;]*m)*(?:<[0-9]{1,3}>(?:1 )?)?[\[(]?"
 
 @dataclass(frozen=True, slots=True)
 class TimeFormat:
-    """One way to write a time.
+    """One timestamp format.
 
     Attributes:
-        example: shows it to the user.
-        is_distinct: whether nothing but a time looks like it. Other formats are taken
-            only where most lines of a file have them.
+        example: shown to the user.
+        is_distinct: whether only timestamps match it. Other formats are accepted only
+            if most lines of a file match them.
     """
 
     example: str
@@ -129,7 +129,7 @@ FORMATS = (
         is_distinct=False,
     ),
 )
-"""Where several match equally often at the same place, the first counts."""
+"""If several match equally often at the same position, the first wins."""
 
 DATE_ONLY = TimeFormat("2006-01-02", rf"{_YEAR}-(?P<month>[0-9]{{2}})-{_DAY}$")
 """Enough for a field, but not for a line of text."""

@@ -1,6 +1,6 @@
-"""Find out how a file writes its times, and read them from columns of text.
+"""Detect a file's timestamp format, and parse timestamps from string columns.
 
-Pure: the caller says when the file was last written.
+Pure: the caller supplies the file's modification time.
 """
 
 import re
@@ -27,15 +27,15 @@ from loki_py.importing.time_formats import (
 Ints = npt.NDArray[np.int64]
 
 NO_TIME = int(np.iinfo(np.int64).min)
-"""In a column of times: the row has none."""
+"""Marks a row without a timestamp."""
 
 FILE_TIME = "file"
-"""The `time_format` that gives all entries the time of their file."""
+"""The `time_format` that gives all entries the mtime of their file."""
 
 SAMPLE_ROWS = 1_000
 
 _OFFSET_STEP_S = 900  # zones change their offset on a quarter of an hour
-_STEP_BACK_S = 600  # more than this, in the hour that repeats, is the clock's change
+_STEP_BACK_S = 600  # a larger step back in the repeated hour is the DST change
 _ORDERS = {
     DateOrder.DMY: ("day", "month", "year"),
     DateOrder.MDY: ("month", "day", "year"),
@@ -66,16 +66,19 @@ class TimeReader:
     modified_ns: int
     used: dict[str, str] = field(default_factory=dict)
     _last_month: tuple[int, int] | None = None  # with its year
-    _last_local: tuple[int, bool] = (0, False)  # and whether it was the second of two
+    _last_local: tuple[int, bool] = (
+        0,
+        False,
+    )  # and whether it was in the repeated hour
 
     @classmethod
     def of(
         cls, texts: pl.Series, options: FileOptions, modified_ns: int, *, is_field: bool
     ) -> "TimeReader | None":
-        """Return a reader for texts like these; None if they have no times.
+        """Return a reader for strings like these; None if they have no timestamps.
 
         Args:
-            is_field: the texts are times and nothing else.
+            is_field: the strings contain only a timestamp.
 
         Raises: Unreadable if day and month cannot be told apart.
         """
@@ -101,7 +104,7 @@ class TimeReader:
     def of_distinct_formats(
         cls, options: FileOptions, modified_ns: int
     ) -> "TimeReader":
-        """Return a reader for the odd lines of text among those of another format."""
+        """Return a reader for stray plain-text lines in a file of another format."""
         formats = (each for each in FORMATS if each.has_order and each.is_distinct)
         return cls(
             [_TimeCandidate(f, f.at_start) for f in formats], options, modified_ns
@@ -116,7 +119,7 @@ class TimeReader:
         return ", ".join([f"like {first.format.example}", *order, *self.used.values()])
 
     def read(self, texts: pl.Series) -> Ints:
-        """Return the time of each text in unix nanoseconds, or NO_TIME."""
+        """Return the timestamp of each string in unix nanoseconds, or NO_TIME."""
         if not self.readings:
             return self._by_strptime(texts)
         times = np.full(len(texts), NO_TIME)
@@ -131,7 +134,7 @@ class TimeReader:
                 break
             rows, texts = rows[is_left], texts.filter(is_left)
             if reading is self.readings[0]:
-                # Most of the others are stack traces, which need no further look.
+                # Most of the others are stack traces, so skip them in one pass.
                 is_left = texts.str.contains(
                     _any_of(tuple(self.readings[1:]))
                 ).to_numpy()
@@ -141,7 +144,7 @@ class TimeReader:
         return times
 
     def of_local(self, local_ns: Ints) -> Ints:
-        """Return times that were counted from 1970 on a clock of the file's zone."""
+        """Convert local times in the file's zone to unix nanoseconds."""
         return local_ns - self._offsets_s(local_ns // NS_PER_S) * NS_PER_S
 
     def _times_of(self, parts: pl.DataFrame) -> Ints:
@@ -171,8 +174,8 @@ class TimeReader:
             hour = np.where(is_half, hour % 12 + 12 * is_pm, hour)
         year = _numbers(parts, "year", missing=-1)
         year = np.where((year >= 0) & (year < 100), (year + 30) % 100 + 1970, year)
-        if (is_open := year < 0).any():
-            year[is_open] = self._years_of(month[is_open], day[is_open])
+        if (lacks_year := year < 0).any():
+            year[lacks_year] = self._years_of(month[lacks_year], day[lacks_year])
         days, is_valid = _days_of(year, month, day)
         is_valid &= (hour < 24) & (minute < 60) & (second < 61)
         seconds = days * 86_400 + hour * 3_600 + minute * 60 + second
@@ -198,7 +201,7 @@ class TimeReader:
         last_day = self.modified_ns // DAY_NS + 1  # a zone may be a day ahead
         last_year = (datetime.fromtimestamp(0, UTC) + timedelta(days=last_day)).year
         years = np.full(len(month), last_year)
-        for _ in range(8):  # that far back may the last 29th of February be
+        for _ in range(8):  # the last 29th of February may be up to 8 years back
             days, is_valid = _days_of(years, month, day)
             if not (is_wrong := ~is_valid | (days > last_day)).any():
                 break
@@ -212,7 +215,7 @@ class TimeReader:
         steps, place = np.unique(local_s // _OFFSET_STEP_S, return_inverse=True)
         pairs = [_offsets_at(step * _OFFSET_STEP_S, zone) for step in steps.tolist()]
         first, second = np.array(pairs, np.int64)[place].T
-        # When summer time ends, an hour repeats; the second begins with a step back.
+        # When summer time ends, an hour repeats; the repeat begins with a step back.
         is_twice = first > second
         last_s, was_second = self._last_local
         is_back = is_twice & (np.diff(local_s, prepend=last_s) < -_STEP_BACK_S)
@@ -225,7 +228,7 @@ class TimeReader:
         return offsets
 
     def _by_strptime(self, texts: pl.Series) -> Ints:
-        """Read each distinct text with the user's format."""
+        """Parse each distinct string with the user's format."""
         layout = self.options.time_format
         if layout == FILE_TIME:
             return np.full(len(texts), self.modified_ns)
@@ -264,9 +267,9 @@ def _any_of(readings: tuple[_TimeCandidate, ...]) -> str:
 
 
 def _best_format(texts: pl.Series, *, is_field: bool) -> tuple[TimeFormat, str] | None:
-    """Return the format that most texts have, with the pattern that finds it.
+    """Return the format that most strings have, with the pattern that finds it.
 
-    At the start of lines, a few are enough: the others may be stack traces.
+    At the start of lines, a few matches suffice: the other lines may be stack traces.
     """
     texts = texts.str.head(SEARCH_CHARS)
     texts = texts.filter(texts.str.contains(r"^\S"))
@@ -277,7 +280,7 @@ def _best_format(texts: pl.Series, *, is_field: bool) -> tuple[TimeFormat, str] 
             is_sure = each.is_distinct and pattern == each.at_start and not is_field
             share_min = 0.0 if is_sure else 0.5 if each.is_distinct or is_field else 0.8
             if len(places) > share_min * len(texts):
-                # Nearly as many matches are as good, if they are nearer to the start.
+                # Match counts are rounded; among equals, the earlier position wins.
                 # Stack traces may quote times, so those at the start count twice.
                 tenths = min(round(10 * (1 + is_sure) * len(places) / len(texts)), 10)
                 is_later = pattern != each.at_start
@@ -294,7 +297,7 @@ def _best_format(texts: pl.Series, *, is_field: bool) -> tuple[TimeFormat, str] 
 def _order_of(
     found: TimeFormat, pattern: str, texts: pl.Series, options: FileOptions
 ) -> DateOrder:
-    """Return the only order in which all dates of the sample exist."""
+    """Return the only order in which all dates of the sample are valid."""
     if found.has_order or options.date_order is not DateOrder.AUTO:
         return options.date_order
     parts = texts.str.head(SEARCH_CHARS).str.extract_groups(pattern).struct.unnest()

@@ -16,7 +16,7 @@ import zstandard
 from loki_py.importing.options import Notes, Unreadable
 
 CHUNK_BYTES = 1_500_000
-"""With its JSON around it, a chunk of lines is a request of about 2 MB."""
+"""Encoded as JSON, a chunk of lines is a request of about 2 MB."""
 
 RATIO_FROM_BYTES = 32 << 20
 """Below this, a file may unpack to any multiple of its size."""
@@ -35,9 +35,9 @@ _Chunks = Iterator[bytes]
 
 
 def chunks_of(file: BinaryIO, notes: Notes, *, ratio_max: int) -> _Chunks:
-    """Yield the content in chunks of CHUNK_BYTES, however the reads fall.
+    """Yield the content in chunks of CHUNK_BYTES, whatever the sizes of the reads.
 
-    Raises: Unreadable, after all that could be unpacked; OSError.
+    Raises: Unreadable, after yielding all that could be unpacked; OSError.
     """
 
     def read() -> _Chunks:
@@ -59,7 +59,7 @@ def chunks_of(file: BinaryIO, notes: Notes, *, ratio_max: int) -> _Chunks:
 
 
 def unpacked(chunks: _Chunks, notes: Notes) -> _Chunks:
-    """Yield the same bytes, or what they decompress to; none is held back.
+    """Yield the bytes, decompressed if they are compressed, without delaying any.
 
     Raises: Unreadable.
     """
@@ -82,7 +82,7 @@ def unpacked(chunks: _Chunks, notes: Notes) -> _Chunks:
 
 
 def _streams(name: str, chunks: _Chunks) -> _Chunks:
-    """Decompress streams that follow each other, as `cat a.gz b.gz` makes them."""
+    """Decompress concatenated streams, such as the output of `cat a.gz b.gz`."""
     new, decoder = _CODECS[name][1], None
     try:
         for chunk in chunks:
@@ -99,11 +99,11 @@ def _streams(name: str, chunks: _Chunks) -> _Chunks:
 
 
 class _Bzip2Error(Exception):
-    """What `bz2` raises as OSError, which here means that reading failed."""
+    """Replaces the OSError of `bz2`, because OSError here means that reading failed."""
 
 
 def _decoded(decoder: Any, data: bytes) -> Generator[bytes, None, bytes]:
-    """Yield what the data unpacks to, in bounded steps; return what follows its end."""
+    """Yield decompressed data in bounded steps; return the bytes after the stream."""
     if isinstance(decoder, bz2.BZ2Decompressor | lzma.LZMADecompressor):
         while not decoder.eof and (data or not decoder.needs_input):
             try:
@@ -121,17 +121,17 @@ def _decoded(decoder: Any, data: bytes) -> Generator[bytes, None, bytes]:
 
 
 def _resized(chunks: Iterable[bytes], size: int) -> _Chunks:
-    held = bytearray()
+    buffered = bytearray()
     try:
         for chunk in chunks:
-            held += chunk
-            while len(held) >= size:
-                yield bytes(memoryview(held)[:size])
-                del held[:size]
+            buffered += chunk
+            while len(buffered) >= size:
+                yield bytes(memoryview(buffered)[:size])
+                del buffered[:size]
     except Unreadable:
-        yield from [bytes(held)] if held else ()
+        yield from [bytes(buffered)] if buffered else ()
         raise
-    yield from [bytes(held)] if held else ()
+    yield from [bytes(buffered)] if buffered else ()
 
 
 _CODECS: dict[str, tuple[re.Pattern[bytes], Callable[[], Any]]] = {

@@ -1,4 +1,4 @@
-"""Rules: groups of queries that make alerts and new series.
+"""Rules: groups of queries that produce alerts and new series.
 
 Defining and storing: `groups`, `yaml_reading`, `yaml_printing`, `validation`, `store`;
 `catalog` and `trial` serve the API.

@@ -1,6 +1,6 @@
 """Persists the alerts of groups in the object store, so that they survive restarts.
 
-    <tenant>/alerts/<namespace>/<group>/<ulid>.json     as in `store`; the newest counts
+    <tenant>/alerts/<namespace>/<group>/<ulid>.json     as in `store`; the newest wins
 
 Blocking; called on worker threads. If two rulers evaluate a group at the same time,
 each writes its own object. Either one is valid, because each holds a whole evaluation.
@@ -67,7 +67,7 @@ def _storable(alert: Alert) -> Alert:
 
 
 def decode_alerts(data: bytes) -> GroupAlerts:
-    """Return what an object holds.
+    """Decode a stored alerts object.
 
     Raises: CorruptData.
     """
@@ -120,7 +120,7 @@ class AlertStore:
                 continue  # another ruler has just replaced it
             except CorruptData as error:
                 _log.error("alerts cannot be read", key=key, error=str(error))
-                if isinstance(error, UnknownVersion):  # a newer release's: it stays
+                if isinstance(error, UnknownVersion):  # from a newer release: keep it
                     self._newest_is_unknown |= key == self._newest
                     continue
                 alerts = None

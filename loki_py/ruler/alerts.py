@@ -1,10 +1,10 @@
 """The state machine of a rule's alerts.
 
-Pure: `after` takes the alerts there were, what the rule's expression found at a time,
-and returns the alerts there are. An alert is known by its labels.
+Pure: `after` takes the previous alerts and the result of the rule's expression, and
+returns the new alerts. An alert is identified by its labels.
 
-    expression finds it   -> PENDING, and FIRING once it was active for `for_ns`
-    does not find it      -> a PENDING one is gone; a FIRING one goes on for
+    series in the result  -> PENDING, and FIRING once it was active for `for_ns`
+    series missing        -> a PENDING alert is dropped; a FIRING one keeps firing for
                              `keep_firing_ns`, and then is RESOLVED for RESOLVED_NS
 """
 
@@ -50,11 +50,11 @@ class Alert:
     """An alert; times are those of evaluations, 0 for never.
 
     Attributes:
-        active_ns: the first evaluation that found it.
-        fired_ns: since when it fires.
-        missing_ns: the first evaluation that did not find it any more.
-        resolved_ns: since when it does not fire any more.
-        sent_ns: the last evaluation that had it sent to Alertmanager.
+        active_ns: the first evaluation that returned its series.
+        fired_ns: when it started firing.
+        missing_ns: the first evaluation that no longer returned its series.
+        resolved_ns: when it stopped firing.
+        sent_ns: the last evaluation that sent it to Alertmanager.
     """
 
     labels: Labels
@@ -87,9 +87,9 @@ class AlertPolicy:
     """When the alerts of a rule fire.
 
     Attributes:
-        for_ns: how long the expression has to find it first.
-        keep_firing_ns: how long it goes on when the expression does not find it.
-        limit: how many there may be at once; 0 or less for any number.
+        for_ns: how long a series must be present before its alert fires.
+        keep_firing_ns: how long an alert keeps firing after its series disappears.
+        limit: the maximum number of active alerts; 0 or less for no limit.
     """
 
     for_ns: int = 0
@@ -115,26 +115,26 @@ def after(
 
     Raises: RuleFailed if two have the same labels, or there are more than the limit.
     """
-    there = {each.labels: each for each in found}
-    if len(there) < len(found):
+    present = {each.labels: each for each in found}
+    if len(present) < len(found):
         raise RuleFailed(
             "vector contains metrics with the same labelset after applying alert labels"
         )
     alerts: dict[Labels, Alert] = {}
-    for labels, one in there.items():
+    for labels, series in present.items():
         known = before.get(labels)
         if known is None or not known.is_active:
-            known = Alert(labels, one.annotations, one.value, at_ns)
+            known = Alert(labels, series.annotations, series.value, at_ns)
         is_due = at_ns - known.active_ns >= policy.for_ns
         alerts[labels] = replace(
             known,
-            annotations=one.annotations,
-            value=one.value,
+            annotations=series.annotations,
+            value=series.value,
             missing_ns=0,
             fired_ns=known.fired_ns or (at_ns if is_due else 0),
         )
     for labels, alert in before.items():
-        if labels not in there:
+        if labels not in present:
             missed = _after_missing(alert, policy, at_ns)
             if missed is not None:
                 alerts[labels] = missed
@@ -143,7 +143,7 @@ def after(
 
 
 def _after_missing(alert: Alert, policy: AlertPolicy, at_ns: int) -> Alert | None:
-    """Return an alert that the expression did not find; None if it is gone."""
+    """Return the next state of an alert whose series is missing; None drops it."""
     if alert.resolved_ns:
         return None if at_ns - alert.resolved_ns > RESOLVED_NS else alert
     if not alert.fired_ns:
@@ -164,7 +164,7 @@ def under_policy(before: Alerts, policy: AlertPolicy, *, as_of_ns: int) -> Alert
     """Return the alerts of a changed rule; if `for` grew, they may be pending again.
 
     Args:
-        as_of_ns: the evaluation that they are from.
+        as_of_ns: the time of the evaluation that produced the alerts.
     """
     return {
         labels: replace(alert, fired_ns=0, sent_ns=0)

@@ -1,4 +1,4 @@
-"""Credentials of remote writes that change: AWS signatures and OAuth 2 tokens.
+"""Dynamic credentials for remote write: AWS signatures and OAuth 2 tokens.
 
 Blocking; each authorizer is used by one thread at a time.
 """
@@ -100,7 +100,7 @@ class OAuth2:
     """Gets bearer tokens by the grant `client_credentials`, and caches them.
 
     Args:
-        target_of: returns the token URL and the client's secret, read anew.
+        target_of: returns the token URL and the client's secret, re-read on each call.
     """
 
     def __init__(
@@ -117,7 +117,7 @@ class OAuth2:
 
     def headers(
         self,
-        url: str,  # noqa: ARG002  # the protocol's
+        url: str,  # noqa: ARG002  # required by the protocol
         body: bytes,  # noqa: ARG002
         headers: Mapping[str, str],  # noqa: ARG002
     ) -> Mapping[str, str]:

@@ -48,7 +48,7 @@ class RuleCatalog:
     Attributes:
         alerts: as other rulers stored them.
         notify: notifies all rulers that rules of a tenant have changed.
-        interval_ns: of groups without one.
+        interval_ns: the default for groups without an interval.
     """
 
     groups: RuleStore

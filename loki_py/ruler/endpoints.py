@@ -24,7 +24,7 @@ from loki_py.config.ruler_schema import ProxyConfig
 USER_AGENT = "loki-py-ruler"
 REDIRECTS_MAX = 10
 RESPONSE_BYTES_MAX = 64 << 10
-"""Read of a response; enough for an access token."""
+"""Maximum bytes read from a response; enough for an access token."""
 
 ERROR_BYTES_MAX = 1 << 10
 RETRY_AFTER_S_MAX = 3_600.0
@@ -46,7 +46,7 @@ class Authorizer(Protocol):
         ...
 
     def forget(self) -> bool:
-        """Drop credentials that were refused; return whether new ones may help."""
+        """Drop credentials that were rejected; return whether new ones may help."""
         ...
 
 
@@ -65,7 +65,7 @@ class Target:
 
 
 class Endpoint:
-    """The connections to a target, and to where it redirects."""
+    """The connections to a target, and to the servers it redirects to."""
 
     def __init__(self, target: Target) -> None:
         self._target = target
@@ -139,7 +139,7 @@ class Endpoint:
         try:
             return response, response.read(RESPONSE_BYTES_MAX)
         finally:
-            response.close()  # the connection only if it has unread bytes
+            response.close()  # closes the connection only if it has unread bytes
             response.release_conn()
 
     def _manager_of(self, url: Url) -> urllib3.PoolManager:
@@ -190,7 +190,7 @@ def _proxy_of(config: ProxyConfig, url: Url) -> str:
 
 
 def _is_same_server(first: Url, url: Url) -> bool:
-    """Return whether a redirect may get credentials: at most it changes to HTTPS."""
+    """Return whether a redirect may get credentials: same server, or HTTPS upgrade."""
     is_upgrade = (first.scheme, url.scheme) == ("http", "https")
     is_same = (first.scheme, first.port) == (url.scheme, url.port)
     return first.host == url.host and (is_same or is_upgrade)

@@ -1,8 +1,8 @@
 """Turn the result of a rule's query into recorded series, or into alerts.
 
 Pure, except for templates that run queries of their own. A rule records series, or has
-alerts, which are recorded too: `ALERTS` says which there are, and `ALERTS_FOR_STATE`
-since when.
+alerts, which are recorded too: `ALERTS` lists the active ones, and `ALERTS_FOR_STATE`
+has the time at which each became active.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,7 +27,7 @@ NAME = "__name__"
 NOT_A_VECTOR = "rule result is not a vector or scalar"
 
 EXPANDED_CHARS_MAX = 16 * 1024 * 1024
-"""The expanded templates of all alerts of a rule together."""
+"""Maximum total length of the expanded templates of all alerts of a rule."""
 
 Sample: TypeAlias = tuple[Labels, float]
 """The labels of a series, and its value at the time of an evaluation."""
@@ -42,9 +42,9 @@ class RuleOutcome:
 
 
 def samples_of(data: Data) -> list[Sample]:
-    """Return what a query found as series; a number is one without labels.
+    """Return a query result as samples; a scalar is a sample without labels.
 
-    Raises: RuleFailed if it found lines.
+    Raises: RuleFailed if the result is not a vector or scalar.
     """
     match data:
         case Vector():
@@ -123,7 +123,7 @@ class AlertRule:
 
 
 def alert_samples(alerts: Alerts) -> Iterator[Sample]:
-    """Yield the series that say which alerts there are, and since when."""
+    """Yield the `ALERTS` and `ALERTS_FOR_STATE` samples of the active alerts."""
     for alert in alerts.values():
         if alert.is_active:
             state = (NAME, "ALERTS"), ("alertstate", alert.state.value)

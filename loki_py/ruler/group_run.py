@@ -48,7 +48,7 @@ TEMPLATES_NS_MAX = 60 * 1_000_000_000
 _log = logger_of("ruler")
 
 RunQuery: TypeAlias = Callable[[str, str, int], Awaitable[Data]]
-"""Returns what a query of a tenant finds at a time. Raises: LokiError."""
+"""Runs an instant query, given tenant, query and timestamp. Raises: LokiError."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +68,8 @@ class RuleState:
 
     Attributes:
         error: why it failed; "" if it did not, None if there was no evaluation yet.
-        evaluated_ns: when it was; 0 for never.
-        series: those that the rule recorded last.
+        evaluated_ns: when it ran; 0 for never.
+        series: the series that the rule recorded last.
         good_ns: the last evaluation that did not fail.
     """
 
@@ -106,7 +106,7 @@ class GroupRun:
         self.evaluated_ns = self.duration_ns = self.samples_count = 0
         self.clock, self._config = evaluator.clock, evaluator.config
         self._evaluator = evaluator
-        self._others: frozenset[Labels] = frozenset()  # series of an earlier version
+        self._former_series: frozenset[Labels] = frozenset()  # of an earlier version
 
     @property
     def interval_ns(self) -> int:
@@ -135,7 +135,7 @@ class GroupRun:
     def take_over(self, before: "GroupRun") -> None:
         """Continue with the state of an earlier version of the group."""
         self.evaluated_ns, self.duration_ns = before.evaluated_ns, before.duration_ns
-        self._others = before.series() | before._others  # noqa: SLF001
+        self._former_series = before.series() | before._former_series  # noqa: SLF001
         found = matched(
             ((key, state.rule.alert) for key, state in self.by_id()),
             (((key, state.rule.alert), state) for key, state in before.by_id()),
@@ -164,7 +164,7 @@ class GroupRun:
 
     async def evaluate(self, at_ns: int) -> None:
         started_ns = self.clock.monotonic_ns()
-        before, self._others = self.series() | self._others, frozenset()
+        before, self._former_series = self.series() | self._former_series, frozenset()
         samples: dict[Labels, float | None] = {}
         for state in self.rules:
             # If two rules record the same series, the first one wins.
@@ -181,7 +181,7 @@ class GroupRun:
 
     async def end_series(self, at_ns: int) -> None:
         """Mark all series as stale, because the group was deleted."""
-        ended = [(labels, None) for labels in self.series() | self._others]
+        ended = [(labels, None) for labels in self.series() | self._former_series]
         await self._evaluator.writer.write(self.tenant, ended, at_ns=at_ns)
 
     async def _evaluate_rule(self, state: RuleState, at_ns: int) -> Sequence[Sample]:
@@ -194,7 +194,7 @@ class GroupRun:
             state.error = str(error)
         except LokiError as error:
             state.error = f"rule evaluation failed: {error}"
-        except Exception as error:  # noqa: BLE001  # the other rules go on
+        except Exception as error:  # noqa: BLE001  # the other rules still run
             state.error = f"rule evaluation failed: {type(error).__name__}"
             _log.exception(
                 "unexpected error in rule", tenant=self.tenant, group=self.group.name
@@ -215,7 +215,7 @@ class GroupRun:
         if rule.record:
             return recorded(rule.name, group.labels_of(rule), found, limit=group.limit)
         alerting = AlertRule.of(group, rule)
-        expander = TemplateExpander(rule.alert, self._surroundings(at_ns), at_ns)
+        expander = TemplateExpander(rule.alert, self._template_context(at_ns), at_ns)
         evaluated = partial(alerting.evaluated, state.alerts, found, expander)
         if not found or not alerting.has_templates:
             return evaluated()
@@ -225,7 +225,7 @@ class GroupRun:
     async def _query(self, query: str, at_ns: int) -> Sequence[Sample]:
         return samples_of(await self._evaluator.run_query(self.tenant, query, at_ns))
 
-    def _surroundings(self, at_ns: int) -> TemplateContext:
+    def _template_context(self, at_ns: int) -> TemplateContext:
         loop, config = asyncio.get_running_loop(), self._config
         until_ns = self.clock.monotonic_ns() + TEMPLATES_NS_MAX
 
@@ -240,7 +240,7 @@ class GroupRun:
         return TemplateContext(config.external_labels, config.external_url, run_query)
 
     async def _notify(self, state: RuleState, at_ns: int) -> None:
-        """Send those alerts of a rule to Alertmanager that are due."""
+        """Send the due alerts of a rule to Alertmanager."""
         config = self._config
         due = {
             labels: replace(alert, sent_ns=at_ns)

@@ -1,4 +1,4 @@
-"""Evaluate a group again and again, at times that are the same after each restart.
+"""Evaluate a group periodically, at times that are the same after each restart.
 
 A group is due at T = k · interval + offset, where the offset follows from its name, so
 groups of one interval are spread over it. If an evaluation takes so long that several
@@ -20,21 +20,21 @@ from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.metrics import GroupMetrics
 
 STORED_NS = 5 * 60 * 1_000_000_000
-"""After so long, alerts are stored again although they did not change: their age shows
-how long an outage was."""
+"""Unchanged alerts are stored again after this time, because their age shows how long
+an outage was."""
 
 _MS = 1_000_000
 _log = logger_of("ruler")
 
 
 def offset_ns_of(tenant: str, namespace: str, name: str, *, interval_ns: int) -> int:
-    """Return how much later than multiples of the interval a group is due, whole ms."""
+    """Return a group's offset from multiples of the interval, in whole ms."""
     low, _ = mmh3.hash64(f"{tenant}/{namespace}/{name}".encode(), signed=False)
     return low % max(interval_ns // _MS, 1) * _MS
 
 
 def last_due_ns(now_ns: int, *, interval_ns: int, offset_ns: int) -> int:
-    """Return the last time until now at which a group was due."""
+    """Return the most recent time at which a group was due."""
     return (now_ns - offset_ns) // interval_ns * interval_ns + offset_ns
 
 
@@ -61,33 +61,33 @@ class GroupTask:
         self._store, self._slots, self._metrics = store, slots, metrics
         self._clock = run.clock
         self._marks = partial(run.marks, with_health=has_peers)
-        # The marks of the stored state, and its time; None if it must be stored again.
+        # The stored state's `marks` and time; None marks force it to be stored again.
         self._stored: tuple[object, int] = frozenset(), 0
         self._store_failed = False
         self._label = run.tenant, ";".join(run.named.place)
-        self._has_taken_up = False
-        self._ends = asyncio.Event()
+        self._is_restored = False
+        self._stopping = asyncio.Event()
         self._task = asyncio.create_task(self._run(before), name="rule-group")
 
     @property
     def is_broken(self) -> bool:
         """Whether it ended without being stopped."""
-        return self._task.done() and not self._ends.is_set()
+        return self._task.done() and not self._stopping.is_set()
 
     async def finish(self) -> None:
         """Wait for the running evaluation, and start no other."""
-        self._ends.set()
+        self._stopping.set()
         await asyncio.wait({self._task})
 
     async def stop(self) -> None:
         """End at once, and store the alerts for the next ruler."""
         await end_task(self._task)
         self._metrics.forget(*self._label)
-        if self._has_taken_up:  # else the stored alerts are newer than ours
-            await self._keep(self._clock.now_ns(), is_last=True)
+        if self._is_restored:  # else the stored alerts are newer than ours
+            await self._store_alerts(self._clock.now_ns(), is_last=True)
 
     async def forget(self) -> None:
-        """End because the group is gone, and with it its series and alerts."""
+        """Stop for a deleted group: mark its series stale and delete its alerts."""
         await self.finish()
         await self.run.end_series(self._clock.now_ns())
         self._metrics.forget(*self._label)
@@ -97,17 +97,17 @@ class GroupTask:
     async def _run(self, before: "GroupTask | None") -> None:
         try:
             await self._work(before)
-        except Exception:  # noqa: BLE001  # the ruler begins it again
+        except Exception:  # noqa: BLE001  # the ruler restarts the task
             _log.exception("group is not evaluated", group=self._label)
 
     async def _work(self, before: "GroupTask | None") -> None:
         if before is None:
-            await self._take_up()
+            await self._restore_alerts()
         else:
             await before.finish()
             self.run.take_over(before.run)
             self._store, self._stored = before._store, before._stored  # noqa: SLF001
-        self._has_taken_up = True
+        self._is_restored = True
         interval_ns = self.run.interval_ns
         place = self.run.tenant, *self.run.named.place
         offset_ns = offset_ns_of(*place, interval_ns=interval_ns)
@@ -116,7 +116,7 @@ class GroupTask:
         self._metrics.rules.labels(*self._label).set(len(self.run.rules))
         # Evaluations that were due before this ruler had the group are skipped.
         at_ns = due(self._clock.now_ns())
-        while not self._ends.is_set():
+        while not self._stopping.is_set():
             next_ns = due(self._clock.now_ns())
             if next_ns + interval_ns < at_ns:
                 at_ns = next_ns  # the clock was set back
@@ -130,9 +130,9 @@ class GroupTask:
             try:
                 async with self._slots.slot(self.run.tenant):
                     await self.run.evaluate(at_ns)
-                self._count()
-                await self._keep(at_ns)
-            except Exception:  # noqa: BLE001  # the next evaluation may do better
+                self._update_metrics()
+                await self._store_alerts(at_ns)
+            except Exception:  # noqa: BLE001  # the next evaluation may succeed
                 _log.exception("unexpected error in group", group=self._label)
 
     async def _wait_until(self, time_ns: int) -> None:
@@ -140,12 +140,12 @@ class GroupTask:
         seconds = (time_ns - self._clock.now_ns()) / 1e9
         with suppress(TimeoutError):
             async with asyncio.timeout(max(seconds, 0.001)):
-                await self._ends.wait()
+                await self._stopping.wait()
 
-    async def _take_up(self) -> None:
-        """Go on with the alerts that the last ruler left.
+    async def _restore_alerts(self) -> None:
+        """Restore the alerts that the previous ruler stored.
 
-        Nothing is evaluated before they are known, or alerts would begin anew.
+        Evaluation waits until they are read; otherwise the alerts would be reset.
         """
         failures = 0
         while True:
@@ -163,7 +163,7 @@ class GroupTask:
                 self._stored = None if stored.rules else self._marks(), 0
             return
 
-    async def _keep(self, at_ns: int, *, is_last: bool = False) -> None:
+    async def _store_alerts(self, at_ns: int, *, is_last: bool = False) -> None:
         """Store the alerts if they changed; after a failure, the next call retries."""
         marks, (stored_marks, stored_ns) = self._marks(), self._stored
         has_alerts = any(state.alerts for state in self.run.rules)
@@ -182,7 +182,7 @@ class GroupTask:
         else:
             self._stored, self._store_failed = (marks, at_ns), False
 
-    def _count(self) -> None:
+    def _update_metrics(self) -> None:
         run, metrics, label = self.run, self._metrics, self._label
         metrics.evaluations.labels(*label).inc(len(run.rules))
         failed = sum(bool(each.error) for each in run.rules)

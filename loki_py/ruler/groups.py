@@ -15,7 +15,7 @@ def rule_id(name: str, labels: Mapping[str, str]) -> RuleId:
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A query whose result is recorded as series, or makes alerts.
+    """A query whose result is recorded as series, or raises alerts.
 
     Exactly one of `record` and `alert` is set.
 
@@ -23,9 +23,9 @@ class Rule:
         record: the name of the series.
         alert: the name of the alerts.
         expr: the query as it was written.
-        for_ns: how long a series must be there before its alert fires.
-        keep_firing_for_ns: how long an alert goes on firing without its series.
-        labels: added to series or alerts; templates if the rule makes alerts.
+        for_ns: how long a series must be present before its alert fires.
+        keep_firing_for_ns: how long an alert keeps firing without its series.
+        labels: added to series or alerts; templates in an alerting rule.
         annotations: templates of an alert's annotations.
     """
 
@@ -48,8 +48,8 @@ class RuleGroup:
 
     Attributes:
         interval_ns: the time between two evaluations, 0 for the configured one.
-        limit: the most series or alerts of one rule, 0 for no limit.
-        query_offset_ns: how far the query time lies before the evaluation.
+        limit: the maximum series or alerts per rule, 0 for no limit.
+        query_offset_ns: how far the query time is before the evaluation.
         labels: added to each rule that does not set them itself.
     """
 

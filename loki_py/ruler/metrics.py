@@ -1,4 +1,4 @@
-"""What a ruler counts, by the names that Loki's dashboards and alerts use."""
+"""The ruler's metrics, under the names that Loki's dashboards and alerts use."""
 
 from typing import Any
 
@@ -25,7 +25,7 @@ class Family:
 
 
 class GroupMetrics(Family):
-    """About evaluations; `rule_group` is the namespace and the name of the group."""
+    """Evaluation metrics; `rule_group` is the namespace and the name of the group."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         super().__init__(registry, "loki_prometheus_rule_", "user", "rule_group")
@@ -82,7 +82,7 @@ class NotifierMetrics(Family):
 
 
 class WriterMetrics(Family):
-    """About remote writes, by receiver; those of `tenants` by tenant only."""
+    """Remote write metrics, by receiver; those in `tenants` are by tenant only."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         prefix, add = "loki_ruler_wal_prometheus_remote_storage_", self.add

@@ -1,7 +1,7 @@
 """Send firing and resolved alerts to every Alertmanager.
 
 Each tenant has a queue of its own for each of its Alertmanagers, so none waits for
-another. A failed request is repeated with the newest state of its alerts.
+another. A failed request is retried with the newest state of its alerts.
 """
 
 import asyncio
@@ -29,10 +29,10 @@ from loki_py.ruler.receivers import Alertmanagers, Receiver, alertmanager_target
 from loki_py.ruler.relabel import relabelled
 
 BATCH_MAX = 256
-"""Notices of one request."""
+"""Maximum notifications per request."""
 
 _ENDS_AFTER = 4
-"""Alertmanager considers an alert resolved when it has missed this many notices."""
+"""Alertmanager considers an alert resolved when it has missed this many resends."""
 
 _HTML = str.maketrans({"<": "\\u003c", ">": "\\u003e", "&": "\\u0026"})
 
@@ -42,7 +42,7 @@ class Notification:
     """An alert as it is sent to `POST /api/v2/alerts`.
 
     Attributes:
-        ends_ns: when it was resolved, or when it expires if no other notice follows.
+        ends_ns: when it was resolved, or when it expires unless it is sent again.
         link: to the query of its rule.
     """
 
@@ -63,11 +63,11 @@ class Notification:
 
 
 def notice_of(alert: Alert, link: str, *, at_ns: int, repeated_ns: int) -> Notification:
-    """Return the notice of an alert that fires or is resolved.
+    """Return the notification for a firing or resolved alert.
 
     Args:
         at_ns: the evaluation after which it is sent.
-        repeated_ns: how soon it is sent again at the earliest.
+        repeated_ns: the minimum time until it is sent again.
     """
     ends_ns = alert.resolved_ns or at_ns + _ENDS_AFTER * repeated_ns
     return Notification(alert.labels, alert.annotations, alert.fired_ns, ends_ns, link)
@@ -92,7 +92,7 @@ def _time_of(time_ns: int) -> str:
 
 
 class NotificationQueue:
-    """The newest unsent notice of each alert; beyond `count_max` the oldest go."""
+    """The newest unsent notification per alert; drops the oldest beyond `count_max`."""
 
     def __init__(self, count_max: int) -> None:
         self._count_max = count_max
@@ -102,19 +102,19 @@ class NotificationQueue:
         return len(self._waiting)
 
     def add(self, notices: Iterable[Notification]) -> int:
-        """Queue notices, replacing older ones; return how many were dropped."""
+        """Queue notifications, replacing older ones; return how many were dropped."""
         for notice in notices:
             self._waiting.pop(notice.labels, None)
             self._waiting[notice.labels] = notice
         return self._drop()
 
     def take(self) -> Sequence[Notification]:
-        """Return the oldest notices, as many as fit a request."""
+        """Remove and return the oldest notifications, as many as fit a request."""
         labels = list(self._waiting)[:BATCH_MAX]
         return [self._waiting.pop(each) for each in labels]
 
     def give_back(self, notices: Iterable[Notification]) -> int:
-        """Queue unsent notices again unless there are newer ones; return as `add`."""
+        """Requeue notifications unless superseded; return how many were dropped."""
         self._waiting = {each.labels: each for each in notices} | self._waiting
         return self._drop()
 
@@ -126,25 +126,25 @@ class NotificationQueue:
 
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 15.0
-"""Between two attempts."""
+"""Bounds of the backoff between two attempts."""
 
 RETRY_AFTER_S_MAX = 60.0
-"""A longer `Retry-After` is not waited for, or firing alerts would expire."""
+"""A longer `Retry-After` is capped, or firing alerts would expire."""
 
 LAST_S = 2.0
-"""How long notices may still be sent at the stop; the next process repeats them."""
+"""How long sending may continue at shutdown; the next process resends the alerts."""
 
 _HEADERS = {"Content-Type": "application/json"}
 _log = logger_of("ruler")
 
 
 def alertmanager_of(config: RulerConfig, limits: Limits) -> AlertmanagerConfig:
-    """Return where the alerts of a tenant are sent; its own keys win."""
+    """Return where the alerts of a tenant are sent; the tenant's overrides win."""
     return with_own(config, limits.rules_alertmanager)
 
 
 class Notifier:
-    """Sends the notices of all tenants.
+    """Sends the notifications of all tenants.
 
     Args:
         config_of: returns the settings of a tenant.
@@ -166,17 +166,17 @@ class Notifier:
         self._queues: dict[str, dict[str, _Queue]] = {}  # by tenant and URL
 
     async def start(self) -> None:
-        """Do nothing: queues begin with their first notices."""
+        """Do nothing: each queue starts with its first notification."""
 
     async def stop(self) -> None:
         queues = [queue for own in self._queues.values() for queue in own.values()]
         await asyncio.gather(*(queue.stop() for queue in queues))
 
     async def send(self, tenant: str, notices: Iterable[Notification]) -> None:
-        """Queue notices for each Alertmanager of the tenant."""
+        """Queue notifications for each Alertmanager of the tenant."""
         config = self._config_of(tenant)
         try:
-            changed = list(self._changed(notices, config))
+            changed = list(self._with_final_labels(notices, config))
         except ConfigInvalid as error:
             _log.error("alerts are not sent", tenant=tenant, error=str(error))
             return
@@ -198,10 +198,10 @@ class Notifier:
             if url not in self._queues.get(tenant, ()):  # it may have come back
                 self._metrics.forget(*queue.label)
 
-    def _changed(
+    def _with_final_labels(
         self, notices: Iterable[Notification], config: AlertmanagerConfig
     ) -> Iterable[Notification]:
-        """Yield the notices with the labels that Alertmanager gets."""
+        """Yield the notifications with external labels and relabelling applied."""
         for notice in notices:
             own = labels_with(tuple(self._external.items()), notice.labels)
             labels = relabelled(own, config.alert_relabel_configs)
@@ -210,7 +210,7 @@ class Notifier:
 
 
 class _Queue:
-    """The notices of one tenant for one Alertmanager."""
+    """The notifications of one tenant for one Alertmanager."""
 
     def __init__(
         self,
@@ -246,7 +246,7 @@ class _Queue:
         self._added.set()
 
     async def stop(self) -> None:
-        """Try for LAST_S to send the waiting notices, then close."""
+        """Try for LAST_S to send the queued notifications, then close."""
         try:
             async with asyncio.timeout(LAST_S):
                 await self._send_all()
@@ -279,7 +279,7 @@ class _Queue:
     async def _send(
         self, notices: Sequence[Notification], *, is_first: bool
     ) -> float | None:
-        """Send a request; if it has to be repeated, return the least pause before."""
+        """Send a request; if it must be retried, return the minimum delay."""
         try:
             await self._receiver.post(encode_notices(notices), _HEADERS)
         except RequestFailed as error:

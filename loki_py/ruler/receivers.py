@@ -44,7 +44,7 @@ class Receiver:
         self._target_of = target_of
         self._clock = clock
         self._refresh_ns = refresh_ns
-        self._made_ns = 0
+        self._connected_ns = 0
         self._endpoint: Endpoint | None = None
         self._is_closed = False
 
@@ -72,14 +72,14 @@ class Receiver:
 
     def _connected(self) -> Endpoint:
         now_ns = self._clock.monotonic_ns()
-        if self._endpoint is None or now_ns - self._made_ns > self._refresh_ns:
+        if self._endpoint is None or now_ns - self._connected_ns > self._refresh_ns:
             if self._endpoint is not None:
                 self._endpoint.close()
             try:
                 self._endpoint = Endpoint(self._target_of())
             except (OSError, ValueError) as error:
                 raise RequestFailed(f"settings of the receiver: {error}") from error
-            self._made_ns = now_ns
+            self._connected_ns = now_ns
         return self._endpoint
 
 
@@ -109,7 +109,7 @@ class RemoteWriteTargets:
     """Makes the targets of one queue; tokens and AWS credentials outlast a target.
 
     Args:
-        tenant: None if requests name none.
+        tenant: None if requests carry no tenant header.
     """
 
     def __init__(self, clock: Clock, *, tenant: str | None) -> None:
@@ -224,13 +224,13 @@ class Alertmanagers:
         self._clock = clock
         self._look_up = look_up
         self._found: dict[str, tuple[Sequence[str], int]] = {}  # URLs, and when
-        self._one_at_a_time: dict[str, asyncio.Lock] = {}
+        self._locks: dict[str, asyncio.Lock] = {}
 
     async def urls_of(self, config: AlertmanagerConfig) -> Sequence[str]:
         """Return the URL of each Alertmanager.
 
-        Names of SRV records are looked up when that is due. While that fails, those
-        that were found last are returned.
+        SRV records are cached for `refresh_ns`. If a lookup fails, the last known URLs
+        are returned.
         """
         urls = [
             url for each in config.alertmanager_url.split(",") if (url := each.strip())
@@ -240,7 +240,7 @@ class Alertmanagers:
         found: list[str] = []
         for url in urls:
             # One lock per name, so that a slow look-up does not delay other names.
-            async with self._one_at_a_time.setdefault(url, asyncio.Lock()):
+            async with self._locks.setdefault(url, asyncio.Lock()):
                 found += await self._resolved(url, config.refresh_ns)
         return found
 

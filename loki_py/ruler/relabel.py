@@ -1,4 +1,4 @@
-"""Relabelling as Prometheus has it: steps that change, keep or drop labels. Pure."""
+"""Prometheus-style relabelling: steps that change, keep or drop labels. Pure."""
 
 import hashlib
 from collections.abc import Sequence
@@ -24,11 +24,11 @@ def relabelled(labels: Labels, steps: Sequence[RelabelConfig]) -> Labels | None:
     """
     if not steps:
         return labels
-    there = dict(labels)
+    result = dict(labels)
     for step in steps:
-        if not _take(step, there):
+        if not _apply(step, result):
             return None
-    return tuple(sorted(pair for pair in there.items() if pair[1]))
+    return tuple(sorted(pair for pair in result.items() if pair[1]))
 
 
 def check_steps(steps: Sequence[RelabelConfig]) -> None:
@@ -37,8 +37,8 @@ def check_steps(steps: Sequence[RelabelConfig]) -> None:
         _compiled(step.regex)
 
 
-def _take(step: RelabelConfig, labels: dict[str, str]) -> bool:
-    """Take one step; return whether the labels are kept."""
+def _apply(step: RelabelConfig, labels: dict[str, str]) -> bool:
+    """Apply one step; return whether the labels are kept."""
     text = step.separator.join(labels.get(name, "") for name in step.source_labels)
     matches = _compiled(step.regex).fullmatch
     match step.action:
@@ -61,12 +61,12 @@ def _take(step: RelabelConfig, labels: dict[str, str]) -> bool:
             number = int.from_bytes(digest[8:], "big") % max(step.modulus, 1)
             labels[step.target_label] = str(number)
         case _:
-            _take_names(step, labels)
+            _apply_to_names(step, labels)
     return True
 
 
-def _take_names(step: RelabelConfig, labels: dict[str, str]) -> None:
-    """Take a step that looks at the names of labels."""
+def _apply_to_names(step: RelabelConfig, labels: dict[str, str]) -> None:
+    """Apply a step that matches on label names."""
     for name in list(labels):
         found = _compiled(step.regex).fullmatch(name)
         if step.action == "labelmap":

@@ -1,8 +1,8 @@
 """Send samples by Prometheus's remote write; they wait on disk until then.
 
 Each tenant has a queue of its own for each of its receivers, so none waits for another.
-Requests are repeated until the receiver responds, in order, for hours. If it refuses
-a request, the halves are sent separately, so that bad samples do not cost good ones.
+Requests are sent in order and retried for hours until the receiver responds. If it
+rejects one, the halves are sent separately, so that bad samples do not drop good ones.
 """
 
 import asyncio
@@ -36,11 +36,11 @@ REFRESH_NS = 10 * NS_PER_S
 """How old the settings of a receiver may be."""
 
 LAST_S = 2.0
-"""How long samples may still be sent at the stop; the next process sends the rest."""
+"""How long sending may continue at shutdown; the next process sends the rest."""
 
 SPLITS_MAX, SPLITS_MIN = 16, 4
-"""How often a refused request is halved; less often if the receiver refused every part
-of the previous one."""
+"""How often a rejected request is halved; less often if the receiver rejected every
+part of the previous one."""
 
 _HEADERS = {
     "Content-Type": "application/x-protobuf",
@@ -62,7 +62,7 @@ class WriterSettings:
     """Where samples wait, and for how long.
 
     Attributes:
-        names_tenant: whether requests say whose samples they have.
+        names_tenant: whether requests carry the tenant header.
     """
 
     folder: Path
@@ -123,9 +123,9 @@ class RemoteWriter:
                 queue = await self._queue(tenant, name, config)
                 at_ms, count_max = at_ns // _MS, config.queue_config.samples_max
                 for first in range(0, len(retained), count_max):
-                    some = retained[first : first + count_max]
-                    request = compressed(encode_samples(some, at_ms=at_ms))
-                    await queue.add(SampleBatch(at_ms, len(some), request))
+                    batch = retained[first : first + count_max]
+                    request = compressed(encode_samples(batch, at_ms=at_ms))
+                    await queue.add(SampleBatch(at_ms, len(batch), request))
             except (OSError, ConfigInvalid) as error:
                 self.metrics.ready.labels(tenant).set(0)
                 _log.error("samples are lost", tenant=tenant, error=str(error))
@@ -172,7 +172,7 @@ class _Queue:
         self._clock = clock
         self._age_ms_max = settings.age_ns_max // _MS
         self._files = SampleFiles(
-            settings.folder / _part_of(tenant) / _part_of(name),
+            settings.folder / _folder_name_of(tenant) / _folder_name_of(name),
             samples_max=config.queue_config.samples_max,
         )
         named = tenant if settings.names_tenant else None
@@ -187,15 +187,15 @@ class _Queue:
         self._dropped = metrics.dropped.labels(*label)
         self._sent_newest = metrics.sent_newest.labels(*label)
         metrics.pending.labels(*label).set_function(lambda: self._files.count)
-        self._one_at_a_time = asyncio.Lock()  # for the files
+        self._files_lock = asyncio.Lock()
         self._sending = asyncio.Lock()
         self._splits = SPLITS_MAX
         self._added = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Find what is left on disk, and begin to send."""
-        async with self._one_at_a_time:
+        """Recover the files left on disk, and start sending."""
+        async with self._files_lock:
             if self._task is None:
                 await asyncio.to_thread(self._files.start)
                 self._task = asyncio.create_task(self._run(), name="remote-write")
@@ -210,7 +210,7 @@ class _Queue:
         self._receiver.close()
 
     async def add(self, part: SampleBatch) -> None:
-        async with self._one_at_a_time:
+        async with self._files_lock:
             self._dropped.inc(await asyncio.to_thread(self._files.add, part))
         self._added.set()
 
@@ -237,7 +237,7 @@ class _Queue:
     async def _send_all(self) -> None:
         async with self._sending:
             self._added.clear()
-            async with self._one_at_a_time:
+            async with self._files_lock:
                 await asyncio.to_thread(self._files.cut)
             while self._files.closed:
                 closed = self._files.closed[0]
@@ -247,11 +247,11 @@ class _Queue:
                 except UnknownVersion as error:
                     _log.error("samples are not sent", error=str(error))
                     finish = self._files.skip
-                async with self._one_at_a_time:
+                async with self._files_lock:
                     await asyncio.to_thread(finish, closed)
 
     async def _send_file(self, closed: Closed) -> None:
-        """Send a file, or as much of it as the receiver takes."""
+        """Send a file, or as much of it as the receiver accepts."""
         try:
             parts = await asyncio.to_thread(read_parts, closed.path)
         except OSError as error:
@@ -263,11 +263,11 @@ class _Queue:
                 self._sent_newest.set(max(part.at_ms for part in request) / 1000)
                 self._splits = SPLITS_MAX
             else:
-                # A receiver that was away for hours may refuse all that is so old.
+                # After hours of downtime, a receiver may reject all samples as too old.
                 self._splits = SPLITS_MIN
 
     async def _send(self, parts: Sequence[SampleBatch]) -> bool:
-        """Send with retries; return whether the receiver took any of the samples."""
+        """Send with retries; return whether the receiver accepted any samples."""
         count = sum(part.count for part in parts)
         request = b"".join(decompressed(part.request) for part in parts)
         body = compressed(request)
@@ -277,8 +277,8 @@ class _Queue:
                 await self._receiver.post(body, _HEADERS)
             except RequestFailed as error:
                 failures += 1
-                if not self._may_be_repeated(error):
-                    return await self._send_apart(parts, error)
+                if not self._is_retryable(error):
+                    return await self._send_halves(parts, error)
                 if failures == 1:
                     _log.warning("samples are sent again", error=str(error))
                 self._retried.inc(count)
@@ -290,10 +290,10 @@ class _Queue:
         self._dropped.inc(count)
         return False
 
-    async def _send_apart(
+    async def _send_halves(
         self, parts: Sequence[SampleBatch], error: RequestFailed
     ) -> bool:
-        """Send the halves of a request that was refused; return whether any arrived."""
+        """Send the halves of a rejected request; return whether any was accepted."""
         if len(parts) == 1 or not self._splits:
             count = sum(part.count for part in parts)
             self._failed.inc(count)
@@ -304,8 +304,8 @@ class _Queue:
         first = await self._send(parts[:middle])
         return await self._send(parts[middle:]) or first
 
-    def _may_be_repeated(self, error: RequestFailed) -> bool:
-        """Return whether the receiver may take the same request later."""
+    def _is_retryable(self, error: RequestFailed) -> bool:
+        """Return whether the receiver may accept the same request later."""
         if error.status == 429:
             return self.config.queue_config.retry_on_http_429
         return not 300 <= error.status < 500
@@ -345,7 +345,7 @@ def _relabelled(samples: Samples, config: RemoteWriteClientConfig) -> Samples:
     return [(labels, value) for labels, value in changed if labels]
 
 
-def _part_of(name: str) -> str:
+def _folder_name_of(name: str) -> str:
     """Return a name escaped for use as the name of a folder."""
     part = quote(name, safe="")
     return "%2E" + part[1:] if part.startswith(".") else part

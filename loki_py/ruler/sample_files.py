@@ -1,4 +1,4 @@
-"""Samples on disk until a receiver of remote writes has them.
+"""Buffer samples on disk until a remote write receiver has accepted them.
 
 Format (docs/formats/samples.md):
 
@@ -9,8 +9,8 @@ Format (docs/formats/samples.md):
     payload := time:u64le count:u32le request:u8[*]
 
 `request` is that of `wire.remote_write`, compressed. A file is always sent as the
-same requests, so a repeated one has no new samples that the receiver could refuse with
-the duplicates. Files are written without fsync: a killed process loses nothing, a power
+same requests, so a retry never mixes new samples with duplicates that the receiver
+could reject. Files are written without fsync: a killed process loses nothing, a power
 failure may lose the last seconds.
 
 Blocking, for one thread at a time; disk errors raise OSError.
@@ -38,7 +38,7 @@ FILE_BYTES_MAX = 16 * 1024 * 1024
 """A file of this size is closed, however few samples it has."""
 
 QUEUE_BYTES_MAX = 1024 * 1024 * 1024
-"""All files of one receiver; beyond it, the oldest are dropped."""
+"""Maximum total size of one receiver's files; beyond it, the oldest are dropped."""
 
 _KIND = 1
 _HEAD = struct.Struct("<QI")
@@ -89,7 +89,7 @@ class SampleFiles:
         return self._count + sum(each.count for each in tuple(self.closed))
 
     def start(self) -> None:
-        """Find what an earlier process left."""
+        """Recover the files that an earlier process left."""
         self._folder.mkdir(parents=True, exist_ok=True)
         opened = [path for path in self._folder.iterdir() if _OPEN.fullmatch(path.name)]
         for left in opened:
@@ -115,7 +115,7 @@ class SampleFiles:
         self._number = max(numbers, default=0)
 
     def add(self, part: SampleBatch) -> int:
-        """Keep samples; return how many old ones are dropped for them."""
+        """Append samples; return how many old ones were dropped to make room."""
         if self._open is None:
             self._number += 1
             self._open = self._open_path().open("wb", buffering=0)
@@ -159,7 +159,7 @@ class SampleFiles:
             self._closed_bytes -= closed.size
 
     def remove_folder(self) -> None:
-        """Remove the folder if it is empty, so that no start makes a queue for it."""
+        """Remove the folder if it is empty, so a restart creates no queue for it."""
         with suppress(OSError):
             self._folder.rmdir()
 
@@ -171,7 +171,7 @@ class SampleFiles:
 
 
 def read_parts(path: Path) -> Sequence[SampleBatch]:
-    """Return the samples of a file; what is damaged is logged and left out.
+    """Return the samples of a file; damaged frames are logged and skipped.
 
     A torn end is not logged: the process was killed before that write returned.
 

@@ -23,10 +23,10 @@ from loki_py.ruler.store import RuleStore
 from loki_py.storage.abc import ObjectStore
 
 GROUPS_AT_ONCE = 16
-"""Groups that are evaluated at the same time."""
+"""Maximum groups evaluated concurrently."""
 
 GROUPS_AT_ONCE_EACH = 4
-"""The same for those of one tenant: its other queries are scheduled with them."""
+"""The same limit per tenant, whose other queries share the scheduler with its rules."""
 
 MOVES_S = 5.0
 """How often the ruler checks whether groups have moved to another ruler."""
@@ -55,7 +55,7 @@ class _Polled:
 
 
 class Ruler:
-    """Evaluates the groups that are ours.
+    """Evaluates the groups that this process owns.
 
     Args:
         store: keeps alerts for the next ruler.
@@ -79,8 +79,8 @@ class Ruler:
         self._metrics = metrics
         self._slots = FairSemaphore(GROUPS_AT_ONCE, each_max=GROUPS_AT_ONCE_EACH)
         self._tasks: dict[Place, GroupTask] = {}
-        self._served: frozenset[str] = frozenset()  # tenants with groups of ours
-        self._known: frozenset[str] = frozenset()  # tenants with any
+        self._served: frozenset[str] = frozenset()  # tenants with groups we own
+        self._known: frozenset[str] = frozenset()  # tenants with any groups
         self._ending: set[asyncio.Task[None]] = set()
         self._changed = asyncio.Event()
         self._notified = {""}
@@ -89,16 +89,16 @@ class Ruler:
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        self._task = asyncio.create_task(self._follow(), name="ruler")
+        self._task = asyncio.create_task(self._poll_forever(), name="ruler")
 
     async def stop(self) -> None:
-        """End evaluations; another ruler, or the next process, goes on with them."""
+        """Stop evaluating; another ruler or the next process takes over the groups."""
         await end_task(self._task)
         ending = [*self._ending, *(task.stop() for task in self._tasks.values())]
         await asyncio.gather(*ending)
 
     def changed(self, tenant: str = "") -> None:
-        """Look for groups at once: those of a tenant, or all, have changed."""
+        """Trigger a poll at once: the groups of a tenant, or of all, have changed."""
         self._notified.add(tenant)
         self._changed.set()
 
@@ -106,8 +106,8 @@ class Ruler:
         """Return the groups of a tenant that are evaluated here."""
         return [task.run for place, task in self._tasks.items() if place[0] == tenant]
 
-    async def _follow(self) -> None:
-        looked = _Polled({}, frozenset())
+    async def _poll_forever(self) -> None:
+        polled = _Polled({}, frozenset())
         poll_ns = self._clock.monotonic_ns()
         while True:
             self._changed.clear()
@@ -118,17 +118,17 @@ class Ruler:
                     due = await asyncio.to_thread(
                         self._due_tenants, of_all="" in notified
                     )
-                    tenants = (due | looked.tenants | notified) - {""}
-                    looked = await asyncio.to_thread(self._look, tenants, {})
-                elif notified := notified | looked.unread:
-                    looked = await asyncio.to_thread(
-                        self._look, notified, looked.groups
+                    tenants = (due | polled.tenants | notified) - {""}
+                    polled = await asyncio.to_thread(self._read_groups, tenants, {})
+                elif notified := notified | polled.unread:
+                    polled = await asyncio.to_thread(
+                        self._read_groups, notified, polled.groups
                     )
-                self._take(looked)
+                self._reconcile(polled)
             except (LokiError, OSError) as error:
                 self._notified.add("")  # try again soon
                 _log.warning("rules cannot be read", error=str(error))
-            except Exception:  # noqa: BLE001  # what runs goes on
+            except Exception:  # noqa: BLE001  # running groups continue
                 _log.exception("unexpected error while polling rules")
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(self._config.poll_ns / 1e9, MOVES_S)):
@@ -137,7 +137,8 @@ class Ruler:
     def _due_tenants(self, *, of_all: bool) -> set[str]:
         """Return the tenants with files, the new ones, and those that are due.
 
-        The fewer tenants share the cost of listing them, the rarer that is. Blocking.
+        With fewer tenants to share its cost, the tenant listing is refreshed less
+        often. Blocking.
 
         Raises: Unavailable.
         """
@@ -152,7 +153,7 @@ class Ruler:
         )
         return {*due, *(set(self._stored) - before), *self._groups.tenants_with_files()}
 
-    def _look(
+    def _read_groups(
         self, tenants: Collection[str], before: Mapping[Place, NamedGroup]
     ) -> _Polled:
         """Return the groups of these tenants, and others from `before`. Blocking."""
@@ -168,9 +169,9 @@ class Ruler:
                 found |= {(tenant, *g.place): g for g in groups}
         return _Polled(found, frozenset(unread))
 
-    def _take(self, looked: _Polled) -> None:
-        """Start, replace and end tasks, so that each group of ours has one."""
-        for place, named in looked.groups.items():
+    def _reconcile(self, polled: _Polled) -> None:
+        """Start, replace and end tasks, so that each owned group has one."""
+        for place, named in polled.groups.items():
             known = self._tasks.get(place)
             if known is not None and known.is_broken:
                 del self._tasks[place]
@@ -181,21 +182,21 @@ class Ruler:
                     self._tasks[place] = self._task_of(place, named, known)
             elif known is not None:
                 self._in_background(self._tasks.pop(place).stop())
-        for place in self._tasks.keys() - looked.groups.keys():
-            if place[0] not in looked.unread:
+        for place in self._tasks.keys() - polled.groups.keys():
+            if place[0] not in polled.unread:
                 self._in_background(self._tasks.pop(place).forget())
-        self._forget_tenants(looked)
+        self._forget_tenants(polled)
 
-    def _forget_tenants(self, looked: _Polled) -> None:
-        """Keep nothing of tenants whose groups are gone, or elsewhere."""
+    def _forget_tenants(self, polled: _Polled) -> None:
+        """Drop the state of tenants whose groups were deleted or moved elsewhere."""
         served = frozenset(place[0] for place in self._tasks)
         for tenant in self._served - served:
             self._in_background(self._forget(tenant, tuple(self._ending)))
-        for tenant in self._known - looked.tenants:
+        for tenant in self._known - polled.tenants:
             self._metrics.read.remove(tenant)
-        for tenant in looked.tenants:
-            self._metrics.read.labels(tenant).set(tenant not in looked.unread)
-        self._served, self._known = served, looked.tenants
+        for tenant in polled.tenants:
+            self._metrics.read.labels(tenant).set(tenant not in polled.unread)
+        self._served, self._known = served, polled.tenants
 
     async def _forget(
         self, tenant: str, ending: Collection[asyncio.Task[None]]
@@ -211,9 +212,9 @@ class Ruler:
     ) -> GroupTask:
         run = GroupRun(place[0], named, self._evaluator)
         store = AlertStore(self._store, alerts_prefix(*place))
-        shares = self._owns is not None
+        has_peers = self._owns is not None
         return GroupTask(
-            run, store, self._slots, self._metrics, before, has_peers=shares
+            run, store, self._slots, self._metrics, before, has_peers=has_peers
         )
 
     def _in_background(self, ending: Coroutine[Any, Any, None]) -> None:

@@ -3,7 +3,7 @@
     <tenant>/rules/<namespace>/<group>/<ulid>.json
 
 Namespace and group are hashes of their names, which may be longer than a part of a key.
-The newest of a group's objects counts; the others are its earlier versions.
+The newest of a group's objects is current; the others are its earlier versions.
 
 Blocking; called on worker threads.
 """
@@ -46,7 +46,7 @@ _log = logger_of("rules")
 
 
 @dataclass(frozen=True, slots=True)
-class _Read:
+class _CachedFile:
     """The groups of a file; `mark` changes when the file does."""
 
     mark: tuple[int, int, int]
@@ -54,7 +54,7 @@ class _Read:
 
 
 class RuleFiles:
-    """The groups in files, `<directory>/<tenant>/<namespace>`, as Prometheus has them.
+    """The groups in files, `<directory>/<tenant>/<namespace>`, in Prometheus's format.
 
     The directory need not exist. If a file cannot be read, the groups that were last
     read from it stay in force.
@@ -62,7 +62,7 @@ class RuleFiles:
 
     def __init__(self, folder: Path | None) -> None:
         self._folder = folder
-        self._read: dict[str, dict[Path, _Read]] = {}  # by tenant
+        self._read: dict[str, dict[Path, _CachedFile]] = {}  # by tenant
 
     def tenants(self) -> Sequence[str]:
         """Return the tenants that have a folder."""
@@ -79,14 +79,14 @@ class RuleFiles:
             return ()
         known = self._read.get(tenant, {})
         paths = [path for path in _visible(self._folder / tenant) if path.is_file()]
-        found = {path: _read_of(path, known.get(path)) for path in paths}
+        found = {path: _load_file(path, known.get(path)) for path in paths}
         read = {path: each for path, each in found.items() if each is not None}
         self._read[tenant] = read
         return in_order(chain.from_iterable(each.groups for each in read.values()))
 
 
-def _read_of(path: Path, known: _Read | None) -> _Read | None:
-    """Return the file's groups; the known ones if it is invalid, None if it is gone."""
+def _load_file(path: Path, known: _CachedFile | None) -> _CachedFile | None:
+    """Return the file's groups; the previous ones if it is invalid, None if deleted."""
     mark = (0, 0, 0)  # of no file
     try:
         found = path.stat()
@@ -99,7 +99,7 @@ def _read_of(path: Path, known: _Read | None) -> _Read | None:
     except (OSError, ValueError, ValidationFailed) as error:
         _log.error("rules cannot be read", file=str(path), error=str(error))
         groups = known.groups if known else ()
-    return _Read(mark, groups)
+    return _CachedFile(mark, groups)
 
 
 def _groups_of(path: Path, size: int) -> Sequence[NamedGroup]:
@@ -111,7 +111,7 @@ def _groups_of(path: Path, size: int) -> Sequence[NamedGroup]:
 
 
 def _visible(folder: Path) -> Sequence[Path]:
-    """Return what is in a folder, but for names with a dot in front."""
+    """Return the entries of a folder, except hidden ones."""
     try:
         found = sorted(folder.iterdir())
     except (FileNotFoundError, NotADirectoryError):
@@ -129,7 +129,7 @@ def _is_tenant(path: Path) -> bool:
 
 VERSION = 1
 VERSIONS_RETAINED = 5
-"""Of each group, the newest one included."""
+"""Versions retained per group, including the newest."""
 
 READS_MAX = 10
 """Attempts to read a group that is replaced between listing and reading."""
@@ -163,7 +163,7 @@ class RuleStore:
     may raise Unavailable. Changing a namespace that is a file raises RequestRejected.
 
     Args:
-        folder: of read-only files with more groups, a namespace each; None for none.
+        folder: optional read-only rule files with more groups, one namespace per file.
     """
 
     def __init__(self, store: ObjectStore, folder: Path | None = None) -> None:
@@ -184,10 +184,10 @@ class RuleStore:
 
     def groups(self, tenant: str) -> Sequence[NamedGroup]:
         """Return the groups of a tenant in Loki's order, without damaged ones."""
-        filed = self._files.groups(tenant)
-        names = {each.namespace for each in filed}
+        from_files = self._files.groups(tenant)
+        names = {each.namespace for each in from_files}
         stored = [e for e in self._stored(tenant) if e and e.namespace not in names]
-        return in_order([*filed, *stored])
+        return in_order([*from_files, *stored])
 
     def _stored(self, tenant: str) -> Iterable[NamedGroup | None]:
         known = self._read.get(tenant, {})
@@ -201,17 +201,17 @@ class RuleStore:
 
     def get(self, tenant: str, namespace: str, name: str) -> RuleGroup | None:
         """Return a group, None if there is none."""
-        filed = [e for e in self._files.groups(tenant) if e.namespace == namespace]
-        if filed:
-            return next((e.group for e in filed if e.group.name == name), None)
+        from_files = [e for e in self._files.groups(tenant) if e.namespace == namespace]
+        if from_files:
+            return next((e.group for e in from_files if e.group.name == name), None)
         found = self._read_newest(key_prefix(tenant, namespace, name))
         return found.group if found else None
 
     def put(
         self, tenant: str, namespace: str, group: RuleGroup, *, now_ns: int
     ) -> None:
-        """Store a group in the place of the one with its name."""
-        self._check_not_filed(tenant, namespace)
+        """Store a group, replacing the one with the same name."""
+        self._check_writable(tenant, namespace)
         prefix = key_prefix(tenant, namespace, group.name)
         versions = sorted(self._store.list(prefix))
         ulid = new_ulid(now_ns, after=versions[-1] if versions else "")
@@ -221,23 +221,23 @@ class RuleStore:
             remove_object(self._store, old, Reason.REPLACED)
 
     def delete(self, tenant: str, namespace: str, name: str) -> bool:
-        """Delete a group; return whether it was there."""
-        self._check_not_filed(tenant, namespace)
+        """Delete a group; return whether it existed."""
+        self._check_writable(tenant, namespace)
         return self._delete(key_prefix(tenant, namespace, name))
 
     def delete_namespace(self, tenant: str, namespace: str) -> bool:
         """Delete all groups of a namespace; return whether there were any."""
-        self._check_not_filed(tenant, namespace)
+        self._check_writable(tenant, namespace)
         return self._delete(key_prefix(tenant, namespace))
 
-    def _check_not_filed(self, tenant: str, namespace: str) -> None:
+    def _check_writable(self, tenant: str, namespace: str) -> None:
         if any(each.namespace == namespace for each in self._files.groups(tenant)):
             raise RequestRejected(
                 f"namespace {namespace} is a file, which can only be read here"
             )
 
     def _delete(self, prefix: str) -> bool:
-        # Oldest first: if this ends early, no earlier version is the newest.
+        # Oldest first: if interrupted, no earlier version becomes the newest.
         keys = sorted(self._store.list(prefix))
         for key in keys:
             remove_object(self._store, key, Reason.DELETE_REQUEST)
@@ -264,7 +264,7 @@ class _Versioned(msgspec.Struct):
 
 
 def decode_versioned(data: bytes, kind: type[T], *, version: int, what: str) -> T:
-    """Return a JSON object; its version is checked before its other fields.
+    """Decode a JSON object; its version is checked before its other fields.
 
     Raises: UnknownVersion, CorruptData.
     """

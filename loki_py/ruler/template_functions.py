@@ -1,4 +1,4 @@
-"""The functions that Prometheus gives to templates of alerts, beside Go's own. Pure."""
+"""The functions that Prometheus adds to Go's own for alert templates. Pure."""
 
 import ipaddress
 import math
@@ -98,7 +98,7 @@ def _parsed_duration(text: str) -> float:
 
 
 def _split_port(text: str) -> tuple[str, str]:
-    """Return host and port; the whole text and no port if there is none."""
+    """Return host and port; the whole string and no port if there is none."""
     parts = _HOST_PORT.fullmatch(text)
     return (parts[1] or parts[2] or "", parts[3]) if parts else (text, "")
 
@@ -140,7 +140,7 @@ def _link(tab: int) -> Signature:
 
 
 SAMPLE = "*template.sample"
-"""The type of what `query` returns a list of, with `Labels` and `Value`."""
+"""The Go type of the elements that `query` returns, with `Labels` and `Value`."""
 
 ALERT_FUNCTIONS = {
     **BUILTINS,

@@ -1,7 +1,7 @@
-"""Expand an alert's templates with its series, value and surroundings.
+"""Expand an alert's templates with its series, value and context.
 
 The engine is that of `line_format`, with its bounds on loops and sizes. Nothing here
-does I/O; `query` calls what the caller gave, on the thread that expands the template.
+does I/O; `query` runs the caller's callback on the thread that expands the template.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -32,15 +32,15 @@ _DATA = (
 _TREES_MAX = 4096
 _NAMES = (*ALERT_FUNCTIONS, "query", "now", "externalURL", "pathPrefix")
 _NAME_PREFIX = "__alert_"
-"""In errors, a template is called by this and the name of its rule."""
+"""Errors name a template by this prefix plus the name of its rule."""
 QUERIES_MAX = 1_000
-"""Different queries that the templates of a rule may run for all its alerts."""
+"""Distinct queries that the templates of a rule may run for all its alerts."""
 
 SERIES_MAX = 100_000
-"""Series that these may find together."""
+"""Maximum total series that these queries may return."""
 
 QueryVector = Callable[[str], Sequence[tuple[Labels, float]]]
-"""Returns the series that a query finds; blocks. Raises: LokiError."""
+"""Returns the series of a query's result; blocks. Raises: LokiError."""
 
 
 def _no_query(text: str) -> Sequence[tuple[Labels, float]]:
@@ -49,7 +49,7 @@ def _no_query(text: str) -> Sequence[tuple[Labels, float]]:
 
 @dataclass(frozen=True, slots=True)
 class TemplateContext:
-    """What templates know besides their alert."""
+    """The data available to templates besides their alert."""
 
     external_labels: Mapping[str, str] = field(default_factory=dict)
     external_url: str = ""
@@ -61,12 +61,12 @@ class TemplateExpander:
     """Expands the templates of one rule at one evaluation.
 
     Attributes:
-        results: what its queries found, or why they failed; each runs once for all
+        results: the result or error message of each query; a query runs once for all
             alerts.
     """
 
     rule: str
-    surroundings: TemplateContext
+    context: TemplateContext
     at_ns: int
     results: dict[str, list[GoStruct] | str] = field(default_factory=dict)
 
@@ -76,29 +76,29 @@ class TemplateExpander:
         """Return the expanded templates by name; a failed one yields its error."""
         if not any("{{" in text for text in templates.values()):
             return dict(templates)
-        around = self.surroundings
+        context = self.context
         data = GoStruct(
             _DATA,
             {
                 "Labels": TextMap(labels),
-                "ExternalLabels": TextMap(around.external_labels),
-                "ExternalURL": around.external_url,
+                "ExternalLabels": TextMap(context.external_labels),
+                "ExternalURL": context.external_url,
                 "Value": value,
             },
         )
         functions = {
             **ALERT_FUNCTIONS,
-            "query": Signature("s", self._found),
+            "query": Signature("s", self._cached_query),
             "now": Signature("", lambda: self.at_ns // 1_000_000 / 1000),
-            "externalURL": Signature("", lambda: around.external_url),
-            "pathPrefix": Signature("", lambda: urlsplit(around.external_url).path),
+            "externalURL": Signature("", lambda: context.external_url),
+            "pathPrefix": Signature("", lambda: urlsplit(context.external_url).path),
         }
         return {
             name: self._expanded(text, data, functions)
             for name, text in templates.items()
         }
 
-    def _found(self, query: str) -> Value:
+    def _cached_query(self, query: str) -> Value:
         if query not in self.results:
             if len(self.results) >= QUERIES_MAX:
                 raise CallFailed(f"more than {QUERIES_MAX} queries")
@@ -109,9 +109,9 @@ class TemplateExpander:
         return found
 
     def _run(self, query: str) -> list[GoStruct] | str:
-        """Return what a query finds, or why it fails."""
+        """Return the result of a query, or its error message."""
         try:
-            found = self.surroundings.run_query(query)
+            found = self.context.run_query(query)
         except (LokiError, CallFailed) as error:
             return f"rule evaluation failed: {error}"
         known = (each for each in self.results.values() if isinstance(each, list))

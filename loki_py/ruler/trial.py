@@ -1,7 +1,7 @@
-"""Try a group of rules over past hours: when would it have fired, what does it cost?
+"""Backtest a rule group: when would it have fired, and what does it cost?
 
-A range query gives what an instant query would have found at each evaluation. If it
-fails, its range is halved until the evaluations that fail are found.
+A range query gives the result that an instant query would have had at each evaluation.
+If it fails, its range is halved until the evaluations that fail are found.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -28,10 +28,10 @@ from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.templates import TemplateContext, TemplateExpander
 
 EVALUATIONS_MAX = 11_000
-"""The most evaluations of a rule."""
+"""Maximum evaluations per rule."""
 
 VALUES_MAX = 200_000
-"""The most values that a rule may find in all evaluations together."""
+"""Maximum total values that a rule's query may return across all evaluations."""
 
 FAILURES_MAX = 30
 """Queries that may fail before the rest of a rule's evaluations count as failed."""
@@ -55,14 +55,14 @@ class RuleQuerier(Protocol):
     async def over(
         self, tenant: str, query: str, *, start_ns: int, end_ns: int, step_ns: int
     ) -> Data:
-        """Return what a query finds from start to end, both included."""
+        """Run a range query from start to end, both inclusive."""
 
     async def cost(self, tenant: str, query: str, *, at_ns: int) -> RunCost:
         """Return the cost of one evaluation."""
 
 
 Found: TypeAlias = Mapping[int, Sequence[Sample] | str]
-"""What a rule's query finds at each evaluation, or why it fails."""
+"""The result or error message of a rule's query, by evaluation time."""
 
 
 @dataclass(slots=True)
@@ -70,13 +70,13 @@ class TriedRule:
     """What a rule would have done.
 
     Attributes:
-        evaluations_count: how often it was tried.
+        evaluations_count: how often it was evaluated.
         failed_count: how often it would have failed.
-        error: why it would have failed first.
-        series_count: different series that it would have recorded.
-        pending_count: alerts that were gone before they fired.
+        error: the error of the first failed evaluation.
+        series_count: distinct series that it would have recorded.
+        pending_count: pending alerts that ended before they fired.
         firings: alerts that fired, in their last state.
-        firings_count: how many there were.
+        firings_count: how many fired, including those beyond `FIRINGS_MAX`.
     """
 
     rule: Rule
@@ -92,22 +92,22 @@ class TriedRule:
 
 @dataclass(frozen=True, slots=True)
 class RuleTrials:
-    """Tries the groups of all tenants.
+    """Backtests the groups of all tenants.
 
     Attributes:
-        interval_ns: of groups without one.
+        interval_ns: the default for groups without an interval.
     """
 
     querier: RuleQuerier
     interval_ns: int
-    surroundings: TemplateContext
+    context: TemplateContext
 
     async def run(
         self, tenant: str, group: RuleGroup, *, start_ns: int, end_ns: int
     ) -> Sequence[TriedRule]:
         """Return what the rules of a group would have done from start to end.
 
-        Raises: ValidationFailed if that are too many evaluations, or none;
+        Raises: ValidationFailed if the range has too many evaluations, or none;
             Unavailable.
         """
         times = times_of(
@@ -126,18 +126,20 @@ class RuleTrials:
         else:
             found = await self._found(tenant, rule.expr, query_times)
             with suppress(RequestRejected):  # `found` has the error
-                most_ns = max(query_times, key=lambda at_ns: _size_of(found[at_ns]))
-                cost = await self.querier.cost(tenant, rule.expr, at_ns=most_ns)
+                largest_at_ns = max(
+                    query_times, key=lambda at_ns: _size_of(found[at_ns])
+                )
+                cost = await self.querier.cost(tenant, rule.expr, at_ns=largest_at_ns)
         by_time = {at_ns: found[at_ns - offset_ns] for at_ns in times}
-        replay = partial(_replayed, group, rule, by_time, self.surroundings)
+        replay = partial(_replayed, group, rule, by_time, self.context)
         tried = await in_own_thread(replay, name="rule-trial")
         tried.cost = cost
         return tried
 
     async def _found(self, tenant: str, query: str, times: range) -> Found:
-        """Return what a query finds at each time, with as few queries as possible.
+        """Return a query's result at each time, with as few queries as possible.
 
-        Raises: ValidationFailed if that is too much; Unavailable.
+        Raises: ValidationFailed if the results have too many values; Unavailable.
         """
         found: dict[int, Sequence[Sample] | str] = {}
         waiting, failures, values = [times], 0, 0
@@ -192,29 +194,29 @@ def _size_of(found: Sequence[Sample] | str) -> float:
 
 def _samples_in(data: Matrix) -> Iterator[tuple[int, Sequence[Sample]]]:
     for place, at_ns in enumerate(data.timestamp_ns.tolist()):
-        there = np.flatnonzero(data.present[:, place]).tolist()
-        values = data.values[there, place].tolist()
-        labels = [data.labels[number] for number in there]
+        present = np.flatnonzero(data.present[:, place]).tolist()
+        values = data.values[present, place].tolist()
+        labels = [data.labels[number] for number in present]
         yield at_ns, list(zip(labels, values, strict=True))
 
 
 def _replayed(
-    group: RuleGroup, rule: Rule, found: Found, surroundings: TemplateContext
+    group: RuleGroup, rule: Rule, found: Found, context: TemplateContext
 ) -> TriedRule:
-    """Return what a rule would have made of what its query finds."""
+    """Replay a rule's evaluations on the results of its query."""
     tried = TriedRule(rule, len(found))
     labels, alerting = group.labels_of(rule), AlertRule.of(group, rule)
     series: set[Labels] = set()
     alerts: Alerts = {}
     for at_ns, samples in found.items():
         try:
-            there = _found_or_failed(samples)
+            present = _samples_or_raise(samples)
             if rule.record:
-                new = recorded(rule.record, labels, there, limit=group.limit)
+                new = recorded(rule.record, labels, present, limit=group.limit)
                 series.update(labels for labels, _ in new.samples)
                 continue
-            expander = TemplateExpander(rule.alert, surroundings, at_ns)
-            after = alerting.evaluated(alerts, there, expander).alerts
+            expander = TemplateExpander(rule.alert, context, at_ns)
+            after = alerting.evaluated(alerts, present, expander).alerts
         except RuleFailed as error:
             tried.failed_count += 1
             tried.error = tried.error or str(error)
@@ -229,7 +231,7 @@ def _replayed(
     return tried
 
 
-def _found_or_failed(samples: Sequence[Sample] | str) -> Sequence[Sample]:
+def _samples_or_raise(samples: Sequence[Sample] | str) -> Sequence[Sample]:
     if isinstance(samples, str):
         raise RuleFailed(samples)
     return samples

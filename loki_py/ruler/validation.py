@@ -15,26 +15,26 @@ _SERIES_NAME = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*")
 
 
 def check_groups(groups: Sequence[RuleGroup]) -> None:
-    """Refuse groups of one file or request, if one of them cannot be evaluated.
+    """Reject the groups of a file or request if any of them cannot be evaluated.
 
     Raises: ValidationFailed; the message has the first error of each rule.
     """
-    faults = []
+    errors = []
     names = set()
     for number, group in enumerate(groups):
         if not group.name:
-            faults.append(f"group {number}: Groupname must not be empty")
+            errors.append(f"group {number}: Groupname must not be empty")
         if group.name in names:
-            faults.append(f'groupname: "{group.name}" is repeated in the same file')
+            errors.append(f'groupname: "{group.name}" is repeated in the same file')
         names.add(group.name)
-        found = (next(_faults_of(rule, group.name), "") for rule in group.rules)
-        faults += filter(None, found)
-    if faults:
-        raise ValidationFailed(", ".join(faults))
+        found = (next(_errors_of(rule, group.name), "") for rule in group.rules)
+        errors += filter(None, found)
+    if errors:
+        raise ValidationFailed(", ".join(errors))
 
 
-def _faults_of(rule: Rule, group: str) -> Iterator[str]:
-    """Yield what is wrong with a rule, in Loki's order."""
+def _errors_of(rule: Rule, group: str) -> Iterator[str]:
+    """Yield the validation errors of a rule, in Loki's order."""
     if rule.record and rule.alert:
         yield "only one of 'record' and 'alert' must be set"
     if not rule.name:
@@ -50,12 +50,12 @@ def _faults_of(rule: Rule, group: str) -> Iterator[str]:
     if rule.record and (rule.annotations or rule.for_ns):
         key = "annotations" if rule.annotations else "for"
         yield f"invalid field '{key}' in recording rule"
-    yield from _name_faults_of(rule)
+    yield from _name_errors_of(rule)
     if rule.alert:
-        yield from _template_faults_of(rule)
+        yield from _template_errors_of(rule)
 
 
-def _name_faults_of(rule: Rule) -> Iterator[str]:
+def _name_errors_of(rule: Rule) -> Iterator[str]:
     if rule.record and not _SERIES_NAME.fullmatch(rule.record):
         yield f"invalid recording rule name: {rule.record}"
     for name in rule.labels:
@@ -66,7 +66,7 @@ def _name_faults_of(rule: Rule) -> Iterator[str]:
             yield f"invalid annotation name: {name}"
 
 
-def _template_faults_of(rule: Rule) -> Iterator[str]:
+def _template_errors_of(rule: Rule) -> Iterator[str]:
     for what, templates in (("label", rule.labels), ("annotation", rule.annotations)):
         for name, text in templates.items():
             try:
@@ -76,10 +76,10 @@ def _template_faults_of(rule: Rule) -> Iterator[str]:
 
 
 def check_counts(group: RuleGroup, limits: Limits, *, groups_count: int) -> None:
-    """Refuse a group with too many rules, or one group too many.
+    """Reject a group with too many rules, or one group too many.
 
     Args:
-        groups_count: how many the tenant has with this one.
+        groups_count: the tenant's number of groups, including this one.
 
     Raises: ValidationFailed.
     """

@@ -1,6 +1,6 @@
 """Print groups of rules as Loki does: YAML with the same order, quotes and indents.
 
-What is not set is left out. Pure.
+Unset fields are omitted. Pure.
 """
 
 import math
@@ -17,7 +17,7 @@ from loki_py.logql.literals import print_prometheus_duration
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
 
 Values: TypeAlias = Mapping[str, Any]
-"""What is printed: strings, whole numbers, mappings and lists of mappings."""
+"""What is printed: strings, integers, mappings and lists of mappings."""
 
 _INDENT = 4
 _ITEM_INDENT = 2
@@ -36,7 +36,7 @@ _OTHER_TYPES = r"""(?x)
     | [0-9]{4} (-[0-9]{1,2}){2}
       ([Tt\ ] [0-9]{1,2} (:[0-9]{1,2}){2} (\.[0-9]+)? (Z | [-+][0-9]{2}:[0-9]{2})?)?
     """
-_ODD = (
+_UNPRINTABLE = (
     "[^\t\n -~\xa0-\u2027\u202a-\ud7ff\ue000-\ufefe\uff00-\ufffd\U00010000-\U0010ffff]"
 )
 
@@ -123,7 +123,11 @@ class _Dumper(yaml.SafeDumper):
 
     def represent_str(self, data: str) -> yaml.ScalarNode:
         style = "|" if "\n" in data else None
-        if not data or re.search(_ODD, data) or re.fullmatch(_OTHER_TYPES, data):
+        if (
+            not data
+            or re.search(_UNPRINTABLE, data)
+            or re.fullmatch(_OTHER_TYPES, data)
+        ):
             style = '"'
         return self.represent_scalar("tag:yaml.org,2002:str", data, style)
 
@@ -137,7 +141,7 @@ def in_order(values: Mapping[str, Any]) -> Values:
 
 
 def _compared(one: str, other: str) -> int:
-    """Return less than 0 if a key comes before another, as Go's YAML has them."""
+    """Compare two keys as Go's YAML library sorts them; negative if `one` is first."""
     pairs = enumerate(zip(one, other, strict=False))
     place = next((place for place, (a, b) in pairs if a != b), None)
     if place is None:
@@ -153,7 +157,7 @@ def _compared(one: str, other: str) -> int:
 
 
 def _number_at(text: str, place: int) -> tuple[int, int]:
-    """Return the number around a place, and how many digits it has."""
+    """Return the number that spans a position, and how many digits it has."""
     start = len(text[:place].rstrip(digits))
     found = _DIGITS.match(text, start)
     assert found is not None

@@ -1,4 +1,4 @@
-"""Read groups of rules from YAML, as Loki's API and Prometheus's files have them.
+"""Read groups of rules from YAML, in the formats of Loki's API and Prometheus's files.
 
 Scalars keep their text, because YAML's types are not those of rules: a group may be
 named 12. The `read_` functions raise RulesUnreadable. Pure.
@@ -22,26 +22,26 @@ T = TypeVar("T")
 DEPTH_MAX = 50
 
 CHARS_MAX = 8 << 20
-"""Of all strings after aliases are expanded; short YAML can expand hugely."""
+"""Maximum total string length after alias expansion; short YAML can expand hugely."""
 
 _PAIR_CHARS = 16
 _DIGITS_MAX = 100
-_WHOLE_MAX = 2**63
+_INTEGER_MAX = 2**63
 _NULLS = {"", "~", "null", "Null", "NULL"}
 
 _PLAIN = "plain"
-"""The tag of scalars that stand without quotes and without a tag."""
+"""The tag of unquoted scalars that have no explicit tag."""
 
 # Without libyaml, parsing takes ten times as long.
 _Events: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 class RulesUnreadable(ValidationFailed):
-    """Text that holds no groups; the message says where, and what is wrong."""
+    """The text is not valid rule YAML; the message says where, and what is wrong."""
 
 
 class _Composer(Composer):
-    """Makes nodes of the events of a text.
+    """Builds nodes from the YAML parser's events.
 
     libyaml's own nodes are not used: with deep nesting they take quadratic time, and at
     some depth they crash the process.
@@ -55,7 +55,7 @@ class _Composer(Composer):
         self._depth = 0
 
     def first_document(self) -> Any:
-        """Return what the first document holds; nothing is a null."""
+        """Return the root node of the first document; a null node if there is none."""
         if not self.check_node():
             return ScalarNode(_PLAIN, "")
         self.get_event()
@@ -94,7 +94,7 @@ class RuleFile:
 
 
 def read_group(text: str) -> RuleGroup:
-    """Return the group that a request has; keys that no group has are ignored."""
+    """Return the group in a request body; unknown keys are ignored."""
     return _read(_Reader(allows_unknown=True).group, text)
 
 
@@ -104,10 +104,10 @@ def read_file(text: str) -> RuleFile:
 
 
 def read_named(text: str, *, namespace: str) -> Sequence[NamedGroup]:
-    """Return the groups of a file, or of what the API lists, with their namespaces.
+    """Return the groups of a file, or of an API listing, with their namespaces.
 
     Args:
-        namespace: of a file that names none.
+        namespace: the default for a file that names none.
 
     Raises: RulesUnreadable; unknown keys are errors.
     """
@@ -156,7 +156,7 @@ def _read(read: Callable[[Node], T], text: str) -> T:
 
 
 _Keys: TypeAlias = Mapping[str, tuple[str, Callable[[Node], Any]]]
-"""The keys of a mapping, each with the name of its value and what reads it."""
+"""The keys of a mapping, each with its field name and the function that reads it."""
 
 
 class _Reader:
@@ -185,7 +185,7 @@ class _Reader:
             "name": ("name", self._text),
             "interval": ("interval_ns", self._duration),
             "query_offset": ("query_offset_ns", self._duration),
-            "limit": ("limit", _whole),
+            "limit": ("limit", _integer),
             "labels": ("labels", self._texts),
             "rules": ("rules", lambda each: tuple(map(self._rule, _items(each)))),
         }
@@ -216,7 +216,7 @@ class _Reader:
         return found
 
     def _mapping(self, node: Node) -> Mapping[str, Node]:
-        """Return the values by their keys, those included that `<<` puts in."""
+        """Return the values by their keys, including those merged in by `<<`."""
         if _is_null(node):
             return {}
         if not isinstance(node, MappingNode):
@@ -226,7 +226,7 @@ class _Reader:
         merged: dict[str, Node] = {}
         for key, value in node.value:
             if key.tag == _PLAIN and key.value == "<<":
-                # The most important one first.
+                # Earlier sources take precedence.
                 sources = value.value if isinstance(value, SequenceNode) else [value]
                 for source in sources:
                     merged = {**self._mapping(source), **merged}
@@ -261,7 +261,7 @@ class _Reader:
 
 
 def _names_in(node: Node) -> set[str]:
-    """Return the keys of a mapping, none of another node."""
+    """Return the keys of a mapping, or an empty set for any other node."""
     pairs = node.value if isinstance(node, MappingNode) else ()
     return {key.value for key, _ in pairs if isinstance(key, ScalarNode)}
 
@@ -277,10 +277,10 @@ def _items(node: Node) -> Sequence[Node]:
     return items
 
 
-def _whole(node: Node) -> int:
-    """Return a whole number; a fraction is cut off."""
+def _integer(node: Node) -> int:
+    """Return an integer; a fraction is truncated."""
     if node.tag == _PLAIN and len(node.value) < _DIGITS_MAX:
         with suppress(ValueError, OverflowError, TypeError):
-            if abs(value := int(float(node.value))) < _WHOLE_MAX:
+            if abs(value := int(float(node.value))) < _INTEGER_MAX:
                 return value
     raise unreadable(node, "not a whole number")

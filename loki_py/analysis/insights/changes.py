@@ -1,9 +1,9 @@
-"""Rank the features that are more common in a selected time than in a baseline.
+"""Rank the features that are more common in a selected range than in a baseline.
 
 The score is the G statistic of a feature's counts in the two samples, summed over the
-strata. A pod that only fails, or a route that is only slow, has as many lines as
-before; so features are also scored within *scopes*: the errors, and the high numbers
-that stand out.
+strata. A pod that fails, or a route that is slow, may log as many lines as before. So
+features are also scored within *scopes*: the error lines, and the lines whose high
+numbers stand out.
 """
 
 from collections.abc import Iterator
@@ -29,10 +29,10 @@ SCOPED_DISCOUNT = 1.2
 """Divides scores within a scope, so that a single condition wins a tie."""
 
 SCOPE_ROWS_MIN = 20
-"""With fewer baseline lines in a scope, all eligible lines say what is usual in it."""
+"""If a scope has fewer baseline lines, all eligible lines serve as its baseline."""
 
 OVERLAP_MIN = 0.8
-"""Features whose lines overlap so much (Jaccard index) are one change."""
+"""Features whose lines overlap at least this much (Jaccard index) are one change."""
 
 NUMERIC_SCOPES_MAX = 8
 CANDIDATES_MAX = 200
@@ -55,7 +55,7 @@ class _Change:
     """A feature that stands out, and its rows in both samples.
 
     Attributes:
-        affected: the part of the feature's selected lines that is in the scope.
+        affected: the share of the feature's selected lines that are in the scope.
     """
 
     score: float
@@ -72,7 +72,7 @@ class _Change:
 def changes_of(
     selection: Sample, baseline: Sample, *, changes_max: int
 ) -> list[dict[str, Any]]:
-    """Return what stands out, the best explanation first, as the API shows it."""
+    """Return the changes in the API's format, the best explanation first."""
     if not (len(selection.lines) and len(baseline.lines)):
         return []
     comparison = _Comparison(selection, baseline)
@@ -147,7 +147,7 @@ class _Comparison:
                 yield _Change(discounted, condition, scope.condition, rows, affected)
 
     def _counts(self, mask: Mask | None) -> Rows:
-        """Return the sampled lines by feature, side and stratum."""
+        """Count the sampled lines by feature, side and stratum."""
         features, strata = self._features, len(STRATA)
         group = self._side * strata + self._lines["stratum"].to_numpy()
         cell = features.feature * 2 * strata + group[features.row]
@@ -157,23 +157,23 @@ class _Comparison:
         return counts.reshape(-1, 2, strata)
 
     def _is_typical_of(self, scope: _Subset) -> Mask:
-        """Return the features that have gained within the scope, not only with it."""
+        """Return which features grew within the scope, not merely along with it."""
         is_known = scope.mask[self._selected :].sum() >= SCOPE_ROWS_MIN
         now = self._shares(scope.mask)[:, _SELECTION]
         usual = self._shares(scope.mask if is_known else scope.eligible)[:, _BASELINE]
         return now >= RATIO_MIN * usual
 
     def _shares(self, mask: Mask) -> Floats:
-        """Return by feature and side its part of the lines in the mask."""
+        """Return each feature's share of the masked lines, by side."""
         lines = (self._counts(mask) * self._weights).sum(axis=2)
         return np.asarray(lines / self._lines_in(np.flatnonzero(mask)).clip(min=1))
 
     def _lines_in(self, rows: Rows) -> Floats:
-        """Return for how many lines of each side the rows stand."""
+        """Return how many lines the sampled rows represent, by side."""
         return np.bincount(self._side[rows], self._weight[rows], 2).astype(np.float64)
 
     def grouped(self, ranked: list[_Change]) -> list[list[_Change]]:
-        """Put each change with the first better one that has nearly the same lines."""
+        """Group each change with the first better one on nearly the same lines."""
         groups: list[tuple[Mask, int, list[_Change]]] = []
         for change in ranked:
             checkpoint()
@@ -188,10 +188,10 @@ class _Comparison:
         return [self._cause_first(members) for _, _, members in groups]
 
     def _cause_first(self, members: list[_Change]) -> list[_Change]:
-        """Let the likeliest cause lead a group, with the group's score.
+        """Put the likeliest cause first in a group, and give it the group's score.
 
         `pod=…` among the errors says where the fault is, `status=503` on the same lines
-        only how it shows. Something entirely new says more than either.
+        is only a symptom. A top feature that is absent from the baseline beats both.
         """
         best = members[0]
         is_new = best.rows.max() < self._selected
@@ -235,12 +235,12 @@ def _named(condition: Condition) -> dict[str, str]:
 
 
 def _g_of(counts: Rows, exposure: Floats) -> Floats:
-    """Return each feature's G statistic over the strata in which it has gained.
+    """Return each feature's G statistic over the strata in which it has grown.
 
     Args:
         counts: sampled lines by feature, side and stratum.
-        exposure: by side and stratum, to what the counts are proportional if nothing
-            has changed.
+        exposure: the expected proportions of the counts if nothing has changed, by side
+            and stratum.
     """
     expected = counts.sum(axis=1, keepdims=True) * (exposure / exposure.sum(axis=0))
     ratio = np.divide(counts, expected, out=np.ones(counts.shape), where=counts > 0)

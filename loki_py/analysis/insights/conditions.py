@@ -15,8 +15,8 @@ class Condition:
     """A test of a field, or of the line if `name` is empty.
 
     Attributes:
-        operand: a text, a regex, a LogQL number, or for `|>` a template.
-        parsers: those that the query needs in order to see the field.
+        operand: a string, a regex, a LogQL number, or for `|>` a template.
+        parsers: the parsers that the query needs to extract the field.
     """
 
     name: str
@@ -47,9 +47,9 @@ def parser_stages(parsers: Collection[str]) -> str:
 
 
 def filter_of(*conditions: Condition, negated: bool = False) -> str:
-    """Return the stages that keep the lines that meet all conditions, or the others.
+    """Return stages that keep the lines meeting all conditions; negated, the rest.
 
-    A condition on the line stands alone.
+    A condition on the line itself cannot be combined with others.
     """
     if not conditions[0].name:
         [condition] = conditions

@@ -29,7 +29,7 @@ MANY_VALUES = 20
 
 CLOCK_CORRELATION_MIN = 0.9
 IDENTIFIER_SHARE_MAX = 0.2
-"""An identifier counts only if it is in more than this part of the field's lines."""
+"""An identifier counts only if it is in more than this share of the field's lines."""
 
 _IS_TIME = r"^.{0,17}(?:\d{4}[-/]\d\d[-/]\d\d|\d\d:\d\d:\d\d).{0,30}$"
 _UNITS = {"number": "", "duration": "s", "bytes": "B"}
@@ -70,7 +70,7 @@ def features_of(lines: pl.DataFrame, cells: pl.DataFrame) -> Features:
             pairs += [*_values(field), *_texts(field), *_high_numbers(field)]
     keys = ["name", "operator", "operand"]
     grouped = pl.concat(pairs).group_by(keys, maintain_order=True).agg("row")
-    # A feature of one line is never significant, and most features are such.
+    # Most features occur in only one line, and so are never significant.
     grouped = grouped.filter(pl.col("row").list.len() > 1)
     flat = grouped.select("row", feature=pl.int_range(pl.len())).explode("row")
     return Features(
@@ -90,7 +90,7 @@ def _pairs(
 
 
 def _is_clock(field: SampledField, timestamp_ns: pl.Series) -> bool:
-    """Return whether a field holds times, or numbers that rise with the time."""
+    """Return whether a field holds timestamps, or numbers that rise over time."""
     if field.type == "string":
         is_time = field.cells["value"].str.contains(_IS_TIME)
         return 2 * int(is_time.sum()) > len(is_time)

@@ -14,7 +14,7 @@ VALUE_CHARS_MAX = 2_000
 """Longer values are counted, but not listed."""
 
 TYPE_SHARE_MIN = 0.9
-"""A field is numeric if so many of its values are."""
+"""A field is numeric if at least this share of its values are."""
 
 PERCENTILES = {"min": 0.0, "p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
 
@@ -68,7 +68,7 @@ def commonest_fields(cells: pl.DataFrame, count: int) -> list[SampledField]:
 
 
 def quantiles_of(numbers: pl.DataFrame, shares: list[float]) -> list[float]:
-    """Return weighted quantiles of the column `number`, which has a row at least."""
+    """Return weighted quantiles of the column `number`, which must not be empty."""
     values, weights = numbers["number"].to_numpy(), numbers["weight"].to_numpy()
     found = np.quantile(values, shares, weights=weights, method="inverted_cdf")
     return [float(each) for each in found]
@@ -77,7 +77,7 @@ def quantiles_of(numbers: pl.DataFrame, shares: list[float]) -> list[float]:
 def top_values(
     sample: Sample, *, name: str, fields_max: int, values_max: int
 ) -> list[dict[str, Any]]:
-    """Return the commonest fields, or the one with this name, as the API shows them."""
+    """Return the most common fields, or the named one, in the API's format."""
     cells = sample.cells.filter(name=name) if name else sample.cells
     fields = commonest_fields(cells, fields_max)
     return [_described(each, sample.total, values_max) for each in fields]

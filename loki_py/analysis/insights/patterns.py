@@ -11,11 +11,11 @@ from loki_py.analysis.insights.templates import messages_of, templates_of
 from loki_py.base.runtime.checkpoints import checkpoint
 
 INTERVALS = 20
-"""A pattern's lines are counted in so many equal parts of the range."""
+"""A pattern's lines are counted in this many equal parts of the range."""
 
 
 def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:
-    """Return the patterns with the most lines, as the API shows them."""
+    """Return the patterns with the most lines, in the API's format."""
     templates = templates_of(messages_of(sample.lines["line"]))
     lines = sample.lines.with_columns(template=templates)
     sums = lines.group_by("template").agg(pl.sum("weight"))

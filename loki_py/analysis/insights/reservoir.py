@@ -89,11 +89,11 @@ class Reservoir:
             self._shrink((self._size, self._size))
 
     def collected(self) -> Candidates:
-        """Return all that another reservoir needs to go on from here."""
+        """Return the candidates and counts, to be merged into another reservoir."""
         return self._shrink((self._size, self._size))
 
     def finish(self) -> Candidates:
-        """Return the sample; errors get half of it, or what the others leave."""
+        """Return the sample; errors get half of it, more if other lines are few."""
         others, errors = self._matched.tolist()
         errors = min(errors, max(self._size // 2, self._size - others))
         return self._shrink((self._size - errors, errors))
@@ -110,22 +110,24 @@ class Reservoir:
         line_bytes = pl.Series(batch.line).str.len_bytes().to_numpy()
         chosen = []
         for stratum, size in zip(STRATA, sizes, strict=True):
-            own = np.flatnonzero(
+            in_stratum = np.flatnonzero(
                 (is_error == stratum) & (key <= self._cutoffs[stratum])
             )
-            own = own[key[own].argsort()]
-            fitting = np.searchsorted(line_bytes[own].cumsum(), STRATUM_BYTES_MAX)
+            in_stratum = in_stratum[key[in_stratum].argsort()]
+            fitting = np.searchsorted(
+                line_bytes[in_stratum].cumsum(), STRATUM_BYTES_MAX
+            )
             count = min(size, int(fitting) + 1)
-            if 0 < count < len(own):
-                self._cutoffs[stratum] = key[own[count - 1]]
-            chosen.append(own[:count])
+            if 0 < count < len(in_stratum):
+                self._cutoffs[stratum] = key[in_stratum[count - 1]]
+            chosen.append(in_stratum[:count])
         rows = np.concatenate(chosen)
-        kept = Candidates(
+        retained = Candidates(
             _copied(batch, rows), key[rows], is_error[rows], self._matched
         )
-        self._held, self._held_rows = [kept], len(rows)
-        self.held_bytes = self.bytes_of(kept)
-        return kept
+        self._held, self._held_rows = [retained], len(rows)
+        self.held_bytes = self.bytes_of(retained)
+        return retained
 
 
 def _errors_in(batch: EntryBatch) -> Mask:
@@ -136,7 +138,7 @@ def _errors_in(batch: EntryBatch) -> Mask:
 
 
 def _keys_of(batch: EntryBatch, rows: Rows, table: StreamTable) -> Keys:
-    """Return a hash of each row's stream, timestamp and place among its equals."""
+    """Hash each row's stream, timestamp and position among rows that share both."""
     if not len(rows):
         return np.zeros(0, np.uint64)
     stream, time_ns = batch.stream[rows], batch.timestamp_ns[rows]
@@ -158,15 +160,17 @@ def _lowest(key: Keys, is_error: Mask, size: int) -> Rows:
     """Return the positions of each stratum's lowest keys, ascending."""
     chosen = []
     for stratum in STRATA:
-        own = np.flatnonzero(is_error == stratum)
+        in_stratum = np.flatnonzero(is_error == stratum)
         chosen.append(
-            own[key[own].argpartition(size)[:size]] if len(own) > size else own
+            in_stratum[key[in_stratum].argpartition(size)[:size]]
+            if len(in_stratum) > size
+            else in_stratum
         )
     return np.sort(np.concatenate(chosen))
 
 
 def _copied(batch: EntryBatch, rows: Rows) -> EntryBatch:
-    """Return rows that do not keep the batch's lines in memory."""
+    """Return a copy of the rows that does not pin the batch's line buffers."""
     taken = with_used_streams(batch.take(rows))
     assert taken.line is not None
     return replace(taken, line=taken.line.cast(pa.large_string()))

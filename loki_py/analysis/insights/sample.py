@@ -33,7 +33,7 @@ EXACT_MAX = 2.0**53
 """Larger numbers are identifiers: a float would round them."""
 
 _WEIGHT_STEPS = 2**20
-"""Weights are multiples of its inverse, so their sums do not depend on the order."""
+"""Weights are rounded to multiples of 1 / this, so sums do not depend on the order."""
 
 _IS_JSON = r"^\s*\{"
 _IS_LOGFMT = r'(?:^|\s)[\w.-]+=(?:"(?:[^"\\]|\\.)*"|\S*)\s+[\w.-]+='
@@ -44,7 +44,7 @@ _LINES = {"row": pl.Int64, "line": pl.String}
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """Some lines of a query in [start_ns, end_ns).
+    """Sampled lines of a query in [start_ns, end_ns).
 
     Attributes:
         lines: by `row`, from 0: `line`, `timestamp_ns`, `stratum`, `weight`, `service`
@@ -52,7 +52,7 @@ class Sample:
         cells: a row for each field of each line: `row`, `name`, `value`, `source`,
             `parser` ("" if the query needs no further one), `type`, `number` (null
             for text; seconds or bytes where it has a unit) and `weight`.
-        weights: for how many lines a sampled line stands, by stratum.
+        weights: how many lines each sampled line represents, by stratum.
     """
 
     start_ns: int
@@ -63,7 +63,7 @@ class Sample:
 
     @property
     def total(self) -> float:
-        """The number of lines that the sample stands for."""
+        """The number of lines that the sample represents."""
         return float(self.lines["weight"].sum())
 
     @property
@@ -84,7 +84,7 @@ def sample_of(
     """Run the query's stages and the parsers on the drawn rows.
 
     Args:
-        share: the part of the time range that was read.
+        share: the fraction of the time range that was read.
     """
     counts = np.bincount(drawn.is_error, minlength=len(STRATA))
     weights = np.maximum(drawn.matched, 1) / np.maximum(counts, 1) / share
@@ -127,7 +127,7 @@ def example_of(lines: pl.DataFrame) -> str:
 
 
 def _cells_of(frame: Frame) -> Iterator[pl.DataFrame]:
-    """Yield the fields of a frame; of two with one name, the visible one first."""
+    """Yield the fields of a frame; on a name clash, the one that wins comes first."""
     yield from parsed_fields(frame)
     for name, values in frame.metadata.items():
         yield fields_table(frame.row, name, values, "metadata")

@@ -33,10 +33,10 @@ WIDENING = 8
 """Windows grow by this factor until they hold enough matching lines."""
 
 BASELINE_FACTOR = 4
-"""The default baseline is so many times as long as the selection."""
+"""The default baseline is this many times as long as the selection."""
 
 ANALYSIS_COPIES = 3
-"""An analysis is assumed to need so many times the memory of its samples."""
+"""An analysis is assumed to need this many times the memory of its samples."""
 
 _GOLDEN_RATIO = 0.618034
 
@@ -45,7 +45,7 @@ Analysis = Callable[..., list[dict[str, Any]]]
 
 @dataclass(frozen=True, slots=True)
 class SampleRequest:
-    """Asks for at most `size` lines of a log query in [start_ns, end_ns)."""
+    """A request for at most `size` lines of a log query in [start_ns, end_ns)."""
 
     query: str
     start_ns: int
@@ -56,7 +56,7 @@ class SampleRequest:
 
 @dataclass(frozen=True, slots=True)
 class Insight:
-    """A result, the samples that it is from, and the warnings of their scans."""
+    """A result, the samples it was computed from, and the warnings of their scans."""
 
     items: list[dict[str, Any]]
     samples: Sequence[Sample]
@@ -90,8 +90,8 @@ class InsightQuerier:
     def baseline_ns(self, tenant: str, selection_ns: int) -> int:
         """Return the length of the default baseline, within the tenant's limit."""
         length_ns = max(BASELINE_FACTOR * selection_ns, 1)
-        most_ns = self._overrides.limits_of(tenant).query_length_ns_max
-        return min(length_ns, most_ns or length_ns)
+        max_ns = self._overrides.limits_of(tenant).query_length_ns_max
+        return min(length_ns, max_ns or length_ns)
 
     async def compute(
         self,
@@ -205,7 +205,7 @@ class InsightQuerier:
 def windows_of(scan: Scan, share: float) -> list[Scan]:
     """Return scans of this share of the range, one in each of its equal intervals.
 
-    Their offsets differ, so that they do not all meet or miss a periodic job.
+    Their offsets differ, so that they do not all hit or all miss a periodic job.
     """
     if share == 1:
         return [scan]

@@ -1,8 +1,8 @@
-"""Group texts that differ only in their variable words, and print each group's regex.
+"""Group strings that differ only in their variable words, and print each group's regex.
 
-Words with digits are variable. Texts with the same punctuation are then split by the
+Words with digits are variable. Strings with the same punctuation are then split by the
 word that has the fewest values, until the remaining words have many values and most of
-the text is constant. A rare message thus keeps its own template.
+the string is constant. A rare message thus keeps its own template.
 """
 
 import re
@@ -15,12 +15,12 @@ from loki_py.base.runtime.checkpoints import checkpoint
 
 WILDCARD = "<_>"
 TEXT_CHARS_MAX = 400
-"""Longer texts are grouped by their beginning."""
+"""Longer strings are grouped by their beginning."""
 
 VARIANTS_MAX = 3
 """A word with more values than this can become a wildcard."""
 
-# Templates mark a variable word and a cut-off rest with private-use characters.
+# Templates mark a variable word and a truncated tail with private-use characters.
 _WORD_MARK, _REST_MARK = "\U0010fffc", "\U0010fffd"
 _LETTER = rf'[^ \t\r\n\f"=,;()\[\]{{}}\\{_REST_MARK}]'
 _WORD = re.compile(f"({_LETTER}+)")
@@ -43,7 +43,7 @@ def messages_of(lines: pl.Series) -> pl.Series:
 
 
 def masked(texts: pl.Series) -> pl.Series:
-    """Return the beginning of each text, with the words that have digits marked."""
+    """Return the beginning of each string, with the words that have digits marked."""
     text = pl.col("text")
     head = text.str.head(TEXT_CHARS_MAX).str.replace(f"{_LETTER}+$", "") + _REST_MARK
     cut = pl.when(text.str.len_chars() > TEXT_CHARS_MAX).then(head).otherwise(text)
@@ -52,7 +52,7 @@ def masked(texts: pl.Series) -> pl.Series:
 
 
 def templates_of(texts: pl.Series) -> pl.Series:
-    """Return the template of each text."""
+    """Return the template of each string."""
     marked = masked(texts)
     groups: defaultdict[_Words, dict[_Words, str]] = defaultdict(dict)
     for text in marked.unique().to_list():
@@ -68,7 +68,7 @@ def templates_of(texts: pl.Series) -> pl.Series:
 
 
 def _clusters(members: list[_Words]) -> Iterator[tuple[Sequence[str], list[_Words]]]:
-    """Yield the words of each template with the texts that it stands for."""
+    """Yield the words of each template with the strings that it matches."""
     waiting = [members]
     while waiting:
         group = waiting.pop()
@@ -95,6 +95,6 @@ def pattern_of(template: str) -> str:
 
 
 def regex_of(template: str) -> str:
-    """Return an RE2 expression that matches all texts of a template, whole."""
+    """Return an RE2 expression that fully matches every string of a template."""
     escaped = _SPECIAL.sub(r"\\\g<0>", template).translate(_PRINTED)
     return f"(?s:{escaped})" if _REST_MARK in template else escaped

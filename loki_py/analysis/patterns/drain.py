@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from loki_py.analysis.patterns.tokens import WILDCARD, Tokens, text_of
 
 CLUSTERS_MAX = 300
-"""The most clusters of a tree; beyond it, the least recently seen is removed."""
+"""Maximum clusters per tree; beyond it, the least recently seen is evicted."""
 
 CHILDREN_MAX = 15
 SIMILARITY_MIN = 0.3
@@ -79,7 +79,7 @@ class Drain:
         return cluster
 
     def remove(self, cluster: LineCluster) -> None:
-        """Remove a cluster, and the branch of the tree that leads to no other."""
+        """Remove a cluster, and prune the tree nodes that become empty."""
         node = root = self._roots[cluster.separators]
         path = []
         for key in self._seen.pop(cluster):
@@ -109,15 +109,15 @@ def _branch_of(node: _Node, text: str) -> str:
 def _most_similar(
     clusters: Sequence[LineCluster], tokens: Tokens
 ) -> LineCluster | None:
-    """Return the cluster with the most equal tokens; of several, most wildcards win."""
+    """Return the cluster with the most equal tokens; ties go to most wildcards."""
     texts, fixed_count = tokens.texts, tokens.fixed_count
     best: tuple[int, int] = (0, -1)
     found = None
-    least = SIMILARITY_MIN * (len(texts) + fixed_count) - fixed_count
+    equal_min = SIMILARITY_MIN * (len(texts) + fixed_count) - fixed_count
     for cluster in clusters:
         equal = sum(map(str.__eq__, cluster.texts, texts))
         rank = (equal, cluster.texts.count(WILDCARD))
-        if equal >= least and rank > best:
+        if equal >= equal_min and rank > best:
             best, found = rank, cluster
     return found
 

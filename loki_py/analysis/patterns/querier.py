@@ -5,8 +5,9 @@ summed. Replicas count the same lines, so the highest of their counts is taken. 
 stream was spread over more ingesters than it has replicas, none saw all its lines: then
 their sum divided by the replication factor is higher, and is used.
 
-Ingesters are queried first and the store is listed after. What one stores in between is
-in both; the ingester names the files that its response covers, and those are skipped.
+Ingesters are queried first and the store is listed after. Counts stored in between
+appear in both, so each ingester names the files that its response covers, and those
+files are skipped.
 """
 
 import asyncio
@@ -32,10 +33,10 @@ from loki_py.model.pattern_rows import SPAN_NS, PatternRows, live_rows
 from loki_py.model.tombstones import Tombstone, Tombstones
 
 QUERIES_MAX = 4
-"""Queries for patterns that run at once; others wait."""
+"""Maximum concurrent pattern queries; others wait."""
 
 PATTERNS_MAX = 5_000
-"""Patterns in a result; those with the fewest lines are left out."""
+"""Maximum patterns in a result; those with the fewest lines are left out."""
 
 _KEY = ["stream", "level", "pattern", "time"]
 
@@ -74,10 +75,10 @@ class OneInstance:
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> Sequence[PatternsInMemory]:
-        held = await self.source.patterns(
+        in_memory = await self.source.patterns(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
-        return (held,)
+        return (in_memory,)
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +105,7 @@ class PatternQuerier:
         Raises: RequestRejected if the range is too large; Unavailable.
         """
         async with self._slots.slot(tenant):
-            held = await self.sources.patterns(
+            in_memory = await self.sources.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             )
             stored, missing = await asyncio.to_thread(
@@ -113,9 +114,9 @@ class PatternQuerier:
                 matchers,
                 start_ns=start_ns,
                 end_ns=end_ns,
-                skip={key for each in held for key in each.covered},
+                skip={key for each in in_memory for key in each.covered},
             )
-            parts = [*((each.writer, each.rows) for each in held), *stored]
+            parts = [*((each.writer, each.rows) for each in in_memory), *stored]
             if self.removals is not None:
                 await self.removals.prepare(tenant)
                 removals = self.removals.of(tenant)
@@ -203,8 +204,8 @@ def without_deleted(rows: PatternRows, removals: Tombstones) -> PatternRows:
     """Return the rows whose lines are not all deleted or expired, as far as known.
 
     We have only the patterns, not the lines. So a filter hides a pattern if the fixed
-    text passes it. Doubtful ones are removed when the request is processed; see
-    `scrub`.
+    text passes it. Uncertain matches are removed when the delete request is processed;
+    see `scrub`.
 
     Raises: CorruptData if the labels of a stream are invalid.
     """
@@ -216,23 +217,23 @@ def without_deleted(rows: PatternRows, removals: Tombstones) -> PatternRows:
 
 
 def _deleted(rows: PatternRows, removal: Tombstone) -> npt.NDArray[np.bool_]:
-    """Return bool by row, whether its lines pass the tombstone's filter."""
+    """Return for each row whether its lines pass the tombstone's filter."""
     times_ns = rows["time"].cast(pa.int64()).to_numpy()
     found: npt.NDArray[np.bool_] = times_ns < removal.end_ns
     found &= times_ns + SPAN_NS > removal.start_ns
     stages = parse_log_query(removal.filter, allows_any=True).stages
     filters = [stage for stage in stages if isinstance(stage, ast.LineFilter)]
-    streams, stream = _coded(rows, "stream")
+    streams, stream = _dictionary_encoded(rows, "stream")
     found &= np.array(
         [selects(removal.matchers, labels_of_canonical(text)) for text in streams]
     )[stream]
-    texts, text = _coded(rows, "pattern")
+    texts, text = _dictionary_encoded(rows, "pattern")
     lines = [each.replace(WILDCARD, _ANYTHING) for each in texts]
-    nothing = np.zeros(len(lines), np.int64)
+    zeros = np.zeros(len(lines), np.int64)
     batch = EntryBatch(
         (LabelSet.of({}),),
-        nothing.astype(np.uint32),
-        nothing,
+        zeros.astype(np.uint32),
+        zeros,
         pa.array(lines, pa.large_string()),
     )
     assert removal.passes is not None
@@ -243,7 +244,9 @@ def _deleted(rows: PatternRows, removal: Tombstone) -> npt.NDArray[np.bool_]:
     return found
 
 
-def _coded(rows: PatternRows, name: str) -> tuple[list[str], npt.NDArray[np.int32]]:
+def _dictionary_encoded(
+    rows: PatternRows, name: str
+) -> tuple[list[str], npt.NDArray[np.int32]]:
     """Return the distinct strings of a column, and each row's index into them."""
     codes = rows[name].cast(pa.string()).combine_chunks().dictionary_encode()
     return codes.dictionary.to_pylist(), codes.indices.to_numpy()

@@ -34,7 +34,7 @@ _EPOCH = date(1970, 1, 1)
 
 @dataclass(frozen=True, slots=True)
 class _Replacement:
-    """An object to remove, and the rows of it that stay."""
+    """An object to remove, and the rows to retain from it, if any."""
 
     key: ObjectKey
     reason: Reason
@@ -54,7 +54,7 @@ class PatternScrubber:
         Retention applies to days that have expired as a whole.
 
         Args:
-            before_ns: days that end by then are removed for a size limit.
+            before_ns: days that end by this time are removed to meet a size limit.
 
         Raises: Unavailable; UnknownVersion, after all other files were scrubbed.
         """
@@ -78,7 +78,8 @@ class PatternScrubber:
             return
         unknown: list[str] = []
         days = self._days(tenant)
-        # Earlier releases left the strings of one write in the files of all its days.
+        # In files from earlier releases, each day's file of a write contains the
+        # strings of all days of that write.
         writes = {
             _write_of(key)
             for start_ns, keys in days.items()
@@ -133,9 +134,8 @@ class PatternScrubber:
         except UnknownVersion:
             raise
         except CorruptData:
-            return _Replacement(
-                key, reason
-            )  # queries cannot use it, and it may hold text
+            # Queries cannot use the file, and it may contain deleted text.
+            return _Replacement(key, reason)
         if len(rows) == len(file.rows) and texts_count(rows) == texts_count(file.rows):
             return None
         return _Replacement(
@@ -143,7 +143,7 @@ class PatternScrubber:
         )
 
     def _days(self, tenant: str) -> dict[int, list[ObjectKey]]:
-        """Return our keys by the start of their day; other files are left out."""
+        """Return the keys of pattern files by start of day; other files are ignored."""
         days: dict[int, list[ObjectKey]] = {}
         for text in self._store.list(prefix_of(tenant, "patterns")):
             key = parts_of_key(text)
@@ -161,11 +161,11 @@ def _of_day(removals: Tombstones, start_ns: int) -> Tombstones:
     """Return the tombstones of one day; they change only when more of it is removed."""
     end_ns, retention = start_ns + DAY_NS, removals.retention
     periods_ns = [retention.period_ns, *(rule.period_ns for rule in retention.streams)]
-    over = [each for each in periods_ns if each and end_ns + each <= removals.now_ns]
+    expired = [each for each in periods_ns if each and end_ns + each <= removals.now_ns]
     requests = removals.within(start_ns=start_ns, end_ns=end_ns).requests
-    if not over:
+    if not expired:
         return Tombstones(requests)
-    return Tombstones(requests, retention, end_ns + max(over))
+    return Tombstones(requests, retention, end_ns + max(expired))
 
 
 def _write_of(key: ObjectKey) -> tuple[str, int]:

@@ -1,12 +1,13 @@
 """Find patterns in pushed lines, without delaying pushes.
 
 A push hands over a sample of its lines and does not wait. One thread examines a limited
-number of lines per second, each of which also counts for lines left out. Only this
+number of lines per second, each weighted to represent the skipped lines too. Only this
 thread changes the table of patterns.
 
 Counts are written to the object store every `PERSIST_NS`, when the ingester is flushed,
-and at the stop, and to the local disk every `KEEP_NS`. So a killed process loses the
-counts since then. Until counts are in the object store, queries get them from here.
+and at shutdown, and to the local disk every `LOCAL_SAVE_NS`. A killed process loses the
+counts since the last write. Until counts are in the object store, queries get them from
+this service.
 """
 
 import asyncio
@@ -38,18 +39,18 @@ from loki_py.model.pattern_rows import selected_rows
 T = TypeVar("T")
 
 LINES_PER_SECOND = 5_000
-"""The most lines that are examined per second."""
+"""Maximum lines examined per second."""
 
 LINE_S = 20e-6
-"""CPU time for a line; if lines take longer, fewer are examined."""
+"""CPU time budget per line; if lines take longer, fewer are examined."""
 
 LINES_BURST = 20_000
 LINES_AT_ONCE = 50
 """Lines that are examined between two pauses of the thread."""
 
-REST = 4
+PAUSE_FACTOR = 4
 """Length of a pause, as a multiple of the work before it. Requests and queries also
-need Python's global lock, and have to wait while this thread has it."""
+need the GIL, and have to wait while this thread has it."""
 
 PENDING_MAX = 100
 """Samples that may wait for the thread; more are dropped."""
@@ -58,8 +59,8 @@ FORGET_EVERY_NS = 60_000_000_000
 PERSIST_NS = 15 * 60_000_000_000
 """How often counts are stored."""
 
-KEEP_NS = 60_000_000_000
-"""How often counts are put on the local disk."""
+LOCAL_SAVE_NS = 60_000_000_000
+"""How often counts are written to the local disk."""
 
 PERSIST_SAMPLES = SAMPLES_MAX // 2
 """With this many counts in memory, they are stored earlier."""
@@ -68,7 +69,7 @@ ROWS_WAITING_MAX = 2 * SAMPLES_MAX
 """Counts that may wait for the object store; beyond it, the oldest are dropped."""
 
 WRITES_MAX = 8
-"""Files that are written at the same time."""
+"""Maximum concurrent file writes."""
 
 TICK_S = 10.0
 STOP_S_MAX = 10.0
@@ -81,7 +82,7 @@ class PatternService:
     """The patterns of recent lines.
 
     Args:
-        unstored: has counts on the local disk until they are stored.
+        unstored: buffers counts on the local disk until they are stored.
         writer: the name of this instance.
         left_out: called with the number of lines that no sample represents.
     """
@@ -105,7 +106,7 @@ class PatternService:
         self._waiting: dict[str, PatternFile] = {}
         self._persisting = asyncio.Lock()
         self._persisted_ns = clock.monotonic_ns()
-        self._kept_ns = clock.monotonic_ns()
+        self._saved_ns = clock.monotonic_ns()
         self._ticks: asyncio.Task[None] | None = None
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="patterns")
         self._pending = 0
@@ -120,7 +121,7 @@ class PatternService:
         """Hand over a sample of a batch; returns at once.
 
         Args:
-            skip: positions of streams that were refused.
+            skip: positions of streams that were rejected.
         """
         count = min(len(batch), self._lines_allowed())
         if not count or self._stopped or self._pending >= PENDING_MAX:
@@ -132,16 +133,22 @@ class PatternService:
         self._pending += 1
         loop = asyncio.get_running_loop()
         task = loop.run_in_executor(
-            self._pool, self._take, tenant, batch, rows, frozenset(skip), weight
+            self._pool,
+            self._process_sample,
+            tenant,
+            batch,
+            rows,
+            frozenset(skip),
+            weight,
         )
-        task.add_done_callback(self._taken)
+        task.add_done_callback(self._on_sample_done)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> PatternsInMemory:
         """Return the counts that are not stored yet; see `PatternSource.patterns`."""
 
-        def held() -> PatternsInMemory:
+        def collect() -> PatternsInMemory:
             counted = self._table.rows(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             )
@@ -150,10 +157,10 @@ class PatternService:
                 selected_rows(file.rows, matchers, start_ns=start_ns, end_ns=end_ns)
                 for file in waiting.values()
             ]
-            every = pa.concat_tables([counted, *rows]).unify_dictionaries()
-            return PatternsInMemory(self._writer, every, tuple(waiting))
+            all_rows = pa.concat_tables([counted, *rows]).unify_dictionaries()
+            return PatternsInMemory(self._writer, all_rows, tuple(waiting))
 
-        return await self._on_thread(held)
+        return await self._on_thread(collect)
 
     async def persist(self) -> None:
         """Store all counts; they are durable on return.
@@ -164,7 +171,7 @@ class PatternService:
         async with self._persisting:
             self._persisted_ns = self._clock.monotonic_ns()
             files = await self._on_thread(self._take_counts)
-            # Under the keys that they will have in the object store.
+            # Save them locally under the keys that they will have in the object store.
             await self._keep(dict(files))
             await self._write_all(files)
             await self._keep({})
@@ -190,7 +197,7 @@ class PatternService:
             await self._keep(await self._on_thread(self._unstored_files))
 
     async def _keep(self, files: Mapping[str, PatternFile]) -> None:
-        self._kept_ns = self._clock.monotonic_ns()
+        self._saved_ns = self._clock.monotonic_ns()
         try:
             await asyncio.to_thread(self._unstored.keep, files)
         except (OSError, Unavailable) as error:
@@ -232,7 +239,7 @@ class PatternService:
             is_full = self._table.samples_count >= PERSIST_SAMPLES
             if now_ns - self._persisted_ns >= PERSIST_NS or is_full:
                 await self._persist_if_possible()
-            elif now_ns - self._kept_ns >= KEEP_NS:
+            elif now_ns - self._saved_ns >= LOCAL_SAVE_NS:
                 await self.keep()
 
     async def _persist_if_possible(self) -> None:
@@ -243,10 +250,10 @@ class PatternService:
             _log.error("patterns are not stored", error=repr(error))
 
     def _take_counts(self, only: str | None = None) -> list[tuple[str, PatternFile]]:
-        """Move counts to the files that wait for the object store; return all of these.
+        """Move counts into files queued for the object store; return the whole queue.
 
         Args:
-            only: a tenant to evict; None takes the counts of all.
+            only: a tenant to evict; None takes the counts of all tenants.
         """
         now_ns = self._clock.now_ns()
         taken = self._table.take() if only is None else self._table.take_tenant(only)
@@ -264,11 +271,11 @@ class PatternService:
             self._table.uncounted = 0
         return list(self._waiting.items())
 
-    async def _on_thread(self, call: Callable[..., T], *given: object) -> T:
+    async def _on_thread(self, call: Callable[..., T], *args: object) -> T:
         self._awaited += 1
         try:
             return await asyncio.get_running_loop().run_in_executor(
-                self._pool, call, *given
+                self._pool, call, *args
             )
         finally:
             self._awaited -= 1
@@ -281,7 +288,7 @@ class PatternService:
         self._credit_ns = now_ns
         return max(int(self._credit), 0)
 
-    def _take(
+    def _process_sample(
         self,
         tenant: str,
         batch: EntryBatch,
@@ -297,7 +304,7 @@ class PatternService:
             worked_s = time.thread_time() - began_s
             took_s += worked_s
             if not (self._awaited or self._stopped):
-                time.sleep(REST * worked_s)
+                time.sleep(PAUSE_FACTOR * worked_s)
         self._overdrawn += max(took_s / LINE_S - len(rows), 0.0)
         now_ns = self._clock.monotonic_ns()
         if now_ns - self._forgot_ns > FORGET_EVERY_NS:
@@ -327,7 +334,7 @@ class PatternService:
                 now_ns=self._clock.monotonic_ns(),
             )
 
-    def _taken(self, task: "asyncio.Future[None]") -> None:
+    def _on_sample_done(self, task: "asyncio.Future[None]") -> None:
         self._pending -= 1
         if not task.cancelled() and task.exception() is not None:
             _log.error("a sample was not processed", error=repr(task.exception()))

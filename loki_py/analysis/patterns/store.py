@@ -89,7 +89,7 @@ def encode_pattern_file(file: PatternFile) -> bytes:
 
 
 def decode_pattern_file(data: "pa.Buffer | bytes") -> PatternFile:
-    """Return what a file holds, all of its bytes checked.
+    """Decode a file after verifying its checksum.
 
     Raises:
         CorruptData: TruncatedData, BadMagic, BadChecksum, UnknownVersion.
@@ -114,11 +114,11 @@ def decode_pattern_file(data: "pa.Buffer | bytes") -> PatternFile:
 
 
 DAYS_WRITTEN_MAX = 40
-"""The newest days of a write; counts of older days are dropped."""
+"""Maximum days per write, newest first; counts of older days are dropped."""
 
 DAYS_READ_MAX = 62
 FILES_READ_MAX = 20_000
-"""The most files that one query may read."""
+"""Maximum files that one query may read."""
 
 CACHE_BYTES_MAX = 64 << 20
 """Memory for cached files."""
@@ -237,8 +237,8 @@ class PatternStore:
 class UnstoredCounts:
     """Counts on the local disk that the object store does not have yet.
 
-    A process that was killed finds them there. The files are those of the object store,
-    under the same keys. Called on one thread at a time.
+    They are recovered after a crash. The files and keys are the same as in the object
+    store. Called on one thread at a time.
 
     Args:
         disk: a folder that only this process uses.
@@ -246,7 +246,7 @@ class UnstoredCounts:
 
     def __init__(self, disk: ObjectStore) -> None:
         self._disk = disk
-        self._kept: set[str] = set()
+        self._on_disk: set[str] = set()
 
     def read(self) -> dict[str, PatternFile]:
         """Return the counts that an earlier process left; damaged files are dropped.
@@ -262,19 +262,19 @@ class UnstoredCounts:
             except CorruptData as error:
                 _log.error("counts are lost", key=key, error=str(error))
                 remove_object(self._disk, key, Reason.FAILED_WRITE)
-        self._kept = set(found)
+        self._on_disk = set(found)
         return found
 
     def keep(self, files: Mapping[str, PatternFile]) -> None:
         """Write these files and delete all others.
 
-        If we crash in between, some counts are there twice.
+        If we crash in between, some counts are duplicated.
 
         Raises: OSError, Unavailable.
         """
-        for key in files.keys() - self._kept:
+        for key in files.keys() - self._on_disk:
             self._disk.put(key, encode_pattern_file(files[key]))
-            self._kept.add(key)
-        for key in self._kept - files.keys():
+            self._on_disk.add(key)
+        for key in self._on_disk - files.keys():
             remove_object(self._disk, key, Reason.REPLACED, quiet=True)
-            self._kept.discard(key)
+            self._on_disk.discard(key)

@@ -19,10 +19,10 @@ RETAINED_NS = 3 * 3_600 * 1_000_000_000
 """How long a pattern is remembered after its last line."""
 
 CLUSTERS_MAX = 100_000
-"""The most clusters; beyond it, those of the least active streams are removed."""
+"""Maximum clusters; beyond it, those of the least active streams are evicted."""
 
 SAMPLES_MAX = 1_000_000
-"""The most counts of all clusters; beyond it, lines of new times are not counted."""
+"""Maximum counts across clusters; beyond it, lines in new intervals are not counted."""
 
 
 class PatternTable:
@@ -85,7 +85,7 @@ class PatternTable:
             self.uncounted += 1
 
     def forget(self, *, before_ns: int) -> None:
-        """Remove patterns without a line since then, and their counts."""
+        """Remove the patterns last seen before `before_ns`, with their counts."""
         self.samples_count = 0
         for key, tree in list(self._trees.items()):
             for cluster in tree:
@@ -126,7 +126,7 @@ class PatternTable:
         return {tenant: rows.rows() for tenant, rows in built.items()}
 
     def take(self) -> dict[str, PatternRows]:
-        """Return all counts by tenant, and start from 0."""
+        """Return all counts by tenant, and reset them."""
         counted = self.counted()
         for tree in self._trees.values():
             for cluster in tree:

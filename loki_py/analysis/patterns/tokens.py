@@ -1,4 +1,4 @@
-"""Split lines into tokens, and join tokens into patterns that find their lines.
+"""Split lines into tokens, and join tokens into patterns that match their lines.
 
 A line is `separators[0] tokens[0] separators[1] … separators[-1]`, exactly. Any token
 may become a wildcard. The filter `|>` takes the first occurrence of each literal and
@@ -69,7 +69,7 @@ def text_of(texts: Sequence[str], separators: Sequence[str]) -> str:
     """Return the pattern.
 
     Wildcards with a space between them become one, unless more words follow: these
-    could be found too early, among the words that the wildcard stands for.
+    could match too early, among the words that the wildcard replaces.
     """
     parts = [separators[-1]]
     may_merge = bool(separators[-1].strip(" ")) or not separators[-1]
@@ -112,7 +112,7 @@ def _json_message(line: str) -> Tokens | None:
 
 
 def _json_values(line: str) -> Tokens | None:
-    """Return the values; if they are too many, the rest of the line is one wildcard."""
+    """Return the values; beyond the limit, the rest of the line is one wildcard."""
     spans: list[tuple[int, int, bool]] = []
     key = ""
     for part in _JSON_PART.finditer(line):

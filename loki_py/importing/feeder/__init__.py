@@ -1,6 +1,6 @@
 """Import the log files that appear in buckets.
 
-An event only names an object; what is read, and for whom, follows from the settings.
+An event only names an object; the settings decide whether it is read, and its tenant.
 Decoding is deterministic, so an object that is read twice gives duplicates, which the
 store drops. Receipts and checkpoints only save that work.
 

@@ -1,6 +1,6 @@
 """List and read the objects of source buckets; nothing is written there. Blocking.
 
-Errors are ObjectNotFound, Refused, or else Unavailable.
+Errors are ObjectNotFound, SourceDenied, or else Unavailable.
 """
 
 import io
@@ -29,12 +29,12 @@ T = TypeVar("T")
 
 
 class SourceDenied(Unreadable):
-    """S3 denies access, which may change while the object does not."""
+    """S3 denied access; a retry may succeed even if the object is unchanged."""
 
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """The content that an object has now."""
+    """The current version of an object."""
 
     ref: ObjectRef
     etag: str
@@ -44,12 +44,12 @@ class Version:
 
 @dataclass(frozen=True, slots=True)
 class Buckets:
-    """The buckets of one S3 service, for any thread."""
+    """The buckets of one S3 service; thread-safe."""
 
     client: Any
 
     def page_of(self, prefix: Prefix, token: str) -> tuple[dict[ObjectRef, str], str]:
-        """Return some objects with their ETags, and the token for more, or ""."""
+        """Return a page of objects with ETags, and the next page's token or ""."""
         more = {"ContinuationToken": token} if token else {}
         page = _retried(
             lambda: self.client.list_objects_v2(
@@ -88,7 +88,7 @@ class Buckets:
         except SourceDenied as error:
             if not offset:
                 raise
-            # Decoders take Unreadable for the end, and would store half an entry.
+            # Decoders treat Unreadable as the end, and would store half an entry.
             raise Unavailable(str(error)) from error
 
 
@@ -127,7 +127,7 @@ def _retried(request: Callable[[], T]) -> T:
 
 @contextmanager
 def aws_errors() -> Iterator[None]:
-    """Raise the errors of boto3 as ours."""
+    """Translate boto3 errors into loki_py errors."""
     try:
         yield
     except ClientError as error:

@@ -1,7 +1,7 @@
 """Find the new objects that a notification names. Pure.
 
-Knows the `Records` of S3 and MinIO, EventBridge's events, and either inside a message
-of SNS.
+Supports the `Records` of S3 and MinIO and EventBridge's events, each optionally wrapped
+in an SNS message.
 """
 
 from typing import Any, NamedTuple
@@ -65,8 +65,8 @@ def _objects_of(message: Any) -> list[ObjectRef]:
             "detail-type": "Object Created",
             "detail": {"bucket": {"name": str(bucket)}, "object": {"key": str(key)}},
         }:
-            # Nothing in this event says whether its key is URL-encoded. A reading
-            # that names no object does no harm.
+            # Nothing in this event says whether its key is URL-encoded. Try both;
+            # a key that names no object does no harm.
             return [ObjectRef(bucket, key), ObjectRef(bucket, unquote_plus(key))]
         case {"source": "aws.s3", "detail-type": str(kind)} if kind != "Object Created":
             return []

@@ -1,7 +1,7 @@
-"""What feeders have done, as small objects in our own store. Blocking.
+"""The progress of feeders, recorded as small objects in our own store. Blocking.
 
     @feeder/done/<prefix>/<2 characters>/<receipt>     empty: this version is stored
-    @feeder/partial/<object>/<attempt>-<count>         empty: so many entries are
+    @feeder/partial/<object>/<attempt>-<count>         empty: <count> entries are stored
     @feeder/quarantine/<object>                        `Quarantined` as JSON
 
 `prefix`, `receipt`, `object` and `attempt` are digests, because a source's key need not
@@ -31,8 +31,8 @@ class Quarantined(msgspec.Struct, frozen=True):
     """An object that was not imported, or not all of it.
 
     Attributes:
-        etag: empty if S3 refused it; then each event and listing tries again.
-        stored: entries that were imported all the same.
+        etag: empty if S3 denied access; then each event and listing retries the object.
+        stored: entries that were imported despite the error.
     """
 
     bucket: str
@@ -71,7 +71,7 @@ class Ledger:
         self.store.put(_receipt_key(prefix, receipt), b"")
 
     def receipts(self, prefix: Prefix) -> Iterator[str]:
-        """Yield them in ascending order."""
+        """Yield the receipts of a prefix in ascending order."""
         return (key[-DIGEST_CHARS:] for key in self.store.list(_done_folder(prefix)))
 
     def remove_receipt(self, prefix: Prefix, receipt: str) -> None:

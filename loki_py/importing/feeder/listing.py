@@ -1,4 +1,4 @@
-"""List the sources now and then, and import what no event has brought. Owns a task."""
+"""List the sources periodically, and import objects that events missed. Owns a task."""
 
 import asyncio
 from collections import Counter
@@ -37,7 +37,7 @@ class PrefixListing:
 
     Attributes:
         listed: objects that belong to its sources.
-        outcomes: of those that had no receipt.
+        outcomes: counts for the objects that had no receipt.
     """
 
     started_ns: int
@@ -48,26 +48,26 @@ class PrefixListing:
 
 
 class _Receipts:
-    """The receipts of a prefix as a listing begins, and which of them it has met."""
+    """A prefix's receipts at the start of a listing, and which ones it has seen."""
 
     def __init__(self, ledger: Ledger, prefix: Prefix) -> None:
         self._ledger, self._prefix = ledger, prefix
         first = islice(ledger.receipts(prefix), RECEIPTS_MAX)
         self._sorted = np.fromiter(first, f"S{DIGEST_CHARS}")
-        self._is_met = np.zeros(len(self._sorted), np.bool_)
+        self._is_seen = np.zeros(len(self._sorted), np.bool_)
 
-    def meet(self, ref: ObjectRef, etag: str) -> bool:
-        """Return whether this version has a receipt."""
+    def mark_seen(self, ref: ObjectRef, etag: str) -> bool:
+        """Return whether this version has a receipt, and mark it as seen."""
         receipt = receipt_of(ref, etag).encode()
         at = int(self._sorted.searchsorted(receipt))
         if at == len(self._sorted) or self._sorted[at] != receipt:
             return False
-        self._is_met[at] = True
+        self._is_seen[at] = True
         return True
 
-    def remove_unmet(self) -> None:
-        """After a whole listing, remove those of deleted and overwritten objects."""
-        for at in np.flatnonzero(~self._is_met):
+    def remove_unseen(self) -> None:
+        """After a full listing, remove the receipts of deleted or replaced objects."""
+        for at in np.flatnonzero(~self._is_seen):
             self._ledger.remove_receipt(self._prefix, self._sorted[at].decode())
 
 
@@ -124,7 +124,9 @@ class Lister(TaskService):
             routes = {ref: feeder.router.route_of(ref) for ref in etags}
             own = [ref for ref, r in routes.items() if r and r.prefix == prefix]
             listing.listed += len(own)
-            return [ref for ref in own if not receipts.meet(ref, etags[ref])], token
+            return [
+                ref for ref in own if not receipts.mark_seen(ref, etags[ref])
+            ], token
 
         token = ""
         while True:
@@ -132,4 +134,4 @@ class Lister(TaskService):
             listing.outcomes += await feeder.feed(refs)
             if not token:
                 break
-        await in_own_thread(receipts.remove_unmet, name=name)
+        await in_own_thread(receipts.remove_unseen, name=name)

@@ -25,10 +25,10 @@ from loki_py.model.tenants import check_tenant
 from loki_py.storage.removal import Reason
 
 OBJECT_METADATA = "s3_object"
-"""Structured metadata with an entry's object; it keeps equal lines of two apart."""
+"""Metadata naming an entry's object, so equal lines of two objects stay distinct."""
 
 CHECKPOINT_BYTES = 16 << 20
-"""Lines that are stored between two checkpoints."""
+"""Bytes of lines that are stored between two checkpoints."""
 
 REASON_CHARS_MAX = 1_000
 
@@ -38,7 +38,7 @@ _log = logger_of("feeder")
 
 
 class ObjectOutcome(StrEnum):
-    """What became of an object; its event is acknowledged unless that is FAILED."""
+    """The result of importing an object; its event is acknowledged unless FAILED."""
 
     STORED = "stored"
     KNOWN = "known"
@@ -53,7 +53,7 @@ class ObjectProgress:
     """The progress of one object; written by its thread, read by any.
 
     Attributes:
-        version: None until S3 has been asked.
+        version: None until it has been fetched from S3.
         result: includes the entries that an interrupted attempt had stored.
     """
 
@@ -115,7 +115,7 @@ class ObjectReader:
     def _import(self, reading: ObjectProgress, version: Version) -> None:
         """Store the entries after the last checkpoint.
 
-        Raises: RequestRejected, after all that can be stored, if an entry is missing.
+        Raises: RequestRejected if any entry was not stored, after storing the rest.
         """
         ref, route, result = reading.ref, reading.route, reading.result
         check_tenant(route.tenant)
@@ -142,7 +142,7 @@ class ObjectReader:
         """Yield the entries, each with the name of its object."""
         bucket, key = version.ref
         # Decoders name the service after a file, or after its folder if its name is
-        # only an ending. So the bucket is the default, not a service per object.
+        # only an extension. This makes the bucket the default service, not each object.
         source = Source(
             f"{bucket}/{'.csv' if _CSV_ENDING.search(key) else ''}",
             version.size_bytes,

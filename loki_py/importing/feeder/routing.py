@@ -42,11 +42,11 @@ class Route:
 
 
 class Router:
-    """Gives each object to the first source that matches it.
+    """Assigns each object to the first source that matches it.
 
     Args:
         storage: our own store, whose objects are never read.
-        default_tenant: of sources that name none.
+        default_tenant: for sources that name none.
     """
 
     def __init__(
@@ -90,7 +90,7 @@ class Router:
         return None
 
     def _is_ours(self, ref: ObjectRef) -> bool:
-        """Go by the bucket's name alone, because a server has many addresses."""
+        """Compare bucket names only, because a server can have many addresses."""
         parts = [part for part in ref.key.split("/") if part]
         for store in self._stores:
             if store.s3.bucket != ref.bucket:

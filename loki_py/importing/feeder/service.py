@@ -36,10 +36,10 @@ from loki_py.model.batch import EntryBatch
 from loki_py.storage.removal import Reason
 
 EVENTS_MAX = 100
-"""Notifications that are being handled; more are refused."""
+"""Maximum notifications handled concurrently; more are rejected."""
 
 PUSH_TRIES_MAX = 8
-"""Of one batch, in about half a minute; then its object fails."""
+"""Attempts per batch, over about half a minute; then its object fails."""
 
 PUSH_PAUSE_S_MAX = 20.0
 
@@ -83,10 +83,10 @@ class Feeder:
         push: the backfill.
 
     Attributes:
-        buckets: there once the service has started.
+        buckets: set once the service has started.
         readings: the objects that are being read.
-        outcomes: since the start.
-        last_error: why an object failed last.
+        outcomes: object counts since startup.
+        last_error: the error of the last object that failed.
     """
 
     buckets: Buckets
@@ -174,7 +174,7 @@ class Feeder:
         return outcomes
 
     async def quarantined(self, count_max: int) -> list[Quarantined]:
-        """Return some quarantined objects, of all feeders."""
+        """Return up to `count_max` quarantined objects, across all feeders."""
         return await asyncio.to_thread(
             lambda: list(islice(self.ledger.all_quarantined(), count_max))
         )
@@ -185,9 +185,9 @@ class Feeder:
         return count
 
     async def retry(self, prefix: str) -> Counter[ObjectOutcome]:
-        """Read the quarantined objects again whose addresses start with `prefix`.
+        """Retry the quarantined objects whose addresses start with `prefix`.
 
-        Those that are gone, or belong to no source any more, leave the quarantine.
+        Objects that were deleted, or no longer match a source, leave the quarantine.
         """
 
         def next_refs() -> list[ObjectRef]:
@@ -225,9 +225,9 @@ class Feeder:
                 return ObjectOutcome.FAILED
             self.readings[ref] = reading
             try:
-                read = partial(self._read_nicely, reading, is_retry=is_retry)
+                read = partial(self._read_at_low_priority, reading, is_retry=is_retry)
                 return await in_own_thread(read, name="feeder")
-            except Exception as error:  # noqa: BLE001  # the other objects go on
+            except Exception as error:  # noqa: BLE001  # continue with the others
                 report = (
                     _log.warning if isinstance(error, LokiError) else _log.exception
                 )
@@ -237,13 +237,15 @@ class Feeder:
             finally:
                 del self.readings[ref]
 
-    def _read_nicely(self, reading: ObjectProgress, *, is_retry: bool) -> ObjectOutcome:
+    def _read_at_low_priority(
+        self, reading: ObjectProgress, *, is_retry: bool
+    ) -> ObjectOutcome:
         lower_thread_priority(WORKER_NICENESS)
         return self._reader.read(reading, is_retry=is_retry)
 
     async def _store(self, tenant: str, batch: EntryBatch) -> BackfillResult:
-        """Backfill a batch, and wait out a busy or restarting ingester."""
-        why = ""
+        """Backfill a batch, retrying while an ingester is busy or restarting."""
+        reason = ""
         for failures in range(PUSH_TRIES_MAX):
             if failures:
                 await asyncio.sleep(backoff_s(failures, max_s=PUSH_PAUSE_S_MAX))
@@ -254,11 +256,11 @@ class Feeder:
             except (RequestRejected, Unavailable) as error:
                 if isinstance(error, RequestRejected) and _is_final(error.status):
                     raise
-                why = str(error)
+                reason = str(error)
             else:
                 self.metrics.entries.inc(result.stored)
                 return result
-        raise Unavailable(why)
+        raise Unavailable(reason)
 
 
 def _is_final(status: int) -> bool:

@@ -1,4 +1,4 @@
-"""Take notifications from SQS, and delete each once its objects are imported.
+"""Receive notifications from SQS, and delete each once its objects are imported.
 
 Owns a task that receives, and one for each message.
 """
@@ -26,7 +26,7 @@ from loki_py.importing.feeder.buckets import aws_errors
 from loki_py.importing.feeder.service import Feeder
 
 MESSAGES_MAX = 10
-"""Messages that we hold; SQS returns no more at once."""
+"""Maximum messages in flight; also the most that SQS returns per call."""
 
 WAIT_S = 20
 """The longest poll that SQS allows."""
@@ -39,7 +39,7 @@ _log = logger_of("feeder")
 
 
 class SqsConsumer(TaskService):
-    """Feeds the messages of one queue; a message that fails returns by itself.
+    """Feeds the messages of one queue; SQS redelivers a message that fails.
 
     Args:
         s3: has the credentials, and the region unless the queue's URL names one.

@@ -1,4 +1,4 @@
-"""Describe what the feeder of this process does, for its route."""
+"""Report the status of this process's feeder, for its HTTP route."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -22,7 +22,7 @@ class FeederParts:
     queue: SqsConsumer | None
 
     async def status(self) -> dict[str, Any]:
-        """Raise Unavailable if the quarantine cannot be read."""
+        """Return the status; raise Unavailable if the quarantine cannot be read."""
         feeder = self.feeder
         quarantined = await feeder.quarantined(QUARANTINED_SHOWN_MAX)
         quarantined_count = await feeder.count_quarantined()
