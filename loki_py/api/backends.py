@@ -1,4 +1,4 @@
-"""What serves the routes of a process; `dependencies` hands it to their functions."""
+"""The services behind the routes; `dependencies` passes them to route functions."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -43,10 +43,10 @@ class IngesterBackend(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class DistributorBackend:
-    """Where pushes go.
+    """The services that handle pushes.
 
     Attributes:
-        otlp: takes OTLP bodies, whatever carries them.
+        otlp: accepts OTLP bodies, from HTTP or gRPC.
         routes: applications that read their request bodies themselves, by path.
     """
 
@@ -62,7 +62,7 @@ class QuerierBackend:
     """`patterns` and `deletions` are None if the settings turn them off.
 
     Attributes:
-        lake: has the Iceberg snapshots.
+        lake: the object store with the Iceberg snapshots.
     """
 
     queries: Querier

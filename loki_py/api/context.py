@@ -57,7 +57,7 @@ class ApiContext:
     def caller_of(self, headers: RawHeaders, gate: Gate) -> Caller:
         """Return the caller and the tenant of a request.
 
-        All requests pass here: pushes, queries, tails and OTLP over gRPC.
+        All requests go through this method: pushes, queries, tails and OTLP over gRPC.
 
         Raises: AccessDenied, TenantInvalid, ValidationFailed.
         """
@@ -86,7 +86,7 @@ class ApiContext:
         """Write admin calls and refused requests to the audit log.
 
         Args:
-            parameters: of the URL and the form; turned into text only if it is logged.
+            parameters: from the URL and the form; converted to a string only if logged.
         """
         is_refused = self.guard is not None and status in REFUSED
         if gate.access is not Access.ADMIN and not is_refused:

@@ -1,10 +1,10 @@
-"""What functions of routes can have as arguments besides parameters.
+"""FastAPI dependencies that route functions can declare as arguments.
 
     @router.get("/loki/api/v1/example")
     async def example(tenant: Tenant, queries: Queries) -> Response: ...
 
 Each dependency has the type that its function returns. mypy checks the function, and a
-test that the two types agree.
+test checks that the two types agree.
 """
 
 from typing import Annotated, TypeVar
@@ -40,7 +40,7 @@ async def one_tenant(request: LokiRequest) -> str:
 
 
 async def several_tenants(request: LokiRequest) -> str:
-    """Return the tenants that the request is for: `a|b` if they are several."""
+    """Return the request's tenants, as `a|b` if there are several."""
     return request.caller.tenant
 
 

@@ -1,4 +1,4 @@
-"""`/openapi.json` and `/docs`: the description of the API, which works offline."""
+"""`/openapi.json` and `/docs`: the API documentation, which works offline."""
 
 import asyncio
 import re
@@ -23,7 +23,7 @@ FILES = {
     "swagger-ui.css": "text/css",
     "favicon-32x32.png": "image/png",
 }
-"""The files that the page needs, with their types."""
+"""The files that Swagger UI needs, with their content types."""
 
 _SCRIPT = re.compile("<script>(.*?)</script>", re.DOTALL)
 
@@ -32,16 +32,16 @@ router = APIRouter(route_class=LokiRoute)
 
 @router.get("/openapi.json")
 async def openapi(request: LokiRequest) -> EncodedResponse:
-    """The description of this API for programs."""
-    described = await asyncio.to_thread(request.app.openapi)
+    """The OpenAPI document of this API."""
+    document = await asyncio.to_thread(request.app.openapi)
     if prefix := prefix_of(request.scope):
-        described = {**described, "servers": [{"url": prefix}]}
-    return json_response(described)
+        document = {**document, "servers": [{"url": prefix}]}
+    return json_response(document)
 
 
 @router.get("/docs", response_class=HTMLResponse)
 async def page(request: LokiRequest) -> HTMLResponse:
-    """The description of this API in a browser."""
+    """The documentation of this API as a web page."""
     response = get_swagger_ui_html(
         openapi_url="openapi.json",
         title=f"{request.app.title} {request.app.version}",
@@ -60,7 +60,7 @@ async def page(request: LokiRequest) -> HTMLResponse:
 
 @router.get("/docs/{name}", include_in_schema=False)
 async def asset(name: str) -> Response:
-    """Return a file that the page needs."""
+    """Return a static file of Swagger UI."""
     if name not in FILES:
         return not_found()
     body = await asyncio.to_thread(files(ASSETS).joinpath(name).read_bytes)

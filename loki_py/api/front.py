@@ -1,7 +1,7 @@
-"""What a listener does with a request before FastAPI, which pushes never reach.
+"""Request handling in front of FastAPI, which pushes bypass.
 
-FastAPI and the routes take a fifth of the CPU time of a start, so their application is
-made after it, or when the first request needs it.
+FastAPI and the routes take a fifth of the CPU time of startup, so their application is
+built after startup, or when the first request needs it.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ class Front:
         sites: Sites,
     ) -> None:
         self._make = make
-        self._making = asyncio.Lock()
+        self._build_lock = asyncio.Lock()
         self._routes: ApiServer | None = None
         self._pushes = pushes
         self._early = early
@@ -51,8 +51,8 @@ class Front:
         self._app = with_sockets(with_headers(guarded, context.headers))
 
     async def routes(self) -> "ApiServer":
-        """Return the routes, once they are made."""
-        async with self._making:
+        """Return the routes; the first call builds them."""
+        async with self._build_lock:
             if self._routes is None:
                 self._routes = await asyncio.to_thread(self._make)
         return self._routes
@@ -81,9 +81,9 @@ class Front:
 
 
 def with_headers(app: ASGIApp, headers: Headers) -> ASGIApp:
-    """Return the same application, which adds these headers to its responses.
+    """Wrap the application so that it adds these headers to its responses.
 
-    A response that has such a header keeps its own.
+    Headers that a response already has are not overwritten.
     """
     if not headers:
         return app
@@ -107,8 +107,8 @@ def with_headers(app: ASGIApp, headers: Headers) -> ASGIApp:
 def _without_slashes(scope: Scope, pushes: Mapping[str, ASGIApp]) -> Scope:
     """Return the scope of a push or tail without repeated slashes.
 
-    They come from clients whose base URL ends with a slash. Few clients follow a
-    redirect with a push or a websocket.
+    They come from clients whose base URL ends with a slash. Few clients follow
+    redirects for pushes or websockets.
     """
     if "//" not in scope["path"]:
         return scope

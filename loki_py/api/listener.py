@@ -13,11 +13,11 @@ from loki_py.config.schema import Config
 
 @dataclass(frozen=True, slots=True)
 class ListenerContext:
-    """What a listener may use.
+    """The dependencies that are available to a listener.
 
     Attributes:
-        api: admits callers, by the same tokens and tenants as HTTP.
-        certificates: those of HTTP; None without TLS.
+        api: admits callers, with the same tokens and tenants as HTTP.
+        certificates: the HTTP server's; None without TLS.
         querier, pushes: None if the process does not run that component.
     """
 
@@ -29,10 +29,10 @@ class ListenerContext:
 
 
 class Listening(NamedTuple):
-    """A listener that is constructed. It starts after the components, and stops first.
+    """A built listener. It starts after the components and stops before them.
 
     Attributes:
-        check: says why it accepts no connections although it has started.
+        check: returns the reason if it has started but accepts no connections.
     """
 
     service: Service
@@ -41,12 +41,12 @@ class Listening(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """A kind of listener; `app.listeners.LISTENERS` has them all.
+    """A kind of listener; `app.listeners.LISTENERS` lists them all.
 
     Attributes:
-        name: of its service.
-        address_key: the setting with its address. The start warns if other machines
-            can reach that while security is off.
+        name: the name of its service.
+        address_key: the setting with its address. A warning is logged at startup if
+            other machines can reach that address while security is off.
         build: returns None if it is turned off, or the process has nothing to serve.
     """
 

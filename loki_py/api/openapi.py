@@ -14,28 +14,28 @@ from loki_py.api.route import REFUSALS, LokiRoute
 
 
 class LokiApi(FastAPI):
-    """An application whose routes are `LokiRoute`s, behind the routes of pushes."""
+    """An application of `LokiRoute`s; the push routes are handled in front of it."""
 
     push_paths: tuple[str, ...] = ()
 
     def openapi(self) -> dict[str, Any]:
-        """Return the OpenAPI document, made once."""
+        """Return the OpenAPI document, which is built once."""
         if self.openapi_schema is None:
             with warnings.catch_warnings():
-                # FastAPI gives all methods of a route one id; ours follow below.
+                # FastAPI gives all methods of a route one id; we replace it below.
                 warnings.filterwarnings("ignore", "Duplicate Operation ID")
-                described = super().openapi()
-            self.openapi_schema = _completed(described, self)
+                document = super().openapi()
+            self.openapi_schema = _completed(document, self)
         return self.openapi_schema
 
 
-def _completed(described: dict[str, Any], api: LokiApi) -> dict[str, Any]:
-    paths = described.setdefault("paths", {})
+def _completed(document: dict[str, Any], api: LokiApi) -> dict[str, Any]:
+    paths = document.setdefault("paths", {})
     for route in api.routes:
         if not isinstance(route, LokiRoute) or not route.include_in_schema:
             continue
         operations = paths[route.path]
-        operations.pop("head", None)  # as GET
+        operations.pop("head", None)  # the same as GET
         for method in route.methods - {"HEAD"}:
             operation = operations[method.lower()]
             operation["operationId"] = f"{method.lower()}_{route.gate.name}"
@@ -44,16 +44,16 @@ def _completed(described: dict[str, Any], api: LokiApi) -> dict[str, Any]:
             if route.gate.has_tenant:
                 operation.setdefault("parameters", []).append(_TENANT)
     in_order = [method.lower() for method in METHODS]
-    described["paths"] = {path: _write_of(path) for path in api.push_paths} | {
+    document["paths"] = {path: _write_of(path) for path in api.push_paths} | {
         path: dict(sorted(each.items(), key=lambda pair: in_order.index(pair[0])))
         for path, each in paths.items()
     }
-    described.setdefault("components", {})["securitySchemes"] = _SCHEMES
-    return described
+    document.setdefault("components", {})["securitySchemes"] = _SCHEMES
+    return document
 
 
 def _security_of(access: Access) -> list[dict[str, list[str]]]:
-    """Return the alternatives: nothing if security is off, else a token's scope."""
+    """Return the security alternatives: none (security off), or a scoped token."""
     scopes = [] if access is Access.KNOWN else [access.value]
     return [{}, {"token": scopes}, {"password": scopes}]
 

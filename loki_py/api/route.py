@@ -1,7 +1,7 @@
-"""What every route does around its function.
+"""The request handling that wraps every route function.
 
 It admits the caller, reads the parameters, turns errors into Loki's responses, and
-counts and logs the request. A function of a route only declares its parameters and
+counts and logs the request. A route function only declares its parameters and
 returns its response.
 """
 
@@ -50,25 +50,25 @@ REFUSALS: dict[int | str, dict[str, Any]] = {
     503: {"description": "Starting, stopping or too busy; try again."},
     504: {"description": "The query timed out."},
 }
-"""What the API's description says of every route."""
+"""The error responses that the OpenAPI document lists for every route."""
 
 NS_PER_MS = 1_000_000
 _REQUEST = "loki_py.request"
-_IN_NAMES = str.maketrans({"/": "_", "-": "_", ".": "_", "{": "", "}": ""})
+_PATH_TO_NAME = str.maketrans({"/": "_", "-": "_", ".": "_", "{": "", "}": ""})
 
 _log = logger_of("api")
 
 
 class LokiRoute(APIRoute):
-    """A route whose GET changes nothing.
+    """A route whose GET has no side effects.
 
-    A function that takes a `Tenant` or `Tenants` is about the logs of a tenant; one
-    that does not is about the process, and for administrators (`api.auth.access`).
+    A function that takes a `Tenant` or `Tenants` accesses a tenant's logs. Any other
+    function concerns the process and is for administrators (`api.auth.access`).
 
     Attributes:
-        takes_text: whether the body is no form, whatever its type says.
-        is_safe: whether its GET changes nothing. Then pages of other sites may link
-            to it, and HEAD is handled like GET.
+        takes_text: if true, the body is never parsed as a form, whatever its type.
+        is_safe: whether its GET has no side effects. If so, other sites may link to
+            it, and HEAD is handled like GET.
         takes_sockets: whether it accepts websocket upgrades.
     """
 
@@ -77,21 +77,19 @@ class LokiRoute(APIRoute):
     is_safe: ClassVar[bool] = True
     takes_sockets: ClassVar[bool] = False
 
-    def __init__(
-        self, path: str, endpoint: Callable[..., Any], **described: Any
-    ) -> None:
-        described["responses"] = REFUSALS | described["responses"]
-        super().__init__(path, endpoint, **described)
+    def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
+        options["responses"] = REFUSALS | options["responses"]
+        super().__init__(path, endpoint, **options)
         is_change = "GET" not in self.methods
         if self.is_safe:
             self.methods.add("HEAD")
-        needs = set(_calls_of(self.dependant))
-        has_tenant = not needs.isdisjoint({one_tenant, several_tenants})
+        dependencies = set(_calls_of(self.dependant))
+        has_tenant = not dependencies.isdisjoint({one_tenant, several_tenants})
         self.gate = Gate(
             access_of(path, has_tenant=has_tenant, is_change=is_change),
             has_tenant,
-            takes_several=several_tenants in needs,
-            name=path.strip("/").translate(_IN_NAMES),
+            takes_several=several_tenants in dependencies,
+            name=path.strip("/").translate(_PATH_TO_NAME),
         )
         self.tags = self.tags or ["logs" if has_tenant else "process"]
 
@@ -115,10 +113,10 @@ class LokiRoute(APIRoute):
             try:
                 await self.app(scope, receive, sent.counted(send))
                 status = sent.status if sent.is_whole else CLIENT_GONE_STATUS
-            except RequestRejected as ended:
+            except RequestRejected as error:
                 # The caller lost access, so the incomplete response is aborted.
-                _log.info("response aborted", route=self.gate.name, reason=str(ended))
-                status = ended.status
+                _log.info("response aborted", route=self.gate.name, reason=str(error))
+                status = error.status
             finally:
                 del scope[_REQUEST]  # a cycle would keep the request's body in memory
                 duration_ns = context.clock.monotonic_ns() - started_ns
@@ -134,7 +132,7 @@ class LokiRoute(APIRoute):
             headers = request.scope["headers"]
             request.right = TokenWatch(headers, self.gate, context)
             try:
-                response = await _read(self._respond(request, context, inner))
+                response = await _await_response(self._respond(request, context, inner))
                 request.holding.tenant = request.caller.tenant
                 request.holding.add(
                     min(_memory_bytes(response), RESPONSES_BYTES_MAX // 2)
@@ -151,8 +149,8 @@ class LokiRoute(APIRoute):
                     del response.headers["www-authenticate"]
             if response.headers.get("content-type", "").startswith("text/html"):
                 response.headers.setdefault("x-frame-options", "DENY")
-            takes_gzip = "gzip" in request.headers.get("accept-encoding", "")
-            if context.compress_responses and takes_gzip:
+            accepts_gzip = "gzip" in request.headers.get("accept-encoding", "")
+            if context.compress_responses and accepts_gzip:
                 await compress(response)
             return in_slices(response, request.right)
 
@@ -164,7 +162,7 @@ class LokiRoute(APIRoute):
         context: ApiContext,
         inner: Callable[[Request], Awaitable[Response]],
     ) -> Response:
-        """Return the function's response, once its caller is admitted."""
+        """Admit the caller, then return the route function's response."""
         request.caller = context.caller_of(request.scope["headers"], self.gate)
         # Read-only routes about the process work while it starts.
         if self.gate.has_tenant or not self.is_safe:
@@ -223,35 +221,37 @@ class ActionRoute(LokiRoute):
     is_safe = False
 
 
-async def _read(pending: Awaitable[Response]) -> Response:
-    """Return the response.
+async def _await_response(pending: Awaitable[Response]) -> Response:
+    """Await the response, and convert FastAPI's validation errors.
 
-    Raises: ValidationFailed where FastAPI refuses a parameter; what else is raised.
+    Raises: ValidationFailed if FastAPI rejects a parameter; other errors propagate.
     """
     try:
         return await pending
     except RequestValidationError as error:
-        wrong = error.errors()[0]
-        raise ValidationFailed(f"{wrong['loc'][-1]}: {wrong['msg']}") from None
+        first_error = error.errors()[0]
+        raise ValidationFailed(
+            f"{first_error['loc'][-1]}: {first_error['msg']}"
+        ) from None
 
 
 def _calls_of(dependant: Dependant) -> Iterator[Callable[..., Any] | None]:
-    """Yield the function, and all that it depends on."""
+    """Yield the function and, recursively, its dependencies."""
     yield dependant.call
     for each in dependant.dependencies:
         yield from _calls_of(each)
 
 
 def _memory_bytes(response: Response) -> int:
-    """Return the memory that a response takes until it is sent."""
+    """Return the memory that a response occupies until it is sent."""
     source_bytes = response.source_bytes if isinstance(response, EncodedResponse) else 0
     return len(getattr(response, "body", b"")) + source_bytes
 
 
 async def _until_disconnect(request: Request, work: Awaitable[Response]) -> Response:
-    """Return what `work` gives; cancel it if the client goes away first.
+    """Return the result of `work`; cancel it if the client disconnects first.
 
-    It runs in the task of the request: a dependency may be left there later.
+    `work` runs in the request's own task, where dependencies may be exited later.
 
     Raises: ClientGone.
     """
@@ -266,11 +266,11 @@ async def _until_disconnect(request: Request, work: Awaitable[Response]) -> Resp
         raise
     finally:
         watch.cancel()
-        await asyncio.sleep(0)  # it ends in this iteration of the loop
+        await asyncio.sleep(0)  # lets the watcher end in this event loop iteration
 
 
 async def _disconnected(request: Request, task: "asyncio.Task[Any]") -> None:
-    """Cancel the task when the client has gone."""
+    """Cancel the task when the client disconnects."""
     while not (await request.receive())["type"].endswith(".disconnect"):
         pass
     task.cancel()

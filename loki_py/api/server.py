@@ -20,13 +20,13 @@ from loki_py.api.route import LokiRoute
 
 
 class ApiServer:
-    """All routes of a listener but those of pushes.
+    """All routes of a listener except the push routes.
 
     Args:
-        routers: those with the most requests first, because routes are tried in order.
-        push_paths: for the description of the API.
-        version: of this program.
-        has_route: returns whether this listener has a route.
+        routers: the busiest first, because routes are tried in order.
+        push_paths: listed in the OpenAPI document.
+        version: the version of this program.
+        has_route: returns whether this listener serves a route.
     """
 
     def __init__(
@@ -45,7 +45,7 @@ class ApiServer:
         self._api = LokiApi(
             title="loki_py",
             version=version,
-            # Not by `include_router`, which would build each route a second time.
+            # `include_router` would build each route a second time.
             routes=routes,
             redirect_slashes=False,
             openapi_url=None,
@@ -70,20 +70,20 @@ class ApiServer:
     async def _redirect_or_404(self, request: Request, _error: Exception) -> Response:
         """Return the response for a path without a route, which may be a redirect.
 
-        As Go's routers do, except that other methods than GET get a 308, because most
-        clients drop method and body after a 301.
+        This follows Go's routers, except that methods other than GET and HEAD get a
+        308, because most clients drop the method and body after a 301.
         """
         scope = request.scope
         path = clean_path(scope["path"])
         if path == scope["path"] or not self._routes_at(path):
             return not_found()
         query = scope["query_string"].decode("latin-1")
-        where = quote(path) + (f"?{query}" if query else "")
+        location = quote(path) + (f"?{query}" if query else "")
         status = 301 if scope["method"] in {"GET", "HEAD"} else 308
-        return Response(status_code=status, headers={"location": where})
+        return Response(status_code=status, headers={"location": location})
 
 
 def clean_path(path: str) -> str:
-    """Return a path without empty parts, `.` and `..`, as Go's routers do."""
+    """Return a path without empty segments, `.` and `..`, as Go's routers do."""
     clean = posixpath.normpath("/" + path.lstrip("/"))
     return f"{clean}/" if path.endswith("/") and clean != "/" else clean

@@ -25,14 +25,14 @@ TYPES = {
     "js": "text/javascript",
     "svg": "image/svg+xml",
 }
-"""The kinds of files of the web UI, with their types."""
+"""The content type of each file extension of the web UI."""
 
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self';"
     " connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none';"
     " require-trusted-types-for 'script'"
 )
-"""What the web UI may load and run. Its last part forbids scripts to write markup."""
+"""The content security policy. Its last directive stops scripts from writing markup."""
 
 _IMPORT = re.compile(r'from "\./([^"]+)";$', re.MULTILINE)
 _INDEX = "index.html"
@@ -41,7 +41,7 @@ _FOR_A_YEAR = "max-age=31536000, immutable"
 
 @dataclass(frozen=True, slots=True)
 class PageFiles:
-    """The files by name, and a digest of all that is part of their addresses."""
+    """The files by name, and a digest of all of them, which is part of their URLs."""
 
     bodies: Mapping[str, bytes]
     digest: str
@@ -72,7 +72,7 @@ def page_files() -> PageFiles:
 
 
 def _needed_by(names: Sequence[str], bodies: Mapping[str, bytes]) -> Sequence[str]:
-    """Return modules in this order, each followed by all that it imports."""
+    """Return modules in this order, each followed by its transitive imports."""
     needed: dict[str, None] = {}
     for name in names:
         imported = _IMPORT.findall(bodies[name].decode())
@@ -99,7 +99,7 @@ async def page(request: LokiRequest) -> Response:
 
 @router.get("/ui/{digest}/{name}", include_in_schema=False)
 async def page_file(digest: str, name: str) -> Response:
-    """Return a file of the web UI; its address changes with its content."""
+    """Return a file of the web UI; its URL changes with its content."""
     found = page_files()
     if name not in found.bodies or name == _INDEX:
         return not_found()
@@ -115,7 +115,7 @@ async def page_file(digest: str, name: str) -> Response:
 async def reader(request: LokiRequest) -> EncodedResponse:
     """The caller's token name, tenants and scopes, and whether they are needed."""
     context = request.context
-    principal = _reader_of(request, context)
+    principal = _principal_of(request, context)
     return json_response(
         {
             "needs_token": context.guard is not None,
@@ -144,11 +144,11 @@ async def log_in(
 
 @router.delete("/session", status_code=204)
 async def log_out() -> Response:
-    """Let this browser forget its token."""
+    """Delete the cookie with the token from this browser."""
     return Response(status_code=204, headers={"set-cookie": cookie_of("")})
 
 
-def _reader_of(request: LokiRequest, context: ApiContext) -> Principal:
+def _principal_of(request: LokiRequest, context: ApiContext) -> Principal:
     if context.guard is None:
         return NOBODY
     try:

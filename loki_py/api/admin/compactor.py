@@ -29,7 +29,7 @@ Closed = Annotated[
 
 @actions.api_route("/compactor/run", methods=GET_POST)
 async def run(compactor: TheCompactor, *, closed: Closed = False) -> EncodedResponse:
-    """Do all that is due; when finished, respond with what was done."""
+    """Run all compaction work that is due, and respond with a report when finished."""
     days = [asdict(work) for work in await compactor.run(closed=closed)]
     return json_response({"days": days, **_problems(compactor)})
 
@@ -44,14 +44,14 @@ async def plan(compactor: TheCompactor, *, closed: Closed = False) -> EncodedRes
 
 @actions.api_route("/compactor/confirm", methods=["POST"], status_code=204)
 async def confirm(compactor: TheCompactor) -> Response:
-    """Accept the clock and the retention as they are, so that deletion goes on."""
+    """Confirm the current clock and retention, so that suspended deletion resumes."""
     await compactor.confirm()
     return Response(status_code=204)
 
 
 @router.get("/compactor", response_class=HTMLResponse)
 async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
-    """What is due, running, done, on hold and quarantined; as JSON if accepted."""
+    """Due, running, finished, suspended and quarantined work, as HTML or JSON."""
     progress = compactor.progress
     running = () if progress.running is None else (progress.running,)
     shown: dict[str, list[dict[str, Any]]] = {
@@ -81,12 +81,14 @@ def _page(shown: Mapping[str, Sequence[Mapping[str, object]]]) -> str:
     """Return a table for each of the lists."""
     tables = []
     for name, rows in shown.items():
-        heads = "".join(f"<th>{escape(column)}" for column in (rows[0] if rows else ()))
+        header_cells = "".join(
+            f"<th>{escape(column)}" for column in (rows[0] if rows else ())
+        )
         cells = "".join(
             "<tr>" + "".join(f"<td>{escape(str(value))}" for value in row.values())
             for row in rows
         )
         title = name.replace("_", " ").capitalize()
-        body = f"<table><tr>{heads}{cells}</table>" if rows else "<p>nothing</p>"
+        body = f"<table><tr>{header_cells}{cells}</table>" if rows else "<p>nothing</p>"
         tables.append(f"<h2>{title}</h2>{body}")
     return page_of("Compactor", "".join(tables))

@@ -25,7 +25,7 @@ _ID_HEADER = "X-Delete-Request-ID"
 
 
 async def url_only(request: LokiRequest) -> None:
-    """Take no parameters from a form."""
+    """Use only the parameters in the URL, and ignore a form body."""
     request.parameters = parameters_of(request.url.query)
 
 
@@ -52,12 +52,12 @@ Force = Annotated[
 ]
 
 
-# First, so that it also handles HEAD, which must never delete.
+# Registered first, so that it also handles HEAD, which must never delete.
 @router.get("/loki/api/v1/delete")
 async def listed(
     tenant: Tenant, deletions: DeleteRequests, start: Start = "", end: End = ""
 ) -> Response:
-    """Delete requests that are not cancelled, the oldest first."""
+    """List the delete requests that are not cancelled, oldest first."""
     with http_errors():
         found = await deletions.list(tenant)
         if start and end:
@@ -82,17 +82,17 @@ async def create(
     end: End = "",
     max_interval: MaxInterval = "",
 ) -> Response:
-    """Delete what a log query returns; a response header has the request's id."""
+    """Delete the entries that a log query matches; a header returns the request id."""
     with http_errors():
         parsed = deleting_query(query)
         start_ns, end_ns = _times_of(start, end, now_ns=request.now_ns())
         if max_interval and has_filter(parsed):
             longest_ns = deletions.interval_ns_max
             _check_interval(max_interval, end_ns - start_ns, longest_ns)
-        made = await deletions.create(
+        created = await deletions.create(
             tenant, query, start_ns=start_ns, end_ns=end_ns + 1
         )
-    return Response(status_code=204, headers={_ID_HEADER: made.id})
+    return Response(status_code=204, headers={_ID_HEADER: created.id})
 
 
 @router.api_route("/loki/api/v1/delete", methods=["DELETE"])
@@ -173,6 +173,6 @@ def _shown(each: ListedRequest) -> dict[str, object]:
 
 
 def _seconds(time_ns: int) -> float:
-    """Return unix seconds, to the millisecond, whole ones as a whole number."""
+    """Return unix seconds with millisecond precision, as an int without a fraction."""
     whole, ms = divmod(time_ns // _NS_PER_MS, 1_000)
     return whole + ms / 1_000 if ms else whole

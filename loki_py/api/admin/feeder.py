@@ -51,5 +51,5 @@ async def retry(parts: TheFeeder, prefix: AddressPrefix = "") -> EncodedResponse
 
 @router.get("/feeder")
 async def status(parts: TheFeeder) -> EncodedResponse:
-    """What is being read, the last listings, and the quarantine."""
+    """The objects that are being read, the last listings, and the quarantine."""
     return json_response(await parts.status())

@@ -53,7 +53,7 @@ async def metrics(process: ThisProcess) -> Response:
 
 @router.get("/services")
 async def services(process: ThisProcess) -> PlainTextResponse:
-    """The state of each service, one a line."""
+    """The state of each service, one per line."""
     states = process.lifecycle.states
     return PlainTextResponse("".join(f"{n} => {s.value}\n" for n, s in states.items()))
 

@@ -17,22 +17,22 @@ router = APIRouter(route_class=LokiRoute)
 actions = APIRouter(route_class=ActionRoute)
 
 
-Forgotten = Annotated[
+InstanceToForget = Annotated[
     str, Query(alias="forget", description="The instance to remove, in a POST.")
 ]
-Accepted = Annotated[
+LossToAccept = Annotated[
     str, Query(alias="accept", description="The possible loss to accept, in a POST.")
 ]
 
 
 def _show_ring(name: str, path: str) -> None:
-    """Add the route of a ring: a page, JSON where that is accepted, and actions."""
+    """Add the route of a ring: HTML or, if requested, JSON; a POST runs an action."""
 
     async def shown(
         request: LokiRequest,
         rings: TheRings,
-        instance_id: Forgotten = "",
-        loss_id: Accepted = "",
+        instance_id: InstanceToForget = "",
+        loss_id: LossToAccept = "",
     ) -> Response:
         view = rings.views[name]
         if request.method == "POST":
@@ -42,8 +42,8 @@ def _show_ring(name: str, path: str) -> None:
                 await view.forget(instance_id)
             else:
                 raise ValidationFailed(f"no instance {instance_id!r} in the ring")
-            where = {"location": request.scope["path"]}
-            return Response(status_code=302, headers=where)
+            headers = {"location": request.scope["path"]}
+            return Response(status_code=302, headers=headers)
         ring, status = view.shown, rings.cluster.status()
         age_ns, now_ns = rings.heartbeat_ns_max, request.now_ns()
         if "application/json" in request.headers.get("accept", ""):
@@ -94,7 +94,7 @@ async def shut_down(
 
 @actions.api_route("/ingester/prepare_shutdown", methods=[*GET_POST, "DELETE"])
 async def prepare(request: LokiRequest, service: TheIngester) -> Response:
-    """Whether the ingester will leave the ring for good at its next stop."""
+    """Whether the ingester will leave the ring permanently at its next stop."""
     if request.method != "GET":
         service.prepare(wanted=request.method == "POST")
         return Response(status_code=204)

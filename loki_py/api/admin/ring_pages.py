@@ -1,7 +1,7 @@
 """The members of a ring as a page or as JSON.
 
-The JSON has the fields that Loki returns for `Accept: application/json`, and some of
-ours. Pure.
+The JSON has the fields that Loki returns for `Accept: application/json`, and some
+additional ones. Pure.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -58,7 +58,7 @@ class Rings:
 
     Attributes:
         views: by the name of their component.
-        heartbeat_ns_max: the age at which an instance is unhealthy.
+        heartbeat_ns_max: the heartbeat age at which an instance is unhealthy.
     """
 
     views: Mapping[str, RingView]
@@ -67,7 +67,7 @@ class Rings:
 
 
 def _members_of(ring: RingDesc, heartbeat_ns_max: int) -> Iterator[dict[str, Any]]:
-    """Yield the instances by id; `ownership` is the share of streams one owns first."""
+    """Yield the instances by id; `ownership` is the share of streams as first owner."""
     shares = shares_of({n: i.tokens for n, i in ring.instances.items()})
     for name, instance in sorted(ring.instances.items()):
         healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
@@ -126,7 +126,7 @@ def ring_html(
     """
     members = list(_members_of(ring, heartbeat_ns_max))
     count = f"{len(members)} instance{'' if len(members) == 1 else 's'}"
-    heads = "".join(f"<th>{column}</th>" for column in (*_COLUMNS, ""))
+    header_cells = "".join(f"<th>{column}</th>" for column in (*_COLUMNS, ""))
     rows = "".join(_row_of(member) for member in members)
     problems = "".join(f"<p><b>{escape(text)}</b></p>" for text in status.problems())
     problems += "".join(
@@ -136,7 +136,7 @@ def ring_html(
     return page_of(
         title,
         f"<p>{count} at {print_time(now_ns)}</p>{problems}"
-        f"<table><thead><tr>{heads}</tr></thead><tbody>{rows}</tbody></table>"
+        f"<table><thead><tr>{header_cells}</tr></thead><tbody>{rows}</tbody></table>"
         f"{_FORGET if 'name=forget' in rows else ''}",
     )
 

@@ -19,7 +19,7 @@ from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.trial import TriedRule
 
 QUERIES_CACHED_MAX = 16_384
-"""Queries whose canonical text is cached, for all tenants together."""
+"""The most queries whose canonical form is cached, for all tenants together."""
 
 _NEVER = "0001-01-01T00:00:00Z"
 
@@ -36,7 +36,7 @@ def groups_shown(
     """Return the groups that have a rule matching the filters.
 
     Args:
-        interval_ns: of groups without one.
+        interval_ns: the default for groups without an interval.
         kind: `alert` or `record`; "" for both.
         namespaces, groups_named, names: empty for all.
     """
@@ -130,13 +130,13 @@ def _rule_shown(group: RuleGroup, rule: Rule, status: RuleState) -> dict[str, An
     query = _normal_form(rule.expr)
     if rule.record:
         return {"name": rule.record, "query": query, "labels": labels, **last}
-    keeps = rule.keep_firing_for_ns
+    keep_ns = rule.keep_firing_for_ns
     return {
         "state": status.state,
         "name": rule.alert,
         "query": query,
         "duration": _seconds(rule.for_ns),
-        **({"keepFiringFor": _seconds(keeps)} if keeps else {}),
+        **({"keepFiringFor": _seconds(keep_ns)} if keep_ns else {}),
         "labels": labels,
         "annotations": dict(sorted(rule.annotations.items())),
         "alerts": _active(status),
@@ -174,7 +174,7 @@ def _scientific(value: float) -> str:
 
 
 def _seconds(duration_ns: int) -> float:
-    """Return seconds, whole ones as a whole number."""
+    """Return the duration in seconds, as an int if it has no fraction."""
     whole, rest = divmod(duration_ns, NS_PER_S)
     return whole if rest == 0 else duration_ns / NS_PER_S
 

@@ -1,4 +1,4 @@
-"""Routes about rules: Loki's, which have groups as YAML, and those of Prometheus."""
+"""Routes for rules: Loki's, which exchange groups as YAML, and Prometheus's."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -28,15 +28,15 @@ from loki_py.ruler.yaml_reading import RulesUnreadable, read_group, read_groups
 GROUP_BYTES_MAX = 1 << 20
 UNREADABLE = "unable to decoded rule group"
 """Loki's message; `loki-py rules lint` says what is wrong."""
-TRIED = "test"
-"""A group that is posted to this namespace with a time is tried and not stored. Clients
-of Loki, which know no trials, send no time."""
+TEST_NAMESPACE = "test"
+"""A group that is posted to this namespace with a time parameter is tested, not stored.
+Loki's clients do not know this feature and send no time."""
 
 router = APIRouter(route_class=LokiRoute)
 changes = APIRouter(route_class=TextRoute)
 
 trials = APIRouter(route_class=TextRoute)
-"""Routes that read a body, but are there even if the API may not change rules."""
+"""Routes that read a body but are served even if the API may not change rules."""
 
 Labels = Annotated[
     str,
@@ -64,30 +64,30 @@ _GROUP = {
         "content": {"application/yaml": {"schema": _GROUP_SCHEMA}},
     }
 }
-"""The body of a request, as the API's description has it."""
+"""The request body in the OpenAPI document."""
 
 
-def _at_both(
-    route: Callable[..., Any], path: str, **described: Any
+def _with_legacy_path(
+    route: Callable[..., Any], path: str, **options: Any
 ) -> Callable[..., Any]:
     """Return a decorator that also serves the path that old clients use."""
 
     def decorate(function: Any) -> Any:
-        route(f"/loki/api/v1/rules{path}", **described)(function)
+        route(f"/loki/api/v1/rules{path}", **options)(function)
         route(f"/api/prom/rules{path}", include_in_schema=False)(function)
         return function
 
     return decorate
 
 
-@_at_both(router.get, "")
+@_with_legacy_path(router.get, "")
 async def listed(tenant: Tenant, rules: Rules, labels: Labels = "") -> Response:
     """Groups of rules by their namespaces, as YAML."""
     with http_errors():
         return await _listing_of(await rules.list(tenant), labels)
 
 
-@_at_both(router.get, "/{namespace}")
+@_with_legacy_path(router.get, "/{namespace}")
 async def in_namespace(
     tenant: Tenant, rules: Rules, namespace: str, labels: Labels = ""
 ) -> Response:
@@ -97,7 +97,7 @@ async def in_namespace(
         return await _listing_of(found, labels)
 
 
-@_at_both(changes.post, "/{namespace}", status_code=202, openapi_extra=_GROUP)
+@_with_legacy_path(changes.post, "/{namespace}", status_code=202, openapi_extra=_GROUP)
 async def put(
     request: LokiRequest,
     tenant: Tenant,
@@ -106,8 +106,8 @@ async def put(
     times: OrderedTimes,
     namespace: str,
 ) -> Response:
-    """Store a group of rules, in the place of the one with its name."""
-    if namespace == TRIED and not request.parameters.keys().isdisjoint(_TIMES):
+    """Store a group of rules, replacing any group with the same name."""
+    if namespace == TEST_NAMESPACE and not request.parameters.keys().isdisjoint(_TIMES):
         return await tried(request, tenant, trials, times)
     with http_errors():
         try:
@@ -120,7 +120,7 @@ async def put(
     return _success(None, 202)
 
 
-@_at_both(changes.delete, "/{namespace}", status_code=202)
+@_with_legacy_path(changes.delete, "/{namespace}", status_code=202)
 async def delete_namespace(tenant: Tenant, rules: Rules, namespace: str) -> Response:
     """Delete all groups of a namespace."""
     with http_errors():
@@ -128,7 +128,7 @@ async def delete_namespace(tenant: Tenant, rules: Rules, namespace: str) -> Resp
     return _success(None, 202)
 
 
-@_at_both(router.get, "/{namespace}/{group}")
+@_with_legacy_path(router.get, "/{namespace}/{group}")
 async def one(tenant: Tenant, rules: Rules, namespace: str, group: str) -> Response:
     """A group of rules, as YAML; DELETE removes it."""
     with http_errors():
@@ -136,9 +136,9 @@ async def one(tenant: Tenant, rules: Rules, namespace: str, group: str) -> Respo
         return _yaml(print_group(found))
 
 
-@_at_both(changes.delete, "/{namespace}/{group}", status_code=202)
+@_with_legacy_path(changes.delete, "/{namespace}/{group}", status_code=202)
 async def delete(tenant: Tenant, rules: Rules, namespace: str, group: str) -> Response:
-    """Delete a group, if it is there."""
+    """Delete a group, if it exists."""
     with http_errors():
         await rules.delete(tenant, unquote(namespace), unquote(group))
     return _success(None, 202)
@@ -207,11 +207,15 @@ async def _text_of(request: LokiRequest) -> str:
 async def _listing_of(groups: Sequence[NamedGroup], labels: str) -> Response:
     """Return the groups with rules that have the labels, as YAML."""
     # Printing a thousand groups takes half a second.
-    return _yaml(await asyncio.to_thread(print_namespaces, _with(labels, groups)))
+    return _yaml(
+        await asyncio.to_thread(print_namespaces, _filter_by_labels(labels, groups))
+    )
 
 
-def _with(labels: str, groups: Iterable[NamedGroup]) -> Sequence[NamedGroup]:
-    """Return the groups with those of their rules that have one of the labels."""
+def _filter_by_labels(
+    labels: str, groups: Iterable[NamedGroup]
+) -> Sequence[NamedGroup]:
+    """Return the groups, reduced to the rules that have one of the labels."""
     if not labels:
         return list(groups)
     wanted = set()

@@ -71,7 +71,7 @@ class Gate:
 
     Attributes:
         has_tenant: whether the request is about a tenant.
-        takes_several: whether it may be about several, where that is turned on.
+        takes_several: whether it accepts several tenants, if that is enabled.
         name: the route's name in metrics.
     """
 
@@ -86,7 +86,7 @@ class Principal:
     """The owner of a valid token.
 
     Attributes:
-        tenants: that the token is valid for; `*` stands for all.
+        tenants: the tenants that the token is valid for; `*` means all.
         scopes: `read`, `write`, `metrics`, `admin`.
     """
 
@@ -132,8 +132,8 @@ class Guard:
     def principal_of(self, authorization: str) -> Principal:
         """Return the owner of the token in this header.
 
-        That is a bearer token, or the password of basic authentication, of which the
-        user name is ignored.
+        The token is a bearer token or the password of basic authentication; the user
+        name is ignored.
 
         Raises: AccessDenied with status 401.
         """

@@ -13,7 +13,7 @@ from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.units import print_time
 
-ANYBODY = "anonymous"
+ANONYMOUS = "anonymous"
 REPEATS_S = 10.0
 """How often the number of repeated refusals is logged."""
 
@@ -26,7 +26,7 @@ QUERY_CHARS_MAX = 2_048
 _REFUSED = "access denied"
 _SECRET_NAMES = re.compile("(?i)token|password|secret|authorization|api_?key")
 _TOKENS = re.compile(r"lpy_[\w-]+|eyJ[\w.-]+")
-"""Ours, and those that identity providers sign."""
+"""Matches our own tokens and JWTs."""
 
 _log = logger_of("audit")
 _MODE = 0o640
@@ -42,7 +42,7 @@ class AdminCall(msgspec.Struct, kw_only=True):
         repeats: how often the same request was refused since the last line.
     """
 
-    who: str = ANYBODY
+    who: str = ANONYMOUS
     client: str = ""
     method: str = ""
     route: str = ""
@@ -103,7 +103,7 @@ class AuditLog:
 
     def _note(self, event: str, call: AdminCall) -> None:
         fields = msgspec.structs.asdict(call)
-        del fields["time"]  # an event has its own
+        del fields["time"]  # log events have their own timestamp
         if not self.file:
             _log.warning(event, **fields)
             return
@@ -117,7 +117,7 @@ class AuditLog:
 
 
 def without_secrets(query: str) -> str:
-    """Return parameters without those named like secrets, and without tokens."""
+    """Redact tokens, and the values of parameters whose names suggest a secret."""
     pairs = []
     for pair in query.split("&"):
         name, equals, _ = pair.partition("=")

@@ -9,12 +9,12 @@ import re
 from loki_py.api.auth.tenants import RawHeaders, only_value
 
 NAME = "__Host-loki_py"
-"""With this prefix, browsers take the cookie only from us, and for no other host."""
+"""With this prefix, browsers accept the cookie only from and for this host."""
 
 MAX_AGE_S = 30 * 86_400
 """How long a browser keeps a token unless its user logs out."""
 
-_RULES = "; Path=/; Secure; HttpOnly; SameSite=Strict"
+_ATTRIBUTES = "; Path=/; Secure; HttpOnly; SameSite=Strict"
 _TOKEN = re.compile(r"[A-Za-z0-9._~+/=-]{1,4000}")
 _OWN_PAGES = {b"same-origin", b"none"}
 
@@ -25,15 +25,15 @@ def fits_cookie(token: str) -> bool:
 
 
 def cookie_of(token: str) -> str:
-    """Return the header value that makes a browser keep a token; "" forgets it."""
-    return f"{NAME}={token}; Max-Age={MAX_AGE_S if token else 0}{_RULES}"
+    """Return the header value that stores a token in a browser; "" deletes it."""
+    return f"{NAME}={token}; Max-Age={MAX_AGE_S if token else 0}{_ATTRIBUTES}"
 
 
 def authorization_of(headers: RawHeaders) -> str:
-    """Return the `Authorization` of a request, or what the cookie stands for.
+    """Return the `Authorization` header of a request, or the cookie's equivalent.
 
-    `api.auth.sites` has refused pages of other sites, except those that our settings
-    name. These need a token of their own: the cookie counts only for our own pages.
+    `api.auth.sites` has refused pages of other sites, except those that the settings
+    allow. Those must send their own token: the cookie is valid only for our own pages.
 
     Raises: ValidationFailed if a header has several different values.
     """

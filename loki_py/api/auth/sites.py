@@ -1,11 +1,11 @@
 """Refuse requests that web pages of other sites send through a browser.
 
-Any page can make the browser of its reader send requests to us. Such requests have
+Any page can make its visitor's browser send requests to us. Such requests have
 headers that browsers add and pages cannot change. Requests without these headers, as
 scripts and agents send them, are not checked.
 
-The check comes before routing, so it covers every route. Only routes whose GET changes
-nothing accept links from other sites.
+The check comes before routing, so it covers every route. Only routes whose GET has no
+side effects accept links from other sites.
 """
 
 import re
@@ -26,21 +26,21 @@ _READS = {"GET", "HEAD"}
 _OWN = {b"same-origin", b"none"}
 """Values of `Sec-Fetch-Site` for our own pages, and for URLs that a user typed."""
 
-_SIGNS = {b"origin", b"sec-fetch-site", b"referer", b"accept-language"}
-"""Headers by which browsers are recognised. No page can prevent the last one."""
+_BROWSER_HEADERS = {b"origin", b"sec-fetch-site", b"referer", b"accept-language"}
+"""Headers that identify a browser. No page can suppress the last one."""
 
 _PORTS = {"http": ":80", "https": ":443"}
-_NAME = re.compile(r"\.?(:\d*)?$")
-"""The end of `Host`: a final dot and the port."""
+_HOST_SUFFIX = re.compile(r"\.?(:\d*)?$")
+"""The suffix of `Host`: a trailing dot and the port."""
 
 _RESERVED = (".localhost", ".local", ".internal", ".home.arpa", ".test")
-"""Endings of names that nobody can register, so they belong to no foreign page."""
+"""Domain suffixes that nobody can register, so no foreign site can use them."""
 
 
 def is_from_browser(headers: RawHeaders) -> bool:
     """Return whether a browser sent the request."""
-    for name, _ in headers:  # noqa: SIM110  # every push pays for it; `any` is slower
-        if name in _SIGNS:
+    for name, _ in headers:  # noqa: SIM110  # runs for every push; `any` is slower
+        if name in _BROWSER_HEADERS:
             return True
     return False
 
@@ -50,9 +50,9 @@ class Sites:
     """Decides which pages may send requests.
 
     Attributes:
-        origins: other sites that may, such as `https://logs.example.com`.
-        checks_names: whether `Host` must be a name of this machine. A foreign site can
-            make its own name point to our address; its pages then look like ours.
+        origins: other sites that are allowed, such as `https://logs.example.com`.
+        checks_names: whether `Host` must be a name of this machine. With DNS rebinding,
+            a foreign site points its name at our address, so its pages look like ours.
         names: names of this machine besides `localhost` and the like.
     """
 
@@ -70,8 +70,8 @@ class Sites:
 
         Args:
             headers: by lower-case name.
-            may_be_linked: returns whether a GET changes nothing, so that any page may
-                link to it.
+            may_be_linked: returns whether a GET has no side effects, so that any page
+                may link to it.
 
         Raises: AccessDenied.
         """
@@ -97,7 +97,7 @@ class Sites:
         )
 
     def _is_ours(self, host: str) -> bool:
-        name = _NAME.sub("", host)
+        name = _HOST_SUFFIX.sub("", host)
         is_address = name.startswith("[") or name.replace(".", "").isdecimal()
         is_reserved = "." not in name or name.endswith(_RESERVED)
         is_named = name in self.names or any(_is_at(o, host) for o in self.origins)
@@ -107,10 +107,10 @@ class Sites:
 def refusing(
     app: ASGIApp, sites: Sites, may_be_linked: Callable[[str], bool], audit: AuditLog
 ) -> ASGIApp:
-    """Return the application behind this check.
+    """Wrap the application in the cross-site check.
 
     Args:
-        may_be_linked: whether a GET of a path changes nothing.
+        may_be_linked: whether a GET of a path has no side effects.
     """
 
     async def entry(scope: Scope, receive: Receive, send: Send) -> None:
@@ -151,13 +151,13 @@ def _origin_of(address: str) -> str:
 
 
 def _is_at(origin: str, host: str) -> bool:
-    """Return whether pages of an origin come from this `Host`."""
+    """Return whether an origin matches this `Host` header."""
     scheme, _, own = origin.partition("://")
     return host in {own, own + _PORTS.get(scheme, "")}
 
 
 def _is_link(headers: Mapping[bytes, bytes]) -> bool:
-    """Return whether a user opens the URL in a window, and not a script or a frame."""
+    """Return whether the request is a top-level navigation, not a script or frame."""
     if b"origin" in headers:
         return False
     if b"sec-fetch-site" not in headers:

@@ -11,7 +11,7 @@ RawHeaders: TypeAlias = Iterable[tuple[bytes, bytes]]
 """The headers of a request, with lower-case names."""
 
 TENANTS_CACHED_MAX = 10_000
-"""The most tenants whose names are checked only once."""
+"""The most tenant names whose validation is cached."""
 
 SEPARATOR = "|"
 """Separates several tenants in a header."""
@@ -21,7 +21,7 @@ def only_value(headers: RawHeaders, name: bytes) -> str:
     """Return the value of a header, "" if the request has none.
 
     Raises: ValidationFailed if it has several different values, because a proxy may
-        have checked another one than we would use.
+        have checked a different one than we would use.
     """
     found = {value for each, value in headers if each == name}
     if len(found) > 1:
@@ -30,7 +30,7 @@ def only_value(headers: RawHeaders, name: bytes) -> str:
 
 
 def parse_tenants(header: str) -> tuple[str, ...]:
-    """Return the tenants that a header names, sorted, each once.
+    """Return the tenants that a header names, sorted and deduplicated.
 
     Raises: TenantInvalid, with status 401 if the header names none.
     """
@@ -80,7 +80,7 @@ class Tenancy:
         if header in self._known:
             return header
         tenant = parse_tenant(header)
-        # The name, not the header, because the part after a colon may be long.
+        # Cache the name, not the header, because the part after a colon may be long.
         if len(self._known) < TENANTS_CACHED_MAX:
             self._known.add(tenant)
         return tenant

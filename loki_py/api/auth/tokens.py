@@ -1,4 +1,4 @@
-"""Tokens that callers may show: our own, and those signed by an identity provider."""
+"""Access tokens: our own, and those signed by an identity provider."""
 
 import contextlib
 import json
@@ -26,13 +26,13 @@ ALGORITHMS = (
     *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     *("ES256", "ES384", "ES512", "EdDSA"),
 )
-"""Signatures that are checked with a public key, which cannot sign."""
+"""Only asymmetric algorithms: the public key that verifies tokens cannot sign them."""
 
-KNOWN_MAX = 10_000
-"""Checked tokens that are remembered until they expire; a check takes 0.1 ms."""
+TOKENS_CACHED_MAX = 10_000
+"""The most verified tokens that are cached until expiry; verifying takes 0.1 ms."""
 
-_BY_RSA = frozenset(each for each in ALGORITHMS if each[:2] in {"RS", "PS"})
-"""Algorithms of an RSA key that names none. Keys of other kinds have only one."""
+_RSA_ALGORITHMS = frozenset(each for each in ALGORITHMS if each[:2] in {"RS", "PS"})
+"""Algorithms allowed for an RSA key without `alg`. Other key types have only one."""
 
 _SCOPES = frozenset(get_args(ScopeName))
 
@@ -51,7 +51,7 @@ class TokenRegistry:
         self._principals = principals_of(self._fixed)
 
     def find(self, digest: bytes) -> Principal | None:
-        """Return who has the secret with this SHA-256."""
+        """Return the owner of the secret with this SHA-256."""
         return self._principals.get(digest)
 
     def load(self) -> None:
@@ -79,7 +79,7 @@ def principals_of(tokens: Iterable[TokenConfig]) -> Mapping[bytes, Principal]:
 
 @dataclass(frozen=True, slots=True)
 class _Key:
-    """One of the provider's public keys; `key_id` is "" if it has no name."""
+    """One of the provider's public keys; `key_id` is "" if it has no id."""
 
     key_id: str
     algorithms: frozenset[str]
@@ -98,7 +98,7 @@ class JwtVerifier:
     _text: str = ""
     _keys: Sequence[_Key] = ()
     _verified: Lru[tuple[Principal, int]] = field(
-        default_factory=lambda: Lru(KNOWN_MAX)
+        default_factory=lambda: Lru(TOKENS_CACHED_MAX)
     )
 
     def load(self) -> None:
@@ -118,14 +118,14 @@ class JwtVerifier:
         self._verified.clear()
 
     def verify(self, token: str) -> Principal:
-        """Return whom the provider issued the token to.
+        """Return the principal that the provider issued the token to.
 
         Raises: AccessDenied.
         """
         digest = sha256(token.encode()).digest()
-        known = self._verified.get(digest)
-        if known is not None and self.clock.now_ns() < known[1]:
-            return known[0]
+        cached = self._verified.get(digest)
+        if cached is not None and self.clock.now_ns() < cached[1]:
+            return cached[0]
         claims = self._claims_of(token)
         principal = self._principal_of(claims)
         self._verified.put(digest, (principal, int(claims["exp"]) * NS_PER_S))
@@ -134,7 +134,7 @@ class JwtVerifier:
     def _claims_of(self, token: str) -> Mapping[str, Any]:
         import jwt  # noqa: PLC0415  # slow, and needed only for such tokens
 
-        refused: Exception = AccessDenied("its signing key is unknown")
+        reason: Exception = AccessDenied("its signing key is unknown")
         try:
             for key in self._keys_for(jwt.get_unverified_header(token)):
                 try:
@@ -148,16 +148,16 @@ class JwtVerifier:
                         options={"require": ["exp", "sub"]},
                     )
                 except jwt.InvalidSignatureError as error:
-                    refused = error  # another key may have signed it
+                    reason = error  # another key may have signed it
         except jwt.PyJWTError as error:
-            refused = error
-        raise AccessDenied(f"token refused: {refused}", status=401) from None
+            reason = error
+        raise AccessDenied(f"token refused: {reason}", status=401) from None
 
     def _keys_for(self, header: Mapping[str, Any]) -> Sequence[_Key]:
         """Return the keys that may have signed a token with this header.
 
-        If the token names a key, these are the keys of that name, or else those
-        without a name. If it names none, they are all keys.
+        If the header has a key id, these are the keys with that id or, failing that,
+        the keys without an id. Otherwise all keys are candidates.
         """
         key_id = header.get("kid")
         named = [key for key in self._keys if key_id in {None, key.key_id}]
@@ -179,7 +179,7 @@ def _strings_of(claim: object, *, split: bool) -> frozenset[str]:
 
 
 def _keys_of(document: object) -> Sequence[_Key]:
-    """Return the keys of a JWK set that check signatures.
+    """Return the keys of a JWK set that can verify signatures.
 
     `kid`, `alg`, `use` and `key_ops` may be missing, and keys of unknown kinds are
     ignored, as RFC 7517 says.
@@ -200,8 +200,10 @@ def _keys_of(document: object) -> Sequence[_Key]:
         with contextlib.suppress(jwt.PyJWTError):
             key = jwt.PyJWK(each)
             is_any_rsa = key.key_type == "RSA" and not each.get("alg")
-            suited = _BY_RSA if is_any_rsa else frozenset({key.algorithm_name})
-            if algorithms := suited.intersection(ALGORITHMS):
+            candidates = (
+                _RSA_ALGORITHMS if is_any_rsa else frozenset({key.algorithm_name})
+            )
+            if algorithms := candidates.intersection(ALGORITHMS):
                 found.append(_Key(key.key_id or "", algorithms, key.key))
     if not found:
         raise ValueError(f"none of its {len(given)} keys can verify signatures")

@@ -1,4 +1,4 @@
-"""Read request bodies, up to a limit per body and for all together."""
+"""Read request bodies, with a size limit per body and one for their total."""
 
 from dataclasses import dataclass, field
 from typing import Self
@@ -23,10 +23,9 @@ class BodyReservation:
     bytes_reserved: int = field(default=0, init=False)
 
     def add(self, size_bytes: int) -> None:
-        """Count more bytes.
+        """Reserve more bytes.
 
-        Raises: Overloaded if all requests together, or those of the tenant, have too
-            many.
+        Raises: Overloaded if the total limit or the tenant's share is exceeded.
         """
         if not self.inflight.take(self.tenant, size_bytes, own=self.bytes_reserved):
             raise Overloaded("The server cannot accept more requests at this time.")
@@ -40,16 +39,16 @@ class BodyReservation:
 
 
 async def read_body(
-    receive: Receive, holding: BodyReservation, *, declared: int, bytes_max: int
+    receive: Receive, reservation: BodyReservation, *, declared: int, bytes_max: int
 ) -> bytes:
-    """Return the whole body; `holding` counts its bytes.
+    """Return the whole body; `reservation` counts its bytes.
 
     Args:
         declared: the `Content-Length`; -1 if there is none.
 
     Raises:
         BodyTooLarge: as soon as more than `bytes_max` is announced or received.
-        Overloaded: as soon as all requests together have too many bytes.
+        Overloaded: as soon as the limit on bytes in flight is exceeded.
         ClientGone: the connection closed first.
     """
     check_body_bytes(declared, bytes_max=bytes_max)
@@ -59,7 +58,7 @@ async def read_body(
     body: bytes = message.get("body", b"")
     size = len(body)
     check_body_bytes(size, bytes_max=bytes_max)
-    holding.add(size)
+    reservation.add(size)
     if not message.get("more_body"):
         return body
     chunks = [body]
@@ -71,5 +70,5 @@ async def read_body(
         chunks.append(chunk)
         size += len(chunk)
         check_body_bytes(size, bytes_max=bytes_max)
-        holding.add(len(chunk))
+        reservation.add(len(chunk))
     return b"".join(chunks)

@@ -45,7 +45,7 @@ class Failure:
 
     Attributes:
         is_ours: whether to log the error, because it is our fault.
-        is_unforeseen: whether the exception is none of `loki_py.errors`.
+        is_unforeseen: whether the exception is not from `loki_py.errors`.
     """
 
     status: int
@@ -71,7 +71,7 @@ def failure_of(error: BaseException) -> Failure:
             more = tuple((error.headers or {}).items())
             return Failure(error.status_code, error.detail, headers=TEXT_HEADERS + more)
         case BaseExceptionGroup():
-            # The first that is the caller's fault, otherwise the first of all.
+            # Prefer the first client error; without one, use the first error.
             return min(map(failure_of, error.exceptions), key=lambda f: f.status >= 500)
         case _:
             return Failure(500, INTERNAL_TEXT, is_ours=True, is_unforeseen=True)

@@ -1,8 +1,8 @@
 """Parameters that several routes share: a type, a description and a parser each.
 
 A parser raises its error with Loki's message at once, so the first invalid parameter
-decides the response. Therefore functions have their parameters in Loki's order. If one
-depends on another, as the start on the end, both are read by a dependency.
+decides the response. Route functions therefore declare parameters in Loki's order. If
+one depends on another, as `start` does on `end`, one FastAPI dependency reads both.
 """
 
 import math
@@ -147,7 +147,7 @@ def parse_direction(text: str) -> str:
 
 
 def parse_step(text: str, range_ns: int) -> int:
-    """Return the distance of points: without one, about 250 of them in the range."""
+    """Return the step in nanoseconds; the default gives about 250 points per range."""
     step_ns = max(range_ns // NS_PER_S // 250, 1) * NS_PER_S
     if text:
         step_ns = parse_seconds_or_duration(text)
@@ -224,7 +224,7 @@ Since = Annotated[
 async def times_of(
     request: LokiRequest, start: Start = "", end: End = "", since: Since = ""
 ) -> Times:
-    """Return start and end; the default is the hour, or `since`, before the end."""
+    """Return start and end; the default start is `since`, or 1 hour, before the end."""
     now_ns = request.now_ns()
     name = "since"
     try:
@@ -241,7 +241,7 @@ async def times_of(
 async def ordered_times_of(
     request: LokiRequest, start: Start = "", end: End = "", since: Since = ""
 ) -> Times:
-    """Return start and end, of which the start is not later.
+    """Return start and end, and check that the start is not after the end.
 
     It calls `times_of` instead of depending on it, because each dependency makes every
     query slower.

@@ -12,17 +12,17 @@ _KEY = "loki_py.path_prefix"
 
 
 def prefix_of(scope: Scope) -> str:
-    """Return the prefix with which a request came, "" if it had none."""
+    """Return the path prefix of a request, "" if it had none."""
     return str(scope.get(_KEY, ""))
 
 
 def with_path_prefix(
     app: ASGIApp, prefix: str, has_route: Callable[[str], Awaitable[bool]]
 ) -> ASGIApp:
-    """Return the same application, which removes `prefix` from the paths of requests.
+    """Wrap the application so that `prefix` is removed from request paths.
 
     Args:
-        prefix: empty, or a path without a slash at its end.
+        prefix: empty, or a path without a trailing slash.
     """
     if not prefix:
         return app
@@ -33,7 +33,7 @@ def with_path_prefix(
             await _redirect_to_folder(scope, send)
             return
         inner = path[len(prefix) :] if path.startswith(f"{prefix}/") else None
-        # With the prefix /loki, /loki/api/v1/push is a route as it stands.
+        # With the prefix /loki, /loki/api/v1/push is already a route; keep it.
         if inner is None or (not await has_route(inner) and await has_route(path)):
             await app(scope, receive, send)
             return
@@ -60,7 +60,7 @@ def _prefixed(
 
 
 async def _redirect_to_folder(scope: Scope, send: Send) -> None:
-    """Add the slash that the web UI's relative addresses need."""
+    """Add the slash that the web UI's relative URLs need."""
     query = scope["query_string"]
     location = scope["path"].encode() + b"/" + (b"?" + query if query else b"")
     headers = [(b"location", location), (b"content-length", b"0")]

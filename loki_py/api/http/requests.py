@@ -1,7 +1,7 @@
 """A request as Go's net/http reads it: one set of parameters from the URL and the form.
 
 So a route declares its parameters once, as FastAPI's `Query`, and GET and form POST
-take the same.
+accept the same parameters.
 """
 
 import re
@@ -23,16 +23,16 @@ from loki_py.model.labels import quote
 
 FORM_TYPE = "application/x-www-form-urlencoded"
 BODY_BYTES_MAX = 10 << 20
-"""A body beyond this is refused, as Go refuses a form."""
+"""Larger bodies are rejected; Go has the same limit for forms."""
 
 FIELDS_MAX = 10_000
 """More parameters than this are refused."""
 
 FORMS_BYTES_MAX = 64 << 20
-"""All form bodies that are being read, together."""
+"""The limit on the total size of all form bodies that are being read."""
 
 RESPONSES_BYTES_MAX = 512 << 20
-"""All responses that are being sent, together; one counts as half of it at most."""
+"""The limit on all responses that are being sent; one counts for at most half of it."""
 
 LISTENER = "loki_py.listener"
 """The key of the `ListenerState` in the scope of a request."""
@@ -42,7 +42,7 @@ _BAD_ESCAPE = re.compile(r"%(?![0-9a-fA-F]{2}).{0,2}", re.DOTALL)
 
 @dataclass(frozen=True, slots=True)
 class ListenerState:
-    """What the requests of one listener share.
+    """The state that all requests of one listener share.
 
     Attributes:
         forms, responses: memory limits for all tenants together.
@@ -75,10 +75,10 @@ class LokiRequest(Request):
 
     Attributes:
         parameters: empty until `read` has returned.
-        caller: who sent it, once that is known.
+        caller: the sender, set once it is admitted.
         right: aborts the response when the caller loses access.
-        holding: the memory that its response takes.
-        job: accounts the work of threads to its tenant.
+        holding: the memory reservation for its response.
+        job: accounts work on threads to its tenant.
     """
 
     parameters = Parameters()
@@ -102,7 +102,7 @@ class LokiRequest(Request):
 
     @property
     def query_params(self) -> QueryParams:
-        """What FastAPI takes the values of `Query` parameters from."""
+        """FastAPI reads the values of `Query` parameters from here."""
         return self.parameters
 
     def now_ns(self) -> int:
@@ -112,11 +112,11 @@ class LokiRequest(Request):
     async def read(
         self, bodies: BytesInFlight, *, has_body: bool, may_be_form: bool = True
     ) -> None:
-        """Read the parameters; read the body if it is a form or the route wants it.
+        """Read the parameters; read the body if it is a form or the route needs it.
 
         Args:
-            bodies: of all requests; the body counts there while it is read.
-            may_be_form: whether a body with the type of a form is one.
+            bodies: the shared quota that the body counts against while it is read.
+            may_be_form: whether a body with a form's content type is parsed as one.
 
         Raises: as `read_body` and `parameters_of`.
         """
@@ -134,14 +134,14 @@ class LokiRequest(Request):
                     declared=int(length) if length.isdecimal() else -1,
                     bytes_max=BODY_BYTES_MAX,
                 )
-            self._body = body  # where FastAPI's own parameters look for it
+            self._body = body  # FastAPI reads its body parameters from here
         self.parameters = parameters_of(query, body if is_form else b"")
 
 
 def parameters_of(query: str, form: bytes = b"") -> Parameters:
-    """Return the parameters of a form body, and after them those of a URL's query.
+    """Return the parameters of a form body, followed by those of a query string.
 
-    Raises: ValidationFailed if an escape is broken.
+    Raises: ValidationFailed if a percent escape is invalid.
     """
     pairs: list[tuple[str, str]] = []
     for text in filter(None, (form.decode("utf-8", "replace"), query)):

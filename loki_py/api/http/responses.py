@@ -30,12 +30,12 @@ _GZIP_WBITS = 16 + zlib.MAX_WBITS
 
 
 class EncodedResponse(Response):
-    """JSON that is encoded already.
+    """A response whose JSON is already encoded.
 
     Attributes:
-        batches: used instead of `body`; each is made on a thread when it is sent.
-        source_bytes: size of the result from which the batches are made, which stays in
-            memory until the last is sent.
+        batches: used instead of `body`; each is encoded on a thread when it is sent.
+        source_bytes: size of the result that the batches are encoded from; it stays in
+            memory until the last batch is sent.
     """
 
     media_type = "application/json; charset=UTF-8"
@@ -62,14 +62,14 @@ def json_response(value: Any, status_code: int = 200) -> EncodedResponse:
 def response_of(failure: Failure) -> Response:
     """Return the response to a request that failed.
 
-    As in Loki, the text ends with a line end only if the status is 401.
+    As in Loki, the text ends with a newline only if the status is 401.
     """
     text = f"{failure.text}\n" if failure.status == 401 else failure.text
     return Response(text, failure.status, dict(failure.headers))
 
 
 def wrong_method(methods: set[str]) -> Response:
-    """Return the response to a method that is not one of these."""
+    """Return a 405 response that lists the allowed `methods`."""
     allowed = ", ".join(each for each in METHODS if each in methods)
     return Response(status_code=405, headers={"allow": allowed})
 
@@ -123,7 +123,7 @@ async def compress(response: Response) -> None:
 def _compressed_batches(batches: Iterator[bytes]) -> Iterator[bytes]:
     compressor = zlib.compressobj(_GZIP_LEVEL, wbits=_GZIP_WBITS)
     for batch in batches:
-        made = compressor.compress(batch)
-        if made:
-            yield made
+        compressed = compressor.compress(batch)
+        if compressed:
+            yield compressed
     yield compressor.flush()

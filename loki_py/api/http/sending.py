@@ -12,7 +12,7 @@ from loki_py.api.context import TokenWatch
 from loki_py.api.http.responses import EncodedResponse
 
 SLICE_BYTES_MAX = 256 << 10
-"""What is given to a connection at once: the client has the write time for each."""
+"""The most bytes written at once; the write timeout applies to each slice."""
 
 BROKEN_OFF_STATUS = 500
 """The status counted for a response that our own error aborted midway."""
@@ -20,11 +20,11 @@ BROKEN_OFF_STATUS = 500
 
 @dataclass(slots=True)
 class Sent:
-    """How much of one response was given to its connection.
+    """How much of one response was written to its connection.
 
     Attributes:
-        body_bytes: of the body, as it is sent: compressed where it is.
-        is_whole: whether nothing more follows.
+        body_bytes: bytes of the body as sent, after any compression.
+        is_whole: whether the response is complete.
     """
 
     status: int = BROKEN_OFF_STATUS
@@ -32,7 +32,7 @@ class Sent:
     is_whole: bool = False
 
     def counted(self, send: Send) -> Send:
-        """Return `send`, which counts here what goes through it."""
+        """Wrap `send` so that it records the status and the bytes in this object."""
 
         async def send_counted(message: MutableMapping[str, Any]) -> None:
             await send(message)
@@ -47,49 +47,49 @@ class Sent:
         return send_counted
 
 
-def in_slices(response: Response, right: TokenWatch) -> Response:
+def in_slices(response: Response, token_watch: TokenWatch) -> Response:
     """Return the response, to be sent in slices if it is long.
 
     Args:
-        right: aborts the response when the caller loses access.
+        token_watch: aborts the response when the caller loses access.
     """
     if isinstance(response, EncodedResponse) and response.batches is not None:
-        batches = _made(response.batches)
+        batches = _produced_on_thread(response.batches)
     elif len(getattr(response, "body", b"")) > SLICE_BYTES_MAX:
-        batches = _alone(bytes(response.body))
+        batches = _single_batch(bytes(response.body))
     else:
         return response
     return StreamingResponse(
-        _slices(batches, right), response.status_code, dict(response.headers)
+        _slices(batches, token_watch), response.status_code, dict(response.headers)
     )
 
 
-async def _made(batches: Iterator[bytes]) -> AsyncIterator[bytes]:
-    """Yield the batches; each is made on a thread of the tenant."""
+async def _produced_on_thread(batches: Iterator[bytes]) -> AsyncIterator[bytes]:
+    """Yield the batches; each is produced on a thread, accounted to the tenant."""
     while (batch := await asyncio.to_thread(next, batches, None)) is not None:
         yield batch
 
 
-async def _alone(batch: bytes) -> AsyncIterator[bytes]:
+async def _single_batch(batch: bytes) -> AsyncIterator[bytes]:
     yield batch
 
 
 async def _slices(
-    batches: AsyncIterator[bytes], right: TokenWatch
+    batches: AsyncIterator[bytes], token_watch: TokenWatch
 ) -> AsyncIterator[bytes | memoryview]:
-    """Yield what `batches` gives, in slices; end when the last one has been taken.
+    """Yield the batches in slices; end when the connection has accepted the last one.
 
-    A connection takes the next slice, be it empty, when most of the one before
-    has gone out, and takes anything once it is lost: so the task that watches for a
-    disconnect gets to run after each.
+    A connection accepts the next slice, even an empty one, only when most of the
+    previous one has been sent. A lost connection accepts everything without blocking,
+    so we yield after each slice to the task that watches for a disconnect.
 
     Raises: AccessDenied once the caller loses access.
     """
     async for batch in batches:
-        whole = memoryview(batch)
-        for first in range(0, len(whole), SLICE_BYTES_MAX):
-            right.check()
-            yield whole[first : first + SLICE_BYTES_MAX]
+        view = memoryview(batch)
+        for first in range(0, len(view), SLICE_BYTES_MAX):
+            token_watch.check()
+            yield view[first : first + SLICE_BYTES_MAX]
             await asyncio.sleep(0)
     yield b""
     await asyncio.sleep(0)

@@ -11,7 +11,7 @@ _FROM_URL = {
     b"X-Scope-OrgID": b"x-scope-orgid",
     b"X-Loki-Response-Encoding-Flags": b"x-loki-response-encoding-flags",
 }
-"""Headers that a handshake may have as parameters: browsers cannot send them."""
+"""Headers that a handshake may pass as URL parameters, as browsers cannot set them."""
 
 
 def is_socket(scope: Scope) -> bool:
@@ -20,7 +20,7 @@ def is_socket(scope: Scope) -> bool:
 
 
 def with_sockets(app: ASGIApp) -> ASGIApp:
-    """Return the same application, which gets handshakes as GET requests.
+    """Wrap the application so that it receives handshakes as GET requests.
 
     It either refuses the handshake with an HTTP response, or sends `websocket.accept`.
     """
@@ -30,22 +30,22 @@ def with_sockets(app: ASGIApp) -> ASGIApp:
             await app(scope, receive, send)
             return
 
-        async def send_there(message: MutableMapping[str, Any]) -> None:
+        async def send_to_socket(message: MutableMapping[str, Any]) -> None:
             if message["type"].startswith("http."):
                 message = {**message, "type": f"websocket.{message['type']}"}
             await send(message)
 
         await receive()  # websocket.connect
-        headers = [*scope["headers"], *_named_in_url(scope)]
+        headers = [*scope["headers"], *_headers_from_url(scope)]
         request = {**scope, "type": "http", "method": "GET", "headers": headers}
         request[_MARK] = True
-        await app(request, receive, send_there)
+        await app(request, receive, send_to_socket)
 
     return entry
 
 
-def _named_in_url(scope: Scope) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the headers that only the URL has."""
+def _headers_from_url(scope: Scope) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the headers that were passed only as URL parameters."""
     sent = {name for name, _ in scope["headers"]}
     for parameter, value in parse_qsl(scope["query_string"]):
         name = _FROM_URL.get(parameter)

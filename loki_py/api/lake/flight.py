@@ -1,7 +1,7 @@
 """Arrow Flight: `DoGet` exports a query, and `DoPut` pushes batches.
 
-Flight calls us on threads of its own. They hand each step to the event loop, where
-callers are admitted and limited as those of HTTP are.
+Flight calls us on its own threads. They hand each step to the event loop, where callers
+are admitted and limited in the same way as HTTP callers.
 """
 
 import asyncio
@@ -46,12 +46,12 @@ from loki_py.wire.push_arrow import FORMAT, decode_batch
 T = TypeVar("T")
 
 BATCHES_WAITING_MAX = 2
-"""Of an export, between the query and the connection."""
+"""The most batches that an export queues between the query and the connection."""
 
 COMMAND_BYTES_MAX = 1 << 20
 POINTS_MAX = 11_000
-WAKE_S = 0.1
-"""How often a thread that waits for the other side looks whether that has ended."""
+POLL_S = 0.1
+"""How often a thread blocked on the queue checks whether the export has ended."""
 
 _GATES = {
     flight.FlightMethod.DO_GET: Gate(
@@ -88,9 +88,9 @@ class _Put(msgspec.Struct, forbid_unknown_fields=True):
 class _AdmittedCall(flight.ServerMiddleware):  # type: ignore[misc]
     """An admitted call."""
 
-    def __init__(self, tenant: str, right: TokenWatch) -> None:
+    def __init__(self, tenant: str, token_watch: TokenWatch) -> None:
         super().__init__()
-        self.tenant, self.right = tenant, right
+        self.tenant, self.token_watch = tenant, token_watch
 
 
 class _AdmissionMiddleware(flight.ServerMiddlewareFactory):  # type: ignore[misc]
@@ -124,7 +124,7 @@ class _FlightServer(flight.FlightServerBase):  # type: ignore[misc]
 
 @dataclass(slots=True)
 class FlightService:
-    """The listener; it has the address and the certificates of HTTP.
+    """The Flight listener; it uses the HTTP server's address and certificates.
 
     Attributes:
         querier, pushes: None if the process lacks that component.
@@ -159,7 +159,7 @@ class FlightService:
         if self._server is not None:
             closing = threading.Thread(target=self._server.shutdown, daemon=True)
             closing.start()
-            await asyncio.to_thread(closing.join, 10 * WAKE_S)
+            await asyncio.to_thread(closing.join, 10 * POLL_S)
 
     def admit(self, gate: Gate, headers: Mapping[str, Sequence[Any]]) -> _AdmittedCall:
         strings = {n: headers.get(n, [""]) for n in ("authorization", "x-scope-orgid")}
@@ -184,7 +184,7 @@ class FlightService:
             return self._on_loop(admitted())
 
     def get(self, call: _AdmittedCall, command: bytes) -> Any:
-        with self._handling(call.right.gate, counts_success=False):
+        with self._handling(call.token_watch.gate, counts_success=False):
             if self.querier is None:
                 raise ValidationFailed("this process runs no querier")
             ticket = _decoded(command, _Ticket)
@@ -197,7 +197,7 @@ class FlightService:
         return flight.GeneratorStream(schema, self._exported(call, ticket, schema))
 
     def put(self, call: _AdmittedCall, command: bytes | None, reader: Any) -> None:
-        with self._handling(call.right.gate):
+        with self._handling(call.token_watch.gate):
             if self.pushes is None:
                 raise ValidationFailed("this process runs no distributor")
             labels, caps = _decoded(command or b"", _Put).labels, self.pushes[1]
@@ -213,23 +213,23 @@ class FlightService:
         assert self.pushes is not None
         (distributor, caps), size_bytes = self.pushes, decoded.body_bytes
         self.context.check_running()
-        call.right.check()
-        with BodyReservation(caps.inflight, call.tenant) as holding:
-            holding.add(size_bytes)
+        call.token_watch.check()
+        with BodyReservation(caps.inflight, call.tenant) as reservation:
+            reservation.add(size_bytes)
             await distributor.push(call.tenant, decoded.batch, push_format=FORMAT)
 
     def _exported(
         self, call: _AdmittedCall, ticket: _Ticket, schema: "pa.Schema"
     ) -> Iterator[Any]:
         """Yield the batches; then, if there are warnings, an empty one with them."""
-        waiting: queue.Queue[pa.RecordBatch | None] = queue.Queue(BATCHES_WAITING_MAX)
+        batches: queue.Queue[pa.RecordBatch | None] = queue.Queue(BATCHES_WAITING_MAX)
         request = RangeRequest(ticket.query, ticket.start, ticket.end, ticket.step, 1)
         has_ended = threading.Event()
 
         def send(batch: "pa.RecordBatch") -> None:
             while not has_ended.is_set():
                 with contextlib.suppress(queue.Full):
-                    return waiting.put(batch, timeout=WAKE_S)
+                    return batches.put(batch, timeout=POLL_S)
             raise ClientGone("the export has ended")
 
         async def run() -> Sequence[str]:
@@ -242,17 +242,17 @@ class FlightService:
             finally:
                 has_ended.set()
                 with contextlib.suppress(queue.Full):
-                    waiting.put_nowait(None)
+                    batches.put_nowait(None)
 
-        with self._handling(call.right.gate):
+        with self._handling(call.token_watch.gate):
             running = asyncio.run_coroutine_threadsafe(run(), self._loop)
             try:
-                while not (has_ended.is_set() and waiting.empty()):
+                while not (has_ended.is_set() and batches.empty()):
                     if self._is_stopping:
                         raise NotReady("the server is stopping")
-                    call.right.check()
+                    call.token_watch.check()
                     with contextlib.suppress(queue.Empty):
-                        if (batch := waiting.get(timeout=WAKE_S)) is not None:
+                        if (batch := batches.get(timeout=POLL_S)) is not None:
                             yield batch
                 if warnings := running.result():
                     empty = pa.RecordBatch.from_pylist([], schema)
@@ -268,7 +268,7 @@ class FlightService:
 
     @contextlib.contextmanager
     def _handling(self, gate: Gate, *, counts_success: bool = True) -> Iterator[None]:
-        """Count a call, and turn its failure into Flight's, with the HTTP status."""
+        """Count a call, and convert errors to Flight errors with the HTTP status."""
         context, status = self.context, CLIENT_GONE_STATUS
         started_ns = context.clock.monotonic_ns()
         try:

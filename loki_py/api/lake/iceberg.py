@@ -73,8 +73,8 @@ async def table(
     _admit(request, tenant)
     found = await asyncio.to_thread(read_current, store, tenant, SnapshotPart.METADATA)
     if found is None or name != TABLE:
-        text = f"no table {tenant}.{name}; a compaction publishes {tenant}.{TABLE}"
-        return _error(404, "NoSuchTableException", text)
+        message = f"no table {tenant}.{name}; a compaction publishes {tenant}.{TABLE}"
+        return _error(404, "NoSuchTableException", message)
     snapshot, metadata = found
     folder = decoder_of(_Metadata).decode(metadata).location
     suffix = SnapshotPart.METADATA.value
@@ -98,20 +98,22 @@ async def refuse(request: LokiRequest, path: str) -> EncodedResponse:
     """Refuse every change."""
     if request.method == "GET":
         return _error(404, "NoSuchViewException", f"the catalog has no {path}")
-    text = "the catalog is read-only; push and delete lines through the API of loki_py"
-    return _error(403, "ForbiddenException", text)
+    message = (
+        "the catalog is read-only; push and delete lines through the API of loki_py"
+    )
+    return _error(403, "ForbiddenException", message)
 
 
 def _admit(request: LokiRequest, tenant: str) -> None:
     """Raise AccessDenied or TenantInvalid unless the caller may read the tenant."""
     check_tenant(tenant)
     if not _readable(request, [tenant]):
-        who = request.caller.principal.name
-        raise AccessDenied(f"{who} has no access to tenant '{tenant}'")
+        name = request.caller.principal.name
+        raise AccessDenied(f"{name} has no access to tenant '{tenant}'")
 
 
 def _readable(request: LokiRequest, tenants: Iterable[str]) -> list[str]:
-    """Return those of the tenants that the caller could query with LogQL."""
+    """Filter the tenants down to those that the caller could query with LogQL."""
     context = request.context
     principal, found = request.caller.principal, set(tenants)
     context.check_running()

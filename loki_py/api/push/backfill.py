@@ -1,4 +1,4 @@
-"""The route of backfills: the bodies of pushes, and a response that has counts."""
+"""The backfill route: it accepts push bodies and responds with counts of entries."""
 
 from dataclasses import dataclass
 
@@ -41,10 +41,10 @@ def backfill_route(backfill: Backfill, context: ApiContext, caps: PushCaps) -> A
         acceptor = Acceptor(decoder, destination, context, caps, FORMAT, lambda *_: {})
         return PushRoute(acceptor, _DIALECT)
 
-    usual, verbatim = route_of(is_verbatim=False), route_of(is_verbatim=True)
+    normal, verbatim = route_of(is_verbatim=False), route_of(is_verbatim=True)
 
-    async def response(scope: Scope, receive: Receive, send: Send) -> None:
+    async def handle(scope: Scope, receive: Receive, send: Send) -> None:
         is_verbatim = VERBATIM.encode() in scope["query_string"].split(b"&")
-        await (verbatim if is_verbatim else usual)(scope, receive, send)
+        await (verbatim if is_verbatim else normal)(scope, receive, send)
 
-    return response
+    return handle

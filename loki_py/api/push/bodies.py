@@ -17,7 +17,7 @@ SMALL_BYTES_MAX = 2 << 20
 
 @dataclass(frozen=True, slots=True)
 class PushCaps:
-    """The largest body, the bytes of all bodies together, and the decoder process."""
+    """The size limits per body and for all bodies, and the decoder process."""
 
     body_bytes_max: int
     decoded_bytes_max: int
@@ -31,7 +31,7 @@ class PushBody:
 
     Attributes:
         arguments: those of `Decoder.plain`, except for the limit.
-        holding: counts the bytes of its request.
+        holding: the memory reservation of its request.
     """
 
     data: bytes

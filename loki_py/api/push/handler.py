@@ -1,8 +1,8 @@
 """Pushes: the only route without FastAPI, because it is called most.
 
-A push passes no router, no middleware and no request object: its headers are read once,
+A push uses no router, no middleware and no request object: its headers are read once,
 its body is read up to a limit, and the response is two ASGI messages. OTLP over HTTP
-(`api.push.otlp`) and gRPC (`api.push.otlp_grpc`) are other formats of the same.
+(`api.push.otlp`) and gRPC (`api.push.otlp_grpc`) share this code.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ PUSH_ROUTES = {
 LEGACY_PATH = "/api/prom/push"
 
 IDLE_KEY = "loki_py.idle_s"
-"""In the scope of a request, `PushedBody.idle_s` if the server knows it."""
+"""The key of `PushedBody.idle_s` in a request's scope, if the server provides it."""
 
 REFUSED_BYTES_PER_S = 16 << 20
 """How fast a connection may send lines that are over the rate limit."""
@@ -67,7 +67,7 @@ ReadPushed: TypeAlias = Callable[[BodyReservation], Awaitable[PushedBody]]
 
 
 class Destination(Protocol):
-    """What decodes and stores pushes; see `Distributor`."""
+    """Decodes and stores pushes; see `Distributor`."""
 
     async def push(
         self, tenant: str, source: PushBody, /, *, push_format: str
@@ -95,10 +95,10 @@ class Acceptor:
     async def take(
         self, tenant: str, read: ReadPushed, *, path: str = ""
     ) -> bytes | None:
-        """Read, decode and store one push; return what `Destination.push` does.
+        """Read, decode and store one push; return the result of `Destination.push`.
 
-        A refusal for the rate is delayed, longer for a larger push. The client may send
-        again at once, and reading and decoding that would delay other tenants.
+        A rate limit error is delayed in proportion to the size of the push. The client
+        may retry at once, and reading and decoding retries would delay other tenants.
 
         Raises: as `read` and `Distributor.push`.
         """
@@ -113,15 +113,17 @@ class Acceptor:
         raise refusal
 
     async def _stored(self, tenant: str, read: ReadPushed, path: str) -> bytes | None:
-        with BodyReservation(self.caps.inflight, tenant) as holding:
-            data, content_type, content_encoding, idle_s = await read(holding)
+        with BodyReservation(self.caps.inflight, tenant) as reservation:
+            data, content_type, content_encoding, idle_s = await read(reservation)
             arguments = {
                 "content_type": content_type,
                 "content_encoding": content_encoding,
                 **self.how(tenant, path),
             }
-            body = PushBody(data, self.decoder, arguments, self.caps, holding, idle_s)
-            del data  # only the body refers to it, and lets go of it early
+            body = PushBody(
+                data, self.decoder, arguments, self.caps, reservation, idle_s
+            )
+            del data  # so that `body` has the only reference and can free it early
             return await self.distributor.push(tenant, body, push_format=self.format)
 
 
@@ -192,11 +194,11 @@ class PushRoute:
         length = headers.get(b"content-length", b"")
         declared = int(length) if length.isdigit() else -1
 
-        async def read(holding: BodyReservation) -> PushedBody:
+        async def read(reservation: BodyReservation) -> PushedBody:
             bytes_max = acceptor.caps.body_bytes_max
             return PushedBody(
                 await read_body(
-                    receive, holding, declared=declared, bytes_max=bytes_max
+                    receive, reservation, declared=declared, bytes_max=bytes_max
                 ),
                 headers.get(b"content-type", b"").decode("latin-1"),
                 headers.get(b"content-encoding", b"").decode("latin-1"),
@@ -231,7 +233,7 @@ def note_failure(
     event: str,
     throttle: Throttle,
 ) -> None:
-    """Count unexpected exceptions; log what is our fault, but not every time."""
+    """Count unexpected exceptions; log server-side errors, with throttling."""
     context.metrics.panics.inc(failure.is_unforeseen)
     if not failure.is_ours:
         return
@@ -241,7 +243,7 @@ def note_failure(
 
 
 def text_of(failure: Failure) -> bytes:
-    """Return the text of a failure with a line end, as Go's http.Error sends it."""
+    """Return the text of a failure with a newline, as Go's http.Error sends it."""
     return f"{failure.text}\n".encode()
 
 
@@ -265,8 +267,8 @@ def loki_route(
 ) -> PushRoute:
     """Return the handler for the paths of `PUSH_ROUTES`."""
 
-    def how(_tenant: str, path: str) -> Mapping[str, Any]:
+    def decoder_args(_tenant: str, path: str) -> Mapping[str, Any]:
         return {"legacy": path == LEGACY_PATH}
 
-    acceptor = Acceptor(PushDecoder(), distributor, context, caps, FORMAT, how)
+    acceptor = Acceptor(PushDecoder(), distributor, context, caps, FORMAT, decoder_args)
     return PushRoute(acceptor, _DIALECT)

@@ -33,7 +33,7 @@ class LargeBodies:
     ) -> DecodedPush:
         """Return `decoder.decode(body, **options)`.
 
-        Raises: what the decoder raises; Overloaded if the process was lost.
+        Raises: what the decoder raises; Overloaded if the worker process died.
         """
         loop = asyncio.get_running_loop()
         request = type(decoder), pickle.PickleBuffer(body), options

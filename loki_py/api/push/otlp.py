@@ -1,7 +1,7 @@
-"""OTLP logs over HTTP: pushes with other bodies and other errors.
+"""OTLP logs over HTTP: pushes with their own body and error formats.
 
 An error is a protobuf google.rpc.Status with a message; its code is the HTTP status.
-Internal errors are 503, because exporters repeat a request only then.
+Internal errors are 503, because exporters do not retry after a 500.
 """
 
 from collections.abc import Mapping
@@ -34,13 +34,13 @@ def otlp_acceptor(
     caps: PushCaps,
     defaults: DefaultOtlpRules = _LOKIS_DEFAULTS,
 ) -> Acceptor:
-    """Return what stores exports that arrive over HTTP or gRPC."""
+    """Return the acceptor for exports that arrive over HTTP or gRPC."""
 
-    def how(tenant: str, _path: str) -> Mapping[str, Any]:
+    def decoder_args(tenant: str, _path: str) -> Mapping[str, Any]:
         rules = defaults.applied_to(overrides.limits_of(tenant).otlp_rules)
         return {"rules": rules, "now_ns": context.clock.now_ns()}
 
-    return Acceptor(OtlpDecoder(), distributor, context, caps, FORMAT, how)
+    return Acceptor(OtlpDecoder(), distributor, context, caps, FORMAT, decoder_args)
 
 
 def otlp_failure_of(error: Exception) -> Failure:

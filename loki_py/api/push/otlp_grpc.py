@@ -2,7 +2,7 @@
 
 Loki has no such listener, so responses follow OpenTelemetry's specification. If only
 some records are invalid, the response is a partial success, which clients do not
-repeat. Errors that clients may repeat say when, in a RetryInfo.
+retry. Retryable errors carry the delay in a RetryInfo.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -32,7 +32,7 @@ TEXT_BYTES_MAX = 2_048
 
 _GZIP_MAGIC, _ZLIB_MAGIC = b"\x1f\x8b", b"\x78"
 
-# Numbers of gRPC's own.
+# gRPC status codes.
 OK, INVALID_ARGUMENT, PERMISSION_DENIED, RESOURCE_EXHAUSTED = 0, 3, 7, 8
 UNAVAILABLE, UNAUTHENTICATED = 14, 16
 _CODES = {
@@ -50,7 +50,7 @@ class ExportResponse:
     """The response to a call.
 
     Attributes:
-        code: of gRPC.
+        code: the gRPC status code.
         message: an ExportLogsServiceResponse, or a google.rpc.Status if the code is not
             OK.
         text: the error text.
@@ -62,7 +62,7 @@ class ExportResponse:
 
 
 ReadMessage: TypeAlias = Callable[[str], Awaitable[bytes]]
-"""Waits for the request of a call of the tenant."""
+"""Reads the request message of a call; the argument is the tenant."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,9 +109,9 @@ class OtlpCalls:
         context.check_running()
         tenant = context.tenant_of_push([(n.encode(), v.encode()) for n, v in headers])
 
-        async def read_pushed(holding: BodyReservation) -> PushedBody:
+        async def read_pushed(reservation: BodyReservation) -> PushedBody:
             message = await read(tenant)
-            holding.add(len(message))
+            reservation.add(len(message))
             return PushedBody(message, PROTO_TYPE, encoding_of(message))
 
         await self.acceptor.take(tenant, read_pushed)
@@ -155,9 +155,9 @@ def response_of(failure: Failure, error: Exception) -> ExportResponse:
 
 
 def cut_for_trailers(text: str) -> str:
-    """Return a text shortened to TEXT_BYTES_MAX in `grpc-message`.
+    """Truncate a message so that it takes at most TEXT_BYTES_MAX in `grpc-message`.
 
-    There, each byte that is not printable ASCII takes three bytes.
+    In that trailer, each byte that is not printable ASCII takes three bytes.
     """
     end = "…"
     room, length = TEXT_BYTES_MAX - len(quote(end)), 0

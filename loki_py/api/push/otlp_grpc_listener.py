@@ -1,6 +1,6 @@
 """The service that listens for OTLP over gRPC.
 
-gRPC is imported after the start, so that the start does not take longer.
+gRPC is imported after startup, so that it does not slow startup down.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ class OtlpGrpc:
     later.
 
     Attributes:
-        port: the one that it listens on, once it does.
+        port: the bound port, once it is listening.
     """
 
     calls: OtlpCalls
@@ -42,29 +42,29 @@ class OtlpGrpc:
     port: int = 0
     _listener: "OtlpGrpcServer | None" = None
     _starting: asyncio.Task[None] | None = None
-    _trouble: str = ""
+    _error: str = ""
 
     @property
     def address(self) -> str:
         return self.settings.grpc_listen_address or self.server.http_listen_address
 
     def reason_not_ready(self) -> str | None:
-        """Return why a port in the settings does not accept calls, None if it does."""
-        return self._trouble or None
+        """Return why the configured port does not accept calls, None if it does."""
+        return self._error or None
 
     async def start(self) -> None:
         """Start to listen.
 
-        Raises: NotReady if a port that the settings name is in use.
+        Raises: NotReady if an explicitly configured port is in use.
         """
         self.port = self.settings.grpc_listen_port
         try:
             _check_free(self.address, self.port)
         except OSError as error:
-            self._give_up(error.strerror or str(error))
+            self._report_failure(error.strerror or str(error))
             if self.settings.is_port_given:
-                raise NotReady(self._trouble) from None
-            self._trouble = ""
+                raise NotReady(self._error) from None
+            self._error = ""
             return
         self._starting = asyncio.create_task(self._listen(), name="otlp-grpc")
 
@@ -88,18 +88,18 @@ class OtlpGrpc:
         try:
             self.port = await listener.start(self.address, self.port, self.certificates)
         except NotReady as error:
-            self._give_up(str(error))
+            self._report_failure(str(error))
             return
         self._listener = listener
         _log.info("listening for OTLP over gRPC", address=self.address, port=self.port)
 
-    def _give_up(self, why: str) -> None:
-        self._trouble = (
+    def _report_failure(self, reason: str) -> None:
+        self._error = (
             f"OTLP over gRPC cannot listen on {self.address}:{self.port}: "
-            f"{why}; set otlp.grpc_listen_port to another port, or to 0 for none"
+            f"{reason}; set otlp.grpc_listen_port to another port, or to 0 for none"
         )
         log = _log.error if self.settings.is_port_given else _log.warning
-        log(self._trouble)
+        log(self._error)
 
 
 def _check_free(address: str, port: int) -> None:

@@ -4,8 +4,8 @@ gRPC's decompression has no size limit, so it is off: we decompress messages our
 under the limits of pushes. The caller is checked before its message is read, and a
 limited number of messages is read at once, shared fairly among tenants.
 
-We also count calls ourselves: beyond gRPC's own limit, the response does not say that
-the call may be repeated, so exporters would drop their logs.
+We also count calls ourselves: when gRPC's own limit is exceeded, its response does not
+mark the call as retryable, so exporters would drop their logs.
 """
 
 import asyncio
@@ -23,10 +23,10 @@ from loki_py.config.schema import OtlpConfig, ServerConfig
 from loki_py.errors import ClientGone, NotReady, Overloaded, ValidationFailed
 
 READS_MAX = 32
-"""Messages that are being read at once; others wait."""
+"""The most messages that are read concurrently; others wait."""
 
 READ_S_MAX = 10.0
-"""How long a message may take to come, its wait included."""
+"""The timeout for reading a message, including the wait for a slot."""
 
 GRACE_S = 5.0
 STATUS_KEY = "grpc-status-details-bin"
@@ -46,7 +46,7 @@ class OtlpGrpcServer:
         self._calls = calls
         calls_max = server.grpc_calls_max
         self._reads = FairSemaphore(READS_MAX)
-        self._at_work = Quota(calls_max)
+        self._calls_in_flight = Quota(calls_max)
         self._server: Any = grpc.aio.server(
             options=[
                 ("grpc.max_receive_message_length", settings.message_bytes_max),
@@ -71,13 +71,13 @@ class OtlpGrpcServer:
 
         Raises: NotReady if the port is taken.
         """
-        where = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+        endpoint = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
         try:
             if certificates is None:
-                bound = self._server.add_insecure_port(where)
+                bound = self._server.add_insecure_port(endpoint)
             else:
                 credentials = certificates.grpc_credentials()
-                bound = self._server.add_secure_port(where, credentials)
+                bound = self._server.add_secure_port(endpoint, credentials)
         except RuntimeError as error:
             raise NotReady(str(error)) from None
         await self._server.start()
@@ -89,11 +89,11 @@ class OtlpGrpcServer:
     async def _export(self, _messages: AsyncIterator[bytes], call: Call) -> bytes:
         metadata = call.invocation_metadata() or ()
         client = _address_of(call.peer())
-        with ExitStack() as ended:
+        with ExitStack() as cleanup:
 
             async def read(tenant: str) -> bytes:
                 self._begin(tenant)
-                ended.callback(self._at_work.give, tenant, 1)
+                cleanup.callback(self._calls_in_flight.give, tenant, 1)
                 return await self._read(tenant, call)
 
             response = await self._calls.export(metadata, read, client=client)
@@ -104,19 +104,18 @@ class OtlpGrpcServer:
 
     def _begin(self, tenant: str) -> None:
         """Count a call; raise Overloaded if the tenant has used up its share."""
-        if not self._at_work.take(tenant, 1):
-            count, most = self._at_work.taken + 1, self._at_work.total
-            if count <= most:
+        if not self._calls_in_flight.take(tenant, 1):
+            count, limit = self._calls_in_flight.taken + 1, self._calls_in_flight.total
+            if count <= limit:
                 raise Overloaded(
-                    f"too many concurrent calls of this tenant; all share {most}"
+                    f"too many concurrent calls of this tenant; all share {limit}"
                 )
-            raise Overloaded(f"{count} calls at once, limit: {most}")
+            raise Overloaded(f"{count} calls at once, limit: {limit}")
 
     async def _read(self, tenant: str, call: Call) -> bytes:
         """Return the message of a call.
 
-        Raises: ValidationFailed if there is none, Overloaded if it does
-        not come in time, ClientGone.
+        Raises: ValidationFailed if there is none, Overloaded on a timeout, ClientGone.
         """
         try:
             async with asyncio.timeout(READ_S_MAX), self._reads.slot(tenant):
@@ -133,5 +132,5 @@ class OtlpGrpcServer:
 
 
 def _address_of(peer: str) -> str:
-    """Return the address in what gRPC calls a peer: `ipv4:127.0.0.1:53124`."""
+    """Return the IP address in a gRPC peer string such as `ipv4:127.0.0.1:53124`."""
     return unquote(peer.partition(":")[2].rpartition(":")[0]).strip("[]")

@@ -31,7 +31,7 @@ PIECED_ROWS_MIN = 5_000
 
 BATCH_ROWS = 2_000
 BATCH_BYTES = 1 << 20
-"""A batch has at most so many rows, and ends with the line that exceeds these bytes."""
+"""A batch ends after BATCH_ROWS rows, or with the line that reaches BATCH_BYTES."""
 
 _ESCAPE_BYTES = len(r"\u003c")
 _ENTRY_BYTES = len(f',["{-(2**63)}",""]')
@@ -172,7 +172,7 @@ def _printed(data: Streams, rows: slice) -> tuple[memoryview, Rows]:
 def shown_categories(
     categories: Categories, rows: slice = slice(None)
 ) -> tuple[list[dict[str, dict[str, str]]], Rows]:
-    """Return the distinct third elements of entries, and which of them each one has."""
+    """Return the distinct category objects (third element) and each entry's index."""
     width = len(categories.parsed)
     code = (
         categories.structured_metadata_index[rows] * width

@@ -1,4 +1,4 @@
-"""The shapes of the old API below `/api/prom`: labels as text, times as RFC 3339."""
+"""Responses of the legacy API at `/api/prom`: labels as strings, times as RFC 3339."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -20,7 +20,7 @@ def query_with_regexp(query: str, regexp: str) -> str:
 def encode_legacy_result(data: Data, stats: Mapping[str, Any]) -> bytes:
     """Return the response to a query.
 
-    Raises: RequestRejected if the result has no entries but samples.
+    Raises: RequestRejected if the result has samples instead of entries.
     """
     if not isinstance(data, Streams):
         raise RequestRejected(

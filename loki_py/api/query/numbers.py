@@ -25,7 +25,7 @@ _NO_STRINGS = pa.array([], pa.large_string())
 
 
 def strings_of(values: Floats) -> list[str]:
-    """Return each value with as few digits as identify it, without an exponent.
+    """Return each value with the fewest digits that round-trip, without an exponent.
 
     Source: Go's strconv.FormatFloat(v, 'f', -1, 64).
     """
@@ -46,7 +46,7 @@ def distinct_strings_of(values: Floats) -> "tuple[pa.StringArray, Indices | None
     """
     sample = values[:: max(len(values) // _SAMPLE_VALUES, 1)]
     if len(values) > _SAMPLE_VALUES and len(np.unique(sample)) < len(sample) // 2:
-        # By bits, so that 0 and -0 stay two.
+        # Compare bit patterns, so that 0 and -0 stay distinct.
         bits = pa.array(np.ascontiguousarray(values).view(np.int64)).dictionary_encode()
         distinct = bits.dictionary.to_numpy().view(np.float64)
         return _strings(distinct), bits.indices.to_numpy()
@@ -59,11 +59,13 @@ def _strings(values: Floats) -> "pa.StringArray":
     if whole and not np.any(np.signbit(values) & (values == 0)):
         return pa.array(values.astype(np.int64)).cast(pa.string())
     column = pa.array(values).cast(pa.string())
-    odd = pc.match_substring_regex(column, "[ein]").to_numpy(zero_copy_only=False)
-    if not odd.any():
+    needs_rewrite = pc.match_substring_regex(column, "[ein]").to_numpy(
+        zero_copy_only=False
+    )
+    if not needs_rewrite.any():
         return column
     strings = column.to_pylist()
-    for row in np.flatnonzero(odd).tolist():
+    for row in np.flatnonzero(needs_rewrite).tolist():
         text = strings[row]
         strings[row] = _NAMED.get(text) or format(Decimal(text), "f")
     return pa.array(strings, pa.string())
@@ -107,7 +109,7 @@ def points_of(matrix: Matrix) -> Iterator[memoryview]:
 
 
 def _coded(values: Floats) -> "tuple[Indices, pa.LargeStringArray]":
-    """Return counts as they are; else strings, and indexes into them from -1 down."""
+    """Return the values if all are counts; otherwise `~index` codes and strings."""
     with np.errstate(invalid="ignore"):
         is_count = (
             (np.rint(values) == values) & (values < _EXACT_MAX) & ~np.signbit(values)

@@ -148,7 +148,7 @@ async def legacy_query(
         ),
     ] = "",
 ) -> EncodedResponse:
-    """Lines of a range of time in the old shape."""
+    """Lines in a time range, in the legacy response format."""
     query = query_with_regexp(params.query, regexp)
     params = replace(params, query=query, categorized=False)
     found = await queries.query_range(tenant, params)
@@ -159,7 +159,7 @@ async def legacy_query(
 
 @router.api_route("/loki/api/v1/format_query", methods=GET_POST)
 async def format_query(_tenant: Tenants, query: LogQl = "") -> EncodedResponse:
-    """The query in its pretty form."""
+    """The pretty-printed query."""
     try:
         printed = pretty(parse_form(query))
     except RequestRejected as error:
@@ -185,6 +185,6 @@ async def _response_of(found: QueryResponse) -> EncodedResponse:
 
 
 def wants_categories(request: LokiRequest) -> bool:
-    """Return whether a request asks for labels by where they come from."""
+    """Return whether a request asks for labels grouped by category."""
     flags = request.headers.get(_FLAGS_HEADER, "")
     return CATEGORIZE_LABELS in (flag.strip() for flag in flags.split(","))

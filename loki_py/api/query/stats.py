@@ -246,4 +246,4 @@ _RESPONSE_SCHEMA = _object_of(
 QUERY_RESPONSE: dict[int | str, dict[str, Any]] = {
     200: {"content": {"application/json": {"schema": _RESPONSE_SCHEMA}}}
 }
-"""What the API's description says of the response to a query."""
+"""The response to a query in the OpenAPI document."""

@@ -48,11 +48,11 @@ from loki_py.querier.tail.service import (
 LEGACY_PATH = "/api/prom/tail"
 DELAY_S_MAX = 5
 SEND_S_MAX = 15.0
-"""How long a reader may let a frame wait."""
+"""How long sending one frame may block before the client is dropped as too slow."""
 
 CLOSE_S_MAX = 1.0
 REASON_BYTES_MAX = 123
-"""What a close frame has room for."""
+"""The size limit of the reason in a close frame."""
 
 INTERNAL_ERROR = 1011
 SLOW_READER = f"slow reader: a frame waited {SEND_S_MAX:.0f} s"
@@ -107,7 +107,7 @@ async def opened_tail(
     tails: Tails,
     params: Annotated[TailQuery, Depends(tail_request)],
 ) -> AsyncIterator[TailSession | None]:
-    """Open a tail until the response ends; only check a request without upgrade."""
+    """Open a tail until the response ends; without an upgrade, only validate it."""
     if is_socket(request.scope):
         with tails.opened(tenant, params) as tail:
             yield tail
@@ -130,29 +130,29 @@ async def tail(
 class Frames(Response):
     """Sends the frames of a tail instead of a body."""
 
-    def __init__(self, tail: TailSession, right: TokenWatch) -> None:
+    def __init__(self, tail: TailSession, token_watch: TokenWatch) -> None:
         super().__init__()
         self.tail = tail
-        self.right = right
+        self.token_watch = token_watch
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        with contextlib.suppress(OSError):  # the client has gone already
+        with contextlib.suppress(OSError):  # the client has already disconnected
             await send({"type": "websocket.accept"})
-            await _serve(self.tail, scope["path"], self.right, receive, send)
+            await _serve(self.tail, scope["path"], self.token_watch, receive, send)
 
 
 async def _serve(
-    tail: TailSession, path: str, right: TokenWatch, receive: Receive, send: Send
+    tail: TailSession, path: str, token_watch: TokenWatch, receive: Receive, send: Send
 ) -> None:
-    """Send frames until the tail ends, the reader leaves or its token expires."""
+    """Send frames until the tail ends, the client disconnects or its token expires."""
     sending = asyncio.create_task(_send_frames(tail, path, send))
-    losing = asyncio.create_task(_lost(right))
-    leaving = asyncio.create_task(_disconnected(receive))
-    tasks = {sending, losing, leaving}
+    access_lost = asyncio.create_task(_access_lost(token_watch))
+    disconnected = asyncio.create_task(_disconnected(receive))
+    tasks = {sending, access_lost, disconnected}
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        if not leaving.done():
-            ended = sending if sending.done() else losing
+        if not disconnected.done():
+            ended = sending if sending.done() else access_lost
             sending.cancel()
             await _close(ended.result(), send)
     finally:
@@ -161,18 +161,18 @@ async def _serve(
         await asyncio.wait(tasks)
 
 
-async def _lost(right: TokenWatch) -> str:
-    """Wait until the reader's token is no longer valid; return the reason."""
+async def _access_lost(token_watch: TokenWatch) -> str:
+    """Wait until the client's token is no longer valid; return the reason."""
     while True:
         await asyncio.sleep(RECHECK_S)
         try:
-            right.check()
-        except RequestRejected as lost:
-            return str(lost)
+            token_watch.check()
+        except RequestRejected as error:
+            return str(error)
 
 
 async def _send_frames(tail: TailSession, path: str, send: Send) -> str:
-    """Send frames as they arrive; return why there are no more."""
+    """Send frames as they arrive; return the reason why the tail ended."""
     encode = encode_legacy_frame if path == LEGACY_PATH else encode_frame
     try:
         async with contextlib.aclosing(tail.frames()) as frames:
@@ -180,7 +180,7 @@ async def _send_frames(tail: TailSession, path: str, send: Send) -> str:
                 await _send_text(encode(frame).decode(), send)
     except TailEnded as ended:
         return str(ended)
-    except Exception as error:  # noqa: BLE001  # reported to the reader
+    except Exception as error:  # noqa: BLE001  # reported to the client
         failure = failure_of(error)
         if failure.is_ours:
             _log.exception("tail failed")
@@ -191,7 +191,7 @@ async def _send_frames(tail: TailSession, path: str, send: Send) -> str:
 async def _send_text(text: str, send: Send) -> None:
     """Send a frame.
 
-    Raises: TailEnded if the reader is too slow; ClientGone.
+    Raises: TailEnded if the client is too slow; ClientGone.
     """
     try:
         async with asyncio.timeout(SEND_S_MAX):
@@ -205,7 +205,7 @@ async def _send_text(text: str, send: Send) -> None:
 
 async def _close(reason: str, send: Send) -> None:
     text = reason.encode()[:REASON_BYTES_MAX].decode("utf-8", "ignore")
-    with contextlib.suppress(OSError):  # gone, or too slow for this too
+    with contextlib.suppress(OSError):  # disconnected, or the close timed out too
         async with asyncio.timeout(CLOSE_S_MAX):
             await send(
                 {"type": "websocket.close", "code": INTERNAL_ERROR, "reason": text}
