@@ -43,7 +43,7 @@ Step = Annotated[str, option("Length of an interval, such as 1m.")]
 
 @dataclass(frozen=True, slots=True)
 class VolumeOptions:
-    """Options for the bytes of streams."""
+    """The options of `volume` and `volume_range`."""
 
     limit: Annotated[int, option("Largest number of series.", min=1)] = 30
     target_labels: Annotated[
@@ -62,16 +62,16 @@ class VolumeOptions:
             params.append(("targetLabels", ",".join(self.target_labels)))
         if self.by_label:
             params.append(("aggregateBy", "labels"))
-        runner = QueryRunner(connection.client(), _look(), self.quiet, self.stats)
+        runner = QueryRunner(connection.client(), _style(), self.quiet, self.stats)
         runner.samples(f"{API}/index/{route}", params)
 
 
-def _look(*, coloured: bool = False) -> EntryStyle:
+def _style(*, coloured: bool = False) -> EntryStyle:
     return EntryStyle(has_colours=coloured or has_colours())
 
 
 def _get(connection: Connection, route: str, params: Params, *, quiet: bool) -> Any:
-    runner = QueryRunner(connection.client(), _look(), quiet)
+    runner = QueryRunner(connection.client(), _style(), quiet)
     response = msgspec.json.decode(runner.get(f"{API}/{route}", params))
     for warning in response.get("warnings", ()):
         say(f"warning: {warning}")
@@ -81,24 +81,28 @@ def _get(connection: Connection, route: str, params: Params, *, quiet: bool) -> 
 def compact(
     *,
     closed: Annotated[
-        bool, option("Also days that are not over yet.", "--closed")
+        bool, option("Also merge days that are not over yet.", "--closed")
     ] = False,
     dry_run: Annotated[
         bool, option("Only list what would be removed, and why.", "--dry-run")
     ] = False,
     confirm: Annotated[
-        bool, option("Accept the clock or retention that holds deletion.", "--confirm")
+        bool,
+        option(
+            "Confirm the clock or retention, so that suspended deletion resumes.",
+            "--confirm",
+        ),
     ] = False,
     connection: Connection,
 ) -> None:
-    """Merge the packs of a store now; print what was done, a JSON object a line."""
+    """Merge the packs of a store now; print a report, one JSON object per line."""
     if dry_run and confirm:
         raise typer.BadParameter("--confirm cannot be tried with --dry-run")
     client = connection.client()
     if confirm:
         client.post("/compactor/confirm", b"", {})
     params = [("closed", "true")] if closed else []
-    # A route of its own: an older server would ignore a parameter, and really remove.
+    # A separate route: an older server would ignore a dry-run parameter and delete.
     path = "/compactor/plan" if dry_run else "/compactor/run"
     done = json.loads(client.post(path_of(path, params), b"", {}))
     rows = [*done.get("objects", ()), *done["days"], *done["set_aside"]]
@@ -116,7 +120,7 @@ def instant_query(
     logql: Annotated[str, argument("A metric query.", "QUERY")],
     *,
     limit: Annotated[
-        int, option("Accepted as logcli does; does not limit samples.", min=1)
+        int, option("For logcli compatibility; does not limit samples.", min=1)
     ] = 30,
     now: Annotated[str, option("RFC 3339 or unix time.")] = "",
     timezone: Timezone = "Local",
@@ -129,8 +133,8 @@ def instant_query(
     params = [("limit", str(limit)), ("query", logql)]
     if now:
         params.append(("time", str(timestamp_of(now, "--now", zone_of(timezone)))))
-    look = _look(coloured=coloured)
-    QueryRunner.of(connection, look, quiet=quiet, stats=stats).samples(QUERY, params)
+    style = _style(coloured=coloured)
+    QueryRunner.of(connection, style, quiet=quiet, stats=stats).samples(QUERY, params)
 
 
 def labels(
@@ -148,7 +152,7 @@ def labels(
 
 def series(
     matchers: Annotated[
-        list[str] | None, argument("Selectors; all streams without one.", "MATCHER…")
+        list[str] | None, argument("Selectors. Default: all streams.", "MATCHER…")
     ] = None,
     *,
     span: TimeOptions,
@@ -182,7 +186,7 @@ def _analysis_of(found: Sequence[dict[str, str]]) -> list[str]:
         f"{'Label Name'.ljust(width)}Unique Values  Found In Streams",
     ]
     return lines + [
-        f"{name.ljust(width)}{len(set(held)):<15}{len(held)}" for name, held in ranked
+        f"{name.ljust(width)}{len(set(seen)):<15}{len(seen)}" for name, seen in ranked
     ]
 
 
@@ -195,7 +199,7 @@ def stats(
     for name in ("bytes", "chunks", "streams", "entries"):
         count = int(found.get(name) or 0)
         text = decimal_size_text(count) if name == "bytes" else count
-        print(f"  {_look().blue(name)}: {text}")
+        print(f"  {_style().blue(name)}: {text}")
     print("}")
 
 
@@ -228,7 +232,10 @@ def detected_fields(
     *,
     span: TimeOptions,
     limit: Annotated[
-        int, option("Most fields or values.", "--field-limit", "--limit", min=1)
+        int,
+        option(
+            "Maximum number of fields or values.", "--field-limit", "--limit", min=1
+        ),
     ] = 100,
     line_limit: Annotated[int, option("Lines searched for fields.", min=1)] = 1000,
     step: Step = "",
@@ -250,7 +257,7 @@ def detected_fields(
     elif output == "jsonl":
         print_lines(shown_json(msgspec.json.encode(each).decode()) for each in found)
     else:
-        keys, bold = ("label", "type", "cardinality"), _look().bold
+        keys, bold = ("label", "type", "cardinality"), _style().bold
         cells = ([f"{k}: {bold(shown(str(each[k])))}" for k in keys] for each in found)
         print_lines(sorted(map("\t\t".join, cells)))
 

@@ -1,4 +1,4 @@
-"""The connection to the server: its options, and the client that they make."""
+"""The connection to the server: its options, and the client built from them."""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -48,16 +48,21 @@ _CERT = _option(
     "LOKI_CLIENT_CERT_PATH",
     "File with a client certificate, if the server requires one.",
 )
-_KEY = _option("--key", "LOKI_CLIENT_KEY_PATH", "Its private key, if in another file.")
+_KEY = _option(
+    "--key", "LOKI_CLIENT_KEY_PATH", "Private key of --cert, if in another file."
+)
 _SKIP = _option("--tls-skip-verify", "LOKI_TLS_SKIP_VERIFY", "Accept any certificate.")
 _RETRIES = _option(
-    "--retries", "LOKI_CLIENT_RETRIES", "Retry on 429, 5xx, no response."
+    "--retries", "LOKI_CLIENT_RETRIES", "Retries after 429, 5xx or no response."
 )
-_LEAST = _option(
-    "--min-backoff", "LOKI_CLIENT_MIN_BACKOFF", "First pause in seconds.", min=0.0
+_MIN_BACKOFF = _option(
+    "--min-backoff", "LOKI_CLIENT_MIN_BACKOFF", "First retry delay in seconds.", min=0.0
 )
-_MOST = _option(
-    "--max-backoff", "LOKI_CLIENT_MAX_BACKOFF", "Longest pause in seconds.", min=0.0
+_MAX_BACKOFF = _option(
+    "--max-backoff",
+    "LOKI_CLIENT_MAX_BACKOFF",
+    "Longest retry delay in seconds.",
+    min=0.0,
 )
 _STDIN = _option("--stdin", None, "Query standard input instead of a server.")
 
@@ -81,8 +86,8 @@ class Connection:
     key: Annotated[str, _KEY] = ""
     skip_verify: Annotated[bool, _SKIP] = False
     retries: Annotated[int, _RETRIES] = -1
-    backoff_s_min: Annotated[float, _LEAST] = BACKOFF_S_MIN
-    backoff_s_max: Annotated[float, _MOST] = BACKOFF_S_MAX
+    backoff_s_min: Annotated[float, _MIN_BACKOFF] = BACKOFF_S_MIN
+    backoff_s_max: Annotated[float, _MAX_BACKOFF] = BACKOFF_S_MAX
     stdin: Annotated[bool, _STDIN] = False
 
     def client(self, *, retries_max: int = 0) -> Connections:

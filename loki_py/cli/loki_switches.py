@@ -36,7 +36,7 @@ _OPTIONS = {
         )
     },
 }
-"""Switches that are no configuration keys; each has one of our options as key."""
+"""Switches that are not configuration keys; the `key` of each is one of our options."""
 
 _SWITCH = re.compile(r"--?([A-Za-z][\w.-]*)(?:=(.*))?", re.DOTALL)
 _BOOLEANS = {
@@ -46,7 +46,7 @@ _BOOLEANS = {
 
 
 def translated_arguments(arguments: Sequence[str]) -> list[str]:
-    """Return our command line for one that may be Loki's.
+    """Return the arguments, with any of Loki's switches translated to our options.
 
     Raises: ConfigInvalid if a switch has no value or an invalid one.
     """
@@ -78,7 +78,7 @@ def _options_of(arguments: Sequence[str]) -> list[str]:
         is_own = name in OWN and argument[:2] == "--"
         switch = None if is_own or not name else _find(name)
         if switch is None:
-            _check_typing(name, argument)
+            _check_spelling(name, argument)
             options.append(argument)
             continue
         if text is None and not switch.is_boolean and not rest:
@@ -107,7 +107,7 @@ def _option_of(name: str, switch: Switch, text: str) -> list[str]:
 
 
 def _parts_of(argument: str) -> tuple[str, str | None]:
-    """Return name and value of a switch; the name is "" if the argument is none."""
+    """Return name and value of a switch; the name is "" for any other argument."""
     found = _SWITCH.fullmatch(argument)
     return (found[1], found[2]) if found else ("", None)
 
@@ -122,7 +122,7 @@ def _first_of(files: str) -> str | None:
     return next((name for name in names if Path(name).is_file()), None)
 
 
-def _check_typing(name: str, argument: str) -> None:
+def _check_spelling(name: str, argument: str) -> None:
     """Refuse a misspelt switch of Loki, which would be read as `-c` or the like."""
     section = name.partition(".")[0]
     known = [*_OPTIONS, *switches()] if "." in name and argument[1] != "-" else []

@@ -1,7 +1,7 @@
 """The command `loki-py`.
 
-Exit statuses: 0 success, 1 the server refused or a file could not be read, 2 the
-command is wrong.
+Exit statuses: 0 success, 1 the server refused or a file could not be read, 2 a usage
+error.
 
 Commands import what they need when they run, because a query must not wait for the
 libraries of the server.
@@ -30,7 +30,7 @@ HINTS = {
     401: "Set the tenant with --org-id or LOKI_ORG_ID, or a token with --bearer-token"
     " or LOKI_BEARER_TOKEN.",
 }
-"""Advice by HTTP status; 0 stands for no response."""
+"""Hints by HTTP status; 0 stands for no response."""
 
 
 ConfigFile = Annotated[
@@ -46,7 +46,7 @@ HttpPort = Annotated[
 ]
 GrpcPort = Annotated[
     int | None,
-    typer.Option(min=0, max=65_535, help="Port inside a cluster. Default: 9095."),
+    typer.Option(min=0, max=65_535, help="gRPC port of the cluster. Default: 9095."),
 ]
 Assignments = Annotated[
     list[str] | None,
@@ -71,13 +71,13 @@ PrintConfig = Annotated[
 ListTargets = Annotated[
     bool, typer.Option("--list-targets", help="Print the values of --target and exit.")
 ]
-# What Loki's command line is translated to, see `loki_switches`.
+# Hidden options that `loki_switches` translates Loki's command line to.
 Switches = Annotated[list[str] | None, typer.Option("--switch", hidden=True)]
 LikeLoki = Annotated[bool, typer.Option("--like-loki", hidden=True)]
 
 
-LOCK_S = 0.001
-"""How long a thread may keep Python's global lock while others wait for it.
+SWITCH_INTERVAL_S = 0.001
+"""How long a thread may hold the GIL while others wait for it.
 
 One thread handles all requests and needs the lock several times for each. With Python's
 default of 5 ms and two busy threads, one round trip in twenty takes 35 to 50 ms instead
@@ -144,10 +144,10 @@ def _prepare_process() -> None:
             "python -O and PYTHONOPTIMIZE turn off checks that protect stored logs; "
             "start the server without them"
         )
-    # Objects made at the start stay; `app.serve` turns garbage collection on later.
+    # Objects created at startup are long-lived; `app.serve` enables the GC later.
     gc.disable()
-    sys.setswitchinterval(LOCK_S)
-    from loki_py.app import memory  # noqa: PLC0415  # see the module
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    from loki_py.app import memory  # noqa: PLC0415  # quick start
 
     memory.keep_freed_memory()
 
@@ -166,8 +166,8 @@ def token(
         typer.Option(help="Tenant, or * for all; repeatable. Default: fake."),
     ] = None,
 ) -> None:
-    """Make a token: the secret for a client, and the line for the server's file."""
-    from loki_py.cli.admin.new_token import new_token  # noqa: PLC0415  # see the module
+    """Create a token: print the client's secret and the server's configuration line."""
+    from loki_py.cli.admin.new_token import new_token  # noqa: PLC0415  # quick start
 
     print(new_token(name, tenants=tenant or (), scopes=scope or ()))
 
@@ -199,8 +199,8 @@ def command_line(name: str = "") -> typer.Typer:
     """Return the command line.
 
     Args:
-        name: the command that will run. The others may be missing, because to describe
-            all of them takes longer than most commands.
+        name: the command that will run. The others may be omitted, because registering
+            all of them takes longer than most commands run.
     """
     app = typer.Typer(
         help="A log store with Loki's API.",
@@ -246,7 +246,7 @@ def typed_text(argument: str) -> str:
 def _run() -> None:
     arguments = translated_arguments([typed_text(each) for each in sys.argv[1:]])
     if arguments == [VERSION]:
-        version()  # at once, since Typer needs pydantic to read arguments
+        version()  # bypasses Typer, which needs pydantic to read arguments
         sys.exit()
     if arguments and arguments[0][:1] == "-":
         from loki_py.cli.connection import Connection  # noqa: PLC0415

@@ -23,7 +23,7 @@ from loki_py.config.units import NS_PER_S, parse_duration_ns
 
 
 def option(text: str, *names: str, **more: Any) -> Any:
-    """Return an option with this help; by default it is named as its parameter."""
+    """Return an option with this help; by default it is named after its parameter."""
     return typer.Option(*names, help=text, **more)
 
 
@@ -33,7 +33,7 @@ def argument(text: str, metavar: str | None = None) -> Any:
 
 @contextmanager
 def usage_errors(text: str = "{}") -> Iterator[None]:
-    """Report an invalid value as a wrong command; `{}` stands for the error."""
+    """Report an invalid value as a usage error; `{}` stands for the error."""
     try:
         yield
     except (ValueError, LookupError, re.error) as error:
@@ -46,7 +46,7 @@ Since = Annotated[str, option("How far back, such as 1h30m.")]
 From = Annotated[str, option("Start: RFC 3339, a date, or unix time.", "--from")]
 To = Annotated[str, option("End, exclusive. Default: now.", "--to")]
 Timezone = Annotated[
-    str, option("For times: Local, UTC, Europe/Berlin, …", "--timezone", "-z")
+    str, option("Time zone: Local, UTC, Europe/Berlin, …", "--timezone", "-z")
 ]
 Labels = Annotated[list[str] | None, option("name=value, repeatable.", "--label", "-l")]
 Coloured = Annotated[
@@ -56,7 +56,7 @@ Coloured = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class TimeOptions:
-    """A time range; `timezone` is that of times without an offset."""
+    """A time range; `timezone` applies to times without an offset."""
 
     since: Since = "1h"
     start: From = ""
@@ -87,7 +87,7 @@ class TimeOptions:
         return [("query", query), *bounds] if query else bounds
 
 
-def _everywhere(
+def _global_options(
     *,
     quiet: Annotated[bool, option("", "--quiet", "-q", hidden=True)] = False,
     stats: Annotated[bool, option("", "--stats", hidden=True)] = False,
@@ -107,7 +107,7 @@ def expanded(command: Callable[..., None]) -> Callable[..., None]:
     flat: dict[str, inspect.Parameter] = {}
     for name, parameter in own.items():
         flat |= _parameters_of(groups[name]) if name in groups else {name: parameter}
-    flat |= {n: p for n, p in _parameters_of(_everywhere).items() if n not in flat}
+    flat |= {n: p for n, p in _parameters_of(_global_options).items() if n not in flat}
 
     def run(**given: Any) -> None:
         for name in groups:
@@ -135,17 +135,17 @@ def _parameters_of(function: Any) -> dict[str, inspect.Parameter]:
 
 
 def in_front_moved(arguments: Sequence[str], group: Any) -> list[str]:
-    """Return the arguments with options before the command moved after it.
+    """Move options that precede the command to after it; return the arguments.
 
     logcli accepts them in both places: `logcli --addr=… query …`.
 
     Args:
-        group: the options that may be there, besides those accepted everywhere.
+        group: the options that may precede it, besides those accepted everywhere.
     """
     takes_value: dict[str, bool] = {}
-    for each in (_parameters_of(_everywhere) | _parameters_of(group)).values():
+    for each in (_parameters_of(_global_options) | _parameters_of(group)).values():
         kind, declared = get_args(each.annotation)
-        names = declared.default, *declared.param_decls  # Typer keeps the first apart
+        names = declared.default, *declared.param_decls  # the first is in `default`
         takes_value |= dict.fromkeys(names, kind is not bool)
     moved: list[str] = []
     rest = list(arguments)

@@ -14,7 +14,7 @@ from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
 
 Notes: TypeAlias = Sequence[tuple[str, str]]
-"""Keys of Loki that have another effect here, each with that effect."""
+"""Loki's keys that behave differently here, each with a note on the difference."""
 
 LOKIS_DEFAULTS: Mapping[str, str] = {
     "auth_enabled": "true",
@@ -40,7 +40,7 @@ def read_config(
 
     Args:
         shortcuts: values of options that set a key; "" and None if not given.
-        switches: `key=value`, where the value is text; in `assignments` it is YAML.
+        switches: `key=value`, where the value is a string; in `assignments` it is YAML.
         like_loki: use `LOKIS_DEFAULTS` for keys that are not set.
 
     Raises: ConfigInvalid.
@@ -71,7 +71,7 @@ def start_logs(config: Config, notes: Notes) -> LogLevel:
 
 def verify(config: Config) -> None:
     """Check the settings as far as possible without opening files or ports."""
-    from loki_py.deletion.retention import check_retention  # noqa: PLC0415  has LogQL
+    from loki_py.deletion.retention import check_retention  # noqa: PLC0415  loads LogQL
 
     roles_of(config)
     check_retention(config.limits)

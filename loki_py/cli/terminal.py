@@ -23,7 +23,7 @@ _VISIBLE: dict[int, int | str] = {
     **{code: f"\\u{code:04x}" for code in _DIRECTIONS},
 }
 _IN_JSON = {code: f"\\u{code:04x}" for code in _VISIBLE if code >= _DELETE}
-"""The others are escaped in JSON already."""
+"""JSON already escapes the other control characters."""
 
 _ON_ONE_ROW: dict[int, int | str] = {**_VISIBLE, 0x0A: _PICTURES + 0x0A, 0x09: "    "}
 
@@ -37,7 +37,7 @@ def inert(text: str) -> str:
 
 
 def inert_row(text: str) -> str:
-    """Return the same for one row: line ends are symbols too, tabs are spaces."""
+    """Like `inert`, for a single row: newlines become symbols, and tabs spaces."""
     return text if text.isprintable() else text.translate(_ON_ONE_ROW)
 
 
@@ -47,12 +47,12 @@ def inert_json(text: str) -> str:
 
 
 def shown(text: str, out: TextIO | None = None) -> str:
-    """Return foreign text as `out` should get it; the default is standard output."""
+    """Escape untrusted text if `out` (default: standard output) is a terminal."""
     return inert(text) if (out or sys.stdout).isatty() else text
 
 
 def shown_json(text: str) -> str:
-    """Return JSON as standard output should get it."""
+    """Escape control characters in JSON if standard output is a terminal."""
     return inert_json(text) if sys.stdout.isatty() else text
 
 

@@ -1,4 +1,4 @@
-"""`loki-py delete`: delete lines, list what was deleted, and cancel it."""
+"""`loki-py delete`: delete lines, and list or cancel delete requests."""
 
 import json
 from typing import Annotated
@@ -55,14 +55,16 @@ def list_requests(*, connection: Connection) -> None:
 
 
 def cancel(
-    request_id: Annotated[str, typer.Argument(metavar="ID", help="As listed.")],
+    request_id: Annotated[
+        str, typer.Argument(metavar="ID", help="From `delete list`.")
+    ],
     *,
     force: Annotated[
         bool, typer.Option("--force", help="Cancel even if lines were destroyed.")
     ] = False,
     connection: Connection,
 ) -> None:
-    """Cancel a delete request: its lines are back."""
+    """Cancel a delete request, so that its lines are visible again."""
     request = [("request_id", request_id)] + ([("force", "true")] if force else [])
     try:
         connection.client().request("DELETE", path_of(PATH, request))

@@ -16,15 +16,17 @@ if TYPE_CHECKING:
     from loki_py.config.schema import Config
 
 PROGRESS_S = 2.0
-"""The pause between two lines of progress."""
+"""The interval between progress lines."""
 
 app = typer.Typer(help="Repair the index of a store.", no_args_is_help=True)
 
-Tenants = Annotated[list[str] | None, argument("None means all.", "TENANT…")]
-ConfigFile = Annotated[Path | None, option("That of the server.", "--config", "-c")]
+Tenants = Annotated[list[str] | None, argument("Default: all tenants.", "TENANT…")]
+ConfigFile = Annotated[
+    Path | None, option("The server's configuration file.", "--config", "-c")
+]
 DataDir = Annotated[str, typer.Option(help="The server's directory. Default: ./data.")]
 Assignments = Annotated[
-    list[str] | None, typer.Option("--set", help="key.path=value of any key.")
+    list[str] | None, typer.Option("--set", help="Set a key, as key.path=value.")
 ]
 
 

@@ -1,4 +1,4 @@
-"""`loki-py inspect`: print what a file holds, without loading all of it."""
+"""`loki-py inspect`: print the contents of a file, without loading all of it."""
 
 import json
 import sys
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 Row: TypeAlias = Mapping[str, Any]
 
 TIME_NAMES = {"from", "through"}
-"""Columns with nanoseconds whose names, which are Loki's, do not end in `_ns`."""
+"""Nanosecond columns that have Loki's names and so do not end in `_ns`."""
 
 ROWS_MEASURED = 200
-"""The first rows decide how wide the columns are."""
+"""The number of leading rows that determine the column widths."""
 
 
 def json_lines(rows: Iterable[Row]) -> Iterator[str]:
@@ -34,7 +34,7 @@ def aligned_lines(rows: Iterable[Row]) -> Iterator[str]:
     """Yield a line of column names and one line for each row.
 
     Numbers are aligned to the right; columns named `…_ns` are shown as times. If a row
-    has other columns than the one before, a new table starts.
+    has different columns than the previous one, a new table starts.
     """
     rest = iter(rows)
     first = list(islice(rest, ROWS_MEASURED))
@@ -66,7 +66,7 @@ def _text(name: str, value: Any) -> str:
 
 
 app = typer.Typer(
-    help="Print what a file of a data directory holds.", no_args_is_help=True
+    help="Print the contents of a file in a data directory.", no_args_is_help=True
 )
 
 File = Annotated[
@@ -114,7 +114,7 @@ def index(path: File, *, as_json: Json = False) -> None:
 
 
 def _mapped(path: Path) -> "pa.Buffer":
-    """Return the mapped file, of which only the parts that are used are read."""
+    """Memory-map the file, so that only the parts that are accessed are read."""
     import pyarrow as pa  # noqa: PLC0415
 
     if path.stat().st_size == 0:

@@ -16,8 +16,8 @@ from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_
 def wal_rows(buffer: "pa.Buffer") -> Iterator[dict[str, Any]]:
     """Yield a row for the header and one for each record or damaged part.
 
-    Raises: UnknownVersion, BadMagic, BadChecksum, TruncatedData if the file is no
-        segment, or one that this version cannot read.
+    Raises: UnknownVersion, BadMagic, BadChecksum, TruncatedData if the file is not a
+        segment, or this version cannot read it.
     """
     header = decode_header(buffer)
     detail = f"segment {header.number} of {header.ingester}"

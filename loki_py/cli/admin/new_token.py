@@ -1,4 +1,4 @@
-"""Make a token: a random secret, and the line for the server's configuration."""
+"""Create a token: a random secret, and the line for the server's configuration."""
 
 import secrets
 from collections.abc import Sequence
@@ -26,8 +26,8 @@ def new_token(
     """
     known = get_args(ScopeName)
     scopes = scopes or ["read"]
-    if wrong := [scope for scope in scopes if scope not in known]:
-        raise ConfigInvalid(f"{wrong[0]!r} is not a scope; use {', '.join(known)}")
+    if unknown := [scope for scope in scopes if scope not in known]:
+        raise ConfigInvalid(f"{unknown[0]!r} is not a scope; use {', '.join(known)}")
     secret = f"lpy_{secrets.token_urlsafe(SECRET_BYTES)}"
     fields: dict[str, Any] = {
         "name": name,

@@ -1,4 +1,4 @@
-"""`loki-py rules`: see, load, compare, check and try rules."""
+"""`loki-py rules`: list, load, compare, check and test rules."""
 
 import difflib
 import json
@@ -35,7 +35,7 @@ TEST_PATH = "/loki/api/v1/test_rules"
 _YAML = {"Content-Type": "application/yaml"}
 
 Files = Annotated[list[Path], argument("Rule files in Prometheus's format.", "FILE…")]
-Namespaces = Annotated[str, option("Only these, separated by commas.")]
+Namespaces = Annotated[str, option("Only these namespaces, separated by commas.")]
 Place: TypeAlias = tuple[str, str]
 """The names of a namespace and of a group in it."""
 Groups: TypeAlias = Mapping[Place, RuleGroup]
@@ -52,8 +52,8 @@ def list_groups(*, connection: Connection) -> None:
 
 
 def get(
-    namespace: Annotated[str, typer.Argument(help="All if not given.")] = "",
-    group: Annotated[str, typer.Argument(help="All of the namespace.")] = "",
+    namespace: Annotated[str, typer.Argument(help="Default: all namespaces.")] = "",
+    group: Annotated[str, typer.Argument(help="Default: all groups.")] = "",
     *,
     connection: Connection,
 ) -> None:
@@ -62,15 +62,15 @@ def get(
 
 
 def load(files: Files, *, connection: Connection) -> None:
-    """Store the groups of files; others stay."""
+    """Upload the rule groups in the files; other groups are kept."""
     client = connection.client()
-    _carry_out(client, [each for each in _differences(client, files) if each[2]])
+    _apply(client, [each for each in _differences(client, files) if each[2]])
 
 
 def sync(files: Files, *, namespaces: Namespaces = "", connection: Connection) -> None:
-    """Make the rules those of the files: others are deleted."""
+    """Upload the rule groups in the files, and delete all other groups."""
     client = connection.client()
-    _carry_out(client, _differences(client, files, namespaces))
+    _apply(client, _differences(client, files, namespaces))
 
 
 def diff(files: Files, *, namespaces: Namespaces = "", connection: Connection) -> None:
@@ -84,7 +84,7 @@ def diff(files: Files, *, namespaces: Namespaces = "", connection: Connection) -
 
 def delete(
     namespace: Annotated[str, typer.Argument()],
-    group: Annotated[str, typer.Argument(help="All of the namespace.")] = "",
+    group: Annotated[str, typer.Argument(help="Default: all groups.")] = "",
     *,
     connection: Connection,
 ) -> None:
@@ -95,17 +95,17 @@ def delete(
 
 def lint(files: Files) -> None:
     """Check files without a server."""
-    has_faults = False
+    has_errors = False
     for path in files:
         try:
             groups = groups_in([path])
         except ConfigInvalid as error:
-            has_faults = True
+            has_errors = True
             _show(str(error))
         else:
             rules_count = sum(len(group.rules) for group in groups.values())
             _show(f"{path}: {len(groups)} groups, {rules_count} rules")
-    if has_faults:
+    if has_errors:
         raise typer.Exit(1)
 
 
@@ -147,9 +147,9 @@ def trial_lines(group: str, rule: Mapping[str, Any]) -> Sequence[str]:
 
 
 def groups_in(files: Sequence[Path]) -> Groups:
-    """Return the groups of files, which may also be what `loki-py rules get` prints.
+    """Return the groups in the files, which may also be output of `loki-py rules get`.
 
-    The namespace of a file that names none is its name.
+    If a file declares no namespace, its name without the extension is used.
 
     Raises: ConfigInvalid if a file is invalid, or two have the same group.
     """
@@ -176,16 +176,16 @@ def _differences(
     client: Connections, files: Sequence[Path], namespaces: str = ""
 ) -> Sequence[Change]:
     """Return the groups that differ, sorted; only of these namespaces, if any."""
-    wanted, there = groups_in(files), _groups_at(client)
+    local, remote = groups_in(files), _groups_at(client)
     names = {name.strip() for name in namespaces.split(",")} - {""}
     return [
-        (place, there.get(place), wanted.get(place))
-        for place in sorted({*wanted, *there})
-        if there.get(place) != wanted.get(place) and (not names or place[0] in names)
+        (place, remote.get(place), local.get(place))
+        for place in sorted({*local, *remote})
+        if remote.get(place) != local.get(place) and (not names or place[0] in names)
     ]
 
 
-def _carry_out(client: Connections, changes: Sequence[Change]) -> None:
+def _apply(client: Connections, changes: Sequence[Change]) -> None:
     for (namespace, name), before, after in changes:
         if after is None:
             client.request("DELETE", _path_of(namespace, name))
@@ -220,7 +220,7 @@ def _show(line: str) -> None:
 
 
 app = group_of(
-    "List, load, compare, check and try rules.",
+    "List, load, compare, check and test rules.",
     list=list_groups,
     test=try_file,
     **{each.__name__: each for each in (get, load, sync, diff, delete, lint)},

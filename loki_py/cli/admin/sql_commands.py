@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 BATCH_ROWS = 65_536
 
 TABLE_ROWS_MAX = 10_000
-"""A table is aligned in memory, so longer results are cut."""
+"""A table is aligned in memory, so longer results are truncated."""
 
 Format = Literal["table", "csv", "parquet"]
 
@@ -33,9 +33,9 @@ def sql(
     statement: Annotated[str, argument("DuckDB's SQL on the table `logs`.", "SQL")],
     *,
     org_id: Annotated[
-        str, option("Tenant. Default: the only one.", envvar="LOKI_ORG_ID")
+        str, option("Tenant; optional if there is only one.", envvar="LOKI_ORG_ID")
     ] = "",
-    output: Annotated[Format, option("Format.", "--output", "-o")] = "table",
+    output: Annotated[Format, option("Output format.", "--output", "-o")] = "table",
     file: Annotated[Path | None, option("Write CSV or Parquet to this file.")] = None,
     config: ConfigFile = None,
     data_dir: DataDir = "",

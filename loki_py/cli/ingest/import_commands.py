@@ -25,10 +25,10 @@ from loki_py.cli.options import (
 from loki_py.importing.options import RATIO_MAX, DateOrder, FileOptions, Format
 
 DryRun = Annotated[
-    bool, option("Show what is recognized, and the first entries.", "--dry-run")
+    bool, option("Show the detected format and the first entries.", "--dry-run")
 ]
 Restart = Annotated[bool, option("Do not resume an interrupted import.", "--restart")]
-S3Endpoint = Annotated[str, option("Of an S3 other than AWS's.")]
+S3Endpoint = Annotated[str, option("Endpoint of an S3 service other than AWS.")]
 
 
 def _guess(text: str, *names: str, **more: object) -> object:
@@ -37,24 +37,33 @@ def _guess(text: str, *names: str, **more: object) -> object:
 
 @dataclass(frozen=True, slots=True)
 class FormatOptions:
-    """The options that override what would be recognized."""
+    """The options that override format detection."""
 
     format: Annotated[Format, _guess("The format of all files.")] = Format.AUTO
     encoding: Annotated[str, _guess("Such as cp1252. Default: UTF-8 or UTF-16.")] = ""
-    time_field: Annotated[str, _guess("The field or column, or DATE,TIME.")] = ""
-    time_regex: Annotated[str, _guess("Finds the time: its first group, or all.")] = ""
-    time_format: Annotated[str, _guess("For strptime; `file`: the file's time.")] = ""
-    date_order: Annotated[DateOrder, _guess("Of dates like 01/02/03.")] = DateOrder.AUTO
+    time_field: Annotated[
+        str, _guess("Field or column with the time, or DATE,TIME.")
+    ] = ""
+    time_regex: Annotated[
+        str, _guess("Regex for the time: its first group, or the whole match.")
+    ] = ""
+    time_format: Annotated[
+        str, _guess("strptime format, or `file` for the file's time.")
+    ] = ""
+    date_order: Annotated[DateOrder, _guess("Order in dates like 01/02/03.")] = (
+        DateOrder.AUTO
+    )
     year: Annotated[
-        int, _guess("Of the first line, if it has none.", min=0, max=2200)
+        int, _guess("Year of the first line, if it has none.", min=0, max=2200)
     ] = 0
     level_field: Annotated[str, _guess("The field or column with the level.")] = ""
     message_field: Annotated[str, _guess("The column that becomes the line.")] = ""
-    delimiter: Annotated[str, _guess("Of CSV: one character, or `tab`.")] = ""
+    delimiter: Annotated[str, _guess("CSV delimiter: one character, or `tab`.")] = ""
     multiline: Annotated[bool, _guess("Keep stack traces with their line.")] = True
-    max_ratio: Annotated[int, _guess("Of unpacked to packed size; 0: any.", min=0)] = (
-        RATIO_MAX
-    )
+    max_ratio: Annotated[
+        int,
+        _guess("Maximum ratio of unpacked to packed size; 0: no limit.", min=0),
+    ] = RATIO_MAX
 
     def options(self, labels: dict[str, str], timezone: str) -> FileOptions:
         import polars as pl  # noqa: PLC0415  # quick start
@@ -126,9 +135,11 @@ def files(
 
 @dataclass(frozen=True, slots=True)
 class LokiPart:
-    """The options that say what of Loki's bucket is imported."""
+    """The options that select which part of Loki's bucket is imported."""
 
-    tenant: Annotated[list[str] | None, option("Repeatable. Default: all.")] = None
+    tenant: Annotated[
+        list[str] | None, option("Tenant to import; repeatable. Default: all.")
+    ] = None
     start: From = ""
     end: Annotated[str, option("End, exclusive.", "--to")] = ""
     timezone: Timezone = "Local"
@@ -156,7 +167,7 @@ def loki(
     quiet: Quiet = False,
     connection: Connection,
 ) -> None:
-    """Import what Loki has stored, each tenant under its name; Loki's files stay."""
+    """Import Loki's stored logs with their tenants; Loki's files are not changed."""
     from loki_py.cli.ingest import importer, loki_import  # noqa: PLC0415  # quick start
     from loki_py.importing.loki_catalog import ImportSelection  # noqa: PLC0415
 

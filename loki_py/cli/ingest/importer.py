@@ -1,4 +1,4 @@
-"""Run an import from the command line: send, show progress, and sum up."""
+"""Run an import from the command line: send, show progress, and print a summary."""
 
 import contextlib
 import json
@@ -29,7 +29,7 @@ from loki_py.wire.push_encoding import encode_push
 RETRIES = 10
 
 PROGRESS_S = 10
-"""The pause between lines of progress, where there is no terminal for a bar."""
+"""The interval between progress lines if there is no terminal for a progress bar."""
 
 PREVIEW_ENTRIES = 3
 PREVIEW_CHARS = 300
@@ -89,7 +89,7 @@ def run_import(
 ) -> int:
     """Import the items and print the counts; return the exit status.
 
-    Raises: RequestFailed if the store cannot be reached or refuses all.
+    Raises: RequestFailed if the store cannot be reached or rejects the whole import.
     """
     client = connection.client(retries_max=RETRIES)
     if connection.retries < 0:
@@ -113,7 +113,7 @@ def run_import(
 
 
 def preview(items: Sequence[ImportItem]) -> int:
-    """Print what is recognized, and the first entries; return the exit status."""
+    """Print the detected format and the first entries; return the exit status."""
     status = 0
     for item in items:
         notes, entries = Notes(), []
@@ -210,7 +210,7 @@ def _summary_of(totals: Totals, url: str, tenants: Sequence[str]) -> Iterator[st
 
 
 def _link_of(totals: Totals, url: str, tenant: str) -> str:
-    """Return the address of the web UI with the entries of the import."""
+    """Return a web UI link that shows the imported entries."""
     assert totals.bounds_ns is not None
     first_ns, last_ns = totals.bounds_ns
     pairs = sorted(totals.shared_labels or ())

@@ -1,4 +1,4 @@
-"""`loki-py import loki`: find what there is, and make each tenant's day an item."""
+"""`loki-py import loki`: find the chunks, and create one item per tenant and day."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -40,7 +40,7 @@ class ImportPlan:
             )
 
     def items(self, target: str) -> list[ImportItem]:
-        """Return the items; `target` is the tenant that gets them, if not their own."""
+        """Return the items; a non-empty `target` overrides their tenant."""
         if target and self.days[0].tenant != self.days[-1].tenant:
             raise typer.BadParameter(
                 "--org-id (or LOKI_ORG_ID) would put several tenants into one; leave "
@@ -65,7 +65,7 @@ def find(
     index_prefix: str | None,
     s3_endpoint: str,
 ) -> ImportPlan:
-    """Read the index, or without a prefix all keys, and print what is amiss.
+    """Read the index, or list all keys if `index_prefix` is None; print any problems.
 
     Raises: Unreadable if there is nothing to import.
     """

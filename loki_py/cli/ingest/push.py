@@ -38,7 +38,7 @@ from loki_py.importing.options import Notes, Unreadable
 from loki_py.importing.unpacking import unpacked
 
 KNOWN_TIMESTAMPS_MAX = 1_000_000
-"""Timestamps that are remembered as used; beyond it the older half is forgotten."""
+"""How many used timestamps are tracked; beyond that, the older half is evicted."""
 
 _YEAR = re.compile("%[YyGcx]")
 """The directives of strptime that read a year."""
@@ -55,7 +55,7 @@ class LineClock:
         pattern: finds the time in a line: its first group, or the whole match. With
             None all lines get the current time.
         time_format: for strptime; "" means RFC 3339 or unix time.
-        zone: of times without an offset; None is the machine's.
+        zone: for times without an offset; None is the local one.
         matched: the number of lines in which the pattern found a time.
     """
 
@@ -115,13 +115,16 @@ class BatchSize:
 
 def cut(lines: Sequence[bytes], size: BatchSize) -> Iterator[Sequence[bytes]]:
     """Yield the lines for each push; a line that is too long is pushed alone."""
-    start = held = 0
+    start = batch_bytes = 0
     for position, line in enumerate(lines):
-        full = held + len(line) > size.bytes_max or position - start >= size.lines_max
+        full = (
+            batch_bytes + len(line) > size.bytes_max
+            or position - start >= size.lines_max
+        )
         if full and position > start:
             yield lines[start:position]
-            start, held = position, 0
-        held += len(line)
+            start, batch_bytes = position, 0
+        batch_bytes += len(line)
     if start < len(lines):
         yield lines[start:]
 
@@ -131,7 +134,7 @@ _HAS_TIME = re.compile(r'[0-9]:[0-5][0-9]:[0-5][0-9]|(?:^|[":=] ?)1[0-9]{9}')
 
 READ_BYTES = 1 << 20
 RETRIES = 10
-NO_RIGHT = {401, 403}
+ACCESS_DENIED = {401, 403}
 """After one of these statuses we give up, because every push would get it."""
 
 WAIT_S = 0.05
@@ -150,18 +153,19 @@ def push(
     *,
     label: Labels = None,
     timestamp_regex: Annotated[
-        str, option("Finds the time: its first group, or the whole match.")
+        str, option("Regex for the time: its first group, or the whole match.")
     ] = "",
     timestamp_format: Annotated[
-        str, option("For strptime. Default: RFC 3339 or unix time.")
+        str, option("strptime format. Default: RFC 3339 or unix time.")
     ] = "",
     timezone: Annotated[
-        str, option("Of times without an offset. Default: UTC.", "--timezone", "-z")
+        str,
+        option("Zone of times without an offset. Default: UTC.", "--timezone", "-z"),
     ] = "UTC",
     encoding: Annotated[str, option(_ENCODING_HELP)] = "",
-    batch_lines: Annotated[int, option("Most lines in a request.", min=1)] = 5_000,
+    batch_lines: Annotated[int, option("Maximum lines per request.", min=1)] = 5_000,
     batch_bytes: Annotated[
-        int, option("Most bytes; a longer line is sent alone.", min=1)
+        int, option("Maximum bytes per request; a longer line is sent alone.", min=1)
     ] = 1 << 20,
     quiet: Quiet = False,
     connection: Connection,
@@ -174,7 +178,7 @@ def push(
             "--timestamp-format needs --timestamp-regex, which finds a line's time"
         )
     with usage_errors("--encoding: {}"):
-        io.TextIOWrapper(io.BytesIO(), encoding or "utf-8")  # refuses codecs of bytes
+        io.TextIOWrapper(io.BytesIO(), encoding or "utf-8")  # rejects non-text codecs
     labels, zone = labels_of(label), zone_of(timezone)
     paths = [None if str(path) == "-" else path for path in files or ()] or [None]
     client = connection.client(retries_max=RETRIES)
@@ -206,7 +210,7 @@ class Pusher:
     refused: int = 0
 
     def push(self, path: Path | None, labels: dict[str, str], clock: LineClock) -> None:
-        """Push a file or standard input; requests refused as invalid are not repeated.
+        """Push a file or standard input; requests refused as invalid are not retried.
 
         Raises: RequestFailed if the server cannot be reached or refuses our
         credentials; ValidationFailed if the time in a line is invalid; OSError.
@@ -234,7 +238,7 @@ class Pusher:
             try:
                 self.client.post(PUSH, encode_push(streams), JSON_HEADERS)
             except RequestFailed as error:
-                if error.status in NO_RIGHT or not 400 <= error.status < 429:
+                if error.status in ACCESS_DENIED or not 400 <= error.status < 429:
                     raise
                 self.refused += 1
                 say(f"{name}: {error}")
@@ -267,7 +271,7 @@ class Pusher:
 
 
 def texts_of(lines: Sequence[bytes]) -> tuple[list[str], int]:
-    """Return lines as text, and the number from 1 of the first invalid one, or 0."""
+    """Return decoded lines and the 1-based number of the first invalid one, or 0."""
     try:
         return b"\n".join(lines).decode().split("\n") if lines else [], 0
     except UnicodeDecodeError as error:
@@ -300,19 +304,19 @@ def _unpacked(chunks: Iterator[bytes], name: object) -> Iterator[bytes]:
 
 
 def _piped(file: BinaryIO) -> Iterator[bytes]:
-    """Yield what a pipe sends, in large batches, or sooner if it pauses."""
-    number = file.fileno()
-    held: list[bytes] = []
+    """Yield data from a pipe in large batches, or sooner if the pipe pauses."""
+    descriptor = file.fileno()
+    buffered: list[bytes] = []
     size = 0
     while True:
-        ready, _, _ = select.select([number], [], [], WAIT_S if held else None)
-        chunk = os.read(number, READ_BYTES) if ready else b""
+        ready, _, _ = select.select([descriptor], [], [], WAIT_S if buffered else None)
+        chunk = os.read(descriptor, READ_BYTES) if ready else b""
         if chunk:
-            held.append(chunk)
+            buffered.append(chunk)
             size += len(chunk)
-        if held and (not chunk or size >= READ_BYTES):
-            yield b"".join(held)
-            held, size = [], 0
+        if buffered and (not chunk or size >= READ_BYTES):
+            yield b"".join(buffered)
+            buffered, size = [], 0
         if ready and not chunk:
             return
 

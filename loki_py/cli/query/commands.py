@@ -54,7 +54,7 @@ class DisplayOptions:
     exclude_label: Annotated[
         list[str] | None, option("Do not show this label; repeatable.")
     ] = None
-    labels_length: Annotated[int, option("Label width.", min=0)] = 0
+    labels_length: Annotated[int, option("Minimum width of the labels.", min=0)] = 0
     coloured: Coloured = False
 
     def look(self, timezone: str) -> EntryStyle:
@@ -76,7 +76,7 @@ class FollowOptions:
     """How entries are followed."""
 
     delay_for: Annotated[int, option(_DELAY_HELP, min=0, max=DELAY_S_MAX)] = 0
-    live: Annotated[bool, option("Fill the terminal, coloured by level.", "--live")] = (
+    live: Annotated[bool, option("Full-screen view, coloured by level.", "--live")] = (
         False
     )
 
@@ -102,7 +102,7 @@ def query(
     logql: Annotated[str, argument("A LogQL query.", "QUERY")],
     *,
     span: TimeOptions,
-    limit: Annotated[int, option("Most entries; 0 for all.", min=0)] = 30,
+    limit: Annotated[int, option("Maximum number of entries; 0 for all.", min=0)] = 30,
     batch: Annotated[int, option("Entries per request.", min=1)] = 1000,
     forward: Annotated[bool, option("Oldest first.", "--forward")] = False,
     step: Annotated[str, option("Time between samples, such as 1m.")] = "",
@@ -110,7 +110,7 @@ def query(
     around: ContextOptions,
     shown: DisplayOptions,
     common: Annotated[
-        bool, option("Also labels that all share.", "--include-common-labels")
+        bool, option("Also show the common labels.", "--include-common-labels")
     ] = False,
     follow: Annotated[
         bool, option("Follow new entries.", "--tail", "-t", "--follow", "-f")

@@ -26,8 +26,8 @@ from loki_py.client.connection import Connections
 from loki_py.client.paging import Page, fetch_page, pages
 from loki_py.config.units import NS_PER_S
 
-REACH_NS = 3_600 * NS_PER_S
-"""How far from a match its context is looked for."""
+RANGE_NS = 3_600 * NS_PER_S
+"""How far before and after a match to search for context lines."""
 
 LINES_MAX = 1_000
 PAGE_MIN = 50
@@ -56,14 +56,14 @@ class ContextOptions:
 
 
 _Group = dict[Row, Row | None]
-"""Adjacent entries of a stream as stored, each to what the query made of it, if any."""
+"""Maps adjacent stored entries of a stream to their query result, or None (context)."""
 
 
 def print_with_context(
     client: Connections,
     request: RangeQuery,
     around: ContextOptions,
-    look: EntryStyle,
+    style: EntryStyle,
     *,
     quiet: bool,
 ) -> None:
@@ -85,25 +85,25 @@ def print_with_context(
             group.setdefault(row, None)
         group[stored] = replace(match, labels=stored.labels)
     common = common_labels(row for group in groups for row in group)
-    for note in () if quiet else notes_of(look, common):
+    for note in () if quiet else notes_of(style, common):
         print(note, file=sys.stderr)
     for number, group in enumerate(groups):
-        if number and look.mode != "jsonl":
+        if number and style.mode != "jsonl":
             print(SEPARATOR)
-        lines = lines_of([match or row for row, match in group.items()], look, common)
-        print_lines(map(partial(_marked, look), lines, group.values()))
+        lines = lines_of([match or row for row, match in group.items()], style, common)
+        print_lines(map(partial(_marked, style), lines, group.values()))
 
 
-def _marked(look: EntryStyle, text: str, match: Row | None) -> str:
-    if look.mode == "jsonl":
+def _marked(style: EntryStyle, text: str, match: Row | None) -> str:
+    if style.mode == "jsonl":
         return f'{text.removesuffix("}")},"match":{"true" if match else "false"}}}'
-    return text if look.mode == "raw" else f"{'>' if match else ' '} {text}"
+    return text if style.mode == "raw" else f"{'>' if match else ' '} {text}"
 
 
 def _context_of(
     client: Connections, match: Row, before: int, after: int
 ) -> tuple[Row, list[Row]]:
-    """Return the stored entry of a match, and it with its context, oldest first."""
+    """Return a match's stored entry, and a list of it and its context, oldest first."""
     selector, at_ns = print_labels(match.labels), match.timestamp_ns
     instant = Page(at_ns, at_ns + 1, LINES_MAX, forward=True)
     tied = list(_rows(client, selector, instant)) if match.labels else []
@@ -112,9 +112,9 @@ def _context_of(
     # The query may have changed the line, or dropped some of the stream's labels.
     stored = min(tied, key=lambda r: (r.line != match.line, r.labels != match.labels))
     tied = [row for row in tied if row.labels == stored.labels]
-    place = tied.index(stored)
+    position = tied.index(stored)
 
-    def beyond(known: list[Row], count: int, page: Page) -> list[Row]:
+    def extended(known: list[Row], count: int, page: Page) -> list[Row]:
         if len(known) >= count:
             return known[:count]
         # The selector also matches streams that have further labels.
@@ -122,12 +122,12 @@ def _context_of(
         own = (row for row in rows if row.labels == stored.labels)
         return [*known, *islice(own, count - len(known))]
 
-    earlier = Page(at_ns - REACH_NS, at_ns, max(before, PAGE_MIN), forward=False)
-    later = Page(at_ns + 1, at_ns + 1 + REACH_NS, max(after, PAGE_MIN), forward=True)
+    earlier = Page(at_ns - RANGE_NS, at_ns, max(before, PAGE_MIN), forward=False)
+    later = Page(at_ns + 1, at_ns + 1 + RANGE_NS, max(after, PAGE_MIN), forward=True)
     return stored, [
-        *reversed(beyond(tied[:place][::-1], before, earlier)),
+        *reversed(extended(tied[:position][::-1], before, earlier)),
         stored,
-        *beyond(tied[place + 1 :], after, later),
+        *extended(tied[position + 1 :], after, later),
     ]
 
 

@@ -25,14 +25,14 @@ if TYPE_CHECKING:
 class Printer:
     """Prints entries on standard output and, unless `quiet`, messages on stderr."""
 
-    def __init__(self, look: EntryStyle, *, quiet: bool) -> None:
-        self._look = look
+    def __init__(self, style: EntryStyle, *, quiet: bool) -> None:
+        self._style = style
         self._quiet = quiet
-        for note in () if quiet else notes_of(look, ()):
+        for note in () if quiet else notes_of(style, ()):
             print(note, file=sys.stderr)
 
     def show(self, rows: list[Row]) -> None:
-        for line in lines_of(rows, self._look, ()):
+        for line in lines_of(rows, self._style, ()):
             sys.stdout.write(f"{line}\n")
         sys.stdout.flush()
 

@@ -25,7 +25,7 @@ TEXT_CHARS_MAX = 200
 
 Item = Mapping[str, Any]
 _Rows = Callable[[Item, str], Iterator[str]]
-"""(an item of a response, the mark of estimates) to its lines of output."""
+"""Formats one item of a response as lines; the string is the prefix for estimates."""
 
 _ESCAPES = str.maketrans({"\n": r"\n", "\r": r"\r", "\t": r"\t"})
 
@@ -41,7 +41,7 @@ class Sampling:
     def show(
         self, connection: Connection, route: str, params: Params, rows: _Rows
     ) -> None:
-        """Print the items of a route, and on standard error what they are from."""
+        """Print the items that a route returns, and the sample size on stderr."""
         check_output(self.output)
         runner = QueryRunner(connection.client(), EntryStyle(), self.quiet)
         params = [*params, ("sample", str(self.sample))]
@@ -65,14 +65,16 @@ def changes(
     *,
     span: TimeOptions,
     baseline_from: Annotated[
-        str, option("Start of the time to compare with. Default: 4 ranges earlier.")
+        str, option("Start of the baseline. Default: 4 range lengths before its end.")
     ] = "",
-    baseline_to: Annotated[str, option("Its end. Default: the range's start.")] = "",
-    limit: Annotated[int, option("Most changes.", min=1)] = 10,
+    baseline_to: Annotated[
+        str, option("End of the baseline. Default: the range's start.")
+    ] = "",
+    limit: Annotated[int, option("Maximum number of changes.", min=1)] = 10,
     sampling: Sampling,
     connection: Connection,
 ) -> None:
-    """Rank what is more common in a time range than before it."""
+    """Rank services, field values and patterns that are more common than before."""
     params, zone = [*span.params(logql), ("limit", str(limit))], zone_of(span.timezone)
     for name, flag, text in (
         ("baseline_start", "--baseline-from", baseline_from),
@@ -87,7 +89,7 @@ def patterns(
     logql: LogQuery,
     *,
     span: TimeOptions,
-    limit: Annotated[int, option("Most patterns.", min=1)] = 30,
+    limit: Annotated[int, option("Maximum number of patterns.", min=1)] = 30,
     sampling: Sampling,
     connection: Connection,
 ) -> None:
@@ -101,8 +103,8 @@ def top_values(
     field: Annotated[str, argument("Only this field.")] = "",
     *,
     span: TimeOptions,
-    limit: Annotated[int, option("Most values of a field.", min=1)] = 5,
-    field_limit: Annotated[int, option("Most fields.", min=1)] = 100,
+    limit: Annotated[int, option("Maximum number of values per field.", min=1)] = 5,
+    field_limit: Annotated[int, option("Maximum number of fields.", min=1)] = 100,
     sampling: Sampling,
     connection: Connection,
 ) -> None:

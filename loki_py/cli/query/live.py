@@ -1,4 +1,4 @@
-"""`--live`: the newest entries on the whole terminal, coloured by level."""
+"""`--live`: a full-screen view of the newest entries, coloured by level."""
 
 import sys
 import threading
@@ -42,7 +42,12 @@ _STYLES = {
     "unknown": "",
 }
 _LEVEL_LABELS = ("detected_level", "level")
-_OTHER_NAMES = {"warning": "warn", "err": "error", "crit": "critical", "panic": "fatal"}
+_LEVEL_ALIASES = {
+    "warning": "warn",
+    "err": "error",
+    "crit": "critical",
+    "panic": "fatal",
+}
 _LEVEL_WIDTH = max(map(len, _STYLES))
 
 
@@ -53,13 +58,13 @@ class LiveScreen:
         self, query: str, look: EntryStyle, console: Console | None = None
     ) -> None:
         self._query = query
-        self._look = look
+        self._style = look
         self._console = console or Console(highlight=False)
         self._rows: deque[Row] = deque(maxlen=ROWS_MAX)
         self._levels: Counter[str] = Counter()
         self._dropped_count = 0
         self._message = ""
-        self._changing = threading.Lock()
+        self._lock = threading.Lock()
         self._live = Live(
             get_renderable=self.view,
             console=self._console,
@@ -79,23 +84,23 @@ class LiveScreen:
         print(summary, file=sys.stderr)
 
     def show(self, rows: list[Row]) -> None:
-        with self._changing:
+        with self._lock:
             self._rows.extend(rows)
             self._levels.update(level_of(row.labels) for row in rows)
             self._message = ""
 
     def note(self, text: str) -> None:
         """Show a message about the tail until the next entries arrive."""
-        with self._changing:
+        with self._lock:
             self._message = text
 
     def drop(self, dropped: list[DroppedEntry]) -> None:
-        with self._changing:
+        with self._lock:
             self._dropped_count += len(dropped)
 
     def view(self) -> RenderableType:
         size = self._console.size
-        with self._changing:
+        with self._lock:
             rows = list(self._rows)[-max(size.height - 2, 0) :]
             head, message = self._head(), self._message
         lines = [self._line(row, size.width) for row in rows]
@@ -122,10 +127,10 @@ class LiveScreen:
         style = _STYLES[level]
         line = Text()
         if width >= MEDIUM_COLUMNS:
-            line.append(print_clock(row.timestamp_ns, self._look.zone), style="dim")
+            line.append(print_clock(row.timestamp_ns, self._style.zone), style="dim")
             line.append(f" {level.ljust(_LEVEL_WIDTH)} ", style=style)
-        if width >= WIDE_COLUMNS and self._look.has_labels:
-            shown = shown_labels(row.labels, self._look, _levels_in(row.labels))
+        if width >= WIDE_COLUMNS and self._style.has_labels:
+            shown = shown_labels(row.labels, self._style, _levels_in(row.labels))
             labels = Text(inert_row(print_labels(shown)), style="magenta")
             labels.truncate(width // LABELS_WIDTH_SHARE, overflow="ellipsis")
             line.append_text(labels).append(" ")
@@ -138,11 +143,11 @@ def level_of(labels: Labels) -> str:
     for name in _LEVEL_LABELS:
         if name in found:
             level = found[name].lower()
-            level = _OTHER_NAMES.get(level, level)
+            level = _LEVEL_ALIASES.get(level, level)
             return level if level in _STYLES else "unknown"
     return "unknown"
 
 
 def _levels_in(labels: Labels) -> Labels:
-    """Return the labels with the level, which has a column of its own."""
+    """Return the level labels; the level is shown in its own column."""
     return tuple(pair for pair in labels if pair[0] in _LEVEL_LABELS)

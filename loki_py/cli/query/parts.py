@@ -1,4 +1,4 @@
-"""Query a long range in parts, several at a time, so that an interrupted one can go on.
+"""Query a long range in concurrent parts, so that an interrupted query can resume.
 
 Each part has a file `<prefix>_<start>_<end>.part`, with times in UTC. While it is
 written, its name ends in `.tmp`, so a `.part` file is always complete.
@@ -50,7 +50,9 @@ class PartOptions:
     prefix: Annotated[str, _PREFIX] = ""
     overwrite: Annotated[bool, _OVERWRITE] = False
     merge: Annotated[bool, _MERGE] = False
-    keep: Annotated[bool, _part_option("Do not delete them.", "--keep-parts")] = False
+    keep: Annotated[
+        bool, _part_option("Keep the files after --merge-parts.", "--keep-parts")
+    ] = False
 
     def part_ns(self) -> int:
         with usage_errors("--parallel-duration: {}; write 15m or 1h"):
@@ -70,18 +72,18 @@ class Parts:
         self._runner = runner
         self._parts = parts
         keeps_files = bool(parts.prefix) and not parts.merge
-        self._look = replace(
+        self._style = replace(
             runner.look,
             has_common_labels=True,
             is_inert=runner.look.is_inert and not keeps_files,
         )
-        self._printing = threading.Lock()
+        self._print_lock = threading.Lock()
         self._stopped = threading.Event()
 
     def query(self, request: RangeQuery) -> None:
         """Print all entries of a range, or write them to files.
 
-        Raises: RequestFailed, PartsRefused, OSError; complete parts stay.
+        Raises: RequestFailed, PartsRefused, OSError; complete parts are kept.
         """
         parts = self._parts
         requests = self._divided(request) if parts.workers > 1 else [request]
@@ -99,7 +101,7 @@ class Parts:
         """Return the query of each part, in the order of output."""
         length_ns, end_ns = self._parts.part_ns(), request.end_ns
         starts = range(request.start_ns, end_ns, length_ns)
-        # No limit, because one on all parts together would need them in order.
+        # No limit, because an overall limit would require fetching the parts in order.
         return [
             replace(request, start_ns=at, end_ns=min(at + length_ns, end_ns), limit=0)
             for at in (starts if request.forward else reversed(starts))
@@ -124,13 +126,13 @@ class Parts:
         if path.exists() and not self._parts.overwrite:
             self._runner.note(f"{path} already exists")
             return path
-        written = path.with_name(f"{path.name}.tmp")
+        temporary = path.with_name(f"{path.name}.tmp")
         try:
-            with written.open("w", encoding="utf-8", newline="") as out:
+            with temporary.open("w", encoding="utf-8", newline="") as out:
                 self._write(request, out)
-            written.replace(path)
+            temporary.replace(path)
         finally:
-            written.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
         return path
 
     def _write(self, request: RangeQuery, out: TextIO) -> None:
@@ -138,8 +140,8 @@ class Parts:
             for found in self._runner.pages(request):
                 if self._stopped.is_set():
                     raise PartsRefused("another part failed")
-                with self._printing:
-                    print_lines(lines_of(rows_of(found), self._look, ()), out)
+                with self._print_lock:
+                    print_lines(lines_of(rows_of(found), self._style, ()), out)
         except IsMetric:
             raise PartsRefused(
                 "a metric query cannot be divided into parts; leave out"

@@ -71,25 +71,25 @@ class EntryStyle:
         return f"{_RED}{text}{_PLAIN}" if self.has_colours else text
 
 
-def lines_of(rows: Sequence[Row], look: EntryStyle, common: Labels) -> Iterator[str]:
+def lines_of(rows: Sequence[Row], style: EntryStyle, common: Labels) -> Iterator[str]:
     """Yield one string for each row; `common` are the labels that all rows share."""
-    if look.mode == "raw":
+    if style.mode == "raw":
         yield from (row.line.removesuffix("\n") for row in rows)
         return
-    shown = {labels: shown_labels(labels, look, common) for labels in _distinct(rows)}
-    if look.mode == "jsonl":
-        lines = (_json_line(row, shown[row.labels], look) for row in rows)
-        yield from map(inert_json, lines) if look.is_inert else lines
+    shown = {labels: shown_labels(labels, style, common) for labels in _distinct(rows)}
+    if style.mode == "jsonl":
+        lines = (_json_line(row, shown[row.labels], style) for row in rows)
+        yield from map(inert_json, lines) if style.is_inert else lines
         return
     printed = {labels: print_labels(visible) for labels, visible in shown.items()}
-    width = max(look.label_width_min, *map(len, printed.values()), 0)
+    width = max(style.label_width_min, *map(len, printed.values()), 0)
     for row in rows:
-        timestamp = look.blue(print_timestamp(row.timestamp_ns, look.zone))
+        timestamp = style.blue(print_timestamp(row.timestamp_ns, style.zone))
         line = row.line.strip()
-        if look.is_inert:
+        if style.is_inert:
             line = inert(line)
-        if look.has_labels:
-            labels = look.red(printed[row.labels].ljust(width))
+        if style.has_labels:
+            labels = style.red(printed[row.labels].ljust(width))
             yield f"{timestamp} {labels} {line}"
         else:
             yield f"{timestamp} {line}"
@@ -102,15 +102,15 @@ def common_labels(rows: Iterable[Row]) -> Labels:
     return tuple(sorted(set.intersection(*distinct)))
 
 
-def notes_of(look: EntryStyle, common: Labels) -> Iterator[str]:
+def notes_of(style: EntryStyle, common: Labels) -> Iterator[str]:
     """Yield messages about labels that are not shown with the entries."""
-    common = tuple(pair for pair in common if pair[0] not in look.labels_shown)
+    common = tuple(pair for pair in common if pair[0] not in style.labels_shown)
     if common:
-        yield f"Common labels: {look.red(print_labels(common))}"
-    if look.labels_hidden:
-        yield f"Ignoring labels key: {look.red(','.join(look.labels_hidden))}"
-    if look.labels_shown:
-        yield f"Print only labels key: {look.red(','.join(look.labels_shown))}"
+        yield f"Common labels: {style.red(print_labels(common))}"
+    if style.labels_hidden:
+        yield f"Ignoring labels key: {style.red(','.join(style.labels_hidden))}"
+    if style.labels_shown:
+        yield f"Print only labels key: {style.red(','.join(style.labels_shown))}"
 
 
 def print_labels(labels: Labels) -> str:
@@ -125,37 +125,37 @@ def print_samples(result: Any) -> str:
 
 
 def stats_lines(
-    stats: Mapping[str, Any], look: EntryStyle, prefix: str = ""
+    stats: Mapping[str, Any], style: EntryStyle, prefix: str = ""
 ) -> Iterator[str]:
     """Yield one line for each figure that is not 0: `Summary.ExecTime  0.0123`."""
     for key, value in stats.items():
         name = f"{prefix}{key[:1].upper()}{key[1:]}"
         if isinstance(value, Mapping):
-            yield from stats_lines(value, look, f"{name}.")
+            yield from stats_lines(value, style, f"{name}.")
         elif value:
-            yield f"{look.blue(inert(name))}\t{json.dumps(value)}"
+            yield f"{style.blue(inert(name))}\t{json.dumps(value)}"
 
 
 def _distinct(rows: Iterable[Row]) -> Iterable[Labels]:
     return dict.fromkeys(row.labels for row in rows)
 
 
-def shown_labels(labels: Labels, look: EntryStyle, common: Labels) -> Labels:
-    """Return the labels to show; the `common` ones only if `look` asks for them."""
-    wanted = look.labels_shown
-    hidden = () if look.has_common_labels or wanted else common
+def shown_labels(labels: Labels, style: EntryStyle, common: Labels) -> Labels:
+    """Return the labels to show; the `common` ones only if `style` asks for them."""
+    wanted = style.labels_shown
+    hidden = () if style.has_common_labels or wanted else common
     return tuple(
         (name, value)
         for name, value in labels
-        if (name, value) not in hidden and name not in look.labels_hidden
+        if (name, value) not in hidden and name not in style.labels_hidden
         if not wanted or name in wanted
     )
 
 
-def _json_line(row: Row, labels: Labels, look: EntryStyle) -> str:
+def _json_line(row: Row, labels: Labels, style: EntryStyle) -> str:
     fields: dict[str, Any] = {}
-    if look.has_labels:
+    if style.has_labels:
         fields["labels"] = dict(labels)
     fields["line"] = row.line
-    fields["timestamp"] = print_timestamp(row.timestamp_ns, look.zone, digits=True)
+    fields["timestamp"] = print_timestamp(row.timestamp_ns, style.zone, digits=True)
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":"))

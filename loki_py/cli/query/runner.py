@@ -1,4 +1,4 @@
-"""Send queries to a server, or evaluate them here, and print the results."""
+"""Send queries to a server, or evaluate them locally, and print the results."""
 
 import sys
 from collections.abc import Iterable, Iterator
@@ -46,7 +46,7 @@ class RangeQuery:
 
 
 class IsMetric(Exception):  # not an error
-    """Ends the paging because the result has samples; these are the argument."""
+    """Stops paging because the result has samples; they are its argument."""
 
 
 @dataclass(slots=True)
@@ -67,7 +67,7 @@ class QueryRunner:
     def of(
         cls, connection: Connection, look: EntryStyle, *, quiet: bool, stats: bool
     ) -> Self:
-        """Return one for the server, or with `--stdin` for standard input."""
+        """Return a runner for the server, or with `--stdin` for standard input."""
         if not connection.stdin:
             return cls(connection.client(), look, quiet, stats)
         from loki_py.cli.query.stdin_client import StdinClient  # noqa: PLC0415  # slow

@@ -38,23 +38,25 @@ class StdinClient:
         if text.startswith("|"):
             text = f"{STREAM.text} {text}"
         expr = parse(text)
-        units = list(_read_units())
+        fragments = list(_read_fragments())
         began_ns = time.monotonic_ns()
         read = ReadStats(
-            head_rows=sum(len(unit.batch) for unit in units),
-            head_bytes=sum(unit.batch.total_line_bytes() for unit in units),
+            head_rows=sum(len(fragment.batch) for fragment in fragments),
+            head_bytes=sum(fragment.batch.total_line_bytes() for fragment in fragments),
         )
-        end_ns = units[-1].max_ns + 1 if units else time.time_ns()
+        end_ns = fragments[-1].max_ns + 1 if fragments else time.time_ns()
         plan = plan_of(
             expr,
-            start_ns=units[0].min_ns if units else end_ns - 1,
+            start_ns=fragments[0].min_ns if fragments else end_ns - 1,
             end_ns=end_ns,
             limit=max(read.head_rows, 1),
             forward=request.get("direction") == "forward",
             instant=path == QUERY or not isinstance(expr, LogQuery),
             series_max=SERIES_MAX,
         )
-        result = run(plan, lambda scan: units[::-1] if scan.newest_first else units)
+        result = run(
+            plan, lambda scan: fragments[::-1] if scan.newest_first else fragments
+        )
         cost = QueryCost(
             read,
             exec_ns=time.monotonic_ns() - began_ns,
@@ -67,7 +69,7 @@ class StdinClient:
         return "standard input"
 
 
-def _read_units() -> Iterator[BatchFragment]:
+def _read_fragments() -> Iterator[BatchFragment]:
     next_ns, has_warned = time.time_ns(), False
     for lines in lines_of_input(None):
         strings, invalid = texts_of([line for line in lines if line])
