@@ -1,8 +1,8 @@
 """Accept entries of any age and order, at low priority.
 
-A backfill takes the path of a push, with its validation of labels and sizes, its
-replication and its WAL. No rate limits it. Instead one part is stored at a time, and
-while live pushes arrive, it pauses after each.
+A backfill takes the same path as a push: validation of labels and sizes, replication
+and WAL. It is not rate limited. Instead, one part is stored at a time, with a pause
+after each while live pushes arrive.
 
 Owns a thread; nothing to start or stop.
 """
@@ -33,10 +33,10 @@ from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.tombstones import NO_TOMBSTONES, Tombstones
 
 FORMAT = "backfill"
-"""Its name in metrics."""
+"""The value of the `format` label in metrics."""
 
 PAUSE_RATIO = 3
-"""Beside live pushes, a pause is this many times as long as the work before it."""
+"""During live pushes, a pause is this many times as long as the work before it."""
 
 PAUSE_S_MAX = 5.0
 
@@ -78,7 +78,7 @@ class Backfill:
     ) -> None:
         self._sink = sink
         self._overrides = overrides
-        self._removals = removals
+        self._tombstones = removals
         self._metrics = metrics
         self._clock = clock
         self._live_pushes = live_pushes
@@ -94,7 +94,7 @@ class Backfill:
         """Store the valid entries; return once they are durable.
 
         Args:
-            is_verbatim: no labels, levels or fields are added, and no time is moved.
+            is_verbatim: add no labels, levels or fields, and change no timestamps.
 
         Raises:
             RequestRejected: 403 if the tenant may not backfill. With a status that
@@ -112,33 +112,33 @@ class Backfill:
         sender = Sender(tenant, FORMAT, limits.retention_period_ns)
         sizes = batch.total_line_bytes(), batch.total_metadata_bytes()
         self._metrics.received(sender, Received(len(batch), *sizes))
-        removals, result = NO_TOMBSTONES, BackfillResult(tenant=tenant)
-        if self._removals is not None:
-            await self._removals.prepare(tenant)
-            removals = self._removals.of(tenant)
+        tombstones, result = NO_TOMBSTONES, BackfillResult(tenant=tenant)
+        if self._tombstones is not None:
+            await self._tombstones.prepare(tenant)
+            tombstones = self._tombstones.of(tenant)
         for part in parts_of(batch, limits):
             async with self._slots.slot(tenant):
                 started_ns = self._clock.monotonic_ns()
-                result.add(await self._store(sender, part, limits, removals))
-                await self._give_way(self._clock.monotonic_ns() - started_ns)
+                result.add(await self._store(sender, part, limits, tombstones))
+                await self._throttle(self._clock.monotonic_ns() - started_ns)
         for cause, count in result.hidden.items():
             reason = RETENTION if cause == RETENTION else "delete_request"
             self._metrics.hidden(tenant, reason, count)
         return result
 
     async def _store(
-        self, sender: Sender, part: EntryBatch, limits: Limits, removals: Tombstones
+        self, sender: Sender, part: EntryBatch, limits: Limits, tombstones: Tombstones
     ) -> BackfillResult:
         tenant = sender.tenant
         prepared = self._thread.of(tenant).submit(
-            self._prepare, tenant, part, limits, removals
+            self._prepare, tenant, part, limits, tombstones
         )
         batch, refusals, hidden = await asyncio.wrap_future(prepared)
         for discard, policy in refusals.discards:
             self._metrics.discarded(sender, discard, policy)
         error = refusals.error()
         if error is not None and error.status != 400:
-            # Ingestion is blocked. Its usual status, 260, would pass for a success.
+            # Ingestion is blocked. Its usual status, 260, would look like a success.
             raise RequestRejected(str(error), status=max(error.status, 403))
         if len(batch):
             response = await self._sink.push(tenant, batch)
@@ -148,9 +148,9 @@ class Backfill:
         return BackfillResult(len(batch), refusals.entries_count, hidden, errors)
 
     def _prepare(
-        self, tenant: str, part: EntryBatch, limits: Limits, removals: Tombstones
+        self, tenant: str, part: EntryBatch, limits: Limits, tombstones: Tombstones
     ) -> tuple[EntryBatch, Refusals, dict[str, int]]:
-        """Return the entries to store, the refusals, and what is hidden. Blocking."""
+        """Return the entries to store, the refusals and the hidden counts. Blocking."""
         [prepared] = self._preparation.prepare(
             JoinedBatch.of(part), [tenant], limits, self._clock.now_ns()
         )
@@ -158,11 +158,11 @@ class Backfill:
         batch = prepared.joined.batch
         hidden = {
             request.id if request else RETENTION: count
-            for request, count in hidden_counts(batch, removals)
+            for request, count in hidden_counts(batch, tombstones)
         }
         return batch, prepared.refusals or Refusals(), hidden
 
-    async def _give_way(self, took_ns: int) -> None:
+    async def _throttle(self, took_ns: int) -> None:
         """Pause if live pushes have arrived since the last part."""
         live_count = self._live_pushes()
         if live_count != self._live_seen:

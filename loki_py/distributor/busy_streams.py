@@ -1,8 +1,8 @@
 """Spread the pushes of busy streams over all ingesters.
 
-Loki splits such a stream by a label, `__stream_shard__`. Here only its place on the
-ring changes from push to push: queries read from all ingesters anyway, so its labels
-can stay.
+Loki shards such a stream with a label, `__stream_shard__`. Here only its ring token
+changes from push to push. Queries read from all ingesters anyway, so the labels can
+stay the same.
 """
 
 from collections.abc import Callable
@@ -18,7 +18,7 @@ WINDOW_S = 2
 """A stream is busy if it exceeded the rate in this window or the one before."""
 
 COUNTERS = 1 << 16
-"""Streams share counters by their tokens; at worst a quiet one is spread too."""
+"""Streams share counters by token; at worst a quiet stream is spread too."""
 
 _STEP = 0x9E3779B9
 """2^32 divided by the golden ratio, so that its multiples cover the ring evenly."""

@@ -23,9 +23,9 @@ Texts: TypeAlias = pa.LargeStringArray
 
 
 class LevelDiscovery:
-    """Finds the level of entries: given, in labels or metadata, or in the line.
+    """Finds the level of entries in their labels, their metadata or their line.
 
-    One detector is cached for each list of names that a tenant may have.
+    One detector is cached for each configured list of level field names.
     """
 
     _DETECTORS_MAX = 64
@@ -61,24 +61,22 @@ class LevelDiscovery:
     ) -> Texts | None:
         """Return the levels known without reading the line; None if there are none.
 
-        The first source that has an entry's level wins: the level given, the labels,
-        the metadata, the severity number.
+        The first source that has an entry's level wins: its `detected_level`, the
+        labels, the metadata, the severity number.
         """
         metadata = batch.metadata
         sources = []
         if DETECTED_LEVEL in metadata:
-            sources.append(_changed(metadata[DETECTED_LEVEL], normalised_level))
+            sources.append(_mapped(metadata[DETECTED_LEVEL], normalised_level))
         if any(map(attrgetter("level"), streams)):
             sources.append(_of_streams([s.level for s in streams], batch))
         sources += [
-            _changed(metadata[name], normalised_level)
+            _mapped(metadata[name], normalised_level)
             for name in limits.log_level_fields
             if name in metadata
         ]
         if SEVERITY_NUMBER in metadata:
-            sources.append(
-                _changed(metadata[SEVERITY_NUMBER], level_of_severity_number)
-            )
+            sources.append(_mapped(metadata[SEVERITY_NUMBER], level_of_severity_number))
         if any(map(attrgetter("severity"), streams)):
             sources.append(_of_streams([s.severity for s in streams], batch))
         if not sources:
@@ -100,8 +98,8 @@ def _of_streams(levels: Sequence[str | None], batch: EntryBatch) -> Texts:
     return pa.array(levels, pa.large_string()).take(pa.array(batch.stream))
 
 
-def _changed(values: Texts, change: Callable[[str], str]) -> Texts:
-    """Apply `change` to the values, once for each distinct one."""
+def _mapped(values: Texts, change: Callable[[str], str]) -> Texts:
+    """Apply `change` to the values, once per distinct value."""
     encoded = values.dictionary_encode()
     distinct = [change(value) for value in encoded.dictionary.to_pylist()]
     return pa.array(distinct, pa.large_string()).take(encoded.indices)

@@ -1,7 +1,7 @@
-"""Copies fields that a tenant names into the structured metadata of its entries.
+"""Copy the fields that a tenant configured into its entries' structured metadata.
 
-The value of a field is that of the first of its sources that an entry has: in its
-labels, else in its metadata, else in its line, JSON or logfmt.
+A field gets the value of the first source that the entry has. Labels are searched
+first, then metadata, then the line as JSON or logfmt.
 """
 
 from collections.abc import Mapping, Sequence
@@ -36,14 +36,14 @@ class GenericFields:
         """Return the batch with the fields, if entries do not have them already.
 
         Args:
-            wanted: the names of metadata, and for each its sources in order.
+            wanted: maps each metadata name to its sources, in order of priority.
         """
         for name, sources in wanted.items():
             batch = with_names_as_columns(batch, [name, *sources])
             given = [batch.metadata[name]] if name in batch.metadata else []
-            known = _joined([*given, *_known(batch, sources)])
+            known = _coalesced([*given, *_known(batch, sources)])
             if known is None or known.null_count:
-                known = _joined([known, *self._in_lines(batch, known, sources)])
+                known = _coalesced([known, *self._in_lines(batch, known, sources)])
             if known is not None and known.null_count < len(batch):
                 batch = batch.with_metadata(name, known)
         return batch
@@ -65,9 +65,9 @@ class GenericFields:
         )
         back = np.full(len(batch), -1)
         back[rows] = np.arange(len(rows))
-        places = pa.array(back, mask=back < 0)
+        positions = pa.array(back, mask=back < 0)
         return [
-            found.take(places)
+            found.take(positions)
             for parser in self._parsers_of(tuple(sources))
             for found in _parsed(parser, lacking, len(sources))
         ]
@@ -97,9 +97,9 @@ def _new_parsers(sources: Sequence[str]) -> list[Pipeline]:
 
 
 def _path_of(source: str) -> str | None:
-    """Return where a field is in JSON: `a.b` is in an object, `a-b` is a key.
+    """Return a field's JSON path: `a.b` is nested in an object, `a-b` is a key.
 
-    None if no path leads to it.
+    Returns None if the source cannot be written as a path.
     """
     for path in (source, f"[{quote(source)}]"):
         try:
@@ -136,7 +136,7 @@ def _known(batch: EntryBatch, sources: Sequence[str]) -> list[Texts]:
     return found
 
 
-def _joined(columns: Sequence[Texts | None]) -> Texts | None:
+def _coalesced(columns: Sequence[Texts | None]) -> Texts | None:
     """Return the first non-null value of each row; None if there are no columns."""
     given = [column for column in columns if column is not None]
     return pc.coalesce(*given) if given else None

@@ -1,8 +1,8 @@
 """Decode and prepare a group of pushes, in as few batches as their formats allow.
 
-Pushes are joined if they have the same format and the same rules, whatever their
-tenants. If a joined batch fails, its halves are tried, so an error reaches only the
-push that causes it.
+Pushes are joined if they have the same format and the same rules, even across tenants.
+If a joined batch fails, each half is retried, so an error affects only the push that
+causes it.
 
 Pure; runs on the thread of `groups`.
 """
@@ -24,11 +24,11 @@ from loki_py.model.joined_batch import JoinedBatch, NotJoinable, check_distinct_
 from loki_py.wire.bodies import Decoder, PlainBody
 
 FAILED_BODIES_MAX = 16
-"""A group ends after so many that cannot be decompressed; each may have cost much."""
+"""A group ends after this many bodies fail to decompress; each may be expensive."""
 
 JOINED_BYTES_MAX = 128 << 10
-"""A larger body is decoded alone. It gains little from others, and would be decoded
-again if one of them failed."""
+"""A larger body is decoded alone. It gains little from joining, and would be decoded
+again if another body failed."""
 
 
 class RawBody(Protocol):
@@ -45,19 +45,19 @@ class RawBody(Protocol):
         """How long its connection had been idle after a response; 0 if unknown."""
 
     def plain(self) -> PlainBody | None:
-        """Return it decompressed; None if it is too large for a group. For any thread.
+        """Return it decompressed; None if it is too large for a group. Any thread.
 
         Raises: RequestRejected.
         """
 
     def reserve(self, size_bytes: int) -> None:
-        """Count its decoded size among the bytes in flight.
+        """Add its decoded size to the bytes in flight.
 
         Raises: Overloaded.
         """
 
     async def decoded_apart(self) -> EntryBatch:
-        """Decode a body that is too large, and reserve its size.
+        """Decode a body that is too large for a group, and reserve its size.
 
         Raises: RequestRejected, Overloaded.
         """
@@ -73,11 +73,11 @@ class QueuedPush(NamedTuple):
 
 
 class PushOutcome(NamedTuple):
-    """What became of a push.
+    """The outcome of one push of a group.
 
     Attributes:
-        result: its entries if they are too many for a group; None if its body is too
-            large to be decoded there.
+        result: an `EntryBatch` if it has too many entries for a group; None if its body
+            is too large to be decoded in a group.
         body_bytes: the size of its body after decompression, if it was decoded.
     """
 
@@ -101,39 +101,41 @@ class GroupWork:
         self._preparation = Preparation()
 
     def run(self, pushes: Sequence[QueuedPush]) -> list[PushOutcome]:
-        """Return the outcomes of the first pushes, until they have PART_BYTES_MAX."""
+        """Return the outcomes of the first pushes, up to PART_BYTES_MAX in total."""
         outcomes: list[PushOutcome] = []
-        alike: dict[Hashable, list[_Opened]] = {}
+        joinable: dict[Hashable, list[_Opened]] = {}
         total_bytes = 0
         for position, push in enumerate(pushes):
             if total_bytes >= PART_BYTES_MAX:
                 break
             source, rules = push.source, rules_of(push.limits)
             if isinstance(source, EntryBatch):
-                alike.setdefault(rules, []).append(_Opened(position, push, source))
+                joinable.setdefault(rules, []).append(_Opened(position, push, source))
                 outcomes.append(PushOutcome(None))
                 total_bytes += source.held_bytes
                 continue
             try:
                 plain = source.plain()
-            except Exception as error:  # noqa: BLE001  # raised where the push waits
+            except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
                 outcomes.append(PushOutcome(error))
                 total_bytes += PART_BYTES_MAX // FAILED_BODIES_MAX
                 continue
             if plain is None:  # it was decompressed up to the limit
-                return self._completed([*outcomes, PushOutcome(None)], alike.values())
+                return self._completed(
+                    [*outcomes, PushOutcome(None)], joinable.values()
+                )
             is_joined = len(plain.data) <= JOINED_BYTES_MAX
             key = (rules, source.decoder, plain.form) if is_joined else position
-            alike.setdefault(key, []).append(_Opened(position, push, plain))
+            joinable.setdefault(key, []).append(_Opened(position, push, plain))
             outcomes.append(PushOutcome(None, len(plain.data)))
             total_bytes += len(plain.data)
-        return self._completed(outcomes, alike.values())
+        return self._completed(outcomes, joinable.values())
 
     def _completed(
-        self, outcomes: list[PushOutcome], alike: Iterable[list[_Opened]]
+        self, outcomes: list[PushOutcome], joinable: Iterable[list[_Opened]]
     ) -> list[PushOutcome]:
         """Fill in the results of the pushes that can be joined with each other."""
-        for opened in alike:
+        for opened in joinable:
             opened.sort(key=lambda each: each.push.tenant)
             for each, result in zip(opened, self._results_of(opened), strict=True):
                 body_bytes = outcomes[each.position].body_bytes
@@ -143,7 +145,7 @@ class GroupWork:
     def _results_of(self, opened: Sequence[_Opened]) -> Sequence[_Result]:
         try:
             return self._joined_results(opened)
-        except Exception as error:  # noqa: BLE001  # raised where the push waits
+        except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
             if len(opened) == 1:
                 return [error]
         half = len(opened) // 2

@@ -1,8 +1,8 @@
 """Collect the pushes of all tenants into groups, and prepare each group on a thread.
 
-Most of the cost of a small push is that of its calls, which a group makes only once.
-A group waits if more pushes are likely to come. The evidence is how many were recently
-in progress at once, so a single client never waits
+The cost of a small push is mostly per-call overhead, which a group pays only once. A
+group waits if more pushes are likely to arrive, judged by the recent peak of concurrent
+pushes, so a single client never waits
 (docs/decisions/0006-small-pushes-go-together.md).
 
 Owns a thread. Used on one event loop.
@@ -22,17 +22,17 @@ from typing import Generic, TypeVar
 GROUP_PUSHES_MAX = 256
 
 WAIT_S_MAX = 0.02
-"""How long a push of a busy client waits for others at most, if the thread is free."""
+"""The longest that a busy client's push waits for others, if the thread is free."""
 
 ENOUGH_PUSHES, ENOUGH_BYTES = 12, 256 << 10
-"""A group of this size does not wait: its pushes cost more than its calls."""
+"""A group of this size does not wait: its work outweighs the per-call overhead."""
 
 FEW_PUSHES, IDLE_SHARE = 4, 1 / 5
-"""A smaller group waits longer if all its clients were idle before their pushes, as
-agents are that send on a timer: for this share of the shortest idle time."""
+"""A smaller group waits longer if all its clients were idle before their pushes, like
+agents that send on a timer. It waits for this fraction of the shortest idle time."""
 
 PEAK_S = 1.0
-"""The highest number of pushes in progress is remembered for one to two such times."""
+"""The peak of concurrent pushes is remembered for one to two of these periods."""
 
 Push = TypeVar("Push")
 Result = TypeVar("Result")
@@ -49,7 +49,7 @@ class _Waiting(Generic[Push, Result]):
 
 
 class _Concurrency:
-    """How many pushes are in progress, and how many were recently."""
+    """The number of pushes in progress, and its recent peak."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -67,8 +67,8 @@ class _Concurrency:
 class PushGroups(Generic[Push, Result]):
     """Queues pushes by tenant, and hands them to `run` in round-robin order.
 
-    The bytes in flight bound the queues; callers reserve them, and a cancelled
-    push leaves its queue.
+    The queues are bounded by the bytes in flight, which callers reserve. A cancelled
+    push is removed from its queue.
 
     Args:
         run: returns the outcomes of the first one or more pushes of a group. The
@@ -126,7 +126,7 @@ class PushGroups(Generic[Push, Result]):
                 del self._queues[waiting.tenant]
 
     def _advance(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Start the next group now, or make sure that it starts later."""
+        """Start the next group now, or schedule its start."""
         peak = self._concurrency.peak(loop.time())
         if self._running or not self._count:
             return
@@ -143,7 +143,7 @@ class PushGroups(Generic[Push, Result]):
         if self._count >= ENOUGH_PUSHES or self._bytes >= ENOUGH_BYTES:
             return -math.inf
         queued, start_s = [*chain.from_iterable(self._queues.values())], -math.inf
-        # With half of the clients in each, one group is stored while the next arrives.
+        # With half of the clients per group, one is stored while the next fills.
         if len(queued) < peak / 2:
             oldest_s = min(each.arrived_s for each in queued)
             start_s = oldest_s + min(WAIT_S_MAX, self._wait_s_max)
@@ -186,7 +186,7 @@ class PushGroups(Generic[Push, Result]):
         self._advance(work.get_loop())
 
     def _remove_first(self, tenant: str) -> None:
-        """Remove a tenant's oldest push; its next one comes after those of others."""
+        """Remove a tenant's oldest push, and move the tenant to the end of the line."""
         queue = self._queues.pop(tenant)
         self._count -= 1
         self._bytes -= queue.popleft().size_bytes

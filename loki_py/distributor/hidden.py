@@ -1,8 +1,8 @@
 """Count and log stored entries that a delete request or retention hides at once.
 
 Such a push gets 204, so this is how an operator notices it. A push only compares its
-time range with the known tombstones; one background task lists requests and applies
-them, and skips pushes if it falls behind.
+time range with the known tombstones. One background task lists delete requests and
+applies them; pushes are skipped if it falls behind.
 """
 
 import asyncio
@@ -26,15 +26,16 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.tombstones import Tombstone, Tombstones
 
 LATE_NS = 10 * NS_PER_S
-"""Only pushes with older entries make us list delete requests. No request ends in the
-future, so it hides newer entries only just after it was made."""
+"""Only pushes with entries older than this trigger a listing of delete requests. No
+request ends in the future, so it can hide newer entries only right after its
+creation."""
 
 RETRY_NS = MINUTE_NS
-"""After a listing has failed, none is tried for this long."""
+"""After a listing has failed, it is not retried for this long."""
 
 WAITING_BYTES_MAX = 32 << 20
 PUSH_BYTES_MIN = 4 << 10
-"""Memory for pushes that wait to be checked, and what each counts at least."""
+"""The memory limit for pushes that wait to be checked, and the minimum per push."""
 
 LOG_NS = 5 * MINUTE_NS
 """How often each cause is logged for a tenant."""
@@ -61,7 +62,7 @@ class HiddenEntries(TaskService):
         clock: Clock,
     ) -> None:
         self._sink = sink
-        self._removals = removals
+        self._tombstones = removals
         self._metrics = metrics
         self._clock = clock
         self._waiting: deque[_Stored] = deque()
@@ -86,17 +87,17 @@ class HiddenEntries(TaskService):
         is_late = int(batch.timestamp_ns.min(initial=now_ns)) < now_ns - LATE_NS
         if is_late and self._needs_listing(tenant):
             return True
-        return bool(self._removals_of(tenant, batch))
+        return bool(self._tombstones_of(tenant, batch))
 
     def _needs_listing(self, tenant: str) -> bool:
-        is_known = self._removals.is_prepared(tenant)
+        is_known = self._tombstones.is_prepared(tenant)
         return not is_known and self._clock.monotonic_ns() >= self._retry_ns
 
-    def _removals_of(self, tenant: str, batch: EntryBatch) -> Tombstones:
-        removals, times = self._removals.of(tenant), batch.timestamp_ns
-        if not (removals and len(times)):
+    def _tombstones_of(self, tenant: str, batch: EntryBatch) -> Tombstones:
+        tombstones, times = self._tombstones.of(tenant), batch.timestamp_ns
+        if not (tombstones and len(times)):
             return Tombstones()
-        return removals.within(start_ns=int(times.min()), end_ns=int(times.max()) + 1)
+        return tombstones.within(start_ns=int(times.min()), end_ns=int(times.max()) + 1)
 
     async def _run(self) -> None:
         while True:
@@ -105,20 +106,20 @@ class HiddenEntries(TaskService):
             while self._waiting:
                 try:
                     await self._check(self._waiting[0])
-                except Exception:  # the push is stored, whatever happens here
+                except Exception:  # the push is already stored
                     log.exception("hidden entries were not counted")
                 self._waiting_bytes -= self._waiting.popleft().size_bytes
 
     async def _check(self, push: _Stored) -> None:
         if self._needs_listing(push.tenant):
             try:
-                await self._removals.prepare(push.tenant)
+                await self._tombstones.prepare(push.tenant)
             except (LokiError, OSError) as error:
                 self._retry_ns = self._clock.monotonic_ns() + RETRY_NS
                 log.warning("delete requests cannot be listed", reason=str(error))
-        if removals := self._removals_of(push.tenant, push.batch):
+        if tombstones := self._tombstones_of(push.tenant, push.batch):
             batch = push.batch.filter(~np.isin(push.batch.stream, push.refused))
-            count = partial(hidden_counts, batch, removals)
+            count = partial(hidden_counts, batch, tombstones)
             for request, entries in await in_own_thread(count, name="hidden-entries"):
                 self._report(push.tenant, request, entries)
 
@@ -150,7 +151,7 @@ class HiddenEntries(TaskService):
 def hidden_counts(
     batch: EntryBatch, removals: Tombstones
 ) -> list[tuple[Tombstone | None, int]]:
-    """Return how many entries each request hides, and retention (None); each once."""
+    """Count the entries that each request, or retention (None), is first to hide."""
     causes: list[tuple[Tombstone | None, Tombstones]] = [
         *((request, Tombstones((request,))) for request in removals.requests),
         (None, replace(removals, requests=())),

@@ -19,7 +19,7 @@ CODE_OF_VALUE = {
     for level, words in _SPELLINGS.items()
     for word in words
 }
-"""What a field's lower-case value means."""
+"""The level code for each lower-case value of a level field."""
 
 CODE_OF_WORD = {
     word: CODE_OF_VALUE[word]
@@ -28,9 +28,9 @@ CODE_OF_WORD = {
 """The words searched for in a line that has no level field."""
 
 BEFORE_WORD = b" \t\n[({\"'=|"
-"""A word follows one of these, or the line's start."""
+"""A word must follow one of these bytes, or start the line."""
 AFTER_WORD = BEFORE_WORD + b"])}:,!"
-"""A word is followed by one of these, or by the line's end."""
+"""A word must be followed by one of these bytes, or end the line."""
 
 _SEVERITIES = ("trace", "debug", "info", "warn", "error", "fatal")
 """OpenTelemetry gives each of these levels four numbers, starting at 1."""
@@ -39,7 +39,7 @@ _INTEGER = re.compile(r"[+-]?[0-9]{1,18}")
 
 
 def normalised_level(value: str) -> str:
-    """Return Loki's name of a level, the value itself if it is none."""
+    """Return Loki's name for a level; the value itself if it is not a known level."""
     code = CODE_OF_VALUE.get(value.lower().encode())
     return value if code is None else LEVELS[code]
 

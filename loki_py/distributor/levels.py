@@ -1,6 +1,6 @@
-"""The level of each line of a batch, from its fields or its words.
+"""Detect the level of each line of a batch, from its fields or its words.
 
-The kernel `levels.c` finds it, and says how.
+The kernel `levels.c` does the work and documents the rules.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -29,7 +29,7 @@ class LevelDetector:
 
     Args:
         names: the fields that hold a level, the most important first.
-        json_depth_max: how many objects deep to look in JSON; 0 is no bound.
+        json_depth_max: how many levels of JSON objects are searched; 0 is unlimited.
     """
 
     def __init__(self, names: Sequence[str], *, json_depth_max: int) -> None:
@@ -37,8 +37,8 @@ class LevelDetector:
         ranked = {name: min(rank, _RANK_MAX) for rank, name in enumerate(folded)}
         self._depth_max = json_depth_max or _DEPTH_MAX
         self._lists = [
-            _listed({name.encode(): 0 for name in names}),
-            _listed(ranked),
+            _encode_words({name.encode(): 0 for name in names}),
+            _encode_words(ranked),
             _VALUES,
             _WORDS,
             _BEFORE,
@@ -56,8 +56,8 @@ class LevelDetector:
         return code.copy()
 
 
-def _listed(codes: Mapping[bytes, int]) -> bytes:
-    """Return words as the kernel reads them: size, code, text; a size of 0 ends it."""
+def _encode_words(codes: Mapping[bytes, int]) -> bytes:
+    """Encode words for the kernel: size, code, text; a size of 0 ends the list."""
     parts = [
         bytes((len(word), code)) + word
         for word, code in codes.items()
@@ -71,7 +71,7 @@ def _set_of(members: Iterable[int]) -> bytes:
     return bytes(byte in members for byte in range(256))
 
 
-_VALUES = _listed(CODE_OF_VALUE)
-_WORDS = _listed(CODE_OF_WORD)
+_VALUES = _encode_words(CODE_OF_VALUE)
+_WORDS = _encode_words(CODE_OF_WORD)
 _BEFORE = _set_of(BEFORE_WORD)
 _AFTER = _set_of(AFTER_WORD)

@@ -1,4 +1,4 @@
-"""What a distributor counts, under Loki's names."""
+"""The distributor's metrics, under Loki's names."""
 
 from functools import partial
 from typing import NamedTuple

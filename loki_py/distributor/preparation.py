@@ -40,9 +40,9 @@ from loki_py.model.results import Mask
 from loki_py.wire.text import texts_of_spans
 
 PART_ROWS_MAX = 20_000
-"""Entries that are processed at a time."""
+"""The maximum number of entries that are processed at a time."""
 PART_BYTES_MAX = 2 << 20
-"""The same for the bytes of their lines."""
+"""The maximum number of line bytes that are processed at a time."""
 
 
 RULES_CACHED_MAX = 10_000
@@ -64,9 +64,9 @@ _rules_by_values: dict[str, Limits] = {}
 
 @lru_cache(RULES_CACHED_MAX)
 def rules_of(limits: Limits) -> Limits:
-    """Return the limits without those that a preparation does not read.
+    """Return a copy with only the limits that a preparation reads.
 
-    Tenants that differ only in the others, such as rates, get the same object.
+    Tenants that differ only in other limits, such as rates, get the same object.
     """
     values = {name: getattr(limits, name) for name in _RULES}
     if len(_rules_by_values) >= RULES_CACHED_MAX:
@@ -80,12 +80,12 @@ def _parts_count(batch: EntryBatch) -> int:
 
 
 def is_large_and_unsplit(batch: EntryBatch, limits: Limits) -> bool:
-    """Return whether a large push stays whole, to move its equal times apart."""
+    """Return whether a large push stays whole, to increment duplicate timestamps."""
     return limits.increment_duplicate_timestamp and _parts_count(batch) > 1
 
 
 def parts_of(batch: EntryBatch, limits: Limits) -> Sequence[EntryBatch]:
-    """Split a push into parts that are each some milliseconds of work."""
+    """Split a push into parts that each take a few milliseconds to process."""
     count = _parts_count(batch)
     if count <= 1 or is_large_and_unsplit(batch, limits):
         return [batch]
@@ -113,9 +113,9 @@ class Prepared:
     """One push after its preparation.
 
     Attributes:
-        joined, position: the accepted entries of several pushes, and which is this one.
+        joined, position: the accepted entries of several pushes, and this push's index.
         size_bytes: lines and metadata of its accepted entries, as they were pushed.
-        truncated_count: its lines that were cut.
+        truncated_count: the number of lines that were truncated.
         refusals: None if all its entries were accepted.
     """
 
@@ -132,7 +132,7 @@ class Prepared:
         return edges[self.position + 1] - edges[self.position]
 
     def follows(self, other: "Prepared") -> bool:
-        """Return whether its entries begin where those of the other end."""
+        """Return whether its entries directly follow `other`'s in the same batch."""
         edges = self.joined.row_edges
         is_joined = self.joined is other.joined
         return is_joined and edges[self.position] == edges[other.position + 1]
@@ -152,24 +152,24 @@ class Preparation:
     def prepare(
         self, pushes: JoinedBatch, tenants: Sequence[str], limits: Limits, now_ns: int
     ) -> list[Prepared]:
-        """Return what is to be stored of each push.
+        """Validate and enrich the pushes; return one result for each.
 
         Raises: ValidationFailed if structured metadata has no name.
         """
-        batch, is_cut = pushes.batch, None
+        batch, is_truncated = pushes.batch, None
         line_bytes, metadata_bytes = batch.line_bytes(), batch.metadata_bytes()
         counts = [end - start for start, end in pairwise(pushes.row_edges)]
         sizes = pushes.sums_of(line_bytes), pushes.sums_of(metadata_bytes)
         if now_ns >= limits.block_ingestion_until_ns:
-            batch, is_cut = with_lines_cut(batch, line_bytes, limits)
+            batch, is_truncated = with_lines_truncated(batch, line_bytes, limits)
         verdict = self._verdict(tenants[0], batch, metadata_bytes, limits, now_ns)
         accepted = replace(pushes, batch=self._enriched(verdict, limits))
         accepted_bytes = [*map(add, *sizes)]
         reasons: list[Refusals | None] = [None] * len(pushes)
-        if is_cut is not None or verdict.refused is not None:
+        if is_truncated is not None or verdict.refused is not None:
             by_row = batch.line_bytes() + metadata_bytes
-            is_kept = True if verdict.refused is None else ~verdict.refused
-            accepted_bytes = pushes.sums_of(by_row * is_kept)
+            is_accepted = True if verdict.refused is None else ~verdict.refused
+            accepted_bytes = pushes.sums_of(by_row * is_accepted)
         if verdict.refused is not None or len(verdict.streams) < len(batch.streams):
             accepted = _with_edges_after(accepted, batch, verdict.refused)
         if verdict.refused is not None:
@@ -185,7 +185,7 @@ class Preparation:
         columns = (
             map(Received, counts, *sizes),
             accepted_bytes,
-            [0] * len(pushes) if is_cut is None else pushes.sums_of(is_cut),
+            [0] * len(pushes) if is_truncated is None else pushes.sums_of(is_truncated),
             reasons,
         )
         rows = enumerate(zip(*columns, strict=True))
@@ -223,7 +223,7 @@ class Preparation:
 def _with_edges_after(
     pushes: JoinedBatch, pushed: EntryBatch, refused: Mask | None
 ) -> JoinedBatch:
-    """Return the pushes without refused rows, and without label sets that have none."""
+    """Return the pushes without refused rows and without label sets left empty."""
     is_kept = np.ones(len(pushed), np.bool_) if refused is None else ~refused
     has_rows = np.bincount(pushed.stream[is_kept], minlength=len(pushed.streams)) > 0
     return JoinedBatch(
@@ -257,12 +257,12 @@ def _character_starts(data: Bytes, at: Rows) -> Rows:
     return at
 
 
-def with_lines_cut(
+def with_lines_truncated(
     batch: EntryBatch, sizes: Rows, limits: Limits
 ) -> tuple[EntryBatch, Mask | None]:
-    """Return the batch with over-long lines cut to the limit, and which they are.
+    """Truncate over-long lines; return the batch and a mask of those lines.
 
-    A cut line ends with the tenant's identifier, and fits the limit with it.
+    A truncated line ends with `truncate_identifier`, which counts towards the limit.
 
     Args:
         sizes: the bytes of each line.
@@ -288,7 +288,7 @@ def with_lines_cut(
 
 
 def with_times_apart(batch: EntryBatch) -> EntryBatch:
-    """Return the batch with a nanosecond between entries of equal time.
+    """Return the batch with duplicate timestamps moved one nanosecond apart.
 
     An entry with the timestamp of its predecessor in the stream and a different line is
     moved one nanosecond after it.
@@ -314,9 +314,9 @@ def with_times_apart(batch: EntryBatch) -> EntryBatch:
 def _without_empty_metadata(batch: EntryBatch) -> EntryBatch:
     """Return the batch without structured metadata that has an empty value."""
     columns = {name: _with_values(each) for name, each in batch.metadata.items()}
-    there = {n: each for n, each in columns.items() if each.null_count < len(each)}
-    if any(there.get(name) is not each for name, each in batch.metadata.items()):
-        batch = replace(batch, metadata=there)
+    non_empty = {n: each for n, each in columns.items() if each.null_count < len(each)}
+    if any(non_empty.get(name) is not each for name, each in batch.metadata.items()):
+        batch = replace(batch, metadata=non_empty)
     rest = batch.metadata_rest
     if rest is None:
         return batch
@@ -336,10 +336,10 @@ def _with_values(column: "pa.LargeStringArray") -> "pa.LargeStringArray":
 
 
 def with_plain_names(batch: EntryBatch) -> EntryBatch:
-    """Return the batch with structured-metadata names that are label names.
+    """Return the batch with metadata names normalized to valid label names.
 
-    If two names become one, the first that an entry has wins. An empty value counts as
-    missing.
+    If two names normalize to the same name, the first that an entry has wins. An empty
+    value counts as missing.
 
     Raises: ValidationFailed if a name is empty.
     """

@@ -1,4 +1,4 @@
-"""How many bytes a tenant may push per second: one token bucket for each."""
+"""Per-tenant ingestion rate limits, in bytes per second: one token bucket each."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -11,13 +11,13 @@ from loki_py.config.units import NS_PER_S
 from loki_py.errors import IngestionRateExceeded
 
 TENANTS_MAX = 100_000
-"""Only this many tenants, the last to push, keep a bucket; an idle one is full."""
+"""Only this many most recent tenants keep a bucket; an idle bucket is full anyway."""
 
 REFUSED_BODIES_MAX = 32
-"""Refused bodies of a tenant that are remembered; retries of others are decoded."""
+"""Refused bodies remembered per tenant; retries of other bodies are decoded."""
 
 REMEMBERED_NS = 10 * NS_PER_S
-"""How long: changed limits may make the same body yield fewer entries."""
+"""How long a body is remembered: after limits change, it may yield fewer entries."""
 
 
 class BodyKey(NamedTuple):
@@ -39,7 +39,7 @@ class _RefusedBody(NamedTuple):
 
 @dataclass(slots=True)
 class _TokenBucket:
-    """What a tenant may push now, and what its last refused bodies held."""
+    """A tenant's available bytes, and the sizes of its recently refused bodies."""
 
     bytes_left: float
     updated_ns: int
@@ -49,9 +49,9 @@ class _TokenBucket:
 class RateLimiter:
     """Token buckets that fill at the tenant's rate up to its burst.
 
-    A push passes as a whole or not at all, and a refusal affects no other push: the
-    size of a body says nothing about the size of its lines. With the strategy `global`
-    a distributor grants its share of the rate, never of the burst.
+    A push is accepted or refused as a whole. A refusal affects no other push, because
+    the size of a body says nothing about the size of its lines. With the strategy
+    `global`, the rate is divided among the distributors, but the burst is not.
     """
 
     def __init__(self) -> None:
@@ -80,7 +80,7 @@ class RateLimiter:
     def note_refused(
         self, tenant: str, body: BodyKey, error: IngestionRateExceeded, *, now_ns: int
     ) -> None:
-        """Remember what a body held that `take` has just refused."""
+        """Remember the entry count and size of a body that `take` has just refused."""
         if (bucket := self._buckets.get(tenant)) is not None:
             bucket.refused.pop(body, None)
             if len(bucket.refused) >= REFUSED_BODIES_MAX:

@@ -52,12 +52,12 @@ _BLOCKED_STATUS_SILENT = 200
 
 @dataclass(slots=True)
 class Refusals:
-    """What was refused of one push.
+    """The refused entries of one push.
 
     Attributes:
         discards: what the metrics count, each with its stream's policy.
         messages: how often each message for the client occurred.
-        unshown: errors of which the client gets only the number.
+        unshown: the number of errors that are reported to the client only as a count.
     """
 
     discards: list[tuple[Discard, str]] = field(default_factory=list)
@@ -66,21 +66,21 @@ class Refusals:
     unshown: int = 0
 
     def say(self, message: str, *, times: int = 1, status: int = 400) -> None:
-        """Add a message for the client; with status 200 it gets none."""
+        """Add a message for the client, unless the status is 200."""
         if status == _BLOCKED_STATUS_SILENT:
             return
         self.statuses.add(status)
-        self._note(message, times)
+        self._count_message(message, times)
 
     def add(self, others: "Refusals") -> None:
-        """Add what was refused of another part of the push."""
+        """Add the refusals of another part of the push."""
         for message, times in others.messages.items():
-            self._note(message, times)
+            self._count_message(message, times)
         self.statuses |= others.statuses
         self.unshown += others.unshown
         self.discards += others.discards
 
-    def _note(self, message: str, times: int) -> None:
+    def _count_message(self, message: str, times: int) -> None:
         if message in self.messages or len(self.messages) < MESSAGES_MAX:
             self.messages[message] = self.messages.get(message, 0) + times
         else:
@@ -108,7 +108,7 @@ class Refusals:
 
 
 def shown(text: str) -> str:
-    """Return the text, cut to a length that suits an error message."""
+    """Truncate a string to a length that suits an error message."""
     return text if len(text) <= SHOWN_CHARS_MAX else text[:SHOWN_CHARS_MAX] + "…"
 
 

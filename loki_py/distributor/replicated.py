@@ -31,7 +31,7 @@ from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.lookup import ReplicaTable, Tokens
 
 TOKENS_MAX = 100_000
-"""Streams whose token is cached; beyond it, the cache is emptied."""
+"""The number of streams per generation of the token cache."""
 
 STOP_S_MAX = 5.0
 _log = logger_of("distributor")
@@ -84,9 +84,8 @@ class ReplicatedSink:
 
     Args:
         client_of: returns the client for an instance.
-        inflight_bytes_max: unacknowledged bytes sent to one instance; beyond it, the
-            instance counts as failed at once, so that one that hangs costs no more
-            memory than that.
+        inflight_bytes_max: the limit on unacknowledged bytes per instance. Beyond it, a
+            call fails at once, so a hanging instance costs no more memory than that.
         busy: spreads busy streams; None leaves each stream with its owners.
     """
 
@@ -142,7 +141,7 @@ class ReplicatedSink:
         async def send(part: ReplicaBatch) -> None:
             self._metrics.appends.labels(part.instance.instance_id).inc()
             try:
-                response = await self._sent(tenant, part)
+                response = await self._send_part(tenant, part)
             except LokiError as error:
                 self._metrics.failures.labels(part.instance.instance_id).inc()
                 tracker.fail(part, error)
@@ -160,7 +159,7 @@ class ReplicatedSink:
             raise tracker.error()
         return _response_of(tracker.refusals, discards)
 
-    async def _sent(self, tenant: str, part: ReplicaBatch) -> PushResult:
+    async def _send_part(self, tenant: str, part: ReplicaBatch) -> PushResult:
         name = part.instance.instance_id
         size_bytes = part.batch.total_line_bytes() + 12 * len(part.batch)
         inflight = self._inflight_bytes.get(name, 0)
@@ -188,7 +187,7 @@ class ReplicatedSink:
 def _response_of(
     refusals: Mapping[int, LokiError], discards: list[Discard]
 ) -> PushResult:
-    """Return what a quorum refused; what only a minority refused is stored."""
+    """Return the refusals of a quorum; a stream that a minority refused is stored."""
     # Replicas report the same entries, so keep the largest count of each kind.
     largest = {
         (each.stream, each.reason): each

@@ -1,4 +1,4 @@
-"""Which instances get which streams of a push, and when it is decided.
+"""Route the streams of a push to instances, and decide the quorum outcome.
 
 Pure: `replicated` sends the parts and passes the responses in.
 """
@@ -22,12 +22,12 @@ Counts = npt.NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class ReplicaBatch:
-    """What one instance gets of a push.
+    """The part of a push that one instance receives.
 
     Attributes:
-        batch: rows of the push, with its `streams` object: positions in a response are
-            positions in the push.
-        streams: bool by position in `streams`, those with rows in the part.
+        batch: rows of the push. It shares the push's `streams`, so positions in a
+            response are positions in the push.
+        streams: bool by position in `streams`, whether the part has rows of it.
     """
 
     instance: InstanceDesc
@@ -40,7 +40,7 @@ class Routes:
     """The parts of a push, and how many replicas each stream has.
 
     Attributes:
-        present: bool by position in `streams`, those that have rows at all.
+        present: bool by position in `streams`, whether the stream has any rows.
         chosen: int by position in `streams`, the size of its replica set.
     """
 
@@ -83,7 +83,7 @@ def check_enough_replicas(
 
 
 class QuorumOutcome(Enum):
-    """What is known of a replicated push."""
+    """The state of a replicated push."""
 
     PENDING = "pending"
     REACHED = "reached"
@@ -91,17 +91,18 @@ class QuorumOutcome(Enum):
     REJECTED = "rejected"
     """Every stream is decided, and at least one is refused by a rule."""
     LOST = "lost"
-    """Some stream can reach neither quorum; the client should retry."""
+    """A quorum can neither store nor reject some stream; the client should retry."""
 
 
 class QuorumTracker:
     """Decide one replicated push from the responses seen so far, per stream.
 
     Each part gets one response. A stream is stored when a quorum of its replicas stored
-    it. It is rejected when so many refused it by a rule that no retry can reach a
-    quorum, and a quorum has its other entries. It is lost when neither can happen any
-    more. Replicas that the ring does not have count as failed. `outcome` leaves PENDING
-    at most once, as soon as every stream is decided or one is lost.
+    it. It is rejected when so many replicas refused it by a rule that no retry can
+    reach a quorum, and a quorum has its remaining entries. It is lost when neither
+    outcome is possible any more. Replicas that are missing from the ring count as
+    failed. `outcome` leaves PENDING at most once, as soon as every stream is decided or
+    one is lost.
     """
 
     def __init__(self, routes: Routes, replication_factor: int) -> None:

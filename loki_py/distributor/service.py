@@ -1,9 +1,9 @@
 """Accept pushes: decode, validate, discover, limit, send to the ingester.
 
-Every push takes the same steps. It is decoded and prepared with the others of its group
-(`groups`, `group_work`), passes the rate limit by itself, and is stored with those of
-its tenant (`writes`). A large push is prepared and stored in parts. Nothing to start or
-stop.
+Every push takes the same steps. It is decoded and prepared with the other pushes of its
+group (`groups`, `group_work`), rate limited on its own, and stored together with the
+pushes of the same tenant (`writes`). A large push is prepared and stored in parts.
+Nothing to start or stop.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ class Distributor:
         self._clock = clock
         wait_s_max = group_wait_ns_max / NS_PER_S
         self._groups = PushGroups(GroupWork().run, wait_s_max=wait_s_max)
-        # For the large pushes that cannot be split, so that no other waits for them.
+        # For large pushes that cannot be split, so that they do not delay others.
         self._unsplit = PushGroups(GroupWork().run)
         self._writes = GroupedWrites(ingester)
         self.rate_limiter = RateLimiter()
@@ -68,9 +68,9 @@ class Distributor:
             push_format: the protocol, as metrics name it.
 
         Raises:
-            RequestRejected: some or all entries were refused. Those that broke no rule
-                may be durable anyway: that is Loki's partial success, and sending them
-                again is harmless.
+            RequestRejected: some or all entries were refused. The valid entries may be
+                durable anyway: that is Loki's partial success, and sending them again
+                is harmless.
             Unavailable: the outcome is unknown; the client should try again.
         """
         self.pushes_count += 1
@@ -135,7 +135,7 @@ class Distributor:
         return parts
 
     def _counted(self, sender: Sender, parts: Sequence[Prepared]) -> Refusals:
-        """Count what was received, cut and refused; return the refusals."""
+        """Count received, truncated and refused entries; return the refusals."""
         refused = Refusals()
         for part in parts:
             self._metrics.received(sender, part.received)
@@ -179,19 +179,19 @@ class Distributor:
 
         Raises: RequestRejected if we or the ingester refused any entry; Unavailable.
         """
-        stored = refused_there = 0
+        stored = refused_by_ingester = 0
         rejected: list[LokiError] = []
         for part in parts:
             errors, discards = await self._writes.store(sender.tenant, part)
             stored += part.entries_count
             for discard in discards:
                 self._metrics.discarded(sender, discard)
-                refused_there += discard.entries_count
+                refused_by_ingester += discard.entries_count
             rejected += errors
         error = _aggregated(rejected) if rejected else refused.error()
         if isinstance(error, RequestRejected):
-            error.entries_refused = refused.entries_count + refused_there
-            error.entries_stored = max(stored - refused_there, 0)
+            error.entries_refused = refused.entries_count + refused_by_ingester
+            error.entries_stored = max(stored - refused_by_ingester, 0)
         if error is not None:
             raise error
 
@@ -199,8 +199,8 @@ class Distributor:
 def _aggregated(rejected: Collection[LokiError]) -> LokiError:
     """Return one error for the streams that an ingester refused.
 
-    An error of ours takes precedence, because the client can retry it. Among the
-    client's errors, a limit (429) takes precedence over those that are permanent.
+    A server error takes precedence, because the client can retry it. Among client
+    errors, an exceeded limit (429) takes precedence over permanent errors.
     """
     for error in rejected:
         if not isinstance(error, RequestRejected):

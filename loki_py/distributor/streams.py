@@ -1,4 +1,4 @@
-"""What the labels of a stream decide: its service name, policy and validity."""
+"""Derive a stream's service name, policy and validity from its labels."""
 
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -27,14 +27,14 @@ TABLES_MAX = 64
 """Distinct sets of limits for which label sets are cached."""
 
 _CHARACTER_BYTES_MAX = 4
-"""Of UTF-8."""
+"""The maximum size of a UTF-8 character."""
 
 _OWN_STREAM_LABELS = frozenset({"__aggregated_metric__", "__pattern__"})
 
 
 @dataclass(frozen=True, slots=True)
 class ResolvedStream:
-    """What is known of a stream from its labels and its tenant's limits alone.
+    """The properties of a stream that depend only on its labels and the limits.
 
     Attributes:
         source: the label set as it was pushed.
@@ -42,9 +42,9 @@ class ResolvedStream:
         fault: (reason, message) why the stream is refused, or None.
         missing: enforced labels that it does not have.
         policy: its ingestion policy, "" for none.
-        level: the level that a label gives to its lines, or None.
-        severity: the level that a severity number among its labels gives, or None.
-        suspect: whether it has a fault or misses labels.
+        level: the level of its lines according to a level label, or None.
+        severity: the level according to a severity number label, or None.
+        suspect: whether it has a fault or lacks enforced labels.
     """
 
     source: LabelSet
@@ -60,8 +60,8 @@ class ResolvedStream:
 class StreamResolver:
     """Resolves the streams of pushes; a label set seen before costs a look-up.
 
-    Equal label sets of one `resolve` resolve to one identical label set. At most
-    TABLES_MAX times two generations are cached.
+    Within one call of `resolve`, equal label sets resolve to the same object. The cache
+    holds at most TABLES_MAX tables of two generations each.
 
     Args:
         clock: returns seconds.
@@ -74,7 +74,7 @@ class StreamResolver:
     def resolve(
         self, streams: Sequence[LabelSet], limits: Limits
     ) -> list[ResolvedStream]:
-        """Return what each of the label sets means under the limits."""
+        """Resolve each label set under the limits."""
         table = self._tables.get(id(limits))
         if table is None:
             if len(self._tables) >= TABLES_MAX:
@@ -84,14 +84,14 @@ class StreamResolver:
 
 
 class _Table:
-    """The label sets seen under one value of the limits."""
+    """The cache of resolved label sets for one `Limits` object."""
 
     def __init__(self, limits: Limits, clock: Callable[[], float]) -> None:
         self._limits = limits
         self._policies = _policies_of(limits)
         self._enforces = bool(limits.enforced_labels or limits.policy_enforced_labels)
-        # Each stream has two keys: the identity of the label set that was pushed, since
-        # the decoder returns one object per spelling; and the text of the stored one.
+        # Each stream has two keys: the id of the pushed label set (the decoder returns
+        # one object per distinct raw string), and the text of the stored label set.
         self._cache = GenerationCache[int | str, ResolvedStream](2 * STREAMS_MAX, clock)
 
     def resolve(self, streams: Sequence[LabelSet]) -> list[ResolvedStream]:

@@ -1,7 +1,7 @@
-"""Which entries of a push are accepted, and why the others are not.
+"""Validate the entries of a push, and collect the reasons for refusals.
 
 Pure: the service supplies limits and clock. Rules are checked in Loki's order;
-an entry is refused for the first that it breaks.
+an entry is refused for the first rule that it breaks.
 """
 
 from collections.abc import Sequence
@@ -29,10 +29,10 @@ class Verdict:
     """The result of validating a push.
 
     Attributes:
-        batch: the accepted entries, under the label sets as they are stored; one
-            that the push has in several places has them here too.
-        streams: what is known of each of the batch's label sets.
-        refusals, refused: what was refused, and which rows; None for no row.
+        batch: the accepted entries, with the label sets as they are stored. A label set
+            that occurs several times in the push does so here too.
+        streams: the resolved form of each of the batch's label sets.
+        refusals, refused: the reasons, and a mask of refused rows (None if none).
     """
 
     batch: EntryBatch
@@ -71,10 +71,12 @@ def validated(
     )
     if check.refused is not None:
         accepted = accepted.filter(~check.refused)
-    return Verdict(*_covered(accepted, streams), check.refusals, check.refused)
+    return Verdict(
+        *_without_unused_streams(accepted, streams), check.refusals, check.refused
+    )
 
 
-def _covered(
+def _without_unused_streams(
     batch: EntryBatch, streams: Sequence[ResolvedStream]
 ) -> tuple[EntryBatch, Sequence[ResolvedStream]]:
     """Return batch and streams without label sets that no row refers to.
@@ -84,13 +86,13 @@ def _covered(
     has_rows = np.bincount(batch.stream, minlength=len(streams)) > 0
     if has_rows.all():
         return batch, streams
-    kept = [streams[index] for index in np.flatnonzero(has_rows).tolist()]
+    used = [streams[index] for index in np.flatnonzero(has_rows).tolist()]
     stream = (np.cumsum(has_rows) - 1).astype(np.uint32)[batch.stream]
-    return replace(batch, streams=[s.labels for s in kept], stream=stream), kept
+    return replace(batch, streams=[s.labels for s in used], stream=stream), used
 
 
 class _Check:
-    """One pass over a batch; rules add to what is refused."""
+    """Validates one batch; each rule adds to the refused rows."""
 
     def __init__(
         self, batch: EntryBatch, streams: Sequence[ResolvedStream], limits: Limits
@@ -164,7 +166,7 @@ class _Check:
             )
 
     def metadata(self, sizes: Rows) -> None:
-        """Refuse structured metadata that is disallowed, too large or too much."""
+        """Refuse structured metadata that is disallowed or over a limit."""
         batch, limits = self._batch, self._limits
         if not batch.metadata and batch.metadata_rest is None:
             return

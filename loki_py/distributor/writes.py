@@ -15,7 +15,7 @@ from loki_py.errors import LokiError
 
 
 class IngesterRefusals(NamedTuple):
-    """What the ingesters refused of one push."""
+    """The ingesters' errors and discards for one push."""
 
     errors: list[LokiError]
     discards: list[Discard]
@@ -27,7 +27,7 @@ class _Write(NamedTuple):
 
 
 class GroupedWrites:
-    """Joins the pushes that are handed in during one iteration of the event loop."""
+    """Joins the pushes that are submitted during one iteration of the event loop."""
 
     def __init__(self, sink: EntrySink) -> None:
         self._sink = sink
@@ -35,7 +35,7 @@ class GroupedWrites:
         self._tasks = Tasks()
 
     def store(self, tenant: str, push: Prepared) -> "asyncio.Future[IngesterRefusals]":
-        """Store a push that has entries; the result comes once they are durable.
+        """Store a non-empty push; the future completes once its entries are durable.
 
         Awaiting it raises what the sink raises.
         """
@@ -63,7 +63,7 @@ class GroupedWrites:
                 pushes[0].position, pushes[-1].position + 1
             )
             results = _refused_of(await self._sink.push(tenant, batch), pushes)
-        except Exception as error:  # noqa: BLE001  # raised where the pushes wait
+        except Exception as error:  # noqa: BLE001  # re-raised by the waiting pushes
             for write in run:
                 settle(write.done, error)
             return

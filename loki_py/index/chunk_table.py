@@ -1,11 +1,11 @@
-"""All flushed chunks of one tenant, found by labels and time.
+"""All flushed chunks of one tenant, searchable by labels and time.
 
-Chunks are columns; matchers are tried on distinct label sets only. A change puts a new
-state in the place of the old one, so that readers on other threads see the table before
-or after it, without a lock.
+Chunks are stored as columns; matchers are evaluated on distinct label sets only. A
+change replaces the whole state, so readers on other threads need no lock and see the
+table either before or after the change.
 
 A look-up works on totals by pack, so its cost hardly grows with the number of chunks.
-The chunks of a pack are taken out when a query gets to that pack.
+The chunks of a pack are extracted only when a query reaches that pack.
 """
 
 from collections import Counter
@@ -25,10 +25,10 @@ from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import LISTED_MIN
 
 BATCHES_MAX = 8
-"""Beyond, batches are joined: a look-up costs some 20 µs a batch."""
+"""With more batches, some are merged: a look-up costs about 20 µs per batch."""
 
 SPARE_MIN = 10_000
-"""So many series without a chunk are retained, or as many as there are with some."""
+"""Series without chunks are retained up to this many plus the number of used series."""
 
 _ORDER = ("pack", "row_first")
 _SCANNED_CHUNKS_MIN = 4_096
@@ -38,7 +38,7 @@ _Rows = npt.NDArray[np.int64]
 _Numbers = npt.NDArray[np.uint32]
 
 CHUNK_NUMBERS = ("from", "through", "row_first", "rows", "bytes")
-"""What is known of a chunk; `from` and `through` are in ns, both included."""
+"""The numeric columns of a chunk; `from` and `through` are in ns, both inclusive."""
 
 _FROM, _THROUGH, _ROW_FIRST, _ROWS, _BYTES = range(5)
 _CHUNKS = _ROW_FIRST
@@ -62,7 +62,7 @@ class _ChunkBatch:
         packs: each pack, with its number of chunks.
         series, numbers: by chunk; the latter has a row for each of CHUNK_NUMBERS.
         starts: where the chunks of each pack begin, and the end.
-        all_series: which series occur, ascending.
+        all_series: the distinct series numbers, ascending.
     """
 
     def __init__(
@@ -93,9 +93,9 @@ class _ChunkBatch:
             if not wanted[self.all_series].all():
                 rows = wanted.take(self.series).nonzero()[0]
                 numbers, starts = numbers.take(rows, axis=1), rows.searchsorted(starts)
-            some = np.diff(starts).nonzero()[0]
+            non_empty = np.diff(starts).nonzero()[0]
             totals = np.zeros((len(CHUNK_NUMBERS), len(self.packs)), np.int64)
-            totals[:, some] = totals_of(numbers, starts[some])
+            totals[:, non_empty] = totals_of(numbers, starts[non_empty])
             if len(self._totals) >= SELECTIONS_MAX:
                 self._totals.clear()
             self._totals[matchers] = totals
@@ -115,7 +115,7 @@ class _ChunkBatch:
 
 @dataclass(frozen=True, slots=True)
 class _State:
-    """Everything that a look-up needs; the numbers of series belong together."""
+    """Everything that a look-up needs; series numbers are valid only within it."""
 
     series: SeriesTable
     batches: Sequence[_ChunkBatch]
@@ -125,14 +125,14 @@ class ChunkSelection:
     """The chunks of matching streams with entries in [start_ns, end_ns), by pack.
 
     Args:
-        skip: keys of packs of which nothing is wanted.
+        skip: keys of packs to leave out.
 
     Attributes:
         packs: the packs that have such chunks.
-        totals: by pack, see `totals_of`; the times may be wider than the chunks'.
+        totals: by pack, see `totals_of`; the time range may be wider than the chunks'.
         series: which series of the table have such chunks.
-        outside_time, other_streams, held: how many chunks were left out, and why;
-            `held` are those that match, of packs in `skip`.
+        outside_time, other_streams, held: the number of chunks left out, by reason;
+            `held` counts the matching chunks of packs in `skip`.
     """
 
     def __init__(
@@ -149,7 +149,7 @@ class ChunkSelection:
         self.series = np.zeros(len(state.series), np.bool_)
         self.outside_time = self.other_streams = self.held = 0
         self._batches: list[_ChunkBatch] = []
-        self._places: list[int] = []
+        self._pack_positions: list[int] = []
         found = [np.zeros((len(CHUNK_NUMBERS), 0), np.int64)]
         for batch in state.batches:
             totals = batch.totals(matchers, self._wanted)
@@ -191,8 +191,8 @@ class ChunkSelection:
 
         The caller must not change them.
         """
-        batch, place = self._batches[pack], self._places[pack]
-        rows = slice(*batch.starts[place : place + 2].tolist())
+        batch, position = self._batches[pack], self._pack_positions[pack]
+        rows = slice(*batch.starts[position : position + 2].tolist())
         series, numbers = batch.series[rows], batch.numbers[:, rows]
         if len(series) > self.totals[_CHUNKS, pack]:
             hits = self._hits(batch, rows).nonzero()[0] + rows.start
@@ -208,58 +208,58 @@ class ChunkSelection:
     def _add(
         self, batch: _ChunkBatch, totals: _Rows, skip: Collection[str]
     ) -> list[_Rows]:
-        """Take the packs of a batch; return their totals, if there are any."""
+        """Add the selected packs of a batch; return their totals, if there are any."""
         matched = int(totals[_CHUNKS].sum())
         self.other_streams += len(batch) - matched
         is_in_time = self._start_ns <= batch.min_ns and batch.max_ns < self._end_ns
         if not matched or (is_in_time and all(ref.key in skip for ref in batch.refs)):
             self.held += matched
             return []
-        is_held = np.zeros(len(batch.refs), np.bool_)
+        is_skipped = np.zeros(len(batch.refs), np.bool_)
         if skip:
-            is_held[:] = [ref.key in skip for ref in batch.refs]
+            is_skipped[:] = [ref.key in skip for ref in batch.refs]
         is_inside = (totals[_FROM] >= self._start_ns) & (
             totals[_THROUGH] < self._end_ns
         )
         is_inside |= totals[_CHUNKS] == 0
         if not is_inside.all():
-            totals = self._cut_to_time(batch, totals.copy(), is_inside, is_held)
+            totals = self._clip_to_time(batch, totals.copy(), is_inside, is_skipped)
             self.outside_time += matched - int(totals[_CHUNKS].sum())
-        self.held += int(totals[_CHUNKS] @ is_held)
-        places = ((totals[_CHUNKS] > 0) & ~is_held).nonzero()[0]
-        if not len(places):
+        self.held += int(totals[_CHUNKS] @ is_skipped)
+        positions = ((totals[_CHUNKS] > 0) & ~is_skipped).nonzero()[0]
+        if not len(positions):
             return []
-        self._note_series(batch, is_inside & ~is_held)
-        self._batches += [batch] * len(places)
-        self._places += (listed := places.tolist())
+        self._mark_series(batch, is_inside & ~is_skipped)
+        self._batches += [batch] * len(positions)
+        self._pack_positions += (listed := positions.tolist())
         self.packs += map(batch.refs.__getitem__, listed)
-        return [totals.take(places, axis=1)]
+        return [totals.take(positions, axis=1)]
 
-    def _cut_to_time(
-        self, batch: _ChunkBatch, totals: _Rows, is_inside: _Mask, is_held: _Mask
+    def _clip_to_time(
+        self, batch: _ChunkBatch, totals: _Rows, is_inside: _Mask, is_skipped: _Mask
     ) -> _Rows:
-        """Count again the packs that the time's ends go through; note their series."""
-        meets = (totals[_THROUGH] >= self._start_ns) & (totals[_FROM] < self._end_ns)
-        totals[_CHUNKS] *= meets
-        for packs in _stretches(meets & ~is_inside):
+        """Recount the packs that are only partly in the range; mark their series."""
+        overlaps = (totals[_THROUGH] >= self._start_ns) & (totals[_FROM] < self._end_ns)
+        totals[_CHUNKS] *= overlaps
+        for packs in _true_runs(overlaps & ~is_inside):
             starts = batch.starts[packs.start : packs.stop + 1]
             rows, first = slice(starts[0], starts[-1]), starts[:-1] - starts[0]
             hit = self._hits(batch, rows)
             totals[_CHUNKS, packs] = np.add.reduceat(hit, first)
             sizes = batch.numbers[_ROWS:, rows] * hit
             totals[_ROWS:, packs] = np.add.reduceat(sizes, first, axis=1)
-            hit &= ~is_held[packs].repeat(np.diff(starts))
+            hit &= ~is_skipped[packs].repeat(np.diff(starts))
             self.series[batch.series[rows][hit]] = True
         return totals
 
-    def _note_series(self, batch: _ChunkBatch, is_whole: _Mask) -> None:
-        """Note the series of packs whose matching chunks are all selected."""
+    def _mark_series(self, batch: _ChunkBatch, is_whole: _Mask) -> None:
+        """Mark the series of packs whose matching chunks are all selected."""
         if is_whole.all():
             self.series[batch.all_series] = True
             return
-        # Streams mostly live long, so the first packs have all series of the batch.
+        # Most streams are long-lived, so the first packs usually have all series.
         step = max(2 * len(batch.all_series), _SCANNED_CHUNKS_MIN)
-        for packs in _stretches(is_whole):
+        for packs in _true_runs(is_whole):
             series = batch.series[batch.starts[packs.start] : batch.starts[packs.stop]]
             for start in range(0, len(series), step):
                 self.series[series[start : start + step]] = True
@@ -267,17 +267,17 @@ class ChunkSelection:
                     return
 
 
-def _stretches(mask: _Mask) -> Iterator[slice]:
-    """Yield the stretches of neighbours for which the mask is true."""
+def _true_runs(mask: _Mask) -> Iterator[slice]:
+    """Yield a slice for each run of consecutive true values."""
     edges = np.diff(mask, prepend=False, append=False).nonzero()[0].tolist()
     return map(slice, edges[::2], edges[1::2])
 
 
 class ChunkTable:
-    """Chunks of many index files; files come and go.
+    """The chunks of many index files, which can be added and removed.
 
-    A pack that several files name counts once. One writer at a time, readers whenever
-    they like.
+    A pack that several files list counts once. Supports one writer at a time, and any
+    number of concurrent readers.
     """
 
     def __init__(self) -> None:
@@ -298,7 +298,7 @@ class ChunkTable:
         self._packs_of[key] = packs
 
     def remove(self, keys: Iterable[str]) -> None:
-        """Forget these files; unknown keys are fine."""
+        """Remove these files; unknown keys are ignored."""
         unused = set[str]()
         for key in keys:
             for pack in self._packs_of.pop(key, ()):
@@ -309,7 +309,7 @@ class ChunkTable:
         if unused:
             left = (batch.without_packs(unused) for batch in self._state.batches)
             state = replace(self._state, batches=tuple(filter(None, left)))
-            self._state = self._without_spare(state)
+            self._state = self._without_unused_series(state)
 
     def __len__(self) -> int:
         """How many chunks there are."""
@@ -355,11 +355,11 @@ class ChunkTable:
             series[chunks["series"].to_numpy()],
             np.stack([chunks[name].to_numpy() for name in CHUNK_NUMBERS]),
         )
-        return _State(table, _few((*state.batches, batch)))
+        return _State(table, _merge_if_too_many((*state.batches, batch)))
 
     @staticmethod
-    def _without_spare(state: _State) -> _State:
-        """Return the state without series that have no chunk, if they are many."""
+    def _without_unused_series(state: _State) -> _State:
+        """Drop the series that have no chunks, if there are many of them."""
         is_used = np.zeros(len(state.series), np.bool_)
         for batch in state.batches:
             is_used[batch.all_series] = True
@@ -372,17 +372,17 @@ class ChunkTable:
         return _State(state.series.only(is_used), batches)
 
 
-def _few(batches: Sequence[_ChunkBatch]) -> Sequence[_ChunkBatch]:
-    """Return the batches; if they are too many, the smallest neighbours as one."""
+def _merge_if_too_many(batches: Sequence[_ChunkBatch]) -> Sequence[_ChunkBatch]:
+    """If there are too many batches, merge the smallest run of adjacent ones."""
     if len(batches) <= BATCHES_MAX:
         return batches
     count = BATCHES_MAX // 2
     ends = np.cumsum([0, *map(len, batches)])
     at = int(np.argmin(ends[count:] - ends[:-count]))
-    some = batches[at : at + count]
+    neighbours = batches[at : at + count]
     joined = _ChunkBatch(
-        [pack for batch in some for pack in batch.packs],
-        np.concatenate([batch.series for batch in some]),
-        np.concatenate([batch.numbers for batch in some], axis=1),
+        [pack for batch in neighbours for pack in batch.packs],
+        np.concatenate([batch.series for batch in neighbours]),
+        np.concatenate([batch.numbers for batch in neighbours], axis=1),
     )
     return (*batches[:at], joined, *batches[at + count :])

@@ -1,8 +1,8 @@
 """Index files: one row per chunk, as Parquet.
 
-Format (docs/formats/index.md, version 1): Parquet, with the check of
+Format (docs/formats/index.md, version 1): Parquet, with the checksum of
 `base.encoding.parquet_check` before its footer. Index files are read whole, so one
-checksum serves.
+checksum is enough.
 
 Pure: bytes in, bytes out.
 """
@@ -73,15 +73,15 @@ _NUMBERS = [
 
 @dataclass(frozen=True, slots=True)
 class PackRef:
-    """Where a pack lies and how to check it.
+    """The location of a pack, and the values needed to verify it.
 
     Attributes:
         key: object key of the pack.
         object_bytes: size of the object.
-        footer_bytes: bytes from its end that hold everything but row groups.
+        footer_bytes: size of everything after the row groups.
         sha256: hex digest of the whole object.
-        flushed_ns: when its first entries were flushed, before any merge. Entries of
-            one stream and timestamp arrived in this order.
+        flushed_ns: when its first entries were flushed, before any merge. This gives
+            the arrival order of entries with the same stream and timestamp.
     """
 
     key: str
@@ -109,9 +109,9 @@ class MergeRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         packs: keys of the replaced packs.
         siblings: the other index files of the merge, written before this one.
         requests: ids of delete requests whose entries were dropped.
-        late_requests: the same for requests that had been processed before.
-        retention, now_ns: entries that these rules had expired by then were dropped.
-        size_limit: the setting for which all entries were dropped, or "".
+        late_requests: likewise, for requests that had already been processed.
+        retention, now_ns: entries expired under these rules at `now_ns` were dropped.
+        size_limit: the setting that caused all entries to be dropped, or "".
     """
 
     packs: tuple[str, ...] = ()
@@ -138,8 +138,8 @@ class IndexFile:
 
     Attributes:
         replaces: keys of the index files that this one replaces.
-        labels: canonical texts of the streams, distinct, as an Arrow column.
-        packs: the packs that chunks lie in.
+        labels: the distinct canonical label strings, as an Arrow column.
+        packs: the packs that contain the chunks.
         chunks: one row per chunk: `series` (u32, position in `labels`), `pack`
             (u32, position in `packs`), and the numbers of
             `model.chunk_refs.CHUNK_COLUMNS`, times in ns.
@@ -179,7 +179,7 @@ def encode_index_file(
     """Return the bytes of one index file, chunks in the order given.
 
     Args:
-        flushed_ns: see `PackRef`; 0 if the keys of the packs say it.
+        flushed_ns: see `PackRef`; 0 to derive it from the keys of the packs.
     """
     tables = [_table_of(pack) for pack in packs]
     table = pa.concat_tables([SCHEMA.empty_table(), *tables]).unify_dictionaries()
@@ -214,7 +214,7 @@ def encode_index_file(
 
 
 def decode_index_file(data: "pa.Buffer | bytes") -> IndexFile:
-    """Return what an index file says, all of its bytes checked.
+    """Verify the checksum of an index file, and decode it.
 
     Raises:
         CorruptData: TruncatedData, BadMagic, BadChecksum, UnknownVersion.
@@ -305,7 +305,7 @@ def _written_ns_of(key: str) -> int:
 def _coded(
     column: "pa.ChunkedArray",
 ) -> "tuple[pa.StringArray, np.typing.NDArray[np.uint32]]":
-    """Return the distinct texts of a dictionary column and each row's position."""
+    """Return the distinct strings of a dictionary column and each row's index."""
     if column.num_chunks == 0:
         return pa.array([], pa.string()), np.zeros(0, dtype=np.uint32)
     [array] = column.chunks

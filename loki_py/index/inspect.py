@@ -1,7 +1,7 @@
-"""What is in an index file, as rows for people and programs.
+"""The contents of an index file, as rows for people and programs.
 
-Tables follow each other; a row that has other keys than the one before it
-starts the next table. Times are ns, inclusive. Pure.
+The rows form consecutive tables: a row whose keys differ from the previous row's starts
+a new table. Times are ns, inclusive. Pure.
 """
 
 from collections.abc import Iterator, Mapping

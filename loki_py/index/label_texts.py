@@ -1,4 +1,4 @@
-"""Takes the canonical texts of many label sets apart, into a column per label name."""
+"""Split many canonical label strings into one column per label name."""
 
 from typing import TypeAlias
 
@@ -13,7 +13,7 @@ Positions: TypeAlias = npt.NDArray[np.uint32]
 
 
 def pairs_by_name(texts: "pa.StringArray") -> "list[tuple[str, Positions, pa.Array]]":
-    """Return per label name the positions of the texts that have it, and values."""
+    """Return per label name the positions of the strings that have it, and values."""
     escaped = pc.match_substring(texts, "\\")
     is_escaped = escaped.to_numpy(zero_copy_only=False)
     plain = np.flatnonzero(~is_escaped)
@@ -45,11 +45,12 @@ def pairs_by_name(texts: "pa.StringArray") -> "list[tuple[str, Positions, pa.Arr
 def _pairs_of_plain(
     texts: "pa.StringArray",
 ) -> "tuple[pa.StringArray, Positions, pa.StringArray]":
-    """Return names, positions and values of texts in which no quote is escaped."""
+    """Return names, positions and values, for strings without escaped quotes."""
     parts = pc.split_pattern(texts, '"')
     counts = parts.value_lengths().to_numpy() // 2
     tokens = parts.flatten()
-    # {a= 1 , b= 2 }: names before values, and one token more at the end of each.
+    # The tokens `{a=`, `1`, `, b=`, `2`, `}` alternate between names and values, with
+    # one extra token at the end of each string.
     text_of_pair = np.repeat(np.arange(len(texts)), counts)
     pair = np.arange(len(text_of_pair))
     name_at = pa.array(2 * pair + text_of_pair)

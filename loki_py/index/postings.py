@@ -1,8 +1,8 @@
 """The inverted label index: which streams have a label that matches.
 
-Each label name has two columns, ref and value, that grow as streams come; a
-matcher is tried once per distinct value and then looked up for all rows. Memory
-is proportional to the label pairs of the streams held.
+Each label name has two columns, ref and value, that grow as streams are added. A
+matcher is evaluated once per distinct value, and the result is looked up for all rows.
+Memory is proportional to the label pairs of the indexed streams.
 """
 
 from array import array
@@ -20,13 +20,13 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 
 SELECTIONS_MAX = 16
-"""Cached results of `select`: people query the same streams again."""
+"""Cached results of `select`: queries often repeat a selector."""
 
 _VECTOR_VALUES_MIN = 64
-"""For fewer values, a call per value is cheaper than a column."""
+"""For fewer values, a call per value is cheaper than a vectorised match."""
 
 _VECTOR_STREAMS_MIN = 64
-"""For fewer streams, a loop over label pairs is cheaper than columns of them."""
+"""For fewer streams, a loop over label pairs is cheaper than building columns."""
 
 _REGEXP_CHARS = frozenset("\\.+*?()[]{}^$")
 _NEGATED = frozenset({MatchType.NOT_EQUAL, MatchType.NOT_REGEXP})
@@ -39,7 +39,7 @@ def values_matched(
 
     Args:
         values: distinct, except for unused slots.
-        position_of: where each value in use stands in `values`.
+        position_of: the index in `values` of each value in use.
     """
     literals = literals_of(matcher)
     if literals is None:
@@ -48,14 +48,14 @@ def values_matched(
     hit = np.full(len(values), negated)
     for literal in literals:
         position = position_of.get(literal)
-        # A writer may have added one since; it is in no column of ours yet.
+        # A writer may have added the value meanwhile; our columns do not have it yet.
         if position is not None and position < len(hit):
             hit[position] = not negated
     return hit
 
 
 def column_matched(matcher: Matcher, values: pa.Array) -> npt.NDArray[np.bool_]:
-    """Return the same for a column of distinct values."""
+    """Like `values_matched`, for an Arrow column of distinct values."""
     literals = literals_of(matcher)
     if literals is None:
         return _regexp_matched(matcher, values)
@@ -65,7 +65,7 @@ def column_matched(matcher: Matcher, values: pa.Array) -> npt.NDArray[np.bool_]:
 
 
 def literals_of(matcher: Matcher) -> Sequence[str] | None:
-    """Return the only values that the matcher's operand equals, None if unknown.
+    """Return the literal values that the operand matches; None for a real regexp.
 
     `a|b|c` as a regular expression is what Grafana sends for a list of values.
     """
@@ -98,36 +98,36 @@ _Mask = npt.NDArray[np.bool_]
 
 
 class LabelIndex:
-    """Finds streams, known by small numbers (refs), by their labels.
+    """Finds streams by their labels; streams are identified by small numbers (refs).
 
     Refs should be dense: a look-up costs a byte per ref up to the largest. Not
-    thread-safe; reading settles what was added and removed, so that readers
-    need the same protection as writers.
+    thread-safe; reads apply pending additions and removals, so readers need the same
+    protection as writers.
     """
 
     def __init__(self) -> None:
         self._labels: dict[int, LabelSet] = {}
         self._columns: defaultdict[str, _PostingsColumn] = defaultdict(_PostingsColumn)
-        self._held = bytearray()  # by ref, 1 where a stream has it
+        self._in_use = bytearray()  # by ref, 1 if the ref is in use
         self._selected: dict[tuple[Matcher, ...], Refs] = {}
 
     def __len__(self) -> int:
         return len(self._labels)
 
     def add(self, ref: int, labels: LabelSet) -> None:
-        """Make the stream findable; `ref` must not be in use."""
+        """Add a stream to the index; `ref` must not be in use."""
         assert ref not in self._labels
         self._selected.clear()
         self._labels[ref] = labels
-        if ref >= len(self._held):
-            self._held.extend(bytes(ref + 1 - len(self._held)))
-        self._held[ref] = 1
+        if ref >= len(self._in_use):
+            self._in_use.extend(bytes(ref + 1 - len(self._in_use)))
+        self._in_use[ref] = 1
         columns = self._columns
         for name, value in labels.pairs:
             columns[name].add(ref, value)
 
     def add_all(self, refs: Sequence[int], labels: Sequence[LabelSet]) -> None:
-        """Make streams findable; many at once cost a fraction of one after another."""
+        """Add several streams; much cheaper than calling `add` for each."""
         if len(refs) < _VECTOR_STREAMS_MIN:
             for ref, each in zip(refs, labels, strict=True):
                 self.add(ref, each)
@@ -136,9 +136,9 @@ class LabelIndex:
         self._labels.update(zip(refs, labels, strict=True))
         numbers = np.array(refs, np.uint32)
         highest = int(numbers.max())
-        if highest >= len(self._held):
-            self._held.extend(bytes(highest + 1 - len(self._held)))
-        np.frombuffer(self._held, np.uint8)[numbers] = 1
+        if highest >= len(self._in_use):
+            self._in_use.extend(bytes(highest + 1 - len(self._in_use)))
+        np.frombuffer(self._in_use, np.uint8)[numbers] = 1
         texts = pa.array([each.text for each in labels], pa.string())
         for name, positions, values in pairs_by_name(texts):
             self._columns[name].add_all(numbers[positions], values)
@@ -150,7 +150,7 @@ class LabelIndex:
             column.remove(ref, value)
             if not column.count:
                 del self._columns[name]
-        self._held[ref] = 0
+        self._in_use[ref] = 0
         self._selected.clear()
 
     def select(self, matchers: Sequence[Matcher]) -> Refs:
@@ -164,7 +164,7 @@ class LabelIndex:
         return found
 
     def _selection(self, matchers: Sequence[Matcher]) -> Refs:
-        selected = np.array(self._held, dtype=np.bool_)
+        selected = np.array(self._in_use, dtype=np.bool_)
         for matcher in matchers:
             column = self._columns.get(matcher.name)
             if matcher.matches(""):
@@ -173,7 +173,7 @@ class LabelIndex:
                 continue
             if column is None:
                 return np.zeros(0, dtype=np.uint32)
-            also = np.zeros(len(self._held), dtype=np.bool_)
+            also = np.zeros(len(self._in_use), dtype=np.bool_)
             also[column.refs_of(matcher, matched=True)] = True
             selected &= also
         return np.flatnonzero(selected).astype(np.uint32)
@@ -196,7 +196,7 @@ class LabelIndex:
         return sorted(column.values_on(wanted))
 
     def _mask_of(self, refs: Refs) -> _Mask:
-        mask = np.zeros(len(self._held), dtype=np.bool_)
+        mask = np.zeros(len(self._in_use), dtype=np.bool_)
         mask[refs] = True
         return mask
 
@@ -226,7 +226,7 @@ class _PostingsColumn:
 
     def add(self, ref: int, value: str) -> None:
         if ref in self._gone:
-            self._drop_gone()
+            self._purge_removed()
         code = self._code_of.get(value)
         if code is None:
             code = self._new_code(value)
@@ -238,7 +238,7 @@ class _PostingsColumn:
 
     def add_all(self, refs: Refs, values: "pa.StringArray") -> None:
         if not self._gone.isdisjoint(refs.tolist()):
-            self._drop_gone()
+            self._purge_removed()
         encoded = pc.dictionary_encode(values)
         positions = encoded.indices.to_numpy()
         found = encoded.dictionary.to_pylist()
@@ -295,7 +295,7 @@ class _PostingsColumn:
 
     def _columns(self) -> tuple[Refs, Refs]:
         if self._gone:
-            self._drop_gone()
+            self._purge_removed()
         if self._settled is None:
             # Copies: an array cannot grow while numpy has a view of it.
             self._settled = (
@@ -304,11 +304,11 @@ class _PostingsColumn:
             )
         return self._settled
 
-    def _drop_gone(self) -> None:
-        gone = np.fromiter(self._gone, np.uint32, len(self._gone))
+    def _purge_removed(self) -> None:
+        removed = np.fromiter(self._gone, np.uint32, len(self._gone))
         self._gone.clear()
         refs = np.array(self._refs, dtype=np.uint32)
-        stay = ~np.isin(refs, gone)
+        stay = ~np.isin(refs, removed)
         codes = np.array(self._codes, dtype=np.uint32)
         self._refs = array("I", refs[stay].tobytes())
         self._codes = array("I", codes[stay].tobytes())

@@ -1,10 +1,10 @@
-"""Label sets of flushed streams as columns, parsed once per distinct text.
+"""Label sets of flushed streams as columns, parsed once per distinct string.
 
-There may be a million of them, so they are no objects: a text, and a number for each of
-its labels. Parsing and matching are vectorised.
+There may be a million of them, so they are not Python objects: each is a string, plus a
+code for each of its labels. Parsing and matching are vectorised.
 
-A table never changes. One that has more series shares with the one before whatever both
-have, and numbers stay.
+A table is immutable. Adding series creates a new table that shares the unchanged data
+with the old one and keeps the series numbers.
 """
 
 from collections.abc import Mapping, Sequence
@@ -23,10 +23,10 @@ from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import MISSING, LabelColumn, StreamList
 
 LABELS_CACHED_MAX = 20_000
-"""Label sets that stay objects; they keep what was found out about them."""
+"""The number of cached `LabelSet` objects, which cache their own derived values."""
 
 LABELS_INHERITED_MAX = 2_000
-"""More are made again once there are new series, since old streams may have ended."""
+"""A larger cache is dropped when series are added, since old streams may have ended."""
 
 SeriesMask: TypeAlias = npt.NDArray[np.bool_]
 _Codes = npt.NDArray[np.uint32]
@@ -43,11 +43,11 @@ class _SeriesColumn:
     values: pa.Array
 
     def with_pairs(self, series: _Codes, values: pa.Array) -> "_SeriesColumn":
-        """Return the column with pairs of later series."""
+        """Return the column extended by the values of newly added series."""
         order = np.argsort(series, kind="stable")
         encoded = pc.dictionary_encode(values)
         found = encoded.dictionary.cast(pa.large_string())
-        known, codes = _with_texts(self.values, found)
+        known, codes = _extend_dictionary(self.values, found)
         more = codes[encoded.indices.to_numpy()[order]]
         return _SeriesColumn(
             np.concatenate((self.series, series[order])),
@@ -59,20 +59,22 @@ class _SeriesColumn:
 _NO_COLUMN = _SeriesColumn(_NO_CODES, _NO_CODES, _NO_TEXTS)
 
 
-def _with_texts(known: pa.Array, texts: pa.Array) -> tuple[pa.Array, _Codes]:
-    """Return distinct texts and others after them, and where the others stand."""
-    found = pc.index_in(texts, value_set=known)
+def _extend_dictionary(
+    dictionary: pa.Array, texts: pa.Array
+) -> tuple[pa.Array, _Codes]:
+    """Append new strings to a dictionary; return it and the index of each string."""
+    found = pc.index_in(texts, value_set=dictionary)
     is_new = found.is_null().to_numpy(zero_copy_only=False)
-    places = found.fill_null(0).to_numpy().astype(np.uint32)
+    indices = found.fill_null(0).to_numpy().astype(np.uint32)
     new = int(np.count_nonzero(is_new))
     if new:
-        places[is_new] = np.arange(len(known), len(known) + new)
-        known = pa.concat_arrays([known, texts.filter(pa.array(is_new))])
-    return known, places
+        indices[is_new] = np.arange(len(dictionary), len(dictionary) + new)
+        dictionary = pa.concat_arrays([dictionary, texts.filter(pa.array(is_new))])
+    return dictionary, indices
 
 
 class SeriesTable:
-    """Numbered label sets, for any thread."""
+    """Numbered label sets; thread-safe."""
 
     def __init__(
         self,
@@ -97,13 +99,16 @@ class SeriesTable:
         return total
 
     def with_texts(self, texts: pa.Array) -> "tuple[SeriesTable, _Codes]":
-        """Return a table that has these texts too, and the number of each.
+        """Return a table that also has these label strings, and the number of each.
 
         Args:
-            texts: distinct, from checked bytes; they are taken for canonical.
+            texts: distinct; assumed to be canonical, since they come from verified
+                data.
         """
         known = len(self._texts)
-        everything, numbers = _with_texts(self._texts, texts.cast(pa.large_string()))
+        everything, numbers = _extend_dictionary(
+            self._texts, texts.cast(pa.large_string())
+        )
         if len(everything) == known:
             return self, numbers
         columns = dict(self._columns)
@@ -118,7 +123,7 @@ class SeriesTable:
         return SeriesTable().with_texts(self._texts.filter(pa.array(wanted)))[0]
 
     def labels(self, numbers: Sequence[int]) -> tuple[LabelSet, ...]:
-        """Return the label sets; mostly the same object for a number each time."""
+        """Return the label sets; repeated calls usually return the same objects."""
         cached = self._labels
         found = list(map(cached.get, numbers))
         if all(found):
@@ -136,7 +141,7 @@ class SeriesTable:
         )
 
     def select(self, matchers: Sequence[Matcher]) -> SeriesMask:
-        """Return bool by number: whether all matchers match. Not to be written to."""
+        """Return a read-only mask by series number: whether all matchers match."""
         known = self._selected.get(tuple(matchers))
         if known is None:
             if len(self._selected) >= SELECTIONS_MAX:
@@ -183,7 +188,7 @@ class SeriesTable:
 
 
 class SeriesSubset(StreamList):
-    """Series of a table, for so many that nobody looks at each.
+    """Some series of a table, when there are too many to create an object for each.
 
     Args:
         numbers: ascending.

@@ -39,16 +39,16 @@ class AdmissionRules:
     """The limits for one push.
 
     Attributes:
-        streams_max: active streams of the tenant in this ingester; 0 is no bound.
-        window_ns: how much older than its stream's newest an entry may be; 0 is no
-            bound.
-        stream_idle_ns: a stream without appends for longer is not active, and its
-            window starts again.
+        streams_max: active streams of the tenant in this ingester; 0 is unlimited.
+        window_ns: how much older an entry may be than the newest entry of its stream; 0
+            is unlimited.
+        stream_idle_ns: after this long without appends, a stream is not active and its
+            window is reset.
         limits: the tenant's limits, for the per-stream rate.
-        is_backfill: none of these apply, and new streams do not count as active.
-        streams_global_max: the same in all ingesters; this one gets its share.
-        ownership: returns the streams that the ring gives this ingester now. Only
-            those count, although it still holds others.
+        is_backfill: if true, no limit applies and new streams do not count as active.
+        streams_global_max: active streams across all ingesters; this one gets a share.
+        ownership: returns the streams that the ring currently assigns to this ingester.
+            Only those count against the limit, even if it still holds others.
     """
 
     streams_max: int
@@ -61,13 +61,13 @@ class AdmissionRules:
 
 
 class Admission:
-    """One push while it is checked, and the result.
+    """The state of one push during admission, and the result.
 
     Attributes:
         keep: the rows that passed all checks so far; None if all did.
         accepted: the accepted rows, `stream` holding refs; None if there are none.
         new_refs: streams that this push created.
-        rejected: position in the push's streams to the error of its entries.
+        rejected: the error for each stream, by its position in the push.
         discards: what was refused, by stream and reason.
     """
 
@@ -140,12 +140,12 @@ def admit(
     push = Admission(tenant, batch, table)
     _resolve_streams(push, rules, now_ns=now_ns)
     limits = rules.limits
-    # Loki splits a stream before it reaches its limit, unless the limit is the lower.
+    # Loki shards a stream before it hits the rate limit, unless that limit is lower.
     is_sharded = 0 < limits.shard_streams.busy_rate_bytes <= limits.stream_rate_bytes
     if limits.stream_rate_bytes and not (is_sharded or rules.is_backfill):
         _check_rates(push, limits, now_ns=now_ns)
-    takes_any_order = limits.shard_streams.accepts_any_order or rules.is_backfill
-    if rules.window_ns and not takes_any_order:
+    accepts_any_order = limits.shard_streams.accepts_any_order or rules.is_backfill
+    if rules.window_ns and not accepts_any_order:
         table.reset_idle(push.ref_of_stream, before_ns=now_ns - rules.stream_idle_ns)
         _check_window(push, rules.window_ns)
     kept = batch if push.keep is None else batch.filter(push.keep)
@@ -158,7 +158,7 @@ def admit(
 
 
 def _resolve_streams(push: Admission, rules: AdmissionRules, *, now_ns: int) -> None:
-    """Fill `ref_of_stream`, creating streams up to the tenant's bound."""
+    """Fill `ref_of_stream`, creating streams up to the tenant's limit."""
     table, streams = push.table, push.batch.streams
     texts = [labels.text for labels in streams]
     refs = table.find_all(texts)
@@ -268,7 +268,7 @@ def _spend(tokens: Tokens, refs: Refs, filled: Tokens, wanted: Tokens) -> Mask:
 
 
 def _check_window(push: Admission, window_ns: int) -> None:
-    """Refuse entries that are too much older than the newest one before them."""
+    """Refuse entries that are over `window_ns` older than their stream's newest."""
     batch = push.batch
     refs: Refs = push.ref_of_stream[batch.stream]
     newest_ns = push.table.window_end_ns[refs]
@@ -282,8 +282,8 @@ def _check_window(push: Admission, window_ns: int) -> None:
     floor_ns[rows] = -window_ns + _newest_before(
         refs[rows], batch.timestamp_ns[rows], newest_ns[rows]
     )
-    behind = batch.timestamp_ns < floor_ns
-    if not behind.any():
+    is_too_old = batch.timestamp_ns < floor_ns
+    if not is_too_old.any():
         return
 
     def why(row: int) -> str:
@@ -293,17 +293,17 @@ def _check_window(push: Admission, window_ns: int) -> None:
             f"oldest acceptable timestamp is: {print_time(int(floor_ns[row]))}"
         )
 
-    push.refuse_entries(behind, TOO_FAR_BEHIND, why)
+    push.refuse_entries(is_too_old, TOO_FAR_BEHIND, why)
 
 
 def _newest_before(
     refs: Refs, timestamp_ns: Timestamps, newest_ns: Timestamps
 ) -> Timestamps:
-    """Return per row the newest time of its stream, earlier rows included.
+    """Return per row the newest timestamp of its stream, earlier rows included.
 
-    A refused entry is never the newest of its stream, so counting it changes
-    nothing. The result is at least NEVER_NS + the widest window, so that the
-    caller may subtract one without wrapping.
+    A refused entry is never the newest of its stream, so including it changes nothing.
+    The result is at least NEVER_NS + the widest window, so that the caller can subtract
+    a window without overflow.
     """
     order = np.argsort(refs, kind="stable")
     starts = run_starts(refs[order])

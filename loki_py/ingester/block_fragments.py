@@ -1,4 +1,4 @@
-"""Fragments of block files: what a query may read of local disk."""
+"""Fragments of block files: the parts of the local disk that a query reads."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -24,15 +24,15 @@ SIZE_FOR_LINES = PartSize("line_bytes", 16 << 20)
 """The size of a fragment, unless a single block is larger."""
 
 SIZE_FOR_SEARCH = PartSize("line_bytes", 40 << 20)
-"""The same if lines are searched, so that few become rows: a file of the usual size."""
+"""The size if lines are searched, since few of them match: a typical whole file."""
 
 SIZE_FOR_TIMES = PartSize("rows", 200_000)
-"""The same if lines are not read, since their bytes say little then."""
+"""The size if lines are not read, since their bytes are then irrelevant."""
 
 
 @dataclass(frozen=True, slots=True)
 class FileScan:
-    """What the fragments of one file share.
+    """The state that the fragments of one file share.
 
     Attributes:
         numbers: by a stream's position in the file, its position in `streams`.
@@ -47,10 +47,10 @@ class FileScan:
 
 @dataclass(frozen=True, slots=True)
 class BlockFragment(Fragment):
-    """What a scan needs of some adjacent blocks of one file.
+    """The part of some adjacent blocks of one file that matches a scan.
 
     Attributes:
-        span: the time range that it was restricted to, beyond that of the scan.
+        span: the time range that it was restricted to, in addition to the scan's.
     """
 
     scan: FileScan
@@ -151,11 +151,11 @@ def fragments_of_files(
     wanted: SelectedStreams,
     size: PartSize,
 ) -> tuple[list[Fragment], int, Skipped]:
-    """Return the fragments for a scan, how many chunks they have, and the other chunks.
+    """Return the fragments for a scan, their chunk count, and the skipped chunks.
 
     A chunk is one stream's part of a block.
 
-    Raises: DataUnreadable if a file was cut, or cannot be read.
+    Raises: DataUnreadable if a file was truncated or cannot be read.
     """
     start_ns, end_ns = wanted.start_ns, wanted.end_ns
     fragments: list[Fragment] = []
@@ -169,13 +169,13 @@ def fragments_of_files(
             refs, positions = part.refs, wanted.local_of_ref.take(part.refs)
             is_wanted, numbers = positions >= 0, positions.view(np.uint32)
             count = np.count_nonzero(is_wanted)
-            some = None if count == len(refs) else is_wanted
+            stream_mask = None if count == len(refs) else is_wanted
         try:
             in_time += _chunks_in_time(local, part, tenant, wanted)
             if not count:
                 continue
             found = local.file.select(
-                tenant, some, size, start_ns=start_ns, end_ns=end_ns
+                tenant, stream_mask, size, start_ns=start_ns, end_ns=end_ns
             )
         except CorruptData as error:
             local.is_damaged = True

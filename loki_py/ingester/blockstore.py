@@ -57,8 +57,8 @@ class TenantPart:
     Attributes:
         refs: uint32 by stream position in the file, the stream's ref.
         line_bytes: bytes of its lines.
-        min_ns, max_ns: bounds of its times, both ends included.
-        chunks: how many it has; a chunk is what a block has of one stream.
+        min_ns, max_ns: bounds of its timestamps, both inclusive.
+        chunks: the number of chunks; a chunk is one stream's part of a block.
         flushed: the ulid of its flush, "" while it is unflushed.
     """
 
@@ -78,9 +78,9 @@ class LocalFile:
         generation: orders the files, and is unique in this process.
         file: the reader.
         created_ns: wall clock at which its generation was sealed.
-        parts: by tenant, what is not dropped.
-        is_damaged: whether a flush or a query could not read some of it; set on any
-            thread. Such a file is flushed and dropped soon, and then packs are read.
+        parts: the parts that are not dropped, by tenant.
+        is_damaged: whether a flush or a query could not read part of it; set on any
+            thread. Such a file is soon flushed and dropped; queries then read packs.
     """
 
     generation: int
@@ -92,7 +92,7 @@ class LocalFile:
     is_damaged: bool = False
 
     def release_pages(self) -> None:
-        """Give mapped pages back to the system; readers only pay to map again."""
+        """Release the mapped pages; the next read just maps them again."""
         self._map.release_pages()
 
 
@@ -101,7 +101,7 @@ class BlockStore:
 
     Attributes:
         files: open files by generation, ascending.
-        records: flushes of which hot parts are still held, by ulid.
+        records: the flushes that still have hot parts, by ulid.
         missing: block files that were quarantined, described for warnings.
     """
 
@@ -111,14 +111,14 @@ class BlockStore:
         self.missing: tuple[str, ...] = ()
         self._folder = folder
         self._generations: dict[str, Sequence[int]] = {}  # of all records, by ulid
-        self._unused: dict[int, LocalFile] = {}  # forgotten, until they are deleted
+        self._unused: dict[int, LocalFile] = {}  # removed from `files`, still on disk
         self._mapped_bytes = 0
 
     def open_all(self) -> None:
         """Open all files.
 
-        Blocking. Interrupted writes are removed. A file whose footer is damaged
-        is renamed, not deleted: people may want to look at it.
+        Blocking. Leftovers of interrupted writes are removed. A file whose footer is
+        damaged is renamed, not deleted, so that an operator can examine it.
 
         Raises: UnknownVersion, naming a file of a newer release; it is not changed.
         """
@@ -140,7 +140,7 @@ class BlockStore:
         self._read_records()
 
     def _read_records(self) -> None:
-        """Without its record, a flush is only repeated."""
+        """Load the flush records; a lost record only causes a repeated flush."""
         outdated = []
         for path in sorted(self._folder.glob(f"*{FLUSHED_SUFFIX}")):
             try:
@@ -185,17 +185,17 @@ class BlockStore:
         path.rename(path.with_name(path.name + DAMAGED_SUFFIX))
 
     def settle_records(self) -> list[tuple[str, TenantPart]]:
-        """Mark the hot parts, once all parts are known; return the others.
+        """Mark the hot parts, once all parts are known; return the dropped parts.
 
-        A flush of which a file is gone was being dropped when the process
-        ended: what is left of it is dropped too. Blocking.
+        If a file of a flush is missing, the flush was being dropped when the process
+        ended, so its remaining parts are dropped too. Blocking.
         """
         by_id: dict[str, list[LocalFile]] = {}
         for local in self.files.values():
             by_id.setdefault(local.file.id, []).append(local)
         dropped = []
         for record in list(self.records.values()):
-            # An earlier record has taken those that were flushed twice.
+            # Parts that were flushed twice already belong to an earlier record.
             files = [
                 local
                 for file_id in dict.fromkeys(record.files)
@@ -217,7 +217,7 @@ class BlockStore:
     def write(self, header: BlockFileHeader, buffers: Iterable[Buffer]) -> LocalFile:
         """Write, fsync, rename and open one block file. Blocking.
 
-        The id in its name keeps a restored file from replacing it.
+        The file id in the name prevents a restored file from replacing it.
 
         Raises: OSError; nothing is left behind then.
         """
@@ -295,8 +295,8 @@ class BlockStore:
     def _forget_unused(self) -> list[str]:
         """Forget the files without parts; return the dropped flushes without files.
 
-        If a record were deleted before its files, a restart would take the remaining
-        parts for unflushed.
+        If a record were deleted before its files, a restart would treat the remaining
+        parts as unflushed.
         """
         for file in [file for file in self.files.values() if not file.parts]:
             self._unused[file.generation] = self.files.pop(file.generation)
@@ -312,8 +312,8 @@ class BlockStore:
     def _delete(self, ulids: Iterable[str]) -> None:
         """Delete the unused files, then these records. Blocking.
 
-        A crash in between leaves a record without its files, which says only
-        that what is left of that flush is not to be used.
+        A crash in between leaves a record without its files. That only means that the
+        remaining parts of that flush must not be used.
         """
         unused = list(self._unused.values())
         for local in unused:
@@ -364,7 +364,7 @@ def _link_or_copy(path: Path, copy: Path) -> None:
 
 
 def _was_replaced(local: LocalFile) -> bool:
-    """Return whether the path has entries now that the flushes did not read.
+    """Return whether the file at this path now has entries that no flush has read.
 
     That happens if a file is restored from a backup while the store runs.
     """
@@ -399,10 +399,11 @@ def write_durably(
     sync: Callable[[int], None] = sync_data,
     sync_names: Callable[[Path], None] = sync_folder,
 ) -> None:
-    """Write a file that is there whole and durable, or not at all. Blocking.
+    """Write a file atomically and durably. Blocking.
 
-    If syncing the folder fails, a new file is removed, which is not durable either:
-    after a crash it may be there, complete. One that has replaced another stays.
+    If syncing the folder fails, a new file is removed. That removal is not durable
+    either, so after a crash the complete file may exist. A file that has replaced
+    another one is not removed.
 
     Args:
         sync: makes the bytes written so far durable.

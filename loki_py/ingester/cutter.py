@@ -34,10 +34,10 @@ from loki_py.model.batch import EntryBatch, concat
 
 @dataclass(frozen=True, slots=True)
 class HeadSnapshot:
-    """A sealed head and its streams, without anything that still changes.
+    """An immutable snapshot of a sealed head and its streams.
 
     Attributes:
-        fingerprints: those of the wanted streams.
+        fingerprints: the fingerprints of the streams in `wanted`.
     """
 
     tenant: str
@@ -51,7 +51,7 @@ class CutResult:
     """The counts of a cut.
 
     Attributes:
-        duplicates: entries dropped because they were there already.
+        duplicates: entries dropped as duplicates.
         entries: entries written.
     """
 
@@ -62,17 +62,17 @@ class CutResult:
 def snapshots_of(
     generation: Generation, tables: dict[str, TenantStreams]
 ) -> list[HeadSnapshot]:
-    """Return what a cut needs, by tenant in ascending order.
+    """Return snapshots of a generation's heads, sorted by tenant.
 
-    Called where the tables are changed, so that the cut itself can run concurrently.
+    Called on the thread that changes the tables, so that the cut can run concurrently.
     """
     snapshots = []
     for tenant, head in sorted(generation.heads.items()):
         if head.rows:
             wanted = all_of(head.refs(), tables[tenant])
-            prints = tables[tenant].fingerprints[wanted.refs]
+            fingerprints = tables[tenant].fingerprints[wanted.refs]
             held = head.held(merged=False)
-            snapshots.append(HeadSnapshot(tenant, wanted, held, prints))
+            snapshots.append(HeadSnapshot(tenant, wanted, held, fingerprints))
     return snapshots
 
 
@@ -83,11 +83,11 @@ def encode_generation(
     *,
     block_bytes: int,
 ) -> Iterator[Buffer]:
-    """Yield the buffers of the generation's block file; `result` fills meanwhile."""
+    """Yield the buffers of the generation's block file, and fill in `result`."""
 
     def batches() -> Iterator[tuple[str, EntryBatch]]:
         for snapshot in snapshots:
-            whole = _in_place(snapshot)
+            whole = _all_rows_as_views(snapshot)
             ranks, _ = pack_order_of(whole.streams, snapshot.fingerprints)
             batch, dropped = sort_and_deduplicate(whole, ranks=ranks)
             del whole
@@ -98,7 +98,7 @@ def encode_generation(
     yield from encode_block_file(header, batches(), block_bytes=block_bytes)
 
 
-def _in_place(snapshot: HeadSnapshot) -> EntryBatch:
+def _all_rows_as_views(snapshot: HeadSnapshot) -> EntryBatch:
     """Return all rows of a head; lines are views, so sorting them copies none."""
     batches = snapshot.held.after(0)
     whole = concat([replace(each, line=as_views(each.line)) for each in batches])
@@ -137,7 +137,7 @@ class Cutter:
         self._freed = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
-        self.trouble = ""
+        self.last_error = ""
 
     def start(self) -> None:
         """Begin to cut sealed generations, including those of a replay."""
@@ -151,7 +151,7 @@ class Cutter:
         self._sealed.set()
         await self._task
         if self._state.sealed:
-            log.warning("entries stay in the WAL", reason=self.trouble)
+            log.warning("entries stay in the WAL", reason=self.last_error)
 
     def seal(self) -> int:
         """Seal the open generation, unless it is empty; return the next number."""
@@ -177,7 +177,7 @@ class Cutter:
         await self._wait(lambda: len(self._state.sealed) < SEALED_MAX)
 
     async def drained(self) -> None:
-        """Return once nothing that is sealed now waits to be cut.
+        """Return once all generations that are sealed now have been cut.
 
         Raises: Overloaded after ROOM_WAIT_SECONDS_MAX.
         """
@@ -193,7 +193,7 @@ class Cutter:
             raise Overloaded(
                 f"{len(self._state.sealed)} sealed generations of "
                 f"{self._state.head_bytes} bytes wait for the local disk; limit is "
-                f"{SEALED_MAX}: {self.trouble or 'it is slow'}"
+                f"{SEALED_MAX}: {self.last_error or 'it is slow'}"
             ) from None
 
     async def _run(self) -> None:
@@ -210,12 +210,12 @@ class Cutter:
             await self._cut(self._state.sealed[0])
         except OSError as error:
             self._metrics.cut_failures.inc()
-            self.trouble = str(error)
+            self.last_error = str(error)
             log.warning("cut failed, will retry", reason=str(error))
             if not self._stopping:
                 await asyncio.sleep(RETRY_SECONDS)
             return not self._stopping
-        self.trouble = ""
+        self.last_error = ""
         return True
 
     async def _cut(self, generation: Generation) -> None:
@@ -225,7 +225,7 @@ class Cutter:
         local = await asyncio.to_thread(
             background.run, self._write, generation, snapshots, result
         )
-        self._settle(generation, local, result)
+        self._complete_cut(generation, local, result)
         self._freed.set()
         self._freed = asyncio.Event()
         await self.delete_cut_segments()
@@ -233,7 +233,7 @@ class Cutter:
     def open_replayed(self, generation: Generation) -> None:
         """Open the last generation of a replay.
 
-        Without entries it may never be cut, so its segments do not wait for that.
+        An empty generation may never be cut, so its segments do not wait for a cut.
         """
         self._state.open = generation
         if generation.created_ns:
@@ -246,20 +246,20 @@ class Cutter:
             self._wal.release(segments)
 
     def seal_replayed(self, generation: Generation) -> Generation:
-        """Seal what a replay filled, as while serving; return the next generation.
+        """Seal a generation that a replay has filled; return the next generation.
 
-        Where too many wait, the oldest is cut at once. Blocking; for the time
-        before `start`, when nothing else runs. Raises: OSError.
+        If too many generations are waiting, the oldest is cut at once. Blocking; only
+        called before `start`, when nothing else runs. Raises: OSError.
         """
         sealed = self._state.sealed
         if len(sealed) >= SEALED_MAX:
             snapshots, result = snapshots_of(sealed[0], self._state.tables), CutResult()
             local = self._write(sealed[0], snapshots, result)
-            self._settle(sealed[0], local, result)
+            self._complete_cut(sealed[0], local, result)
         sealed.append(generation)
         return Generation(generation.number + 1)
 
-    def _settle(
+    def _complete_cut(
         self, generation: Generation, local: LocalFile, result: CutResult
     ) -> None:
         """Replace the generation's heads by the block file."""
@@ -295,8 +295,8 @@ def register(
     """Add an open block file to the store and its streams to the tables.
 
     Args:
-        is_recovered: whether an earlier process wrote it; else its heads have
-            recorded its times already.
+        is_recovered: whether an earlier process wrote it. Otherwise its heads have
+            already recorded its time bounds.
     """
     for tenant in local.file.tenants:
         table = state.table_of(tenant)
@@ -318,30 +318,30 @@ def register(
             state.appended_ns.get(tenant, 0), local.created_ns
         )
     blocks.files[local.generation] = local
-    local.release_pages()  # a query reads again what it needs
+    local.release_pages()  # queries map the pages that they need
 
 
 def _refs_of(
     local: LocalFile, tenant: str, blocks: BlockStore, table: TenantStreams
 ) -> Refs:
-    """Return the refs of a file's streams, and have it share their label sets.
+    """Return the refs of a file's streams, and make it reuse existing label sets.
 
-    Most often a file has the streams of the one before, and shares their refs, too.
+    A file usually has the same streams as the previous one, and then shares its refs.
     """
-    held = reversed(blocks.files.values())
-    before = next((each for each in held if tenant in each.parts), None)
-    if before is not None and _has_same_streams(local, before, tenant):
-        local.file.share_streams(tenant, before.file.streams(tenant))
-        return before.parts[tenant].refs
+    newest_first = reversed(blocks.files.values())
+    previous = next((each for each in newest_first if tenant in each.parts), None)
+    if previous is not None and _has_same_streams(local, previous, tenant):
+        local.file.share_streams(tenant, previous.file.streams(tenant))
+        return previous.parts[tenant].refs
     refs = table.refs_of(local.file.labels(tenant), now_ns=local.created_ns)
     local.file.share_streams(tenant, table.labels_of(refs))
     return refs
 
 
-def _has_same_streams(local: LocalFile, before: LocalFile, tenant: str) -> bool:
+def _has_same_streams(local: LocalFile, previous: LocalFile, tenant: str) -> bool:
     try:
-        return local.file.has_streams_of(before.file, tenant)
+        return local.file.has_streams_of(previous.file, tenant)
     except CorruptData:
-        return False  # the one before was damaged meanwhile; its readers will notice
+        return False  # the previous file is damaged; its readers will notice
     finally:
-        before.release_pages()
+        previous.release_pages()

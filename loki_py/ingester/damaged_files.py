@@ -1,9 +1,10 @@
 """Empty damaged files that may hold deleted lines, after a delay.
 
 Damaged block files and quarantined WAL bytes are never read again, but they stay for
-the operator to examine. If a delete request may cover lines in one, it gets a marker,
-`<name>.erase`, and is emptied once this process has known the marker for the delay. The
-empty file stays, so that queries still warn of the missing entries.
+the operator to examine. If a delete request may cover lines in such a file, it gets a
+marker, `<name>.erase`. It is emptied once the delay has passed since this process
+created or found the marker. The empty file stays, so that queries still warn of the
+missing entries.
 
 Blocking; called on worker threads.
 """
@@ -53,7 +54,7 @@ class DamagedFiles:
                 self._marked_ns[marker.with_suffix("")] = now_ns
 
     def mark(self, tenant: str, *, start_ns: int, end_ns: int) -> bool:
-        """Mark the files that may hold such entries; return False if one must stay.
+        """Mark files that may hold entries in the range; return False if one must stay.
 
         A file must stay if its entries can be recovered: it is intact after all, or a
         newer release can read it.

@@ -1,8 +1,8 @@
 """The identity of an ingester's disk: a small file beside its WAL and its block files.
 
 The file holds `<ULID> <serial>`. The two folders may be on different volumes, so the
-disk is the same only if both have the id. The serial grows while the ingester runs, so
-that a disk that was restored from a backup is recognized. Blocking.
+disk counts as the same only if both have the id. The serial is incremented while the
+ingester runs, so that a disk restored from a backup can be detected. Blocking.
 """
 
 import re
@@ -36,7 +36,7 @@ class DiskId:
 
     @property
     def is_stored(self) -> bool:
-        """Whether the next start finds this id; `advance` tries again if not."""
+        """Whether the id is on disk; if not, `advance` retries the write."""
         return self.serial > 0
 
     def open(self, new_id: str) -> None:
@@ -54,7 +54,7 @@ class DiskId:
             self.advance()
 
     def advance(self) -> None:
-        """Raise the serial, if that can be made durable."""
+        """Increment the serial, if the new value can be stored durably."""
         content = f"{self.id} {self.serial + 1}\n".encode()
         try:
             for folder in self.folders:

@@ -19,14 +19,14 @@ from loki_py.ingester.hot_tier import HotTier
 from loki_py.model.tombstones import FIRST_NS
 
 FENCES_MAX = 10_000
-"""Tokens that are remembered. A forgotten one starts again, which only takes longer."""
+"""Eviction tokens remembered. A forgotten eviction restarts, which only costs time."""
 
 log = logger_of("ingester")
 
 
 @dataclass(slots=True)
 class _Fence:
-    """The progress of one token.
+    """The progress of the eviction with one token.
 
     Attributes:
         generation: the first generation that began after the token's first call.
@@ -96,7 +96,7 @@ class Eviction:
             log.warning("copies not dropped", tenant=tenant, reason=str(error))
 
     def forget_tokens(self, tenant: str) -> None:
-        """Start the tenant's evictions again, because older entries have arrived."""
+        """Restart the tenant's evictions, because older entries have arrived."""
         for key in [key for key in self._fences if key[0] == tenant]:
             del self._fences[key]
 

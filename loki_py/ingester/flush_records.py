@@ -14,8 +14,8 @@ from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import BadChecksum, Undecodable, UnknownVersion
 
 VERSION = 2
-VERSION_OF_NUMBERS = 1
-"""Its records have the numbers of block files, which other files may have by now."""
+OBSOLETE_VERSION = 1
+"""Version 1 records name block files by number, and numbers may have been reused."""
 
 
 class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -23,11 +23,11 @@ class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         ulid: identity, ordered by time.
-        tenant: whose entries.
+        tenant: the tenant whose entries were flushed.
         files: the ids of the block files whose entries of the tenant were flushed.
         packs: object keys of the packs that hold them.
         flushed_ns: wall clock at which pack and index were durable.
-        duplicates: entries that several of the files had.
+        duplicates: the number of entries that occurred in more than one file.
     """
 
     version: int = VERSION
@@ -50,7 +50,7 @@ def encode_record(record: FlushRecord) -> bytes:
 
 
 def decode_record(data: bytes) -> FlushRecord | None:
-    """Return the record that a file holds; None if it is too old to prove anything.
+    """Decode a flush record; return None if its version is obsolete.
 
     Raises: BadChecksum, UnknownVersion, Undecodable.
     """
@@ -59,7 +59,7 @@ def decode_record(data: bytes) -> FlushRecord | None:
         raise BadChecksum(f"flush record of {len(data)} bytes changed")
     try:
         version = decoder_of(_Versioned).decode(body).version
-        if version == VERSION_OF_NUMBERS:
+        if version == OBSOLETE_VERSION:
             return None
         if version != VERSION:
             raise UnknownVersion(

@@ -1,4 +1,4 @@
-"""Flush tenants when it is time, trim the hot tier, forget idle streams.
+"""Flush tenants when they are due, trim the hot tier, remove idle streams.
 
 Owns one task. Flushes run one at a time, so that memory stays bounded. A flush that
 fails is repeated in the next round; its entries stay where they are.
@@ -41,7 +41,7 @@ class FlushReason(Enum):
 OnFlushed = Callable[[str, str, bytes], None]
 """Called with tenant, index key and index bytes once a flush is durable."""
 
-BEHIND_PACKS = 3
+BACKLOG_PACKS = 3
 """A flush larger than this multiple of `pack_target_size` does not yield to queries."""
 
 log = logger_of("ingester")
@@ -87,7 +87,7 @@ class FlushScheduler:
         """Flush every tenant's block files; durable on return.
 
         Args:
-            successors: get chunks that are small; what they refuse is uploaded.
+            successors: receive the small chunks; chunks that they refuse are uploaded.
 
         Raises: Unavailable if the object store refuses.
         """
@@ -154,14 +154,14 @@ class FlushScheduler:
                 elsewhere = await handed_over(tenant, files, successors)
                 if elsewhere == streams_of(tenant, files):
                     record = record_of(tenant, files, self._clock.now_ns())
-                    await self._note(record, files)
+                    await self._record_flush(record, files)
                     self._metrics.chunks_sent.inc(len(elsewhere))
                     return
             outcome = await self._try_flush(tenant, files, elsewhere, reason)
             self._on_flushed(tenant, outcome.index_key, outcome.index)
             if outcome.damage:
                 await asyncio.to_thread(self._blocks.keep_damaged, outcome.damage)
-            await self._note(outcome.record, files)
+            await self._record_flush(outcome.record, files)
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
         self._metrics.flush_seconds.observe(seconds)
         self._metrics.chunks_sent.inc(len(elsewhere))
@@ -176,7 +176,9 @@ class FlushScheduler:
             seconds=round(seconds, 3),
         )
 
-    async def _note(self, record: FlushRecord, files: Sequence[LocalFile]) -> None:
+    async def _record_flush(
+        self, record: FlushRecord, files: Sequence[LocalFile]
+    ) -> None:
         """Remember a flush, and write its record to disk if that is possible.
 
         Without the record, the next start flushes the same files again and queries drop
@@ -202,8 +204,8 @@ class FlushScheduler:
         reason: FlushReason,
     ) -> FlushOutcome:
         waiting_bytes = sum(local.parts[tenant].line_bytes for local in files)
-        is_behind = waiting_bytes > BEHIND_PACKS * self._config.pack_bytes_target
-        is_urgent = is_behind or reason is FlushReason.FORCED
+        has_backlog = waiting_bytes > BACKLOG_PACKS * self._config.pack_bytes_target
+        is_urgent = has_backlog or reason is FlushReason.FORCED
         try:
             return await asyncio.to_thread(
                 BackgroundJob(is_urgent=lambda: is_urgent).run,
@@ -223,7 +225,7 @@ class FlushScheduler:
         self.forget_idle_streams()
 
     def forget_idle_streams(self) -> None:
-        """Remove the idle streams of which no head or block file has entries."""
+        """Remove the idle streams that have no entries in any head or block file."""
         idle_ns = self._clock.now_ns() - self._config.chunk_idle_ns
         for tenant, table in self._state.tables.items():
             removed = table.remove_unused(appended_before_ns=idle_ns)

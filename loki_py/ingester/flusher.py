@@ -2,8 +2,8 @@
 
 Blocking; runs on a worker thread. Owns only one temporary file per pack. It writes the
 pack, then the index, then the local flush record: after a crash in between, entries
-exist twice at worst, and reading drops duplicates. Packs and index file are under the
-day of the flush's newest entry, so that finding them does not depend on our clock.
+exist twice at worst, and reading drops duplicates. Packs and index file are stored
+under the day of the flush's newest entry, so finding them does not depend on our clock.
 
 The rows of a pack are sorted by stream (service, fingerprint) and time. It is made one
 slice at a time, small enough to sort in memory: some adjacent streams in that order, or
@@ -89,12 +89,12 @@ PACK_BYTES_MAX = 1 << 30
 """After this many bytes of lines and metadata, a flush begins another pack."""
 
 PACK_BYTES_MIN = SLICE_BYTES
-"""The same if the local disk, where packs are written first, is full."""
+"""The pack size if the local disk, where packs are written first, is full."""
 
-ROOM_BYTES_MIN = 4 * PACK_BYTES_MIN
-"""If the disk has less free space, packs have this size and are made in memory."""
+FREE_BYTES_MIN = 4 * PACK_BYTES_MIN
+"""With less free disk space, packs have the minimum size and are built in memory."""
 
-_NO_ROOM = frozenset({errno.ENOSPC, errno.EDQUOT})
+_DISK_FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 _log = logger_of("ingester")
 
@@ -143,14 +143,14 @@ def _numbered(
 class _BlockMerge:
     """Merges a tenant's rows of block files into packs, reading one slice ahead.
 
-    A damaged block is left out: a retry could not read it either, and the files that
-    waited for it would fill the disk.
+    A damaged block is skipped: a retry could not read it either, and the unflushed
+    files would fill the disk in the meantime.
 
     Attributes:
         position, ahead: the next slice that has rows, and those rows; None at the end.
         duplicates: entries that were dropped before `position`.
         damage: by generation, what is wrong with its first damaged block.
-        met_full_disk: whether a pack did not fit on the local disk.
+        is_disk_full: whether a pack did not fit on the local disk.
     """
 
     def __init__(
@@ -158,7 +158,7 @@ class _BlockMerge:
     ) -> None:
         self.tenant = tenant
         self.damage: dict[int, str] = {}
-        self.met_full_disk = False
+        self.is_disk_full = False
         self.position = self.duplicates = 0
         self.ahead: EntryBatch | None = None
         self._files = files
@@ -170,7 +170,7 @@ class _BlockMerge:
         self.seek(0)
 
     def seek(self, position: int) -> None:
-        """Read the first slice from this position on that has rows."""
+        """Read the first non-empty slice at or after this position."""
         self.ahead = None
         for at in range(position, len(self._slices)):
             if found := list(filter(len, self._read(self._slices[at], Columns()))):
@@ -202,7 +202,7 @@ class _BlockMerge:
         streams = self._streams
         sizes = np.zeros(len(streams), np.float64)
         for local, own in zip(self._files, self._numbers, strict=True):
-            with self._noting_damage(local):
+            with self._recording_damage(local):
                 sizes[own] += local.file.stream_bytes(self.tenant, with_metadata=True)
             local.release_pages()
         order = np.argsort(self._ranks)
@@ -224,19 +224,19 @@ class _BlockMerge:
             if not wanted.any():
                 continue
             found: Sequence[BlockPart] = ()
-            with self._noting_damage(local):
+            with self._recording_damage(local):
                 found = local.file.select(
                     self.tenant, wanted, start_ns=part.start_ns, end_ns=part.end_ns
                 )
             for each in found:
-                with self._noting_damage(local):
+                with self._recording_damage(local):
                     yield local.file.rows(each, self._streams, numbers).batch(
                         columns, ReadStats()
                     )
             local.release_pages()
 
     @contextmanager
-    def _noting_damage(self, local: LocalFile) -> Iterator[None]:
+    def _recording_damage(self, local: LocalFile) -> Iterator[None]:
         try:
             yield
         except CorruptData as error:
@@ -246,10 +246,10 @@ class _BlockMerge:
 def pack_bytes_max(free_bytes: int) -> int:
     """Return how much a pack may hold, given the free space of the disk.
 
-    Half of it is safe even if the lines do not compress. So a disk that filled up
-    during an outage of the object store can still be flushed.
+    Half of the free space is safe even if the lines do not compress. So a disk that
+    filled up during an outage of the object store can still be flushed.
     """
-    if free_bytes < ROOM_BYTES_MIN:
+    if free_bytes < FREE_BYTES_MIN:
         return PACK_BYTES_MIN
     return min(PACK_BYTES_MAX, free_bytes // 2)
 
@@ -341,21 +341,21 @@ class Flusher:
     def _on_disk(self, path: Path, merge: _BlockMerge) -> PackSummary | None:
         """Write the next pack to a file; rewind and return None if the disk is full."""
         free_bytes = self._free_bytes(self._folder)
-        if merge.met_full_disk or free_bytes < ROOM_BYTES_MIN:
+        if merge.is_disk_full or free_bytes < FREE_BYTES_MIN:
             return None
         position, duplicates = merge.position, merge.duplicates
         try:
             with self._open_pack(path) as sink:
                 return merge.write(sink, self._instance_id, pack_bytes_max(free_bytes))
         except OSError as error:
-            if error.errno not in _NO_ROOM:
+            if error.errno not in _DISK_FULL_ERRNOS:
                 raise
             _log.warning(
                 "flush continues in memory", reason=str(error), free_bytes=free_bytes
             )
         merge.seek(position)
         merge.duplicates = duplicates
-        merge.met_full_disk = True
+        merge.is_disk_full = True
         return None
 
     def _free_bytes(self, folder: Path) -> int:

@@ -25,12 +25,12 @@ class Generation:
     Attributes:
         number: counts generations over all runs of the process.
         segments: the WAL segments whose entries are all in it.
-        partial_segments: replayed segments that end in it, and were damaged or began
-            in an earlier generation. They go after its cut, but its block file does not
-            name them.
+        partial_segments: replayed segments that end in it, and were damaged or began in
+            an earlier generation. They are deleted after its cut, but its block file
+            does not list them.
         created_ns: wall clock at its first append; 0 while it is empty.
         heads: by tenant.
-        bytes: what the heads hold together.
+        bytes: the total size of the heads.
     """
 
     number: int

@@ -1,10 +1,10 @@
 """Hand small chunks to other ingesters instead of uploading them.
 
-A chunk is what an ingester has of one stream and has not flushed. An ingester that
-leaves for good would upload them as one small pack per tenant. Instead it pushes small
+A chunk here is an ingester's unflushed entries of one stream. An ingester that leaves
+permanently would upload them as one small pack per tenant. Instead it pushes small
 chunks to the next owners of their streams, as a distributor does. A chunk is handed
-over when a quorum of them has it on disk; all others are uploaded. Owners that had the
-entries already store them twice, and queries return them once.
+over when a quorum of owners has it on disk; all other chunks are uploaded. Owners that
+already had the entries store them twice, and queries deduplicate them.
 """
 
 import asyncio
@@ -64,7 +64,7 @@ async def handed_over(
     batches = batches_of(tenant, files, wanted)
     try:
         while left and (batch := await asyncio.to_thread(next, batches, None)):
-            # What was refused once will be uploaded whole.
+            # A stream that was refused once is uploaded in full instead.
             is_left = np.array([s in left for s in batch.streams], np.bool_)
             batch = batch.filter(is_left[batch.stream])
             response = await successors.sink.push(tenant, batch)
@@ -116,7 +116,7 @@ def batches_of(
 
 
 def record_of(tenant: str, files: Sequence[LocalFile], now_ns: int) -> FlushRecord:
-    """Return the record of a hand-over of everything: a flush that wrote no pack."""
+    """Return the record for a complete handover: a flush that wrote no pack."""
     return FlushRecord(
         ulid=new_ulid(now_ns),
         tenant=tenant,

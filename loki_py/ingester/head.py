@@ -18,7 +18,7 @@ from loki_py.model.batch import EntryBatch, Timestamps, concat
 from loki_py.model.runs import run_starts
 
 SECTION_BYTES = 2 << 20
-"""A section is closed at this size. A refreshed panel reads only the open one again."""
+"""A section is closed at this size. A refreshed panel rereads only the open section."""
 
 LONG_BYTES = 512 << 10
 """Batches are merged until they have this size; pushes wait during a merge."""
@@ -34,13 +34,12 @@ _NO_REFS = np.zeros(0, np.uint32)
 
 @dataclass(frozen=True, slots=True)
 class PushRuns:
-    """What a push holds of each of its streams, as columns of equal length.
+    """A summary of each stream of a push, as columns of equal length.
 
     Attributes:
         ref: uint32, the stream; no two are equal.
         oldest_ns, newest_ns: int64, bounds of its timestamps.
-        ascending: bool, whether each of its timestamps is greater than the one
-            that came before it.
+        ascending: bool, whether its timestamps are strictly increasing.
     """
 
     ref: Refs
@@ -121,17 +120,17 @@ class Head:
 
     def streams_counts(self, *, start_ns: int, end_ns: int) -> tuple[int, int]:
         """Return how many streams overlap [start, end), and how many do not."""
-        held = self._newest_ns != NEVER_NS
-        inside = held & (self._newest_ns >= start_ns) & (self._oldest_ns < end_ns)
+        has_rows = self._newest_ns != NEVER_NS
+        inside = has_rows & (self._newest_ns >= start_ns) & (self._oldest_ns < end_ns)
         inside_count = int(np.count_nonzero(inside))
-        return inside_count, int(np.count_nonzero(held)) - inside_count
+        return inside_count, int(np.count_nonzero(has_rows)) - inside_count
 
     def held(self, *, merged: bool = True) -> HeadRows:
         """Return a snapshot of the rows.
 
         Args:
-            merged: whether short batches are merged first. A cut takes the heads of all
-                tenants at once, and pushes would wait for that.
+            merged: whether to merge short batches first. A cut does not, because it
+                snapshots the heads of all tenants at once and would delay pushes.
         """
         if not self._open.bytes:
             return HeadRows(self._closed)
@@ -190,7 +189,7 @@ class _OpenSection:
         return self._snapshot
 
     def merge(self) -> None:
-        """Join neighbours up to LONG_BYTES; a batch that is so long is not copied."""
+        """Merge adjacent batches up to LONG_BYTES; longer batches are not copied."""
         if not self._unmerged_count:
             return
         groups: list[list[EntryBatch]] = []

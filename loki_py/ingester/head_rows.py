@@ -1,4 +1,4 @@
-"""Snapshots of a head's rows, and how to find those of some streams in them.
+"""Snapshots of a head's rows, searchable by stream and time.
 
 A head is a sequence of *sections* in order of arrival. All but the last are closed and
 never change, so the results of queries over them can be cached. Pure; for any thread.
@@ -19,7 +19,7 @@ from loki_py.scan.fragments import projected
 from loki_py.scan.spec import Columns
 
 LocalOfRef = npt.NDArray[np.int32]
-"""By ref, the number that a scan gives the stream; -1 if it does not want it."""
+"""By ref, the stream's number within a scan; -1 if the scan does not select it."""
 
 _NO_ROWS = np.zeros(0, np.int64)
 
@@ -28,8 +28,8 @@ class HeadSection:
     """Consecutive rows of a head, one or more; `stream` holds refs.
 
     Args:
-        unordered: the streams that have a row here which is not newer than all their
-            rows before. Only such a row can be a duplicate.
+        unordered: the streams that have a row here that is not newer than all their
+            earlier rows. Only such a row can be a duplicate.
         earlier: the sections before it.
     """
 
@@ -80,8 +80,8 @@ class HeadSection:
         return joined_arrays([batch.timestamp_ns for batch in self.batches]).take(rows)
 
     def take(self, rows: Rows, columns: Columns) -> list[EntryBatch]:
-        """Return ascending rows, from each batch that has any."""
-        return _taken(self.batches, rows, columns)
+        """Return the given rows (ascending), one result per batch that has any."""
+        return _take_rows(self.batches, rows, columns)
 
     def _find_repeats(self) -> Rows:
         """Return the rows that equal an earlier one, here or in another section."""
@@ -99,14 +99,14 @@ class HeadSection:
         first = len(refs) - len(self)
         if not len(rows) or rows[-1] < first:
             return _NO_ROWS
-        repeats = rows[repeated_rows(concat(_taken(batches, rows, Columns())))]
+        repeats = rows[repeated_rows(concat(_take_rows(batches, rows, Columns())))]
         own: Rows = repeats[repeats >= first] - first
         return own
 
 
 @dataclass(frozen=True, slots=True)
 class HeadRows:
-    """The rows of a head as they were at one time."""
+    """A snapshot of the rows of a head."""
 
     sections: Sequence[HeadSection]
 
@@ -122,10 +122,10 @@ class HeadRows:
                 rows = max(rows - len(batch), 0)
 
 
-def _taken(
+def _take_rows(
     batches: Sequence[EntryBatch], rows: Rows, columns: Columns
 ) -> list[EntryBatch]:
-    """Return ascending rows that are counted through all batches."""
+    """Take rows by their ascending positions in the concatenation of the batches."""
     starts = [*accumulate(map(len, batches), initial=0)]
     spans = pairwise(rows.searchsorted(starts).tolist())
     return [

@@ -1,7 +1,8 @@
 """The hot tier: how long block files stay on local disk after their flush.
 
-A flush is dropped as a whole, and only once every querier can know its index file.
-That time is measured with the monotonic clock, so that setting the clock hides nothing.
+A flush is dropped as a whole, and only after every querier has had time to see its
+index file. That time is measured with the monotonic clock, so that a change of the wall
+clock cannot hide entries.
 Used on the event loop.
 """
 
@@ -19,8 +20,9 @@ HOT_FILE_BYTES = 16 << 20
 """The limit on the number of hot files: the size of the hot tier divided by this."""
 
 HOT_FILES_MIN = 128
-"""This many hot files are allowed however small the hot tier is: a quiet store cuts a
-file every five minutes. Each costs every query some microseconds, and a start 1 ms."""
+"""This many hot files are allowed however small the hot tier is, since a quiet store
+cuts a file every five minutes. Each adds a few µs to every query, and 1 ms to
+startup."""
 
 HOT_AGE_NS_MAX = DAY_NS
 """Older flushes are dropped, or an idle store would keep expired lines for ever."""
@@ -57,7 +59,7 @@ class HotTier:
         return sum(local.file.file_bytes for local in self._blocks.hot_files())
 
     def mark_replaced(self, tenant: str, packs: Collection[str]) -> None:
-        """Have `trim` drop flushes whose packs were merged, or queries read both."""
+        """Mark flushes of merged packs for `trim`, or queries would read both."""
         self._replaced.update(
             record.ulid
             for record in self._blocks.records.values()
@@ -73,14 +75,14 @@ class HotTier:
         self._seen_ns[record.ulid] = self._clock.monotonic_ns()
 
     async def trim(self, bytes_max: int | None = None) -> None:
-        """Drop flushes that are marked, damaged or old, and the oldest over the limits.
+        """Drop marked, damaged and old flushes, and the oldest ones over the limits.
 
         Args:
             bytes_max: replaces the configured size and `chunk_retain_period`.
 
         Raises: OSError if a file cannot be deleted; the next call tries again.
         """
-        # If the caller is cancelled, the thread that deletes goes on, under the lock.
+        # If the caller is cancelled, the deleting thread continues under the lock.
         await asyncio.shield(self._trim(bytes_max))
 
     async def _trim(self, bytes_max: int | None) -> None:

@@ -77,7 +77,7 @@ class IngesterMetrics:
 
 
 class TransferCounters:
-    """Chunks that went from a leaving ingester to another, as one side counts them.
+    """Counts chunks handed over by a leaving ingester, at the sender or the receiver.
 
     Args:
         verb: `sent` or `received`, as in the names of the metrics.
@@ -98,10 +98,10 @@ class TransferCounters:
         for error in refused.values():
             reasons = (r for kind, r in _REFUSALS.items() if isinstance(error, kind))
             self._refused.labels(next(reasons, "failed")).inc()
-        is_taken = ~np.isin(batch.stream, list(refused))
+        is_accepted = ~np.isin(batch.stream, list(refused))
         sizes = batch.line_bytes() + batch.metadata_bytes()
-        self._streams.inc(len(np.unique(batch.stream[is_taken])))
-        self._bytes.inc(int(sizes[is_taken].sum()))
+        self._streams.inc(len(np.unique(batch.stream[is_accepted])))
+        self._bytes.inc(int(sizes[is_accepted].sum()))
 
 
 def _flush_seconds(registry: CollectorRegistry) -> Histogram:

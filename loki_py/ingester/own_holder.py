@@ -1,7 +1,7 @@
-"""Keep this ingester's holder key true; see `ring.holders`.
+"""Keep this ingester's holder key accurate; see `ring.holders`.
 
-Invariant: no push is accepted before the key names this disk, and a placement that is
-at most as strong as that of the push. Used on the event loop.
+Invariant: a push is accepted only after the key names this disk and a placement that is
+no stronger than the push's. Used on the event loop.
 """
 
 import asyncio
@@ -23,11 +23,12 @@ from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.views import NOTICE_S
 
 REFRESH_NS = 10_000_000_000
-"""How often the disk's serial is raised while there are unflushed entries. A backup
-that is younger than this at the time of a crash passes for the disk itself."""
+"""How often the disk's serial is incremented while there are unflushed entries. A
+backup that is younger than this at the time of a crash is mistaken for the disk
+itself."""
 
 RELEASE_ATTEMPTS_MAX = 20
-"""Attempts to delete the key, over about half a minute; nobody else would do it."""
+"""Attempts to delete the key, over about half a minute; no other process deletes it."""
 
 UNREPLICATED = Placement(1)
 """Assumed for entries that no key describes, such as those of a single process."""
@@ -74,8 +75,8 @@ class OwnHolder:
     def doubts(self) -> int:
         """Counts the events after which entries may have too few replicas.
 
-        These are pushes with a weaker placement or, from earlier releases, an unknown
-        one, and setbacks of the store, which may have lost a marker.
+        These are pushes with a weaker placement or (from earlier releases) an unknown
+        one, and rollbacks of the key-value store, which may have lost a repair marker.
         """
         return self._doubts + self._ring.all_setbacks
 
@@ -89,7 +90,7 @@ class OwnHolder:
 
     @property
     def _is_seen(self) -> bool:
-        """Whether the ring, as we see it, has our key as it should be."""
+        """Whether our view of the ring has our key, with the expected content."""
         seen = self._ring.keys.get(self._lifecycler.desc.instance_id)
         return (
             seen is not None
@@ -100,14 +101,14 @@ class OwnHolder:
         )
 
     async def update(self) -> None:
-        """Write the key at the start, when it is wrong, and when a refresh is due.
+        """Write the key at startup, when it is wrong, and when a refresh is due.
 
         Raises: Unavailable, CorruptData.
         """
         if not self._lifecycler.is_registered:
             return
         if self._holding is None and (self._ring.is_away or self._ring.is_settling):
-            return  # the store may yet learn of the key of our former disk
+            return  # the store may still restore the key of our former disk
         async with self._writing:
             if self._holding is None:
                 is_new = self._lifecycler.desc.instance_id not in self._ring.keys
@@ -154,20 +155,21 @@ class OwnHolder:
                 self._log_if_weak()
 
     async def note_flush(self, doubts: int) -> None:
-        """Record a flush that began at that count of `doubts`, and that queriers know.
+        """Record a flush that queriers have seen; `doubts` is the count at its start.
 
         Raises: Unavailable, CorruptData; `update` then writes the key.
         """
         async with self._writing:
             self._doubts_flushed = doubts
             if self._holding and self._is_weak and doubts == self.doubts:
-                # First in memory, so that the next weak push waits for its own write.
+                # Update memory first, so that the next weak push waits for its own
+                # write.
                 self._holding = _with_placement(self._holding, self._configured)
                 await self._write(partial(self._next_key, self._holding))
                 log.info("entries with fewer replicas are flushed")
 
     async def release(self) -> None:
-        """Delete the key, because everything is flushed; unless it is another's now.
+        """Delete the key after the final flush, unless another process owns it now.
 
         Raises: Unavailable, CorruptData.
         """
@@ -180,7 +182,7 @@ class OwnHolder:
     async def _release(self) -> None:
         async with self._writing:
             if self._holding is None and self._lifecycler.is_registered:
-                await self._write(self._first_key)  # the disk may not be the key's
+                await self._write(self._first_key)  # the key may be for another disk
             self._is_released = True
             await self._ring.writes.release(self._lifecycler.desc)
 
@@ -208,7 +210,7 @@ class OwnHolder:
         if former is not None and cause is None:
             self._doubts += former.holding is None
             before = former.holding or Holding(self._configured, former.registered_ns)
-            # Replicas that were in different zones need not be so any more.
+            # Replicas that were in different zones may now share a zone.
             is_in_zone = self._configured.zone_aware and former.zone == own.zone
             now = Placement(self._configured.replication_factor, is_in_zone)
             holding = Holding(before.placement.weakest(now), before.since_ns, serial)
@@ -221,8 +223,8 @@ class OwnHolder:
     ) -> tuple[InstanceDesc, str | None]:
         """Return our key while we run; a `holder_keys.Claim`."""
         own = self._key_of(holding)
-        # The key of an earlier start is from a snapshot of the store. That of a later
-        # one stands for what another process accepted under our id.
+        # A key from an earlier start comes from a snapshot of the store. A key from a
+        # later start means that another process accepted entries under our id.
         if stored is not None and stored.started_ns > own.started_ns:
             return own, repairs.NEW_DISK
         return own, None

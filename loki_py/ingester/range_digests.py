@@ -33,10 +33,10 @@ CACHED_DIGESTS_MAX = 2_000_000
 """Digests in the cache, 28 bytes each."""
 
 SELECTED_DIGESTS_MAX = 200_000
-"""The same for the digests of selections, which dashboards and paging request again."""
+"""The limit for cached selections, which dashboards and paging request repeatedly."""
 
 ENTRY_DIGESTS = 40
-"""Each cached head or file counts as this many digests more, for its own memory."""
+"""The overhead of each cached head or file, counted as this many digests."""
 
 ROWS_PER_DIGEST = 16
 """If a file's digests have fewer entries on average, longer time slices are used."""
@@ -55,7 +55,7 @@ _Key = tuple[str, str, int | tuple[int, ...]]
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A snapshot of what a selection found.
+    """A snapshot of the heads and block files of a selection.
 
     Attributes:
         heads: generation and rows of each head.
@@ -79,7 +79,7 @@ class DigestCache:
     def range_digests_of(
         self, snapshot: Snapshot, count_max: int
     ) -> RangeDigests | None:
-        """Return the digests of what was found; streams are positions in `wanted`.
+        """Return the digests of a snapshot; streams are positions in `wanted`.
 
         Slices at the edges of the scan are counted whole. Slices are made longer until
         there are at most `count_max` digests, if possible. Returns None if a block is
@@ -103,7 +103,7 @@ class DigestCache:
         return added([_in_time(digests, wanted) for digests in (stored, *recent)])
 
     def has_cached(self, snapshot: Snapshot) -> bool:
-        """Return whether the digests are in the cache already, and few."""
+        """Return whether the digests are cached, and few enough for the event loop."""
         needed: list[tuple[_Key, int | None]] = [(_files_key(snapshot), None)]
         for number, head in snapshot.heads:
             if len(head):
@@ -117,7 +117,7 @@ class DigestCache:
         return digests_count <= INLINE_DIGESTS_MAX
 
     def _of_files(self, snapshot: Snapshot) -> RangeDigests:
-        """Return the digests of all files together, by ref; caches the last."""
+        """Return the combined digests of all files, by ref; the latest is cached."""
         key = _files_key(snapshot)
         cached = self._cached.get(key)
         if cached is not None:
@@ -133,7 +133,7 @@ class DigestCache:
         return digests
 
     def _of_file(self, tenant: str, local: LocalFile) -> RangeDigests:
-        """Return the digests of a tenant's part of a file, by position there."""
+        """Return the digests of a tenant's part of a file, by position in the file."""
         key = ("file", tenant, local.generation)
         cached = self._cached.get(key)
         if cached is not None:
@@ -156,7 +156,7 @@ class DigestCache:
         rows = len(head)
         cached = self._cached.get(key)
         if cached is not None and cached[0] > rows:
-            # Another query came later and was faster; its count is too high.
+            # A later query has already cached digests with more rows than we need.
             return added([range_digests_of(batch) for batch in _after(head, 0)])
         counted, digests = cached or (0, added([]))
         if counted == rows:
@@ -181,12 +181,12 @@ def _files_key(snapshot: Snapshot) -> _Key:
 def _shift_of(
     found: Sequence[RangeDigests], wanted: SelectedStreams, count_max: int
 ) -> int:
-    """Return how long slices must be so that the scan has few digests."""
-    some = [digests for digests in found if len(digests)]
-    if not some:
+    """Return the slice length, as a shift, that keeps the number of digests low."""
+    non_empty = [digests for digests in found if len(digests)]
+    if not non_empty:
         return SHIFT_MIN
-    first = min(int(digests.slice.min()) << digests.shift for digests in some)
-    last = max(int(digests.slice.max()) << digests.shift for digests in some)
+    first = min(int(digests.slice.min()) << digests.shift for digests in non_empty)
+    last = max(int(digests.slice.max()) << digests.shift for digests in non_empty)
     return shift_of(
         max(first, wanted.start_ns),
         min(last, wanted.end_ns),
@@ -200,7 +200,7 @@ def _of_streams(
     """Return the digests of wanted streams, by position in `wanted`.
 
     Args:
-        digests: by ref, in its order.
+        digests: with refs as streams, sorted by ref.
         shift: slices are at least this long.
     """
     if len(wanted.refs) <= FEW_STREAMS_MAX:
@@ -231,7 +231,7 @@ def _by_stream(digests: RangeDigests) -> RangeDigests:
 
 
 def _rows_of(refs: Refs, digests: RangeDigests) -> npt.NDArray[np.intp]:
-    """Return where digests of some streams are, in order of the refs."""
+    """Return the row positions of these streams' digests, in the order of `refs`."""
     first = np.searchsorted(digests.stream, refs, "left")
     counts = np.searchsorted(digests.stream, refs, "right") - first
     skipped = first - (np.cumsum(counts) - counts)

@@ -1,8 +1,8 @@
-"""Replay the WAL after a start, less the segments that block files hold.
+"""Replay the WAL at startup, except for the segments that block files cover.
 
 Blocking; runs on a worker thread before the ingester serves. Lines are not copied: they
 stay in the mapped segments until they are cut. Memory stays bounded, because full heads
-are sealed as while serving, and no more of them may wait for their cut.
+are sealed as in normal operation, with the same limit on sealed generations.
 """
 
 from collections.abc import Callable, Iterable
@@ -21,8 +21,8 @@ from loki_py.ingester.wal.segment_file import delete_covered, is_covered
 from loki_py.model.batch import EntryBatch
 
 UNCUT_HEADS_MAX = 2
-"""A segment with more full heads than this was written with other settings; it is
-sealed in parts."""
+"""A segment that fills more heads than this was written with other settings; it is
+split across generations."""
 
 _UNKNOWN = np.iinfo(np.uint32).max
 
@@ -30,7 +30,8 @@ _UNKNOWN = np.iinfo(np.uint32).max
 def delete_cut_segments(wal_folder: Path, files: Iterable[LocalFile]) -> None:
     """Delete the segments that an intact block file names; all others are replayed.
 
-    They exist only after a crash that followed a cut, or in a backup. Raises: OSError.
+    Such segments exist only after a crash right after a cut, or in a backup.
+    Raises: OSError.
     """
     for local in files:
         refs = [

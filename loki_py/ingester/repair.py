@@ -1,8 +1,8 @@
-"""A process's part in repairs: flush, wait until queriers know, and say so.
+"""This process's role in repairs: flush, wait for queriers to see it, and sign.
 
-An ingester flushes for a repair marker that waits for it (`ring.repairs`), and if its
-entries may have fewer replicas than is configured now. Every process does the same for
-ingesters of releases that know no repairs. Owns one task.
+An ingester flushes if a repair marker waits for it (`ring.repairs`), or if its entries
+may have fewer replicas than is configured now. Every process also does this on behalf
+of ingesters of older releases without repair support. Owns one task.
 """
 
 import asyncio
@@ -28,9 +28,9 @@ class Repairer(TaskService):
     """Does the repairs that wait for this process.
 
     Attributes:
-        holder: the key of its ingester; None without one.
+        holder: the holder key of this process's ingester; None if it has no ingester.
         flush: flushes an ingester, this one or another.
-        push_s: how long a push may be under way.
+        push_s: how long a push may be in flight.
         index_s: how long queriers may take to notice a flush.
     """
 
@@ -64,13 +64,13 @@ class Repairer(TaskService):
             await self.ring.writes.sign(markers, ())  # some holder has left meanwhile
         waiting = {n for m in markers.values() for n in repairs.waiting_for(m, keys)}
         doubts = holder.doubts if holder and holder.needs_flush else None
-        if doubts is None and not self._ours_among(waiting):
+        if doubts is None and not self._instances_to_sign_for(waiting):
             return
         await asyncio.sleep(self.push_s)
-        if holder and doubts == holder.doubts:  # else such pushes still arrive
+        if holder and doubts == holder.doubts:  # otherwise weak pushes still arrive
             waiting.add(self.own_id)
-        due = self._ours_among(waiting)
-        outcomes = await asyncio.gather(*map(self._flushed, due))
+        due = self._instances_to_sign_for(waiting)
+        outcomes = await asyncio.gather(*map(self._try_flush, due))
         flushed = {i.instance_id for i, ok in zip(due, outcomes, strict=True) if ok}
         if not flushed:
             return
@@ -80,8 +80,8 @@ class Repairer(TaskService):
         if holder and doubts is not None and self.own_id in flushed:
             await holder.note_flush(doubts)
 
-    def _ours_among(self, names: set[str]) -> Sequence[InstanceDesc]:
-        """Return those we sign for: ourselves, and releases that know no repairs."""
+    def _instances_to_sign_for(self, names: set[str]) -> Sequence[InstanceDesc]:
+        """Return the instances we sign for: ourselves, and those of older releases."""
         own_id = self.own_id if self.holder else None
         return [
             each
@@ -90,7 +90,7 @@ class Repairer(TaskService):
             and (each.instance_id == own_id or not each.disk_id)
         ]
 
-    async def _flushed(self, instance: InstanceDesc) -> bool:
+    async def _try_flush(self, instance: InstanceDesc) -> bool:
         try:
             await self.flush(instance)
         except LokiError as error:

@@ -1,4 +1,4 @@
-"""Fragments of heads: what a query may read of memory."""
+"""Fragments of heads: the parts of an ingester's memory that a query reads."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
@@ -57,10 +57,10 @@ class HeadFragment(Fragment):
     """The wanted rows of one section of a head, as they were when the query arrived.
 
     Attributes:
-        runs: those of the whole head.
-        min_ns, max_ns: no wanted row is older, or newer.
-        name: identifies the section among all of this process.
-        span: the time range that it was restricted to, beyond that of the scan.
+        runs: the stream runs of the whole head.
+        min_ns, max_ns: bounds of the wanted rows' timestamps.
+        name: identifies the section within this process.
+        span: the time range that it was restricted to, in addition to the scan's.
     """
 
     wanted: SelectedStreams
@@ -87,7 +87,7 @@ class HeadFragment(Fragment):
     def read_timestamps(
         self, columns: Columns, stats: ReadStats
     ) -> Sequence[TimeRuns] | None:
-        """Return each wanted row as a run; to sort them would cost more."""
+        """Return each wanted row as its own run; sorting them would cost more."""
         batches = (projected(batch, columns) for batch in self.section.batches)
         if any(batch.metadata or batch.metadata_rest is not None for batch in batches):
             return None
@@ -101,7 +101,7 @@ class HeadFragment(Fragment):
         return [TimeRuns(self.streams, numbers, refs, np.ones(len(refs), int), times)]
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
-        """Return the wanted rows, each once; those of a stream in order of arrival."""
+        """Return the wanted rows without duplicates, in arrival order per stream."""
         rows = self._rows(stats)
         if 0 < columns.limit < len(rows):
             times = self.section.times_of(rows)
@@ -131,7 +131,7 @@ class HeadFragment(Fragment):
 
 
 class HeadSelection(NamedTuple):
-    """The fragments of a head for a scan, its matching streams, and its others."""
+    """A head's fragments for a scan, with its matched and skipped chunk counts."""
 
     fragments: list[Fragment]
     chunks_count: int
@@ -146,11 +146,11 @@ def select_head(
     *,
     newest_first: bool = False,
 ) -> HeadSelection:
-    """Return what a tenant's head of one generation has for a scan.
+    """Select the fragments of one head that match a scan.
 
-    A scan sorts fragments by their first time, or by their last. These bounds are
-    widened where late rows would change the order of arrival, which decides between
-    entries of equal time.
+    A scan sorts fragments by their first or last timestamp. These bounds are widened
+    where late rows would make that order differ from the arrival order, which breaks
+    ties between entries with equal timestamps.
     """
     times = {"start_ns": wanted.start_ns, "end_ns": wanted.end_ns}
     oldest_ns, newest_ns = head.bounds(wanted.refs)
@@ -182,7 +182,7 @@ def select_head(
 
 
 def all_of(refs: Refs, table: TenantStreams) -> SelectedStreams:
-    """Return the given streams, wanted at any time."""
+    """Return a selection of the given streams, without time bounds."""
     local_of_ref = np.full(table.capacity, -1, np.int32)
     local_of_ref[refs.astype(np.intp)] = np.arange(len(refs), dtype=np.int32)
     return SelectedStreams(table.labels_of(refs), refs, local_of_ref, FIRST_NS, LAST_NS)

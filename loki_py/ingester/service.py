@@ -4,8 +4,8 @@ Owns the WAL, the block files and three tasks (cut, flush, age). Start order:
 block files, WAL replay, WAL, tasks; stop order is the reverse, with a last cut,
 so that the next start finds nothing to replay.
 
-The event loop makes all changes to data in memory; worker threads read only data that
-no longer changes.
+The event loop makes all changes to data in memory; worker threads read only immutable
+data.
 """
 
 import asyncio
@@ -70,7 +70,7 @@ BACKFILL_STREAMS_MAX = 500_000
 """Bounds a tenant's idle streams in memory; its own limit counts only active ones."""
 
 WAL_WARNINGS_MAX = 10
-"""Quarantined parts of the WAL that a response names."""
+"""The maximum number of quarantined WAL files that a response lists."""
 
 TICK_SECONDS = 1.0
 """How often the age of the heads and the free disk space are checked."""
@@ -192,7 +192,7 @@ class Ingester:
     def unflushed_since_ns(self) -> int | None:
         """Return when the oldest unflushed entry was pushed; None if there is none.
 
-        The result is 0 if that was before the start, because the WAL does not say.
+        The result is 0 if it was pushed before startup: the WAL has no arrival times.
         """
         generations = (*self._state.sealed, self._state.open)
         found = [each.created_ns for each in generations if each.heads]
@@ -220,7 +220,7 @@ class Ingester:
         return None
 
     async def start(self) -> None:
-        """Open what is on disk, replay the WAL, then serve.
+        """Open the files on disk, replay the WAL, then serve.
 
         Raises: OSError, UnknownVersion if the disk cannot be used.
         """
@@ -237,7 +237,7 @@ class Ingester:
         self._metrics.wal_replay_seconds.set(seconds)
 
     async def stop(self) -> None:
-        """Take no more pushes, cut what is in memory, close the WAL."""
+        """Stop accepting pushes, cut the heads, and close the WAL."""
         self._serving = self._is_running = False
         await end_task(self._ticks)
         self._cutter.seal()
@@ -249,7 +249,7 @@ class Ingester:
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store the batch; see `cluster.protocols.IngesterClient.push`."""
-        response = await self._take(
+        response = await self._ingest(
             tenant, batch, self._rules(tenant), notifies_tails=True
         )
         if self._patterns is not None:
@@ -267,10 +267,10 @@ class Ingester:
                 f"until queriers know of their flush; limit is {BACKFILL_STREAMS_MAX}"
             )
         rules = replace(self._rules(tenant), is_backfill=True)
-        return await self._take(tenant, batch, rules, notifies_tails=False)
+        return await self._ingest(tenant, batch, rules, notifies_tails=False)
 
     def _idle_streams_count(self, tenant: str) -> int:
-        """Return the streams that do not count against the tenant's own limit."""
+        """Count the streams that do not count against the tenant's own limit."""
         table = self._state.tables.get(tenant)
         if table is None:
             return 0
@@ -280,7 +280,7 @@ class Ingester:
     async def _release_streams(self, tenant: str) -> None:
         """Flush a tenant and drop its hot parts, so that idle streams are forgotten.
 
-        Retries that wait for the hot parts to go flush nothing more.
+        A retry that only waits for the hot parts to be dropped does not flush again.
         """
         unflushed = [head.refs() for _, head in self._state.heads_of(tenant)]
         unflushed += [f.parts[tenant].refs for f in self._blocks.unflushed(tenant)]
@@ -299,12 +299,12 @@ class Ingester:
         rules = self._rules(tenant)
         limits = rules.limits.model_copy(update={"stream_rate_bytes": 0})
         rules = replace(rules, limits=limits, window_ns=0)
-        response = await self._take(tenant, batch, rules, notifies_tails=False)
+        response = await self._ingest(tenant, batch, rules, notifies_tails=False)
         self._eviction.forget_tokens(tenant)
         self._metrics.received.note(batch, response.rejected)
         return response
 
-    async def _take(
+    async def _ingest(
         self,
         tenant: str,
         batch: EntryBatch,
@@ -336,7 +336,7 @@ class Ingester:
         return PushResult(admission.rejected, tuple(admission.discards))
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
-        """Return what is held for a scan; see `IngesterClient.select`."""
+        """Return the fragments that match a scan; see `IngesterClient.select`."""
         found = select(tenant, scan, self._state, self._blocks, self._digests)
         return replace(found, missing=self.missing) if self.missing else found
 
@@ -363,8 +363,8 @@ class Ingester:
         table = self._state.tables.get(tenant)
         if table is None:
             return WithWarnings((), self.missing)
-        some = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
-        refs = None if len(some) == len(table) else some
+        selected = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
+        refs = None if len(selected) == len(table) else selected
         index = table.index
         found = index.names(refs) if name is None else index.values(name, refs)
         return WithWarnings(found, self.missing)
@@ -380,7 +380,7 @@ class Ingester:
         )
 
     def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
-        """Follow what becomes durable; see `cluster.protocols.EntryFeed`."""
+        """Subscribe to new durable entries; see `cluster.protocols.EntryFeed`."""
         return self._tails.follow(tenant, matchers, self._state.tables.get(tenant))
 
     async def flush(self, successors: Successors | None = None) -> None:
@@ -445,10 +445,9 @@ class Ingester:
     ) -> Refs:
         """Append to WAL and head in one step, wait for the disk; return the refs.
 
-        Both happen before the first await, so that a generation holds exactly
-        what its WAL segments hold. If the disk fails, the entries stay in
-        memory unacknowledged; a retry of the client makes duplicates of them,
-        which are dropped.
+        Both happen before the first await, so that a generation holds exactly the
+        entries of its WAL segments. If the disk fails, the entries stay in memory
+        unacknowledged; a retry by the client creates duplicates, which are dropped.
         """
         runs = runs_of(batch.stream, batch.timestamp_ns)
         segment = self._wal.segment
@@ -590,7 +589,7 @@ def select(
     blocks: BlockStore,
     digests: DigestCache,
 ) -> Selection:
-    """Return what matches the scan; see `IngesterClient.select`."""
+    """Return the fragments that match the scan; see `IngesterClient.select`."""
     table = state.tables.get(tenant)
     if table is None:
         return Selection([])
@@ -601,11 +600,13 @@ def select(
     skipped = [others]
     heads = list(state.heads_of(tenant))
     for number, head in heads:
-        mine = select_head(head, wanted, tenant, number, newest_first=scan.newest_first)
-        fragments += mine.fragments
-        chunks += mine.chunks_count
-        skipped.append(mine.skipped)
-    held = Snapshot(tenant, wanted, [(n, head.held()) for n, head in heads], files)
+        selected = select_head(
+            head, wanted, tenant, number, newest_first=scan.newest_first
+        )
+        fragments += selected.fragments
+        chunks += selected.chunks_count
+        skipped.append(selected.skipped)
+    snapshot = Snapshot(tenant, wanted, [(n, head.held()) for n, head in heads], files)
     if scan.newest_first:
         fragments.reverse()
     return Selection(
@@ -613,7 +614,7 @@ def select(
         blocks.packs_covered(tenant),
         chunks,
         streams=wanted.streams,
-        range_digests=partial(digests.range_digests_of, held),
-        are_digests_cached=digests.has_cached(held),
+        range_digests=partial(digests.range_digests_of, snapshot),
+        are_digests_cached=digests.has_cached(snapshot),
         skipped=Skipped.total_of(skipped),
     )

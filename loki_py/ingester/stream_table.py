@@ -17,7 +17,7 @@ from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import LISTED_MIN, StreamList
 
 NEVER_NS = np.iinfo(np.int64).min
-"""Stands for "no timestamp yet" in the arrays of newest times."""
+"""Means "no timestamp yet" in the arrays of newest timestamps."""
 
 _FIRST_CAPACITY = 64
 
@@ -43,10 +43,10 @@ class TenantStreams:
         tokens: float64 by ref, bytes left in the stream's rate bucket.
         refilled_ns: int64 by ref, the wall clock at the bucket's last refill.
         holders: int32 by ref, how many heads and block files hold entries.
-        fingerprints: uint64 by ref, those of the label sets.
-        ring_tokens: int64 by ref, their places on the ring; -1 until needed.
-        removals: how many streams were removed so far; each may have given its
-            ref to another.
+        fingerprints: uint64 by ref, the fingerprint of the label set.
+        ring_tokens: int64 by ref, the stream's ring token; -1 until needed.
+        removals: how many streams were removed so far; each removal frees a ref for
+            reuse.
     """
 
     def __init__(self) -> None:
@@ -72,15 +72,15 @@ class TenantStreams:
 
     @property
     def capacity(self) -> int:
-        """One more than the largest ref ever given."""
+        """One more than the largest ref ever assigned."""
         return len(self.labels)
 
     def find_all(self, texts: Iterable[str]) -> list[int | None]:
-        """Return the refs of streams by canonical text; None for those not held."""
+        """Return the refs of streams by canonical text; None for unknown streams."""
         return list(map(self._refs.get, texts))
 
     def add_all(self, labels: Sequence[LabelSet], *, now_ns: int) -> list[int]:
-        """Return the refs of streams that were not held before, each given once."""
+        """Add streams, which must be new and distinct; return their refs."""
         reused = [self._free.pop() for _ in range(min(len(self._free), len(labels)))]
         first = len(self.labels)
         refs = [*reused, *range(first, first + len(labels) - len(reused))]
@@ -91,9 +91,9 @@ class TenantStreams:
             for name, column in vars(self).items():
                 if isinstance(column, np.ndarray):
                     setattr(self, name, grown(column, 2 * len(column)))
-        held = len(self._refs)
+        count_before = len(self._refs)
         self._refs.update(zip([each.text for each in labels], refs, strict=True))
-        assert len(self._refs) == held + len(refs), "a stream was held already"
+        assert len(self._refs) == count_before + len(refs), "a stream was held already"
         self.index.add_all(refs, labels)
         rows = np.array(refs, np.uint32)
         self.newest_ns[rows] = self.window_end_ns[rows] = NEVER_NS
@@ -118,7 +118,7 @@ class TenantStreams:
         return np.array(refs, np.uint32)
 
     def remove_unused(self, *, appended_before_ns: int) -> int:
-        """Forget idle streams that nothing holds; return how many there were."""
+        """Remove idle streams without local entries; return how many were removed."""
         used = self.capacity
         idle = (self.holders[:used] == 0) & (
             self.appended_ns[:used] < appended_before_ns
@@ -137,10 +137,10 @@ class TenantStreams:
         return removed
 
     def active(self, *, appended_since_ns: int) -> npt.NDArray[np.bool_]:
-        """Return bool by ref: was it appended to since then, other than by backfills?
+        """Return bool by ref: whether it had an append since then, backfills excluded.
 
-        Files do not say what was backfilled, so recovered streams also need an entry of
-        that time.
+        Files do not record which entries were backfilled, so a recovered stream also
+        needs an entry with a timestamp since then.
         """
         appended_ns = self.appended_ns[: self.capacity]
         active = appended_ns >= appended_since_ns
@@ -154,7 +154,7 @@ class TenantStreams:
     def ring_tokens_of(
         self, tenant: str, refs: npt.NDArray[np.intp]
     ) -> npt.NDArray[np.uint32]:
-        """Return the ring tokens of held refs; each is computed once."""
+        """Return the ring tokens of refs in use; each is computed once."""
         new = refs[self.ring_tokens[refs] < 0]
         labels = cast("list[LabelSet]", self.labels)
         self.ring_tokens[new] = [token_of(tenant, labels[ref]) for ref in new.tolist()]
@@ -163,7 +163,7 @@ class TenantStreams:
     def select(
         self, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> Refs:
-        """Return the refs of matching streams that touch [start_ns, end_ns)."""
+        """Return the refs of matching streams that overlap [start_ns, end_ns)."""
         refs = self.index.select(matchers)
         rows = slice(len(refs)) if len(refs) == self.capacity else refs.astype(np.intp)
         touching = (self.newest_ns[rows] >= start_ns) & (self.oldest_ns[rows] < end_ns)
@@ -181,9 +181,9 @@ class TenantStreams:
         return refs if is_held.all() else refs[is_held]
 
     def labels_of(self, refs: Refs) -> Sequence[LabelSet]:
-        """Return the label sets of held refs, in order.
+        """Return the label sets of refs in use, in order.
 
-        The last long list is cached, with the label columns that queries made of it.
+        The last long list is cached, with the label columns that queries built from it.
         """
         labels = cast("list[LabelSet]", self.labels)
         if len(refs) < LISTED_MIN:
@@ -203,5 +203,5 @@ class TenantStreams:
         np.maximum.at(self.window_end_ns, refs, newest_ns)
 
     def reset_idle(self, refs: Refs, *, before_ns: int) -> None:
-        """Let streams without an append since then begin at any timestamp."""
+        """Reset the out-of-order window of streams without an append since then."""
         self.window_end_ns[refs[self.appended_ns[refs] < before_ns]] = NEVER_NS

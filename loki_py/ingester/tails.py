@@ -40,7 +40,7 @@ class _QueueBudget:
 
 
 class TailQueue:
-    """The queue of new entries for one reader; implements `Following`."""
+    """The queue of new entries for one reader; implements `Subscription`."""
 
     def __init__(self, group: "_Group", room: _QueueBudget) -> None:
         self._group = group
@@ -73,7 +73,7 @@ class TailQueue:
             self._group.remove(self)
 
     def offer(self, batch: EntryBatch, size_bytes: int) -> None:
-        """Queue a batch, or drop it if there is no room; an empty queue takes any."""
+        """Queue a batch, or drop it if full; an empty queue accepts any batch."""
         has_room = (
             self._bytes + size_bytes <= QUEUE_BYTES_MAX
             and self._room.used_bytes + size_bytes <= QUEUES_BYTES_MAX
@@ -91,10 +91,10 @@ class TailQueue:
         rows = min(len(batch), DROPPED_ROWS_MAX - self._dropped_rows)
         if rows > 0:
             self._dropped_rows += rows
-            kept = EntryBatch(
+            without_lines = EntryBatch(
                 batch.streams, batch.stream[:rows], batch.timestamp_ns[:rows], None
             )
-            self._dropped.append(kept)
+            self._dropped.append(without_lines)
 
 
 class _Group:
@@ -112,18 +112,18 @@ class _Group:
         self.forget_streams()
 
     def forget_streams(self) -> None:
-        """Forget what is known about refs, because they may mean other streams now."""
+        """Clear the state by ref, because refs may now belong to other streams."""
         self.streams: list[LabelSet] = []
         self.local_of_ref = np.full(0, -1, np.int32)
 
     def remove(self, tail: TailQueue) -> None:
-        """Forget a tail, and with the last one the group."""
+        """Remove a tail, and the group too if that was its last tail."""
         self.tails.remove(tail)
         if not self.tails:
             self._tenant.drop(self)
 
     def follow(self, ref: int, labels: LabelSet, capacity: int) -> None:
-        """Take the entries of a stream from now on."""
+        """Start following a stream."""
         self.local_of_ref = _grown(self.local_of_ref, capacity, -1)
         self.local_of_ref[ref] = len(self.streams)
         self.streams.append(labels)
@@ -160,8 +160,8 @@ class _TenantTails:
         groups_of: the groups that follow a stream, by ref.
         groups_by_pair: the groups by a label pair that their matchers require; those
             that require none are under None.
-        table, removals: the tenant's streams, and how many were removed; when one of
-            them changes, refs may mean other streams.
+        table, removals: the tenant's streams, and how many were removed; if either
+            changes, refs may belong to other streams.
     """
 
     groups: dict[tuple[Matcher, ...], _Group] = field(default_factory=dict)
@@ -184,7 +184,7 @@ class _TenantTails:
             group = self.groups[tuple(matchers)] = _Group(self, matchers)
             self.groups_by_pair.setdefault(_pair_of(matchers), []).append(group)
             if table is not None:
-                self._settle(table)
+                self._sync_with_table(table)
                 refs = table.index.select(matchers)
                 known = refs[self.state[refs] != _UNKNOWN]
                 for ref in known.tolist():
@@ -194,7 +194,7 @@ class _TenantTails:
         return tail
 
     def drop(self, group: _Group) -> None:
-        """Forget a group and what it followed."""
+        """Remove a group and its stream subscriptions."""
         del self.groups[group.matchers]
         pair = _pair_of(group.matchers)
         self.groups_by_pair[pair].remove(group)
@@ -207,13 +207,13 @@ class _TenantTails:
                 self.state[ref] = _UNFOLLOWED
 
     def publish(self, table: TenantStreams, entries: EntryBatch, refs: Refs) -> None:
-        self._settle(table)
+        self._sync_with_table(table)
         states = self.state[refs]
         if not states.any():
             return
         if states.max() == _UNKNOWN:
             for ref in np.unique(refs[states == _UNKNOWN]).tolist():
-                self._look_at(ref, table)
+                self._match_stream(ref, table)
             states = self.state[refs]
         touched = {
             group: None
@@ -223,7 +223,7 @@ class _TenantTails:
         for group in touched:
             group.publish(entries, table.capacity)
 
-    def _settle(self, table: TenantStreams) -> None:
+    def _sync_with_table(self, table: TenantStreams) -> None:
         if table is not self.table or table.removals != self.removals:
             self.table, self.removals = table, table.removals
             self.state = np.zeros(0, np.uint8)
@@ -232,8 +232,8 @@ class _TenantTails:
                 group.forget_streams()
         self.state = _grown(self.state, table.capacity, _UNKNOWN)
 
-    def _look_at(self, ref: int, table: TenantStreams) -> None:
-        """Find the tails of a stream that has had no entries since the start."""
+    def _match_stream(self, ref: int, table: TenantStreams) -> None:
+        """Find the groups that match a stream, the first time it has entries."""
         labels = table.labels[ref]
         assert labels is not None
         self.state[ref] = _UNFOLLOWED

@@ -1,4 +1,4 @@
-"""What clients and components send, from bytes to columns.
+"""Wire formats: decode and encode what clients and components send.
 
 Reading order: `bodies`, `push`, `push_json`, `push_columns`, `push_proto`,
 `push_encoding`, `label_text`, `label_cache`, `timestamps`, `metadata`, `text` for

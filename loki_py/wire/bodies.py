@@ -15,8 +15,8 @@ class PlainBody(NamedTuple):
     """A decompressed body.
 
     Attributes:
-        form: how it is to be read; equal for bodies that can be decoded together.
-        now_ns: the time of entries that have none, if the format allows that.
+        form: the format; equal for bodies that can be decoded together.
+        now_ns: the timestamp for entries that have none, if the format allows that.
     """
 
     data: bytes
@@ -54,7 +54,7 @@ class Decoder(ABC):
 
         Args:
             decoded_bytes_max: how large the body may be after decompression.
-            options: what else the format needs.
+            options: format-specific options.
 
         Raises: ValidationFailed, BodyTooLarge.
         """

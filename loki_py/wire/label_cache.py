@@ -1,4 +1,4 @@
-"""Label sets by the raw bytes that spelled them, so each is parsed once."""
+"""A cache of label sets by their raw bytes, so that each is parsed once."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -7,11 +7,11 @@ from loki_py.base.runtime.generations import GenerationCache
 from loki_py.model.labels import LabelSet
 
 KEYS_MAX = 100_000
-"""Keys of one generation; two generations are held."""
+"""Keys per generation; the cache has two generations."""
 PAIRS_MAX = 20_000
 """Label pairs that are cached so that label sets can share them."""
 KEY_BYTES_MAX = 4096
-"""Longer spellings are parsed each time."""
+"""Longer keys are not cached, so they are parsed each time."""
 
 
 class LabelCache:
@@ -45,12 +45,12 @@ class LabelCache:
         ]
 
     def _parsed(self, key: bytes, parse: Callable[[bytes], LabelSet]) -> LabelSet:
-        labels = self._sharing(parse(key))
+        labels = self._with_interned_pairs(parse(key))
         self.put(key, labels)
         return labels
 
-    def _sharing(self, labels: LabelSet) -> LabelSet:
-        """Return the label set made of pairs that others have, too: most are common."""
+    def _with_interned_pairs(self, labels: LabelSet) -> LabelSet:
+        """Return the label set with interned pairs; most pairs occur in many sets."""
         pairs = self._pairs
         if len(pairs) > PAIRS_MAX:
             pairs.clear()

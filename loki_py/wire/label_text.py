@@ -12,7 +12,7 @@ from loki_py.errors import BodyTooLarge, ValidationFailed
 from loki_py.model.labels import LabelSet, quote
 
 LABELS_BYTES_MAX = 16 * 1024 * 1024
-"""A stream's label text beyond this is refused unread, as Loki does."""
+"""A longer label string is refused without parsing, as in Loki."""
 
 _TOKEN = re.compile(
     r"""[ \t\r\n]*(?:(?P<identifier>[a-zA-Z_][a-zA-Z0-9_]*)|(?P<operator>!=|!~|=~)"""
@@ -47,8 +47,8 @@ def labels_of_json(labels: dict[str, str]) -> LabelSet:
     Raises: ValidationFailed with Loki's message if a label name is invalid.
     """
     if not all(map(str.isidentifier, labels)) or not "".join(labels).isascii():
-        # Loki prints the object and parses the text, so its errors count
-        # columns there.
+        # Loki prints the object and parses that string, so the column numbers in its
+        # errors refer to the printed form.
         printed = (f"{name}={quote(labels[name])}" for name in sorted(labels))
         return parse_labels("{" + ", ".join(printed) + "}")
     return LabelSet.of(labels)
@@ -160,7 +160,7 @@ class _Parser:
 
 
 def _text_of_bytes(run: str) -> str:
-    """Return the text that a run of byte escapes spells."""
+    """Decode a run of byte escapes as UTF-8."""
     return bytes(
         int(hexadecimal, 16) if hexadecimal else int(octal, 8) & 0xFF
         for hexadecimal, octal in _BYTE_ESCAPE.findall(run)

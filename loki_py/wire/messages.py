@@ -1,13 +1,12 @@
-"""What components send each other: a version, a header, and then columns.
+"""Messages between components: a version, a header, and then columns.
 
 Format (version 1), integers little-endian:
 
     message := "LP"  version:u16  header_bytes:u32  header:u8[header_bytes]  payload
 
-`header` is JSON with the fields of one of the structs below, filled up with spaces
-so that the payload begins at a multiple of 8 bytes. A reader ignores
-fields that it does not know and refuses versions that it does not know. What
-the payload is depends on the header, see `payloads`.
+`header` is JSON with the fields of one of the structs below, padded with spaces so that
+the payload begins at a multiple of 8 bytes. A reader ignores unknown fields and rejects
+unknown versions. The payload depends on the header, see `payloads`.
 
 Pure: `transport` sends and receives.
 """
@@ -80,10 +79,10 @@ class Discarded(msgspec.Struct):
 
 
 class PushResponse(msgspec.Struct):
-    """What an ingester did with a push; no payload.
+    """An ingester's result for a push; no payload.
 
     Attributes:
-        error: only within a `PushManyResponse`: what would have ended a `Push`.
+        error: only within a `PushManyResponse`: the error that a `Push` would raise.
     """
 
     rejected: list[Rejection] = []
@@ -98,7 +97,7 @@ class PushManyRequest(msgspec.Struct):
 
 
 class PushManyResponse(msgspec.Struct):
-    """The response to each of them; no payload."""
+    """One response per push of a `PushManyRequest`; no payload."""
 
     responses: list[PushResponse]
 
@@ -179,7 +178,7 @@ class SelectResponse(msgspec.Struct):
     """A selection, to be read fragment by fragment while the session lasts.
 
     Attributes:
-        session: its name in later reads; "" if there is nothing to read.
+        session: the session id for later reads; "" if there is nothing to read.
         digests: how digests are computed, see `digests.KIND`.
         tables: bytes of the label strings of each table.
         evaluates: which plans the peer can evaluate, see `PLANS`.
@@ -267,8 +266,8 @@ class ColumnDesc(msgspec.Struct):
 
     Attributes:
         type: NumPy's name of the type.
-        bytes: how many.
-        is_constant: whether one number stands for all.
+        bytes: the size of the column in the payload.
+        is_constant: whether a single value is sent for all rows.
     """
 
     type: str
@@ -277,7 +276,7 @@ class ColumnDesc(msgspec.Struct):
 
 
 class RowsHeader(msgspec.Struct, tag="rows"):
-    """Entries that survive the pipeline of a log query."""
+    """Entries that passed the pipeline of a log query."""
 
     batch: BatchShape
     batch_bytes: int
@@ -288,9 +287,9 @@ class SamplesHeader(msgspec.Struct, tag="samples"):
     """Samples or states of a range aggregation.
 
     Attributes:
-        labels: of each series.
-        rows: of each column.
-        columns: series, times or buckets, and what they are.
+        labels: the labels of each series.
+        rows: the length of each column.
+        columns: the series, the timestamps or buckets, and the values.
         failure: the query's error, if a sample has one.
     """
 
@@ -348,7 +347,7 @@ class TailUpdate(msgspec.Struct):
     The first message of a response has no rows: it signals that the tail has started.
 
     Attributes:
-        dropped: how many entries there was no room for.
+        dropped: how many entries were dropped because the queue was full.
         is_dropped: whether the batch lists dropped entries.
     """
 
@@ -359,7 +358,7 @@ class TailUpdate(msgspec.Struct):
 
 
 class FlushRequest(msgspec.Struct):
-    """Write everything held to object storage."""
+    """Flush all entries to object storage."""
 
 
 class EvictRequest(msgspec.Struct):
@@ -386,7 +385,7 @@ class DropReplacedRequest(msgspec.Struct):
 
 
 class CopiesResponse(msgspec.Struct):
-    """Whether the local copies that a request named are gone."""
+    """Whether the local copies that a request named have been deleted."""
 
     are_gone: bool
 
@@ -433,13 +432,13 @@ class TransferRequest(PushRequest):
 
 
 class TransferResponse(msgspec.Struct):
-    """What was taken over: every chunk that is not refused is on disk."""
+    """The result of a transfer: every chunk that is not refused is on disk."""
 
     refused: list[Rejection] = []
 
 
 class PatternsResponse(msgspec.Struct):
-    """A `HeldPatterns`. Payload: its rows, as an Arrow stream."""
+    """A `PatternsInMemory`. Payload: its rows, as an Arrow stream."""
 
     writer: str
     covered: list[str] = []

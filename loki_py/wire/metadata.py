@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, Rows
 
 _CELLS_MAX = 1 << 16
-"""Short columns are taken together, up to this many values: each call is costly."""
+"""Short columns share one `take`, up to this many values: each call is expensive."""
 
 
 def metadata_columns(
@@ -37,19 +37,19 @@ def metadata_columns(
     columns: dict[str, pa.LargeStringArray] = {}
     step = max(_CELLS_MAX // count, 1)
     for first in range(0, len(distinct), step):
-        some = distinct[first : first + step]
-        pairs = order[edges[first] : edges[first + len(some)]]
-        pair_of = np.full((len(some), count), -1, np.int64)
+        step_names = distinct[first : first + step]
+        pairs = order[edges[first] : edges[first + len(step_names)]]
+        pair_of = np.full((len(step_names), count), -1, np.int64)
         pair_of[codes[pairs] - first, rows[pairs]] = pairs
-        columns |= zip(some, _taken(values, pair_of), strict=True)
+        columns |= zip(step_names, _taken(values, pair_of), strict=True)
     if len(encoded.dictionary) <= METADATA_COLUMNS_MAX:
         return columns, None
-    beyond = order[edges[-1] :]
+    overflow = order[edges[-1] :]
     keys = rows.astype(np.int64) * len(encoded.dictionary) + encoded.indices.to_numpy()
-    beyond = beyond[::-1]  # of equal keys, `unique` finds the first
-    beyond = beyond[np.unique(keys[beyond], return_index=True)[1]]
-    offsets = np.searchsorted(rows[beyond], np.arange(count + 1))
-    index = pa.array(beyond)
+    overflow = overflow[::-1]  # `unique` keeps the first of equal keys
+    overflow = overflow[np.unique(keys[overflow], return_index=True)[1]]
+    offsets = np.searchsorted(rows[overflow], np.arange(count + 1))
+    index = pa.array(overflow)
     rest = pa.MapArray.from_arrays(
         pa.array(offsets, pa.int32()), names.take(index), values.take(index)
     )
@@ -64,6 +64,6 @@ def _taken(values: "pa.LargeStringArray", pair_of: Rows) -> "list[pa.LargeString
     taken, count = pc.call_function("array_take", [values, index]), pair_of.shape[1]
     if len(pair_of) == 1:
         return [taken]
-    # Each gets buffers of its own, or it would carry all others when it is pickled.
+    # Copy each column, or pickling one would include the buffers of all others.
     starts = range(0, pair_of.size, count)
     return [pa.concat_arrays([taken.slice(start, count)]) for start in starts]

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 FORMAT = "otlp"
 ENCODINGS = ("", "gzip", "zstd", "lz4", "deflate")
-"""`deflate` is not among Loki's; OpenTelemetry's exporters have it."""
+"""Loki does not accept `deflate`, but OpenTelemetry's exporters offer it."""
 
 JSON_TYPE, PROTO_TYPE = "application/json", "application/x-protobuf"
 
@@ -33,7 +33,7 @@ class OtlpDecoder(Decoder):
 
     @cached_property
     def _proto(self) -> "OtlpProtoDecoder":
-        # Its messages take a while to import, and not everybody sends them.
+        # The protobuf classes are slow to import, and not every deployment needs them.
         from loki_py.wire.otlp_proto import OtlpProtoDecoder  # noqa: PLC0415
 
         return OtlpProtoDecoder()
@@ -47,11 +47,11 @@ class OtlpDecoder(Decoder):
         decoded_bytes_max: int,
         **options: Any,
     ) -> PlainBody:
-        """Return the body.
+        """Check the headers, and decompress the body.
 
         Args:
-            options: `rules`, what becomes of attributes; `now_ns`, the time of records
-                that have none.
+            options: `rules`, how attributes are mapped; `now_ns`, the timestamp for
+                records that have none.
         """
         media_type = content_type.partition(";")[0].strip().lower()
         if media_type not in {JSON_TYPE, PROTO_TYPE}:

@@ -47,7 +47,7 @@ class Attributes:
     """Attributes of records; three columns of equal length, in record order.
 
     Attributes:
-        maps: the values that are maps, by position; `values` has no text for them.
+        maps: the values that are maps, by position; `values` has no string for them.
     """
 
     rows: Rows
@@ -81,7 +81,7 @@ class Attributes:
 
 @dataclass(frozen=True, slots=True)
 class OtlpScope:
-    """The log records of one scope, as the decoder has them.
+    """The log records of one scope, in the decoder's representation.
 
     Attributes:
         resource: position among the resources of the request.
@@ -144,7 +144,7 @@ def scope_metadata_of(
 def pushes_of(
     records: Records, rules: OtlpRules, *, now_ns: Sequence[int]
 ) -> JoinedBatch:
-    """Return the entries; a record without any time gets its request's `now_ns`.
+    """Return the entries; a record without a timestamp gets its request's `now_ns`.
 
     Raises: NotJoinable.
     """
@@ -160,13 +160,13 @@ def pushes_of(
     own = {name: values for name, values in fields.items() if values is not None}
     if rules.severity_text_as_label and SEVERITY_TEXT in own:
         field = own.pop(SEVERITY_TEXT)
-        if SEVERITY_TEXT in labels:  # by row, as other requests may have the field
+        if SEVERITY_TEXT in labels:  # per row: other requests may have the field
             field = pc.coalesce(field, labels[SEVERITY_TEXT])
         labels = {**labels, SEVERITY_TEXT: field}
     scopes = records.scopes
     if len(now_ns) > 1:
         check_distinct_names(labels)
-        # Before one request's names become columns over the rows of all.
+        # Check before one request's names become columns over all requests' rows.
         groups: list[OtlpResource | OtlpScope] = [*records.resources, *scopes]
         check_distinct_names({name for each in groups for name, _ in each.metadata})
     scope = np.repeat(np.arange(len(scopes)), [len(each.records) for each in scopes])
@@ -188,7 +188,7 @@ def pushes_of(
 def _by_rules(
     attributes: Attributes, rules: OtlpRules, count: int
 ) -> tuple[Mapping[str, Texts], Mapping[str, Texts], "pa.MapArray | None"]:
-    """Return the columns that become labels, those of metadata, and its rest."""
+    """Return the label columns, the metadata columns, and the remaining metadata."""
     if not rules.log_attributes:
         return {}, *attributes.columns(count)
     encoded = attributes.names.dictionary_encode()
@@ -222,9 +222,9 @@ def _shared_columns(
 def _streams(
     records: Records, resource: Rows, labels: Mapping[str, Texts]
 ) -> tuple[Sequence[LabelSet], StreamIndex, Sequence[int]]:
-    """Return the label sets, of resource and record together, and that of each row.
+    """Return the label sets (resource plus record labels), and each row's index.
 
-    Also returns where the label sets of each request begin, and their end.
+    Also returns where the label sets of each request begin, and where the last ends.
     """
     if not labels:
         given = [each.labels for each in records.resources]

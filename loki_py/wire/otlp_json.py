@@ -1,7 +1,7 @@
 """Decode OTLP log bodies in JSON into columns.
 
 msgspec decodes a body into typed records; then we collect each field of all records at
-once. Bodies that are not written the way exporters do are read by `otlp_json_forms`.
+once. Bodies in a form that exporters do not use are read by `otlp_json_forms`.
 """
 
 import contextlib
@@ -40,7 +40,7 @@ from loki_py.wire.text import decode_json
 from loki_py.wire.timestamps import NotTimestamp, parse_timestamps
 
 OBJECTS_MAX = 2_000_000
-"""Objects in a body, braces in its strings included."""
+"""The maximum number of objects in a body; braces in strings count too."""
 
 _TEXT = pa.large_string()
 _INTEGER = re.compile("-?[0-9]{1,20}")
@@ -68,7 +68,7 @@ def decode_records(body: bytes, rules: OtlpRules) -> Records:
 
 
 class _UnusualForm(Exception):
-    """A value is not written as exporters write it, or is wrong."""
+    """A value is invalid, or not in the form that exporters write."""
 
 
 def _records_of(request: Request, rules: OtlpRules) -> Records:
@@ -133,7 +133,7 @@ def _pairs_of(attributes: list[Attribute] | None) -> list[tuple[str, Any]]:
 
 
 def _python_of(value: Value | None) -> Any:
-    """Return the first field that is set, as `otlp_values` takes it."""
+    """Return the first field that is set, as a Python value for `otlp_values`."""
     if value is None:
         return None
     if value.string_value is not None:

@@ -27,11 +27,11 @@ from loki_py.wire.label_text import check_count
 Reader: TypeAlias = Callable[[Any], Any]
 
 OBJECTS_MAX = 1_000_000
-"""Objects in a body that is read value by value, braces in its strings included."""
+"""The maximum number of objects to read value by value; braces in strings count too."""
 NUMBER_CHARS_MAX = 1_000
 """Longer numbers are refused."""
 SHOWN_CHARS_MAX = 40
-"""Errors quote this much of a wrong value."""
+"""Errors quote at most this many characters of an invalid value."""
 
 _NUMBER = re.compile(r"-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]{1,9})?")
 _HEX_DIGITS = re.compile("[0-9a-fA-F]*")
@@ -46,7 +46,7 @@ _SEVERITIES = {
 
 
 class _InvalidValue(Exception):
-    """A value does not fit its field. Each caller adds its part of the place."""
+    """A value does not fit its field. Each caller prepends its part of the path."""
 
     place = ""
 
@@ -75,7 +75,7 @@ def _number_of(value: Any, wanted: str) -> int | Decimal:
 
 
 def _integer(low: int, high: int, *, largest: int | None = None) -> Reader:
-    """Return a reader of integers in [low, high]; those over `largest` become it."""
+    """Return a reader of integers in [low, high] that clamps them to `largest`."""
 
     def read(value: Any) -> int:
         number = _number_of(value, "int")
@@ -91,7 +91,7 @@ def _integer(low: int, high: int, *, largest: int | None = None) -> Reader:
 
 
 def _severity(value: Any) -> int:
-    """Return a severity; a name that is not known counts as an unknown member."""
+    """Return a severity; an unknown name is ignored, like an unknown member."""
     if type(value) is str and not _NUMBER.fullmatch(value[:NUMBER_CHARS_MAX]):
         return _SEVERITIES.get(value, 0)
     return int(_int32(value))
@@ -215,11 +215,11 @@ class Request(_Message):
     resource_logs: list[_ResourceLogs] | None = None
 
 
-_HOLDING_LINES = (Request, _ResourceLogs, _ScopeLogs, LogRecord, _Body)
+_LINE_CONTAINERS = (Request, _ResourceLogs, _ScopeLogs, LogRecord, _Body)
 _DECODER = msgspec.json.Decoder(float_hook=_decimal)
 _USUAL_NAMES = {
     name.encode(): f'"{usual}":'.encode()
-    for kind in _HOLDING_LINES
+    for kind in _LINE_CONTAINERS
     for name, usual in zip(
         kind.__struct_fields__, kind.__struct_encode_fields__, strict=True
     )
@@ -230,7 +230,7 @@ _ORIGINAL_NAME = re.compile(rb'(?<!\\)"(' + b"|".join(_USUAL_NAMES) + rb')"[ \t\
 
 
 def with_usual_names(body: bytes) -> bytes:
-    """Return a body with lowerCamelCase for the names of the .proto files.
+    """Convert the snake_case names of the .proto files to lowerCamelCase.
 
     Most unusual bodies differ only in this, and need not be read value by value.
     """
@@ -240,7 +240,7 @@ def with_usual_names(body: bytes) -> bytes:
 def read_request(body: bytes) -> Request:
     """Return the request in a body of any form, read value by value.
 
-    Raises: ValidationFailed with the place of what is wrong; BodyTooLarge;
+    Raises: ValidationFailed with the path of the invalid value; BodyTooLarge;
     msgspec.DecodeError and UnicodeDecodeError if it is not JSON.
     """
     check_count(body.count(b"{"), what="objects", count_max=OBJECTS_MAX)
@@ -261,7 +261,7 @@ def _read_message(kind: type, value: Any) -> Any:
             except _InvalidValue as error:
                 error.place = f".{given}{error.place}"
                 raise
-    if value and kind in _HOLDING_LINES and fields.keys().isdisjoint(value):
+    if value and kind in _LINE_CONTAINERS and fields.keys().isdisjoint(value):
         names = ", ".join(f"`{_shown(name)}`" for name in list(value)[:5])
         known = ", ".join(f"`{name}`" for name in sorted(fields) if "_" not in name)
         raise _InvalidValue(f"Object contains only unknown fields, {names}; of {known}")

@@ -42,16 +42,16 @@ COUNTS_MAX = {
     "records": 2_000_000,
     "attributes": 5_000_000,
 }
-"""Limits of a body; an empty one of these has two bytes, but needs far more memory."""
+"""Limits per body: an empty item takes two bytes there, but far more in memory."""
 RECORD_FIELDS_MAX = 2_000
 BODY_BYTES_MAX = 600 << 20
 """A kernel's memory of 4 GiB must hold five times the body, and the other columns."""
 RESOURCES_CACHED_MAX = 10_000
 
 _ITEM_BYTES = (256, 256, 48, 16)
-"""The first attempt reserves one of each of COUNTS_MAX per this many bytes."""
+"""The first attempt reserves one item of each kind above per this many bytes."""
 _GROWTH_BYTES = 24
-"""How much longer a number, or the ids of a record, can be as strings."""
+"""By how many bytes a number, or the ids of a record, can grow as strings."""
 
 _MALFORMED, _WRONG_WIRE_TYPE, _NOT_A_RECORD, _WRONG_ID_SIZE, _TOO_MANY = 1, 3, 4, 5, 6
 _NUMBERS = ("severity_number", "dropped_attributes_count", "flags")
@@ -64,7 +64,7 @@ _TEXT = pa.large_string()
 _Spans: TypeAlias = npt.NDArray[np.uint32]
 
 
-def _with_bytes_for_texts(*classes: Any) -> Iterator[Any]:
+def _with_strings_as_bytes(*classes: Any) -> Iterator[Any]:
     """Yield copies of message classes in which all string fields are bytes.
 
     The runtime would refuse a whole message for one string that is not UTF-8.
@@ -82,7 +82,7 @@ def _with_bytes_for_texts(*classes: Any) -> Iterator[Any]:
         yield message_factory.GetMessageClass(found)
 
 
-_AnyValue, _ScopeMessage, _ResourceMessage = _with_bytes_for_texts(
+_AnyValue, _ScopeMessage, _ResourceMessage = _with_strings_as_bytes(
     common_pb2.AnyValue, common_pb2.InstrumentationScope, resource_pb2.Resource
 )
 
@@ -123,9 +123,9 @@ class OtlpProtoDecoder:
                 messages, columns.scopes, strict=True
             )
         ]
-        lines, maps = _completed(columns.bodies, columns.other_bodies, body)
+        lines, maps = _with_remaining_values(columns.bodies, columns.other_bodies, body)
         lines = _replaced(lines, [*maps], [text_of(each) for each in maps.values()])
-        values = _completed(columns.values, columns.other_values, body)
+        values = _with_remaining_values(columns.values, columns.other_values, body)
         time_ns, observed_ns, *numbers = columns.numbers
         return Records(
             *(resources, scopes, time_ns, observed_ns, lines),
@@ -162,7 +162,7 @@ def _pairs_of(attributes: Any) -> list[tuple[str, Any]]:
 
 
 def _value_of(message: Any) -> Any:
-    """Return the value that an AnyValue holds, as `otlp_values` has it."""
+    """Return the content of an AnyValue, as a Python value for `otlp_values`."""
     kind = message.WhichOneof("value")
     match kind:
         case None | "string_value_strindex":
@@ -178,7 +178,7 @@ def _value_of(message: Any) -> Any:
 
 
 class _RecordColumns(NamedTuple):
-    """What the kernel found in n records; see `struct otlp`."""
+    """The kernel's output for n records; see `struct otlp`."""
 
     resources: list[list[int]]
     scopes: list[list[int]]
@@ -195,17 +195,17 @@ class _RecordColumns(NamedTuple):
 
 
 def _columns_of(
-    body: bytes, bodies: Sequence[bytes], room: Sequence[int] = ()
+    body: bytes, bodies: Sequence[bytes], capacity: Sequence[int] = ()
 ) -> _RecordColumns:
-    """Decode the joined bodies; `room` has the numbers of COUNTS_MAX if known."""
+    """Decode the joined bodies; `capacity` has the item counts, if they are known."""
     size = len(body)
     limits = zip(_ITEM_BYTES, COUNTS_MAX.values(), strict=True)
-    room = room or [min(size // item + 1, most) for item, most in limits]
-    resources, scopes, rows, pairs = room
+    capacity = capacity or [min(size // item + 1, limit) for item, limit in limits]
+    resources, scopes, rows, pairs = capacity
     strings = len(_STRINGS) * rows
     after, state, *found = run(
         "decode_otlp",
-        *(body, ends_of(bodies), len(bodies), RECORD_FIELDS_MAX, *room),
+        *(body, ends_of(bodies), len(bodies), RECORD_FIELDS_MAX, *capacity),
         *(Output(np.uint32, 4 * len(bodies)), Output(np.uint32, 9)),
         *(Output(np.uint32, 2 * resources), Output(np.uint32, 4 * scopes)),
         *(Output(np.int64, 5 * rows), Output(np.int64, pairs)),
@@ -217,9 +217,9 @@ def _columns_of(
     )
     outcome, tag, wire_type, other_bodies, other_values, *counts = state.tolist()
     _check_outcome(outcome, tag, wire_type)
-    if any(count > most for count, most in zip(counts, room, strict=True)):
-        for count, (what, most) in zip(counts, COUNTS_MAX.items(), strict=True):
-            check_count(count, what=what, count_max=most)
+    if any(count > limit for count, limit in zip(counts, capacity, strict=True)):
+        for count, (what, limit) in zip(counts, COUNTS_MAX.items(), strict=True):
+            check_count(count, what=what, count_max=limit)
         return _columns_of(body, bodies, counts)
     resources, scopes, rows, pairs = counts
     lengths = rows, len(_STRINGS) * rows, pairs, pairs
@@ -255,7 +255,7 @@ def _check_outcome(outcome: int, tag: int, wire_type: int) -> None:
 
 
 def _split(strings: Texts) -> Iterator[Texts | None]:
-    """Yield the column of each of _STRINGS, with null for ""; None if all are."""
+    """Yield the column of each of _STRINGS, with null for ""; None if all are empty."""
     is_empty, step = value_bytes_of(strings) == 0, len(_STRINGS)
     for first in range(step):
         missing = is_empty[first::step]
@@ -263,7 +263,7 @@ def _split(strings: Texts) -> Iterator[Texts | None]:
         yield None if missing.all() else strings.take(pa.array(positions, mask=missing))
 
 
-def _completed(
+def _with_remaining_values(
     texts: Texts, others: _Spans, body: bytes
 ) -> tuple[Texts, dict[int, Any]]:
     """Fill in the values that the kernel left empty; return maps by their position."""
@@ -285,7 +285,7 @@ def _completed(
 
 
 def _texts_of_doubles(doubles: npt.NDArray[np.float64]) -> Texts:
-    """Return `text_of` each; Arrow prints the same unless it writes letters."""
+    """Return `text_of` each double; Arrow's cast matches it unless it has letters."""
     texts = pa.array(doubles).cast(_TEXT)
     if bytes_of(texts).max() <= ord("9"):
         return texts

@@ -1,4 +1,4 @@
-"""Turn OTLP attribute values into the strings that the collector's Go code makes.
+"""Format OTLP attribute values as strings, the way the collector's Go code does.
 
 Values are Python's str, bool, int, float, bytes, list and dict, or None if not set.
 """
@@ -36,7 +36,7 @@ def text_of(value: Any) -> str:
 
 
 def flattened(name: str, value: Any) -> Iterator[tuple[str, str]]:
-    """Yield (name, text) of a value; those in a map get its name as prefix."""
+    """Yield (name, string) of a value; the members of a map get `name` as a prefix."""
     if isinstance(value, dict):
         for inner, each in value.items():
             yield from flattened(f"{name}_{inner}", each)
@@ -61,7 +61,7 @@ def _json_of(value: Any) -> str:
 
 
 def _text_of_float(value: float) -> str:
-    """Return the shortest digits that identify the number, as Go's JSON has them."""
+    """Return the shortest digits that identify the number, as Go's JSON prints them."""
     if not math.isfinite(value):
         return {math.inf: "Infinity", -math.inf: "-Infinity"}.get(value, "NaN")
     text = repr(value)

@@ -169,7 +169,7 @@ def _schema_of(*names: str, line: bool, rest: bool) -> "pa.Schema":
 def encode_selection(
     header: SelectResponse, fragments: Sequence[Fragment], digests: RangeDigests | None
 ) -> bytes:
-    """Return a message that describes the fragments; completes the header for that."""
+    """Fill in the header, and return a message that describes the fragments."""
     tables = {id(fragment.streams): fragment.streams for fragment in fragments}
     number_of = {key: number for number, key in enumerate(tables)}
     texts = [encode_labels(streams) for streams in tables.values()]

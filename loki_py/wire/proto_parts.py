@@ -1,4 +1,4 @@
-"""Write protobuf by hand: small messages that need no class of the runtime."""
+"""Encode small protobuf messages by hand, without generated classes."""
 
 from loki_py.base.encoding.varint import varint
 

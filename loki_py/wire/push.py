@@ -33,7 +33,7 @@ class PushDecoder(Decoder):
         decoded_bytes_max: int,
         **options: Any,
     ) -> PlainBody:
-        """Return the body; anything but JSON is snappy protobuf, as in Loki.
+        """Decompress the body; anything but JSON is snappy protobuf, as in Loki.
 
         Args:
             content_encoding: replaces snappy for protobuf.
@@ -47,7 +47,7 @@ class PushDecoder(Decoder):
             form = _Form.LEGACY_JSON if options.get("legacy") else _Form.JSON
         encoding = content_encoding.strip()
         if encoding in ("", "snappy"):
-            # Clients put "snappy" on JSON that is not; Loki ignores it too.
+            # Some clients label uncompressed JSON as "snappy"; Loki ignores that too.
             encoding = "snappy" if form is _Form.PROTOBUF else ""
         data = decompress(body, encoding=encoding, decoded_bytes_max=decoded_bytes_max)
         return PlainBody(data, form)

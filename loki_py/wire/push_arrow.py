@@ -86,10 +86,10 @@ def _streams_of(
     frame = pl.DataFrame(list(labels.values()), schema=[f"c{n}" for n in labels])
     numbered = frame.with_row_index("row")
     first = numbered.select(pl.col("row").min().over(frame.columns)).to_series()
-    used, place = np.unique(first.to_numpy(), return_inverse=True)
+    used, stream_of_row = np.unique(first.to_numpy(), return_inverse=True)
     streams = []
     for values in frame[used].rows():
         pairs = {n: v for n, v in zip(labels, values, strict=True) if v is not None}
         check_labels_bytes(sum(len(name) + len(text) for name, text in pairs.items()))
         streams.append(labels_of_json(pairs))
-    return streams, place.astype(np.uint32)
+    return streams, stream_of_row.astype(np.uint32)

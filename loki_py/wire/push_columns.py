@@ -19,8 +19,8 @@ from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.text import texts_of
 
 COUNTS_MAX = {"streams": 2_000_000, "entries": 2_000_000, "fields": 10_000_000}
-"""Limits of a body, since each of these takes more memory than the two bytes it may
-have there. Fields are those of structured metadata."""
+"""Limits per body: an item may take only two bytes there, but far more in memory.
+"fields" are those of structured metadata."""
 
 BODY_BYTES_MAX = 900 << 20
 """A kernel's memory of 4 GiB must hold four times the body, and the offsets."""
@@ -57,31 +57,35 @@ class PushColumns(NamedTuple):
 
 
 def ends_of(bodies: Sequence[bytes]) -> bytes:
-    """Return where each body ends once they are joined, as kernels read that."""
+    """Return the end offset of each body after joining, encoded for the kernels."""
     return struct.pack(f"<{len(bodies)}I", *accumulate(map(len, bodies)))
 
 
 def columns_of(
-    bodies: Sequence[bytes], form: Literal["json", "proto"], room: Sequence[int] = ()
+    bodies: Sequence[bytes],
+    form: Literal["json", "proto"],
+    capacity: Sequence[int] = (),
 ) -> PushColumns | None:
     """Return the entries of all bodies; None if one is malformed, or unusual JSON.
 
     Args:
-        room: how many streams, entries and fields they have, if that is known.
+        capacity: the numbers of streams, entries and fields, if known.
 
     Raises: BodyTooLarge, ValidationFailed.
     """
     body = b"".join(bodies)
     size = len(body)
     check_count(size, what="bytes", count_max=BODY_BYTES_MAX)
-    room = room or [min(size // _ITEM_BYTES, most) for most in COUNTS_MAX.values()]
-    streams, rows, pairs = room
+    capacity = capacity or [
+        min(size // _ITEM_BYTES, limit) for limit in COUNTS_MAX.values()
+    ]
+    streams, rows, pairs = capacity
     text = Output(np.uint8, size)
     by_row, by_pair = Output(np.int64, rows + 2), Output(np.int64, pairs + 2)
     lengths = 3, 3 * len(bodies), 1, 3 * (streams + 1)
     counts, after, outcome, stream, time, pair_row, *texts = run(
         f"decode_{form}",
-        *(body, ends_of(bodies), len(bodies), LABELS_BYTES_MAX, *room),
+        *(body, ends_of(bodies), len(bodies), LABELS_BYTES_MAX, *capacity),
         *(Output(np.uint32, length) for length in lengths),
         *(by_row, by_pair, text, by_row, text, by_pair, text, by_pair),
     )
@@ -90,9 +94,9 @@ def columns_of(
     if outcome[0] == _TIME_OUT_OF_RANGE:
         raise ValidationFailed("proto: timestamp out of range")
     streams, rows, pairs = found = counts.tolist()
-    if streams > room[0] or rows > room[1] or pairs > room[2]:
-        for count, (what, most) in zip(found, COUNTS_MAX.items(), strict=True):
-            check_count(count, what=what, count_max=most)
+    if streams > capacity[0] or rows > capacity[1] or pairs > capacity[2]:
+        for count, (what, limit) in zip(found, COUNTS_MAX.items(), strict=True):
+            check_count(count, what=what, count_max=limit)
         return columns_of(bodies, form, found)
     start, end, stream_rows = stream[: 3 * streams].reshape(-1, 3).T
     line, name, value = map(copied_texts, texts[::2], texts[1::2], (rows, pairs, pairs))
@@ -108,7 +112,7 @@ def columns_of(
 
 
 def copied_texts(data: Bytes, offsets: Rows, count: int) -> "pa.LargeStringArray":
-    """Return copies of the first strings, with U+FFFD for what is not UTF-8."""
+    """Copy the first `count` strings, replacing invalid UTF-8 with U+FFFD."""
     if not count:
         return _NO_TEXTS
     data = data[: offsets[count]]

@@ -4,8 +4,8 @@
     entry  := [ns, line] | [ns, line, {name: value}]     all of them strings
     legacy := {"streams": [{"labels": text, "entries": [{"ts": time, "line": line}]}]}
 
-Bodies of exactly the documented form become columns at once (`push_columns`).
-Any other one is decoded again by a more tolerant decoder, which knows Loki's errors.
+Bodies of exactly the documented form are decoded directly to columns (`push_columns`).
+Other bodies are decoded again by a more tolerant decoder that gives Loki's errors.
 """
 
 from collections.abc import Callable, Sequence
@@ -35,10 +35,10 @@ from loki_py.wire.text import decode_json
 from loki_py.wire.timestamps import NotTimestamp, parse_timestamps
 
 BRACKETS_MAX = 2_000_000
-"""Arrays, and objects, in a body, those in its strings included.
+"""The maximum number of arrays, and of objects, in a body; brackets in strings count.
 
 A body of nothing but tiny values would take thirty times its size in memory.
-No honest body under 100 MB has so many.
+No realistic body under 100 MB has that many.
 """
 
 PREFIX = "loghttp.PushRequest.Streams: []loghttp.LogProtoStream: unmarshalerDecoder: "
@@ -93,7 +93,7 @@ class JsonDecoder:
         self._metadata = msgspec.json.Decoder(list[dict[str, str]])
 
     def decode(self, body: bytes) -> EntryBatch:
-        """Return the entries of a v1 body; its streams may be none.
+        """Return the entries of a v1 body, which may have no streams.
 
         Raises: ValidationFailed, BodyTooLarge.
         """
@@ -123,8 +123,7 @@ class JsonDecoder:
         """Return the entries if all bodies have the documented form."""
         columns = columns_of(bodies, "json")
         if columns is not None:
-            # Labels that are not an object of strings are read with the rest of the
-            # body.
+            # If labels are not an object of strings, fall back to the tolerant decoder.
             with suppress(msgspec.DecodeError):
                 return columns.pushes(
                     self._cache.get_all(columns.labels, self._parsed_labels)
@@ -199,7 +198,7 @@ def _check_brackets(body: bytes) -> None:
 
 
 def _guarded(decode: Callable[[bytes], EntryBatch], body: bytes) -> EntryBatch:
-    """Return what `decode` returns; every way a body can be bad is a rejection."""
+    """Run `decode`, and convert every decoding error into a rejection."""
     _check_brackets(body)
     try:
         return decode_json(body, decode)

@@ -20,7 +20,7 @@ from loki_py.model.results import Labels
 from loki_py.wire.proto_parts import bytes_field
 
 _STALE = 0x7FF0000000000002.to_bytes(8, "little")
-"""The value that ends a series."""
+"""Prometheus's staleness marker, which ends a series."""
 
 _LABELS_CACHED_MAX = 16_384
 _SERIES, _SAMPLE, _NUMBER, _TIME = b"\x0a", b"\x12", b"\x09", b"\x10"

@@ -1,6 +1,6 @@
 """Repair bytes that are not UTF-8, and JSON with unpaired surrogates.
 
-One bad character must not cost a client its batch: U+FFFD takes its place.
+One invalid character must not fail a client's batch, so U+FFFD replaces it.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 _FIRST_HALF, _SECOND_HALF = 1, 2
 _HALVES = np.zeros(256, np.uint8)
-"""What an escape `\\ud…` is, by the digit after the `d`."""
+"""Which surrogate half an escape `\\ud…` is, by the digit after the `d`."""
 _HALVES[list(b"89abAB")] = _FIRST_HALF
 _HALVES[list(b"cdefCDEF")] = _SECOND_HALF
 _IS_HEX = np.isin(np.arange(256), list(b"0123456789abcdefABCDEF"))
@@ -25,17 +25,17 @@ _REPLACEMENT = np.frombuffer(rb"\ufffd", np.uint8)
 
 
 def valid_utf8_of(data: bytes) -> bytes:
-    """Return the bytes with U+FFFD for what is not part of UTF-8."""
+    """Replace invalid UTF-8 with U+FFFD."""
     return data.decode(errors="replace").encode()
 
 
 def valid_json_of(body: bytes) -> bytes:
-    """Return JSON with U+FFFD for bytes and escapes that are no characters.
+    """Replace invalid UTF-8 and unpaired surrogate escapes in JSON with U+FFFD.
 
     A valid body comes back unchanged.
     """
     body = valid_utf8_of(body)
-    # Without escaped backslashes, each that is left begins an escape.
+    # Once escaped backslashes are blanked, each remaining one begins an escape.
     padded = body.replace(b"\\\\", b"  ") + bytes(_ESCAPE_BYTES)
     escapes = np.frombuffer(padded, np.uint8)
     at = np.flatnonzero(escapes == ord("\\"))
@@ -69,7 +69,7 @@ def decode_json(body: bytes, decode: Callable[[bytes], T]) -> T:
 
 
 def texts_of(values: "Sequence[bytes] | pa.LargeBinaryArray") -> "pa.LargeStringArray":
-    """Return the bytes as strings, with U+FFFD for what is not UTF-8."""
+    """Return the bytes as strings, replacing invalid UTF-8 with U+FFFD."""
     binary = pa.array(values, pa.large_binary())
     try:
         return binary.cast(pa.large_string())

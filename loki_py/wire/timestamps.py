@@ -22,12 +22,12 @@ class NotTimestamp(ValueError):
 
 
 def parse_timestamps(texts: Sequence[str]) -> Timestamps:
-    """Return the nanoseconds that decimal strings spell, int64.
+    """Parse decimal strings as int64 nanoseconds.
 
     Raises: NotTimestamp with Loki's message if one is not an int64.
     """
     column = pa.array(texts, pa.string())
-    # Arrow would read hexadecimal digits, too.
+    # Rule out letters first: Arrow would also accept hexadecimal numbers.
     data = column.buffers()[2]
     if data and np.frombuffer(data, np.uint8).max() <= ord("9"):
         try:

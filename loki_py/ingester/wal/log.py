@@ -7,11 +7,10 @@ group.
 Guarantees:
 - An append that returned is on disk, fsynced (with sync "always").
 - Appends are in the file in the order of their calls.
-- A failed write or sync is never retried. The segment is abandoned: everything
-  not acknowledged fails with DurabilityFailed, and `segment` moves on. So the
-  invariant that callers build on: *after an append to segment n failed, nothing
-  is ever appended to n again*, and a series record that may be lost is never
-  relied on.
+- A failed write or sync is never retried. The segment is abandoned: all unacknowledged
+  appends fail with DurabilityFailed, and `segment` advances. Callers rely on this
+  invariant: *after an append to segment n failed, nothing is ever appended to n again*,
+  so no entry depends on a series record that may be lost.
 
 Start: `start()`, then appends on the event loop. Stop: `await stop()`.
 """
@@ -58,10 +57,10 @@ class LogSettings:
     """How a log writes.
 
     Attributes:
-        ingester: goes into every segment's header, for people.
+        ingester: written to every segment's header, for information only.
         sync: when written bytes are synced: `always` before an append returns,
-            `interval` at least every `sync_interval_ns`, `never` not by us.
-        queue_bytes_max: `check` refuses while this much waits for the disk.
+            `interval` at least every `sync_interval_ns`, `never` only by the OS.
+        queue_bytes_max: `check` refuses appends while this many bytes are queued.
     """
 
     ingester: str
@@ -72,7 +71,7 @@ class LogSettings:
 
 @dataclass(slots=True)
 class LogStats:
-    """What a log has done since it started; each number only grows."""
+    """Counters of a log since it started."""
 
     records: int = 0
     bytes: int = 0
@@ -138,7 +137,7 @@ class SegmentWriter:
             if self._sync == "always":
                 self._sync_now(self._file)
         except OSError as error:
-            raise self._give_up(header.number, error) from error
+            raise self._abandon_segment(header.number, error) from error
         self._file.keep()
         self._unsynced = self._sync == "interval"
         self.unavailable, self._retry_ns = "", 0
@@ -153,7 +152,7 @@ class SegmentWriter:
         return max(0, due_ns - self._monotonic_ns()) / 1e9
 
     def sync_acknowledged(self) -> None:
-        """Sync what was acknowledged before it was synced.
+        """Sync the appends that were acknowledged without a sync.
 
         Raises: DurabilityFailed; the segment must not be written to again.
         """
@@ -162,7 +161,7 @@ class SegmentWriter:
         try:
             self._sync_now(self._file)
         except OSError as error:
-            raise self._give_up(self._file.number, error) from error
+            raise self._abandon_segment(self._file.number, error) from error
         self._unsynced = False
 
     def close(self) -> None:
@@ -180,7 +179,7 @@ class SegmentWriter:
         self._synced_ns = self._monotonic_ns()
         self.stats.syncs += 1
 
-    def _give_up(self, number: int, error: OSError) -> DurabilityFailed:
+    def _abandon_segment(self, number: int, error: OSError) -> DurabilityFailed:
         if self._file is not None:
             self._file.abandon()
             self._file, self._unsynced = None, False
@@ -202,8 +201,8 @@ class _Append(NamedTuple):
 class Log:
     """Segment files of one folder, appended to by one thread.
 
-    `check`, `append` and `rotate` are called on the event loop only; what they
-    do takes effect in the order of the calls.
+    `check`, `append` and `rotate` are called on the event loop only, and take effect in
+    the order of the calls.
     """
 
     def __init__(
@@ -218,11 +217,11 @@ class Log:
         self._settings = settings
         # Only the writer thread changes these; others may read plain attributes.
         self._writer = SegmentWriter(folder, disk or Disk(), settings, monotonic_ns)
-        self._in_hand: list[_Append] = []
+        self._in_flight: list[_Append] = []
         self._thread = threading.Thread(target=self._run, name="wal", daemon=True)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._appended: dict[int, SegmentRef] = {}  # since `rotate`; event loop only
-        # Guarded by _changed, numbers may be read without it:
+        # Guarded by _changed; plain numbers may be read without it:
         self._changed = threading.Condition()
         self._queue: deque[_Append] = deque()
         self._queued_bytes = 0
@@ -259,7 +258,7 @@ class Log:
 
     @property
     def unavailable(self) -> str:
-        """Why the last attempt to write failed, "" while all is well."""
+        """Why the last write failed; "" if it succeeded."""
         return self._writer.unavailable
 
     @property
@@ -274,10 +273,10 @@ class Log:
             return sum(self._bytes_by_segment.values())
 
     def check(self) -> None:
-        """Refuse early, before refs are given out and anything is encoded.
+        """Refuse a push early, before refs are assigned and anything is encoded.
 
         Raises:
-            Overloaded: too much waits for the disk already.
+            Overloaded: too many bytes are queued for the disk.
             DurabilityFailed: a write has just failed; try later.
             NotReady: the log is stopping.
         """
@@ -296,13 +295,13 @@ class Log:
     ) -> "asyncio.Future[None]":
         """Return an awaitable that is done once the records are on disk.
 
-        Awaiting it raises DurabilityFailed if they may not be; `segment` of
-        the log has then moved on, and refs given out for the old one are void.
+        Awaiting it raises DurabilityFailed if they may not be durable. The log's
+        `segment` has then advanced, and refs assigned for the old segment are invalid.
 
         Args:
             records: written next to each other, in order.
-            segment: `Log.segment` when the records' refs were chosen. If the
-                log has moved on since, the append fails.
+            segment: `Log.segment` when the records' refs were chosen. If the segment
+                has changed since, the append fails.
         """
         assert self._loop is not None
         assert records
@@ -338,7 +337,7 @@ class Log:
             self._changed.notify()
 
     def rotate(self) -> list[SegmentRef]:
-        """Begin a new segment; return those with the appends since the last call.
+        """Begin a new segment; return the segments appended to since the last call.
 
         There are several if a write failed. Cheap: the thread does the work.
         """
@@ -361,7 +360,7 @@ class Log:
         with self._changed:
             refs = sorted(self._released)
             # The writer thread may not even have created these yet.
-            pending = {item.header.number for item in (*self._in_hand, *self._queue)}
+            pending = {item.header.number for item in (*self._in_flight, *self._queue)}
         delete_covered(self._folder, refs)
         with self._changed:
             for ref in refs:
@@ -391,7 +390,7 @@ class Log:
             # Reached by `stop`, or after a bug: no append may wait forever.
             with self._changed:
                 self._stopping = True
-                waiting = [*self._in_hand, *self._queue]
+                waiting = [*self._in_flight, *self._queue]
                 self._queue.clear()
             self._settle(waiting, DurabilityFailed("the write-ahead log has ended"))
 
@@ -401,16 +400,16 @@ class Log:
             while not (self._queue or self._stopping or self._is_file_done()):
                 if not self._changed.wait(self._writer.seconds_to_sync()):
                     break
-            group = self._in_hand = list(self._queue)
+            group = self._in_flight = list(self._queue)
             self._queue.clear()
             stopping = self._stopping
         for _, items in groupby(group, key=lambda item: item.header.number):
             self._commit(list(items))
-        self._in_hand = []
+        self._in_flight = []
         with self._changed:
             self._queued_bytes -= sum(item.bytes for item in group)
             close = self._is_file_done() or (stopping and not group)
-        self._tidy(close=close)
+        self._sync_or_close(close=close)
         return bool(group) or not stopping
 
     def _commit(self, items: list[_Append]) -> None:
@@ -428,8 +427,8 @@ class Log:
         self.stats.bytes += sum(item.bytes for item in items)
         self._settle(items, None)
 
-    def _tidy(self, *, close: bool) -> None:
-        """Do what is due between groups: the interval's sync, the last close."""
+    def _sync_or_close(self, *, close: bool) -> None:
+        """Do the work that is due between groups: the periodic sync, or the close."""
         number = self._writer.number
         try:
             if close:
@@ -442,18 +441,18 @@ class Log:
     def _fail(
         self, number: int, items: Sequence[_Append], error: DurabilityFailed
     ) -> None:
-        """Move on from segment `number` and fail everything queued for it."""
+        """Advance past segment `number`, and fail all appends queued for it."""
         with self._changed:
-            doomed = [item for item in self._queue if item.header.number == number]
-            kept = [item for item in self._queue if item.header.number != number]
-            self._queue = deque(kept)
-            self._queued_bytes -= sum(item.bytes for item in doomed)
+            failed = [item for item in self._queue if item.header.number == number]
+            remaining = [item for item in self._queue if item.header.number != number]
+            self._queue = deque(remaining)
+            self._queued_bytes -= sum(item.bytes for item in failed)
             if self._header.number == number:
                 self._header = self._new_header(number + 1)
-        self._settle([*items, *doomed], error)
+        self._settle([*items, *failed], error)
 
     def _is_file_done(self) -> bool:
-        """Return whether nothing more can come for the open file; under _changed."""
+        """Return whether the open file gets no more appends; needs `_changed` held."""
         number = self._writer.number
         if number in {0, self._header.number}:
             return False

@@ -1,4 +1,4 @@
-"""Turn what an ingester accepted into WAL records, and back.
+"""Encode the streams and entries of a push as WAL records, and decode them.
 
 Format of the payloads (docs/formats/wal.md, version 1), integers little-endian:
 
@@ -11,12 +11,12 @@ Format of the payloads (docs/formats/wal.md, version 1), integers little-endian:
                Arrow record batch message, without its schema
 
 The columns of a series record are `ref` u32 and `labels` large_string, the canonical
-text. Old ones, which are only read, have strings: name, value, name, value, … in label
-order. The columns of the entries are `ref` u32, `timestamp` i64 (ns), `line`
-large_string, one large_string `md:<name>` per name of the header, and `metadata_rest`
-map<large_string, large_string> if flag 1 is set.
+text. Old series records are only read; they have strings in label order: name, value,
+name, value, … The columns of an entries record are `ref` u32, `timestamp` i64 (ns),
+`line` large_string, one large_string `md:<name>` per name of the header, and
+`metadata_rest` map<large_string, large_string> if flag 1 is set.
 
-A ref stands for a stream of the tenant within one segment: a series record
+A ref identifies a stream of the tenant within one segment: a series record
 comes before the first entry with its ref, in the same segment, so that every
 segment can be read without the others.
 
@@ -55,7 +55,7 @@ _SCHEMAS_CACHED_MAX = 256
 
 
 class RecordKind(IntEnum):
-    """What a record holds; numbers are on disk and never reused."""
+    """The type of a record; the numbers are stored on disk and never reused."""
 
     OLD_SERIES = 1
     ENTRIES = 2
@@ -75,7 +75,7 @@ class WalRecord(NamedTuple):
 
 
 class SeriesRecord(NamedTuple):
-    """Streams of one tenant, as canonical texts, with the refs that stand for them."""
+    """Streams of one tenant, as canonical label strings, with their refs."""
 
     tenant: str
     ref: Refs
@@ -103,7 +103,7 @@ class EntriesRecord:
 
 
 def encode_series(tenant: str, refs: Refs, labels: Sequence[str]) -> WalRecord:
-    """Return the record that gives each ref its label set, a canonical text."""
+    """Return the record that maps each ref to its canonical label string."""
     columns = [array_of(pa.uint32(), refs), pa.array(labels, pa.large_string())]
     message = pa.RecordBatch.from_arrays(columns, schema=_SERIES_SCHEMA).serialize()
     tenant_raw = tenant.encode()
@@ -114,7 +114,7 @@ def encode_series(tenant: str, refs: Refs, labels: Sequence[str]) -> WalRecord:
 
 
 def decode_series(payload: Buffer) -> SeriesRecord:
-    """Return what `encode_series` was given.
+    """Decode a record written by `encode_series`.
 
     Raises: CorruptData if the payload is not of the format.
     """

@@ -4,10 +4,10 @@ Does I/O: maps one segment at a time. Whether bytes are records is decided by
 `ingester.wal.segment`.
 
 Guarantees:
-- Every record that was acknowledged and has not been changed since comes back,
-  in the order in which it was written.
-- Changed bytes are copied to `quarantine/` in the folder, the rest is replayed.
-  A torn tail, which was never acknowledged, is cut off.
+- Every record that was acknowledged and is not corrupted is replayed, in the order in
+  which it was written.
+- Corrupted bytes are copied to `quarantine/` in the folder; the rest is replayed.
+  A torn tail, which was never acknowledged, is truncated.
 - Replaying twice gives the same records twice.
 - A segment is deleted here only if it has no readable header, and so no record.
 """
@@ -59,7 +59,7 @@ class ReplayStats:
 
 
 Replayed: TypeAlias = SeriesRecord | EntriesRecord | SegmentRef
-"""A ref follows the last record of its segment."""
+"""A `SegmentRef` follows the last record of its segment."""
 
 
 def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
@@ -77,7 +77,7 @@ def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
     for number in segment_numbers(folder):
         path, quarantined = segment_path(folder, number), stats.quarantined
         segment = _mapped(path)
-        seed = _seed_of(segment)  # first, since a torn end is cut off the mapped file
+        seed = _seed_of(segment)  # first, since a torn tail is truncated below
         yield from _records_of(path, segment, stats)
         if seed is None:
             path.unlink()
@@ -113,14 +113,14 @@ def _records_of(
             _quarantine(path, segment, item, stats)
             continue
         if copied is not None and item.payload.equals(copied):
-            continue  # the other frame of a series record
+            continue  # the second copy of a series record
         copied = None if item.kind == RecordKind.ENTRIES else item.payload
         try:
             record = decode(item)
         except UnknownVersion as error:
             raise UnknownVersion(f"{path}: {error}") from error
         except CorruptData as error:
-            # The writer's checksum is right, so the writer was wrong.
+            # The checksum is valid, so the writer itself wrote a bad record.
             damage = DamagedRange(item.offset, item.end, str(error), torn=False)
             _quarantine(path, segment, damage, stats)
             continue

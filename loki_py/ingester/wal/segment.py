@@ -17,7 +17,7 @@ Invariants:
 - A record is never split across two segments.
 - Only the last record of a segment may be torn, and only if it was never
   acknowledged.
-- One changed bit costs one entries record at most.
+- One flipped bit loses at most one entries record.
 """
 
 import struct
@@ -70,12 +70,12 @@ _DECODERS: dict[int, Callable[[Buffer], SeriesRecord | EntriesRecord]] = {
 
 @dataclass(frozen=True, slots=True)
 class SegmentHeader:
-    """What a segment says about itself.
+    """The metadata at the start of a segment.
 
     Attributes:
         number: segments are replayed in the order of their numbers.
         seed: random per segment; checksums of frame headers continue from it.
-        ingester: who wrote it, for people; cut to INGESTER_BYTES_MAX bytes.
+        ingester: the writer, for information only; truncated to INGESTER_BYTES_MAX.
     """
 
     number: int
@@ -98,11 +98,11 @@ def encode_header(header: SegmentHeader) -> bytes:
 
 
 def decode_header(buffer: Buffer) -> SegmentHeader:
-    """Return the header, from the first of its copies that is whole.
+    """Return the header, from the first of its copies that is intact.
 
     Raises:
         TruncatedData: the bytes end inside the header, so no record follows.
-        BadMagic, BadChecksum: both copies changed.
+        BadMagic, BadChecksum: both copies are corrupted.
         UnknownVersion: the segment is of another version.
     """
     if len(buffer) < SEGMENT_HEADER_BYTES:
@@ -126,8 +126,8 @@ def iter_records_or_damage(buffer: Buffer) -> Iterator[ValidFrame | DamagedRange
 
     `decode` returns the content of a frame.
 
-    A segment that ends inside its header is one torn span: it never had a
-    record. One whose header copies both changed is one damaged span.
+    A segment that ends inside its header is one torn span: it never had a record. A
+    segment with both header copies corrupted is one damaged span.
 
     Raises: UnknownVersion: versions are never guessed.
     """
@@ -151,7 +151,7 @@ def iter_records_or_damage(buffer: Buffer) -> Iterator[ValidFrame | DamagedRange
 
 
 def decode(frame: ValidFrame) -> SeriesRecord | EntriesRecord:
-    """Return what is in a record.
+    """Decode the record in a frame.
 
     Raises:
         UnknownVersion: the record is of a kind that this version does not know.

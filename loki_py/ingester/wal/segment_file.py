@@ -1,7 +1,7 @@
 """One segment file that is being written, and the folder it is in.
 
-Does I/O, blocking. Which records go where, and what happens to those that the
-disk refuses, is the job of `ingester.wal.log`.
+Does blocking I/O. `ingester.wal.log` decides which segment a record goes to, and
+handles failed writes.
 """
 
 import contextlib
@@ -25,8 +25,8 @@ from loki_py.model.segment_refs import SegmentRef
 SEGMENT_SUFFIX = ".wal"
 
 CACHED_BYTES_MAX = 1 << 20
-"""Synced bytes leave the page cache in such steps. Only a replay reads them, and the
-next write gets pages that are still in the CPU's cache."""
+"""Synced bytes are dropped from the page cache in steps of this size. Only a replay
+reads them, and the next write can reuse pages that are still in the CPU's cache."""
 
 _NUMBER_DIGITS = 10
 _WRITEV_BUFFERS_MAX = 1024
@@ -35,11 +35,11 @@ _WRITEV_BUFFERS_MAX = 1024
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """The calls that make bytes durable; tests give ones that fail.
+    """The system calls that make bytes durable; tests inject failing ones.
 
     Attributes:
         writev: as `os.writev`; may write less than it is given.
-        sync: as `sync_data`; what was written before is on disk after it.
+        sync: as `sync_data`; all earlier writes are on disk when it returns.
     """
 
     writev: Callable[[int, Sequence[Buffer]], int] = os.writev
@@ -59,7 +59,7 @@ def segment_numbers(folder: Path) -> list[int]:
 
 
 def is_covered(folder: Path, ref: SegmentRef) -> bool:
-    """Return whether the file with the ref's number is that segment, and no longer."""
+    """Return whether the file with the ref's number is that segment, and not longer."""
     try:
         with segment_path(folder, ref.number).open("rb") as file:
             header = decode_header(file.read(SEGMENT_HEADER_BYTES))
@@ -87,8 +87,8 @@ def delete_covered(folder: Path, refs: Iterable[SegmentRef]) -> None:
 class SegmentFile:
     """A new segment, open for appending.
 
-    A method that raises OSError leaves the file in a state that only `abandon`
-    may touch: nothing is written to it again.
+    After a method has raised OSError, only `abandon` may be called: nothing is written
+    to the file again.
 
     Attributes:
         number: the segment's number.
@@ -106,7 +106,7 @@ class SegmentFile:
     )
 
     def __init__(self, folder: Path, header: SegmentHeader, disk: Disk) -> None:
-        """Make the file with its header, durably, under a name not yet there.
+        """Durably create the file with its header; it must not exist yet.
 
         Raises: OSError, with nothing left behind as far as the disk allows.
         """
