@@ -1,4 +1,4 @@
-"""Assign streams to replicas, as far as their range digests are equal.
+"""Assign streams to replicas wherever their range digests are equal.
 
 Each stream is read from one of the replicas that hold it. In time slices where replicas
 differ in any stream, all of them are read, and the entries are compared.
@@ -20,7 +20,7 @@ from loki_py.scan.scopes import ALWAYS, END_NS, FIRST_NS, Scope, Spans
 from loki_py.scan.stream_numbers import StreamNumbers
 
 SPANS_MAX = 32
-"""Time spans in which replicas differ; if there are more, near ones are joined."""
+"""Time spans in which replicas differ; if there are more, nearby spans are joined."""
 
 SPREAD_ROWS_MIN = 4_000_000
 """With fewer entries, a single replica that holds all of them is read: each further
@@ -35,7 +35,7 @@ _Ints = npt.NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """What one instance holds for a scan; its digests refer to `streams`."""
+    """One instance's fragments for a scan; its digests refer to `streams`."""
 
     fragments: Sequence[Fragment]
     streams: Sequence[LabelSet]
@@ -43,7 +43,7 @@ class Replica:
 
 
 def are_few(fragments: Sequence[Fragment]) -> bool:
-    """Return whether assigning the fragments costs less than a thread does."""
+    """Return whether assigning the fragments is cheaper than a handover to a thread."""
     return sum(len(fragment.streams) for fragment in fragments) <= INLINE_RUNS_MAX
 
 
@@ -114,9 +114,9 @@ def _compared(
     )
     slices = np.concatenate([each.slice for each in digests])
     replica = np.repeat(np.arange(len(digests)), [len(each) for each in digests])
-    held = np.zeros((len(fraction), len(digests)), np.int64)
-    np.add.at(held, (stream, replica), 1)
-    best = held == held.max(axis=1, keepdims=True)
+    slice_counts = np.zeros((len(fraction), len(digests)), np.int64)
+    np.add.at(slice_counts, (stream, replica), 1)
+    best = slice_counts == slice_counts.max(axis=1, keepdims=True)
     wanted = (fraction * best.sum(axis=1)).astype(np.int64)
     owners = (np.cumsum(best, axis=1) > wanted[:, None]).argmax(axis=1)
 
@@ -152,7 +152,7 @@ def _numbers_of(replicas: Sequence[Replica]) -> list[_Ints]:
 def _are_equal(
     first_numbers: _Ints, first: RangeDigests, numbers: _Ints, digests: RangeDigests
 ) -> bool:
-    """Return whether a replica holds what the first holds, of the same streams."""
+    """Return whether a replica has the same streams and digests as the first one."""
     return first_numbers is numbers and (
         np.array_equal(first.total, digests.total)
         and np.array_equal(first.count, digests.count)
@@ -168,7 +168,7 @@ def _fractions(
     *,
     prefers_first: bool,
 ) -> npt.NDArray[np.float64]:
-    """Return a number in [0, 1) by stream, which determines the replica that is read.
+    """Return a number in [0, 1) per stream, which determines the replica to read.
 
     With many entries, it is the stream's rank by fingerprint, which spreads the work.
     With few, all streams get one number, taken from the lowest fingerprint: different
@@ -179,19 +179,19 @@ def _fractions(
     is_spread = rows >= SPREAD_ROWS_MIN * len(digests)
     if prefers_first and not is_spread:
         return np.zeros(streams_count)
-    prints = np.zeros(streams_count, np.uint64)
+    fingerprints = np.zeros(streams_count, np.uint64)
     for own, replica in zip(numbers, replicas, strict=True):
-        prints[own] = [each.fingerprint for each in replica.streams]
+        fingerprints[own] = [each.fingerprint for each in replica.streams]
     if not is_spread:
-        least = int(prints.min()) if streams_count else 0
+        least = int(fingerprints.min()) if streams_count else 0
         return np.full(streams_count, least % _FRACTIONS / _FRACTIONS)
-    place = np.empty(streams_count)
-    place[np.argsort(prints, kind="stable")] = np.arange(streams_count)
-    return place / max(streams_count, 1)
+    rank = np.empty(streams_count)
+    rank[np.argsort(fingerprints, kind="stable")] = np.arange(streams_count)
+    return rank / max(streams_count, 1)
 
 
 def _spans_of(differing: _Ints, shift: int) -> tuple[Spans, Spans]:
-    """Return the spans without the slices, and those of the slices."""
+    """Return the time spans outside the differing slices, and those covering them."""
     if not len(differing):
         return ALWAYS, ()
     gaps = np.diff(differing)
@@ -210,6 +210,6 @@ def _spans_of(differing: _Ints, shift: int) -> tuple[Spans, Spans]:
 
 
 def _cut(fragments: Sequence[Fragment], scope: Scope) -> list[Fragment]:
-    """Return what the fragments have in the scope."""
+    """Return the fragments restricted to the scope, without the empty ones."""
     cut = (fragment.restrict(scope) for fragment in fragments)
     return [fragment for fragment in cut if fragment is not None]

@@ -22,7 +22,7 @@ MESSAGE_BYTES = 1 << 20
 """Partial results are sent as soon as they have this size."""
 
 WAITING_BYTES_MAX = 16 << 20
-"""Messages waiting to be sent; beyond it, the threads that make them wait."""
+"""Bytes of messages waiting to be sent; beyond it, the producing threads block."""
 
 STALLED_S = 5.0
 """How long these threads wait if no message can be sent, before they give up."""

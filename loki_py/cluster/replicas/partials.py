@@ -49,11 +49,11 @@ _COLUMNS_MAX = 8
 def encode_partial(partial: Partial) -> Iterator[tuple[PartialHeader, Sequence[Any]]]:
     """Yield header and payload of each part of a partial result."""
     if isinstance(partial, LogPartial):
-        kept = partial.matched
+        matched = partial.matched
         for rows in split_batch(partial.rows):
             shape, batch = encode_batch(rows, rows.stream)
-            yield RowsHeader(shape, len(batch), kept), [batch]
-            kept = 0
+            yield RowsHeader(shape, len(batch), matched), [batch]
+            matched = 0
         return
     for each in partial:
         columns = (each.block.series, each.block.when, *each.block.fields)
@@ -86,7 +86,7 @@ def decode_partials(
 def decoded_partials(
     fetched: Sequence[bytes], streams: Sequence[LabelSet], stats: ReadStats
 ) -> list[Partial]:
-    """Return the partial results of a response; adds what reading them cost."""
+    """Return the partial results of a response; add their cost to `stats`."""
     partials: list[Partial] = []
     for data in fetched:
         response, payload = decode_message(data, MapResponse)
@@ -102,7 +102,7 @@ def counts_of(kind: type[Counts], desc: dict[str, int]) -> Counts:
 
 
 def encode_counts(counts: ReadStats | Skipped) -> dict[str, int]:
-    """Return the counts as a message has them."""
+    """Return the non-zero counts by name, for a message."""
     values = {name: getattr(counts, name) for name in counts.__slots__}
     return {name: value for name, value in values.items() if value}
 
@@ -162,7 +162,7 @@ def _decoded(desc: ColumnDesc, data: memoryview, rows: int) -> _Column:
 
 def _floats(column: _Column) -> _Column:
     if column.strides == (0,):
-        # Summaries count constants without looking at each.
+        # Keep the broadcast: summaries aggregate a constant without reading each row.
         one = column[:1].astype(np.float64)
         return np.broadcast_to(one[0], len(column))
     return column.astype(np.float64, copy=False)

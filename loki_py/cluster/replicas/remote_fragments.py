@@ -106,8 +106,8 @@ class RemoteSelection:
         except (InstanceLost, RequestRejected):
             raise
         except (LokiError, TimeoutError, CancelledError, RuntimeError) as error:
-            why = str(error) or type(error).__name__
-            raise InstanceLost(self.peer.instance_id, why) from error
+            reason = str(error) or type(error).__name__
+            raise InstanceLost(self.peer.instance_id, reason) from error
 
 
 @dataclass(frozen=True, slots=True)

@@ -91,7 +91,7 @@ class Session:
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def scoped(self, request: ScopeDesc | None, bits: memoryview) -> Scoped:
-        """Return what the session has in a scope; computed once. Blocking."""
+        """Return the session's fragments in a scope; computed once. Blocking."""
         if request is None:
             return Scoped(dict(enumerate(self.fragments)))
         scope = scope_of(request, bits, self.streams)
@@ -111,7 +111,7 @@ class Session:
     def read(
         self, scoped: Scoped, number: int, columns: Columns, stats: ReadStats
     ) -> EntryBatch:
-        """Return a fragment's rows; of lines only those with the scan's literals."""
+        """Return a fragment's rows, prefiltered by the scan's literals if possible."""
         if not 0 <= number < len(self.fragments):
             raise CorruptData(f"session has no fragment {number}")
         fragment, duplicates = scoped.fragments.get(number), scoped.duplicates
@@ -136,7 +136,7 @@ class LeafRunner(Protocol):
     """Evaluates leaves of plans for queriers in other processes."""
 
     async def run(self, scoped: Scoped, leaf: LeafSpec, take: Take) -> ReadStats:
-        """Evaluate the fragments; return what reading cost.
+        """Evaluate the fragments; return the read statistics.
 
         Args:
             take: gets each partial result, on any thread, one call at a time, in the

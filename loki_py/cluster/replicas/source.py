@@ -35,7 +35,7 @@ from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 from loki_py.scan.spec import Scan, Skipped
 
 TENANTS_MAX = 10_000
-"""Tenants of which we remember that ingesters still hold flushed data."""
+"""Tenants for which we remember that ingesters still hold flushed data."""
 
 SUSPECT_NS = 10_000_000_000
 """How long an instance that was lost during a query is left out, if possible."""
@@ -74,7 +74,7 @@ class ReplicatedSource:
 
     Args:
         own_id: the ingester of this process, if there is one. It is always read, and
-            preferred among equal replicas, because that takes no call.
+            preferred among equal replicas, because reading it needs no gRPC call.
     """
 
     def __init__(
@@ -102,13 +102,13 @@ class ReplicatedSource:
         self._suspects.add(instance_id, self._clock.monotonic_ns())
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
-        """Return what the ingesters hold; each replica has origins of its own.
+        """Return the ingesters' matching fragments; each replica has its own origins.
 
         Raises: QuorumNotReached.
         """
-        all_of = bool(self._flushed.get(tenant))
+        wait_for_all = bool(self._flushed.get(tenant))
         responses = await self._responses(
-            lambda one: one.select(tenant, scan), all_of=all_of
+            lambda one: one.select(tenant, scan), wait_for_all=wait_for_all
         )
         own = responses.get(self._own_id)
         names = sorted(responses, key=lambda name: (name != self._own_id, name))
@@ -116,8 +116,8 @@ class ReplicatedSource:
         covered = frozenset[str]().union(*(each.packs_covered for each in found))
         if not covered:
             self._flushed.drop(tenant)
-        elif not all_of:
-            # Query all ingesters for the packs they hold, or we read those twice.
+        elif not wait_for_all:
+            # Query all ingesters for the packs they hold, to avoid reading them twice.
             self._flushed.put(tenant, True)
             return await self.select(tenant, scan)
         holding = [each for each in found if each.fragments]
@@ -133,7 +133,7 @@ class ReplicatedSource:
                 assign() if are_few(fragments) else await asyncio.to_thread(assign)
             )
 
-        def once(count: int) -> int:
+        def per_replica(count: int) -> int:
             """Divide a count over all replicas by the number of copies."""
             return -(-count // min(self._replication_factor, len(found)))
 
@@ -142,10 +142,10 @@ class ReplicatedSource:
         return Selection(
             fragments,
             covered,
-            once(sum(each.chunks_matched for each in found)),
+            per_replica(sum(each.chunks_matched for each in found)),
             self._warnings({name: each.missing for name, each in responses.items()}),
             ingesters_count=len(found),
-            skipped=Skipped(*[*map(once, skipped), left_out]),
+            skipped=Skipped(*[*map(per_replica, skipped), left_out]),
         )
 
     async def series(
@@ -187,22 +187,22 @@ class ReplicatedSource:
             lambda one: one.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             ),
-            all_of=True,  # each has counted only a part of a busy stream
+            wait_for_all=True,  # each has counted only a part of a busy stream
         )
         return tuple(found.values())
 
     def _warnings(self, of_ingesters: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
-        """Return what ingesters can no longer read, and what the ring may have lost."""
-        own = (f"ingester {n}: {t}" for n, texts in of_ingesters.items() for t in texts)
+        """Return warnings about data that ingesters or the ring may have lost."""
+        own = (f"ingester {n}: {t}" for n, found in of_ingesters.items() for t in found)
         return (*own, *self._ring.read_set().warnings)
 
     async def _responses(
-        self, call: Callable[[ReadSource], Awaitable[T]], *, all_of: bool = False
+        self, call: Callable[[ReadSource], Awaitable[T]], *, wait_for_all: bool = False
     ) -> dict[str, T]:
         """Return the responses of a complete read, by instance.
 
         Args:
-            all_of: whether to wait briefly for more responses than that.
+            wait_for_all: whether to wait briefly for the remaining responses too.
 
         Raises: QuorumNotReached; RequestRejected if an instance refuses the request.
         """
@@ -214,7 +214,7 @@ class ReplicatedSource:
             for name in left_out:
                 tracker.fail(name, InstanceLost(name, "was lost recently"))
             if tracker.outcome is ReadOutcome.PENDING:
-                found = await self._collect(tracker, call, all_of=all_of)
+                found = await self._collect(tracker, call, wait_for_all=wait_for_all)
                 if found is not None:
                     return found
         raise QuorumNotReached(tracker.reason_lost())
@@ -224,7 +224,7 @@ class ReplicatedSource:
         tracker: ReadTracker,
         call: Callable[[ReadSource], Awaitable[T]],
         *,
-        all_of: bool,
+        wait_for_all: bool,
     ) -> dict[str, T] | None:
         """Collect responses until the read is complete; None if it cannot be."""
         running: dict[asyncio.Future[T], str] = {}
@@ -239,7 +239,7 @@ class ReplicatedSource:
         asked = [
             i for i in tracker.instances.asked if i.instance_id not in tracker.failed
         ]
-        spare = [] if all_of else self._spare_of(asked, tracker)
+        spare = [] if wait_for_all else self._spare_of(asked, tracker)
         try:
             begin(instance for instance in asked if instance not in spare)
             while running and tracker.outcome is ReadOutcome.PENDING:
@@ -252,10 +252,10 @@ class ReplicatedSource:
                     begin(spare)
                     spare = []
                 for task in done:
-                    _note(task, running.pop(task), tracker, found)
+                    _record_outcome(task, running.pop(task), tracker, found)
             if tracker.outcome is not ReadOutcome.WHOLE:
                 return None
-            if all_of and running:
+            if wait_for_all and running:
                 done, _ = await asyncio.wait(running, timeout=SPARE_S)
                 found |= {running[t]: t.result() for t in done if not t.exception()}
             return found
@@ -283,7 +283,7 @@ class ReplicatedSource:
         return [instance for instance in asked if instance.instance_id not in others]
 
 
-def _note(
+def _record_outcome(
     task: "asyncio.Future[T]", name: str, tracker: ReadTracker, found: dict[str, T]
 ) -> None:
     """Record the outcome of a call to one instance."""

@@ -23,12 +23,12 @@ TEXT_CHARS_MAX = 4_096
 """Longer messages are truncated, because they are sent in a call's trailers."""
 
 _REJECTIONS = msgspec.json.Decoder(Rejection)
-_TEXTS = {
+_STATUS_MESSAGES = {
     grpc.StatusCode.DEADLINE_EXCEEDED: "timed out",
     grpc.StatusCode.UNAVAILABLE: "unreachable",
 }
 
-_OURS = {
+_ERROR_CLASSES = {
     name: kind
     for name, kind in vars(errors).items()
     if isinstance(kind, type) and issubclass(kind, LokiError)
@@ -37,9 +37,9 @@ _OURS = {
 
 @contextmanager
 def failures_of(instance_id: str) -> Iterator[None]:
-    """Raise errors of a call, and of decoding its response, as those of an instance.
+    """Convert errors of a call, or of decoding its response, into our own errors.
 
-    Raises: LokiError, as it was raised there; InstanceLost.
+    Raises: the LokiError that the instance raised; InstanceLost.
     """
     try:
         yield
@@ -63,26 +63,26 @@ def error_of_call(instance_id: str, error: "grpc.aio.AioRpcError") -> LokiError:
             except msgspec.DecodeError:
                 break
     code, details = error.code(), error.details() or ""
-    what = _TEXTS.get(code, code.name.lower())
-    return InstanceLost(instance_id, f"{what}: {details[:200]}")
+    summary = _STATUS_MESSAGES.get(code, code.name.lower())
+    return InstanceLost(instance_id, f"{summary}: {details[:200]}")
 
 
 def rejection_of(error: Exception, *, stream: int = -1) -> Rejection:
     """Return the error as it is sent to the peer.
 
-    It gets the full message of a `LokiError`, also if its own bytes were damaged. Of
-    any other exception it only learns that there was one.
+    The peer gets the message of a `LokiError`, including one about its own corrupt
+    request. Any other exception is reported only as an internal error.
     """
     if not isinstance(error, LokiError):
         return Rejection("Unavailable", "internal error; see the log", 503, stream)
-    kind = next(k.__name__ for k in type(error).__mro__ if k.__name__ in _OURS)
+    kind = next(k.__name__ for k in type(error).__mro__ if k.__name__ in _ERROR_CLASSES)
     status = getattr(error, "status", 0)
     return Rejection(kind, str(error)[:TEXT_CHARS_MAX], status, stream)
 
 
 def error_of(rejection: Rejection) -> LokiError:
     """Return the error that a peer sent."""
-    kind = _OURS.get(rejection.kind)
+    kind = _ERROR_CLASSES.get(rejection.kind)
     if kind is None:
         kind = RequestRejected if 400 <= rejection.status < 500 else Unavailable
     if issubclass(kind, RequestRejected):

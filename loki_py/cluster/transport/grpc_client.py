@@ -65,7 +65,7 @@ class CallerIdentity:
     """What this process says about itself in its calls.
 
     Attributes:
-        placement: of its pushes. With replicas, its selections ask for range digests.
+        placement: sent with its pushes. With replicas, selects request range digests.
         stamp: returns `DataRing.stamp`; None for calls that do not rely on the ring.
     """
 
@@ -100,8 +100,8 @@ class GrpcIngester:
     """One ingester or querier in another process; used on one event loop.
 
     Args:
-        instance: its ring entry. Every call names its identity, in the newest version
-            of the protocol that it reads.
+        instance: its ring entry. Every call carries the instance's identity, and uses
+            the newest protocol version that the instance supports.
         encoder, labels: shared by the clients of a pool.
     """
 
@@ -144,7 +144,7 @@ class GrpcIngester:
         self._releases = Tasks()
 
     def _call(self, method: str, data: bytes, timeout_s: float | None = None) -> Any:
-        """Begin a call. Pushes are safe with any ring; reads could miss a holder."""
+        """Begin a call. Only reads need the ring stamp: they could miss a holder."""
         metadata = [self._callee]
         if method in wire.PUSHES:
             metadata.append(self._placed)
@@ -191,13 +191,13 @@ class GrpcIngester:
             return decode_message(response, kind)[0]
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
-        """Return what the instance holds; its fragments are read on demand."""
+        """Return the instance's matching fragments, which are read on demand."""
         request = wire.SelectRequest.of(tenant, scan, cells=self._compares)
         with failures_of(self.instance_id):
             header, payload = await self._unary("Select", request, wire.SelectResponse)
             found = RemoteSelection(self, tenant, header, self._deadline_s + 1)
             if header.session:
-                release = partial(self._forgotten, found.loop, header.session)
+                release = partial(self._on_collected, found.loop, header.session)
                 weakref.finalize(found, release).atexit = False
             return found.decode(payload, self._labels)
 
@@ -250,7 +250,7 @@ class GrpcIngester:
     async def fetch(
         self, method: str, request: Any, payload: bytes = b""
     ) -> list[bytes]:
-        """Return all messages of a response; each is due by the usual deadline."""
+        """Return all messages of a response; the usual deadline applies to each."""
         data = encode_message(request, [payload])
         timeout_s = LONG_CALLS_S_MAX.get(method, self._deadline_s)
         clock = asyncio.get_running_loop().time
@@ -274,8 +274,8 @@ class GrpcIngester:
         call = self._call(method, encode_message(request), self._deadline_s)
         return decode_message(await call, kind)
 
-    def _forgotten(self, loop: asyncio.AbstractEventLoop, session: str) -> None:
-        """Release a session whose fragments are all garbage. Called on any thread."""
+    def _on_collected(self, loop: asyncio.AbstractEventLoop, session: str) -> None:
+        """Release a session after its fragments were garbage-collected; any thread."""
         if not loop.is_closed():
             loop.call_soon_threadsafe(self._release_soon, session)
 

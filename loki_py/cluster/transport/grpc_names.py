@@ -4,8 +4,8 @@ from typing import TypeAlias
 
 CALLS = "calls"
 CALLS_VERSION = 3
-"""The name of this protocol among a process's formats, and its newest version. In
-version 2 the callee checks its identity; a process that would not lacks the service."""
+"""The name of this protocol among a process's formats, and its newest version. From
+version 2 on the callee checks its identity; older processes lack that service."""
 
 PUSH_MANY_VERSION = 3
 
@@ -67,7 +67,7 @@ def client_options(message_bytes_max: int) -> Options:
         ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
         ("grpc.http2.max_pings_without_data", 0),
         ("grpc.initial_reconnect_backoff_ms", RECONNECT_MS_MIN),
-        # Named after pauses, but it also limits a single attempt to connect.
+        # Despite its name, this option is also the timeout of one connection attempt.
         ("grpc.min_reconnect_backoff_ms", CONNECT_MS_MAX),
         ("grpc.max_reconnect_backoff_ms", RECONNECT_MS_MAX),
         # If an instance gets the address of a former one, it needs a new connection.

@@ -55,7 +55,7 @@ class Callee(Protocol):
         """Return when a call may be served, or raise LokiError."""
 
     async def admit_push(self, placement: Placement | None) -> None:
-        """Do the same for an admitted push, with its placement if the caller says."""
+        """Do the same for an admitted push, with its placement if one was sent."""
 
 
 class GrpcServer:
@@ -64,8 +64,8 @@ class GrpcServer:
     Args:
         reason_not_ready: returns why the process does not serve, or None if it does;
             used by the health service.
-        calls: of its components; more may be added until it starts.
-        callee: None serves every call.
+        calls: the calls that its components serve; more may be added until it starts.
+        callee: decides which calls are served; None to serve all of them.
     """
 
     def __init__(
@@ -181,13 +181,13 @@ def _handler_of(name: str, method: Method, callee: Callee | None) -> Any:
 
 
 async def _end_unless_served(callee: Callee | None, call: Any, name: str) -> None:
-    """End a call that is not for us, so that the caller counts us as absent."""
+    """Abort a call that we must not serve, so that the caller counts us as absent."""
     if callee and (reason := await _refusal_of(callee, call, name)):
         await call.abort(grpc.StatusCode.UNAVAILABLE, reason)
 
 
 async def _refusal_of(callee: Callee, call: Any, name: str) -> str | None:
-    """Return why a call is not served. Those of earlier releases have no metadata."""
+    """Return why a call is refused, or None. Earlier releases send no metadata."""
     metadata = dict(call.invocation_metadata() or ())
     wanted = metadata.get(names.CALLEE_KEY)
     if wanted is not None and wanted != callee.identity:
@@ -209,8 +209,10 @@ async def _refusal_of(callee: Callee, call: Any, name: str) -> str | None:
 
 async def _abort(call: Any, error: Exception) -> None:
     rejection = reported(error)
-    is_theirs = isinstance(error, RequestRejected | CorruptData)
-    code = grpc.StatusCode.INVALID_ARGUMENT if is_theirs else grpc.StatusCode.ABORTED
+    is_client_error = isinstance(error, RequestRejected | CorruptData)
+    code = (
+        grpc.StatusCode.INVALID_ARGUMENT if is_client_error else grpc.StatusCode.ABORTED
+    )
     await call.abort(
         code, rejection.text, ((names.ERROR_KEY, msgspec.json.encode(rejection)),)
     )

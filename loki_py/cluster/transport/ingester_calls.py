@@ -75,7 +75,7 @@ class IngesterCalls(ReadCalls):
     async def push_many(
         self, request: wire.PushManyRequest, payload: memoryview
     ) -> bytes:
-        """Store each push by itself; they share the fsync."""
+        """Store each push independently; they share the fsync."""
         edges = [0, *accumulate(request.sizes)]
         if edges[-1] != len(payload):
             raise CorruptData(f"pushes have {len(payload)} bytes, not {edges[-1]}")
@@ -136,14 +136,14 @@ class IngesterCalls(ReadCalls):
         return encode_message(header, [encode_labels(found)])
 
     async def patterns(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
-        held = await self._ingester.patterns(
+        in_memory = await self._ingester.patterns(
             request.tenant,
             request.matchers,
             start_ns=request.start_ns,
             end_ns=request.end_ns,
         )
-        header = wire.PatternsResponse(held.writer, list(held.covered))
-        rows = await asyncio.to_thread(encode_patterns, held.rows)
+        header = wire.PatternsResponse(in_memory.writer, list(in_memory.covered))
+        rows = await asyncio.to_thread(encode_patterns, in_memory.rows)
         return encode_message(header, [rows])
 
     async def tail(
@@ -155,20 +155,23 @@ class IngesterCalls(ReadCalls):
         """
         with closing(
             self._ingester.tail(request.tenant, request.matchers)
-        ) as following:
-            await following.begun()
-            yield _tailed(_NOTHING)
+        ) as subscription:
+            await subscription.begun()
+            yield _tail_update(_NOTHING)
             while True:
-                new = await following.arrivals()
+                new = await subscription.arrivals()
                 for batch in new.batches:
-                    yield _tailed(batch)
+                    yield _tail_update(batch)
                 if new.dropped_count:
-                    yield _tailed(_NOTHING, dropped=new.dropped_count, is_dropped=True)
+                    yield _tail_update(
+                        _NOTHING, dropped=new.dropped_count, is_dropped=True
+                    )
                 for batch in new.dropped:
-                    yield _tailed(batch, is_dropped=True)
+                    yield _tail_update(batch, is_dropped=True)
 
     async def flush(self, _request: wire.FlushRequest, _: memoryview) -> bytes:
-        # If the caller goes away, the threads go on, and no other flush may begin.
+        # If the caller disconnects, the flush threads keep running, so the flush must
+        # not be cancelled: that would let another flush begin.
         await asyncio.shield(self._ingester.flush())
         return encode_message(wire.Done())
 
@@ -195,7 +198,7 @@ class IngesterCalls(ReadCalls):
         return encode_message(wire.Done())
 
 
-def _tailed(batch: EntryBatch, **fields: int) -> bytes:
+def _tail_update(batch: EntryBatch, **fields: int) -> bytes:
     return encode_entries(wire.TailUpdate, batch, **fields)[0]
 
 

@@ -1,4 +1,4 @@
-"""Where the channels and servers of gRPC come from."""
+"""The factory for gRPC channels and servers."""
 
 from collections.abc import Sequence
 from typing import Any, Protocol, TypeAlias

@@ -2,7 +2,7 @@
 
 Owns the channels. A client is replaced if its instance has restarted, because the old
 channel may still wait before it reconnects, and if our certificate has changed, because
-a channel keeps using the one it began with. Clients that are not used are closed.
+a channel keeps the certificate it was opened with. Unused clients are closed.
 """
 
 import asyncio
@@ -62,8 +62,8 @@ class IngesterPool:
     """Clients by instance; a service. Used on one event loop.
 
     Args:
-        local: returns this process's ingester if an entry is its own; that one is
-            called without gRPC.
+        local: returns this process's ingester if the ring entry is its own; that
+            ingester is called without gRPC.
     """
 
     def __init__(
@@ -85,7 +85,7 @@ class IngesterPool:
         self._labels = LabelCache()
         self._credentials: Any = None
         self._files: _Files = ()
-        self._next_look_ns = 0
+        self._next_check_ns = 0
         self._closing = Tasks()
 
     async def start(self) -> None:
@@ -97,7 +97,7 @@ class IngesterPool:
 
         Raises: OSError; the old certificates then stay in use.
         """
-        self._next_look_ns = self._clock.monotonic_ns() + POLL_NS
+        self._next_check_ns = self._clock.monotonic_ns() + POLL_NS
         tls = self._config.grpc
         if tls.tls_cert_path:  # raises if key and certificate do not belong together
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -120,7 +120,7 @@ class IngesterPool:
     def peer_of(self, instance: InstanceDesc) -> GrpcIngester:
         """Return the client for an instance in another process."""
         now_ns = self._clock.monotonic_ns()
-        if self._credentials is not None and now_ns >= self._next_look_ns:
+        if self._credentials is not None and now_ns >= self._next_check_ns:
             with contextlib.suppress(OSError):  # the files are being replaced
                 self._read()
         client = self._clients.get(instance.instance_id)

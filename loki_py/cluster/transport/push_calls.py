@@ -1,7 +1,7 @@
 """Send the pushes of several tenants to one ingester in one call.
 
-A call costs more than a small push does. Those that are handed in during one iteration
-of the event loop came in one group (`distributor/groups.py`), so none waits for others.
+A call costs more than a small push does. Pushes that are submitted in one iteration of
+the event loop belong to one group (`distributor/groups.py`), so batching adds no delay.
 
 Owns the tasks of the calls. Used on one event loop.
 """
@@ -17,10 +17,10 @@ from loki_py.wire import messages as wire
 from loki_py.wire.messages import decode_message, encode_message
 
 CALL_BYTES_MAX = 1 << 20
-"""Of the pushes that share a call."""
+"""Total size of the pushes that share a call."""
 
 Call: TypeAlias = Callable[[str, bytes], Awaitable[bytes]]
-"""Takes a method and its request; raises what gRPC raises."""
+"""Takes a method name and its request; raises gRPC's errors."""
 
 
 class _Waiting(NamedTuple):
@@ -32,12 +32,12 @@ class PushCalls:
     """The pushes to one instance that serves `PushMany`.
 
     Args:
-        message_bytes_max: of the messages between processes.
+        message_bytes_max: the size limit of messages between processes.
     """
 
     def __init__(self, instance_id: str, call: Call, *, message_bytes_max: int) -> None:
         self._instance_id, self._call = instance_id, call
-        # Half of a message is room enough for the header.
+        # Reserve half of the message size for the header, which is enough.
         self._bytes_max = min(CALL_BYTES_MAX, message_bytes_max // 2)
         self._waiting: list[_Waiting] = []
         self._tasks = Tasks()
@@ -70,7 +70,7 @@ class PushCalls:
         try:
             with failures_of(self._instance_id):
                 responses = await self._responses_to([each.message for each in group])
-        except Exception as error:  # noqa: BLE001  # raised where the pushes wait
+        except Exception as error:  # noqa: BLE001  # raised in each waiting push
             for each in group:
                 settle(each.done, error)
             return

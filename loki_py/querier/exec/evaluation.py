@@ -17,11 +17,11 @@ from loki_py.scan.fragments import FragmentGroup
 from loki_py.scan.spec import ReadStats
 
 BATCH_NS = 25_000_000
-"""How long evaluating one batch should take: a query stops only between two."""
+"""Target time to evaluate one batch: a query can stop only between batches."""
 
 BATCH_ROWS_MIN, BATCH_ROWS_MAX = 512, 100_000
 BATCH_ROWS_FIRST, BATCH_ROWS_FIRST_BY_LINE = 65_536, 4_096
-"""The size of a batch before the speed is known; less if lines go one by one."""
+"""Batch size until the speed is known; smaller if lines are evaluated one by one."""
 
 
 @dataclass(slots=True, eq=False)
@@ -40,7 +40,7 @@ class StartedTask:
 
 
 class Evaluation:
-    """Evaluates the tasks of one leaf. For any thread.
+    """Evaluates the tasks of one leaf. May be used from any thread.
 
     Attributes:
         joins_tasks: whether rows of several tasks can be evaluated as one batch.
@@ -130,17 +130,19 @@ class Evaluation:
                 partials = [*self._shortcuts.of_parts(batch, ends - start)]
             for started, partial in zip(tasks, partials, strict=True):
                 started.partials.append(partial)
-            fitting = len(batch) * BATCH_NS // max(time.thread_time_ns() - began_ns, 1)
+            target_rows = (
+                len(batch) * BATCH_NS // max(time.thread_time_ns() - began_ns, 1)
+            )
             # A batch has a fixed cost too, so a slow one shrinks the next only by half.
             least = max(BATCH_ROWS_MIN, self._batch_rows // 2)
-            self._batch_rows = max(least, min(fitting, BATCH_ROWS_MAX))
+            self._batch_rows = max(least, min(target_rows, BATCH_ROWS_MAX))
             start = end
         if leaf.stops_early and leaf.scan.newest_first:
-            # Of rows with equal timestamps the last comes first.
+            # Among rows with equal timestamps, the last row must come first.
             tasks[0].partials.reverse()
 
 
 def _layout_of(batch: EntryBatch) -> Hashable:
-    """Return what is equal for batches that can be joined without converting them."""
+    """Return a key that is equal for batches that can be joined without conversion."""
     fields = None if batch.fields is None else frozenset(batch.fields)
     return id(batch.streams), type(batch.line), fields, batch.found

@@ -25,11 +25,11 @@ from loki_py.storage.fetch import REQUESTS_MAX
 T = TypeVar("T")
 
 CALLS_MIN = 8
-"""Calls of one tenant to ingesters at once, or one per worker if that is more. They
-cost CPU there, so more would only queue up."""
+"""Concurrent calls of one tenant to ingesters, or one per worker if that is more. The
+calls use the ingesters' CPU, so additional ones would only queue up."""
 
 LEAVES_MIN = 8
-"""Leaves of one tenant that may run at once, or twice its queries if that is more."""
+"""Concurrent leaves per tenant, or twice its concurrent queries if that is more."""
 
 
 class QueryExecutor:
@@ -79,7 +79,7 @@ class QueryExecutor:
         return await asyncio.wrap_future(self._workers.of(tenant).submit(function))
 
     def serve_loop(self) -> None:
-        """Take over what the running event loop sends to threads for a request."""
+        """Run a request's `asyncio.to_thread` calls on its tenant's workers."""
         asyncio.get_running_loop().set_default_executor(LoopExecutor(self._workers))
 
     def close(self) -> None:

@@ -2,11 +2,11 @@
 
 One thread coordinates, and tasks pass through two bounded windows:
 
-    queue -> fetching (threads that wait) -> evaluating (a thread per core) -> add
+    queue -> fetching (I/O threads) -> evaluating (a thread per core) -> add
 
 So dozens of requests are in flight while every core computes. If the leaf may stop
-early, both windows start small and grow with each task that was not enough. Bytes that
-are in the page cache are not fetched ahead: the thread that evaluates reads them.
+early, both windows start small and grow with each task until the limit is reached. Data
+in the page cache is not prefetched: the evaluating thread reads it.
 """
 
 import math
@@ -33,23 +33,23 @@ FETCHING_FIRST = 8
 """Tasks that are fetched at once at the start of a leaf that may stop early."""
 
 TRIAL_TASKS = 4
-"""After so many tasks, such a leaf opens packs before it gets to them."""
+"""After this many tasks, a leaf that may stop early starts to open packs ahead."""
 
 ROWS_MARGIN = 2
-"""It plans tasks for so many times the rows that it expects to need."""
+"""Such a leaf plans tasks for this multiple of the rows that it expects to need."""
 
 EVALUATING_PER_WORKER = 3
 """Groups per worker that are queued, running, or done and waiting for earlier ones."""
 
 INLINE_ROWS_MAX = 8_192
-"""The coordinator evaluates so few local rows itself: a handover would cost more."""
+"""The coordinator evaluates up to this many local rows: a handover would cost more."""
 
 PEER_ROW_BYTES = 256
-"""What a row from another process is assumed to take before it has arrived."""
+"""Assumed size of a row from another process, until the row has arrived."""
 
 GROUP_ROWS_MAX, GROUP_BYTES_MAX = 32_768, 8 << 20
-"""Small tasks are evaluated together up to this size, if the evaluator can. A batch has
-a fixed cost, and threads that have small ones mostly wait for the GIL."""
+"""Small tasks are evaluated together up to this size, if the evaluator supports it. A
+batch has a fixed cost, and threads with small batches mostly wait for the GIL."""
 
 FIRST_GROUP_SHARE = 1 / 2
 """The first group is smaller: it starts sooner, and leaves work for a second worker."""
@@ -94,14 +94,14 @@ class _Evaluating(NamedTuple):
 
 
 class LeafRun:
-    """One leaf at work.
+    """The execution of one leaf.
 
     Args:
-        add: takes the partial results in order; the evaluator's own by default.
+        add: receives the partial results in order; by default the evaluator's `add`.
 
     Attributes:
         stats: the cost of the tasks that were added.
-        listed: the first of them, printed, if the query is to be explained.
+        listed: descriptions of the first tasks, if the query is to be explained.
     """
 
     def __init__(
@@ -126,9 +126,9 @@ class LeafRun:
         self._filters: Sequence[DuplicateFilter] = ()
 
     def scan(self, planners: Sequence[Planner], packs: Iterable[UnopenedPacks]) -> None:
-        """Run the tasks for what ingesters hold, and for some packs. Blocking.
+        """Run the tasks for the ingesters' fragments and the given packs. Blocking.
 
-        Raises: DataUnreadable, Unavailable, and what context and evaluator raise.
+        Raises: DataUnreadable, Unavailable, and errors of the context or evaluator.
         """
         self._filters = [p.own_duplicates for p in planners if p.own_duplicates]
         try:
@@ -145,7 +145,7 @@ class LeafRun:
             self._stop()
 
     def add(self, name: object, partials: Sequence[object], stats: ReadStats) -> None:
-        """Take the result of one task."""
+        """Add the partial results and statistics of one task."""
         self.tasks_count += 1
         if self.context.explain and len(self.listed) < TASKS_LISTED_MAX:
             self.listed.append(str(name))
@@ -177,7 +177,7 @@ class LeafRun:
 
     @property
     def _rows_needed(self) -> int:
-        """The rows to scan for the limit, by the share that has matched so far."""
+        """Rows to scan to reach the limit, estimated from the match rate so far."""
         limit, matched = self._progress
         # Beyond the limit, rows that are too old to be returned no longer count.
         per_match = (self._rows_scanned + 1) / (matched + 1) if matched < limit else 1
@@ -190,7 +190,7 @@ class LeafRun:
         return stop is not None and stop.enough(bound_ns)
 
     def _step(self) -> None:
-        """Do what needs no waiting; if there is nothing, wait for the oldest task."""
+        """Take one non-blocking step; if there is none, wait for the oldest task."""
         fetching, evaluating = self._fetching, self._evaluating
         fetching_max, evaluating_max = self._window_sizes()
         can_evaluate = bool(fetching) and len(evaluating) < evaluating_max
@@ -216,7 +216,7 @@ class LeafRun:
         )
 
     def _falls_short(self, starting: Sequence[StartedTask]) -> bool:
-        """Return whether the tasks at work probably have too few rows for the limit."""
+        """Return whether the running tasks probably have too few rows for the limit."""
         limit, matched = self._progress
         started = chain(starting, *(each.group for each in self._evaluating))
         rows = sum(each.task.fragment.rows_max for each in started)
@@ -257,14 +257,14 @@ class LeafRun:
         return True
 
     def _split_next(self, rows: UnsplitRows, *, is_idle: bool) -> bool:
-        """Turn the next rows into tasks, unless the started ones may well be enough."""
+        """Turn the next rows into tasks, unless started tasks probably suffice."""
         if is_due := is_idle or self._rows_needed > rows.rows_min:
             self._queue.pop()
             self._queue.add_tasks(rows.split(self._rows_needed))
         return is_due
 
     def _next_group(self) -> tuple[int, bool]:
-        """Return how many tasks to evaluate next, and whether no other could join."""
+        """Return how many tasks to evaluate next, and whether that group is full."""
         most = 1 if self._evaluating or self.tasks_count else FIRST_GROUP_SHARE
         for count, total in enumerate(accumulate(f.share for f in self._fetching)):
             if total > most:
@@ -288,7 +288,7 @@ class LeafRun:
         self._evaluating.append(_Evaluating(group, future))
 
     def _is_alone(self, group: Sequence[StartedTask]) -> bool:
-        """Return whether no other group would be evaluated beside this one."""
+        """Return whether no other group would run in parallel with this one."""
         if self._evaluating or not (self._fetching or self._queue):
             return not self._evaluating
         return self._window_sizes(group)[1] == 1
@@ -330,7 +330,7 @@ class LeafRun:
             started.partials += members[0].evaluate(members, self.leaf.spec, stats)
             return
         started.fetched = fetch_rows(task, self.leaf.scan.columns, stats)
-        # After a row filter, more was fetched than was known before.
+        # With a row filter, a second read may have fetched more than was estimated.
         self.context.memory.set(
             started, max(started.fetch_bytes, stats.compressed_bytes)
         )
@@ -351,7 +351,7 @@ def _share_of(started: StartedTask) -> float:
 
 
 def _is_cheap(tasks: Sequence[ScanTask]) -> bool:
-    """Return whether handing the tasks to a worker would cost more than they do."""
+    """Return whether handing the tasks to a worker costs more than running them."""
     read = [
         t.fragment
         for t in tasks

@@ -17,7 +17,7 @@ class TaskRows(NamedTuple):
 
     Attributes:
         decode: returns its rows.
-        filtered: returns the live, unique ones among them.
+        filtered: drops the deleted, expired and duplicate rows.
     """
 
     decode: Callable[[], EntryBatch]
@@ -28,7 +28,7 @@ def fetch_rows(task: ScanTask, columns: Columns, stats: ReadStats) -> TaskRows:
     """Fetch what a task needs.
 
     Args:
-        columns: those of the scan.
+        columns: the columns that the scan needs.
 
     Raises: DataUnreadable, Unavailable.
     """
@@ -56,9 +56,9 @@ def fetch_rows(task: ScanTask, columns: Columns, stats: ReadStats) -> TaskRows:
 def _unique_of_peer(
     task: ScanTask, columns: Columns, stats: ReadStats
 ) -> EntryBatch | None:
-    """Drop a peer's duplicates by its hashes, so that their lines are not sent.
+    """Drop a peer's duplicates by hash; fetch no lines if all rows are duplicates.
 
-    Returns None if the task is not of that kind.
+    Returns None unless the task deduplicates a peer's fragment that has digests.
     """
     fragment = task.fragment
     if not (task.duplicates and isinstance(fragment, PeerFragment)):

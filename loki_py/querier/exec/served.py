@@ -1,7 +1,7 @@
 """Evaluate leaves for queriers in other processes: over an ingester, or over packs.
 
-They are planned and run like local ones, but on threads of their own, because the
-queries of this process wait for other processes in turn.
+They are planned and run like local leaves, but on separate threads, because the threads
+of this process's own queries may themselves be waiting for other processes.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -27,7 +27,7 @@ from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import PacksRequest
 
 SENT_SAMPLES = 50_000
-"""Samples that are sent together: sending a few costs the same."""
+"""Samples that are batched into one send: a small batch costs as much to send."""
 
 SHARDS_MAX = 8
 """Shards of other queriers' queries that are evaluated at once."""
@@ -82,7 +82,7 @@ class ServedLeaves:
 
 
 class _SampleSender:
-    """Sends the partial results of a range aggregation, many as one."""
+    """Sends the partial results of a range aggregation, joined into batches."""
 
     def __init__(self, take: Take) -> None:
         self._take = take

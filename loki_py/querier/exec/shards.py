@@ -1,6 +1,6 @@
 """Have other queriers evaluate shards of a metric query, and scan the rest here.
 
-Only packs that need no tombstones and overlap nothing are given away. If a querier
+Only packs that need no tombstones and overlap nothing are delegated. If a querier
 fails, its shard is scanned here too.
 """
 
@@ -26,7 +26,7 @@ class QueryShards:
 
     Attributes:
         own_id: our name among them.
-        peers: returns the others that can be called now; on the event loop.
+        peers: returns the other available queriers; called on the event loop.
     """
 
     own_id: str
@@ -35,7 +35,7 @@ class QueryShards:
     _suspects: Suspects = field(default_factory=Suspects)
 
     def scanner(self) -> Callable[[LeafRun, Planner], None]:
-        """Return, on the event loop, what scans a leaf with the present peers."""
+        """Return a function that scans a leaf with the current peers; on the loop."""
         suspects = self._suspects.at(self.clock.monotonic_ns())
         peers = {
             p.instance_id: p for p in self.peers() if p.instance_id not in suspects
@@ -56,18 +56,24 @@ class QueryShards:
         is_large = (
             sum(pack.line_bytes for pack in planner.packs) > limits.shard_bytes_max
         )
-        free = list(filter(planner.is_independent, planner.packs if is_large else ()))
+        independent = list(
+            filter(planner.is_independent, planner.packs if is_large else ())
+        )
         shards = shards_of(
-            free, own_id=self.own_id, peer_ids=[*peers], tenant=tenant, limits=limits
+            independent,
+            own_id=self.own_id,
+            peer_ids=[*peers],
+            tenant=tenant,
+            limits=limits,
         )
         query, calls = leaf_desc_of(run.leaf.spec), {}
         for name, packs in shards.items():
             request = PacksRequest(tenant, sorted(pack.origin for pack in packs), query)
             call = peers[name].fetch("MapPacks", request)
             calls[name] = asyncio.run_coroutine_threadsafe(call, loop)
-        given = {pack for packs in shards.values() for pack in packs}
+        delegated = {pack for packs in shards.values() for pack in packs}
         try:
-            own = [pack for pack in planner.packs if pack not in given]
+            own = [pack for pack in planner.packs if pack not in delegated]
             run.scan([planner], planner.unopened(own))
             for name, packs in shards.items():
                 stats = ReadStats(shards=1)
@@ -75,7 +81,7 @@ class QueryShards:
                     messages = run.context.result_of(calls[name])
                     partials = decoded_partials(messages, (), stats)
                 except (Unavailable, CorruptData):
-                    # That querier is lost, stops, or has no bucket.
+                    # That querier is unreachable, is stopping, or has no bucket.
                     now_ns = self.clock.monotonic_ns()
                     loop.call_soon_threadsafe(self._suspects.add, name, now_ns)
                     run.scan([], planner.unopened(run.leaf.sorted_packs(packs)))

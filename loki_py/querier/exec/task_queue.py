@@ -1,4 +1,4 @@
-"""Yield a leaf's scan tasks in the scan's order, planning packs shortly before."""
+"""Yield a leaf's scan tasks in the scan's order, planning packs just in time."""
 
 import heapq
 from bisect import insort
@@ -22,7 +22,7 @@ PACKS_AHEAD_FIRST = 2
 """The same at the start of a scan that may stop early; it doubles with each pack."""
 
 GROUPS_AHEAD_MIN = 2
-"""So many `UnopenedPacks` are planned at once, however many packs they have."""
+"""At least this many `UnopenedPacks` are planned at once, whatever their size."""
 
 _Queued = ScanTask | UnsplitRows
 _BOUND = attrgetter("bound")
@@ -33,8 +33,8 @@ class _Unopened:
     """Packs that are not replaced by their tasks yet.
 
     Attributes:
-        stats: what planning them costs; None until it is due.
-        planned: the planning, if a thread does it.
+        stats: the cost of planning them; None until they are scheduled for planning.
+        planned: the future of the planning, if it runs on another thread.
     """
 
     packs: UnopenedPacks
@@ -44,11 +44,11 @@ class _Unopened:
 
 
 class TaskQueue:
-    """The tasks that have not started. For the thread that coordinates the leaf.
+    """The tasks that have not started. Used only by the leaf's coordinator thread.
 
     Args:
         pool_for: the threads that plan a pack ahead; None to plan it when it is due.
-        stats: gets the cost of planning.
+        stats: accumulates the cost of planning.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class TaskQueue:
             heapq.heappush(self._tasks, (bound, follows, next(self._sequence), task))
 
     def add_packs(self, packs: Iterable[UnopenedPacks]) -> None:
-        """Add packs, while none is queued."""
+        """Add packs; no other packs may be queued."""
         self._packs = deque(sorted(map(self._unopened, packs), key=_BOUND))
         if not self._leaf.stops_early:
             self.open_ahead()
@@ -105,7 +105,7 @@ class TaskQueue:
         return first.stats is not None and (not first.planned or first.planned.done())
 
     def open_pack(self) -> None:
-        """Replace the next packs by what their planning returns."""
+        """Replace the next packs by the result of planning them."""
         self.open_ahead()
         first = self._packs.popleft()
         assert first.stats is not None
@@ -123,7 +123,7 @@ class TaskQueue:
         self._packs_ahead = min(2 * self._packs_ahead, PACKS_AHEAD_MAX)
 
     def peek(self) -> _Queued:
-        """Return what is next, unless `is_at_pack`."""
+        """Return the next item; not valid while `is_at_pack`."""
         return self._tasks[0][-1]
 
     def pop(self) -> None:

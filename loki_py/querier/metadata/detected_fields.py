@@ -1,6 +1,6 @@
 """Which fields a sample of lines has: structured metadata, JSON, logfmt.
 
-A line is taken for JSON if it parses as such, else for logfmt. Pure.
+A line is treated as JSON if it parses as JSON, otherwise as logfmt. Pure.
 """
 
 import re
@@ -33,7 +33,7 @@ from loki_py.model.results import Categories, Labels, Streams
 EXTRACTED = "_extracted"
 DEPTH_MAX = 100
 BATCH_ROWS = 250
-"""Lines that are looked at together."""
+"""Lines that are parsed in one batch."""
 
 
 _ERRORS = ["__error__", "__error_details__", "__preserve_error__"]
@@ -53,7 +53,7 @@ class DetectedField:
     Attributes:
         kind: the type of its last value.
         parsers: the parsers that found it; none for structured metadata.
-        values: each distinct one, in the order seen.
+        values: its distinct values, in the order seen.
         json_path: where in a JSON line it was found last.
     """
 
@@ -99,7 +99,7 @@ def values_of(sample: Streams, name: str, *, count_max: int) -> list[str]:
 
 
 def kind_of(value: str) -> str:
-    """Return what a value looks like, the narrowest of Loki's types."""
+    """Return the narrowest of Loki's types that the value parses as."""
     if _INT.fullmatch(value) and -(2**63) <= Decimal(value) < 2**63:
         return "int"
     if _FLOAT.fullmatch(value):
@@ -128,7 +128,7 @@ def _tables_of(sample: Streams) -> Iterator[pl.DataFrame]:
 
 
 def _table_of(frame: Frame, categories: Categories) -> pl.DataFrame:
-    """Return each line's metadata, what the query parsed, and what we parse."""
+    """Return each line's metadata and the fields parsed by the query or by us."""
     as_json = parsed_by(JSON, frame, np.ones(len(frame), np.bool_))
     failed = as_json.has_error()
     as_json.filter(~failed)
@@ -159,7 +159,7 @@ def _fields_in(
 
 
 def _paths_in(line: str) -> dict[str, Sequence[str]]:
-    """Return label names to the keys that lead to their values in a JSON line."""
+    """Return, by label name, the path of keys to its value in a JSON line."""
     try:
         decoded = msgspec.json.decode(line)
     except (msgspec.DecodeError, RecursionError, UnicodeError):

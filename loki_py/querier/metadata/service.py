@@ -174,7 +174,7 @@ class IndexQuerier:
     async def detected_labels(
         self, tenant: str, request: MetadataRequest
     ) -> WithWarnings[Mapping[str, int]]:
-        """Return how many values each label has that is useful for filtering."""
+        """Return the number of values of each label that is useful for filtering."""
         series, warnings = await self._querier.series(tenant, request)
         counts = await self._executor.call(lambda: _counts_of(series), tenant=tenant)
         return WithWarnings(counts, warnings)

@@ -23,8 +23,8 @@ from loki_py.scan.fragments import Fragment
 from loki_py.scan.stream_numbers import StreamNumbers
 
 DENSE_MAX = 1 << 18
-"""Up to this many pairs of stream and interval, or with one interval, sums are arrays
-with all pairs."""
+"""Up to this many pairs of stream and interval, or with one interval, sums are stored
+in dense arrays."""
 
 _Ints: TypeAlias = npt.NDArray[np.int64]
 
@@ -103,7 +103,7 @@ class VolumeCounter:
         return self._part(batch.streams, batch.stream, batch.timestamp_ns, sizes, 1)
 
     def are_alike(self, min_ns: _Ints, max_ns: _Ints) -> npt.NDArray[np.bool_]:
-        """Return which stretches of time lie in one span."""
+        """Return which time ranges fall within a single interval."""
         if len(self._edges_ns) == 1:
             return np.ones(len(min_ns), np.bool_)
         return np.equal(self._bucket_of(min_ns), self._bucket_of(max_ns))
@@ -243,7 +243,7 @@ def series_volumes(
 ) -> SeriesVolumes:
     """Return the volumes by series; equal sums are sorted by labels.
 
-    Raises: LimitBroken if there are more than `series_max`; 0 means no limit.
+    Raises: QueryLimitExceeded if there are more than `series_max`; 0 means no limit.
     """
     names: list[Labels] = []
     sums = [np.zeros((0, spans), np.int64)]

@@ -14,7 +14,7 @@ SEARCHED_ROWS = 200_000
 """The same if the lines are searched, so that few of them become rows."""
 
 REMOTE_ROWS = 1_500_000
-"""Rows that one call evaluates, so that a cancelled query does not go on for long."""
+"""Rows that one call evaluates, limited so that a cancelled query stops soon."""
 
 
 def coalesced(tasks: Sequence[ScanTask], *, stops_early: bool) -> list[ScanTask]:

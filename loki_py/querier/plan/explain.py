@@ -10,7 +10,7 @@ TASKS_LISTED_MAX = 200
 
 
 class Pruned(NamedTuple):
-    """So many chunks, row groups, rows or tasks that a step ruled out."""
+    """The number of chunks, row groups, rows or tasks that a step ruled out."""
 
     step: str
     pruned: int
@@ -24,7 +24,7 @@ class LeafPlan:
 
     Attributes:
         chunks_count: the chunks that matched the scan.
-        tasks: the first TASKS_LISTED_MAX, printed.
+        tasks: descriptions of the first TASKS_LISTED_MAX tasks.
     """
 
     scan: Scan

@@ -18,8 +18,8 @@ class FetchedPack:
     """What `Fragment.fetch` returns for a pack: a call decodes the rows.
 
     Attributes:
-        key: of the pack.
-        stats: gets the cost of decoding.
+        key: the object key of the pack.
+        stats: accumulates the cost of decoding.
     """
 
     key: str
@@ -52,7 +52,7 @@ def decoded_together(
 
     Raises: DataUnreadable, Unavailable.
     """
-    for reading, group in groupby(decoders, _reading_of):
+    for reading, group in groupby(decoders, _decoding_key_of):
         alike = list(group)
         if reading is None or len(alike) == 1:
             yield from (decode() for decode in alike)
@@ -60,7 +60,7 @@ def decoded_together(
             yield from _batches_of(cast("list[FetchedPack]", alike))
 
 
-def _reading_of(decode: Callable[[], EntryBatch]) -> Hashable:
+def _decoding_key_of(decode: Callable[[], EntryBatch]) -> Hashable:
     if not isinstance(decode, FetchedPack):
         return None
     return decode.columns, id(decode.columns.search), id(decode.fields)

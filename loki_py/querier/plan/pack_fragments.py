@@ -1,4 +1,4 @@
-"""Fragments of packs: first as the index knows them, then as row groups."""
+"""Fragments of packs: first as chunks listed in the index, then as row groups."""
 
 from bisect import bisect
 from collections.abc import Sequence
@@ -37,10 +37,10 @@ COLUMN_GAP_BYTES_MAX = 1 << 20
 request costs about as much as these bytes."""
 
 GAP_BYTES_MAX = 16 << 10
-"""The same for all else, such as row groups that were pruned: that must stay cheap."""
+"""The same for other gaps, such as pruned row groups; small, so that pruning pays."""
 
 FILTER_READ_RATIO = 1.5
-"""The read of a row filter may grow by this factor to make a second read needless."""
+"""The read of a row filter may grow by this factor to avoid a second read."""
 
 
 class PackReader(Protocol):
@@ -48,7 +48,7 @@ class PackReader(Protocol):
 
     @property
     def waits(self) -> bool:
-        """Whether they are likely to wait for a disk or the network."""
+        """Whether fetches are likely to wait for a disk or the network."""
         ...
 
     def footer(self, ref: PackRef, stats: ReadStats) -> PackFooter: ...
@@ -66,7 +66,7 @@ class PackReader(Protocol):
     def rollups(
         self, wanted: Sequence[tuple[PackRef, Sequence[RollupBlock]]], stats: ReadStats
     ) -> list[list[RollupTable]]:
-        """Return for each pack those of some blocks that are intact, in order."""
+        """Return, for each pack, the rollups of its intact wanted blocks, in order."""
         ...
 
     def fetch(self, ref: PackRef, read: PackRead[T], stats: ReadStats) -> T:
@@ -89,7 +89,7 @@ class PackFragment(Fragment):
     """The matching chunks of one pack. Cheap to make: a scan may have thousands.
 
     Attributes:
-        position: of the pack in the scan's chunks.
+        position: the index of the pack in `scan.chunks.packs`.
         live: which of its matching chunks are left; None for all.
     """
 
@@ -160,7 +160,7 @@ class PackFragment(Fragment):
     def chunks_in(self, footer: PackFooter) -> PackChunks:
         """Return its chunks, given the pack's footer.
 
-        Raises: DataUnreadable if the index has rows that the pack has not.
+        Raises: DataUnreadable if the index lists rows that the pack does not have.
         """
         stream, numbers = self._chunks()
         times = self.scan.start_ns, self.scan.end_ns
@@ -186,8 +186,8 @@ class RowGroups(Fragment):
     Attributes:
         row_filter: applied to its metadata columns before the others are fetched.
         fields: promoted fields that may be read in place of lines.
-        split_from: for the rest of `split_leading`, the rows that it divided; the
-            leading ones are worth fetching again where that saves a request.
+        split_from: in the remainder from `split_leading`, the rows before the split.
+            The leading rows are fetched again if that saves a request.
     """
 
     reader: PackReader
@@ -247,14 +247,14 @@ class RowGroups(Fragment):
         return self.reader.fetch(self.ref, PackRead(ranges, read.decode), stats)
 
     def split(self, line_bytes: int) -> "list[RowGroups]":
-        """Return parts of adjacent row groups, each with about so many line bytes."""
+        """Return parts of adjacent row groups, each with about `line_bytes` bytes."""
         parts = self.rows.split(line_bytes) if self.rows else ()
         return [replace(self, rows=part) for part in parts]
 
     def split_leading(
         self, rows_count: int, *, newest_first: bool
     ) -> "tuple[RowGroups, RowGroups | None]":
-        """Return the row groups with about the first so many rows, and the rest.
+        """Return the row groups with about the first `rows_count` rows, and the rest.
 
         There is no rest if it would be the smaller part.
         """
@@ -271,7 +271,7 @@ class RowGroups(Fragment):
         """Return the read of the row filter's columns, or else of the rows.
 
         The filter's read includes the other columns if they add little to it, or are
-        only timestamps and some metadata: a second request would cost more than they.
+        only timestamps and some metadata: a second request would cost more.
         """
         if columns not in self._reads:
             read: PackRead[Any] = row_read(self.rows, columns, fields=self.fields)
@@ -306,7 +306,7 @@ class RowGroups(Fragment):
     def _fetch_matching(
         self, first: PackRead[PackSelection], columns: Columns, stats: ReadStats
     ) -> FetchedRows:
-        """Apply the row filter, then fetch what the matching rows still lack."""
+        """Apply the row filter, then fetch the remaining ranges of matching rows."""
         with_bytes = PackRead(first.ranges, lambda got: (first.decode(got), got))
         matching, fetched = self.reader.fetch(self.ref, with_bytes, stats)
         stats.rows_filtered += self.rows_max - matching.rows_max

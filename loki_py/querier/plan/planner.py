@@ -4,7 +4,7 @@ The steps, in order; each drops work or makes it cheaper:
 
     replicas    drop chunks that another replica has flushed too
     tombstones  drop deleted and expired chunks; mark the tasks that must filter rows
-    rollups     count what needs no rows
+    rollups     aggregate from rollups, without reading rows
     prune       drop row groups by their time range and Bloom filters
     cache       reuse the partial results of earlier queries
     coalesce    join small tasks
@@ -46,12 +46,12 @@ from loki_py.scan.scopes import END_NS, FIRST_NS, Scope
 from loki_py.scan.spec import ReadStats, Scan
 
 TASK_LINE_BYTES = 8 << 20
-"""Lines in the row groups of one task: so many that its fixed cost is small. It has
-twice as many if it only searches them, or does not read them. It has half as many at
-the start of a log query, and in a scan that would have work for only one thread."""
+"""Line bytes per task: enough to amortise a task's fixed cost. Doubled if the task only
+searches the lines or does not read them. Halved at the start of a log query, and in a
+scan that would otherwise have work for only one thread."""
 
 LEADING_GROWTH = 8
-"""If the leading rows of a pack were not enough, so many times as many come next."""
+"""If a pack's leading rows did not suffice, the next split grows by this factor."""
 
 COMPARED_PACKS_MAX = 1_024
 COMPARED_PACKS_EARLY_MAX = 64
@@ -70,17 +70,17 @@ class LeafCache(Protocol):
         ...
 
     def store(self, task: ScanTask, partials: Sequence[Any], stats: ReadStats) -> None:
-        """Cache what the leaf made of all rows of a task."""
+        """Cache the partial results of a task whose rows were all evaluated."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class LeafScan:
-    """A leaf of the logical plan, and what may be used for it.
+    """A leaf of the logical plan, and the optimisations that apply to it.
 
     Attributes:
         early_stop: None if all entries must be read.
-        spec: from which other processes plan the same leaf; None if they cannot.
+        spec: lets other processes plan the same leaf; None if they cannot.
     """
 
     scan: Scan
@@ -94,11 +94,11 @@ class LeafScan:
         return self.early_stop is not None
 
     def bound_of(self, fragment: Fragment) -> int:
-        """Return what fragments are sorted by: their newest or oldest timestamp."""
+        """Return the sort key of a fragment: its newest or oldest timestamp."""
         return -fragment.max_ns if self.scan.newest_first else fragment.min_ns
 
     def sorted_packs(self, packs: Iterable[PackFragment]) -> list[PackFragment]:
-        """Return packs by `bound_of`, and equal ones by their flush."""
+        """Return the packs sorted by `bound_of`, then by flush time."""
         sign = -1 if self.scan.newest_first else 1
         return sorted(packs, key=lambda p: (self.bound_of(p), sign * p.ref.flushed_ns))
 
@@ -110,7 +110,7 @@ class Planner:
         duplicates: shared with other scans of the same fragments, if there are any.
 
     Attributes:
-        packs: what is left to scan of packs, in the scan's order.
+        packs: the pack fragments that remain to be scanned, in the scan's order.
         own_duplicates: the filter that only this scan uses, if origins overlap.
     """
 
@@ -135,7 +135,7 @@ class Planner:
         self._task_bytes = TASK_LINE_BYTES // 2 if is_small else TASK_LINE_BYTES
 
     def recent_tasks(self, stats: ReadStats) -> list[ScanTask]:
-        """Return the tasks for what ingesters hold."""
+        """Return the tasks for the ingesters' fragments."""
         tasks = []
         for each in sorted(self._found.recent, key=self._leaf.bound_of):
             if (fragment := self._tombstones.live(each, stats)) is not None:
@@ -171,9 +171,9 @@ class Planner:
         packs: Sequence[PackFragment],
         stats: ReadStats,
     ) -> Planned:
-        """Return a task for what rollups count, and the rows that they leave."""
-        lives = (self._tombstones.live(pack, stats) for pack in packs)
-        whole = [self._task_of(live) for live in lives if live is not None]
+        """Return a task for the rows that rollups cover, and the remaining rows."""
+        live_packs = (self._tombstones.live(pack, stats) for pack in packs)
+        whole = [self._task_of(live) for live in live_packs if live is not None]
         tasks, left = rolled_up(whole, evaluator, stats)
         rest = (UnopenedPacks(g, partial(self._row_tasks, g)) for g in left if g.rows)
         return [*tasks, *rest]
@@ -203,7 +203,7 @@ class Planner:
             size *= 2 if self._columns.search else 1
             tasks = [*map(self._row_groups_task, leading.split(size))]
             if newest_first:
-                tasks.reverse()  # of rows with equal timestamps, the last comes first
+                tasks.reverse()  # with equal timestamps, the last row comes first
             if rest is None:
                 return tasks
             return [*tasks, self._unsplit(rest, LEADING_GROWTH * rows_count)]
@@ -251,16 +251,16 @@ class Planner:
         )
 
     def _around_overlaps(self, fragment: Fragment) -> list[Fragment]:
-        """Return a local fragment's middle apart from the edges that overlap others.
+        """Split a local fragment into its middle and the edges that overlap others.
 
         Late entries make neighbouring files overlap a little. The middle can still be
         cached, or counted without its lines.
         """
-        is_worth = self._leaf.cache or not self._leaf.scan.columns.line
+        is_worthwhile = self._leaf.cache or not self._leaf.scan.columns.line
         gap = None
         if (
             self._duplicates
-            and is_worth
+            and is_worthwhile
             and fragment.is_local
             and self._overlaps(fragment)
         ):
@@ -327,12 +327,12 @@ class Planner:
         ]
 
     def _fragment_key(self, task: ScanTask) -> str:
-        """Return what names a task's live rows; "" if they depend on this query."""
-        live_from_ns, removals = self._found.live_from_ns, self._tombstones.removals
+        """Return a key for a task's live rows; "" if they depend on this query."""
+        live_from_ns, active = self._found.live_from_ns, self._tombstones.removals
         is_expiring = live_from_ns is not None and task.fragment.min_ns <= live_from_ns
         if task.duplicates or task.relabel or is_expiring:
             return ""
         key = task.fragment.cache_key
         if not (key and task.tombstones):
             return key
-        return f"{key} {removals.requests!r}" if removals.retention == FOR_EVER else ""
+        return f"{key} {active.requests!r}" if active.retention == FOR_EVER else ""

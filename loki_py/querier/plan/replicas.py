@@ -2,8 +2,8 @@
 
 Range digests (`chunks/pack/digests.py`) are summed by writer, stream and time slice. If
 two writers have the same sum, they have the same entries there, however these are
-divided into packs. Of such writers the first is the owner. A chunk is read only if its
-writer owns one of its time slices; what is then still repeated is dropped row by row.
+divided into packs. The first of these writers owns the slice. A chunk is read only if
+its writer owns one of its time slices; remaining duplicates are dropped row by row.
 """
 
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ from loki_py.querier.plan.pack_fragments import PackFragment
 from loki_py.scan.overlaps import overlap_in_time
 from loki_py.scan.spec import ReadStats
 
-_Prints = npt.NDArray[np.uint64]
+_Fingerprints = npt.NDArray[np.uint64]
 
 _SLICE_BITS = 64 - SLICE_SHIFT
 _SLICE_ZERO = 1 << (_SLICE_BITS - 1)
@@ -32,8 +32,8 @@ def without_copies(
     """Return the packs without the chunks that other writers' packs make redundant.
 
     Args:
-        compared_max: only the first so many packs that overlap are compared, because
-            that takes their footers.
+        compared_max: at most this many overlapping packs are compared, because that
+            requires their footers.
     """
     overlaps = overlap_in_time(packs, [pack.origin for pack in packs])
     some = list(compress(packs, overlaps))
@@ -41,10 +41,10 @@ def without_copies(
     some = list(compress(some, overlaps))[:compared_max]
     if not some:
         return list(packs)
-    prints = np.array([each.fingerprint for each in some[0].streams], np.uint64)
+    fingerprints = np.array([each.fingerprint for each in some[0].streams], np.uint64)
     found = some[0].scan.reader.digests([pack.ref for pack in some], stats)
     digests = {
-        pack: _of_scan(own, pack, prints)
+        pack: _of_scan(own, pack, fingerprints)
         for pack, own in zip(some, found, strict=True)
         if own is not None
     }
@@ -52,18 +52,20 @@ def without_copies(
     if any(own.size for own in digests.values()):
         owned = _OwnedSlices(digests)
         for pack in digests:
-            is_copy = owned.copies_in(pack, prints)
+            is_copy = owned.copies_in(pack, fingerprints)
             left[pack] = pack.without(is_copy)
             stats.chunks_repeated += int(is_copy.sum())
             stats.units_repeated += left[pack] is None
     return [each for pack in packs if (each := left.get(pack, pack)) is not None]
 
 
-def _of_scan(digests: PackDigests, pack: PackFragment, prints: _Prints) -> PackDigests:
+def _of_scan(
+    digests: PackDigests, pack: PackFragment, fingerprints: _Fingerprints
+) -> PackDigests:
     """Return the digests of the streams and time slices that are read of a pack."""
     slices = digests[1].view(np.int64)
     first, last = pack.min_ns >> SLICE_SHIFT, pack.max_ns >> SLICE_SHIFT
-    is_selected = np.isin(digests[0], prints[pack.runs.stream])
+    is_selected = np.isin(digests[0], fingerprints[pack.runs.stream])
     return digests[:, is_selected & (first <= slices) & (slices <= last)]
 
 
@@ -77,27 +79,31 @@ class _OwnedSlices:
 
     def __init__(self, digests: dict[PackFragment, PackDigests]) -> None:
         self._writers = sorted({_writer_of(pack) for pack in digests})
-        prints, slices, sums = np.concatenate([*digests.values()], axis=1)
+        fingerprints, slices, sums = np.concatenate([*digests.values()], axis=1)
         writer = np.repeat(
             [self._writers.index(_writer_of(pack)) for pack in digests],
             [each.shape[1] for each in digests.values()],
         )
-        self._prints, stream = np.unique(prints, return_inverse=True)
+        self._fingerprints, stream = np.unique(fingerprints, return_inverse=True)
         keys = self._key_of(stream, writer, slices.view(np.int64))
         order = keys.argsort()
         starts = run_starts(keys[order])
         first, sums = order[starts], np.add.reduceat(sums[order], starts)
         # The sort is stable, so the first writer comes first among equal digests.
-        digest = np.stack((sums, slices[first], prints[first]))
+        digest = np.stack((sums, slices[first], fingerprints[first]))
         order = np.lexsort(digest)
         is_owned = np.append(True, np.diff(digest[:, order]).any(axis=0))
         self._owned = np.sort(keys[first][order[is_owned]])
 
-    def copies_in(self, pack: PackFragment, prints: _Prints) -> npt.NDArray[np.bool_]:
-        """Return by chunk whether its writer owns none of its slices in the scan."""
+    def copies_in(
+        self, pack: PackFragment, fingerprints: _Fingerprints
+    ) -> npt.NDArray[np.bool_]:
+        """Return per chunk whether its writer owns none of its slices in the scan."""
         runs, writer = pack.runs, self._writers.index(_writer_of(pack))
-        prints = prints[runs.stream]
-        stream = self._prints.searchsorted(prints).clip(max=len(self._prints) - 1)
+        fingerprints = fingerprints[runs.stream]
+        stream = self._fingerprints.searchsorted(fingerprints).clip(
+            max=len(self._fingerprints) - 1
+        )
         first, last = (
             self._key_of(
                 stream, writer, ns.clip(pack.min_ns, pack.max_ns) >> SLICE_SHIFT
@@ -107,7 +113,9 @@ class _OwnedSlices:
         owns_none = self._owned.searchsorted(first) == self._owned.searchsorted(
             last + 1
         )
-        is_copy: npt.NDArray[np.bool_] = owns_none & (self._prints[stream] == prints)
+        is_copy: npt.NDArray[np.bool_] = owns_none & (
+            self._fingerprints[stream] == fingerprints
+        )
         return is_copy
 
     def _key_of(self, stream: Rows, writer: Rows | int, slices: Rows) -> Rows:

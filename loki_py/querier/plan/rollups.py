@@ -1,4 +1,4 @@
-"""The step of the plan that counts packs by their rollups, several at a time."""
+"""The planning step that aggregates packs from their rollups, several at a time."""
 
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -16,7 +16,7 @@ from loki_py.scan.fragments import FragmentGroup
 from loki_py.scan.spec import ReadStats
 
 PACKS_MAX, ROWS_MAX = 16, 1 << 20
-"""The limits of a group of packs. That on rows bounds the memory for their rollups."""
+"""The limits of a group of packs. The row limit bounds the memory for rollups."""
 
 
 def counted_together(packs: Sequence[PackFragment]) -> Iterator[list[PackFragment]]:
@@ -36,10 +36,10 @@ def counted_together(packs: Sequence[PackFragment]) -> Iterator[list[PackFragmen
 def rolled_up(
     tasks: Sequence[ScanTask], evaluator: RollupEvaluator[object], stats: ReadStats
 ) -> tuple[list[ScanTask], list[RowGroups]]:
-    """Return a task for what rollups count, if anything, and the rows that they leave.
+    """Return a task for the rows that rollups cover, if any, and the remaining rows.
 
     Args:
-        tasks: would each read a whole `PackFragment` of one scan.
+        tasks: each for a whole `PackFragment`, all of the same scan.
 
     Raises: DataUnreadable, Unavailable.
     """

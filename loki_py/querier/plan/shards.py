@@ -13,7 +13,8 @@ from loki_py.config.limits import Limits
 from loki_py.querier.plan.pack_fragments import PackFragment
 
 SHARD_LOAD_MAX = 1.25
-"""The largest shard, of the mean. If it is lower, more packs leave their caches."""
+"""Largest shard size relative to the mean. A lower value moves more packs away from the
+querier that has cached their results."""
 
 
 def shards_of(

@@ -17,7 +17,7 @@ Relabel = Callable[[Sequence[LabelSet]], Sequence[LabelSet]]
 
 @dataclass(frozen=True, slots=True)
 class TenantFragments:
-    """What the sources hold of one tenant for a scan.
+    """The fragments of one tenant that match a scan, from all sources.
 
     Attributes:
         recent: the fragments of ingesters.
@@ -59,7 +59,7 @@ class ScanTask:
         duplicates: drops the rows that other tasks have too.
         tombstones: drops the deleted and expired rows.
         relabel: see `TenantFragments`.
-        cache_key: under which the partial result is cached; b"" if it is not.
+        cache_key: the key of the partial result in the cache; b"" if it is not cached.
         partial: returns the partial result, for CACHED and ROLLUP.
     """
 
@@ -98,10 +98,10 @@ class ScanTask:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class UnsplitRows:
-    """Row groups of a scan that may stop early; they become tasks when it gets there.
+    """Row groups of a scan that may stop early; split into tasks on demand.
 
     Attributes:
-        split: returns tasks for about the first so many rows, and the rest unsplit.
+        split: given n, returns tasks for about the first n rows, and the rest unsplit.
         rows_min: the fewest rows to split off; 0 if nothing was split off before.
     """
 
@@ -116,9 +116,9 @@ class UnopenedPacks:
 
     Attributes:
         fragment: the first of them in the scan's order.
-        tasks: fetches their footers, filters and rollups, and returns their tasks; or
-            rows that need further requests, and so are planned by themselves. Blocking.
-        count: of the packs.
+        tasks: fetches their footers, filters and rollups, and returns their tasks.
+            Rows that need further requests are returned as `UnopenedPacks`. Blocking.
+        count: the number of packs.
     """
 
     fragment: PackFragment | RowGroups

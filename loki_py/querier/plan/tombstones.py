@@ -1,7 +1,7 @@
 """The planning step for deleted and expired entries.
 
-Chunks that tombstones cover are dropped. Tasks that they touch read their rows and
-filter them; a delete request's predicate gets whole entries.
+Chunks that tombstones cover completely are dropped. Partly covered tasks read their
+rows and filter them; a delete request's predicate needs whole entries.
 """
 
 from collections.abc import Iterator, Sequence
@@ -16,11 +16,11 @@ from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats
 
 CHECKED_LINE_BYTES = 4 << 20
-"""Lines of a pack that are read at a time to find out whether a stream has entries."""
+"""Line bytes of a pack that are read at a time to check if a stream has entries."""
 
 
 class TombstoneFilter:
-    """A tenant's removals, matched once with each list of streams. For any thread."""
+    """A tenant's tombstones, matched once per list of streams. Usable on any thread."""
 
     def __init__(self, removals: Tombstones) -> None:
         self.removals = removals
@@ -37,7 +37,7 @@ class TombstoneFilter:
         return matched if matched.touched(fragment.runs).any() else None
 
     def live(self, fragment: Fragment, stats: ReadStats) -> Fragment | None:
-        """Return the fragment without covered chunks, as far as it can drop them."""
+        """Return the fragment without fully deleted chunks, if it can drop them."""
         matched = self.touching(fragment)
         if matched is None:
             return fragment
@@ -50,7 +50,7 @@ class TombstoneFilter:
         return fragment
 
     def columns_for(self, columns: Columns) -> Columns:
-        """Return what must be read of a touched fragment for a scan of `columns`."""
+        """Return the columns to read for a scan of `columns` if tombstones apply."""
         has_predicate = any(request.passes for request in self.removals.requests)
         return columns.whole() if has_predicate else columns
 
@@ -77,7 +77,7 @@ def live_streams(found: TenantFragments) -> set[LabelSet]:
 def _parts_with_other_streams(
     fragment: Fragment, known: set[LabelSet], stats: ReadStats
 ) -> Iterator[Fragment]:
-    """Yield the parts that have a stream beyond `known`, which may grow meanwhile."""
+    """Yield the parts with a stream not in `known`, which may grow meanwhile."""
 
     def has_others(part: Fragment) -> bool:
         return not _labels_of(part.streams, part.runs.stream) <= known

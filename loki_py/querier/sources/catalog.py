@@ -25,26 +25,26 @@ from loki_py.scan.spec import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
 T = TypeVar("T")
 
 LOSSES_MAX = 2
-"""How often a read is repeated because an instance was lost during it."""
+"""How often a read is retried because an instance or a pack was lost during it."""
 
 SERIES_READ_MAX = 2
-"""Label requests that read entries at once, because some are deleted."""
+"""Concurrent label requests that must read entries because tombstones apply."""
 
 
 @dataclass(frozen=True, slots=True)
 class Selected:
-    """What all sources hold for one scan.
+    """The data of all sources that matches one scan.
 
     Attributes:
         tenants: the fragments of each tenant of the query.
         chunks_matched: chunks that matched, of all sources.
-        streams_matched: streams that matched, of the source that has most.
+        streams_matched: streams that matched, in the source that has the most.
         line_bytes: line bytes of the chunks in object storage.
         missing: descriptions of data that could not be read.
-        gone: descriptions of data that is lost for good. Responses report it as a
-            warning, because refusing every query forever would help nobody.
+        gone: descriptions of data that is permanently lost. Responses report it as a
+            warning, because otherwise every query would fail forever.
         ingesters_count: how many ingesters responded.
-        skipped: chunks that sources hold and no fragment has.
+        skipped: chunks that the sources hold but that are in no fragment.
     """
 
     tenants: Sequence[TenantFragments]
@@ -59,17 +59,17 @@ class Selected:
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """Where entries are: some ingesters and one store.
+    """The sources of entries: some ingesters and one store.
 
     The index is searched after the ingesters have responded. So entries that are
     flushed in the meantime are found in both places, and dropped as duplicates, instead
     of in neither. The index files are listed while the ingesters respond: a listing
-    that is a moment older misses only what ingesters still hold.
+    that is slightly older misses only entries that ingesters still hold.
 
     Attributes:
-        ingesters: one, or one that stands for all of a ring.
+        ingesters: one ingester, or one source that represents a whole ring.
         on_lost: called with an instance that was lost while it was read.
-        removals: what is deleted or expired; None if nothing ever is.
+        removals: the active tombstones; None if nothing is ever deleted or expired.
     """
 
     ingesters: Sequence[LabelledSource]
@@ -81,11 +81,11 @@ class Sources:
     )
 
     async def retrying(self, read: Callable[[], Awaitable[T]]) -> T:
-        """Return what a read returns; repeat it if others can replace what was lost.
+        """Return the result of `read`; retry if an instance or a pack was lost.
 
-        That is an instance, or a pack that was merged into others and deleted.
+        Other replicas replace an instance; merged packs replace a deleted pack.
 
-        Raises: Unavailable where too many were lost, and whatever `read` raises.
+        Raises: Unavailable after too many losses, and any error of `read`.
         """
         for _ in range(LOSSES_MAX):
             try:
@@ -99,7 +99,7 @@ class Sources:
         return await read()
 
     async def select(self, tenant: str, scan: Scan) -> Selected:
-        """Return what matches the scan; no entry is read.
+        """Return the fragments that match the scan; no entry is read.
 
         Raises: Unavailable.
         """
@@ -124,7 +124,7 @@ class Sources:
     async def select_packs(
         self, tenant: str, scan: Scan, keys: frozenset[str]
     ) -> TenantFragments:
-        """Return what some packs hold for a scan, for another querier.
+        """Return the given packs' fragments for a scan, for another querier.
 
         Raises: Unavailable, also if a pack is not in the index.
         """
@@ -139,11 +139,13 @@ class Sources:
         raise PackGone(f"one of {len(keys)} packs is not in the index")
 
     async def _live(self, tenant: str, scan: Scan) -> tuple[TenantFragments, Scan]:
-        """Return the tombstones, and the scan without the time that has expired."""
-        removals, start_ns = await self._removals(tenant, scan.start_ns, scan.end_ns)
+        """Return the tombstones, and the scan without the expired time range."""
+        tombstones, start_ns = await self._tombstones_in(
+            tenant, scan.start_ns, scan.end_ns
+        )
         if start_ns == scan.start_ns:
-            return TenantFragments(tombstones=removals), scan
-        live = TenantFragments(tombstones=removals, live_from_ns=start_ns)
+            return TenantFragments(tombstones=tombstones), scan
+        live = TenantFragments(tombstones=tombstones, live_from_ns=start_ns)
         return live, replace(scan, start_ns=start_ns)
 
     async def _prepared(self, tenant: str, start_ns: int, responses: Awaitable[T]) -> T:
@@ -158,12 +160,12 @@ class Sources:
         )
         return found
 
-    async def _removals(
+    async def _tombstones_in(
         self, tenant: str, start_ns: int, end_ns: int
     ) -> tuple[Tombstones, int]:
-        """Return what is deleted or expired in [start, end), and a start to read from.
+        """Return the tombstones in [start, end), and the timestamp to read from.
 
-        The time before that start holds no live entry.
+        There is no live entry before that timestamp.
 
         Raises: Unavailable.
         """
@@ -173,9 +175,9 @@ class Sources:
             await asyncio.gather(
                 self.removals.prepare(tenant), self.store.index.get(tenant, start_ns)
             )
-        removals = self.removals.of(tenant)
-        start_ns = max(start_ns, min(removals.retained_from_ns, end_ns - 1))
-        return removals.within(start_ns=start_ns, end_ns=end_ns), start_ns
+        tombstones = self.removals.of(tenant)
+        start_ns = max(start_ns, min(tombstones.retained_from_ns, end_ns - 1))
+        return tombstones.within(start_ns=start_ns, end_ns=end_ns), start_ns
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
@@ -184,8 +186,8 @@ class Sources:
 
         Raises: Unavailable.
         """
-        removals, start_ns = await self._removals(tenant, start_ns, end_ns)
-        if removals:
+        tombstones, start_ns = await self._tombstones_in(tenant, start_ns, end_ns)
+        if tombstones:
             return await self._live_series(tenant, matchers, start_ns, end_ns)
         calls = [
             source.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
@@ -210,12 +212,12 @@ class Sources:
     ) -> WithWarnings[list[str]]:
         """Return the label names of such streams, or the values of one label.
 
-        Those of each source are sorted, and may repeat those of another.
+        The result is sorted per source, and may contain duplicates across sources.
 
         Raises: Unavailable.
         """
-        removals, start_ns = await self._removals(tenant, start_ns, end_ns)
-        if removals:
+        tombstones, start_ns = await self._tombstones_in(tenant, start_ns, end_ns)
+        if tombstones:
             live = await self._live_series(tenant, matchers, start_ns, end_ns)
             return WithWarnings(labels_in(live.value, name), live.warnings)
         times = {"start_ns": start_ns, "end_ns": end_ns}

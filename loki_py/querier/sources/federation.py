@@ -67,12 +67,12 @@ class TenantLabels:
     )
 
     def __call__(self, streams: Sequence[LabelSet]) -> Sequence[LabelSet]:
-        """Return the converted list; for the same list always the same object."""
+        """Return the converted list; the same input always gives the same object."""
         known = self._lists.get(id(streams))
         if known is None:
             # We keep the source's list too, so that its id stays unique.
-            made = [labels_of(self.tenant, labels) for labels in streams]
-            known = self._lists.setdefault(id(streams), (streams, made))
+            converted = [labels_of(self.tenant, labels) for labels in streams]
+            known = self._lists.setdefault(id(streams), (streams, converted))
         return known[1]
 
 
@@ -137,7 +137,7 @@ class FederatedSources(Sources):
 
 @dataclass(frozen=True, slots=True)
 class FederatedOverrides:
-    """The limits of a query over several tenants: of each limit the strictest."""
+    """The limits of a query over several tenants: the strictest value of each limit."""
 
     overrides: Overrides
 
@@ -156,7 +156,7 @@ class FederatedOverrides:
 
 
 def strictest(each: Sequence[Limits]) -> Limits:
-    """Return limits that allow only what all of these allow.
+    """Return limits that allow only what all the given limits allow.
 
     0 means no limit, except for parallelism.
     """

@@ -1,8 +1,8 @@
 """The index of flushed data: a chunk table in memory for each tenant.
 
 Index files are listed again after `refresh_ns`; those that this process flushes are
-added at once. A file lies under the day of its newest entry, so a read fetches only the
-files from the day of its start on. A file counts unless a listed file replaces it.
+added at once. A file is stored under the day of its newest entry, so a read fetches
+only files from its start day on. A file is live unless a listed file replaces it.
 """
 
 import asyncio
@@ -42,16 +42,16 @@ from loki_py.storage.inventory import keys_of, problem_of, unindexed_entries
 T = TypeVar("T")
 
 INDEX_REFRESH_NS = 30_000_000_000
-"""How old a listing of index files may be. Ingesters keep what they flushed for
-longer than this, so that no entry is in neither place."""
+"""How old a listing of index files may be. Ingesters retain flushed data for longer
+than this, so every entry is found in an ingester or in the index."""
 
 DAY_NS = 86_400_000_000_000
 AHEAD_NS = DAY_NS
-"""How much earlier a read begins to fetch files, besides the time that entries may be
+"""How far before its start a read fetches files, in addition to how far entries may be
 in the future. Earlier releases stored files under the day of writing."""
 
 LISTINGS_MAX = 3
-"""Listings of one refresh, if a compactor changes the index at the same time."""
+"""Listing attempts per refresh, in case a compactor changes the index concurrently."""
 
 FILE_BYTES = 2_048
 """Memory of an index file's keys and pack, however few chunks it names."""
@@ -61,7 +61,7 @@ INDEX_FILES_SPARE_MAX = 1_000
 again without them."""
 
 INDEX_IN_USE_NS = 3_600_000_000_000
-"""How long the start of a query counts as in use."""
+"""How long after a listing the index files from its first day on count as in use."""
 
 INDEX_BYTES_MAX = 512 * 1024 * 1024
 """Memory for chunk tables; beyond it, the least recently used are dropped."""
@@ -86,7 +86,7 @@ class TenantIndex:
         files: all files that were read, replaced ones too.
         listed_ns: when files were listed, monotonic, by the first day listed.
         changes: how often a compactor has reported a change.
-        size_bytes: memory of the table, about.
+        size_bytes: approximate memory of the table.
         missing: descriptions of data that cannot be read.
     """
 
@@ -103,8 +103,8 @@ class TenantIndex:
         """Add an index file; one is decoded at a time, since that takes much memory.
 
         Args:
-            is_replaced: whether its chunks are of no use. The files that it replaces
-                stay hidden, and its packs known.
+            is_replaced: whether a newer file replaces it. Only its links are then read,
+                so the files that it replaces stay hidden and its packs stay known.
         """
         with self.writing:
             if is_replaced:
@@ -115,11 +115,11 @@ class TenantIndex:
             self.files[key] = decoded.links
             self._count()
             if len(decoded.chunks) > LARGE_FILE_CHUNKS:
-                del decoded  # else each fetching thread keeps what decoding took
+                del decoded  # otherwise each fetching thread retains this memory
                 pa.default_memory_pool().release_unused()
 
     def replaced_by(self, keys: Iterable[str]) -> set[str]:
-        """Return the files that these replace, as far as they were read."""
+        """Return the files that the given files replace; unread ones are skipped."""
         known = filter(None, map(self.files.get, keys))
         return {old for links in known for old in links.replaces}
 
@@ -135,7 +135,7 @@ class TenantIndex:
         self.size_bytes = self.table.nbytes + FILE_BYTES * len(self.files)
 
     def is_listed(self, first_day: int, *, since_ns: int) -> bool:
-        """Return whether all files from that day on were listed since then."""
+        """Return whether all files from that day on were listed since `since_ns`."""
         return any(
             day <= first_day and listed_ns >= since_ns
             for day, listed_ns in self.listed_ns.items()
@@ -189,7 +189,7 @@ class StoreIndex:
             index.add(key, data)
 
     def refresh_listing(self, tenant: str | None = None) -> None:
-        """Make the next read of a tenant, or of each, list its index files again."""
+        """Make the next read of a tenant, or of every tenant, list the index again."""
         chosen = [self._tenants.get(tenant)] if tenant else self._tenants.values()
         for index in filter(None, chosen):
             index.changes += 1
@@ -200,8 +200,8 @@ class StoreIndex:
 
         Raises: Unavailable if the index cannot be listed.
         """
-        # Known before it is listed: what is flushed from here on is either in
-        # the listing or comes through `index_added`.
+        # Cache the index before listing it: a file that is flushed from now on is
+        # either in the listing or arrives through `index_added`.
         index = self._tenants.get(tenant)
         if index is None:
             index = TenantIndex()
@@ -214,7 +214,7 @@ class StoreIndex:
                     await self._refresh(tenant, index, first_day)
                     if changes == index.changes:
                         index.note_listed(first_day, now_ns)
-                        self._forget_spare(tenant, index)
+                        self._drop_if_too_many_spare(tenant, index)
             if self._tenants.get(tenant) is index:
                 self._cache(tenant, index)
         return index
@@ -222,7 +222,7 @@ class StoreIndex:
     def _first_day(self, tenant: str, index: TenantIndex, start_ns: int) -> int:
         """Return the first day whose index files a read from `start_ns` needs."""
         if index.missing:
-            return 0  # What is missing is found out from all files.
+            return 0  # All files are needed to determine which data is missing.
         written_ns = start_ns - AHEAD_NS - self._ahead_ns(tenant)
         return max(written_ns, 0) // DAY_NS
 
@@ -238,8 +238,10 @@ class StoreIndex:
         first_key = _first_key(tenant, first_day)
         known = {key for key in index.files.copy() if key >= first_key}
         for _ in range(LISTINGS_MAX):
-            every = await self._call(lambda: set(keys_of(self._store, tenant, "index")))
-            listed = {key for key in every if key >= first_key}
+            all_keys = await self._call(
+                lambda: set(keys_of(self._store, tenant, "index"))
+            )
+            listed = {key for key in all_keys if key >= first_key}
             known |= listed
             replaced = index.replaced_by(listed)
             # A replaced file is read once too, since it may hide others.
@@ -250,7 +252,9 @@ class StoreIndex:
             # A listing is no snapshot. It may show the last file of a merge without the
             # earlier ones, or a file that has been deleted since.
             new = filter(None, map(index.files.get, wanted))
-            is_whole = every.issuperset(key for links in new for key in links.siblings)
+            is_whole = all_keys.issuperset(
+                key for links in new for key in links.siblings
+            )
             if is_whole and ObjectNotFound not in map(type, errors.values()):
                 break
         replaced = index.replaced_by(listed)
@@ -261,7 +265,7 @@ class StoreIndex:
             if isinstance(error, CorruptData) and key not in replaced
         }
         if unreadable and first_day:
-            # What their packs are is known once all other files are.
+            # Their packs can be identified only after reading all other index files.
             await self._refresh(tenant, index, 0)
         else:
             index.missing = await self._repair(tenant, index, unreadable)
@@ -269,7 +273,7 @@ class StoreIndex:
     async def _load(
         self, index: TenantIndex, keys: Sequence[str], replaced: set[str]
     ) -> dict[str, LokiError]:
-        """Add index files in descending order; return what is wrong with some.
+        """Add index files in descending order; return the errors by key.
 
         A merge's file then comes before those that it replaces.
 
@@ -292,7 +296,7 @@ class StoreIndex:
         finally:
             for request in window:
                 if not request.cancel():
-                    request.exception()  # else asyncio logs that nobody saw it
+                    request.exception()  # otherwise asyncio logs it as not retrieved
         return errors
 
     async def _repair(
@@ -300,7 +304,7 @@ class StoreIndex:
     ) -> tuple[str, ...]:
         """Rebuild the content of damaged index files from the packs, in memory.
 
-        Returns descriptions of what is still missing.
+        Returns descriptions of the data that is still missing.
         """
         problems = tuple(problem_of(*each) for each in unreadable.items())
         if not unreadable or UnknownVersion in map(type, unreadable.values()):
@@ -316,17 +320,17 @@ class StoreIndex:
             packs_count=len(entries),
             problems=list(damaged.values()),
         )
-        # The content takes the place of the listed files, so that it stays until they
-        # go. If it is incomplete, its key is one that the next refresh drops.
+        # Add the content under the damaged files' keys, so that it stays until they are
+        # deleted. If it is incomplete, use a key that the next refresh drops.
         data = encode_index_file(entries, tenant=tenant, writer="querier")
         for key in [f"{min(unreadable)}.partial"] if damaged else unreadable:
             index.add(key, data)
         return (*problems, *damaged.values()) if damaged else ()
 
-    def _forget_spare(self, tenant: str, index: TenantIndex) -> None:
-        """Drop a tenant's table if most of it is older than recent queries need.
+    def _drop_if_too_many_spare(self, tenant: str, index: TenantIndex) -> None:
+        """Drop a tenant's table if too many files are older than recent queries need.
 
-        The next read begins another one with what it needs.
+        The next read builds a new table from the files that it needs.
         """
         first_key = _first_key(tenant, min(index.listed_ns))
         spare = sum(key < first_key for key in index.table.keys)
@@ -334,14 +338,14 @@ class StoreIndex:
             self._tenants.drop(tenant)
 
     def _cache(self, tenant: str, index: TenantIndex) -> None:
-        """Cache a table under its present size; one that is too large stays alone."""
+        """Cache a table with its current size; an oversized table evicts all others."""
         size_bytes = max(index.size_bytes, INDEX_BYTES_MAX // TENANTS_MAX)
         self._tenants.put(tenant, index, min(size_bytes, INDEX_BYTES_MAX))
 
     def _call(self, function: Callable[[], T]) -> "asyncio.Future[T]":
         try:
             return asyncio.get_running_loop().run_in_executor(self._pool, function)
-        except RuntimeError:  # a listing has outlasted its query, and the pool
+        except RuntimeError:  # a listing has outlived its query, and the pool is closed
             raise NotReady("the querier is stopping") from None
 
 

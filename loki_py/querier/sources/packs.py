@@ -38,13 +38,13 @@ FOOTERS_BYTES_MAX = 512 << 20
 """Memory for parsed footers."""
 
 FOOTER_IDLE_S_MAX = 900
-"""Most packs are merged within minutes, and then their footers are of no use."""
+"""Most packs are merged within minutes, after which their footers are not needed."""
 
 ROLLUPS_BYTES_MAX = 64 << 20
 """Memory for decoded rollups: some four million of them."""
 
 OPEN_PACK_BYTES = 128 << 10
-"""What an open object may hold besides the bytes of its footer."""
+"""Memory that an open object may use in addition to its footer."""
 
 
 INLINE_CHUNKS_MAX = 10_000
@@ -184,7 +184,7 @@ class StoreReader:
         ranges = read.ranges
         source = self._opened(ref, stats).source
         assert callable(source)
-        with _naming(ref):
+        with _errors_of_pack(ref):
             # This thread would only wait, so it makes the first request itself.
             own = 1 if self.waits else len(ranges)
             others = Fetch(self._requests.of(), source, ranges[own:])
@@ -205,7 +205,7 @@ class StoreReader:
         *,
         concurrently: bool,
     ) -> list[T]:
-        """Call a function that makes its requests itself, without further threads."""
+        """Call a function for each pack; it must not use other threads to fetch."""
         if not concurrently:
             return [function(ref, stats) for ref in refs]
         costs = [ReadStats() for _ in refs]
@@ -217,19 +217,19 @@ class StoreReader:
     def _start_rollups(
         self, ref: PackRef, blocks: Sequence[RollupBlock], stats: ReadStats
     ) -> Callable[[], list[RollupTable]]:
-        """Request the blocks that are not cached; return what waits for all of them."""
+        """Request the uncached blocks; return a function that waits for all blocks."""
         tables = {block: self._rollups.get((ref.key, block)) for block in blocks}
         missing = [block for block, table in tables.items() if table is None]
         if not missing:
             return lambda: [*filter(None, tables.values())]
         pack = self._opened(ref, stats)
-        places = ((block.offset, block.length) for block in missing)
-        ranges, source = coalesce(places, gap_bytes_max=GAP_BYTES_MAX), pack.read
+        block_ranges = ((block.offset, block.length) for block in missing)
+        ranges, source = coalesce(block_ranges, gap_bytes_max=GAP_BYTES_MAX), pack.read
         stats.compressed_bytes += sum(length for _, length in ranges)
         fetch = Fetch(self._requests.of(), source, ranges) if self.waits else None
 
         def finish() -> list[RollupTable]:
-            with _naming(ref):
+            with _errors_of_pack(ref):
                 data = fetch.result() if fetch else [(r[0], source(*r)) for r in ranges]
                 decoded = [*decoded_blocks(pack.footer, SparseFile(data), missing)]
             for block, table in decoded:
@@ -241,7 +241,7 @@ class StoreReader:
     def _opened(self, ref: PackRef, stats: ReadStats) -> Pack:
         pack = self._packs.get(ref.key)
         if pack is None:
-            with _naming(ref):
+            with _errors_of_pack(ref):
                 pack = open_pack(self._store, ref)
             stats.packs_fetched += 1
             stats.compressed_bytes += ref.footer_bytes
@@ -259,8 +259,8 @@ class StoreReader:
 
 
 @contextmanager
-def _naming(ref: PackRef) -> Iterator[None]:
-    """Name the pack in errors about its bytes."""
+def _errors_of_pack(ref: PackRef) -> Iterator[None]:
+    """Add the pack's key to errors about corrupt or missing data."""
     try:
         yield
     except CorruptData as error:

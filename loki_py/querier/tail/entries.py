@@ -23,7 +23,7 @@ NOTHING = TailEntries(
 
 
 def in_order(streams: Streams) -> TailEntries:
-    """Return the entries of a result, which has the newest first, oldest first."""
+    """Return the entries of a newest-first result in oldest-first order."""
     index = np.repeat(np.arange(len(streams.labels)), np.diff(streams.offsets))
     entries = TailEntries(
         streams.labels, index, streams.timestamp_ns, streams.line, streams.categories
@@ -89,13 +89,13 @@ class BacklogOverlap:
         self._left = Counter(_keys(backlog))
 
     def without_known(self, entries: TailEntries) -> TailEntries:
-        """Return the entries without stored ones; each of these is removed once."""
-        suspects = np.flatnonzero(np.isin(entries.timestamp_ns, self._timestamp_ns))
-        if not len(suspects):
+        """Return the entries without stored ones; each stored entry matches once."""
+        candidates = np.flatnonzero(np.isin(entries.timestamp_ns, self._timestamp_ns))
+        if not len(candidates):
             return entries
         keep = np.ones(len(entries), np.bool_)
         for row, key in zip(
-            suspects.tolist(), _keys(entries.take(suspects)), strict=True
+            candidates.tolist(), _keys(entries.take(candidates)), strict=True
         ):
             if self._left[key] > 0:
                 self._left[key] -= 1
@@ -114,37 +114,41 @@ def _keys(entries: TailEntries) -> Iterator[tuple[object, ...]]:
     return zip(times, lines, *labels, strict=True)
 
 
-HELD_BYTES_MAX = 16 << 20
+DELAYED_BYTES_MAX = 16 << 20
 """Line bytes of delayed entries; beyond it, all are sent at once."""
 
 
 class DelayBuffer:
-    """Delays each entry until its timestamp is `delay_ns` ago.
+    """Delays each entry until `delay_ns` after its timestamp.
 
     If the timestamp is in the future, the time of arrival counts instead.
     """
 
     def __init__(self, delay_ns: int) -> None:
         self._delay_ns = delay_ns
-        self._held: list[tuple[EntryBatch, Timestamps]] = []
+        self._delayed: list[tuple[EntryBatch, Timestamps]] = []
 
     def take_due(self, new: Sequence[EntryBatch], now_ns: int) -> Sequence[EntryBatch]:
         """Add new entries; remove and return those that are due."""
         if not self._delay_ns:
             return new
-        held, self._held = self._held, []
-        held += [(b, np.minimum(b.timestamp_ns, now_ns) + self._delay_ns) for b in new]
-        if sum(batch.total_line_bytes() for batch, _ in held) > HELD_BYTES_MAX:
-            return [batch for batch, _ in held]
+        delayed, self._delayed = self._delayed, []
+        delayed += [
+            (b, np.minimum(b.timestamp_ns, now_ns) + self._delay_ns) for b in new
+        ]
+        if sum(batch.total_line_bytes() for batch, _ in delayed) > DELAYED_BYTES_MAX:
+            return [batch for batch, _ in delayed]
         taken = []
-        for batch, due_ns in held:
+        for batch, due_ns in delayed:
             due = due_ns <= now_ns
             if due.any():
                 taken.append(batch.filter(due))
             if not due.all():
-                self._held.append((batch.filter(~due), due_ns[~due]))
+                self._delayed.append((batch.filter(~due), due_ns[~due]))
         return taken
 
     def due_in_ns(self, now_ns: int) -> float:
         """Return how long it is until the next entry is due."""
-        return min((int(due.min()) - now_ns for _, due in self._held), default=math.inf)
+        return min(
+            (int(due.min()) - now_ns for _, due in self._delayed), default=math.inf
+        )

@@ -4,7 +4,7 @@ An `EntryFeed` over the ring. Follows every ingester that may accept pushes, inc
 those that join later. A tail ends with an error if so many ingesters are not followed
 that they could be the only holders of an acknowledged entry.
 
-Owns a task for each instance and one that looks after them; `close` ends them.
+Owns a task for each instance and one that supervises them; `close` ends them.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ POLL_S = 0.5
 """How often the ring is checked for ingesters that joined or left."""
 
 BEGIN_S_MAX = 5.0
-"""How long a tail waits until ingesters follow new entries."""
+"""How long a tail waits for its subscriptions to ingesters to start."""
 
 QUEUE_BYTES_MAX = 4 << 20
 """Line bytes waiting to be read; beyond it, the queues of the ingesters fill."""
@@ -55,7 +55,7 @@ class ReplicatedFeed:
         return _ReplicatedSubscription(self, tenant, matchers)
 
 
-class _Recent:
+class _RecentEntries:
     """Recent entries, with the instance that sent each first."""
 
     def __init__(self) -> None:
@@ -85,7 +85,7 @@ class _ReplicatedSubscription:
         self._feed = feed
         self._tenant = tenant
         self._matchers = matchers
-        self._recent = _Recent()
+        self._recent = _RecentEntries()
         self._live: set[str] = set()
         self._failed: dict[str, LokiError] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -94,31 +94,31 @@ class _ReplicatedSubscription:
         self._dropped: list[EntryBatch] = []
         self._dropped_count = 0
         self._error: LokiError | None = None
-        self._news = asyncio.Event()
-        self._room = asyncio.Event()
+        self._has_arrivals = asyncio.Event()
+        self._has_room = asyncio.Event()
         self._changed = asyncio.Event()
-        self._room.set()
-        self._look_after()
-        self._task = asyncio.create_task(self._keep_following(), name="tail")
+        self._has_room.set()
+        self._follow_new_instances()
+        self._task = asyncio.create_task(self._supervise(), name="tail")
 
     async def begun(self) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(BEGIN_S_MAX):
-                while self._tracked().outcome is ReadOutcome.PENDING:
+                while self._tracker().outcome is ReadOutcome.PENDING:
                     self._changed.clear()
                     await self._changed.wait()
-        if self._tracked().outcome is not ReadOutcome.WHOLE:
-            raise QuorumNotReached(self._tracked().reason_lost())
+        if self._tracker().outcome is not ReadOutcome.WHOLE:
+            raise QuorumNotReached(self._tracker().reason_lost())
 
     async def arrivals(self) -> Arrivals:
-        await self._news.wait()
+        await self._has_arrivals.wait()
         if self._error is not None:
             raise self._error
-        self._news.clear()
+        self._has_arrivals.clear()
         found = Arrivals(self._batches, self._dropped, self._dropped_count)
         self._batches, self._bytes = [], 0
         self._dropped, self._dropped_count = [], 0
-        self._room.set()
+        self._has_room.set()
         return found
 
     def close(self) -> None:
@@ -126,24 +126,24 @@ class _ReplicatedSubscription:
         for task in self._tasks.values():
             task.cancel()
 
-    async def _keep_following(self) -> None:
+    async def _supervise(self) -> None:
         """Follow new instances; end the tail if too few are followed."""
         while True:
             await asyncio.sleep(POLL_S)
-            self._look_after()
-            tracker = self._tracked()
+            self._follow_new_instances()
+            tracker = self._tracker()
             if tracker.outcome is ReadOutcome.LOST:
                 self._error = QuorumNotReached(tracker.reason_lost())
-                self._news.set()
+                self._has_arrivals.set()
                 return
 
-    def _look_after(self) -> None:
+    def _follow_new_instances(self) -> None:
         self._tasks = {n: task for n, task in self._tasks.items() if not task.done()}
         for one in self._feed.ring.read_set().asked:
             if one.instance_id not in self._tasks:
                 self._tasks[one.instance_id] = asyncio.create_task(self._follow(one))
 
-    def _tracked(self) -> ReadTracker:
+    def _tracker(self) -> ReadTracker:
         feed = self._feed
         instances = replace(feed.ring.read_set(), lost=())  # they get no new entries
         tracker = ReadTracker(instances, feed.replication_factor, feed.zone_aware)
@@ -160,14 +160,14 @@ class _ReplicatedSubscription:
         name = instance.instance_id
         try:
             feed = self._feed.feed_of(instance)
-            with closing(feed.tail(self._tenant, self._matchers)) as following:
+            with closing(feed.tail(self._tenant, self._matchers)) as subscription:
                 async with asyncio.timeout(BEGIN_S_MAX):
-                    await following.begun()
+                    await subscription.begun()
                 self._failed.pop(name, None)
                 self._live.add(name)
                 self._changed.set()
                 while True:
-                    await self._take(name, await following.arrivals())
+                    await self._take(name, await subscription.arrivals())
         except TimeoutError:
             self._failed[name] = InstanceLost(name, "did not begin in time")
         except LokiError as error:
@@ -188,7 +188,7 @@ class _ReplicatedSubscription:
         self._dropped += arrivals.dropped
         self._dropped_count += arrivals.dropped_count
         if self._batches or self._dropped_count:
-            self._news.set()
+            self._has_arrivals.set()
         if self._bytes > QUEUE_BYTES_MAX:
-            self._room.clear()
-        await self._room.wait()
+            self._has_room.clear()
+        await self._has_room.wait()

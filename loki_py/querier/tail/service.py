@@ -44,7 +44,7 @@ GATHER_S = 0.05
 """How long new entries are collected after a frame; the first one does not wait."""
 
 OVERLAP_NS = 30_000_000_000
-"""How long after the stored entries one of them may still arrive as new."""
+"""How long after the backlog was read its entries may arrive again as new ones."""
 
 REACHED_DURATION = "reached tail max duration limit"
 ONLY_SELECTORS = "only log selector is supported"
@@ -60,7 +60,7 @@ class TailQuery:
 
     Attributes:
         start_ns: stored entries since then are sent first.
-        limit: the most of these; the newest ones are sent.
+        limit: the maximum number of stored entries; the newest are sent.
         delay_ns: how long new entries are delayed so that they can be sorted.
         categorized: whether labels are grouped by where they come from.
     """
@@ -133,12 +133,12 @@ class TailQuerier:
         rules.metadata_span(
             limits, start_ns=request.start_ns, end_ns=end_ns, now_ns=now_ns
         )
-        most = limits.tail_requests_max
+        count_max = limits.tail_requests_max
         count = self._open[tenant] + 1
-        if most and count > most:
+        if count_max and count > count_max:
             raise QueryLimitExceeded(
                 "max concurrent tail requests limit exceeded, count > limit"
-                f" ({count} > {most})"
+                f" ({count} > {count_max})"
             )
 
     @contextmanager
@@ -168,9 +168,9 @@ class TailSession:
     _request: TailQuery
 
     async def frames(self) -> AsyncGenerator[TailFrame, None]:
-        """Yield frames; each is made when the reader has taken the one before.
+        """Yield frames; each is built after the reader has consumed the previous one.
 
-        Raises: TailEnded, or the error because of which no entries arrive.
+        Raises: TailEnded, or the error that ended the feed.
         """
         service, request = self._service, self._request
         deadline_ns = service.clock.monotonic_ns() + service.duration_ns_max
@@ -178,29 +178,29 @@ class TailSession:
         if not isinstance(query, ast.LogQuery):
             raise TailEnded(ONLY_SELECTORS)
         evaluator = TailEvaluator(query, categorized=request.categorized)
-        following = service.feed.tail(self._tenant, query.matchers)
+        subscription = service.feed.tail(self._tenant, query.matchers)
         try:
-            await following.begun()
+            await subscription.begun()
             found = await self._backlog()
             overlap = BacklogOverlap(found)
             overlap_end_ns = service.clock.monotonic_ns() + OVERLAP_NS
             for frame in self._framed(found, ()):
                 yield frame
-            hold = DelayBuffer(request.delay_ns)
+            delay_buffer = DelayBuffer(request.delay_ns)
             while True:
-                arrivals = await self._next(following, hold, deadline_ns)
-                due = hold.take_due(arrivals.batches, service.clock.now_ns())
+                arrivals = await self._next(subscription, delay_buffer, deadline_ns)
+                due = delay_buffer.take_due(arrivals.batches, service.clock.now_ns())
                 entries = await self._evaluated(evaluator, due)
                 if service.clock.monotonic_ns() < overlap_end_ns:
                     entries = overlap.without_known(entries)
-                for frame in self._framed(entries, self._noted(arrivals)):
+                for frame in self._framed(entries, self._dropped_of(arrivals)):
                     yield frame
                 await asyncio.sleep(GATHER_S)
         finally:
-            following.close()
+            subscription.close()
 
     async def _next(
-        self, following: Subscription, hold: DelayBuffer, deadline_ns: int
+        self, subscription: Subscription, delay_buffer: DelayBuffer, deadline_ns: int
     ) -> Arrivals:
         """Return new entries, or nothing if delayed entries are due.
 
@@ -210,10 +210,10 @@ class TailSession:
         left_ns = deadline_ns - clock.monotonic_ns()
         if left_ns <= 0:
             raise TailEnded(REACHED_DURATION)
-        wait_ns = min(left_ns, hold.due_in_ns(clock.now_ns()))
+        wait_ns = min(left_ns, delay_buffer.due_in_ns(clock.now_ns()))
         try:
             async with asyncio.timeout(wait_ns / NS_PER_S):
-                return await following.arrivals()
+                return await subscription.arrivals()
         except TimeoutError:
             return Arrivals(())
 
@@ -247,7 +247,7 @@ class TailSession:
             tenant=self._tenant,
         )
 
-    def _noted(self, arrivals: Arrivals) -> Sequence[Dropped]:
+    def _dropped_of(self, arrivals: Arrivals) -> Sequence[Dropped]:
         self._service.metrics.dropped.inc(arrivals.dropped_count)
         return [
             Dropped(batch.streams[stream].pairs, timestamp_ns)
