@@ -73,9 +73,12 @@ class TokenCache:
         if None in found:
             self._cache.rotate_if_due()
             for at, key in enumerate(keys):
-                if found[at] is None:
-                    found[at] = token = token_of(tenant, streams[at])
+                if found[at] is not None:
+                    continue
+                if (token := self._cache.find(key)) is None:
+                    token = token_of(tenant, streams[at])
                     self._cache.put(key, token)
+                found[at] = token
         return np.array(found, np.uint32)
 
 

@@ -163,7 +163,7 @@ def refusal_of(operation, caller):
     return None if access.value in SCOPES[caller] and is_theirs else 403
 
 
-@pytest.mark.parametrize("who", SECRETS)
+@pytest.mark.parametrize("caller", SECRETS)
 def test_each_token_is_accepted_only_within_its_scopes(guarded, caller):
     """With security on, every status is documented and no access is wrongly granted."""
     refused = []

@@ -4,7 +4,6 @@ gRPC is imported after startup, so that it does not slow startup down.
 """
 
 import asyncio
-import importlib
 import socket
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -79,12 +78,8 @@ class OtlpGrpc:
             await asyncio.shield(self._starting)
 
     async def _listen(self) -> None:
-        module: Any = await asyncio.to_thread(
-            importlib.import_module, "loki_py.api.push.otlp_grpc_server"
-        )
-        listener: OtlpGrpcServer = module.GrpcServer(
-            self.calls, self.settings, self.server
-        )
+        server_type = await asyncio.to_thread(_import_server)
+        listener = server_type(self.calls, self.settings, self.server)
         try:
             self.port = await listener.start(self.address, self.port, self.certificates)
         except NotReady as error:
@@ -100,6 +95,12 @@ class OtlpGrpc:
         )
         log = _log.error if self.settings.is_port_given else _log.warning
         log(self._error)
+
+
+def _import_server() -> type["OtlpGrpcServer"]:
+    from loki_py.api.push.otlp_grpc_server import OtlpGrpcServer  # noqa: PLC0415
+
+    return OtlpGrpcServer
 
 
 def _check_free(address: str, port: int) -> None:

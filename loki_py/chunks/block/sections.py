@@ -58,7 +58,7 @@ class InMemory:
 
 
 class BlockEntry(NamedTuple):
-    """The footer's entry for a block: a row of `blocks.BLOCKS_SCHEMA`."""
+    """The footer's entry for a block: a row of `format.BLOCKS_SCHEMA`."""
 
     tenant: int
     timestamps_offset: int
