@@ -30,7 +30,7 @@ import msgspec
 import numpy as np
 from client import Pusher, QueryClient, Target, push_all, report
 from generate import Body, Workload, bodies_of, body_of, labels_of, workload_until
-from server import Server, cpu_s_of, forget_highest_memory, memory_of
+from server import Server, cpu_s_of, memory_of, reset_peak_memory
 
 PAUSE_S = 0.02
 """The pause between two requests of the quiet tenant."""
@@ -314,7 +314,7 @@ def main() -> None:
             measure(target, small, 1)
             for name in args.only.split(","):
                 alone = measure(target, small, args.seconds / 2)
-                forget_highest_memory(server.pid)
+                reset_peak_memory(server.pid)
                 before_s, begin = cpu_s_of(server.pid), time.perf_counter()
                 found = measure_with_noise(
                     SCENARIOS[name], target, small, seconds=args.seconds

@@ -13,7 +13,7 @@ from pathlib import Path
 import httpx
 import polars as pl
 from client import report
-from server import Server, cpu_s_of, forget_highest_memory, memory_of, settled_cpu_s_of
+from server import Server, cpu_s_of, memory_of, reset_peak_memory, settled_cpu_s_of
 
 from bench.bodies import bodies_of
 from bench.ports import free_port
@@ -45,7 +45,7 @@ def fill(server: Server, workload: Workload) -> None:
 
 def measure_read(server: Server, way: str, read: Callable[[], pl.DataFrame]) -> None:
     server_s = settled_cpu_s_of(server.pid)
-    forget_highest_memory(server.pid)
+    reset_peak_memory(server.pid)
     before, client_s, began_s = memory_of(server.pid), time.process_time(), time.time()
     rows = len(read())
     report(

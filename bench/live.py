@@ -38,9 +38,9 @@ from bench.options import add_server_options, some_of
 from bench.server import (
     Server,
     cpu_s_of,
-    forget_highest_memory,
     main_thread_cpu_s_of,
     memory_of,
+    reset_peak_memory,
     settled_cpu_s_of,
 )
 from bench.stores import Loki, Store, request
@@ -109,7 +109,7 @@ class Run:
         """Yield figures that are filled in at the end: time, CPU and memory."""
         pids, figures = [node.pid for node in self._nodes], {}
         for pid in pids:
-            forget_highest_memory(pid)
+            reset_peak_memory(pid)
 
         def clocks() -> np.ndarray:
             cpu_s = (sum(map(of, pids)) for of in (cpu_s_of, main_thread_cpu_s_of))

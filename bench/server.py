@@ -254,7 +254,7 @@ def memory_of(pid: int) -> dict[str, float]:
     }
 
 
-def forget_highest_memory(pid: int) -> None:
+def reset_peak_memory(pid: int) -> None:
     """Reset VmHWM to the current resident size."""
     for one in tree_of(pid):
         with _unless_ended(one, pid):

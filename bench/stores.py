@@ -17,7 +17,7 @@ from bench.delay_proxy import COUNTS_PATH
 from bench.line_formats import FIELD_NAMES
 from bench.queries import Query
 from bench.reference import Lines, Result, difference
-from bench.server import cpu_s_of, forget_highest_memory, memory_of, settled_cpu_s_of
+from bench.server import cpu_s_of, memory_of, reset_peak_memory, settled_cpu_s_of
 from bench.workload import NS_PER_S
 
 QUERY_S_MAX = 60
@@ -104,7 +104,7 @@ class Store:
 
     def measure(self, query: Query, expected: Result) -> dict[str, object]:
         """Send a query once; `problem` is "" if it got the right result."""
-        forget_highest_memory(self.pid)
+        reset_peak_memory(self.pid)
         reads, before_s = self._reads(), cpu_s_of(self.pid)
         begin_s = time.perf_counter()
         try:

@@ -8,7 +8,7 @@ import pytest
 from fakes.entry_batches import batch_of
 from fakes.logql_engine import engine_result
 from fakes.logql_scripts import cases_of, leaf_spec_of, shown
-from fakes.templates import made_by
+from fakes.templates import render_template
 from naive.evaluate import QueryCase
 
 from loki_py.errors import RequestRejected
@@ -72,7 +72,7 @@ def test_example_returns_the_documented_result(entries, numbers, query, expected
 @pytest.mark.parametrize(("template", "expected"), list(templates_of(PAGE)))
 def test_template_renders_the_documented_output(template, expected):
     at_ns = 1767323045 * 10**9
-    rendered = made_by(template, LABELS, "one line", at_ns, now_ns=at_ns)
+    rendered = render_template(template, LABELS, "one line", at_ns, now_ns=at_ns)
 
     assert rendered == expected
 

@@ -72,7 +72,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            Lost disks may have had the only copies of entries; /ring says of which time.
+            Lost disks may have had the only copies of entries; /ring shows the time range.
 
       - alert: LokiPyIngestersMissing
         expr: max by (job) (loki_py_ring_missing_ingesters) > 0
@@ -104,7 +104,7 @@ groups:
         for: 4h
         labels: {severity: warning}
         annotations:
-          summary: An upgrade is not complete; /ring lists who runs which release.
+          summary: An upgrade is not complete; /ring lists the release of each instance.
 
       - alert: LokiPyEtcdUnreachable
         expr: loki_py_etcd_unreachable == 1
@@ -112,7 +112,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} cannot reach etcd, and goes on with the last ring it saw.
+            {{ $labels.instance }} cannot reach etcd, and uses the last known ring.
 
       - alert: LokiPyEtcdUnwritable
         expr: loki_py_etcd_unwritable - loki_py_etcd_unreachable == 1

@@ -68,7 +68,7 @@ class ApiContext:
             return self.guard.admit(authorization_of(headers), org_id, gate)
         if not gate.has_tenant:
             return Caller()
-        tenant = self.tenancy.tenant_of(org_id, several=gate.takes_several)
+        tenant = self.tenancy.tenant_of(org_id, several=gate.accepts_several)
         return Caller(tenant=tenant)
 
     def tenant_of_push(self, headers: RawHeaders) -> str:

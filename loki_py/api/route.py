@@ -29,7 +29,7 @@ from loki_py.api.http.responses import (
     response_of,
     wrong_method,
 )
-from loki_py.api.http.sending import BROKEN_OFF_STATUS, Sent, in_slices
+from loki_py.api.http.sending import ABORTED_STATUS, Sent, in_slices
 from loki_py.api.http.sockets import is_socket
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import Job
@@ -66,16 +66,16 @@ class LokiRoute(APIRoute):
     function concerns the process and is for administrators (`api.auth.access`).
 
     Attributes:
-        takes_text: if true, the body is never parsed as a form, whatever its type.
+        accepts_text: if true, the body is never parsed as a form, whatever its type.
         is_safe: whether its GET has no side effects. If so, other sites may link to
             it, and HEAD is handled like GET.
-        takes_sockets: whether it accepts websocket upgrades.
+        accepts_websockets: whether it accepts websocket upgrades.
     """
 
     methods: set[str]
-    takes_text: ClassVar[bool] = False
+    accepts_text: ClassVar[bool] = False
     is_safe: ClassVar[bool] = True
-    takes_sockets: ClassVar[bool] = False
+    accepts_websockets: ClassVar[bool] = False
 
     def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
         options["responses"] = REFUSALS | options["responses"]
@@ -88,7 +88,7 @@ class LokiRoute(APIRoute):
         self.gate = Gate(
             access_of(path, has_tenant=has_tenant, is_change=is_change),
             has_tenant,
-            takes_several=several_tenants in dependencies,
+            accepts_several=several_tenants in dependencies,
             name=path.strip("/").translate(_PATH_TO_NAME),
         )
         self.tags = self.tags or ["logs" if has_tenant else "process"]
@@ -98,13 +98,13 @@ class LokiRoute(APIRoute):
         if scope["method"] not in self.methods:
             await wrong_method(self.methods)(scope, receive, send)
             return
-        if is_socket(scope) and not self.takes_sockets:
+        if is_socket(scope) and not self.accepts_websockets:
             await not_found()(scope, receive, send)
             return
         request = scope[_REQUEST] = LokiRequest(scope, receive)
         context = request.context
         started_ns = context.clock.monotonic_ns()
-        sent, status = Sent(), BROKEN_OFF_STATUS
+        sent, status = Sent(), ABORTED_STATUS
         with (
             context.metrics.in_flight(request.method, self.gate.name),
             BodyReservation(request.listener.responses) as request.holding,
@@ -140,8 +140,8 @@ class LokiRoute(APIRoute):
                 request.right.check()
             except Exception as error:  # noqa: BLE001  # every failure has a response
                 failure = failure_of(error)
-                context.metrics.panics.inc(failure.is_unforeseen)
-                if failure.is_ours:
+                context.metrics.panics.inc(failure.is_unexpected)
+                if failure.is_server_error:
                     _log.exception("request failed", route=self.gate.name)
                 response = response_of(failure)
                 if request.headers.get("sec-fetch-mode") == "cors":
@@ -169,8 +169,8 @@ class LokiRoute(APIRoute):
             context.check_running()
         await request.read(
             request.listener.forms,
-            has_body=self.takes_text or self.body_field is not None,
-            may_be_form=not self.takes_text,
+            has_body=self.accepts_text or self.body_field is not None,
+            may_be_form=not self.accepts_text,
         )
         if self.gate.has_tenant:
             request.job.admit(request.caller.tenant)
@@ -212,7 +212,7 @@ class LokiRoute(APIRoute):
 class TextRoute(LokiRoute):
     """A route whose function reads the body with `request.body()`."""
 
-    takes_text = True
+    accepts_text = True
 
 
 class ActionRoute(LokiRoute):

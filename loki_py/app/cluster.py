@@ -264,7 +264,7 @@ class Cluster:
             holder,
             index_lag_ns(config) / NS_PER_S,
             successors,
-            holds_up_rollouts=bool(config.ingester.stateful_set.name),
+            blocks_rollouts=bool(config.ingester.stateful_set.name),
         )
         ingester.ownership = membership.ownership
         return membership

@@ -20,12 +20,12 @@ class Deletion:
     """The deletion services; empty unless `compactor.retention_enabled` is set.
 
     Attributes:
-        in_force: the active tombstones, whose entries queries skip.
+        tombstones: the active tombstones, whose entries queries skip.
         requests: accepts delete requests.
         services: needed by every component that uses one of the two.
     """
 
-    in_force: ActiveTombstones | None = None
+    tombstones: ActiveTombstones | None = None
     requests: Deletions | None = None
     services: Mapping[str, Service] = field(default_factory=dict)
 
@@ -35,15 +35,15 @@ def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
     if not own.retention_enabled:
         return Deletion()
     stored = DeleteStore(base.store.store)
-    in_force = ActiveTombstones(stored, overrides, clock)
+    tombstones = ActiveTombstones(stored, overrides, clock)
     services, notify = notifications_of(
         base,
         cluster,
         "deletion",
-        changed=in_force.changed,
-        all_changed=in_force.all_changed,
+        changed=tombstones.changed,
+        all_changed=tombstones.all_changed,
     )
     requests = Deletions(
         stored, overrides, clock, own.cancel_ns, own.delete_interval_ns_max, notify
     )
-    return Deletion(in_force, requests, services)
+    return Deletion(tombstones, requests, services)

@@ -29,8 +29,8 @@ def distributor_component(
     own = base.config.distributor
     metrics, sink = DistributorMetrics(base.registry), ingesters.sink
     services: dict[str, Service] = {**deletion.services}
-    if deletion.in_force is not None:
-        hidden = HiddenEntries(sink, deletion.in_force, metrics, base.clock)
+    if deletion.tombstones is not None:
+        hidden = HiddenEntries(sink, deletion.tombstones, metrics, base.clock)
         sink = services["hidden-entries"] = hidden
     distributor = Distributor(
         sink,
@@ -65,7 +65,7 @@ def backfill_of(
     return Backfill(
         ingesters.backfill_sink,
         overrides=base.overrides,
-        removals=deletion.in_force,
+        tombstones=deletion.tombstones,
         metrics=metrics,
         clock=base.clock,
         live_pushes=lambda: live.pushes_count if live else 0,

@@ -60,7 +60,7 @@ def choose_store(
     )
     if is_upgraded and writers - {""} == {own}:
         log.warning(
-            "objects stay where an earlier version put them", place=old, advice=advice
+            "using the object location of an earlier version", place=old, advice=advice
         )
         return former
     raise StoreRefused(

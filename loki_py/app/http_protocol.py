@@ -85,10 +85,10 @@ class HttpProtocol(HttpToolsProtocol):
             # Accept no more requests once the client's certificate has expired.
             left_s = ssl.cert_time_to_seconds(certificate["notAfter"]) - time.time()
             self._cert_expiry_timer = self.loop.call_later(left_s, self.shutdown)
-        self._end_after(self.timeout_keep_alive, self.transport.abort)
+        self._set_timeout(self.timeout_keep_alive, self.transport.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._end_never()
+        self._cancel_timeout()
         self._cancel_cert_expiry()
         self.resume_writing()
         super().connection_lost(exc)
@@ -117,11 +117,11 @@ class HttpProtocol(HttpToolsProtocol):
         except _TooLarge as error:
             self._refuse(*_TOO_LARGE, str(error))
         if self._timeout_timer is None and self._waits_for_a_request:
-            self._end_after(self.timeout_keep_alive, self.transport.abort)
+            self._set_timeout(self.timeout_keep_alive, self.transport.abort)
 
     def on_message_begin(self) -> None:
         """Wait for the rest of a request."""
-        self._end_after(self._timeouts.read_s_max, self._request_is_late)
+        self._set_timeout(self._timeouts.read_s_max, self._request_is_late)
         super().on_message_begin()
         if self._responded_s is not None:
             scope: Any = self.scope
@@ -164,12 +164,12 @@ class HttpProtocol(HttpToolsProtocol):
     def on_message_complete(self) -> None:
         """Cancel the read timeout, because the request is complete."""
         self._overhead_bytes = 0
-        self._end_never()
+        self._cancel_timeout()
         super().on_message_complete()
 
     def handle_websocket_upgrade(self) -> None:
         """Hand the connection over to the websocket protocol."""
-        self._end_never()
+        self._cancel_timeout()
         self._cancel_cert_expiry()
         super().handle_websocket_upgrade()
 
@@ -178,7 +178,7 @@ class HttpProtocol(HttpToolsProtocol):
         super().pause_writing()
         seconds = self._timeouts.write_s_max
         self._write_timer = self.loop.call_later(
-            seconds, self._give_up, "answer given up: not taken in time", seconds
+            seconds, self._give_up, "timed out writing the response", seconds
         )
 
     def resume_writing(self) -> None:
@@ -233,10 +233,10 @@ class HttpProtocol(HttpToolsProtocol):
 
     def _check_head(self, size_bytes: int) -> None:
         if len(self.url) > ADDRESS_BYTES_MAX:
-            raise _TooLarge(f"the address has more than {ADDRESS_BYTES_MAX} bytes")
+            raise _TooLarge(f"the URL has more than {ADDRESS_BYTES_MAX} bytes")
         if size_bytes > HEADERS_BYTES_MAX:
             raise _TooLarge(
-                f"{size_bytes} bytes of headers, or around the body; "
+                f"{size_bytes} bytes of headers, chunk extensions or trailers; "
                 f"limit is {HEADERS_BYTES_MAX}"
             )
 
@@ -265,7 +265,7 @@ class HttpProtocol(HttpToolsProtocol):
         self.transport.write(b"".join([*head, body]))
         if self.transport.can_write_eof():
             self.transport.write_eof()
-        self._end_after(REFUSED_S_MAX, self.transport.abort)
+        self._set_timeout(REFUSED_S_MAX, self.transport.abort)
 
     @property
     def _waits_for_a_request(self) -> bool:
@@ -276,9 +276,9 @@ class HttpProtocol(HttpToolsProtocol):
     def _request_is_late(self) -> None:
         seconds = self._timeouts.read_s_max
         if self.flow.read_paused:
-            self._end_after(seconds, self._request_is_late)
+            self._set_timeout(seconds, self._request_is_late)
         else:
-            self._give_up("request given up: not whole in time", seconds)
+            self._give_up("timed out reading the request", seconds)
 
     def _give_up(self, event: str, seconds_max: float) -> None:
         """Close without a response; clients that retry on a disconnect lose nothing."""
@@ -298,11 +298,11 @@ class HttpProtocol(HttpToolsProtocol):
             self._cert_expiry_timer.cancel()
             self._cert_expiry_timer = None
 
-    def _end_after(self, seconds: float, end: Callable[[], None]) -> None:
-        self._end_never()
+    def _set_timeout(self, seconds: float, end: Callable[[], None]) -> None:
+        self._cancel_timeout()
         self._timeout_timer = self.loop.call_later(seconds, end)
 
-    def _end_never(self) -> None:
+    def _cancel_timeout(self) -> None:
         if self._timeout_timer is not None:
             self._timeout_timer.cancel()
             self._timeout_timer = None

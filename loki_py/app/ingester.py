@@ -46,7 +46,7 @@ class Patterns:
             return
         left_out = Counter(
             "loki_py_pattern_lines_left_out",
-            "Lines that were not looked at for patterns, nor others in their place.",
+            "Lines that pattern detection skipped, and that no sample accounts for.",
             registry=base.registry,
         )
         self.counter = PatternService(

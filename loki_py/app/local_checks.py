@@ -23,12 +23,12 @@ from loki_py.ingester.wal.segment_file import SEGMENT_SUFFIX
 from loki_py.scan.spec import Columns
 
 _RESTORE = (
-    "stop the store and copy it back from a backup; otherwise the store goes on "
+    "stop the store and copy it back from a backup; otherwise the store continues "
     "without the damaged part, which loses its entries unless they were flushed"
 )
 _RESTORE_QUARANTINED = (
     f"copy it from a backup under its name without `{DAMAGED_SUFFIX}` and restart, or "
-    "delete it to give up its entries"
+    "delete it to discard its entries"
 )
 _MOVE_AWAY = (
     "stop the store, copy the segment back if a backup has it, and move this file away"

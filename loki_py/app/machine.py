@@ -87,7 +87,7 @@ def raise_files_max() -> int:
     limit = FILES_IF_UNLIMITED if hard == resource.RLIM_INFINITY else hard
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
     if limit < FILES_WARN_BELOW:
-        _log.warning("few files may be open, connections among them", limit=limit)
+        _log.warning("the limit on open files and connections is low", limit=limit)
     return limit
 
 
@@ -127,7 +127,7 @@ class DataLock:
             make_folder(self.directory)
         except OSError as error:
             raise NotReady(
-                f"no directory can be made at {self.directory}: {error.strerror}"
+                f"cannot create the directory {self.directory}: {error.strerror}"
             ) from None
         path = self.directory / LOCK_NAME
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
@@ -170,4 +170,8 @@ def _close(folder: Path, denied: int) -> None:
     except FileNotFoundError:
         return
     except OSError as error:
-        _log.info("others may read a folder", folder=str(folder), error=error.strerror)
+        _log.info(
+            "a folder is readable by other users",
+            folder=str(folder),
+            error=error.strerror,
+        )

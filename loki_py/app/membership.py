@@ -49,7 +49,7 @@ class IngesterMembership:
         index_s: how long queriers may take to notice a flush.
         successors: ingesters that get our small chunks when we leave permanently; if
             None, small chunks are uploaded too.
-        holds_up_rollouts: whether to report not ready while our own disk is repaired,
+        blocks_rollouts: whether to report not ready while our own disk is repaired,
             because Kubernetes stops the next pod as soon as we are ready.
     """
 
@@ -59,7 +59,7 @@ class IngesterMembership:
     holder: OwnHolder
     index_s: float
     successors: Successors | None = None
-    holds_up_rollouts: bool = False
+    blocks_rollouts: bool = False
     _task: asyncio.Task[None] | None = None
     _left: bool = False
     _holds_nothing: bool = False
@@ -73,7 +73,10 @@ class IngesterMembership:
         try:
             await self.leave(permanently=self.ingester.flush_on_stop)
         except KvUnavailable as error:
-            _log.warning("flushed, but the ring still misses us", error=str(error))
+            _log.warning(
+                "flushed, but the ring still expects data on this instance",
+                error=str(error),
+            )
 
     async def leave(self, *, permanently: bool) -> None:
         """Stop taking pushes; with `permanently`, also flush everything.
@@ -99,7 +102,7 @@ class IngesterMembership:
         self._holds_nothing = True
         await self.lifecycler.give_up_tokens()
         await asyncio.sleep(LEAVING_S)
-        _log.info("left for good; everything is in object storage")
+        _log.info("left the ring permanently; everything is in object storage")
 
     def reason_not_ready(self) -> str | None:
         """Return why other processes do not use this ingester yet, None if they do.
@@ -118,7 +121,7 @@ class IngesterMembership:
             or (holder is not None and holder.started_ns != own.started_ns)
         ):
             return "ingester ring: this instance is not seen as ACTIVE yet"
-        if reason is None and self.holds_up_rollouts and self._is_being_repaired():
+        if reason is None and self.blocks_rollouts and self._is_being_repaired():
             return "ingester ring: the repair of this instance's lost disk is running"
         return reason
 
@@ -227,7 +230,10 @@ class QuerierMembership:
         try:
             await self.server.start()
         except NotReady as error:
-            _log.warning("other queriers can not share work with us", error=str(error))
+            _log.warning(
+                "other queriers cannot send query shards to this process",
+                error=str(error),
+            )
             await self.member.watcher.start()
             return
         await self.member.start()

@@ -27,7 +27,7 @@ def notifications_of(
     if cluster is None:
         return {}, notify_this_process
     key = f"{base.config.common.ring.kvstore.prefix}{topic}s"
-    news = TenantNotifications(
+    notifications = TenantNotifications(
         cluster.kv, key, changed=changed, all_changed=all_changed
     )
-    return {f"{topic}-news": news}, news.tell
+    return {f"{topic}-news": notifications}, notifications.notify

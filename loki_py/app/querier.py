@@ -46,7 +46,9 @@ class ReadPath:
             ingesters.own.on_flushed(self.reader.index.index_added)
         kind = FederatedSources if own.takes_several_tenants else Sources
         on_lost = ingesters.cluster.source.suspect if ingesters.cluster else None
-        self.sources = kind([ingesters.source], self.reader, on_lost, deletion.in_force)
+        self.sources = kind(
+            [ingesters.source], self.reader, on_lost, deletion.tombstones
+        )
         self.executor = QueryExecutor(
             threads_count=own.threads_count,
             concurrent_max=own.concurrent_max,
@@ -110,7 +112,7 @@ def querier_component(
     if patterns is not None:
         factor = base.config.common.replication_factor if cluster else math.inf
         pattern_querier = PatternQuerier(
-            ingesters.patterns, patterns.store, reads.deletion.in_force, factor
+            ingesters.patterns, patterns.store, reads.deletion.tombstones, factor
         )
     backend = QuerierBackend(
         querier,

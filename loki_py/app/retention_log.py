@@ -32,11 +32,9 @@ def log_retention(config: Config, tenants: Mapping[str, Limits]) -> None:
         return
     share = config.storage.disk_share_max
     disk = {"disk_share_max": share} if share else {}
-    log.info(
-        "retention in force", **_described(config.limits), **disk, tenants=len(own)
-    )
+    log.info("retention enabled", **_described(config.limits), **disk, tenants=len(own))
     for section, limits in list(own.items())[:TENANTS_MAX]:
-        log.info("retention in force", section=section, **_described(limits))
+        log.info("retention enabled", section=section, **_described(limits))
     for section, limits in sections.items():
         if (
             "retention_period" in limits.given

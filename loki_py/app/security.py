@@ -114,7 +114,7 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
     if not (config.security.enabled or server.http_tls_config.is_mutual):
         for key in dict.fromkeys(keys):
             if _is_remotely_reachable(str(find(settings, key))):
-                yield key, "whoever reaches this address may do everything"
+                yield key, "anyone who can reach this address has full access"
     for key, tls in (
         ("server.http_tls_config", server.http_tls_config),
         ("server.grpc_tls_config", server.grpc_tls_config),
@@ -123,7 +123,10 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
             yield f"{key}.client_ca_file", "clients are not asked for a certificate"
     is_open = _is_remotely_reachable(server.grpc_listen_address)
     if is_clustered(config) and is_open and not server.grpc_tls_config.is_mutual:
-        yield "server.grpc_listen_address", "whoever reaches this address is a member"
+        yield (
+            "server.grpc_listen_address",
+            "anyone who can reach this address can act as a cluster member",
+        )
 
 
 def _is_remotely_reachable(address: str) -> bool:

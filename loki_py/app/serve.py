@@ -92,7 +92,9 @@ def _deadline_of(wired: Wired) -> StopDeadline:
 
     def is_flushing() -> bool:
         return (
-            bool(stopping()) and wired.flushes_on_stop() and not wired.store.is_silent
+            bool(stopping())
+            and wired.flushes_on_stop()
+            and not wired.store.is_unresponsive
         )
 
     return StopDeadline(is_flushing, lambda: stopping() or "threads")
@@ -145,7 +147,7 @@ async def _serve_on(
         _log.info("listening", address=address, port=port, target=config.target)
         http = asyncio.create_task(server.serve(sockets=[listening]))
         try:
-            page = {"page": _web_ui_url(config)} if wired.has_page else {}
+            page = {"page": _web_ui_url(config)} if wired.has_web_ui else {}
             status = await _run(wired, http, page)
         finally:
             server.should_exit = True

@@ -46,7 +46,7 @@ def is_scaled_away(config: StatefulSetConfig, pod_name: str) -> bool:
         replicas = _replicas_of(config, host_port(host, port))
     except (OSError, ValueError, urllib3.exceptions.HTTPError) as error:
         _log.warning(
-            "replicas of the StatefulSet are unknown; leaving for good",
+            "replicas of the StatefulSet are unknown; leaving the ring permanently",
             name=config.name,
             error=str(error),
         )

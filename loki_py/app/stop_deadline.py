@@ -47,7 +47,7 @@ class StopDeadline:
             if self._is_progressing():
                 deadline_s = time.monotonic() + STOP_S_MAX
         _log.warning(
-            "the stop takes too long; exiting with unflushed entries on the local disk",
+            "shutdown timed out; exiting with unflushed entries on the local disk",
             waiting_for=self._waiting_for(),
             status=self.status,
         )

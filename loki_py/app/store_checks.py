@@ -145,6 +145,6 @@ async def _check_unused(config: Config, clock: Clock) -> None:
             await watcher.load()
             members = ", ".join(each.instance_id for each in watcher.writable())
             if members:
-                raise NotReady(f"stop what writes to the store first: {name} {members}")
+                raise NotReady(f"first stop all writers of the store: {name} {members}")
     finally:
         await kv.close()

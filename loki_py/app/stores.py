@@ -47,13 +47,13 @@ class WiredStore:
     shared: Cache | None = None
 
     @property
-    def is_silent(self) -> bool:
+    def is_unresponsive(self) -> bool:
         """Whether the last request to a bucket got no response."""
-        return any(bucket.is_silent for bucket in self.buckets)
+        return any(bucket.is_unresponsive for bucket in self.buckets)
 
-    def give_up_if_silent(self) -> None:
+    def fail_fast_if_unresponsive(self) -> None:
         for bucket in self.buckets:
-            bucket.give_up_if_silent()
+            bucket.fail_fast_if_unresponsive()
 
     async def start(self) -> None:
         await asyncio.to_thread(self.open)

@@ -50,7 +50,7 @@ def roles_of(config: Config) -> frozenset[str]:
     if not TARGETS.keys() >= set(names):
         raise ConfigInvalid(
             f"unknown target {config.target!r}; it is one of {', '.join(TARGETS)}, or "
-            "several with commas between"
+            "a comma-separated list of them"
         )
     roles = frozenset[str]().union(*(TARGETS[name] for name in names))
     if is_clustered(config):

@@ -82,14 +82,14 @@ class Wired:
     Attributes:
         certificates: of the HTTP server; None without TLS.
         admin_app: for the second listener; None without one.
-        has_page: whether it serves the web UI.
+        has_web_ui: whether it serves the web UI.
     """
 
     app: Front
     lifecycle: Lifecycle
     certificates: ServerCertificates | None
     admin_app: Front | None
-    has_page: bool
+    has_web_ui: bool
     store: WiredStore
     ingesters: Ingesters
     loop_lag: LoopLag
@@ -108,7 +108,7 @@ class Wired:
             await self.ingesters.cluster.prepare_stop()
         on_stop()
         if not self.flushes_on_stop():
-            self.store.give_up_if_silent()
+            self.store.fail_fast_if_unresponsive()
         try:
             await self.lifecycle.stop()
         except Exception:  # noqa: BLE001  # of any service; `Lifecycle` has logged it
@@ -180,9 +180,9 @@ def wire(
     if config.server.admin_listen_address:
         admin = _front_of(backends, api, has - {"page"}, {}, is_first=False)
     app = _front_of(backends, api, has, pushes.routes if pushes else {})
-    has_page, lag = "page" in has, LoopLag(registry)
+    has_web_ui, lag = "page" in has, LoopLag(registry)
     return Wired(
-        app, lifecycle, certificates, admin, has_page, base.store, ingesters, lag
+        app, lifecycle, certificates, admin, has_web_ui, base.store, ingesters, lag
     )
 
 

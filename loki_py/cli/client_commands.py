@@ -97,7 +97,7 @@ def compact(
 ) -> None:
     """Merge the packs of a store now; print a report, one JSON object per line."""
     if dry_run and confirm:
-        raise typer.BadParameter("--confirm cannot be tried with --dry-run")
+        raise typer.BadParameter("--confirm cannot be combined with --dry-run")
     client = connection.client()
     if confirm:
         client.post("/compactor/confirm", b"", {})
@@ -271,7 +271,7 @@ def fmt(
     from loki_py.logql import parser, printer  # noqa: PLC0415  # slow to import
 
     text = read_text(None) if logql == "-" else logql
-    print(printer.pretty(parser.parse_form(text.strip())))
+    print(printer.pretty(parser.parse_syntax(text.strip())))
 
 
 COMMANDS: Mapping[str, Callable[..., None]] = {

@@ -250,9 +250,9 @@ def _run() -> None:
         sys.exit()
     if arguments and arguments[0][:1] == "-":
         from loki_py.cli.connection import Connection  # noqa: PLC0415
-        from loki_py.cli.options import in_front_moved  # noqa: PLC0415
+        from loki_py.cli.options import move_leading_options  # noqa: PLC0415
 
-        arguments = in_front_moved(arguments, Connection)
+        arguments = move_leading_options(arguments, Connection)
     command_line(*arguments[:1])(arguments)
 
 

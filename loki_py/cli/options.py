@@ -134,7 +134,7 @@ def _parameters_of(function: Any) -> dict[str, inspect.Parameter]:
     return {name: each.replace(kind=each.KEYWORD_ONLY) for name, each in found.items()}
 
 
-def in_front_moved(arguments: Sequence[str], group: Any) -> list[str]:
+def move_leading_options(arguments: Sequence[str], group: Any) -> list[str]:
     """Move options that precede the command to after it; return the arguments.
 
     logcli accepts them in both places: `logcli --addr=… query …`.

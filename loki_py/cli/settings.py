@@ -57,7 +57,7 @@ def read_config(
         assignments=assignments,
         environment=os.environ if expand_env else None,
         defaults=LOKIS_DEFAULTS if like_loki else {},
-        tell=lambda key, instead: notes.append((key, instead)),
+        note=lambda key, instead: notes.append((key, instead)),
     )
     return config, notes
 

@@ -206,7 +206,7 @@ class Client:
         if direction not in {"forward", "backward"}:
             raise ValueError(f"direction is forward or backward, not {direction!r}")
         if page_entries < 1:
-            raise ValueError(f"a page has one entry at least, not {page_entries}")
+            raise ValueError(f"a page must have at least one entry, not {page_entries}")
         fetch = partial(fetch_page, self._connections, query)
         whole = Page(*range_of(start, end), page_entries, direction == "forward")
         return pages(fetch, whole, entries_max=limit)

@@ -50,7 +50,7 @@ class RequestFailed(LokiError):
         self.retry_after_s = retry_after_s
 
     @property
-    def is_worth_repeating(self) -> bool:
+    def is_retryable(self) -> bool:
         """Whether the same request may succeed later."""
         return self.status == 0 or self.status in RETRIED
 
@@ -123,8 +123,8 @@ class Server:
         for name, value in self.sent_headers().items():
             if _NOT_IN_HEADERS.search(value):
                 raise ValueError(
-                    f"the header {name} would have a line end or another character"
-                    " that no header may have"
+                    f"the header {name} contains a line break or another"
+                    " invalid character"
                 )
 
     def _set(self, name: str, value: object) -> None:
@@ -179,7 +179,7 @@ def certificate_of(
     """
     if not cert_file:
         if key_file:
-            raise ValueError("the key of a certificate needs the certificate")
+            raise ValueError("a private key was given without its certificate")
         return None
     return cert_file, key_file or None
 
@@ -260,7 +260,7 @@ class Connections:
                 return self._request_once(method, path, body, headers or {})
             except RequestFailed as error:
                 attempt += 1
-                if not error.is_worth_repeating or attempt > retries_max:
+                if not error.is_retryable or attempt > retries_max:
                     raise
                 wait_s = backoff_s(
                     attempt, asked_s=error.retry_after_s, backoff=self.server.backoff

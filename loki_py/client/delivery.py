@@ -179,7 +179,7 @@ class Delivery:
             flushes = self._flushes
             error = self._attempt(body)
             with self._changed:
-                if error is None or not error.is_worth_repeating:
+                if error is None or not error.is_retryable:
                     self._done(count, error)
                     return
                 attempt += 1

@@ -82,7 +82,7 @@ class LokiHandler(logging.Handler):
         """
         super().__init__(level)
         if not labels:
-            raise ValueError("a stream has one label at least")
+            raise ValueError("a stream needs at least one label")
         # In a configuration file, the pair is a list.
         self._server = Server(
             url=url,
@@ -182,7 +182,9 @@ class LokiHandler(logging.Handler):
         if not lost or self._has_reported or not logging.raiseExceptions:
             return
         self._has_reported = True
-        why = str(self._delivery.last_error or "they come faster than they are sent")
+        why = str(
+            self._delivery.last_error or "they arrive faster than they can be sent"
+        )
         if sys.stderr is not None:
             # The text may come from the server, and must not control the terminal.
             reason = why if why.isprintable() else ascii(why)

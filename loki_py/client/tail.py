@@ -196,7 +196,7 @@ class Tail:
                 ended = failed
             if self._closed.is_set():
                 return
-            if not ended.is_worth_repeating or failures > RECONNECTS_MAX:
+            if not ended.is_retryable or failures > RECONNECTS_MAX:
                 raise ended
             if time.monotonic() - began_s > BACKOFF_S_MAX:
                 failures = 0  # the connection worked, though no entry arrived
@@ -211,7 +211,7 @@ class Tail:
             self._missed_from_ns = max(self._start_ns, self._opened_ns - OVERLAP_NS)
         if REACHED_DURATION in str(ended) and not failures:
             return
-        self._report(f"{ended}; connecting again")
+        self._report(f"{ended}; reconnecting")
         pause_s = backoff_s(
             failures + 1, asked_s=ended.retry_after_s, backoff=self._server.backoff
         )

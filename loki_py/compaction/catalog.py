@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from loki_py.base.encoding.ulid import made_ns_of
+from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.deletion.due import Due
 from loki_py.index.files import IndexFile, MergeRecord, PackRef
 from loki_py.model.object_keys import day_of
@@ -71,7 +71,7 @@ class FileSummary:
         return is_of_day and not self.has_duplicates
 
     def due_of(self, due: Due) -> Due | None:
-        """Return the due removals that may affect this file; None if there are none."""
+        """Return the due tombstones that may affect this file, or None."""
         return due.within(
             oldest_ns=self.oldest_ns,
             newest_ns=self.newest_ns,
@@ -140,7 +140,7 @@ def pack_keys_of(files: Iterable[FileSummary]) -> set[str]:
 
 def written_ns_of(key: str) -> int:
     """Return when an index file or pack was written, by the clock of its writer."""
-    return made_ns_of(key.rpartition("/")[2])
+    return created_ns_of(key.rpartition("/")[2])
 
 
 def folder_of(key: str) -> str:

@@ -69,7 +69,7 @@ class Cleaner:
         """
         catalog = self.catalog
         for merge in reversed(catalog.open_merges()):
-            if self.remains_of(merge) and (objection := self.objection_to(merge)):
+            if self.objects_to_delete(merge) and (objection := self.undo_reason(merge)):
                 self._undo(merge, objection)
         waiting = catalog.open_merges()
         # Verifying a merge needs its new packs, even if they have been merged again. So
@@ -78,7 +78,7 @@ class Cleaner:
             waiting.remove(first)
             self._end(first, is_ripe=first.key in ripe, checks_all=checks_all)
 
-    def remains_of(self, merge: FileSummary) -> list[str]:
+    def objects_to_delete(self, merge: FileSummary) -> list[str]:
         """Return the objects that finishing the merge deletes, in deletion order."""
         catalog = self.catalog
         sources = catalog.sources_of(merge)
@@ -91,20 +91,20 @@ class Cleaner:
         waiting = (
             merge.merge.requests
             for merge in self.catalog.open_merges()
-            if merge.merge and merge.merge.requests and self.remains_of(merge)
+            if merge.merge and merge.merge.requests and self.objects_to_delete(merge)
         )
         return self.due.erasing.difference(*waiting)
 
-    def objection_to(self, merge: FileSummary) -> str:
+    def undo_reason(self, merge: FileSummary) -> str:
         """Return why the merge must be undone, or "" if it is still justified."""
         record, due = merge.merge, self.due
         if record is None:
-            return "an earlier release made it, and did not record why"
+            return "an earlier release merged it without recording a reason"
         if lost := set(record.siblings) - self.catalog.files.keys():
             return f"its index file {min(lost)} is lost"
-        in_force = {each.id for each in due.requests} | due.processed
-        lapsed = set(record.requests) - in_force - due.erasing
-        if lapsed := lapsed | set(record.late_requests) - in_force:
+        active = {each.id for each in due.requests} | due.processed
+        lapsed = set(record.requests) - active - due.erasing
+        if lapsed := lapsed | set(record.late_requests) - active:
             return f"delete request {min(lapsed)} is no longer in force"
         if record.size_limit and merge.day >= self.cutoff.first_day:
             return f"the day fits {record.size_limit} again"
@@ -124,7 +124,7 @@ class Cleaner:
 
     def _end(self, merge: FileSummary, *, is_ripe: bool, checks_all: bool) -> None:
         """Finish the merge if its delay is over; undo it if a new pack is bad."""
-        catalog, remains = self.catalog, self.remains_of(merge)
+        catalog, remains = self.catalog, self.objects_to_delete(merge)
         if remains:
             assert merge.merge is not None
             is_ripe = is_ripe and not _is_blocked(merge, catalog)

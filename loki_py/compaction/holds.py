@@ -18,7 +18,7 @@ from dataclasses import dataclass
 import msgspec
 
 from loki_py.base.encoding.typed_json import decoder_of
-from loki_py.base.encoding.ulid import ULID_PATTERN, made_ns_of
+from loki_py.base.encoding.ulid import ULID_PATTERN, created_ns_of
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.compaction.installations import CONFIRM_COMMAND, Installations
@@ -203,7 +203,7 @@ class Holds:
         """
         own = range(self._started_ns - MINUTE_NS, self.clock.now_ns() + MINUTE_NS)
         times = (
-            made_ns_of(key.rpartition("/")[2])
+            created_ns_of(key.rpartition("/")[2])
             for tenant in tenants_in(self.store)
             for key in keys_of(self.store, tenant, "index")
         )

@@ -82,9 +82,9 @@ def is_still_expired(
     """
     stored = stored_of([space.read_index(key) for key in keys])
 
-    def bounds_of(removals: Tombstones) -> np.typing.NDArray[np.int64]:
-        periods = map(removals.retention.period_ns_of, stored.streams)
-        bounds = [removals.now_ns - each if each else FIRST_NS for each in periods]
+    def bounds_of(tombstones: Tombstones) -> np.typing.NDArray[np.int64]:
+        periods = map(tombstones.retention.period_ns_of, stored.streams)
+        bounds = [tombstones.now_ns - each if each else FIRST_NS for each in periods]
         return np.array(bounds, np.int64)
 
     then_ns, now_ns = bounds_of(then), bounds_of(now)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import msgspec
 
 from loki_py.base.encoding.typed_json import decoder_of
-from loki_py.base.encoding.ulid import ULID_PATTERN, made_ns_of
+from loki_py.base.encoding.ulid import ULID_PATTERN, created_ns_of
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.compaction.retention_rules import InstallationRules, RetentionRules
@@ -106,7 +106,7 @@ class Installations:
                     f"another installation ({other.instance}, last seen "
                     f"{print_time(other.now_ns)}) uses this bucket and prefix, and "
                     f"retains entries of '{tenant}' for longer; give each its own "
-                    "common.storage.prefix, or if the other is gone for good, run "
+                    "common.storage.prefix, or if the other no longer exists, run "
                     f"{CONFIRM_COMMAND}"
                 )
         if lost := rules.lost_overrides(self._before, tenant):
@@ -233,4 +233,4 @@ def _distinct(records: Iterable[InstallationRecord]) -> list[InstallationRecord]
 
 
 def _made_ns_of(key: str) -> int:
-    return made_ns_of(key.removeprefix(PREFIX))
+    return created_ns_of(key.removeprefix(PREFIX))

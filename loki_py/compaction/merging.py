@@ -92,7 +92,7 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
         PackDamaged: the merge can be retried without the files that list the pack.
         Superseded, Unavailable, OSError: a later try may work.
     """
-    stored, removals, plan = _planned(space, job)
+    stored, tombstones, plan = _planned(space, job)
     if not plan.rewritten and not plan.rows_gone:
         return None
     space.at_step("planned")
@@ -104,7 +104,7 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
         _emptied(space.folder),
         uploads.add,
         stored.streams,
-        removals,
+        tombstones,
         space.pack_bytes,
     )
     try:
@@ -119,7 +119,7 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
         raise
     removed = rewriter.removed + plan.rows_gone
     record = _record_of(
-        job, stored, plan, removals.removals if removed else NO_TOMBSTONES
+        job, stored, plan, tombstones.tombstones if removed else NO_TOMBSTONES
     )
     return PublishedMerge(
         _publish(space, job, entries, record),
@@ -134,8 +134,8 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
 
 def preview_merge(space: Workspace, job: MergeJob) -> MergeRecord:
     """Return what the merge would replace, and every reason that may apply."""
-    stored, removals, plan = _planned(space, job)
-    return _record_of(job, stored, plan, removals.removals)
+    stored, tombstones, plan = _planned(space, job)
+    return _record_of(job, stored, plan, tombstones.tombstones)
 
 
 def drop_files(space: Workspace, job: MergeJob, limit: str) -> FileSummary:
@@ -158,13 +158,13 @@ def _planned(
         newest_ns=max(file.newest_ns for file in files),
         applied=frozenset.intersection(*(file.deletes_applied for file in files)),
     )
-    removals = (due.removals() if due else NO_TOMBSTONES).over(stored.streams)
+    tombstones = (due.tombstones() if due else NO_TOMBSTONES).over(stored.streams)
     rewrite_all = job.upgrades or bool(others) or not first.is_in_place
-    return stored, removals, plan_of(stored, removals, rewrite_all=rewrite_all)
+    return stored, tombstones, plan_of(stored, tombstones, rewrite_all=rewrite_all)
 
 
 def _record_of(
-    job: MergeJob, stored: IndexContents, plan: MergePlan, removals: Tombstones
+    job: MergeJob, stored: IndexContents, plan: MergePlan, tombstones: Tombstones
 ) -> MergeRecord:
     """Return a record of the replaced packs and the tombstones that affect them."""
     unchanged = {pack.ref.key for pack in plan.unchanged}
@@ -174,14 +174,14 @@ def _record_of(
         over = some.over(stored.streams)
         return any(over.touched(pack.runs).any() for pack in replaced)
 
-    ids = [each.id for each in removals.requests if affects(Tombstones((each,)))]
-    expires = affects(replace(removals, requests=()))
+    ids = [each.id for each in tombstones.requests if affects(Tombstones((each,)))]
+    expires = affects(replace(tombstones, requests=()))
     return MergeRecord(
         packs=tuple(pack.ref.key for pack in replaced),
         requests=tuple(each for each in ids if each not in job.due.processed),
         late_requests=tuple(each for each in ids if each in job.due.processed),
-        retention=removals.retention if expires else None,
-        now_ns=removals.now_ns if expires else 0,
+        retention=tombstones.retention if expires else None,
+        now_ns=tombstones.now_ns if expires else 0,
     )
 
 
@@ -279,4 +279,4 @@ class _Uploads:
             for key in sorted(set(self.keys) - pack_keys_of(new)):
                 remove_object(store, key, Reason.FAILED_WRITE)
         except (LokiError, OSError) as error:
-            log.warning("packs of a failed merge stay", reason=str(error))
+            log.warning("cannot delete the packs of a failed merge", reason=str(error))

@@ -122,11 +122,6 @@ class Merge:
     end_ns: int
     span_ns: int
 
-    @property
-    def files_count(self) -> int:
-        """The number of the packs' index files."""
-        return len({pack.file for pack in self.packs})
-
 
 @dataclass(frozen=True, slots=True)
 class MergePlan:
@@ -144,9 +139,9 @@ class MergePlan:
 
 
 def plan_of(
-    stored: IndexContents, removals: StreamTombstones, *, rewrite_all: bool
+    stored: IndexContents, tombstones: StreamTombstones, *, rewrite_all: bool
 ) -> MergePlan:
-    """Return what to do with the packs; `removals` refers to `stored.streams`.
+    """Return what to do with the packs; `tombstones` refers to `stored.streams`.
 
     Args:
         rewrite_all: if false, only the packs that may lose rows are rewritten.
@@ -155,10 +150,10 @@ def plan_of(
     rewritten: list[StoredPack] = []
     rows_gone = 0
     for pack in stored.packs:
-        if not removals.touched(pack.runs).any():
+        if not tombstones.touched(pack.runs).any():
             (rewritten if rewrite_all else unchanged).append(pack)
             continue
-        gone = removals.gone(pack.runs)
+        gone = tombstones.gone(pack.runs)
         rows_gone += int(pack.chunks["rows"].to_numpy()[gone].sum())
         if not gone.all():
             rewritten.append(replace(pack, chunks=pack.chunks.filter(~gone)))

@@ -46,7 +46,7 @@ class AgeClock(Generic[K]):
 
 @dataclass(slots=True)
 class CompactionPolicy:
-    """Decides for each tenant which removals are due.
+    """Decides for each tenant which tombstones are due.
 
     Attributes:
         is_enabled: `compactor.retention_enabled`; nothing is due without it.
@@ -62,7 +62,7 @@ class CompactionPolicy:
     _ages: dict[str, AgeClock[str]] = field(default_factory=dict)
 
     def due_of(self, tenant: str) -> Due:
-        """Return a tenant's due removals; none while deletion is suspended.
+        """Return a tenant's due tombstones; none while deletion is suspended.
 
         Raises: DataUnreadable, Unavailable.
         """

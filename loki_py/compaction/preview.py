@@ -87,10 +87,10 @@ def _open_merge_actions(
 ) -> Iterator[PlannedAction]:
     cleaner, delays_ns = own.cleaner(cutoff, report), own.delays_left_ns()
     for merge in own.catalog.open_merges():
-        keys = cleaner.remains_of(merge)
+        keys = cleaner.objects_to_delete(merge)
         reason = reason_of(merge.merge) if merge.merge else Reason.REPLACED
         action, detail = "delete", ""
-        if keys and (objection := cleaner.objection_to(merge)):
+        if keys and (objection := cleaner.undo_reason(merge)):
             action, detail = "restore", objection
         elif left_ns := delays_ns[merge.key]:
             until = print_time(tools.clock.now_ns() + left_ns)

@@ -29,7 +29,9 @@ class CompactorMetrics:
         self.set_aside = gauge("set_aside_objects", "Objects that cannot be read.")
         self.failures = counter("failures_total", "Failed rounds, tenants and merges.")
         self.merges = counter("merges_total", "Merges published.")
-        self.undone = counter("undone_merges_total", "Merges whose sources came back.")
+        self.undone = counter(
+            "undone_merges_total", "Merges that were undone by restoring their sources."
+        )
         self.reindexed = counter(
             "reindexed_packs_total", "Packs that were found without an index file."
         )

@@ -67,7 +67,7 @@ class Rewriter:
 
     Attributes:
         folder: where packs are written before their upload.
-        streams: the label sets that chunks and `removals` refer to by number.
+        streams: the label sets that chunks and `tombstones` refer to by number.
         pack_bytes: compressed size of a new pack.
         rows, duplicates, removed: rows written, deduplicated, and deleted or expired.
     """
@@ -78,7 +78,7 @@ class Rewriter:
     folder: Path
     upload: Upload
     streams: Sequence[LabelSet]
-    removals: StreamTombstones
+    tombstones: StreamTombstones
     pack_bytes: int
     rows: int = 0
     duplicates: int = 0
@@ -158,8 +158,8 @@ class Rewriter:
                 sort.add(columns.normalized(batch))
             for step in sort.steps():
                 live = step
-                if self.removals.removals:
-                    live = step.filter(self.removals.live(step))
+                if self.tombstones.tombstones:
+                    live = step.filter(self.tombstones.live(step))
                 self.removed += len(step) - len(live)
                 self.rows += len(live)
                 output.append(live, order.slices_of(live))

@@ -59,12 +59,12 @@ BUSY_NS = HOUR_NS
 class PatternFiles(Protocol):
     """Stored patterns, which hold text of lines. Blocking."""
 
-    def scrub(self, tenant: str, removals: Tombstones, *, before_ns: int = 0) -> None:
+    def scrub(self, tenant: str, tombstones: Tombstones, *, before_ns: int = 0) -> None:
         """Destroy the patterns of removed lines, and of the days before a time."""
         ...
 
     def plan(
-        self, tenant: str, removals: Tombstones, *, before_ns: int = 0
+        self, tenant: str, tombstones: Tombstones, *, before_ns: int = 0
     ) -> Sequence[tuple[str, Reason]]:
         """Return the objects that `scrub` would remove."""
         ...
@@ -119,7 +119,7 @@ class Round:
     closed: bool = False
 
     def scheduled(self, due: Due) -> Due:
-        """Return the due removals that this round applies."""
+        """Return the due tombstones that this round applies."""
         midnight_ns = due.now_ns // DAY_NS * DAY_NS
         return due if self.is_manual else replace(due, now_ns=midnight_ns)
 
@@ -280,10 +280,10 @@ class TenantCompactor:
         age_ns = self._rule_ages.of({due.retention: None})[due.retention]
         if due.retention == FOR_EVER or age_ns < self._tools.delay_ns:
             due = replace(due, retention=FOR_EVER, now_ns=0)
-        return due.removals()
+        return due.tombstones()
 
     def _has_untried_removals(self, file: FileSummary, due: Due) -> bool:
-        """Return whether a file has due removals that were not yet tried on it."""
+        """Return whether a file has due tombstones that were not yet tried on it."""
         own = file.due_of(due)
         return own is not None and self._tried.get(file.key, (None,))[0] != own
 
@@ -397,7 +397,7 @@ class TenantCompactor:
             merge.day
             for merge in self.catalog.open_merges()
             if merge.key in ripe and merge.size_limit
-            if not cleaner.objection_to(merge)
+            if not cleaner.undo_reason(merge)
         ]
         try:
             if dropped:
@@ -417,10 +417,10 @@ class TenantCompactor:
             for request in self._evicted
             if request in due.unprocessed and self._is_in_no_pack(request)
         ]
-        removals = self.pattern_tombstones(kind)
-        state = removals, tools.clock.now_ns() // DAY_NS
+        tombstones = self.pattern_tombstones(kind)
+        state = tombstones, tools.clock.now_ns() // DAY_NS
         if done or kind.is_manual or state != self._scrubbed:
-            tools.patterns.scrub(self.tenant, removals)
+            tools.patterns.scrub(self.tenant, tombstones)
             self._scrubbed = state
         for request in done:
             tools.policy.mark_processed(self.tenant, request.id)

@@ -29,7 +29,7 @@ _REPORT = (
     "requirements.lock, and report the error"
 )
 _RESTORE = (
-    "copy it back from a backup; to go on without its entries, move it away if it "
+    "copy it back from a backup; to continue without its entries, move it away if it "
     f"exists, {_REBUILD}"
 )
 _BY_UNDOING = (

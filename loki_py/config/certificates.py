@@ -111,7 +111,7 @@ class ExpiryWatch:
         self._last_checked: dict[str, tuple[bytes, int]] = {}
         self._ends = Gauge(
             "loki_py_certificate_expiry_timestamp_seconds",
-            "When the first certificate in a file runs out.",
+            "When the first certificate in a file expires.",
             ("setting",),
             registry=registry,
         )
@@ -141,7 +141,7 @@ class ExpiryWatch:
         if left_s > min(WARN_BEFORE_S, life_s // WARN_LIFE_SHARE):
             return
         _log.warning(
-            "certificate runs out soon" if left_s > 0 else "certificate has run out",
+            "certificate expires soon" if left_s > 0 else "certificate has expired",
             setting=setting,
             file=str(path),
             end=first.not_valid_after_utc.isoformat(),

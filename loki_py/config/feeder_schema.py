@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import re2
 from pydantic import AfterValidator, Field, SecretStr, model_validator
 
-from loki_py.config.sections import DurationNs, Secret, Section, Whole
+from loki_py.config.sections import DurationNs, NonNegativeInt, Secret, Section
 from loki_py.config.storage_schema import S3Config
 from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.errors import TenantInvalid
@@ -78,7 +78,7 @@ class FeederSource(Section):
     message_field: str = ""
     delimiter: str = Field("", pattern=r"^([\x00-\x7f]|tab)?$")
     multiline: bool = True
-    max_ratio: Whole = 200
+    max_ratio: NonNegativeInt = 200
 
     @property
     def groups(self) -> frozenset[str]:
@@ -90,7 +90,7 @@ class FeederSource(Section):
             if not _LABEL_NAME.fullmatch(name):
                 raise ValueError(f"{name!r} is not the name of a label")
         if self.tenant and TENANT_GROUP in self.groups:
-            raise ValueError("tenant and a group `tenant` exclude each other")
+            raise ValueError("tenant and a group `tenant` are mutually exclusive")
         try:
             check_tenant(self.tenant or TENANT_GROUP)
         except TenantInvalid as error:
@@ -112,7 +112,7 @@ class FeederS3Config(Section):
     @model_validator(mode="after")
     def _check(self) -> Self:
         if bool(self.access_key_id) != bool(self.secret_access_key.get_secret_value()):
-            raise ValueError("access_key_id and secret_access_key need each other")
+            raise ValueError("access_key_id and secret_access_key must be set together")
         return self
 
     def instead_of(self, store: S3Config) -> S3Config:

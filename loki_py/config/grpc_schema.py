@@ -28,7 +28,7 @@ class ServerTlsConfig(Section):
     @model_validator(mode="after")
     def _check(self) -> Self:
         if bool(self.cert_file) != bool(self.key_file):
-            raise ValueError("cert_file and key_file need each other")
+            raise ValueError("cert_file and key_file must be set together")
         if self.is_mutual and not (self.cert_file and self.client_ca_file):
             raise ValueError("client_auth_type needs cert_file and client_ca_file")
         return self
@@ -61,7 +61,7 @@ class GrpcClientConfig(Section):
     @model_validator(mode="after")
     def _check(self) -> Self:
         if bool(self.tls_cert_path) != bool(self.tls_key_path):
-            raise ValueError("tls_cert_path and tls_key_path need each other")
+            raise ValueError("tls_cert_path and tls_key_path must be set together")
         return self
 
 

@@ -42,13 +42,13 @@ def put(values: Values, key: str, value: Any) -> None:
         assign(values, key, _merged(find(values, key), value))
 
 
-def rename(values: Values, names: Mapping[str, str], tell: Note) -> None:
+def rename(values: Values, names: Mapping[str, str], note: Note) -> None:
     """Rename keys by `names`, which maps old keys to new; later renames win."""
     for old, new in names.items():
         value = take(values, old)
         if value is not None:
             put(values, new, value)
-            tell(old, f"it is read as {new}")
+            note(old, f"it is read as {new}")
 
 
 def _merged(old: Any, new: Any) -> Any:

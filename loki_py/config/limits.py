@@ -21,7 +21,7 @@ from pydantic import (
     ValidationError,
 )
 
-from loki_py.config.loki_files import NO_EFFECT, is_lokis
+from loki_py.config.loki_files import NO_EFFECT, is_loki_key
 from loki_py.config.loki_refusals import check_refused
 from loki_py.config.otlp import OtlpRules
 from loki_py.config.redaction import WrongValue, kind_of, unknown_key_message
@@ -29,10 +29,16 @@ from loki_py.config.ruler_schema import (
     AlertmanagerConfig,
     PrometheusSection,
     RemoteWriteClientConfig,
-    with_own,
+    with_overrides,
 )
 from loki_py.config.scalars import value_of
-from loki_py.config.sections import ONLY_SET, Section, SizeBytes, Texts, Whole
+from loki_py.config.sections import (
+    ONLY_SET,
+    NonNegativeInt,
+    Section,
+    SizeBytes,
+    StringList,
+)
 from loki_py.config.units import (
     DAY_NS,
     HOUR_NS,
@@ -90,7 +96,7 @@ class PolicySelector(Section):
     """A stream selector that gives a stream an ingestion policy."""
 
     selector: str = ""
-    priority: Whole = 0
+    priority: NonNegativeInt = 0
 
 
 class BlockedQuery(Section):
@@ -98,8 +104,8 @@ class BlockedQuery(Section):
 
     pattern: str = ""
     regex: bool = False
-    hash: Whole = 0
-    types: Texts = ()
+    hash: NonNegativeInt = 0
+    types: StringList = ()
     tags: str = ""
 
 
@@ -107,12 +113,14 @@ class StreamRetentionConfig(Section):
     """How long the streams that match a selector are retained."""
 
     selector: str = ""
-    priority: Whole = 0
+    priority: NonNegativeInt = 0
     period: Annotated[Duration, AfterValidator(_check_period)]
 
 
 class _GenericFields(Section):
-    fields: Mapping[Annotated[str, Field(pattern=r"^[a-zA-Z_][a-zA-Z0-9_]*$")], Texts]
+    fields: Mapping[
+        Annotated[str, Field(pattern=r"^[a-zA-Z_][a-zA-Z0-9_]*$")], StringList
+    ]
 
 
 def _generic_fields(value: object) -> object:
@@ -120,7 +128,7 @@ def _generic_fields(value: object) -> object:
 
 
 GenericFields = Annotated[
-    Mapping[str, Texts],
+    Mapping[str, StringList],
     BeforeValidator(_generic_fields),
     PlainSerializer(lambda fields: {"fields": fields} if fields else {}),
 ]
@@ -169,14 +177,16 @@ class Limits(Section):
     stream_rate_bytes: SizeBytes = Field(3 * MIB, alias="per_stream_rate_limit")
     stream_burst_bytes: SizeBytes = Field(15 * MIB, alias="per_stream_rate_limit_burst")
     shard_streams: Annotated[ShardStreams, ONLY_SET] = ShardStreams.model_construct()
-    streams_local_max: Whole = Field(0, alias="max_streams_per_user")
-    streams_global_max: Whole = Field(5000, alias="max_global_streams_per_user")
+    streams_local_max: NonNegativeInt = Field(0, alias="max_streams_per_user")
+    streams_global_max: NonNegativeInt = Field(
+        5000, alias="max_global_streams_per_user"
+    )
     # Pushing: labels.
-    label_name_bytes_max: Whole = Field(1024, alias="max_label_name_length")
-    label_value_bytes_max: Whole = Field(2048, alias="max_label_value_length")
-    label_names_max: Whole = Field(15, alias="max_label_names_per_series")
-    enforced_labels: Texts = ()
-    policy_enforced_labels: Mapping[str, Texts] = Field(default_factory=dict)
+    label_name_bytes_max: NonNegativeInt = Field(1024, alias="max_label_name_length")
+    label_value_bytes_max: NonNegativeInt = Field(2048, alias="max_label_value_length")
+    label_names_max: NonNegativeInt = Field(15, alias="max_label_names_per_series")
+    enforced_labels: StringList = ()
+    policy_enforced_labels: Mapping[str, StringList] = Field(default_factory=dict)
     policy_stream_mapping: Mapping[str, tuple[PolicySelector, ...]] = Field(
         default_factory=dict
     )
@@ -194,14 +204,16 @@ class Limits(Section):
     metadata_bytes_max: SizeBytes = Field(
         64 << 10, alias="max_structured_metadata_size"
     )
-    metadata_names_max: Whole = Field(
+    metadata_names_max: NonNegativeInt = Field(
         128, alias="max_structured_metadata_entries_count"
     )
     # Pushing: discovery and blocking.
-    discover_service_name: Texts = _SERVICE_LABELS
+    discover_service_name: StringList = _SERVICE_LABELS
     discover_log_levels: bool = True
-    log_level_fields: Texts = _LEVEL_FIELDS
-    log_level_json_depth_max: Whole = Field(2, alias="log_level_from_json_max_depth")
+    log_level_fields: StringList = _LEVEL_FIELDS
+    log_level_json_depth_max: NonNegativeInt = Field(
+        2, alias="log_level_from_json_max_depth"
+    )
     discover_generic_fields: GenericFields = Field(default_factory=dict)
     otlp_rules: Annotated[OtlpRules, ONLY_SET] = Field(
         OtlpRules.model_construct(), alias="otlp_config"
@@ -210,31 +222,35 @@ class Limits(Section):
     block_ingestion_policy_until_ns: Mapping[str, Time] = Field(
         default_factory=dict, alias="block_ingestion_policy_until"
     )
-    block_ingestion_status_code: Whole = 260
+    block_ingestion_status_code: NonNegativeInt = 260
     # Querying: size and time limits.
-    query_entries_max: Whole = Field(5000, alias="max_entries_limit_per_query")
-    query_series_max: Whole = Field(500, alias="max_query_series")
+    query_entries_max: NonNegativeInt = Field(5000, alias="max_entries_limit_per_query")
+    query_series_max: NonNegativeInt = Field(500, alias="max_query_series")
     query_length_ns_max: Duration = Field(
         30 * DAY_NS + HOUR_NS, alias="max_query_length"
     )
     query_range_ns_max: Duration = Field(0, alias="max_query_range")
     query_lookback_ns_max: Duration = Field(0, alias="max_query_lookback")
-    query_chunks_max: Whole = Field(2_000_000, alias="max_chunks_per_query")
+    query_chunks_max: NonNegativeInt = Field(2_000_000, alias="max_chunks_per_query")
     query_bytes_read_max: SizeBytes = Field(0, alias="max_query_bytes_read")
     querier_bytes_read_max: SizeBytes = Field(150 << 30, alias="max_querier_bytes_read")
     query_timeout_ns: Duration = Field(MINUTE_NS, alias="query_timeout")
-    query_matchers_max: Whole = Field(1000, alias="max_streams_matchers_per_query")
-    tail_requests_max: Whole = Field(10, alias="max_concurrent_tail_requests")
-    required_labels: Texts = ()
-    label_matchers_min: Whole = Field(0, alias="minimum_labels_number")
+    query_matchers_max: NonNegativeInt = Field(
+        1000, alias="max_streams_matchers_per_query"
+    )
+    tail_requests_max: NonNegativeInt = Field(10, alias="max_concurrent_tail_requests")
+    required_labels: StringList = ()
+    label_matchers_min: NonNegativeInt = Field(0, alias="minimum_labels_number")
     blocked_queries: tuple[BlockedQuery, ...] = ()
     volume_enabled: bool = True
-    volume_series_max: Whole = Field(1000, alias="volume_max_series")
+    volume_series_max: NonNegativeInt = Field(1000, alias="volume_max_series")
     # Querying: splitting, parallelism, caches.
-    query_parallelism_max: Whole = Field(32, alias="max_query_parallelism")
-    tsdb_query_parallelism_max: Whole = Field(128, alias="tsdb_max_query_parallelism")
+    query_parallelism_max: NonNegativeInt = Field(32, alias="max_query_parallelism")
+    tsdb_query_parallelism_max: NonNegativeInt = Field(
+        128, alias="tsdb_max_query_parallelism"
+    )
     shard_bytes_max: SizeBytes = Field(600 * MIB, alias="tsdb_max_bytes_per_shard")
-    queriers_per_tenant_max: Whole = Field(0, alias="max_queriers_per_tenant")
+    queriers_per_tenant_max: NonNegativeInt = Field(0, alias="max_queriers_per_tenant")
     # Retention and deletion.
     retention_period_ns: Duration = Field(0, alias="retention_period")
     retention_stream: tuple[StreamRetentionConfig, ...] = ()
@@ -243,8 +259,10 @@ class Limits(Section):
         "filter-and-delete"
     )
     # Rules.
-    rules_per_group_max: Whole = Field(0, alias="ruler_max_rules_per_rule_group")
-    rule_groups_max: Whole = Field(0, alias="ruler_max_rule_groups_per_tenant")
+    rules_per_group_max: NonNegativeInt = Field(
+        0, alias="ruler_max_rules_per_rule_group"
+    )
+    rule_groups_max: NonNegativeInt = Field(0, alias="ruler_max_rule_groups_per_tenant")
     rules_alertmanager: Annotated[AlertmanagerConfig, ONLY_SET] = Field(
         AlertmanagerConfig.model_construct(), alias="ruler_alertmanager_config"
     )
@@ -281,7 +299,7 @@ class Limits(Section):
         """
         check_refused({"limits_config": dict(mapping)})
         for name in mapping:
-            if name not in YAML_NAMES and not is_lokis(f"limits_config.{name}"):
+            if name not in YAML_NAMES and not is_loki_key(f"limits_config.{name}"):
                 raise ValueError(unknown_key_message("limit", name, YAML_NAMES))
         known = {name: value for name, value in mapping.items() if name in YAML_NAMES}
         changes = {}
@@ -294,7 +312,9 @@ class Limits(Section):
             changes = {YAML_NAMES[n]: getattr(read, YAML_NAMES[n]) for n in known}
         base = base or cls.model_construct()
         if known.get("shard_streams") is not None:
-            changes["shard_streams"] = with_own(base.shard_streams, read.shard_streams)
+            changes["shard_streams"] = with_overrides(
+                base.shard_streams, read.shard_streams
+            )
         limits = base.model_copy(update=changes)
         limits._given = frozenset(mapping)  # noqa: SLF001  # of this class
         return limits

@@ -37,7 +37,7 @@ def parse_config(
     assignments: Sequence[str] = (),
     environment: Mapping[str, str] | None = None,
     defaults: Mapping[str, str] = MappingProxyType({}),
-    tell: Note = _silent,
+    note: Note = _silent,
 ) -> Config:
     """Return the settings that `text`, the switches and the assignments describe.
 
@@ -49,7 +49,7 @@ def parse_config(
         environment: values for `${NAME}` and `${NAME:default}` in the text; None leaves
             these as they are.
         defaults: keys with values that replace our defaults.
-        tell: called for each Loki key that behaves differently here, with a message
+        note: called for each Loki key that behaves differently here, with a message
             that says how.
 
     Raises: ConfigInvalid.
@@ -58,18 +58,18 @@ def parse_config(
         raw = _parse_file(text, environment)
         given = [(key, parse_scalar(value)) for key, value in switches]
         given += [_parts_of(each, n) for n, each in enumerate(assignments, start=1)]
-        loki_storage.set_choosing(raw, given)
-        loki_files.move(raw, tell)
+        loki_storage.set_store_choice(raw, given)
+        loki_files.move(raw, note)
         if environment is None:
-            _report_references(raw, tell)
+            _report_references(raw, note)
         for key, value in defaults.items():
             if find(raw, key) is None:
                 assign(raw, key, parse_scalar(value))
         for key, value in given:
             assign(raw, loki_files.our_key(key), value)
-        loki_files.adapt(raw, tell)
-        former = loki_storage.choose(raw, tell)
-        problem = "; ".join(_key_errors(raw, _KEYS, tell))
+        loki_files.adapt(raw, note)
+        former = loki_storage.choose(raw, note)
+        problem = "; ".join(_key_errors(raw, _KEYS, note))
         if not problem:
             return _with_former(Config.model_validate(raw), former)
     except ValidationError as error:
@@ -103,13 +103,13 @@ def _parse_file(text: str, environment: Mapping[str, str] | None) -> dict[str, A
     except ValueError as error:
         raise ConfigInvalid(f"{what} is not YAML: {error}") from None
     except RecursionError:
-        raise ConfigInvalid(f"{what}: a mapping is part of itself") from None
+        raise ConfigInvalid(f"{what}: a YAML alias is recursive") from None
 
 
-def _report_references(raw: Mapping[str, Any], tell: Note) -> None:
+def _report_references(raw: Mapping[str, Any], note: Note) -> None:
     for key, value in _leaves(raw):
         if isinstance(value, str) and REFERENCE.search(value):
-            tell(key, f"it is taken as it is written; {HINT_OF_REFERENCES}")
+            note(key, f"it is used literally; {HINT_OF_REFERENCES}")
 
 
 def known_keys() -> list[str]:
@@ -145,11 +145,11 @@ _KEYS = _keys_of(Config)
 
 
 def _key_errors(
-    values: dict[str, Any], tree: KeyTree, tell: Note, prefix: str = ""
+    values: dict[str, Any], tree: KeyTree, note: Note, prefix: str = ""
 ) -> Iterator[str]:
     """Yield an error for each unknown key.
 
-    Keys of Loki that this store does not have are passed to `tell` and removed.
+    Keys of Loki that this store does not have are passed to `note` and removed.
     """
     for key, value in list(values.items()):
         path = f"{prefix}{key}"
@@ -159,15 +159,15 @@ def _key_errors(
             unknown = list(_unknown_to_loki(path, value))
             yield from unknown
             if not unknown and any(_leaves({key: value})):
-                tell(path, loki_files.instead_of(path))
+                note(path, loki_files.instead_of(path))
         elif below is not None and isinstance(value, dict):
-            yield from _key_errors(value, below, tell, f"{path}.")
+            yield from _key_errors(value, below, note, f"{path}.")
         elif below is not None:
             yield f"{path}: not a section with keys of its own: {kind_of(value)}"
 
 
 def _unknown_to_loki(path: str, value: object) -> Iterator[str]:
-    if not loki_files.is_lokis(path):
+    if not loki_files.is_loki_key(path):
         section = path.rpartition(".")[0]
         yield unknown_key_message(
             "key", path, known_keys(), loki_files.names_below(section)

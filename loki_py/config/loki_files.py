@@ -77,7 +77,7 @@ _INSTEAD = {
 """What happens instead, by section; the longest name that matches wins."""
 
 
-def is_lokis(key: str) -> bool:
+def is_loki_key(key: str) -> bool:
     section = tree()
     for part in key.split("."):
         if part not in section:
@@ -113,17 +113,17 @@ def our_key(key: str) -> str:
     return key
 
 
-def move(values: Values, tell: Note) -> None:
+def move(values: Values, note: Note) -> None:
     """Rename the keys that have another name in Loki."""
-    loki_storage.move(values, tell)
-    rename(values, _MOVED, tell)
+    loki_storage.move(values, note)
+    rename(values, _MOVED, note)
     rules = take(values, "common.storage.filesystem.rules_directory")
     if rules is not None and find(values, _RULES) is None:
         put(values, _RULES, rules)
-        tell("common.storage.filesystem.rules_directory", f"it is read as {_RULES}")
+        note("common.storage.filesystem.rules_directory", f"it is read as {_RULES}")
 
 
-def adapt(values: Values, tell: Note) -> None:
+def adapt(values: Values, note: Note) -> None:
     """Replace values that only Loki accepts by ours with the same meaning.
 
     Raises: ValueError if a setting has no safe equivalent.
@@ -132,11 +132,11 @@ def adapt(values: Values, tell: Note) -> None:
     store = find(values, _RING_STORE)
     if store in ("consul", "memberlist", "multi"):
         put(values, _RING_STORE, "inmemory")
-        tell(_RING_STORE, f"{store}: this process is alone; clusters need etcd")
-    _adapt_memcached(values, tell)
+        note(_RING_STORE, f"{store}: this process is alone; clusters need etcd")
+    _adapt_memcached(values, note)
     has_place = find(values, "common.path_prefix") or find(values, "ingester.block_dir")
     if find(values, "ingester.wal.dir") and not has_place:
-        tell(
+        note(
             "ingester.wal.dir",
             "entries move from the WAL to ./data/blocks before they are flushed; set "
             "common.path_prefix to a directory that is as durable",
@@ -149,8 +149,8 @@ _MEMCACHED = "chunk_store_config.chunk_cache_config.memcached_client.addresses"
 _SRV = re.compile(r"dnssrv(?:noa)?\+(?:_[^.,]+\.)*([^,:]+)(?::\d+)?")
 
 
-def _adapt_memcached(values: Values, tell: Note) -> None:
+def _adapt_memcached(values: Values, note: Note) -> None:
     addresses = find(values, _MEMCACHED)
     if isinstance(addresses, str) and "dnssrv" in addresses:
         put(values, _MEMCACHED, _SRV.sub(r"dns+\1:11211", addresses))
-        tell(_MEMCACHED, "servers are every address of the name, at port 11211")
+        note(_MEMCACHED, "servers are every address of the name, at port 11211")

@@ -74,14 +74,14 @@ MOVED = {
 """Maps Loki's keys to ours with the same meaning; the more specific ones win."""
 
 
-def set_choosing(values: Values, given: Iterable[tuple[str, Any]]) -> None:
+def set_store_choice(values: Values, given: Iterable[tuple[str, Any]]) -> None:
     """Apply the command-line keys that affect what `move` does."""
     for key, value in given:
         if key.startswith((_THANOS, "schema_config")):
             assign(values, key, value)
 
 
-def move(values: Values, tell: Note) -> None:
+def move(values: Values, note: Note) -> None:
     """Rename the keys of the clients that Loki would use."""
     thanos = value_of(find(values, _THANOS))
     names = dict(MOVED)
@@ -91,13 +91,13 @@ def move(values: Values, tell: Note) -> None:
         _choose_path_style(values)
     if thanos is True:
         del names["storage_config.aws"]
-    rename(values, names, tell)
+    rename(values, names, note)
     store = _store_of(values)
     if store and find(values, _BUCKET) and find(values, _CHUNKS):
         take(values, _S3 if store == "filesystem" else _CHUNKS)
 
 
-def choose(values: Values, tell: Note) -> dict[str, Any] | None:
+def choose(values: Values, note: Note) -> dict[str, Any] | None:
     """Complete `common.storage`; return its value without prefix and named store.
 
     Earlier versions ignored those two settings and wrote their objects there. Returns
@@ -105,19 +105,19 @@ def choose(values: Values, tell: Note) -> dict[str, Any] | None:
 
     Raises: ValueError if the chosen store is not supported.
     """
-    _adapt_s3(values, tell)
+    _adapt_s3(values, note)
     former = deepcopy(find(values, "common.storage")) or {}
     has_own = find(values, _BUCKET) or find(values, _CHUNKS)
-    is_named = _use_named_store(values, tell)
+    is_named = _use_named_store(values, note)
     if not is_named:
-        _check_chosen(values, tell)
+        _check_chosen(values, note)
     _check_not_on_disk(values, is_chosen=is_named or bool(_store_of(values)))
-    has_prefix = _use_prefix(values, tell)
+    has_prefix = _use_prefix(values, note)
     is_moved = has_own if is_named else has_prefix
     return former if is_moved and isinstance(former, dict) else None
 
 
-def _use_named_store(values: Values, tell: Note) -> bool:
+def _use_named_store(values: Values, note: Note) -> bool:
     """Replace our store by the named one of `schema_config`, if it has one."""
     name = _store_of(values)
     for section, kind, settings in _named(values, name):
@@ -127,14 +127,14 @@ def _use_named_store(values: Values, tell: Note) -> bool:
         alone: Values = {}
         assign(alone, f"{section}.{kind}", settings)
         move(alone, lambda *_: None)
-        _adapt_s3(alone, tell)
+        _adapt_s3(alone, note)
         if not (find(alone, _BUCKET) or find(alone, _CHUNKS)):
             raise ValueError(f"{key} names neither a bucket nor a directory")
         take(values, _S3)
         take(values, _CHUNKS)
         put(values, "common.storage", find(alone, "common.storage"))
         take(values, f"{section}.named_stores")
-        tell(key, "it is read as common.storage")
+        note(key, "it is read as common.storage")
         return True
     return False
 
@@ -154,7 +154,7 @@ def _named(values: Values, name: object) -> Iterator[tuple[str, str, Any]]:
                 yield section, kind, stores[name]
 
 
-def _check_chosen(values: Values, tell: Note) -> None:
+def _check_chosen(values: Values, note: Note) -> None:
     """Refuse a `schema_config` that chooses a remote store unless a bucket is set."""
     store = _store_of(values)
     if store is None:
@@ -167,7 +167,7 @@ def _check_chosen(values: Values, tell: Note) -> None:
                 "object_store: filesystem to store logs on the local disk"
             )
     elif store not in _S3_KINDS:
-        tell(
+        note(
             "schema_config.configs",
             f"object_store is {shown(store)}, but objects go to the bucket of {_S3}",
         )
@@ -203,7 +203,7 @@ def _unsupported_message(key: str, kind: str) -> str:
     )
 
 
-def _use_prefix(values: Values, tell: Note) -> bool:
+def _use_prefix(values: Values, note: Note) -> bool:
     """Set our prefix from Loki's, unless ours is set; return whether Loki's is used."""
     thanos = value_of(find(values, _THANOS))
     legacy = _take_prefix(values, "storage_config.object_prefix")
@@ -217,12 +217,12 @@ def _use_prefix(values: Values, tell: Note) -> bool:
         why = f"as in Loki, {_THANOS} turns it off"
     used = legacy | newer if used is None else used
     for key in (legacy | newer).keys() - used.keys():
-        tell(key, f"it has no effect: {why}")
+        note(key, f"it has no effect: {why}")
     if len(set(used.values())) > 1:
         raise ValueError(f"{' and '.join(used)} differ; {_THANOS} chooses one")
     for key, prefix in used.items():
         put(values, _PREFIX, prefix)
-        tell(key, f"it is read as {_PREFIX}")
+        note(key, f"it is read as {_PREFIX}")
     return bool(used)
 
 
@@ -241,7 +241,7 @@ def _store_of(values: Values) -> Any:
     return last.get("object_store") if isinstance(last, dict) else None
 
 
-def _adapt_s3(values: Values, tell: Note) -> None:
+def _adapt_s3(values: Values, note: Note) -> None:
     url = take(values, f"{_S3}.s3")
     for name, value in _parts_of(url) if isinstance(url, str) and url else ():
         if find(values, f"{_S3}.{name}") is None:
@@ -249,7 +249,7 @@ def _adapt_s3(values: Values, tell: Note) -> None:
     key = f"{_S3}.http_config.response_header_timeout"
     if find(values, key) in ("0", "0s"):
         take(values, key)
-        tell(key, "requests without a response in 15s are retried")
+        note(key, "requests without a response in 15s are retried")
 
 
 def _choose_path_style(values: Values) -> None:

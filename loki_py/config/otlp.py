@@ -11,7 +11,7 @@ from typing import Self
 import re2
 from pydantic import Field, model_validator
 
-from loki_py.config.sections import Section, Texts
+from loki_py.config.sections import Section, StringList
 
 DEFAULT_LABELS = (
     "service.name", "service.namespace", "service.instance.id",
@@ -43,7 +43,7 @@ class OtlpRule(Section):
     """
 
     action: OtlpAction = OtlpAction.METADATA
-    attributes: Texts = ()
+    attributes: StringList = ()
     regex: str = ""
 
     @model_validator(mode="after")
@@ -107,7 +107,7 @@ class OtlpRules(Section):
 class DefaultOtlpRules(Section):
     """`distributor.otlp_config`: the labels of tenants that do not ignore defaults."""
 
-    labels: Texts = Field(
+    labels: StringList = Field(
         DEFAULT_LABELS, alias="default_resource_attributes_as_index_labels"
     )
 

@@ -19,7 +19,7 @@ from loki_py.base.runtime.tasks import TaskService
 from loki_py.config.limits import Limits, parse_overrides
 from loki_py.errors import ConfigInvalid
 
-LIMIT_DIFFERS = "limit is not heeded as in Loki"
+LIMIT_DIFFERS = "limit has less effect than in Loki"
 
 _log = logger_of("overrides")
 

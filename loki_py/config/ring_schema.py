@@ -31,9 +31,9 @@ class EtcdConfig(Section):
     @model_validator(mode="after")
     def _check_pairs(self) -> Self:
         if bool(self.tls_cert_path) != bool(self.tls_key_path):
-            raise ValueError("tls_cert_path and tls_key_path need each other")
+            raise ValueError("tls_cert_path and tls_key_path must be set together")
         if bool(self.username) != bool(self.password.get_secret_value()):
-            raise ValueError("username and password need each other")
+            raise ValueError("username and password must be set together")
         for number, endpoint in enumerate(self.endpoints):
             host, _, port = endpoint.rpartition(":")
             if not host or "/" in endpoint or not port.isdecimal():

@@ -160,7 +160,7 @@ class SigV4Config(Section):
     @model_validator(mode="after")
     def _check(self) -> Self:
         if bool(self.access_key) != bool(self.secret_key):
-            raise ValueError("access_key and secret_key are set together")
+            raise ValueError("access_key and secret_key must be set together")
         return self
 
 
@@ -213,7 +213,7 @@ class RemoteWriteClientConfig(ProxyConfig):
     @model_validator(mode="after")
     def _check(self) -> Self:
         if self.sigv4 is not None and self.oauth2 is not None:
-            raise ValueError("at most one of sigv4 and oauth2 is set")
+            raise ValueError("sigv4 and oauth2 are mutually exclusive")
         return self
 
 
@@ -290,10 +290,10 @@ class RulerStorageConfig(Section):
     local: LocalRulesConfig = LocalRulesConfig.model_construct()
 
 
-def with_own(base: SectionT, own: SectionT) -> SectionT:
+def with_overrides(base: SectionT, own: SectionT) -> SectionT:
     """Return `base`, overridden by the keys that were set in `own`."""
     changes = {name: getattr(own, name) for name in own.model_fields_set}
     for name, value in changes.items():
         if isinstance(value, Section) and getattr(base, name) is not None:
-            changes[name] = with_own(getattr(base, name), value)
+            changes[name] = with_overrides(getattr(base, name), value)
     return base.model_copy(update=changes)

@@ -47,7 +47,7 @@ PositiveNs = Annotated[DurationNs, AfterValidator(_not_zero)]
 
 SizeBytes = Annotated[int, BeforeValidator(parse_bytes), PlainSerializer(print_bytes)]
 Port = Annotated[int, Field(ge=0, le=65_535)]
-Whole = Annotated[int, Field(ge=0)]
+NonNegativeInt = Annotated[int, Field(ge=0)]
 Ratio = Annotated[float, Field(gt=0, le=1)]
 Count = Annotated[int, Field(ge=1)]
 
@@ -58,7 +58,7 @@ def _split_commas(value: object) -> object:
     return value
 
 
-Texts = Annotated[tuple[str, ...], BeforeValidator(_split_commas)]
+StringList = Annotated[tuple[str, ...], BeforeValidator(_split_commas)]
 """A list, or a comma-separated string."""
 
 HIDDEN = PlainSerializer(lambda value: "<secret>" if value else "")

@@ -113,11 +113,11 @@ class SecurityConfig(Section):
             raise ValueError(
                 "tokens, tokens_file or jwt.jwks_file are set, but enabled is not true"
             )
-        check_alone(self.tokens)
+        check_unique_tokens(self.tokens)
         return self
 
 
-def check_alone(tokens: Sequence[TokenConfig]) -> None:
+def check_unique_tokens(tokens: Sequence[TokenConfig]) -> None:
     """Check that no two tokens have the same name or secret."""
     names = [token.name for token in tokens]
     hashes = [token.sha256 for token in tokens]
@@ -139,7 +139,7 @@ def parse_tokens(text: str) -> tuple[TokenConfig, ...]:
         if given is not None and not isinstance(given, list):
             raise ConfigInvalid(f"not a YAML list of tokens: {kind_of(given)}")
         tokens = _TOKENS.validate_python(tuple(given or ()))
-        check_alone(tokens)
+        check_unique_tokens(tokens)
     except ValidationError as error:
         raise ConfigInvalid(
             "; ".join(error_messages(error, holds_secrets=True))

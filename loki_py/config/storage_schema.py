@@ -121,7 +121,7 @@ class S3Config(BucketConfig):
         if self.storage_class in {"GLACIER", "DEEP_ARCHIVE"}:
             raise ValueError(f"storage_class {self.storage_class} cannot be queried")
         if bool(self.access_key_id) != bool(self.secret_access_key.get_secret_value()):
-            raise ValueError("access_key_id and secret_access_key need each other")
+            raise ValueError("access_key_id and secret_access_key must be set together")
         return self
 
 
@@ -172,7 +172,7 @@ class StorageConfig(Section):
         if self.filesystem.chunks_directory:
             keys.append("filesystem.chunks_directory")
         if len(keys) > 1:
-            raise ValueError(f"{' and '.join(keys)} exclude each other")
+            raise ValueError(f"{' and '.join(keys)} are mutually exclusive")
         return self
 
 

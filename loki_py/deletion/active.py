@@ -36,7 +36,7 @@ class _CachedTombstones:
         changes: how often they changed.
     """
 
-    removals: tuple[Tombstone, ...] = ()
+    tombstones: tuple[Tombstone, ...] = ()
     listed_ns: int | None = None
     changes: int = 0
     listing: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -61,7 +61,7 @@ class ActiveTombstones:
         limits = self._overrides.limits_of(tenant)
         cached = self._tenants.get(tenant)
         is_off = limits.deletion_mode == DISABLED
-        requests = () if cached is None or is_off else cached.removals
+        requests = () if cached is None or is_off else cached.tombstones
         retention = self._retention_of(limits)
         if not requests and retention is FOR_EVER:
             return NO_TOMBSTONES
@@ -86,7 +86,7 @@ class ActiveTombstones:
                 return
             changes, now_ns = cached.changes, self._clock.monotonic_ns()
             listed = await asyncio.to_thread(self._store.list, tenant)
-            cached.removals = tuple(tombstone_of(each.request) for each in listed)
+            cached.tombstones = tuple(tombstone_of(each.request) for each in listed)
             if changes == cached.changes:
                 cached.listed_ns = now_ns
 

@@ -52,7 +52,7 @@ class Due:
             return replace(self, requests=requests, retention=FOR_EVER, now_ns=0)
         return None
 
-    def removals(self) -> Tombstones:
+    def tombstones(self) -> Tombstones:
         """Return the tombstones to apply to entries."""
         requests = tuple(map(tombstone_of, self.requests))
         return Tombstones(requests, self.retention, self.now_ns)

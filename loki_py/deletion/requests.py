@@ -75,7 +75,9 @@ def decode_request(data: bytes) -> DeleteRequest:
     try:
         envelope = decoder_of(_Envelope).decode(data)
         if (version := envelope.version) != VERSION:
-            raise UnknownVersion(f"request has version {version}; known is {VERSION}")
+            raise UnknownVersion(
+                f"request has version {version}; supported is {VERSION}"
+            )
         request = decoder_of(DeleteRequest).decode(data)
         if envelope.crc not in {None, _crc_of(request)}:
             raise CorruptData("invalid delete request: its checksum is wrong")

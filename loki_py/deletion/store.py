@@ -14,7 +14,7 @@ import os
 import re
 from collections.abc import Collection, Mapping, Sequence
 
-from loki_py.base.encoding.ulid import made_ns_of
+from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.deletion.requests import (
     DeleteRequest,
@@ -96,7 +96,7 @@ class DeleteStore:
             query=query,
             start_ns=start_ns,
             end_ns=end_ns,
-            created_ns=max(now_ns, made_ns_of(ulid)),
+            created_ns=max(now_ns, created_ns_of(ulid)),
         )
         name = f"{ulid}-{request.id}.{RequestState.RECEIVED.value}"
         self._store.put(
@@ -150,7 +150,7 @@ class DeleteStore:
         """
         for key, state in self._live(tenant).items():
             if id_of(key) == request_id:
-                return state, made_ns_of(key.rpartition("/")[2])
+                return state, created_ns_of(key.rpartition("/")[2])
         return None
 
     def mark(self, tenant: str, request_id: str, state: RequestState) -> None:

@@ -62,7 +62,7 @@ class Backfill:
     """The entry point for imports; used on one event loop.
 
     Args:
-        removals: None if nothing is ever deleted or expired.
+        tombstones: None if nothing is ever deleted or expired.
         live_pushes: returns a count that grows with every live push.
     """
 
@@ -71,14 +71,14 @@ class Backfill:
         sink: EntrySink,
         *,
         overrides: Overrides,
-        removals: ActiveTombstones | None,
+        tombstones: ActiveTombstones | None,
         metrics: DistributorMetrics,
         clock: Clock,
         live_pushes: Callable[[], int] = lambda: 0,
     ) -> None:
         self._sink = sink
         self._overrides = overrides
-        self._tombstones = removals
+        self._tombstones = tombstones
         self._metrics = metrics
         self._clock = clock
         self._live_pushes = live_pushes

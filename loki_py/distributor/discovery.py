@@ -19,7 +19,7 @@ from loki_py.distributor.streams import SEVERITY_NUMBER, ResolvedStream
 from loki_py.distributor.validation import DETECTED_LEVEL
 from loki_py.model.batch import EntryBatch, null_mask_of, with_names_as_columns
 
-Texts: TypeAlias = pa.LargeStringArray
+Strings: TypeAlias = pa.LargeStringArray
 
 
 class LevelDiscovery:
@@ -58,7 +58,7 @@ class LevelDiscovery:
 
     def _known(
         self, batch: EntryBatch, streams: Sequence[ResolvedStream], limits: Limits
-    ) -> Texts | None:
+    ) -> Strings | None:
         """Return the levels known without reading the line; None if there are none.
 
         The first source that has an entry's level wins: its `detected_level`, the
@@ -94,11 +94,11 @@ class LevelDiscovery:
         return detector
 
 
-def _of_streams(levels: Sequence[str | None], batch: EntryBatch) -> Texts:
+def _of_streams(levels: Sequence[str | None], batch: EntryBatch) -> Strings:
     return pa.array(levels, pa.large_string()).take(pa.array(batch.stream))
 
 
-def _mapped(values: Texts, change: Callable[[str], str]) -> Texts:
+def _mapped(values: Strings, change: Callable[[str], str]) -> Strings:
     """Apply `change` to the values, once per distinct value."""
     encoded = values.dictionary_encode()
     distinct = [change(value) for value in encoded.dictionary.to_pylist()]

@@ -22,7 +22,7 @@ from loki_py.logql.stages.stage import Hints, Wants
 from loki_py.model.batch import EntryBatch, null_mask_of, with_names_as_columns
 from loki_py.model.labels import NAME_PATTERN, LabelSet, quote
 
-Texts: TypeAlias = pa.LargeStringArray
+Strings: TypeAlias = pa.LargeStringArray
 Fields: TypeAlias = Mapping[str, Sequence[str]]
 
 
@@ -49,8 +49,8 @@ class GenericFields:
         return batch
 
     def _in_lines(
-        self, batch: EntryBatch, known: Texts | None, sources: Sequence[str]
-    ) -> list[Texts]:
+        self, batch: EntryBatch, known: Strings | None, sources: Sequence[str]
+    ) -> list[Strings]:
         """Parse the lines of entries that lack the field; return the values found."""
         rows = np.arange(len(batch))
         if known is not None:
@@ -110,13 +110,13 @@ def _path_of(source: str) -> str | None:
     return None
 
 
-def _parsed(parser: Pipeline, batch: EntryBatch, count: int) -> list[Texts]:
+def _parsed(parser: Pipeline, batch: EntryBatch, count: int) -> list[Strings]:
     frame = parser.run(batch, StreamTable(batch.streams))
     values = (frame.value(f"f{number}") for number in range(count))
     return [_text_of(value) for value in values if value is not None]
 
 
-def _text_of(values: pl.Series) -> Texts:
+def _text_of(values: pl.Series) -> Strings:
     """Return values as a column; empty ones become null."""
     column = values.to_arrow().cast(pa.large_string())
     if isinstance(column, pa.ChunkedArray):
@@ -124,7 +124,7 @@ def _text_of(values: pl.Series) -> Texts:
     return pc.if_else(pc.equal(column, ""), pa.scalar(None, pa.large_string()), column)
 
 
-def _known(batch: EntryBatch, sources: Sequence[str]) -> list[Texts]:
+def _known(batch: EntryBatch, sources: Sequence[str]) -> list[Strings]:
     """Return the values of the sources in labels, then those in metadata."""
     stream = pa.array(batch.stream)
     found = []
@@ -136,7 +136,7 @@ def _known(batch: EntryBatch, sources: Sequence[str]) -> list[Texts]:
     return found
 
 
-def _coalesced(columns: Sequence[Texts | None]) -> Texts | None:
+def _coalesced(columns: Sequence[Strings | None]) -> Strings | None:
     """Return the first non-null value of each row; None if there are no columns."""
     given = [column for column in columns if column is not None]
     return pc.coalesce(*given) if given else None

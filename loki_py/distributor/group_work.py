@@ -56,7 +56,7 @@ class RawBody(Protocol):
         Raises: Overloaded.
         """
 
-    async def decoded_apart(self) -> EntryBatch:
+    async def decoded_separately(self) -> EntryBatch:
         """Decode a body that is too large for a group, and reserve its size.
 
         Raises: RequestRejected, Overloaded.

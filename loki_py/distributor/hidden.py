@@ -57,12 +57,12 @@ class HiddenEntries(TaskService):
     def __init__(
         self,
         sink: EntrySink,
-        removals: ActiveTombstones,
+        tombstones: ActiveTombstones,
         metrics: DistributorMetrics,
         clock: Clock,
     ) -> None:
         self._sink = sink
-        self._tombstones = removals
+        self._tombstones = tombstones
         self._metrics = metrics
         self._clock = clock
         self._waiting: deque[_Stored] = deque()
@@ -149,12 +149,12 @@ class HiddenEntries(TaskService):
 
 
 def hidden_counts(
-    batch: EntryBatch, removals: Tombstones
+    batch: EntryBatch, tombstones: Tombstones
 ) -> list[tuple[Tombstone | None, int]]:
     """Count the entries that each request, or retention (None), is first to hide."""
     causes: list[tuple[Tombstone | None, Tombstones]] = [
-        *((request, Tombstones((request,))) for request in removals.requests),
-        (None, replace(removals, requests=())),
+        *((request, Tombstones((request,))) for request in tombstones.requests),
+        (None, replace(tombstones, requests=())),
     ]
     counts = []
     for request, alone in causes:

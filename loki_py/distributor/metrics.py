@@ -59,7 +59,7 @@ class DistributorMetrics:
         )
         self._mutated_samples = counter(
             "loki_mutated_samples_total",
-            "Entries that were changed, by reason.",
+            "Entries that were modified, by reason.",
             ("reason", "tenant"),
         )
         self._hidden = counter(

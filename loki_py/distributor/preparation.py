@@ -212,7 +212,7 @@ class Preparation:
             return verdict.batch
         batch = with_plain_names(verdict.batch)
         if limits.increment_duplicate_timestamp:
-            batch = with_times_apart(batch)
+            batch = with_distinct_timestamps(batch)
         if limits.allow_structured_metadata and limits.discover_log_levels:
             batch = self._levels.with_levels(batch, verdict.streams, limits)
         if limits.allow_structured_metadata and limits.discover_generic_fields:
@@ -287,7 +287,7 @@ def with_lines_truncated(
     return replace(batch, line=line), long
 
 
-def with_times_apart(batch: EntryBatch) -> EntryBatch:
+def with_distinct_timestamps(batch: EntryBatch) -> EntryBatch:
     """Return the batch with duplicate timestamps moved one nanosecond apart.
 
     An entry with the timestamp of its predecessor in the stream and a different line is

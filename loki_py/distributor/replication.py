@@ -156,7 +156,7 @@ class QuorumTracker:
         details = ", ".join(reasons or map(str, self._refusals.values()))
         chosen = self._routes.chosen[self._routes.present]
         away = self._factor - chosen.min()
-        missing = f", {away} of which the ring does not have" if away > 0 else ""
+        missing = f", {away} of them missing from the ring" if away > 0 else ""
         return QuorumNotReached(
             f"{self._short_of_quorum(self._open)} of {len(chosen)} streams were not "
             f"stored by a quorum of {self._factor} replicas{missing}: {details}"

@@ -124,7 +124,7 @@ class Distributor:
             source.reserve(body_bytes)
             if isinstance(result, Prepared):
                 return [result]
-            source = await source.decoded_apart() if result is None else result
+            source = await source.decoded_separately() if result is None else result
         parts = []
         for part in parts_of(source, limits):
             result, _ = await in_group(part, part.held_bytes)

@@ -107,7 +107,7 @@ def _check_is_text(head: bytes, text: bytes) -> None:
         raise NotALog("it is a binary journal; import what `journalctl -o json` prints")
     sample = _ZEROS.sub(b"", text)[:SNIFF_BYTES]
     if (text and not sample) or len(_CONTROL.findall(sample)) > len(sample) / 50:
-        raise NotALog("it is a binary file; --format text reads it all the same")
+        raise NotALog("it is a binary file; --format text reads it anyway")
     if _JSON_ARRAY.match(sample):
         raise Unreadable(
             "it is one JSON document; import what `jq -c '(.Records? // .)[]'` prints"

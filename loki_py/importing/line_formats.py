@@ -193,7 +193,9 @@ def _text_decoder(sample: pl.Series, file: LineFile) -> Decode:
     if reader is None:
         raise Unreadable(NO_TIME_FOUND)
     if options.zone is None and sample.head(SAMPLE_ROWS).str.contains(_ZONE_NAME).all():
-        file.notes.warn("names of zones are ignored; --timezone sets the file's zone")
+        file.notes.warn(
+            "time zone abbreviations are ignored; --timezone sets the file's zone"
+        )
 
     def decode(lines: pl.Series) -> pl.DataFrame:
         times = reader.read(texts_of(lines))

@@ -12,7 +12,7 @@ from loki_py.wire.text import texts_of
 LINE_BYTES_MAX = 8 << 20
 """A longer line is skipped without being buffered; stores reject far shorter ones."""
 
-ENDLESS_BYTES = 1 << 30
+LINE_ABORT_BYTES = 1 << 30
 """A line of this size aborts the source, because the line may never end."""
 
 
@@ -32,8 +32,8 @@ def lines_of(
         is_long = buffered_bytes > line_bytes_max
         if first < 0:
             buffered = [] if is_long else [*buffered, chunk]
-            if buffered_bytes >= ENDLESS_BYTES:
-                raise Unreadable(f"line {lines_count + 1} has no end after 1 GiB")
+            if buffered_bytes >= LINE_ABORT_BYTES:
+                raise Unreadable(f"line {lines_count + 1} has no newline within 1 GiB")
             continue
         if is_long:
             lines_count += 1

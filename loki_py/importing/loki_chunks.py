@@ -135,7 +135,7 @@ def _decoded(
 ) -> EntryBatch:
     size = sum(map(len, blocks))
     if symbols_count > len(symbols) or count > size:
-        raise Unreadable("it has fewer entries than it says")
+        raise Unreadable("it has fewer entries than its header declares")
     (is_valid, pairs), *texts, time, pair = run(
         "decode_loki_chunk",
         *(symbols, len(symbols), symbols_count),

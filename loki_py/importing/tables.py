@@ -122,7 +122,7 @@ def csv_tables(
         if len(buffered) - end > QUOTED_BYTES_MAX:
             end = buffered.rfind(b"\n") + 1
         if len(buffered) - end > LINE_BYTES_MAX:
-            raise Unreadable(f"a row has no end in {LINE_BYTES_MAX:,} bytes")
+            raise Unreadable(f"a row is longer than {LINE_BYTES_MAX:,} bytes")
         if end and not to_skip:
             yield from _parsed(buffered[:end], layout, notes)
             buffered = buffered[end:]

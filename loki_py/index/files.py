@@ -24,7 +24,7 @@ from loki_py.base.encoding.parquet_check import (
     with_check,
 )
 from loki_py.base.encoding.typed_json import decoder_of
-from loki_py.base.encoding.ulid import made_ns_of
+from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.encoding.writer_options import PARQUET_OPTIONS
 from loki_py.errors import Undecodable, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
@@ -299,7 +299,7 @@ def _packs_of(
 
 def _written_ns_of(key: str) -> int:
     parts = parts_of_key(key)
-    return made_ns_of(parts.ulid) if parts else 0
+    return created_ns_of(parts.ulid) if parts else 0
 
 
 def _coded(
@@ -316,5 +316,5 @@ def _check_version(values: dict[bytes, bytes]) -> None:
     version = values.get(KEY_VERSION, b"none").decode()
     if version != str(FORMAT_VERSION):
         raise UnknownVersion(
-            f"index file has version {version}; known is {FORMAT_VERSION}"
+            f"index file has version {version}; supported is {FORMAT_VERSION}"
         )

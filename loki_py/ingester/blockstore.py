@@ -160,7 +160,7 @@ class BlockStore:
                 records=len(outdated),
             )
 
-    def keep_damaged(self, damage: Mapping[int, str]) -> None:
+    def quarantine_damaged(self, damage: Mapping[int, str]) -> None:
         """Quarantine files that a flush could not read completely. Blocking.
 
         Args:
@@ -175,7 +175,11 @@ class BlockStore:
             try:
                 _link_or_copy(path, copy)
             except OSError as error:
-                log.warning("damaged file not kept", path=str(copy), reason=str(error))
+                log.warning(
+                    "cannot quarantine a damaged file",
+                    path=str(copy),
+                    reason=str(error),
+                )
 
     @staticmethod
     def _quarantine(path: Path, error: CorruptData) -> None:

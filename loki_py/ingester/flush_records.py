@@ -63,7 +63,7 @@ def decode_record(data: bytes) -> FlushRecord | None:
             return None
         if version != VERSION:
             raise UnknownVersion(
-                f"flush record has version {version}; known is {VERSION}"
+                f"flush record has version {version}; supported is {VERSION}"
             )
         return decoder_of(FlushRecord).decode(body)
     except msgspec.MsgspecError as error:

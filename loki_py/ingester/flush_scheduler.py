@@ -93,7 +93,7 @@ class FlushScheduler:
         """
         for tenant in list(self._state.tables):
             await self.flush(tenant, FlushReason.FORCED, successors)
-        await self._keep_bounds()
+        await self._enforce_limits()
 
     async def _run(self) -> None:
         while True:
@@ -101,13 +101,13 @@ class FlushScheduler:
             try:
                 await self.flush_due()
             except Exception:
-                log.exception("flushed files were not dropped")
+                log.exception("cannot trim the hot tier")
 
     async def flush_due(self) -> None:
         """Flush the tenants that are due; failed flushes are counted and repeated."""
         for tenant in list(self._state.tables):
             await self._flush_if_due(tenant)
-        await self._keep_bounds()
+        await self._enforce_limits()
 
     async def _flush_if_due(self, tenant: str) -> None:
         """Flush a tenant if it is due; a failure does not affect other tenants."""
@@ -160,7 +160,7 @@ class FlushScheduler:
             outcome = await self._try_flush(tenant, files, elsewhere, reason)
             self._on_flushed(tenant, outcome.index_key, outcome.index)
             if outcome.damage:
-                await asyncio.to_thread(self._blocks.keep_damaged, outcome.damage)
+                await asyncio.to_thread(self._blocks.quarantine_damaged, outcome.damage)
             await self._record_flush(outcome.record, files)
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
         self._metrics.flush_seconds.observe(seconds)
@@ -220,7 +220,7 @@ class FlushScheduler:
             log.warning("flush failed", tenant=tenant, reason=str(error))
             raise Unavailable(f"flush failed: {error}") from error
 
-    async def _keep_bounds(self) -> None:
+    async def _enforce_limits(self) -> None:
         await self._hot_tier.trim()
         self.forget_idle_streams()
 

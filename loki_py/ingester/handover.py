@@ -71,7 +71,7 @@ async def handed_over(
             successors.sent.note(batch, response.rejected)
             left.difference_update(batch.streams[n] for n in response.rejected)
     except LokiError as error:
-        _log.warning("not handed over", tenant=tenant, reason=str(error))
+        _log.warning("handover failed", tenant=tenant, reason=str(error))
         return frozenset()
     if wanted:
         _log.info(

@@ -78,7 +78,7 @@ class OwnHolder:
         These are pushes with a weaker placement or (from earlier releases) an unknown
         one, and rollbacks of the key-value store, which may have lost a repair marker.
         """
-        return self._doubts + self._ring.all_setbacks
+        return self._doubts + self._ring.all_rollbacks
 
     @property
     def needs_flush(self) -> bool:
@@ -107,7 +107,9 @@ class OwnHolder:
         """
         if not self._lifecycler.is_registered:
             return
-        if self._holding is None and (self._ring.is_away or self._ring.is_settling):
+        if self._holding is None and (
+            self._ring.is_unreachable or self._ring.is_settling
+        ):
             return  # the store may still restore the key of our former disk
         async with self._writing:
             if self._holding is None:

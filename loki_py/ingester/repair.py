@@ -85,7 +85,7 @@ class Repairer(TaskService):
         own_id = self.own_id if self.holder else None
         return [
             each
-            for each in (self.ring.read_set().asked if names else ())
+            for each in (self.ring.read_set().queried if names else ())
             if each.instance_id in names
             and (each.instance_id == own_id or not each.disk_id)
         ]

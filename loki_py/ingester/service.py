@@ -18,7 +18,7 @@ from pathlib import Path
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.base.encoding.ulid import made_ns_of
+from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task
@@ -144,7 +144,7 @@ class Ingester:
         self._connect_flushes()
         self._known_refs: dict[str, npt.NDArray[np.bool_]] = {}
         self._known_segment = -1
-        self._disk_trouble = ""
+        self._disk_error = ""
         self._wal_missing: tuple[str, ...] = ()
         self._ticks: asyncio.Task[None] | None = None
         self._serving = self._is_running = False
@@ -197,7 +197,7 @@ class Ingester:
         generations = (*self._state.sealed, self._state.open)
         found = [each.created_ns for each in generations if each.heads]
         found += [
-            made_ns_of(local.file.header.file_id)
+            created_ns_of(local.file.header.file_id)
             for local in self._blocks.files.values()
             if not all(part.flushed for part in local.parts.values())
         ]
@@ -312,8 +312,8 @@ class Ingester:
         *,
         notifies_tails: bool,
     ) -> PushResult:
-        if self._disk_trouble:
-            raise Overloaded(self._disk_trouble)
+        if self._disk_error:
+            raise Overloaded(self._disk_error)
         await self._cutter.room()
         if not self._serving:  # after the wait: a last flush may have begun meanwhile
             raise NotReady("Ingester is shutting down")
@@ -510,7 +510,7 @@ class Ingester:
         usage = shutil.disk_usage(self._settings.block_folder)
         # As `df` counts: space reserved for root is neither used nor free.
         ratio = usage.used / max(usage.used + usage.free, 1)
-        self._disk_trouble = (
+        self._disk_error = (
             f"local disk is {ratio:.1%} full, limit is "
             f"{self._config.disk_ratio_max:.1%}; {usage.free} bytes are free"
             if ratio >= self._config.disk_ratio_max

@@ -93,7 +93,7 @@ class TenantStreams:
                     setattr(self, name, grown(column, 2 * len(column)))
         count_before = len(self._refs)
         self._refs.update(zip([each.text for each in labels], refs, strict=True))
-        assert len(self._refs) == count_before + len(refs), "a stream was held already"
+        assert len(self._refs) == count_before + len(refs), "stream already exists"
         self.index.add_all(refs, labels)
         rows = np.array(refs, np.uint32)
         self.newest_ns[rows] = self.window_end_ns[rows] = NEVER_NS

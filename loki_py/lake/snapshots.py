@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from loki_py.base.encoding.typed_json import decoder_of
-from loki_py.base.encoding.ulid import made_ns_of
+from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.errors import ObjectNotFound
 from loki_py.lake.table import SnapshotPart, SnapshotState
 from loki_py.model.object_keys import prefix_of
@@ -33,7 +33,7 @@ def sequence_of(name: str) -> int:
 
 
 def written_ns_of(name: str) -> int:
-    return made_ns_of(name.partition("-")[2])
+    return created_ns_of(name.partition("-")[2])
 
 
 def key_of(tenant: str, name: str, part: SnapshotPart) -> str:

@@ -32,7 +32,7 @@ def parse(text: str) -> Expr:
 
 
 def _checked(text: str) -> Expr:
-    expr = parse_form(text)
+    expr = parse_syntax(text)
     check_stages(expr)
     return expr
 
@@ -40,7 +40,7 @@ def _checked(text: str) -> Expr:
 _cached = lru_cache(PARSED_CACHED_MAX)(_checked)
 
 
-def parse_form(text: str) -> Expr:
+def parse_syntax(text: str) -> Expr:
     """Return the query without validating its stages' templates and patterns.
 
     Use this to format a query, and `parse` to run it.

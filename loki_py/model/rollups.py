@@ -46,6 +46,6 @@ class RollupQuery(Protocol):
         """The metadata names whose values it reads; None for all."""
         ...
 
-    def are_alike(self, min_ns: Rows, max_ns: Rows) -> npt.NDArray[np.bool_]:
+    def are_in_one_bucket(self, min_ns: Rows, max_ns: Rows) -> npt.NDArray[np.bool_]:
         """Return for each interval whether it is within one bucket of the query."""
         ...

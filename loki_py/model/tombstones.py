@@ -153,7 +153,7 @@ class StreamTombstones:
     """
 
     def __init__(self, tombstones: Tombstones, streams: Sequence[LabelSet]) -> None:
-        self.removals = tombstones
+        self.tombstones = tombstones
         self._streams = streams
         self._is_known = np.zeros(len(streams), np.bool_)
         self._matched = np.zeros((len(tombstones.requests), len(streams)), np.bool_)
@@ -161,14 +161,16 @@ class StreamTombstones:
 
     def touched(self, runs: StreamRuns) -> Mask:
         """Return bool by run, whether any entry in it may be removed."""
-        found: Mask = runs.min_ns < self.removals.expiry_ns
-        for request in self.removals.requests:
+        found: Mask = runs.min_ns < self.tombstones.expiry_ns
+        for request in self.tombstones.requests:
             found |= (runs.min_ns < request.end_ns) & (runs.max_ns >= request.start_ns)
         at = np.flatnonzero(found)
         stream, oldest, newest = runs.stream[at], runs.min_ns[at], runs.max_ns[at]
         self._match(stream)
         hit: Mask = oldest < self._retained_from_ns[stream]
-        for request, matched in zip(self.removals.requests, self._matched, strict=True):
+        for request, matched in zip(
+            self.tombstones.requests, self._matched, strict=True
+        ):
             in_time = (oldest < request.end_ns) & (newest >= request.start_ns)
             hit |= matched[stream] & in_time
         found[at] = hit
@@ -182,7 +184,7 @@ class StreamTombstones:
         self._match(runs.stream)
         left_ns = np.maximum(runs.min_ns, self._retained_from_ns[runs.stream])
         in_order = sorted(
-            zip(self.removals.requests, self._matched, strict=True),
+            zip(self.tombstones.requests, self._matched, strict=True),
             key=lambda pair: pair[0].start_ns,
         )
         for request, matched in in_order:
@@ -202,7 +204,9 @@ class StreamTombstones:
         stream, timestamp_ns = batch.stream, batch.timestamp_ns
         self._match(stream)
         is_live: Mask = timestamp_ns >= self._retained_from_ns[stream]
-        for request, matched in zip(self.removals.requests, self._matched, strict=True):
+        for request, matched in zip(
+            self.tombstones.requests, self._matched, strict=True
+        ):
             hit = (timestamp_ns >= request.start_ns) & (timestamp_ns < request.end_ns)
             rows = np.flatnonzero(hit & is_live & matched[stream])
             if request.passes is not None and len(rows):
@@ -212,11 +216,11 @@ class StreamTombstones:
 
     def _match(self, stream: StreamIndex) -> None:
         """Match the rules with streams that were not matched before."""
-        now_ns, retention = self.removals.now_ns, self.removals.retention
+        now_ns, retention = self.tombstones.now_ns, self.tombstones.retention
         for position in np.unique(stream[~self._is_known[stream]]).tolist():
             labels = self._streams[position]
             for request, matched in zip(
-                self.removals.requests, self._matched, strict=True
+                self.tombstones.requests, self._matched, strict=True
             ):
                 matched[position] = selects(request.matchers, labels)
             if period_ns := retention.period_ns_of(labels):

@@ -109,10 +109,10 @@ class QueryMemory:
         bytes_max = self.tenant_bytes_max
         if needed_bytes > bytes_max:
             raise LimitExceeded(
-                f"the query has to hold {size_text(needed_bytes)} or more at once, "
-                f"which is more than the {size_text(bytes_max)} for the queries of one "
-                "tenant; consider more specific stream selectors, a shorter time "
-                "range, or fewer labels to group by",
+                f"the query needs at least {size_text(needed_bytes)} of memory, more "
+                f"than the {size_text(bytes_max)} for the queries of one tenant; "
+                "consider more specific stream selectors, a shorter time range, or "
+                "fewer labels to group by",
                 status=400,
             )
         reservation = Reservation(
@@ -124,10 +124,10 @@ class QueryMemory:
                 return reservation
             await asyncio.sleep(POLL_S)
         raise LimitExceeded(
-            f"no room for the query, which has to hold {size_text(needed_bytes)} or "
-            f"more: for {self._wait_s_max:g} s running queries have held too much of "
-            f"the {size_text(self._quota.total)} for all tenants, of which one gets "
-            f"{size_text(bytes_max)} at most; try again, or run fewer at once"
+            f"the query waited {self._wait_s_max:g} s for {size_text(needed_bytes)} of "
+            f"memory, which running queries use (limits: {size_text(bytes_max)} per "
+            f"tenant, {size_text(self._quota.total)} in total); try again, or run "
+            "fewer queries at once"
         )
 
 

@@ -20,9 +20,9 @@ class QueryMetrics:
         results: ResultCache,
     ) -> None:
         new = Metrics(registry, "loki_py_")
-        queued = new.gauge("queries_queued", "Queries that wait to be admitted.")
+        queued = new.gauge("queries_queued", "Queries waiting in the queue.")
         queued.set_function(lambda: slots.waiting_count)
-        running = new.gauge("queries_running", "Queries that run.")
+        running = new.gauge("queries_running", "Queries currently running.")
         running.set_function(lambda: slots.running_count)
         new.gauge(
             "query_memory_bytes", "Memory that running queries have reserved."
@@ -36,7 +36,7 @@ class QueryMetrics:
             "Bytes of the partial results that this process has cached.",
         ).set_function(lambda: results.size_bytes)
         self.queue_seconds = new.histogram(
-            "query_queue_seconds", "Time that admitted queries had waited."
+            "query_queue_seconds", "Time that admitted queries spent in the queue."
         )
         self._lookups = new.counter(
             "result_cache_lookups_total", "Fragments looked up in the result cache."

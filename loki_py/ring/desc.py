@@ -218,7 +218,7 @@ def decode_instance(value: bytes) -> InstanceDesc:
         version = _WIRE_VERSION.decode(value).version
         if version != VERSION:
             raise UnknownVersion(
-                f"ring entry has version {version}; this program knows {VERSION}"
+                f"ring entry has version {version}; supported is {VERSION}"
             )
         wire = _WIRE.decode(value)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

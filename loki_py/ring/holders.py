@@ -62,22 +62,22 @@ class DataRing(RingWatcher):
         return repairs.holders_in(self.keys)
 
     @property
-    def is_away(self) -> bool:
-        return super().is_away or self._holders.is_away
+    def is_unreachable(self) -> bool:
+        return super().is_unreachable or self._holders.is_unreachable
 
     @property
-    def all_setbacks(self) -> int:
+    def all_rollbacks(self) -> int:
         """How often either watcher has found that the store was rolled back."""
-        return self.setbacks + self._holders.setbacks
+        return self.rollbacks + self._holders.rollbacks
 
     def stamp(self) -> str:
         """Return the version of the holder keys that a read relies on; see `views`."""
-        return self._views.stamp(is_away=self.is_away)
+        return self._views.stamp(is_unreachable=self.is_unreachable)
 
     def is_outdated(self, stamp: str) -> bool:
         """Return whether the process with that stamp has stale holder keys."""
         now_ns = self._clock.monotonic_ns()
-        return not self.is_away and self._views.is_outdated(stamp, now_ns=now_ns)
+        return not self.is_unreachable and self._views.is_outdated(stamp, now_ns=now_ns)
 
     def _note_keys(self) -> None:
         self._drop_forgotten()

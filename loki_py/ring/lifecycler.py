@@ -321,7 +321,7 @@ class Lifecycler(TaskService):
             await asyncio.to_thread(write_tokens, self._tokens_path, desc.tokens)
         except OSError as error:
             # We will get other tokens at the next restart; nothing changes now.
-            _log.warning("tokens are not on disk", error=str(error))
+            _log.warning("cannot write the tokens file", error=str(error))
 
     def _note_state(self, desc: InstanceDesc) -> None:
         if desc.state is not self.desc.state:
@@ -349,20 +349,20 @@ class Lifecycler(TaskService):
             except LokiError as error:
                 failures += 1
                 pause_s = min(pause_s, backoff_s(failures))
-                self._note_trouble(str(error))
+                self._note_error(str(error))
                 self.store_error = (
                     str(error) if isinstance(error, KvUnavailable) else ""
                 )
             except Exception as error:  # noqa: BLE001  # /ready reports it
                 failures += 1
                 _log.exception("heartbeat failed", ring=self.settings.name)
-                self._note_trouble(repr(error))
+                self._note_error(repr(error))
             self._heartbeat_attempted.set()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._wakeup.wait()
 
-    def _note_trouble(self, why: str) -> None:
+    def _note_error(self, why: str) -> None:
         if self._trouble in {"", "not registered yet"}:
             _log.warning("heartbeat not written", ring=self.settings.name, error=why)
         self._trouble = why

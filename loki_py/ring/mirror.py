@@ -64,7 +64,7 @@ class RingMirror:
         self.heard_ns = 0
         self.refused: dict[str, str] = {}
         self.is_loaded = False
-        self.is_away = True
+        self.is_unreachable = True
 
     def ring(self) -> RingDesc:
         """Return the ring; instances silent for too long are not in it."""
@@ -73,11 +73,11 @@ class RingMirror:
 
     def away(self) -> None:
         """Record that the store does not respond."""
-        self.is_away = True
+        self.is_unreachable = True
         if self._settings.is_leased:
             self._unconfirmed = set(self._instances)
 
-    def has_gone_back(self, listing: KvListing) -> bool:
+    def was_rolled_back(self, listing: KvListing) -> bool:
         """Whether the listing shows that the store was rolled back.
 
         Without a rollback, we would have seen every write up to our revision.
@@ -97,7 +97,7 @@ class RingMirror:
         """
         found = {self._name_of(key): entry for key, entry in listing.entries.items()}
         self._instances = dict(self._instances)
-        if self.has_gone_back(listing) and not is_corrected:
+        if self.was_rolled_back(listing) and not is_corrected:
             self._load_after_rollback(found)
         else:
             known = self._revisions
@@ -109,7 +109,11 @@ class RingMirror:
                 self._put(name, entry)
         self._drop_expired()
         self.revision = listing.revision
-        self.heard_ns, self.is_loaded, self.is_away = self._clock.now_ns(), True, False
+        self.heard_ns, self.is_loaded, self.is_unreachable = (
+            self._clock.now_ns(),
+            True,
+            False,
+        )
 
     def apply(self, changes: Sequence[KvChange]) -> None:
         """Apply the changes of a watch."""
@@ -154,7 +158,7 @@ class RingMirror:
 
     def _pass_time(self, *, has_heartbeat: bool) -> None:
         now_ns = self._clock.monotonic_ns()
-        if self.is_away:
+        if self.is_unreachable:
             self._last_heartbeat_ns = now_ns
         elif has_heartbeat:
             silence_ns = max(now_ns - self._last_heartbeat_ns, 0)

@@ -49,7 +49,7 @@ def may_be_quorum(holders: Sequence[InstanceDesc], configured: Placement) -> boo
 
 class ReadOutcome(Enum):
     PENDING = "pending"
-    WHOLE = "whole"
+    COMPLETE = "whole"
     """Every acknowledged entry is in the responses seen."""
     LOST = "lost"
     """So many instances are missing that acknowledged entries may be missing too."""
@@ -60,7 +60,7 @@ class ReadSet:
     """The instances that a read calls, and those that are missing.
 
     Attributes:
-        asked: healthy instances that serve reads.
+        queried: healthy instances that serve reads.
         missing: instances that may hold entries and cannot respond.
         lost: the markers of running repairs.
         holders: the holder keys, by instance id.
@@ -68,7 +68,7 @@ class ReadSet:
         why_empty: the error if there are no instances.
     """
 
-    asked: tuple[InstanceDesc, ...]
+    queried: tuple[InstanceDesc, ...]
     missing: tuple[InstanceDesc, ...]
     lost: tuple[InstanceDesc, ...] = ()
     holders: Mapping[str, InstanceDesc] = field(default_factory=dict)
@@ -84,7 +84,7 @@ def read_set(
     An instance without tokens and without a holder key never accepted a push, so it is
     not missing.
     """
-    asked: list[InstanceDesc] = []
+    queried: list[InstanceDesc] = []
     missing: list[InstanceDesc] = []
     for name in sorted({*ring.instances, *holders}):
         instance, holder = ring.instances.get(name), holders.get(name)
@@ -93,8 +93,8 @@ def read_set(
         elif holder or instance.tokens:
             is_healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
             can_serve = is_healthy and _serves_entries_of(instance, holder)
-            (asked if can_serve else missing).append(instance)
-    return ReadSet(tuple(asked), tuple(missing), holders=holders)
+            (queried if can_serve else missing).append(instance)
+    return ReadSet(tuple(queried), tuple(missing), holders=holders)
 
 
 def _serves_entries_of(instance: InstanceDesc, holder: InstanceDesc | None) -> bool:
@@ -116,33 +116,33 @@ class ReadTracker:
     instances: ReadSet
     replication_factor: int
     zone_aware: bool
-    answered: set[str] = field(default_factory=set)
+    responded: set[str] = field(default_factory=set)
     failed: dict[str, Exception] = field(default_factory=dict)
 
-    def answer(self, instance_id: str) -> ReadOutcome:
+    def succeed(self, instance_id: str) -> ReadOutcome:
         assert instance_id not in self.failed
-        self.answered.add(instance_id)
+        self.responded.add(instance_id)
         return self.outcome
 
     def fail(self, instance_id: str, error: Exception) -> ReadOutcome:
-        assert instance_id not in self.answered
+        assert instance_id not in self.responded
         self.failed[instance_id] = error
         return self.outcome
 
     @property
     def outcome(self) -> ReadOutcome:
-        asked = self.instances.asked
-        failed = [i for i in asked if i.instance_id in self.failed]
-        silent = [i for i in asked if i.instance_id not in self.answered]
-        if len(failed) == len(asked) or self._may_hide(failed):
+        queried = self.instances.queried
+        failed = [i for i in queried if i.instance_id in self.failed]
+        silent = [i for i in queried if i.instance_id not in self.responded]
+        if len(failed) == len(queried) or self._may_hide(failed):
             return ReadOutcome.LOST
-        if self.answered and not self._may_hide(silent):
-            return ReadOutcome.WHOLE
+        if self.responded and not self._may_hide(silent):
+            return ReadOutcome.COMPLETE
         return ReadOutcome.PENDING
 
     def reason_lost(self) -> str:
         """Return a message naming the missing instances and how many are tolerated."""
-        if not self.instances.asked and not self.instances.missing:
+        if not self.instances.queried and not self.instances.missing:
             return self.instances.why_empty
         gone: Mapping[str, str] = {
             **{i.instance_id: "unreachable" for i in self.instances.missing},
@@ -163,7 +163,7 @@ class ReadTracker:
 
     @property
     def _all(self) -> tuple[InstanceDesc, ...]:
-        return (*self.instances.asked, *self.instances.missing)
+        return (*self.instances.queried, *self.instances.missing)
 
     @property
     def _configured(self) -> Placement:

@@ -40,10 +40,10 @@ class Views:
         if not self._views or self._views[-1].digest != digest:
             self._views.append(_View(digest, revision, now_ns))
 
-    def stamp(self, *, is_away: bool) -> str:
+    def stamp(self, *, is_unreachable: bool) -> str:
         """Return the stamp for a read; if the store is down, any other view wins."""
         digest = self._views[-1].digest if self._views else ""
-        return f"{digest}@{0 if is_away else self._revision}"
+        return f"{digest}@{0 if is_unreachable else self._revision}"
 
     def is_outdated(self, stamp: str, *, now_ns: int) -> bool:
         """Return whether a stamp lacks a change that we have known for LAG_NS_MAX.

@@ -41,7 +41,7 @@ class RingWatcher(TaskService):
     """One ring as this process sees it. Used on one event loop.
 
     Attributes:
-        setbacks: how often the store was rolled back.
+        rollbacks: how often the store was rolled back.
         on_change: called after each change of the snapshot.
     """
 
@@ -49,7 +49,7 @@ class RingWatcher(TaskService):
         self.settings = settings
         self.on_change: Callable[[], None] = lambda: None
         self._settled_ns: int | None = None  # monotonic
-        self.setbacks = 0
+        self.rollbacks = 0
         self._kv = kv
         self._clock = clock
         self._mirror = RingMirror(settings, clock)
@@ -75,8 +75,8 @@ class RingWatcher(TaskService):
         return self.ring
 
     @property
-    def is_away(self) -> bool:
-        return self._mirror.is_away
+    def is_unreachable(self) -> bool:
+        return self._mirror.is_unreachable
 
     @property
     def revision(self) -> int:
@@ -127,10 +127,10 @@ class RingWatcher(TaskService):
         if self._tried.is_set() and not self._mirror.is_loaded:
             self._settled_ns = self._clock.monotonic_ns() + SETTLE_NS
         is_corrected = False
-        if self._mirror.has_gone_back(listing):
+        if self._mirror.was_rolled_back(listing):
             is_corrected = await self._was_corrected()
-            self.setbacks += 1
-            _log.warning("etcd has gone back in time", ring=self.settings.name)
+            self.rollbacks += 1
+            _log.warning("etcd's revision has gone backwards", ring=self.settings.name)
         self._mirror.load(listing, is_corrected=is_corrected)
         self.on_change()
         await self._correct()
@@ -198,7 +198,7 @@ class RingWatcher(TaskService):
                 self.on_change()
 
     def _note_away(self, why: str) -> None:
-        if not self._mirror.is_away or self._trouble == "not read yet":
+        if not self._mirror.is_unreachable or self._trouble == "not read yet":
             _log.warning("ring cannot be read", ring=self.settings.name, error=why)
         self._trouble = why
         self._mirror.away()

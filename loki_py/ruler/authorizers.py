@@ -150,7 +150,7 @@ class OAuth2:
                 replace(target, server=replace(target.server, auth=auth)), form
             )
         except RequestFailed as error:
-            if error.is_worth_repeating:
+            if error.is_retryable:
                 raise
         form |= {"client_id": config.client_id, "client_secret": secret}
         return _post(replace(target, follows_redirects=False), form)

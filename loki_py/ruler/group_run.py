@@ -35,7 +35,7 @@ from loki_py.ruler.evaluation import (
     samples_of,
 )
 from loki_py.ruler.groups import NamedGroup, Rule, RuleId
-from loki_py.ruler.notifier import Notifier, link_to, notice_of
+from loki_py.ruler.notifier import Notifier, link_to, notification_of
 from loki_py.ruler.remote_write import RemoteWriter
 from loki_py.ruler.templates import TemplateContext, TemplateExpander
 
@@ -117,7 +117,7 @@ class GroupRun:
     def by_id(self) -> Sequence[tuple[RuleId, RuleState]]:
         return list(zip(self.group.rule_ids(), self.rules, strict=True))
 
-    def take_up(self, stored: GroupAlerts, *, now_ns: int) -> None:
+    def restore(self, stored: GroupAlerts, *, now_ns: int) -> None:
         """Continue with the alerts that the group's previous ruler stored."""
         found = stored_rules(stored, self.group.rule_ids())
         for state, known in zip(self.rules, found, strict=True):
@@ -256,5 +256,7 @@ class GroupRun:
             datasource_uid=config.datasource_uid,
         )
         repeated_ns = max(self.interval_ns, config.resend_ns)
-        notice = partial(notice_of, link=link, at_ns=at_ns, repeated_ns=repeated_ns)
+        notice = partial(
+            notification_of, link=link, at_ns=at_ns, repeated_ns=repeated_ns
+        )
         await self._evaluator.notifier.send(self.tenant, map(notice, due.values()))

@@ -158,7 +158,7 @@ class GroupTask:
                 await asyncio.sleep(backoff_s(failures))
                 continue
             if stored is not None:
-                self.run.take_up(stored, now_ns=self._clock.now_ns())
+                self.run.restore(stored, now_ns=self._clock.now_ns())
                 # That may have changed the alerts, so they are stored again.
                 self._stored = None if stored.rules else self._marks(), 0
             return

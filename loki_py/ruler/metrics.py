@@ -40,7 +40,7 @@ class GroupMetrics(Family):
         )
         self.missed = add(
             "group_iterations_missed_total",
-            "Evaluations that were left out because an earlier one took long.",
+            "Evaluations that were skipped because an earlier one took too long.",
         )
         self.interval = add(
             "group_interval_seconds", "The time between two evaluations."
@@ -52,7 +52,8 @@ class GroupMetrics(Family):
             "group_last_evaluation_timestamp_seconds", "When the last evaluation was."
         )
         self.samples = add(
-            "group_last_evaluation_samples", "Samples that the last evaluation made."
+            "group_last_evaluation_samples",
+            "Samples that the last evaluation produced.",
         )
         self.rules = add("group_rules", "The rules of the group.")
         self.delay = add(
@@ -70,7 +71,7 @@ class NotifierMetrics(Family):
     def __init__(self, registry: CollectorRegistry) -> None:
         prefix, add = "loki_prometheus_notifications_", self.add
         super().__init__(registry, prefix, "user", "alertmanager")
-        self.sent = add("sent_total", "Alerts that Alertmanager took.")
+        self.sent = add("sent_total", "Alerts that Alertmanager accepted.")
         self.errors = add(
             "errors_total", "Alerts in requests that failed; most are sent again."
         )
@@ -99,9 +100,9 @@ class WriterMetrics(Family):
             "The time of the newest samples.",
             prefix=prefix,
         )
-        self.sent = add("samples_total", "Samples that the receiver took.")
+        self.sent = add("samples_total", "Samples that the receiver accepted.")
         self.failed = add(
-            "samples_failed_total", "Samples that the receiver refused for good."
+            "samples_failed_total", "Samples that the receiver rejected permanently."
         )
         self.retried = add(
             "samples_retried_total", "Samples in requests that were repeated."

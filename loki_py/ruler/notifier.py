@@ -18,7 +18,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import backoff_s, end_task
 from loki_py.client.connection import RequestFailed
 from loki_py.config.limits import Limits
-from loki_py.config.ruler_schema import AlertmanagerConfig, RulerConfig, with_own
+from loki_py.config.ruler_schema import AlertmanagerConfig, RulerConfig, with_overrides
 from loki_py.errors import ConfigInvalid
 from loki_py.logql.parser import parse
 from loki_py.logql.printer import print_expr
@@ -62,7 +62,9 @@ class Notification:
         }
 
 
-def notice_of(alert: Alert, link: str, *, at_ns: int, repeated_ns: int) -> Notification:
+def notification_of(
+    alert: Alert, link: str, *, at_ns: int, repeated_ns: int
+) -> Notification:
     """Return the notification for a firing or resolved alert.
 
     Args:
@@ -113,7 +115,7 @@ class NotificationQueue:
         labels = list(self._waiting)[:BATCH_MAX]
         return [self._waiting.pop(each) for each in labels]
 
-    def give_back(self, notices: Iterable[Notification]) -> int:
+    def requeue(self, notices: Iterable[Notification]) -> int:
         """Requeue notifications unless superseded; return how many were dropped."""
         self._waiting = {each.labels: each for each in notices} | self._waiting
         return self._drop()
@@ -131,7 +133,7 @@ PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 15.0
 RETRY_AFTER_S_MAX = 60.0
 """A longer `Retry-After` is capped, or firing alerts would expire."""
 
-LAST_S = 2.0
+SHUTDOWN_SEND_S = 2.0
 """How long sending may continue at shutdown; the next process resends the alerts."""
 
 _HEADERS = {"Content-Type": "application/json"}
@@ -140,7 +142,7 @@ _log = logger_of("ruler")
 
 def alertmanager_of(config: RulerConfig, limits: Limits) -> AlertmanagerConfig:
     """Return where the alerts of a tenant are sent; the tenant's overrides win."""
-    return with_own(config, limits.rules_alertmanager)
+    return with_overrides(config, limits.rules_alertmanager)
 
 
 class Notifier:
@@ -246,9 +248,9 @@ class _Queue:
         self._added.set()
 
     async def stop(self) -> None:
-        """Try for LAST_S to send the queued notifications, then close."""
+        """Try for SHUTDOWN_SEND_S to send the queued notifications, then close."""
         try:
-            async with asyncio.timeout(LAST_S):
+            async with asyncio.timeout(SHUTDOWN_SEND_S):
                 await self._send_all()
         except TimeoutError:
             _log.info("alerts are sent after the next start", count=len(self._waiting))
@@ -289,7 +291,7 @@ class _Queue:
             if 400 <= error.status < 500 and error.status != 429:
                 self._dropped.inc(len(notices))
                 return None
-            self._dropped.inc(self._waiting.give_back(notices))
+            self._dropped.inc(self._waiting.requeue(notices))
             return error.retry_after_s or 0.0
         self._sent.inc(len(notices))
         return None

@@ -257,7 +257,9 @@ class Alertmanagers:
                 lambda: self._look_up(name), name="ruler-lookup"
             )
         except OSError as error:
-            _log.warning("Alertmanagers are not looked up", name=name, error=str(error))
+            _log.warning(
+                "Alertmanagers cannot be resolved", name=name, error=str(error)
+            )
         else:
             urls = [
                 parts._replace(netloc=f"{user}{at}{host}:{port}").geturl()

@@ -21,7 +21,7 @@ from loki_py.config.limits import Limits
 from loki_py.config.ruler_schema import (
     RemoteWriteClientConfig,
     RulerConfig,
-    with_own,
+    with_overrides,
 )
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import ConfigInvalid, UnknownVersion
@@ -35,7 +35,7 @@ from loki_py.wire.remote_write import compressed, decompressed, encode_samples
 REFRESH_NS = 10 * NS_PER_S
 """How old the settings of a receiver may be."""
 
-LAST_S = 2.0
+SHUTDOWN_SEND_S = 2.0
 """How long sending may continue at shutdown; the next process sends the rest."""
 
 SPLITS_MAX, SPLITS_MIN = 16, 4
@@ -78,7 +78,7 @@ def remote_write_of(
         return {}
     clients = dict(config.remote_write.clients)
     for name, own in limits.remote_write_clients.items():
-        clients[name] = with_own(clients[name], own) if name in clients else own
+        clients[name] = with_overrides(clients[name], own) if name in clients else own
     return clients
 
 
@@ -99,7 +99,9 @@ class RemoteWriter:
             tenant, name = unquote(path.parent.name), unquote(path.name)
             config = self.receivers_of(tenant).get(name)
             if config is None:
-                _log.warning("nobody receives these samples", folder=str(path))
+                _log.warning(
+                    "no receiver is configured for these samples", folder=str(path)
+                )
                 continue
             try:
                 await self._queue(tenant, name, config)
@@ -107,7 +109,7 @@ class RemoteWriter:
                 _log.error("samples cannot be read", folder=str(path), error=str(error))
 
     async def stop(self) -> None:
-        """Try for LAST_S to send the waiting samples; the rest stays on disk."""
+        """Send the waiting samples for up to SHUTDOWN_SEND_S; the rest stay on disk."""
         queues = list(self._queues.values())
         await asyncio.gather(*(queue.stop() for queue in queues))
 
@@ -202,7 +204,7 @@ class _Queue:
 
     async def stop(self) -> None:
         try:
-            async with asyncio.timeout(LAST_S):
+            async with asyncio.timeout(SHUTDOWN_SEND_S):
                 await self._send_all()
         except (TimeoutError, OSError):
             _log.info("samples are sent after the next start", count=self._files.count)

@@ -28,7 +28,7 @@ GROUPS_AT_ONCE = 16
 GROUPS_AT_ONCE_EACH = 4
 """The same limit per tenant, whose other queries share the scheduler with its rules."""
 
-MOVES_S = 5.0
+OWNERSHIP_CHECK_S = 5.0
 """How often the ruler checks whether groups have moved to another ruler."""
 
 IDLE_POLLS = 15
@@ -131,7 +131,9 @@ class Ruler:
             except Exception:  # noqa: BLE001  # running groups continue
                 _log.exception("unexpected error while polling rules")
             with suppress(TimeoutError):
-                async with asyncio.timeout(min(self._config.poll_ns / 1e9, MOVES_S)):
+                async with asyncio.timeout(
+                    min(self._config.poll_ns / 1e9, OWNERSHIP_CHECK_S)
+                ):
                     await self._changed.wait()
 
     def _due_tenants(self, *, of_all: bool) -> set[str]:

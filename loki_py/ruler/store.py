@@ -271,7 +271,7 @@ def decode_versioned(data: bytes, kind: type[T], *, version: int, what: str) -> 
     try:
         found = decoder_of(_Versioned).decode(data).version
         if found != version:
-            raise UnknownVersion(f"{what} of version {found}; known is {version}")
+            raise UnknownVersion(f"{what} of version {found}; supported is {version}")
         decoded: T = decoder_of(kind).decode(data)
     except msgspec.MsgspecError as error:
         raise CorruptData(f"no {what}: {error}") from None

@@ -177,7 +177,7 @@ def times_of(interval_ns: int, *, start_ns: int, end_ns: int) -> range:
     first_ns = -(-start_ns // interval_ns) * interval_ns
     times = range(first_ns, end_ns + 1, interval_ns)
     if not times:
-        raise ValidationFailed("the group is not evaluated in this time")
+        raise ValidationFailed("no evaluation falls in this time range")
     if len(times) > EVALUATIONS_MAX:
         raise ValidationFailed(
             f"the group is evaluated {len(times)} times; limit is {EVALUATIONS_MAX}"

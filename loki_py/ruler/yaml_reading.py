@@ -146,7 +146,7 @@ def _read(read: Callable[[Node], T], text: str) -> T:
     try:
         return read(_Composer(text).first_document())
     except RecursionError:
-        raise RulesUnreadable("a mapping is a part of itself") from None
+        raise RulesUnreadable("a YAML alias is recursive") from None
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark
         where = f"line {mark.line + 1}: " if mark else ""
@@ -257,7 +257,7 @@ class _Reader:
     def _count(self, node: Node, chars: int) -> None:
         self._chars_left -= chars
         if self._chars_left < 0:
-            raise unreadable(node, f"it stands for more than {CHARS_MAX} bytes")
+            raise unreadable(node, f"aliases expand to more than {CHARS_MAX} bytes")
 
 
 def _names_in(node: Node) -> set[str]:

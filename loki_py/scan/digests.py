@@ -39,7 +39,7 @@ class Digests:
     def take(self, rows: "npt.NDArray[np.bool_ | np.intp]") -> "Digests":
         return Digests(self.keys[rows], self.timestamp_ns[rows])
 
-    def held_in(self, others: "Digests") -> npt.NDArray[np.bool_]:
+    def contained_in(self, others: "Digests") -> npt.NDArray[np.bool_]:
         """Return bool[n], whether each entry is also in `others` (sorted by key)."""
         if not len(others):
             return np.zeros(len(self), np.bool_)

@@ -90,7 +90,7 @@ class DuplicateFilter:
             for other in self._claims:
                 meets = other.min_ns <= max_ns and min_ns <= other.max_ns
                 if meets and other.origin != origin and other.streams & streams:
-                    is_new = ~own.held_in(other.digests)
+                    is_new = ~own.contained_in(other.digests)
                     own, order = own.take(is_new), order[is_new]
             if len(own):
                 self._claims.append(_Claim(origin, own, streams, min_ns, max_ns))

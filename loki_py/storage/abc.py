@@ -44,7 +44,7 @@ class ObjectStore(Protocol):
     """
 
     @property
-    def reads_wait(self) -> bool:
+    def has_slow_reads(self) -> bool:
         """Whether reading a range is likely to wait for a disk or the network."""
         ...
 
@@ -90,13 +90,13 @@ class Bucket(ObjectStore, Protocol):
     was_reachable: bool
 
     @property
-    def is_silent(self) -> bool:
+    def is_unresponsive(self) -> bool:
         """Whether the most recently finished request got no response."""
 
     def start(self) -> None:
         """Connect; an unreachable bucket is not an error. Raises: StoreRefused."""
 
-    def give_up_if_silent(self) -> None:
+    def fail_fast_if_unresponsive(self) -> None:
         """From now on, once a request gets no response, fail all others at once."""
 
     def close(self) -> None: ...

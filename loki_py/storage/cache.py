@@ -142,11 +142,11 @@ class CacheMetrics:
         fetched = new.gauge(
             "fetched_keys", "Parts of objects looked up in the cache.", "name"
         )
-        hits = new.gauge("hits", "Parts of objects that the cache had.", "name")
+        hits = new.gauge("hits", "Parts of objects found in the cache.", "name")
         self.fetched_keys, self.hits = fetched.labels("chunks"), hits.labels("chunks")
         self.corrupt = new.counter(
             "corrupt_chunks_total",
-            "Values refused because they are not what was stored.",
+            "Cached values rejected as corrupt.",
         )
         self.memcached_seconds = Histogram(
             "loki_memcache_request_duration_seconds",
@@ -158,7 +158,7 @@ class CacheMetrics:
         self.dropped_writes = new.counter(
             "dropped_background_writes_total",
             "Values not stored: the queue was full, memcached did not respond, "
-            "or they are larger than it takes.",
+            "or they exceed its item size limit.",
         )
         self.breaker_open = new.gauge(
             "breaker_open",

@@ -38,7 +38,7 @@ class CachingStore:
     object that another process deleted may still be read for a while.
     """
 
-    reads_wait = True
+    has_slow_reads = True
 
     def __init__(self, store: ObjectStore, cache: Cache, metrics: CacheMetrics) -> None:
         self._store = store
@@ -111,7 +111,7 @@ class CachingStore:
             end = min((run[-1] + 1) * PAGE_BYTES, size)
             data = opened().read_at(end - start, start)
             if len(data) != end - start:
-                raise TruncatedData(f"{len(data)} bytes of {end - start} came")
+                raise TruncatedData(f"{len(data)} bytes of {end - start} arrived")
             found.update(self._put_cached_pages(key, run[0], data))
         joined = b"".join(found[page] for page in pages)
         start = offset - first * PAGE_BYTES

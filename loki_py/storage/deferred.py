@@ -28,8 +28,8 @@ class DeferredStore:
         return self._chosen
 
     @property
-    def reads_wait(self) -> bool:
-        return self._chosen is None or self._chosen.reads_wait
+    def has_slow_reads(self) -> bool:
+        return self._chosen is None or self._chosen.has_slow_reads
 
     def put(self, key: str, source: bytes | Path) -> None:
         self.chosen().put(key, source)

@@ -40,7 +40,7 @@ class FilesystemStore:
         self._cached_reads = CACHED_READS_MIN
 
     @property
-    def reads_wait(self) -> bool:
+    def has_slow_reads(self) -> bool:
         """Whether one of the last reads was not served by the page cache."""
         return self._cached_reads < CACHED_READS_MIN
 

@@ -104,11 +104,11 @@ class S3Metrics:
         )
         counter = Metrics(registry, "loki_s3_").counter
         self.retries = counter(
-            "retries_total", "Requests that were tried again.", "operation"
+            "retries_total", "Requests that were retried.", "operation"
         )
         self.retries_refused = counter(
             "retries_refused_total",
-            "Requests not tried again because too many others were.",
+            "Requests not retried because the retry budget was exhausted.",
         )
         self.bytes = counter(
             "bytes_total", "Bytes of objects sent and received.", "operation"
@@ -122,7 +122,7 @@ class S3Store:
         prefix: the folder that has all objects; empty or ending in a slash.
     """
 
-    reads_wait = True
+    has_slow_reads = True
 
     def __init__(
         self,
@@ -168,16 +168,16 @@ class S3Store:
         except StoreRefused:
             raise
         except Unavailable as error:
-            self._retries.is_silent = not _code_of(error.__cause__)
+            self._retries.is_unresponsive = not _code_of(error.__cause__)
             log.warning("bucket does not respond", error=str(error))
         events.register("request-created.s3", self._retries.note_sent)
         events.register("needs-retry.s3", self._retries.note_response)
 
     @property
-    def is_silent(self) -> bool:
-        return self._retries.is_silent
+    def is_unresponsive(self) -> bool:
+        return self._retries.is_unresponsive
 
-    def give_up_if_silent(self) -> None:
+    def fail_fast_if_unresponsive(self) -> None:
         self._retries.gives_up = True
 
     def close(self) -> None:
@@ -356,14 +356,14 @@ class _Retries:
     def __init__(self, config: S3BackoffConfig, metrics: S3Metrics) -> None:
         self._config = config
         self._metrics = metrics
-        self.is_silent = False
+        self.is_unresponsive = False
         self.gives_up = False
         self._left = RETRIES_LEFT_MAX
         self._lock = threading.Lock()
 
     def note_sent(self, request: Any, **_: object) -> None:
         """Handle botocore's `request-created` event."""
-        if self.is_silent and self.gives_up:
+        if self.is_unresponsive and self.gives_up:
             raise ConnectionError("not sent: no responses, and the process is stopping")
         request.context["sent_ns"] = time.monotonic_ns()
 
@@ -384,7 +384,7 @@ class _Retries:
         parsed = {} if response is None else response[1]
         status = parsed.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
         code = parsed.get("Error", {}).get("Code")
-        self.is_silent = not status
+        self.is_unresponsive = not status
         is_good = 0 < status < 300
         self._metrics.request_seconds.labels(
             f"S3.{name}", "200" if is_good else str(status or "none")
@@ -403,7 +403,7 @@ class _Retries:
 
     def pause_s(self, operation: str, tries: int) -> float | None:
         """Return the backoff after this many tries; None if no retry is allowed."""
-        if tries > self._config.retries_max or (self.is_silent and self.gives_up):
+        if tries > self._config.retries_max or (self.is_unresponsive and self.gives_up):
             return None
         with self._lock:
             if not self._left:

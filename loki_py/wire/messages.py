@@ -412,12 +412,10 @@ def decode_message(data: bytes, kind: type[Header]) -> tuple[Header, memoryview]
     if magic != MAGIC:
         raise BadMagic(f"message begins with {magic!r}, not {MAGIC!r}")
     if version != VERSION:
-        raise UnknownVersion(
-            f"message has version {version}; this program knows {VERSION}"
-        )
+        raise UnknownVersion(f"message has version {version}; supported is {VERSION}")
     view = memoryview(data)[_HEAD.size :]
     if len(view) < header_bytes:
-        raise TruncatedData(f"message wants {header_bytes} bytes, {len(view)} remain")
+        raise TruncatedData(f"message needs {header_bytes} bytes, {len(view)} remain")
     try:
         header: Header = decoder_of(kind).decode(view[:header_bytes])
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

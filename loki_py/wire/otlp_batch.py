@@ -26,7 +26,7 @@ from loki_py.scan.scopes import Flags
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.otlp_values import flattened
 
-Texts: TypeAlias = pa.LargeStringArray
+Strings: TypeAlias = pa.LargeStringArray
 Pairs: TypeAlias = tuple[tuple[str, str], ...]
 
 SEVERITY_TEXT = "severity_text"
@@ -51,13 +51,13 @@ class Attributes:
     """
 
     rows: Rows
-    names: Texts
-    values: Texts
+    names: Strings
+    values: Strings
     maps: Mapping[int, Any]
 
     def columns(
         self, count: int, chosen: Flags | None = None
-    ) -> tuple[Mapping[str, Texts], "pa.MapArray | None"]:
+    ) -> tuple[Mapping[str, Strings], "pa.MapArray | None"]:
         """Return `metadata_columns` of the chosen attributes, with maps flattened."""
         if chosen is None and not self.maps:
             return metadata_columns(self.rows, self.names, self.values, count=count)
@@ -107,9 +107,9 @@ class Records:
     scopes: Sequence[OtlpScope]
     time_ns: Timestamps
     observed_ns: Timestamps
-    body: Texts
+    body: Strings
     numbers: Mapping[str, Rows]
-    texts: Mapping[str, Texts | None]
+    texts: Mapping[str, Strings | None]
     attributes: Attributes
     row_edges: Sequence[int]
     resource_edges: Sequence[int]
@@ -187,7 +187,7 @@ def pushes_of(
 
 def _by_rules(
     attributes: Attributes, rules: OtlpRules, count: int
-) -> tuple[Mapping[str, Texts], Mapping[str, Texts], "pa.MapArray | None"]:
+) -> tuple[Mapping[str, Strings], Mapping[str, Strings], "pa.MapArray | None"]:
     """Return the label columns, the metadata columns, and the remaining metadata."""
     if not rules.log_attributes:
         return {}, *attributes.columns(count)
@@ -199,7 +199,7 @@ def _by_rules(
     return attributes.columns(count, is_label)[0], *attributes.columns(count, is_kept)
 
 
-def _decimal(numbers: Rows) -> Texts | None:
+def _decimal(numbers: Rows) -> Strings | None:
     """Return numbers as strings, with null for 0; None if all are 0."""
     if not numbers.any():
         return None
@@ -208,7 +208,7 @@ def _decimal(numbers: Rows) -> Texts | None:
 
 def _shared_columns(
     groups: Sequence[OtlpResource | OtlpScope], index: Rows
-) -> Iterator[tuple[str, Texts]]:
+) -> Iterator[tuple[str, Strings]]:
     """Yield a column per metadata name, in which row i is from `groups[index[i]]`."""
     given = [dict(each.metadata) for each in groups]
     rows = pa.array(index) if len(given) > 1 else None
@@ -220,7 +220,7 @@ def _shared_columns(
 
 
 def _streams(
-    records: Records, resource: Rows, labels: Mapping[str, Texts]
+    records: Records, resource: Rows, labels: Mapping[str, Strings]
 ) -> tuple[Sequence[LabelSet], StreamIndex, Sequence[int]]:
     """Return the label sets (resource plus record labels), and each row's index.
 

@@ -29,7 +29,7 @@ from loki_py.wire.otlp_batch import (
     OtlpScope,
     Pairs,
     Records,
-    Texts,
+    Strings,
     resource_of,
     scope_metadata_of,
 )
@@ -103,7 +103,9 @@ class OtlpProtoDecoder:
         check_count(len(body), what="bytes", count_max=BODY_BYTES_MAX)
         columns = _columns_of(body, bodies)
         if body and not columns.resources:
-            raise ValidationFailed("proto: no field of the body is one of OTLP logs")
+            raise ValidationFailed(
+                "proto: the body has no field of an OTLP logs request"
+            )
         try:
             return self._records(body, columns, rules)
         except DecodeError as error:
@@ -188,10 +190,10 @@ class _RecordColumns(NamedTuple):
     other_values: _Spans
     row_edges: Sequence[int]
     resource_edges: Sequence[int]
-    bodies: Texts
-    strings: Texts
-    names: Texts
-    values: Texts
+    bodies: Strings
+    strings: Strings
+    names: Strings
+    values: Strings
 
 
 def _columns_of(
@@ -254,7 +256,7 @@ def _check_outcome(outcome: int, tag: int, wire_type: int) -> None:
         raise ValidationFailed(f"proto: {messages[outcome]}")
 
 
-def _split(strings: Texts) -> Iterator[Texts | None]:
+def _split(strings: Strings) -> Iterator[Strings | None]:
     """Yield the column of each of _STRINGS, with null for ""; None if all are empty."""
     is_empty, step = value_bytes_of(strings) == 0, len(_STRINGS)
     for first in range(step):
@@ -264,8 +266,8 @@ def _split(strings: Texts) -> Iterator[Texts | None]:
 
 
 def _with_remaining_values(
-    texts: Texts, others: _Spans, body: bytes
-) -> tuple[Texts, dict[int, Any]]:
+    texts: Strings, others: _Spans, body: bytes
+) -> tuple[Strings, dict[int, Any]]:
     """Fill in the values that the kernel left empty; return maps by their position."""
     if not len(others):
         return texts, {}
@@ -284,7 +286,7 @@ def _with_remaining_values(
     return _replaced(texts, rest, [text_of(values[at]) for at in rest]), maps
 
 
-def _texts_of_doubles(doubles: npt.NDArray[np.float64]) -> Texts:
+def _texts_of_doubles(doubles: npt.NDArray[np.float64]) -> Strings:
     """Return `text_of` each double; Arrow's cast matches it unless it has letters."""
     texts = pa.array(doubles).cast(_TEXT)
     if bytes_of(texts).max() <= ord("9"):
@@ -293,7 +295,9 @@ def _texts_of_doubles(doubles: npt.NDArray[np.float64]) -> Texts:
     return _replaced(texts, unusual, [*map(text_of, doubles[unusual].tolist())])
 
 
-def _replaced(texts: Texts, positions: npt.ArrayLike, new: Texts | list[str]) -> Texts:
+def _replaced(
+    texts: Strings, positions: npt.ArrayLike, new: Strings | list[str]
+) -> Strings:
     if not len(new):
         return texts
     source = np.arange(len(texts))

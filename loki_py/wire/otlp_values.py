@@ -55,7 +55,7 @@ def _json_of(value: Any) -> str:
         case str() | bytes():
             return json.dumps(text_of(value), ensure_ascii=False).translate(_ESCAPES)
         case float() if not math.isfinite(value):
-            raise ValueError(f"no JSON number: {value}")
+            raise ValueError(f"not a JSON number: {value}")
         case _:
             return text_of(value) or "null"
 

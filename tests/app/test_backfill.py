@@ -104,7 +104,7 @@ async def test_backfill_pauses_only_while_live_pushes_arrive(monkeypatch):
     service = backfill.Backfill(
         Sink(),
         overrides=StaticOverrides(Limits()),
-        removals=None,
+        tombstones=None,
         metrics=DistributorMetrics(CollectorRegistry()),
         clock=clock,
         live_pushes=lambda: live[0],

@@ -29,12 +29,12 @@ class TrialStorage(StorageConfig):
 
 
 class TrialBucket(MemoryStore):
-    was_reachable, is_silent = True, False
+    was_reachable, is_unresponsive = True, False
 
     def start(self):
         pass
 
-    close = give_up_if_silent = start
+    close = fail_fast_if_unresponsive = start
 
 
 def config_of(tmp_path, *assignments):

@@ -157,7 +157,7 @@ def test_read_timeout_does_not_apply_while_reading_is_paused(protocol, loop, tra
 
 
 def test_unread_response_times_out(protocol, loop, transport):
-    protocol._end_never()
+    protocol._cancel_timeout()
     protocol.pause_writing()
 
     assert [timer.seconds for timer in loop.pending] == [WRITE_S]
@@ -166,7 +166,7 @@ def test_unread_response_times_out(protocol, loop, transport):
 
 
 def test_write_timeout_is_cancelled_when_writing_resumes(protocol, loop, transport):
-    protocol._end_never()
+    protocol._cancel_timeout()
     protocol.pause_writing()
     protocol.resume_writing()
 

@@ -452,7 +452,7 @@ async def test_pod_is_not_ready_while_its_lost_disk_is_repaired(world):
     await b.reload()
     assert b.member.reason_not_ready() is None
 
-    b.member.holds_up_rollouts = True
+    b.member.blocks_rollouts = True
 
     assert "repair" in b.member.reason_not_ready()
     await a.repair()

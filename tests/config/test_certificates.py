@@ -166,8 +166,8 @@ def test_expiring_certificate_is_logged_daily(tmp_path):
     days = [each["days_left"] for each in events]
     assert len(days) in {15, 16, 17}
     assert days == sorted(days, reverse=True)
-    assert events[0]["event"] == "certificate runs out soon"
-    assert events[-1]["event"] == "certificate has run out"
+    assert events[0]["event"] == "certificate expires soon"
+    assert events[-1]["event"] == "certificate has expired"
     assert {each["setting"] for each in events} == {"a.cert_file"}
 
 

@@ -145,7 +145,7 @@ def test_hint_suggests_a_related_key_or_points_to_the_docs(text, hint):
             "configuration is not YAML: it is nested too deeply",
             id="nested deeply",
         ),
-        ("&a {server: *a}", "configuration: a mapping is part of itself"),
+        ("&a {server: *a}", "configuration: a YAML alias is recursive"),
         (
             "limits_config: {ingestion_rate_mb: .inf}",
             "limits_config: ingestion_rate_mb: not a finite number of MB",
@@ -249,7 +249,7 @@ def test_switch_values_are_not_parsed_as_yaml():
 def test_environment_is_not_expanded_by_default():
     warnings = {}
 
-    config = parse_config("no_auth_tenant: ${HOME}  # ${X}", tell=warnings.__setitem__)
+    config = parse_config("no_auth_tenant: ${HOME}  # ${X}", note=warnings.__setitem__)
 
     assert config.no_auth_tenant == "${HOME}"
     assert "--config.expand-env" in warnings["no_auth_tenant"]

@@ -52,7 +52,7 @@ tracing: {enabled: false}
 def read(text, **more):
     """Return the configuration, and the warning for each key that has one."""
     warnings = {}
-    config = parse_config(text, tell=warnings.__setitem__, **more)
+    config = parse_config(text, note=warnings.__setitem__, **more)
     return config, warnings
 
 

@@ -320,7 +320,7 @@ async def test_large_push_that_cannot_be_split_does_not_hold_up_others(monkeypat
         assert len(batch) == 1 or may_go_on.wait(10)
         return batch
 
-    monkeypatch.setattr(preparation, "with_times_apart", slow)
+    monkeypatch.setattr(preparation, "with_distinct_timestamps", slow)
     large = asyncio.create_task(store.distributor.push(*push_of((A, "x"), (A, "y"))))
     await asyncio.sleep(0)
 

@@ -262,7 +262,7 @@ def test_tail_command_resumes_after_a_server_restart():
 
     assert [line.strip() for line in command.lines] == [x.strip() for x in pushed]
     assert status == 130
-    assert re.search("connecting again", stderr)
+    assert re.search("reconnecting", stderr)
 
 
 def test_tail_command_reports_an_invalid_query(server):

@@ -90,7 +90,7 @@ def check_long_run(flushes):
     with Server(SETTINGS) as server:
         server.prefix = ("prlimit", f"--nofile={FILES_MAX}:{FILES_MAX}")
         server.start()
-        assert "few files may be open, connections among them" in server.log_tail()
+        assert "the limit on open files and connections is low" in server.log_tail()
         start_ns = time.time_ns()
         with Api(server.port) as api:
             first = costs_after(server, api, range(FLUSHES_FIRST))

@@ -123,7 +123,7 @@ def test_requests_sent_byte_by_byte_time_out(sent):
             until(lambda: metric_labels in api.get("/metrics").text)
         push_and_query(api, 1)
 
-        assert "request given up: not whole in time" in server.log_tail()
+        assert "timed out reading the request" in server.log_tail()
 
 
 def test_blank_lines_do_not_keep_an_idle_connection_open():
@@ -169,7 +169,7 @@ def test_client_that_does_not_read_its_response_is_disconnected(asked_for):
             until(lambda: metric_labels in api.get("/metrics").text)
         push_and_query(api, 1)
 
-        assert "answer given up: not taken in time" in server.log_tail()
+        assert "timed out writing the response" in server.log_tail()
 
 
 def test_query_is_cancelled_when_its_client_disconnects():

@@ -41,7 +41,7 @@ class Numbered:
     def __enter__(self):
         for thread in self._threads:
             thread.start()
-        self.goes_on()
+        self.wait_for_progress()
         return self
 
     def __exit__(self, *_):
@@ -50,7 +50,7 @@ class Numbered:
             thread.join(90)
             assert not thread.is_alive()
 
-    def goes_on(self, requests=10):
+    def wait_for_progress(self, requests=10):
         """Wait until this many more pushes and queries have succeeded."""
         acked, responses = self.acked, self.good + self.warned
         until(

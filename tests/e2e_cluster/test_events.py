@@ -67,7 +67,7 @@ def started(cluster, count=3):
 
 def write_while_stopped(cluster, load, absent):
     assert absent.stop() == 0
-    load.goes_on()
+    load.wait_for_progress()
     cluster.restart(absent)
 
 
@@ -80,7 +80,7 @@ def check_any_one_may_be_down(cluster, load, ingesters):
     failed = len(load.failed)
     for node in ingesters:
         node.kill()
-        load.goes_on(4)
+        load.wait_for_progress(4)
         cluster.restart(node)
     assert load.failed[failed:] == []
 
@@ -114,7 +114,7 @@ def test_ingester_returns_without_its_entries(new_cluster, lost):
         write_while_stopped(cluster, load, a)
         serial = (copy / "wal/disk-id").read_text()
         until(lambda: (b.data / "wal/disk-id").read_text() != serial)
-        load.goes_on(4)
+        load.wait_for_progress(4)
         b.kill()
         shutil.rmtree(b.data / "wal" if lost == "wal" else b.data)
         if lost == "old copy":
@@ -160,7 +160,7 @@ def test_second_ingester_is_down_during_a_repair(new_cluster):
         began_s = time.monotonic()
         cluster.restart(c)
         whole_s = seconds_until_healthy(front, began_s)
-        load.goes_on()
+        load.wait_for_progress()
 
     report("lost disk, then another ingester down", load, whole_s)
     assert all("the lost disk of write-1 counts too" in text for text in load.failed)
@@ -178,7 +178,7 @@ def test_two_disks_are_lost(new_cluster):
         cluster.heal()
         until(lambda: not front.status()["cluster"]["repairs"], seconds=REPAIR_S_MAX)
         whole_s, good = time.monotonic() - began_s, load.good
-        load.goes_on()
+        load.wait_for_progress()
 
     report("two lost disks", load, whole_s)
     assert load.good == good
@@ -211,14 +211,14 @@ def test_replication_is_changed(new_cluster, request, before, after):
             node.settings |= after
             cluster.restart(node)
             load.route(nodes, nodes)
-            load.goes_on(6)
+            load.wait_for_progress(6)
         whole_s = seconds_until_healthy(nodes[0], time.monotonic())
         load.route(nodes[-1:], nodes[-1:])
         failed = len(load.failed)
         if after != {FACTOR: "1"}:
             for node in nodes[:-2]:  # one ingester, or the two of a zone
                 node.kill()
-        load.goes_on()
+        load.wait_for_progress()
 
     report(request.node.callspec.id, load, whole_s)
     assert load.failed[failed:] == []
@@ -229,7 +229,7 @@ def test_ingester_address_is_reused_by_a_peer(new_cluster):
     front, (a, b, c) = started(cluster)
     with Numbered([front]) as load:
         assert a.stop() == 0
-        load.goes_on()
+        load.wait_for_progress()
         b.kill()
         c.kill()
         until(lambda: load.refused)
@@ -241,7 +241,7 @@ def test_ingester_address_is_reused_by_a_peer(new_cluster):
         began_s = time.monotonic()
         cluster.heal()
         whole_s = seconds_until_healthy(front, began_s)
-        load.goes_on()
+        load.wait_for_progress()
 
     report("address reused by a peer, two of three down", load, whole_s)
 
@@ -260,8 +260,8 @@ def test_ingester_address_is_reused_by_another_cluster(new_cluster):
         theirs.nodes[b.name] = stranger
         theirs.heal()
         with Numbered([stranger], name="theirs") as other:
-            other.goes_on(30)
-        load.goes_on()
+            other.wait_for_progress(30)
+        load.wait_for_progress()
 
     report("address reused by another cluster", load)
     assert other.wrong == []
@@ -299,7 +299,7 @@ def test_writers_are_scaled(new_cluster, tmp_path, monkeypatch, zones):
             api.replicas = dict.fromkeys(sets, many)
             extra = spawn(range(few, many))
             cluster.settle()
-            load.goes_on()
+            load.wait_for_progress()
             assert stay[0].stop() == 0  # an ordinary restart
             until(lambda: reader.status()["cluster"]["missing"] == [stay[0].name])
             assert "flushed" not in stay[0].log.read_text()
@@ -313,7 +313,7 @@ def test_writers_are_scaled(new_cluster, tmp_path, monkeypatch, zones):
             check_any_one_may_be_down(cluster, load, stay[:1])
             api.replicas = dict.fromkeys(sets, many)
             cluster.heal()  # on the volumes that they had
-            load.goes_on()
+            load.wait_for_progress()
 
     report(f"scaled up, down and up{' with zones' if zones else ''}", load, whole_s)
     assert_no_request_failed(load)
@@ -328,7 +328,7 @@ def test_etcd_is_full(new_cluster):
         assert "etcd cannot be written" in front.status()["problems"][0]
         until_s = time.monotonic() + 100  # three full reads of the ring
         while time.monotonic() < until_s:
-            load.goes_on()
+            load.wait_for_progress()
         assert {shard["state"] for shard in front.ring().values()} == {"ACTIVE"}
         cluster.etcd.set_full(is_full=False)
         whole_s = seconds_until_healthy(front, time.monotonic())
@@ -356,7 +356,7 @@ def test_etcd_is_restored(new_cluster):
         a.settings["server.grpc_listen_port"] = str(free_port())
         cluster.restart(a)
         assert new.stop() == 0
-        load.goes_on()
+        load.wait_for_progress()
         cluster.etcd.restore(snapshot)
         began_s = time.monotonic()
         [late] = cluster.add("late", target="querier")
@@ -364,7 +364,7 @@ def test_etcd_is_restored(new_cluster):
         until(lambda: late.ring().keys() == {a.name, b.name, new.name})
         whole_s = time.monotonic() - began_s
         load.route([front], [front, late])
-        load.goes_on()
+        load.wait_for_progress()
         cluster.restart(new)
         check_any_one_may_be_down(cluster, load, [b])
 
@@ -387,11 +387,11 @@ def test_three_member_etcd_loses_its_leader_or_quorum(new_cluster, tmp_path, los
                 getattr(member, fault)()
             until_s = time.monotonic() + 20  # more than twice the leases
             while time.monotonic() < until_s:
-                load.goes_on()
+                load.wait_for_progress()
             assert bool(front.status()["problems"]) == (lost == "quorum")
             etcd.start()
             whole_s = seconds_until_healthy(front, time.monotonic())
-            load.goes_on()
+            load.wait_for_progress()
         check_any_one_may_be_down(cluster, load, ingesters[:1])
 
     report(f"etcd loses its {lost}", load, whole_s)
@@ -409,7 +409,7 @@ def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
         load = stack.enter_context(Numbered([front], [reader]))
         wire.cut()
         until(lambda: reader.metric("loki_py_etcd_unreachable"))
-        load.goes_on()
+        load.wait_for_progress()
         assert load.failed == []
         for number in range(3, 6):
             cluster.spawn(f"write-{number}", target="ingester")
@@ -419,7 +419,7 @@ def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
         failed_while_cut_off = list(load.failed)
         wire.heal()
         whole_s = seconds_until_healthy(reader, time.monotonic())
-        load.goes_on()
+        load.wait_for_progress()
 
     report("scaled up while the querier is cut off from etcd", load, whole_s)
     assert all("the ring has changed" in text for text in failed_while_cut_off)
@@ -474,7 +474,7 @@ def test_upgrade_in_any_order(new_cluster, released, order):
             with nodes[5].api() as api:
                 run = api.request("POST", "/compactor/run", params={"closed": "true"})
                 assert run.status == 200, run
-            load.goes_on(8)
+            load.wait_for_progress(8)
         whole_s = seconds_until_healthy(nodes[3], time.monotonic())
 
     report(f"upgrade in the order {order}", load, whole_s)
@@ -524,7 +524,7 @@ def test_delete_request_is_processed_while_ingesters_flush(new_cluster):
         began_s = time.monotonic()
         while "processed" not in api.get("/loki/api/v1/delete").text:
             assert time.monotonic() - began_s < 200
-            load.goes_on(4)
+            load.wait_for_progress(4)
         whole_s = time.monotonic() - began_s
 
     report("delete request during flushes", load, whole_s)

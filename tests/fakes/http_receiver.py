@@ -89,10 +89,10 @@ class HttpReceiver:
         return f"{scheme}://127.0.0.1:{self.port}"
 
     def hang(self) -> None:
-        """Hold back all responses until `go_on` is called."""
+        """Hold back all responses until `resume` is called."""
         self._unblocked.clear()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         self._unblocked.set()
 
     def bodies(self) -> list[bytes]:

@@ -13,7 +13,7 @@ from loki_py.storage.abc import check_key, check_prefix
 class MemoryStore:
     """An `ObjectStore` whose objects live as long as the process."""
 
-    reads_wait = True
+    has_slow_reads = True
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

@@ -11,7 +11,7 @@ from loki_py.logql.template.template import (
 from loki_py.logql.template.utf8 import valid
 
 
-def made_by(source, labels, line, timestamp_ns, *, name="line", now_ns=None):
+def render_template(source, labels, line, timestamp_ns, *, name="line", now_ns=None):
     """Return a template's output for an entry, or raise its error."""
     tree = compile_template(source, name=name)
     columns = {name: [value] for name, value in labels.items()}

@@ -130,7 +130,9 @@ def test_only_cluster_writers_may_read_their_own_scale(name):
     assert "stateful_set" not in config_text(name)  # older pods read that file too
 
 
-@pytest.mark.parametrize(("rbac", "reads_scale"), [({"create": False}, False), (None, True)])
+@pytest.mark.parametrize(
+    ("rbac", "reads_scale"), [({"create": False}, False), (None, True)]
+)
 def test_role_can_be_disabled_and_is_created_if_rbac_is_unset(rbac, reads_scale):
     text = str(rendered({**SCALABLE, "rbac": rbac}))
 

@@ -290,7 +290,7 @@ def test_decompression_bomb_is_refused(monkeypatch, codec):
 
 
 def test_long_line_is_skipped_and_an_endless_one_ends_the_file(monkeypatch):
-    monkeypatch.setattr(lines, "ENDLESS_BYTES", 1_000)
+    monkeypatch.setattr(lines, "LINE_ABORT_BYTES", 1_000)
     notes = Notes()
     chunks = [b"a\nb", *[b"x" * 100] * 3, b"\nc\n", *[b"x" * 100] * 99]
     found = []

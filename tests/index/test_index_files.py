@@ -93,7 +93,7 @@ def test_unknown_version_is_refused(monkeypatch):
     data = encoded([])
     monkeypatch.setattr(files, "FORMAT_VERSION", 1)
 
-    with pytest.raises(UnknownVersion, match="version 2; known is 1"):
+    with pytest.raises(UnknownVersion, match="version 2; supported is 1"):
         decode_index_file(data)
 
 

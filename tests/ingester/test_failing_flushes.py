@@ -20,12 +20,12 @@ from loki_py.ingester.flusher import (
 
 
 class AwayStore(MemoryStore):
-    """An object store that rejects uploads while `is_away` is set."""
+    """An object store that rejects uploads while `is_unreachable` is set."""
 
-    is_away = True
+    is_unreachable = True
 
     def put(self, key, data):
-        if self.is_away:
+        if self.is_unreachable:
             raise Unavailable("not reached")
         super().put(key, data)
 
@@ -40,7 +40,7 @@ async def test_flushes_during_a_store_outage_do_not_fill_the_disk(tmp_path):
             with pytest.raises(Unavailable, match="not reached"):
                 await ingester.flush()
         left = list((tmp_path / "flush").iterdir())
-        cell.store.is_away = False
+        cell.store.is_unreachable = False
         await ingester.flush()
 
         assert left == []

@@ -159,7 +159,7 @@ async def test_chunks_are_counted_as_sent_once_the_rest_is_uploaded(tmp_path):
         await ingester.push("t", cell.batch(*MANY))
         with pytest.raises(Unavailable, match="flush failed: not reached"):
             await ingester.flush(FakeSuccessors(chunk_bytes_max=10))
-        cell.store.is_away = False
+        cell.store.is_unreachable = False
         await ingester.flush(FakeSuccessors(chunk_bytes_max=10))
 
         assert ingester._metrics.chunks_sent._value.get() == 1

@@ -42,7 +42,7 @@ async def test_dropped_entries_are_not_flushed_again_after_a_restart(tmp_path):
     for second in range(3):
         async with cell.ingester() as ingester:
             await ingester._flushes.flush("t", FlushReason.FULL)
-            await ingester._flushes._keep_bounds()
+            await ingester._flushes._enforce_limits()
             assert entries_flushed(cell) == 3 + second
             assert len(list((tmp_path / "blocks").glob("*.blocks"))) == 1
             await ingester.push("t", cell.batch((0, second, "more")))
@@ -67,7 +67,7 @@ async def test_block_file_truncated_while_mapped_fails_its_queries(
         (path,) = (tmp_path / "blocks").glob("*.blocks")
         os.truncate(path, left_bytes % path.stat().st_size // 4096 * 4096)
 
-        with pytest.raises(DataUnreadable, match=f"{path.name}.*was cut from"):
+        with pytest.raises(DataUnreadable, match=f"{path.name}.*was truncated from"):
             await rows_of(ingester, ALL)
         assert await rows_of(ingester, tenant="other") == expected(cell, *THREE)
 

@@ -426,9 +426,9 @@ async def test_disk_usage_matches_df(tmp_path, monkeypatch):
 
     async with cell.ingester(stop=False) as ingester:
         tick_with(ingester, total=100, used=84, free=11)
-        assert ingester._disk_trouble == ""
+        assert ingester._disk_error == ""
         tick_with(ingester, total=100, used=90, free=5)
-        assert "94.7% full" in ingester._disk_trouble
+        assert "94.7% full" in ingester._disk_error
         await ingester.stop()
 
 

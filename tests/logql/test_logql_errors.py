@@ -11,9 +11,9 @@ from loki_py.logql.cursor import DEPTH_MAX
 from loki_py.logql.parser import (
     QUERY_BYTES_MAX,
     parse,
-    parse_form,
     parse_log_query,
     parse_selector,
+    parse_syntax,
 )
 from loki_py.logql.printer import pretty
 
@@ -57,7 +57,7 @@ def test_parser_agrees_with_the_recorded_responses():
     differing = []
     for query, is_form, status, body in recorded():
         try:
-            expr = (parse_form if is_form else parse)(query)
+            expr = (parse_syntax if is_form else parse)(query)
             got = pretty(expr) if is_form else None
         except QueryInvalid as error:
             got = str(error)
@@ -84,7 +84,7 @@ def test_parser_agrees_with_the_recorded_responses():
 )
 def test_parse_form_accepts_a_query_with_an_invalid_stage(query):
     """Formatting a query does not validate its stages; running it does."""
-    parse_form(query)
+    parse_syntax(query)
 
     assert error_of(query).startswith("parse error : stage '")
 

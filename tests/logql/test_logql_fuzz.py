@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from fakes.templates import made_by
+from fakes.templates import render_template
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql.parser import parse
@@ -129,7 +129,7 @@ def test_damaged_template_prints_or_is_refused(nightly):
     for _ in range(ROUNDS_NIGHTLY if nightly else ROUNDS):
         source = damaged(rng.choice(donors), donors, rng)
         with suppress(TemplateInvalid, TemplateError):
-            made_by(source, {"a": "1", "b": "x y"}, "line", 10**18)
+            render_template(source, {"a": "1", "b": "x y"}, "line", 10**18)
             printed += 1
 
     assert printed

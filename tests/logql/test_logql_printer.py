@@ -5,7 +5,7 @@ import queries
 from hypothesis import HealthCheck, given, settings
 
 from loki_py.logql.ast import Literal
-from loki_py.logql.parser import parse, parse_form
+from loki_py.logql.parser import parse, parse_syntax
 from loki_py.logql.printer import LINE_CHARS_MAX, pretty, print_expr
 
 quick = settings(max_examples=60, suppress_health_check=list(HealthCheck))
@@ -68,8 +68,8 @@ CANONICAL = [
 
 @pytest.mark.parametrize(("query", "text"), CANONICAL)
 def test_query_is_printed_in_canonical_form(query, text):
-    assert print_expr(parse_form(query)) == text
-    assert print_expr(parse_form(text)) == text
+    assert print_expr(parse_syntax(query)) == text
+    assert print_expr(parse_syntax(text)) == text
 
 
 def test_short_query_stays_on_one_line():

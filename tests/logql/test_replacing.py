@@ -1,7 +1,7 @@
 """Regular expressions in templates: long strings, and early size checks."""
 
 import pytest
-from fakes.templates import made_by
+from fakes.templates import render_template
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -47,7 +47,7 @@ def test_nested_calls_that_multiply_their_input_fail_with_a_size_error(
         source = f"({function} `(.)` {source} `{new}`)"
 
     with pytest.raises(TemplateError, match=r"text of \d+ bytes is longer than"):
-        made_by(f"{{{{{source}}}}}", {}, "a short line", 0)
+        render_template(f"{{{{{source}}}}}", {}, "a short line", 0)
 
     assert sum(map(len, seen)) < 1000
 

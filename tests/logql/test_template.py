@@ -4,7 +4,7 @@ import time
 from pathlib import Path
 
 import pytest
-from fakes.templates import made_by
+from fakes.templates import render_template
 
 from loki_py.logql.template.errors import TemplateError, TemplateInvalid
 from loki_py.logql.template.template import STEPS_MAX, compile_template
@@ -27,7 +27,9 @@ def listed():
 
 def rendered(source):
     try:
-        text = made_by(source, LABELS, "LINE", TIMESTAMP_NS, now_ns=TIMESTAMP_NS)
+        text = render_template(
+            source, LABELS, "LINE", TIMESTAMP_NS, now_ns=TIMESTAMP_NS
+        )
     except TemplateInvalid as error:
         return f"? {str(error).removeprefix('template: line:')}"
     except TemplateError as error:
@@ -49,15 +51,15 @@ def test_error_names_the_line_of_a_long_template():
 
 def test_error_names_the_kind_of_template():
     with pytest.raises(TemplateError, match='template: label:1:2: executing "label"'):
-        made_by("{{div 1 0}}", {}, "", 0, name="label")
+        render_template("{{div 1 0}}", {}, "", 0, name="label")
 
 
 def test_now_is_the_time_of_the_clock():
     source = "{{now | unixEpochNanos}}"
     before = time.time_ns()
 
-    assert before <= int(made_by(source, {}, "", 5)) <= time.time_ns()
-    assert made_by(source, {}, "", 5, now_ns=7) == "7"
+    assert before <= int(render_template(source, {}, "", 5)) <= time.time_ns()
+    assert render_template(source, {}, "", 5, now_ns=7) == "7"
 
 
 @pytest.mark.parametrize(
@@ -71,7 +73,7 @@ def test_now_is_the_time_of_the_clock():
         ),
         (
             "{{$a := repeat 4000000 `x`}}" + "{{$a = print $a ``}}" * 16,
-            "functions make 20000245 bytes of the line, which is more than 16777216",
+            "functions produce 20000245 bytes of the line, which is more than 16777216",
         ),
         (
             "{{repeat 100001 `x` | count `x`}}",
@@ -95,7 +97,7 @@ def test_now_is_the_time_of_the_clock():
 )
 def test_template_that_exceeds_a_resource_limit_fails(source, message):
     with pytest.raises(TemplateError) as caught:
-        made_by(source, {}, "", 0)
+        render_template(source, {}, "", 0)
 
     assert message in str(caught.value)
 
@@ -111,9 +113,9 @@ def test_deep_template_is_refused(piece):
 def test_too_deeply_nested_json_gives_no_value():
     source = "{{fromJson .x}}"
 
-    assert made_by(source, {"x": "[" * 99 + "]" * 99}, "", 0).startswith("[[[")
-    assert made_by(source, {"x": "[" * 101 + "]" * 101}, "", 0) == "<no value>"
-    assert made_by(source, {"x": "[" * 99_999}, "", 0) == "<no value>"
+    assert render_template(source, {"x": "[" * 99 + "]" * 99}, "", 0).startswith("[[[")
+    assert render_template(source, {"x": "[" * 101 + "]" * 101}, "", 0) == "<no value>"
+    assert render_template(source, {"x": "[" * 99_999}, "", 0) == "<no value>"
 
 
 @pytest.mark.parametrize(
@@ -121,12 +123,13 @@ def test_too_deeply_nested_json_gives_no_value():
 )
 def test_variable_that_was_never_set_fails_the_entry(source):
     with pytest.raises(TemplateError, match=r"undefined variable: \$x"):
-        made_by(source, {}, "", 0)
+        render_template(source, {}, "", 0)
 
 
 def test_extreme_arithmetic_causes_no_internal_error():
     assert (
-        made_by("{{round 2.5 0 0.6 0.1}} {{divf 1e300 1e-300}}", {}, "", 0) == "2 +Inf"
+        render_template("{{round 2.5 0 0.6 0.1}} {{divf 1e300 1e-300}}", {}, "", 0)
+        == "2 +Inf"
     )
     with pytest.raises(TemplateInvalid, match="illegal number syntax"):
-        made_by("{{" + "9" * 400 + "}}", {}, "", 0)
+        render_template("{{" + "9" * 400 + "}}", {}, "", 0)

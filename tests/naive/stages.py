@@ -1,7 +1,7 @@
 """Each stage of a pipeline for one row; False drops the row."""
 
 import re2
-from fakes.templates import made_by
+from fakes.templates import render_template
 from naive.escapes import without_escapes
 from naive.json_lines import ParseStopped, json_extracted, json_labels, packed_labels
 from naive.logfmt_lines import logfmt_extracted, logfmt_labels
@@ -197,7 +197,7 @@ def address_passes(row, node):
 def line_format(row, stage):
     entry = row.labels(), row.line, row.entry.timestamp_ns
     try:
-        row.line = made_by(stage.template, *entry)
+        row.line = render_template(stage.template, *entry)
     except TemplateError as error:
         row.fail("TemplateFormatErr", str(error))
 
@@ -213,7 +213,7 @@ def label_format(row, stage):
             seen = row.labels()
         entry = seen, row.line, row.entry.timestamp_ns
         try:
-            value = made_by(one.template, *entry, name="label")
+            value = render_template(one.template, *entry, name="label")
         except TemplateError as error:
             row.fail("TemplateFormatErr", str(error))
         else:

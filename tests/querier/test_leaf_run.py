@@ -146,9 +146,9 @@ def test_small_tasks_share_a_batch_but_have_separate_results(run, line_bytes, ba
 
         @property
         def shortcuts(self):
-            return Shortcuts(of_parts=self.map_apart)
+            return Shortcuts(of_parts=self.map_parts)
 
-        def map_apart(self, batch, ends):
+        def map_parts(self, batch, ends):
             self.mapped += 1
             return np.split(batch.timestamp_ns, ends[:-1])
 

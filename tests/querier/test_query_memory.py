@@ -63,7 +63,7 @@ async def test_query_is_rejected_after_the_maximum_wait():
     running = asyncio.create_task(memory.run("a", first))
     await first.reserved.wait()
 
-    with pytest.raises(LimitExceeded, match="hold 30 MiB or more: for") as error:
+    with pytest.raises(LimitExceeded, match="s for 30 MiB of memory") as error:
         await memory.run("a", ReservingQuery(30 << 20))
     assert error.value.status == 429
     first.may_end.set()

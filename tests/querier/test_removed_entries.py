@@ -40,7 +40,7 @@ class Setup:
             self.requests, StaticOverrides(Limits.from_mapping(limits)), self.clock
         )
         self.sources = Sources(
-            [FakeIngester(batch)], EmptyStore(), removals=self.tombstones
+            [FakeIngester(batch)], EmptyStore(), tombstones=self.tombstones
         )
 
     def delete(self, query, start=-60, end=0):

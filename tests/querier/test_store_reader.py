@@ -505,7 +505,7 @@ async def test_bytes_in_the_page_cache_take_no_thread_to_fetch(bucket, reader):
     wanted, batches = scan(), Batches()
     found = await reader.select("t", wanted)
     expected = scanned(found.fragments, wanted)
-    bucket.store.reads_wait = False
+    bucket.store.has_slow_reads = False
     reader.close()  # stops its request threads
 
     run_leaf(found.fragments, wanted, batches, threads=Threads(None, None, Inline(), 2))

@@ -54,7 +54,7 @@ async def test_live_holder_is_queried_and_not_missing(kv, ring):
     await register(kv, instance("a", tokens=[1]))
     await until(lambda: ring.holders and ring.ring.instances)
 
-    assert ids(ring.read_set().asked) == ["a"]
+    assert ids(ring.read_set().queried) == ["a"]
     assert ring.read_set().missing == ()
 
 
@@ -66,7 +66,7 @@ async def test_holder_without_an_entry_is_missing(kv, ring):
     await kv.delete(SETTINGS.instance_key("a"))
     await until(lambda: ring.holders and list(ring.ring.instances) == ["b"])
 
-    assert ids(ring.read_set().asked) == ["b"]
+    assert ids(ring.read_set().queried) == ["b"]
     assert ids(ring.read_set().missing) == ["a"]
     assert ids(ring.unhealthy()) == ["a"]
 

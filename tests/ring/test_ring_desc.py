@@ -71,7 +71,7 @@ def test_unknown_fields_are_ignored():
 
 
 def test_unknown_version_is_rejected_with_both_numbers():
-    with pytest.raises(UnknownVersion, match="version 2; this program knows 1"):
+    with pytest.raises(UnknownVersion, match="version 2; supported is 1"):
         decode_instance(changed(version=2, tokens="of another shape"))
 
 

@@ -242,7 +242,7 @@ async def test_second_process_with_one_id_supersedes_the_first(spawn, kv):
     assert (await written(kv)).address == "there:2"
     with pytest.raises(InstanceSuperseded):
         await first.beat()
-    first._note_trouble("superseded")
+    first._note_error("superseded")
     assert first.reason_not_ready() == "ingester ring: superseded"
 
 

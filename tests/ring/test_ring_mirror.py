@@ -43,7 +43,7 @@ class Mirrored:
     def load(self, *, after_s=0):
         self.clock.advance(after_s * NS_PER_S)
         listing = KvListing(self.revision, dict(self.entries))
-        went_back = self.mirror.has_gone_back(listing)
+        went_back = self.mirror.was_rolled_back(listing)
         self.mirror.load(listing)
         return went_back
 

@@ -198,7 +198,7 @@ async def test_ring_keeps_working_while_etcd_is_killed(cluster, etcd):
     tokens = a.desc.tokens
 
     etcd.kill()
-    await until(lambda: watcher.is_away)
+    await until(lambda: watcher.is_unreachable)
     await stays(
         lambda: (
             names_in(watcher) == ["a", "b"]
@@ -208,7 +208,7 @@ async def test_ring_keeps_working_while_etcd_is_killed(cluster, etcd):
     )
     etcd.start()
 
-    await until(lambda: not watcher.is_away)
+    await until(lambda: not watcher.is_unreachable)
     await stays(lambda: names_in(watcher) == ["a", "b"], 2 * RING.lease_s)
     assert watcher.ring.instances["a"].tokens == tokens == a.desc.tokens
 
@@ -222,7 +222,7 @@ async def test_etcd_that_lost_its_data_gets_the_ring_back(cluster, etcd):
 
     etcd.kill()
     etcd.wipe()
-    await until(lambda: watcher.is_away)
+    await until(lambda: watcher.is_unreachable)
     etcd.start()
     await stays(lambda: names_in(watcher) == ["a", "b", "c"], 2 * RING.lease_s)
 
@@ -267,11 +267,11 @@ async def test_ring_keeps_working_while_etcd_is_frozen(cluster, etcd):
     await joined(watcher, a)
 
     etcd.pause()
-    await until(lambda: watcher.is_away)
+    await until(lambda: watcher.is_unreachable)
     await stays(lambda: names_in(watcher) == ["a"], 2 * RING.lease_s)
     etcd.resume()
 
-    await until(lambda: not watcher.is_away)
+    await until(lambda: not watcher.is_unreachable)
     await stays(lambda: names_in(watcher) == ["a"], 2 * RING.lease_s)
     assert a.reason_not_ready() is None
 

@@ -39,17 +39,17 @@ def test_tolerated_losses_leave_at_least_one_member_of_a_quorum(replication_fact
 def test_read_without_one_of_three_is_complete():
     tracker = tracker_of(five()[:3])
 
-    assert tracker.answer("i0") is ReadOutcome.PENDING
+    assert tracker.succeed("i0") is ReadOutcome.PENDING
     assert tracker.fail("i1", OSError()) is ReadOutcome.PENDING
-    assert tracker.answer("i2") is ReadOutcome.WHOLE
+    assert tracker.succeed("i2") is ReadOutcome.COMPLETE
 
 
 def test_read_does_not_wait_for_the_slowest():
     tracker = tracker_of(five())
 
     for name in ("i0", "i1", "i2"):
-        assert tracker.answer(name) is ReadOutcome.PENDING
-    assert tracker.answer("i3") is ReadOutcome.WHOLE
+        assert tracker.succeed(name) is ReadOutcome.PENDING
+    assert tracker.succeed("i3") is ReadOutcome.COMPLETE
 
 
 def test_read_without_two_fails_and_names_them():
@@ -57,13 +57,13 @@ def test_read_without_two_fails_and_names_them():
 
     assert tracker.fail("i0", OSError("refused")) is ReadOutcome.LOST
     assert "i0 (refused), i2 (unreachable)" in tracker.reason_lost()
-    assert tracker.answer("i1") is ReadOutcome.LOST
+    assert tracker.succeed("i1") is ReadOutcome.LOST
 
 
 def test_single_replica_tolerates_no_loss():
     tracker = tracker_of(five()[:2], rf=1)
 
-    assert tracker.answer("i0") is ReadOutcome.PENDING
+    assert tracker.succeed("i0") is ReadOutcome.PENDING
     assert tracker.fail("i1", OSError()) is ReadOutcome.LOST
 
 
@@ -72,9 +72,9 @@ def test_whole_zone_may_be_lost_if_zone_aware():
 
     tracker.fail("i0", OSError())
     tracker.fail("i3", OSError())
-    tracker.answer("i1")
-    tracker.answer("i4")
-    assert tracker.answer("i2") is ReadOutcome.WHOLE
+    tracker.succeed("i1")
+    tracker.succeed("i4")
+    assert tracker.succeed("i2") is ReadOutcome.COMPLETE
 
 
 def test_instances_of_two_zones_may_not_be_lost():
@@ -89,7 +89,7 @@ def test_one_instance_alone_must_answer():
     tracker = tracker_of(five()[:1])
 
     assert tracker.outcome is ReadOutcome.PENDING
-    assert tracker.answer("i0") is ReadOutcome.WHOLE
+    assert tracker.succeed("i0") is ReadOutcome.COMPLETE
 
 
 def test_read_set_includes_all_instances_that_may_hold_entries():
@@ -105,7 +105,7 @@ def test_read_set_includes_all_instances_that_may_hold_entries():
 
     found = read_set(ring, {}, heartbeat_ns_max=TIMEOUT_NS)
 
-    assert [i.instance_id for i in found.asked] == ["active", "joining", "leaving"]
+    assert [i.instance_id for i in found.queried] == ["active", "joining", "leaving"]
     assert [i.instance_id for i in found.missing] == ["back", "silent"]
 
 
@@ -133,7 +133,7 @@ def test_holder_is_queried_once_it_has_loaded_its_own_disk(state, holder, is_ask
         ring_of(entry), {"a": replace(entry, **holder)}, heartbeat_ns_max=0
     )
 
-    assert (len(found.asked), len(found.missing)) == (is_asked, not is_asked)
+    assert (len(found.queried), len(found.missing)) == (is_asked, not is_asked)
 
 
 def holding(each, *placement):
@@ -145,8 +145,8 @@ def test_instance_with_unreplicated_entries_is_required():
     instances = ReadSet(tuple(asked), (), holders={"i2": holding(asked[2], 1)})
     without_i1, without_i2 = (ReadTracker(instances, 3, False) for _ in range(2))
 
-    without_i1.answer("i0")
-    assert without_i1.answer("i2") is ReadOutcome.WHOLE
+    without_i1.succeed("i0")
+    assert without_i1.succeed("i2") is ReadOutcome.COMPLETE
     assert without_i2.fail("i2", OSError()) is ReadOutcome.LOST
     assert "written with a replication factor of 1" in without_i2.reason_lost()
 
@@ -165,12 +165,12 @@ def test_zone_is_required_if_its_entries_were_written_without_zones():
 @pytest.mark.parametrize(
     ("rf", "zones", "down", "outcome"),
     [
-        (3, "", [], ReadOutcome.WHOLE),
-        (1, "", [], ReadOutcome.WHOLE),
-        (3, "", ["i0"], ReadOutcome.WHOLE),  # the same instance, on its new disk
+        (3, "", [], ReadOutcome.COMPLETE),
+        (1, "", [], ReadOutcome.COMPLETE),
+        (3, "", ["i0"], ReadOutcome.COMPLETE),  # the same instance, on its new disk
         (3, "", ["i1"], ReadOutcome.LOST),
-        (5, "", ["i1"], ReadOutcome.WHOLE),
-        (3, "xyz", ["i3"], ReadOutcome.WHOLE),
+        (5, "", ["i1"], ReadOutcome.COMPLETE),
+        (3, "xyz", ["i3"], ReadOutcome.COMPLETE),
         (3, "xyz", ["i1"], ReadOutcome.LOST),
     ],
 )
@@ -179,7 +179,7 @@ def test_lost_disk_counts_as_a_missing_instance(rf, zones, down, outcome):
     tracker = ReadTracker(ReadSet(tuple(asked), (), lost=(asked[0],)), rf, bool(zones))
 
     for name in (each.instance_id for each in asked):
-        tracker.fail(name, OSError()) if name in down else tracker.answer(name)
+        tracker.fail(name, OSError()) if name in down else tracker.succeed(name)
 
     assert tracker.outcome is outcome
     assert not down or "the lost disk of i0 counts too" in tracker.reason_lost()

@@ -13,9 +13,9 @@ def views_of(*digests):
     return views
 
 
-@pytest.mark.parametrize("is_away", [False, True])
-def test_reader_that_lacks_a_change_is_rejected_after_the_allowed_lag(is_away):
-    stamp, ours = views_of("a").stamp(is_away=is_away), views_of("a", "b")
+@pytest.mark.parametrize("is_unreachable", [False, True])
+def test_reader_that_lacks_a_change_is_rejected_after_the_allowed_lag(is_unreachable):
+    stamp, ours = views_of("a").stamp(is_unreachable=is_unreachable), views_of("a", "b")
 
     assert not ours.is_outdated(stamp, now_ns=LAG_NS_MAX - 1)
     assert ours.is_outdated(stamp, now_ns=LAG_NS_MAX)
@@ -23,27 +23,27 @@ def test_reader_that_lacks_a_change_is_rejected_after_the_allowed_lag(is_away):
 
 def test_ingester_that_has_just_started_allows_no_lag():
     """The change that the reader lacks may be hours old."""
-    stamp, ours = views_of("a").stamp(is_away=False), Views()
+    stamp, ours = views_of("a").stamp(is_unreachable=False), Views()
     ours.note("b", 20, now_ns=0)
 
     assert ours.is_outdated(stamp, now_ns=0)
 
 
 def test_lagging_ingester_does_not_reject_a_newer_reader():
-    stamp = views_of("a", "b").stamp(is_away=False)
+    stamp = views_of("a", "b").stamp(is_unreachable=False)
 
     assert not views_of("a").is_outdated(stamp, now_ns=LAG_NS_MAX)
 
 
-@pytest.mark.parametrize("is_away", [False, True])
-def test_equal_keys_are_current_at_any_revision(is_away):
-    stamp = views_of("a").stamp(is_away=is_away)
+@pytest.mark.parametrize("is_unreachable", [False, True])
+def test_equal_keys_are_current_at_any_revision(is_unreachable):
+    stamp = views_of("a").stamp(is_unreachable=is_unreachable)
 
     assert not views_of("b", "a", "a").is_outdated(stamp, now_ns=LAG_NS_MAX)
 
 
 def test_reader_without_etcd_is_rejected_even_if_revisions_restarted():
-    stamp = views_of("a", "b", "c").stamp(is_away=True)
+    stamp = views_of("a", "b", "c").stamp(is_unreachable=True)
 
     assert views_of("d").is_outdated(stamp, now_ns=LAG_NS_MAX)
 

@@ -75,7 +75,7 @@ async def test_last_snapshot_is_used_during_a_store_outage(kv, watcher, clock):
     await watcher.start()
 
     kv.is_reachable = False
-    await until(lambda: watcher.is_away)
+    await until(lambda: watcher.is_unreachable)
     clock.advance(3_600 * NS_PER_S)
 
     assert names_in(watcher) == ["a"]
@@ -119,7 +119,7 @@ async def test_unreadable_entry_is_reported_in_readiness(kv, watcher):
     await watcher.load()
 
     assert watcher.reason_not_ready() == (
-        "ingester ring: instance a: ring entry has version 7; this program knows 1"
+        "ingester ring: instance a: ring entry has version 7; supported is 1"
     )
 
 

@@ -235,6 +235,6 @@ def test_refused_oauth2_client_drops_no_samples(receiver, other):
     with pytest.raises(RequestFailed, match="oauth2") as caught:
         post(receiver.url, oauth2=oauth2)
 
-    assert caught.value.is_worth_repeating
+    assert caught.value.is_retryable
     assert b"client_id=me&client_secret=s" in other.taken[1].body
     assert receiver.taken == []

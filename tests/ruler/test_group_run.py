@@ -169,7 +169,7 @@ def restarted(world, run, *rules, seconds=1):
     """Return the group as a restarted process restores it from stored alerts."""
     data = encode_alerts(T0, [(key, rule.alerts, "") for key, rule in run.by_id()])
     later = world.run(*rules)
-    later.take_up(decode_alerts(data), now_ns=T0 + seconds * S)
+    later.restore(decode_alerts(data), now_ns=T0 + seconds * S)
     return later
 
 

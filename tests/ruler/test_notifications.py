@@ -10,7 +10,7 @@ from loki_py.ruler.notifier import (
     NotificationQueue,
     encode_notices,
     link_to,
-    notice_of,
+    notification_of,
 )
 
 SENT = Path(__file__).parents[1] / "conformance" / "steps" / "sent"
@@ -47,7 +47,7 @@ def test_requests_match_loki():
             resolved_ns=resolved_ns,
         )
         at_ns = fired_ns + at_s * S
-        notice = notice_of(alert, link, at_ns=at_ns, repeated_ns=15 * S)
+        notice = notification_of(alert, link, at_ns=at_ns, repeated_ns=15 * S)
         return json.loads(encode_notices([notice]))
 
     assert sent(0, first["annotations"]) == requests[0]
@@ -82,7 +82,7 @@ def test_failed_notification_is_requeued_unless_there_is_a_newer_one():
     failed = queue.take()
     queue.add([notice(2, 2)])
 
-    assert queue.give_back(failed) == 0
+    assert queue.requeue(failed) == 0
     assert queue.take() == [notice(1, 1), notice(2, 2)]
 
 
@@ -93,7 +93,7 @@ def test_queue_drops_the_oldest():
     taken = queue.take()
     assert taken == [notice(3), notice(4)]
     queue.add([notice(5)])
-    assert queue.give_back(taken) == 1
+    assert queue.requeue(taken) == 1
     assert queue.take() == [notice(4), notice(5)]
 
 

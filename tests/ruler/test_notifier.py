@@ -26,7 +26,7 @@ def alertmanager():
 def _short_pauses(monkeypatch):
     monkeypatch.setattr(notifiers, "PAUSE_S_MIN", 0.001)
     monkeypatch.setattr(notifiers, "PAUSE_S_MAX", 0.01)
-    monkeypatch.setattr(notifiers, "LAST_S", 0.5)
+    monkeypatch.setattr(notifiers, "SHUTDOWN_SEND_S", 0.5)
 
 
 class Notifying:
@@ -125,7 +125,7 @@ async def test_alertmanager_that_hangs_delays_no_other(alertmanager):
             await notifying.send(1)
             await until(alertmanager.bodies)
             await until(lambda: notifying.metric("errors_total") >= 1)
-            hanging.go_on()
+            hanging.resume()
             await until(hanging.bodies)
 
 
@@ -160,7 +160,7 @@ async def test_queue_is_bounded(alertmanager):
         await notifying.send(*range(10))
         assert notifying.metric("dropped_total") == 7
         assert notifying.metric("queue_length") == 3
-        alertmanager.go_on()
+        alertmanager.resume()
         await until(lambda: len(labels(alertmanager)) == 3)
 
 

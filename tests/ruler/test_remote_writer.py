@@ -239,14 +239,14 @@ async def test_oldest_samples_are_dropped_beyond_the_limit(
             await writing.write(number)
         assert writing.metric("samples_dropped_total") > 30
         assert sum(each.stat().st_size for each in tmp_path.rglob("*.samples")) <= 400
-        receiver.go_on()
+        receiver.resume()
         await until(lambda: arrived(receiver)[-1:] == [49])
 
 
 async def test_receiver_that_hangs_delays_no_other_tenant(
     tmp_path, receiver, monkeypatch
 ):
-    monkeypatch.setattr(remote_write, "LAST_S", 0.01)
+    monkeypatch.setattr(remote_write, "SHUTDOWN_SEND_S", 0.01)
     with HttpReceiver() as hanging:
         hanging.hang()
         writing = Writing(tmp_path, receiver.url)

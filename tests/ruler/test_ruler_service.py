@@ -178,7 +178,7 @@ async def test_tenant_with_rules_is_checked_in_each_poll(rulers, world, monkeypa
 
 async def test_failed_read_is_retried_before_the_next_poll(rulers, world, monkeypatch):
     """A ruler may be notified only once, and the next poll is an hour later."""
-    monkeypatch.setattr(services, "MOVES_S", 0.01)
+    monkeypatch.setattr(services, "OWNERSHIP_CHECK_S", 0.01)
     ruler = await rulers.start(world, poll_ns=3600 * S)
     rulers.put(RECORD)
     groups, failures = ruler._groups.groups, [Unavailable("away"), Unavailable("away")]
@@ -262,7 +262,7 @@ async def test_group_that_changes_keeps_its_alerts_in_one_object(rulers, world):
 async def test_crashed_group_is_restarted(rulers, world, monkeypatch):
     broken = []
 
-    def take_up(run, *_, **__):
+    def restore(run, *_, **__):
         broken.append(run)
         monkeypatch.undo()
         raise AssertionError("a mistake of ours")
@@ -270,7 +270,7 @@ async def test_crashed_group_is_restarted(rulers, world, monkeypatch):
     rulers.put(ALERT)
     await rulers.start(world)
     await until(lambda: list(rulers.objects.list("t/alerts/")))
-    monkeypatch.setattr(GroupRun, "take_up", take_up)
+    monkeypatch.setattr(GroupRun, "restore", restore)
     other = World()
     await rulers.start(other)
     await until(lambda: other.samples)

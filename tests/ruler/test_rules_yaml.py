@@ -71,7 +71,7 @@ def test_any_string_round_trips(text, name):
         ("limit: 1e999", "line 1: not a whole number"),
         ("labels: *a", "line 1: found undefined alias 'a'"),
         ("{a: b}: c", "line 1: a key is not a string"),
-        ("labels: &a {<<: *a}", "a mapping is a part of itself"),
+        ("labels: &a {<<: *a}", "a YAML alias is recursive"),
         ("a: " + "[" * 100_000, "line 1: it is nested deeper than 50"),
         ("- " * 100_000, "line 1: it is nested deeper than 50"),
         pytest.param(

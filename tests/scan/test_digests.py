@@ -85,16 +85,18 @@ def test_held_in_marks_entries_that_the_other_digests_contain():
     theirs = digests_of(batch_of([(A, 3, "x"), (A, 2, "y"), (A, 1, "x")]))
     nothing = Digests(np.zeros(0, np.uint64), np.zeros(0, np.int64))
 
-    assert mine.held_in(theirs.take(theirs.keys.argsort())).tolist() == [
+    assert mine.contained_in(theirs.take(theirs.keys.argsort())).tolist() == [
         True,
         False,
         True,
     ]
-    assert mine.held_in(nothing).tolist() == [False] * 3
-    assert nothing.held_in(mine).tolist() == []
+    assert mine.contained_in(nothing).tolist() == [False] * 3
+    assert nothing.contained_in(mine).tolist() == []
 
 
 def test_equal_keys_with_different_timestamps_are_different_entries():
     key = np.array([7], np.uint64)
 
-    assert not Digests(key, np.array([1])).held_in(Digests(key, np.array([2]))).any()
+    assert (
+        not Digests(key, np.array([1])).contained_in(Digests(key, np.array([2]))).any()
+    )

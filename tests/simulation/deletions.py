@@ -57,7 +57,7 @@ def cancel(world, rng, *, node, force):
     requests = [
         (request.since_s, tenant.name, request)
         for tenant in world.tenants.values()
-        for request in tenant.in_force(DeleteRequest)
+        for request in tenant.active(DeleteRequest)
         if not request.is_in_doubt
     ]
     if not requests:
@@ -98,7 +98,7 @@ def set_retention(world, _rng, *, tenant, hours, jobs_hours=0):
     """0 hours is no limit; `jobs_hours` is for the streams of one service."""
     rule = Retention(hours, jobs_hours, since_s=SCHEDULER.now_s)
     model = world.tenants[tenant]
-    _replace(world, model, rule, [r for r in model.in_force(Retention) if r.destroys])
+    _replace(world, model, rule, [r for r in model.active(Retention) if r.destroys])
     emptied = world.overrides_emptied
     wait_for_overrides(world)
     with model.changing():
@@ -113,7 +113,7 @@ def limit_size(world, _rng, *, tenant, kilobytes):
     """Set `retention_bytes`; 0 lifts the limit."""
     rule = SizeLimit(kilobytes << 10, since_s=SCHEDULER.now_s) if kilobytes else None
     model = world.tenants[tenant]
-    _replace(world, model, rule, model.in_force(SizeLimit))
+    _replace(world, model, rule, model.active(SizeLimit))
 
 
 @step(0.5, share=0.2, seconds=(15, 120))

@@ -55,8 +55,8 @@ def _leftovers(world: World, tenant: TenantModel, expired_ns: int) -> str:
     if foreign := [row for row in rows if row not in tenant.sent]:
         raise Violation(f"stored rows were never pushed: {some_of(foreign)}")
     stored, sent = tenant.entries_of(rows), tenant.sent.values()
-    deleted = set().union(*(each.matched for each in tenant.in_force(DeleteRequest)))
-    rules = tenant.in_force(Retention)
+    deleted = set().union(*(each.matched for each in tenant.active(DeleteRequest)))
+    rules = tenant.active(Retention)
     expired = set().union(*(each.hidden(sent, expired_ns) for each in rules))
     left = {
         "unflushed entries": tenant.bounds().must - stored,
@@ -82,7 +82,7 @@ def _misplaced(contents: Contents) -> list[str]:
 
 def _days_beyond_limit(tenant: TenantModel, contents: Contents) -> list[int]:
     size_bytes = sum(pack.size_bytes for pack in contents.packs.values())
-    is_over = any(size_bytes > each.size_bytes for each in tenant.in_force(SizeLimit))
+    is_over = any(size_bytes > each.size_bytes for each in tenant.active(SizeLimit))
     return (
         sorted({pack.day for pack in contents.packs.values()})[:-1] if is_over else []
     )

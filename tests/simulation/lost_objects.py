@@ -41,9 +41,9 @@ def restore_objects(world, rng, *, tenant):
     if not keys:
         raise NotPossible
     recover(world, rng)
-    for request in model.in_force(DeleteRequest):
+    for request in model.active(DeleteRequest):
         cancel_request(world, world.serving(0, "querier"), model, request, force="true")
-    for rule in (*model.in_force(Retention), *model.in_force(SizeLimit)):
+    for rule in (*model.active(Retention), *model.active(SizeLimit)):
         model.end(rule, SCHEDULER.now_s)
     world.write_overrides()
     recover(world, rng)

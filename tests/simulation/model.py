@@ -190,7 +190,7 @@ class TenantModel:
     def rules_of(self, kind: type[Rule]) -> list:
         return [rule for rule in self.rules if isinstance(rule, kind)]
 
-    def in_force(self, kind: type[Rule]) -> list:
+    def active(self, kind: type[Rule]) -> list:
         return [rule for rule in self.rules_of(kind) if not rule.has_ended]
 
     def add(self, rule: Rule) -> None:

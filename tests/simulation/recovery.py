@@ -91,7 +91,7 @@ def wait_for_index(world: World) -> None:
     SCHEDULER.sleep(INDEX_S)
     for tenant in world.tenants.values():
         with tenant.changing():
-            for rule in (*tenant.in_force(DeleteRequest), *tenant.in_force(Retention)):
+            for rule in (*tenant.active(DeleteRequest), *tenant.active(Retention)):
                 rule.is_certain = True
 
 

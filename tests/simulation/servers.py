@@ -240,7 +240,7 @@ class Server:
 
     def _start_deadline(self) -> None:
         def check() -> None:
-            if self._wired.flushes_on_stop() and not self._wired.store.is_silent:
+            if self._wired.flushes_on_stop() and not self._wired.store.is_unresponsive:
                 self._start_deadline()
             else:
                 self._exit()

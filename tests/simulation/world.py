@@ -151,8 +151,8 @@ class World:
 
     def write_overrides(self) -> None:
         def limits_of(tenant: TenantModel) -> dict[str, object]:
-            own = [each for each in tenant.in_force(Retention) if each.destroys]
-            size_bytes = sum(each.size_bytes for each in tenant.in_force(SizeLimit))
+            own = [each for each in tenant.active(Retention) if each.destroys]
+            size_bytes = sum(each.size_bytes for each in tenant.active(SizeLimit))
             retention = own[-1] if own else Retention(since_s=0)
             return retention.overrides() | {"retention_bytes": f"{size_bytes}B"}
 

@@ -49,6 +49,6 @@ def test_reads_are_expected_to_block_after_a_page_cache_miss(store, monkeypatch)
 
     for _ in range(CACHED_READS_MIN + 2):
         assert source.read_at(300, 5) == DATA[5:305]
-        waits.append(store.reads_wait)
+        waits.append(store.has_slow_reads)
 
     assert waits == [*[True] * CACHED_READS_MIN, False, True]

@@ -94,7 +94,7 @@ def test_matchers_are_sent_as_name_operator_and_value():
 def test_unknown_version_is_refused_with_both_numbers():
     data = encode_message(Done()).replace(b"LP\x01", b"LP\x07", 1)
 
-    with pytest.raises(UnknownVersion, match=r"version 7; this program knows 1"):
+    with pytest.raises(UnknownVersion, match=r"version 7; supported is 1"):
         decode_message(data, Done)
 
 

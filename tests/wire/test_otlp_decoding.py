@@ -425,7 +425,7 @@ def test_json_with_an_invalid_character_is_accepted(character):
 @pytest.mark.parametrize(
     ("body", "told"),
     [
-        (b"\x12\x03abc", "no field of the body is one of OTLP logs"),
+        (b"\x12\x03abc", "the body has no field of an OTLP logs request"),
         (
             proto_request(push_bodies.field(1, b"a metric's name")),
             "field 1 of a log record has wire type 2, not 1",

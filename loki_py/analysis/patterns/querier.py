@@ -87,7 +87,7 @@ class PatternQuerier:
 
     sources: PatternSources
     store: PatternStore
-    removals: ActiveTombstones | None = None
+    tombstones: ActiveTombstones | None = None
     replication_factor: float = math.inf
     _slots: FairSemaphore = field(default_factory=lambda: FairSemaphore(QUERIES_MAX))
 
@@ -117,11 +117,11 @@ class PatternQuerier:
                 skip={key for each in in_memory for key in each.covered},
             )
             parts = [*((each.writer, each.rows) for each in in_memory), *stored]
-            if self.removals is not None:
-                await self.removals.prepare(tenant)
-                removals = self.removals.of(tenant)
-                removals = removals.within(start_ns=start_ns, end_ns=end_ns)
-                parts = await asyncio.to_thread(_live_parts, parts, removals)
+            if self.tombstones is not None:
+                await self.tombstones.prepare(tenant)
+                tombstones = self.tombstones.of(tenant)
+                tombstones = tombstones.within(start_ns=start_ns, end_ns=end_ns)
+                parts = await asyncio.to_thread(_live_parts, parts, tombstones)
             found = await asyncio.to_thread(
                 merged_patterns,
                 parts,
@@ -132,9 +132,9 @@ class PatternQuerier:
 
 
 def _live_parts(
-    parts: Sequence[tuple[str, PatternRows]], removals: Tombstones
+    parts: Sequence[tuple[str, PatternRows]], tombstones: Tombstones
 ) -> list[tuple[str, PatternRows]]:
-    return [(writer, without_deleted(rows, removals)) for writer, rows in parts]
+    return [(writer, without_deleted(rows, tombstones)) for writer, rows in parts]
 
 
 def merged_patterns(
@@ -200,7 +200,7 @@ _ANYTHING = "\ue000"
 """Replaces wildcards: no filter's text contains it, but `.` matches it."""
 
 
-def without_deleted(rows: PatternRows, removals: Tombstones) -> PatternRows:
+def without_deleted(rows: PatternRows, tombstones: Tombstones) -> PatternRows:
     """Return the rows whose lines are not all deleted or expired, as far as known.
 
     We have only the patterns, not the lines. So a filter hides a pattern if the fixed
@@ -209,8 +209,8 @@ def without_deleted(rows: PatternRows, removals: Tombstones) -> PatternRows:
 
     Raises: CorruptData if the labels of a stream are invalid.
     """
-    rows = live_rows(rows, removals)
-    for removal in removals.requests:
+    rows = live_rows(rows, tombstones)
+    for removal in tombstones.requests:
         if removal.filter and len(rows):
             rows = rows.filter(pa.array(~_deleted(rows, removal)))
     return rows

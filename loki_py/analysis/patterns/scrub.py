@@ -16,7 +16,7 @@ from loki_py.analysis.patterns.store import (
     decode_pattern_file,
     encode_pattern_file,
 )
-from loki_py.base.encoding.ulid import ULID_RANDOM_BYTES, made_ns_of, ulid_of
+from loki_py.base.encoding.ulid import ULID_RANDOM_BYTES, created_ns_of, ulid_of
 from loki_py.base.runtime.lru import Lru
 from loki_py.config.units import DAY_NS
 from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
@@ -48,7 +48,7 @@ class PatternScrubber:
         self._store = store
         self._clean = Lru[bytes](CLEAN_DAYS_MAX)
 
-    def scrub(self, tenant: str, removals: Tombstones, *, before_ns: int = 0) -> None:
+    def scrub(self, tenant: str, tombstones: Tombstones, *, before_ns: int = 0) -> None:
         """Remove every pattern that may have counted a removed line.
 
         Retention applies to days that have expired as a whole.
@@ -58,23 +58,23 @@ class PatternScrubber:
 
         Raises: Unavailable; UnknownVersion, after all other files were scrubbed.
         """
-        for change in self._changes(tenant, removals, before_ns):
+        for change in self._changes(tenant, tombstones, before_ns):
             if change.rest is not None:
                 data = encode_pattern_file(change.rest)
                 self._store.put(_successor_of(change.key, data), data)
             remove_object(self._store, change.key.text, change.reason)
 
     def plan(
-        self, tenant: str, removals: Tombstones, *, before_ns: int = 0
+        self, tenant: str, tombstones: Tombstones, *, before_ns: int = 0
     ) -> list[tuple[str, Reason]]:
         """Return the objects that `scrub` would remove or rewrite; changes nothing."""
-        changes = self._changes(tenant, removals, before_ns)
+        changes = self._changes(tenant, tombstones, before_ns)
         return [(change.key.text, change.reason) for change in changes]
 
     def _changes(
-        self, tenant: str, removals: Tombstones, before_ns: int
+        self, tenant: str, tombstones: Tombstones, before_ns: int
     ) -> Iterator[_Replacement]:
-        if not (removals or before_ns):
+        if not (tombstones or before_ns):
             return
         unknown: list[str] = []
         days = self._days(tenant)
@@ -83,16 +83,16 @@ class PatternScrubber:
         writes = {
             _write_of(key)
             for start_ns, keys in days.items()
-            if _of_day(removals, start_ns).requests
+            if _of_day(tombstones, start_ns).requests
             for key in keys
         }
         for start_ns, keys in days.items():
             end_ns = start_ns + DAY_NS
-            if end_ns <= removals.retained_from_ns:
+            if end_ns <= tombstones.retained_from_ns:
                 yield from (_Replacement(key, Reason.EXPIRED) for key in keys)
             elif end_ns <= before_ns:
                 yield from (_Replacement(key, Reason.SIZE_LIMIT) for key in keys)
-            elif of_day := _of_day(removals, start_ns):
+            elif of_day := _of_day(tombstones, start_ns):
                 yield from self._changes_of_day(keys, of_day, unknown)
             elif related := [key for key in keys if _write_of(key) in writes]:
                 yield from self._changes_of_day(related, of_day, unknown)
@@ -100,16 +100,16 @@ class PatternScrubber:
             raise UnknownVersion(unknown[0])
 
     def _changes_of_day(
-        self, keys: list[ObjectKey], removals: Tombstones, unknown: list[str]
+        self, keys: list[ObjectKey], tombstones: Tombstones, unknown: list[str]
     ) -> Iterator[_Replacement]:
         day = keys[0].tenant, keys[0].day
-        state = hashlib.sha256(repr((keys, removals)).encode()).digest()
+        state = hashlib.sha256(repr((keys, tombstones)).encode()).digest()
         if self._clean.get(day) == state:
             return
         is_clean = True
         for key in keys:
             try:
-                change = self._change_of(key, removals)
+                change = self._change_of(key, tombstones)
             except UnknownVersion as error:
                 unknown.append(f"{key.text}: {error}")
                 is_clean = False
@@ -120,15 +120,15 @@ class PatternScrubber:
         if is_clean:
             self._clean.put(day, state)
 
-    def _change_of(self, key: ObjectKey, removals: Tombstones) -> _Replacement | None:
+    def _change_of(self, key: ObjectKey, tombstones: Tombstones) -> _Replacement | None:
         reason = (
             Reason.EXPIRED
-            if removals and not removals.requests
+            if tombstones and not tombstones.requests
             else Reason.DELETE_REQUEST
         )
         try:
             file = decode_pattern_file(self._store.get(key.text))
-            rows = untouched_rows(file.rows, removals)
+            rows = untouched_rows(file.rows, tombstones)
         except ObjectNotFound:
             return None
         except UnknownVersion:
@@ -157,23 +157,25 @@ class PatternScrubber:
         return days
 
 
-def _of_day(removals: Tombstones, start_ns: int) -> Tombstones:
+def _of_day(tombstones: Tombstones, start_ns: int) -> Tombstones:
     """Return the tombstones of one day; they change only when more of it is removed."""
-    end_ns, retention = start_ns + DAY_NS, removals.retention
+    end_ns, retention = start_ns + DAY_NS, tombstones.retention
     periods_ns = [retention.period_ns, *(rule.period_ns for rule in retention.streams)]
-    expired = [each for each in periods_ns if each and end_ns + each <= removals.now_ns]
-    requests = removals.within(start_ns=start_ns, end_ns=end_ns).requests
+    expired = [
+        each for each in periods_ns if each and end_ns + each <= tombstones.now_ns
+    ]
+    requests = tombstones.within(start_ns=start_ns, end_ns=end_ns).requests
     if not expired:
         return Tombstones(requests)
     return Tombstones(requests, retention, end_ns + max(expired))
 
 
 def _write_of(key: ObjectKey) -> tuple[str, int]:
-    return key.writer, made_ns_of(key.ulid)
+    return key.writer, created_ns_of(key.ulid)
 
 
 def _successor_of(key: ObjectKey, data: bytes) -> str:
     """Return the key of a rewritten file; a retry after a crash gets the same one."""
     digest = hashlib.sha256(key.text.encode() + data).digest()
-    ulid = ulid_of(made_ns_of(key.ulid), digest[:ULID_RANDOM_BYTES])
+    ulid = ulid_of(created_ns_of(key.ulid), digest[:ULID_RANDOM_BYTES])
     return replace(key, ulid=ulid).text

@@ -201,7 +201,9 @@ class PatternService:
         try:
             await asyncio.to_thread(self._unstored.keep, files)
         except (OSError, Unavailable) as error:
-            _log.error("counts are not on the local disk", error=repr(error))
+            _log.error(
+                "cannot write pattern counts to the local disk", error=repr(error)
+            )
 
     def _unstored_files(self) -> dict[str, PatternFile]:
         now_ns = self._clock.now_ns()
@@ -247,7 +249,7 @@ class PatternService:
             async with asyncio.timeout(STOP_S_MAX if self._stopped else None):
                 await self.persist()
         except (OSError, Unavailable) as error:
-            _log.error("patterns are not stored", error=repr(error))
+            _log.error("cannot store patterns", error=repr(error))
 
     def _take_counts(self, only: str | None = None) -> list[tuple[str, PatternFile]]:
         """Move counts into files queued for the object store; return the whole queue.

@@ -104,7 +104,7 @@ def decode_pattern_file(data: "pa.Buffer | bytes") -> PatternFile:
         version = values.get(KEY_VERSION, b"none").decode()
         if version != str(FORMAT_VERSION):
             raise UnknownVersion(
-                f"{WHAT} has version {version}; known is {FORMAT_VERSION}"
+                f"{WHAT} has version {version}; supported is {FORMAT_VERSION}"
             )
         rows = parquet.read(columns=SCHEMA.names, use_threads=False)
     except (pa.ArrowException, OSError) as error:
@@ -228,7 +228,7 @@ class PatternStore:
             _log.error("a pattern file cannot be read", key=key, error=str(error))
             return f"{key}: {error}"
         if file.tenant != tenant:
-            _log.error("a pattern file is another tenant's", key=key)
+            _log.error("a pattern file belongs to another tenant", key=key)
             return f"{key}: belongs to another tenant"
         self._cache.put(key, file, file.rows.nbytes + FILE_BYTES)
         return file
@@ -258,9 +258,9 @@ class UnstoredCounts:
             try:
                 found[key] = decode_pattern_file(self._disk.get(key))
             except UnknownVersion as error:
-                _log.error("counts are not read", key=key, error=str(error))
+                _log.error("cannot read pattern counts", key=key, error=str(error))
             except CorruptData as error:
-                _log.error("counts are lost", key=key, error=str(error))
+                _log.error("pattern counts are lost", key=key, error=str(error))
                 remove_object(self._disk, key, Reason.FAILED_WRITE)
         self._on_disk = set(found)
         return found

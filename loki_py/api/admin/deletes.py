@@ -39,9 +39,7 @@ Start = Annotated[
     ),
 ]
 End = Annotated[str, Query(description="The same, inclusive. Default: now.")]
-MaxInterval = Annotated[
-    str, Query(description="Checked as in Loki, and without effect.")
-]
+MaxInterval = Annotated[str, Query(description="Validated as in Loki, but ignored.")]
 RequestId = Annotated[str, Query(description="The whole id of the request to cancel.")]
 Force = Annotated[
     str,

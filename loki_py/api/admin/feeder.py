@@ -13,7 +13,7 @@ from loki_py.importing.feeder.status import FeederParts
 
 
 class _EventRoute(ActionRoute):
-    takes_text = True
+    accepts_text = True
 
 
 router = APIRouter(route_class=LokiRoute)

@@ -34,7 +34,7 @@ ShownMode = Annotated[
     WithJsonSchema({"type": "string", "enum": ["diff", "defaults"]}),
     Query(
         description="`diff`: only settings that differ from the default; `defaults`:"
-        " the defaults. Without it: all settings in force."
+        " the defaults. Without it: all effective settings."
     ),
 ]
 

@@ -79,7 +79,7 @@ Flush = Annotated[
 Terminate = Annotated[
     bool,
     switch("terminate", default=True),
-    Query(description="End the process afterwards. Default: true."),
+    Query(description="Exit afterwards. Default: true."),
 ]
 
 

@@ -22,9 +22,9 @@ from loki_py.ring.tokens import shares_of
 UNHEALTHY = "UNHEALTHY"
 _NS_PER_MS = 1_000_000
 _FORGET = (
-    "<p><b>Forget</b> removes an instance that is gone for good and has lost its disk."
-    " The other ingesters then flush, and queries no longer wait for it. One that still"
-    " runs registers again.</p>"
+    "<p><b>Forget</b> removes an instance that is permanently gone and has lost its"
+    " disk. The other ingesters then flush, and queries no longer wait for it. A"
+    " running instance registers again.</p>"
 )
 _BUTTON = '<form method=post><button name={} value="{}">{}</button></form>'
 

@@ -40,7 +40,7 @@ trials = APIRouter(route_class=TextRoute)
 
 Labels = Annotated[
     str,
-    Query(description="`name:value`, several with commas: rules with one of them."),
+    Query(description="Only rules with one of these labels: `name:value,…`."),
 ]
 Kind = Annotated[str, Query(description="`alert` or `record`: rules of this kind.")]
 Files = Annotated[Sequence[str], Query(description="Only these namespaces.")]

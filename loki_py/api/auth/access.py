@@ -71,13 +71,13 @@ class Gate:
 
     Attributes:
         has_tenant: whether the request is about a tenant.
-        takes_several: whether it accepts several tenants, if that is enabled.
+        accepts_several: whether it accepts several tenants, if that is enabled.
         name: the route's name in metrics.
     """
 
     access: Access
     has_tenant: bool = True
-    takes_several: bool = False
+    accepts_several: bool = False
     name: str = ""
 
 
@@ -179,7 +179,7 @@ class Guard:
     def _tenant_of(self, principal: Principal, org_id: str, gate: Gate) -> str:
         if not org_id and len(principal.tenants) == 1 and not principal.is_for_all:
             [org_id] = principal.tenants
-        tenant = self.tenancy.tenant_of(org_id, several=gate.takes_several)
+        tenant = self.tenancy.tenant_of(org_id, several=gate.accepts_several)
         for one in tenant.split(SEPARATOR):
             if one not in principal.tenants and not principal.is_for_all:
                 raise AccessDenied(f"{principal.name} has no access to tenant '{one}'")

@@ -56,12 +56,12 @@ class Tenancy:
 
     Attributes:
         enabled: `auth_enabled`; if false, the header is ignored.
-        takes_several: whether queries may name several tenants, as `a|b`.
+        accepts_several: whether queries may name several tenants, as `a|b`.
     """
 
     enabled: bool
     no_auth_tenant: str = "fake"
-    takes_several: bool = False
+    accepts_several: bool = False
     _known: set[str] = field(default_factory=set)
 
     def tenant_of(self, header: str, *, several: bool = False) -> str:
@@ -75,7 +75,7 @@ class Tenancy:
         """
         if not self.enabled:
             return self.no_auth_tenant
-        if several and self.takes_several and SEPARATOR in header:
+        if several and self.accepts_several and SEPARATOR in header:
             return SEPARATOR.join(parse_tenants(header))
         if header in self._known:
             return header

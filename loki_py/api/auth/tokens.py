@@ -16,7 +16,7 @@ from loki_py.config.security_schema import (
     JwtConfig,
     ScopeName,
     TokenConfig,
-    check_alone,
+    check_unique_tokens,
     parse_tokens,
 )
 from loki_py.config.units import NS_PER_S
@@ -61,7 +61,7 @@ class TokenRegistry:
         """
         try:
             tokens = self._fixed + parse_tokens(text_of(Path(self._path).read_bytes()))
-            check_alone(tokens)
+            check_unique_tokens(tokens)
         except (OSError, ValueError, ConfigInvalid) as error:
             raise ConfigInvalid(f"{self._path}: {error}") from None
         self._principals = principals_of(tokens)

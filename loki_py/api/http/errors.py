@@ -44,15 +44,15 @@ class Failure:
     """The response to a failed request.
 
     Attributes:
-        is_ours: whether to log the error, because it is our fault.
-        is_unforeseen: whether the exception is not from `loki_py.errors`.
+        is_server_error: whether to log the error, because it is our fault.
+        is_unexpected: whether the exception is not from `loki_py.errors`.
     """
 
     status: int
     text: str
-    is_ours: bool = False
+    is_server_error: bool = False
     headers: Headers = TEXT_HEADERS
-    is_unforeseen: bool = False
+    is_unexpected: bool = False
 
 
 def failure_of(error: BaseException) -> Failure:
@@ -65,8 +65,8 @@ def failure_of(error: BaseException) -> Failure:
             return Failure(error.status, TIMEOUT_TEXT)
         case RequestRejected() | Unavailable():
             headers = (*TEXT_HEADERS, *_more_headers_of(error))
-            is_ours = isinstance(error, Unavailable)
-            return Failure(error.status, str(error), is_ours, headers)
+            is_server_error = isinstance(error, Unavailable)
+            return Failure(error.status, str(error), is_server_error, headers)
         case HTTPException():
             more = tuple((error.headers or {}).items())
             return Failure(error.status_code, error.detail, headers=TEXT_HEADERS + more)
@@ -74,7 +74,7 @@ def failure_of(error: BaseException) -> Failure:
             # Prefer the first client error; without one, use the first error.
             return min(map(failure_of, error.exceptions), key=lambda f: f.status >= 500)
         case _:
-            return Failure(500, INTERNAL_TEXT, is_ours=True, is_unforeseen=True)
+            return Failure(500, INTERNAL_TEXT, is_server_error=True, is_unexpected=True)
 
 
 def _more_headers_of(error: LokiError) -> Headers:

@@ -14,7 +14,7 @@ from loki_py.api.http.responses import EncodedResponse
 SLICE_BYTES_MAX = 256 << 10
 """The most bytes written at once; the write timeout applies to each slice."""
 
-BROKEN_OFF_STATUS = 500
+ABORTED_STATUS = 500
 """The status counted for a response that our own error aborted midway."""
 
 
@@ -27,7 +27,7 @@ class Sent:
         is_whole: whether the response is complete.
     """
 
-    status: int = BROKEN_OFF_STATUS
+    status: int = ABORTED_STATUS
     body_bytes: int = 0
     is_whole: bool = False
 

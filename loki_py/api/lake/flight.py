@@ -55,7 +55,7 @@ POLL_S = 0.1
 
 _GATES = {
     flight.FlightMethod.DO_GET: Gate(
-        Access.READ, takes_several=True, name="flight_get"
+        Access.READ, accepts_several=True, name="flight_get"
     ),
     flight.FlightMethod.DO_PUT: Gate(Access.WRITE, name="flight_put"),
 }

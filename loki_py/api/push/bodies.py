@@ -61,7 +61,7 @@ class PushBody:
     def reserve(self, size_bytes: int) -> None:
         self.holding.add(size_bytes)
 
-    async def decoded_apart(self) -> EntryBatch:
+    async def decoded_separately(self) -> EntryBatch:
         data, self.data = self.data, b""  # to be freed while the entries are stored
         decoded = await self.caps.large.decode(
             self.decoder,
@@ -76,6 +76,6 @@ class PushBody:
     async def decoded(self) -> EntryBatch:
         """Decode the body outside any group, and reserve its size."""
         if (plain := self.plain()) is None:
-            return await self.decoded_apart()
+            return await self.decoded_separately()
         self.reserve(len(plain.data))
         return self.decoder.decode_all([plain]).batch

@@ -234,8 +234,8 @@ def note_failure(
     throttle: Throttle,
 ) -> None:
     """Count unexpected exceptions; log server-side errors, with throttling."""
-    context.metrics.panics.inc(failure.is_unforeseen)
-    if not failure.is_ours:
+    context.metrics.panics.inc(failure.is_unexpected)
+    if not failure.is_server_error:
         return
     dropped = throttle.take(context.clock.monotonic_ns())
     if dropped is not None:

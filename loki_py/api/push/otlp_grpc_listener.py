@@ -6,7 +6,7 @@ gRPC is imported after startup, so that it does not slow startup down.
 import asyncio
 import socket
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from loki_py.api.listener import Listener, ListenerContext, Listening
 from loki_py.api.push.otlp_grpc import OtlpCalls

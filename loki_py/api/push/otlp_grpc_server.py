@@ -110,7 +110,7 @@ class OtlpGrpcServer:
                 raise Overloaded(
                     f"too many concurrent calls of this tenant; all share {limit}"
                 )
-            raise Overloaded(f"{count} calls at once, limit: {limit}")
+            raise Overloaded(f"{count} concurrent calls, limit: {limit}")
 
     async def _read(self, tenant: str, call: Call) -> bytes:
         """Return the message of a call.

@@ -26,7 +26,7 @@ from loki_py.model.results import (
     Vector,
 )
 
-PIECED_ROWS_MIN = 5_000
+STREAMED_ROWS_MIN = 5_000
 """Log results with more rows are sent in batches while they are encoded."""
 
 BATCH_ROWS = 2_000

@@ -114,7 +114,7 @@ async def changes(
         ),
     ] = "",
     baseline_end: Annotated[
-        str, Query(description="Its end, exclusive. Default: `start`.")
+        str, Query(description="End of the baseline, exclusive. Default: `start`.")
     ] = "",
     limit: Annotated[int, _LIMIT, POSITIVE, _limit("changes", 20)] = 20,
 ) -> EncodedResponse:

@@ -20,12 +20,16 @@ from loki_py.api.http.parameters import (
 )
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, encoded_result, json_response
-from loki_py.api.query.encode import CATEGORIZE_LABELS, PIECED_ROWS_MIN, encode_batches
+from loki_py.api.query.encode import (
+    CATEGORIZE_LABELS,
+    STREAMED_ROWS_MIN,
+    encode_batches,
+)
 from loki_py.api.query.legacy import encode_legacy_result, query_with_regexp
 from loki_py.api.query.stats import QUERY_RESPONSE, stats_of
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.errors import RequestRejected, ValidationFailed
-from loki_py.logql.parser import parse_form
+from loki_py.logql.parser import parse_syntax
 from loki_py.logql.printer import pretty
 from loki_py.model.batch import total_bytes_of
 from loki_py.model.results import Streams
@@ -161,7 +165,7 @@ async def legacy_query(
 async def format_query(_tenant: Tenants, query: LogQl = "") -> EncodedResponse:
     """The pretty-printed query."""
     try:
-        printed = pretty(parse_form(query))
+        printed = pretty(parse_syntax(query))
     except RequestRejected as error:
         return json_response({"status": "invalid-query", "error": str(error)}, 400)
     return json_response({"status": "success", "data": printed})
@@ -176,7 +180,7 @@ async def _response_of(found: QueryResponse) -> EncodedResponse:
         "entriesFound": read.results_found,
         "entriesStored": read.results_stored,
     }
-    if isinstance(data, Streams) and len(data) > PIECED_ROWS_MIN:
+    if isinstance(data, Streams) and len(data) > STREAMED_ROWS_MIN:
         return EncodedResponse(
             batches=encode_batches(data, stats, warnings),
             source_bytes=total_bytes_of(data.line),

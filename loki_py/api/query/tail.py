@@ -59,7 +59,7 @@ SLOW_READER = f"slow reader: a frame waited {SEND_S_MAX:.0f} s"
 
 
 class SocketRoute(LokiRoute):
-    takes_sockets = True
+    accepts_websockets = True
 
 
 router = APIRouter(route_class=SocketRoute)
@@ -182,7 +182,7 @@ async def _send_frames(tail: TailSession, path: str, send: Send) -> str:
         return str(ended)
     except Exception as error:  # noqa: BLE001  # reported to the client
         failure = failure_of(error)
-        if failure.is_ours:
+        if failure.is_server_error:
             _log.exception("tail failed")
         return failure.text
     return ""

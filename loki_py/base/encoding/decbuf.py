@@ -74,7 +74,7 @@ class Decbuf:
         start = self.offset
         if length > self._end - start:
             raise TruncatedData(
-                f"byte {start} wants {length} more bytes, {self._end - start} remain"
+                f"byte {start} needs {length} more bytes, {self._end - start} remain"
             )
         self.offset = start + length
         return start

@@ -128,7 +128,7 @@ def frame_at(buffer: Buffer, offset: int, *, seed: int) -> tuple[ValidFrame, int
     start, end = offset + FRAME_HEADER_BYTES, offset + frame_bytes(length)
     if end > len(buffer):
         raise TruncatedData(
-            f"frame at byte {offset} wants {end - offset} bytes, "
+            f"frame at byte {offset} needs {end - offset} bytes, "
             f"{len(buffer) - offset} remain"
         )
     return ValidFrame(offset, kind, buffer.slice(start, length), end), payload_crc
@@ -178,7 +178,7 @@ def _checked_header(buffer: Buffer, offset: int, *, seed: int) -> tuple[int, int
     """Return length, kind and payload checksum of the header at `offset`."""
     if len(buffer) - offset < FRAME_HEADER_BYTES:
         raise TruncatedData(
-            f"frame header at byte {offset} wants {FRAME_HEADER_BYTES} bytes, "
+            f"frame header at byte {offset} needs {FRAME_HEADER_BYTES} bytes, "
             f"{len(buffer) - offset} remain"
         )
     length, kind, payload_crc, header_crc = _HEADER.unpack_from(buffer, offset)

@@ -47,7 +47,7 @@ def verify(buffer: "pa.Buffer", *, magic: bytes, what: str) -> None:
     footer_start = _footer_start(buffer, what)
     start = footer_start - _CHECK.size
     if start < len(PARQUET_MAGIC):
-        raise TruncatedData(f"{what} of {len(buffer)} bytes has no check")
+        raise TruncatedData(f"{what} of {len(buffer)} bytes has no checksum")
     crc, found_magic = _CHECK.unpack_from(buffer, start)
     if found_magic != magic:
         raise BadMagic(f"check of {what} ends with {found_magic!r}, not {magic!r}")

@@ -19,7 +19,7 @@ def ulid_of(now_ns: int, random: bytes) -> str:
     return "".join(_CROCKFORD[number >> place & 31] for place in places)
 
 
-def made_ns_of(ulid: str) -> int:
+def created_ns_of(ulid: str) -> int:
     """Return when an id was made, by the clock of its writer."""
     number = 0
     for char in ulid[:_ULID_TIME_CHARS]:

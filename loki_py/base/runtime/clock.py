@@ -5,7 +5,7 @@ import time
 from dataclasses import dataclass
 from typing import Protocol
 
-from loki_py.base.encoding.ulid import ULID_RANDOM_BYTES, made_ns_of, ulid_of
+from loki_py.base.encoding.ulid import ULID_RANDOM_BYTES, created_ns_of, ulid_of
 
 
 class Clock(Protocol):
@@ -46,5 +46,5 @@ class ManualClock:
 def new_ulid(now_ns: int, *, after: str = "") -> str:
     """Return a ULID that sorts after the one in key `after`, despite clock jumps."""
     if after:
-        now_ns = max(now_ns, made_ns_of(after.rpartition("/")[2]) + 1_000_000)
+        now_ns = max(now_ns, created_ns_of(after.rpartition("/")[2]) + 1_000_000)
     return ulid_of(now_ns, os.urandom(ULID_RANDOM_BYTES))

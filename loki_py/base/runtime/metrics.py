@@ -77,7 +77,7 @@ def new_registry(version: str) -> CollectorRegistry:
     ProcessCollector(registry=registry)
     PlatformCollector(registry=registry)
     GCCollector(registry=registry)
-    build = Info("loki_build", "What this process was built from.", registry=registry)
+    build = Info("loki_build", "The version of this process.", registry=registry)
     build.info({"version": version, "pythonversion": platform.python_version()})
     return registry
 
@@ -108,7 +108,7 @@ class RequestMetrics:
         new = Metrics(registry, "loki_")
         in_flight = new.gauge(
             "inflight_requests",
-            "Requests that wait for their response.",
+            "Requests in progress.",
             "method",
             "route",
         )

@@ -44,7 +44,7 @@ class Reloader(TaskService):
         new = Metrics(registry, "loki_py_reload_")
         self._succeeded = new.gauge(
             "successful",
-            "Whether the last reading of the files was successful.",
+            "Whether the last reload of the files was successful.",
             "what",
         )
         self._succeeded_at = new.gauge(
@@ -52,9 +52,7 @@ class Reloader(TaskService):
             "When the files were last read successfully.",
             "what",
         )
-        self._failures = new.counter(
-            "failures", "Readings of the files that failed.", "what"
-        )
+        self._failures = new.counter("failures", "Failed reloads of the files.", "what")
 
     async def start(self) -> None:
         for what in self._loads:

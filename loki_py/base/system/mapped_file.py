@@ -92,7 +92,8 @@ class MappedFile:
             return  # the system cannot check pages, and the file still has these
         if left < self.size_bytes:
             raise TruncatedData(
-                f"{self._path.name} was cut from {self.size_bytes} to {left} bytes"
+                f"{self._path.name} was truncated from {self.size_bytes} "
+                f"to {left} bytes"
             )
         raise CorruptData(
             f"the disk cannot read {self._path.name} between bytes {start} and "

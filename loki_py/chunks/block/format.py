@@ -195,9 +195,11 @@ def decode_header(buffer: "pa.Buffer") -> tuple[BlockFileHeader, int]:
     if magic != MAGIC:
         raise BadMagic(f"block file starts with {magic!r}, not {MAGIC!r}")
     if crc32c(_PREAMBLE.pack(magic, version)) != crc:
-        raise BadChecksum("preamble of block file changed")
+        raise BadChecksum("preamble of block file has a wrong checksum")
     if not VERSION_OF_PAIRS <= version <= VERSION:
-        raise UnknownVersion(f"block file has version {version}; known is {VERSION}")
+        raise UnknownVersion(
+            f"block file has version {version}; supported is {VERSION}"
+        )
     frame = decode_frame(buffer, PREAMBLE_BYTES, seed=FRAMES_SEED_OF_HEADER)
     if frame.kind != FrameKind.HEADER:
         raise BadMagic(f"header of block file has kind {frame.kind}")
@@ -275,7 +277,7 @@ def decode_footer(
         start = fields.offset
         if length > fields.remaining:
             raise TruncatedData(
-                f"footer part wants {length} bytes, {fields.remaining} remain"
+                f"footer part needs {length} bytes, {fields.remaining} remain"
             )
         tables.append(pa.ipc.read_record_batch(payload.slice(start, length), schema))
         offset = start + length + -length % 8

@@ -55,7 +55,7 @@ class LineChecks:
         crcs = _crcs_of(lines, row_first, rows)
         return cls(sum(map(len, head)), crc32c_of_all(head), crcs)
 
-    def are_less(self, rows: int, line_bytes: int, *, of_bytes: int) -> bool:
+    def are_cheaper(self, rows: int, line_bytes: int, *, of_bytes: int) -> bool:
         """Return whether verifying some runs is cheaper than verifying the section.
 
         Args:
@@ -84,8 +84,8 @@ class LineChecks:
         wrong = np.flatnonzero(_crcs_of(lines, row_first, rows) != self.runs)
         if len(wrong):
             raise BadChecksum(
-                f"lines from row {row_first[wrong[0]]} on have another checksum "
-                f"than {self.runs[wrong[0]]:08x}"
+                f"lines from row {row_first[wrong[0]]} on do not match "
+                f"checksum {self.runs[wrong[0]]:08x}"
             )
         return lines
 

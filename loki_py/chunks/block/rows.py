@@ -18,7 +18,7 @@ from loki_py.scan.fragments import no_rows
 from loki_py.scan.line_search import SEARCHED_ROWS_MIN, Hits
 from loki_py.scan.spec import Columns, ReadStats
 
-SEARCHED_ALONE_MAX = 48
+BISECTED_RUNS_MAX = 48
 """Up to this many runs are bisected one by one; more use a vectorised binary search."""
 
 _Portions: TypeAlias = list[tuple[int, Any]]
@@ -239,7 +239,7 @@ def _taken(portions: _Portions, column_of: Callable[[int], "pa.Array"]) -> "pa.A
 
 def _rows_after(times: Timestamps, first: Rows, last: Rows, time_ns: int) -> Rows:
     """Return the first row after a time in each run [first, last), or its end."""
-    if len(first) <= SEARCHED_ALONE_MAX:
+    if len(first) <= BISECTED_RUNS_MAX:
         spans = zip(first.tolist(), last.tolist(), strict=True)
         return np.array(
             [a + times[a:b].searchsorted(time_ns, "right") for a, b in spans]

@@ -137,7 +137,9 @@ class Sections:
             entry.lines_head_bytes, entry.lines_head_crc, runs["lines_crc"]
         )
         line_bytes = int(runs["line_bytes"].sum())
-        if not checks.are_less(len(checks.runs), line_bytes, of_bytes=entry.line_bytes):
+        if not checks.are_cheaper(
+            len(checks.runs), line_bytes, of_bytes=entry.line_bytes
+        ):
             lines = self.section(FrameKind.LINES, block, state)
         elif self._partly_verified.get(offset) == state:
             # The second read verifies the whole section, so that later reads need no

@@ -60,7 +60,9 @@ def _check_rows(part: FetchedRows) -> None:
     decoded([part], coded, coded=coded)
     rows = decoded([part], {*column_names_of([selection], Columns()), *texts})
     if len(rows.batch(Columns())) != selection.rows_stored:
-        raise Undecodable(f"row group {selection.row_groups[0]} has rows of no chunk")
+        raise Undecodable(
+            f"row group {selection.row_groups[0]} has rows that belong to no chunk"
+        )
     excerpt, data = verified([part], ["line"])
     hits = searched_pages(excerpt, data, rows.rows.numbers, _SPACE)
     if hits is not None:

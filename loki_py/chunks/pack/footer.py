@@ -238,7 +238,7 @@ def _version_of(values: Mapping[str, str]) -> int:
     version = values.get(pack_format.KEY_VERSION, "none")
     newest = pack_format.FORMAT_VERSION
     if version not in map(str, range(1, newest + 1)):
-        raise UnknownVersion(f"pack has version {version}; known are 1 to {newest}")
+        raise UnknownVersion(f"pack has version {version}; supported are 1 to {newest}")
     return int(version)
 
 

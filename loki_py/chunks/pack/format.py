@@ -233,7 +233,7 @@ def _footer_of(tail: "pa.Buffer") -> "pa.Buffer":
         raise TruncatedData(f"{len(tail)} bytes do not hold the end of a pack")
     footer_bytes, magic = _FOOTER_END.unpack_from(tail, start)
     if magic != PARQUET_MAGIC:
-        raise TruncatedData("it does not end like a Parquet file; it may have been cut")
+        raise TruncatedData("it does not end like a Parquet file; it may be truncated")
     if footer_bytes > start:
         raise TruncatedData(f"{len(tail)} bytes do not hold a footer of {footer_bytes}")
     return tail.slice(start - footer_bytes)

@@ -89,7 +89,7 @@ class ParquetFooter:
         parts = columns.reshape(-1, 4)[:columns_count].tolist()
         leaves_count = sum(leaves for *_, leaves in parts)
         if not is_valid or chunks_count != groups_count * leaves_count:
-            raise Undecodable(f"{len(text)} bytes are no Parquet footer")
+            raise Undecodable(f"{len(text)} bytes are not a valid Parquet footer")
         self.rows: Rows = rows[:groups_count].copy()
         self._chunks = (
             chunks[: 5 * chunks_count].reshape(groups_count, leaves_count, 5).copy()

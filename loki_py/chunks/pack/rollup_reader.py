@@ -116,7 +116,7 @@ def _bounds_by_pack(packs: Sequence[PackChunks]) -> Rows:
 
 def _fit(min_ns: Rows, max_ns: Rows, scan: PackChunks, query: RollupQuery) -> _Mask:
     is_inside = (min_ns >= scan.start_ns) & (max_ns < scan.end_ns)
-    return is_inside & query.are_alike(min_ns, max_ns)
+    return is_inside & query.are_in_one_bucket(min_ns, max_ns)
 
 
 class _Joined(NamedTuple):

@@ -71,7 +71,7 @@ def cancel(
     except RequestFailed as error:
         if error.status != 400 or force:
             raise
-        hint = "--force lifts the request, but lines that it has destroyed stay lost"
+        hint = "--force cancels the request, but lines that it has removed stay lost"
         raise RequestFailed(f"{error}\n{hint}", status=400) from None
     print("Cancelled.")
 

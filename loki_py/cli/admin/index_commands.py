@@ -80,7 +80,7 @@ def rebuild(
         has_problems |= bool(found.problems)
         for line in (
             *(f"missing, and no longer in the index: {key}" for key in found.lost),
-            *(f"left as it is: {problem}" for problem in found.problems),
+            *(f"not repaired: {problem}" for problem in found.problems),
             *([] if found.problems else [f"{found.packs_count} packs"]),
         ):
             print(shown(f"{tenant} {found.day}: {line}"))

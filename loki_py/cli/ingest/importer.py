@@ -57,7 +57,7 @@ class HttpSink:
                 return BackfillResult(refused=len(batch), errors=[str(error)])
             raise
 
-    def check_apart(self, tenants: Collection[str]) -> None:
+    def check_tenants_separate(self, tenants: Collection[str]) -> None:
         """Raise if the store refuses a tenant, or would mix them."""
         found = {self._post(tenant, _NO_ENTRIES).tenant for tenant in tenants}
         if len(found) < len(tenants):
@@ -103,7 +103,7 @@ def run_import(
         Checkpoints(default_folder(), command, resumes=resumes) as checkpoints,
         _progress(sum(item.size_bytes for item in items), quiet=quiet) as on_progress,
     ):
-        sink.check_apart({item.tenant for item in items} - {""})
+        sink.check_tenants_separate({item.tenant for item in items} - {""})
         report = lambda item, message: say(f"{item.name}: {message}")  # noqa: E731
         totals = Import(sink, checkpoints, report, on_progress).run(items)
     tenants = sorted({item.tenant or connection.org_id for item in items})

@@ -105,7 +105,7 @@ class LiveScreen:
             head, message = self._head(), self._message
         lines = [self._line(row, size.width) for row in rows]
         blank = [Text()] * max(size.height - 2 - len(lines), 0)
-        foot = Text(inert_row(message) or "Ctrl-C ends it", style="dim")
+        foot = Text(inert_row(message) or "press Ctrl-C to quit", style="dim")
         all_lines = [head, *lines, *blank, foot][: size.height]
         for line in all_lines:
             line.truncate(size.width, overflow="ellipsis")

@@ -50,7 +50,7 @@ class ReplicatedCopies:
     ) -> bool:
         """Return whether every ingester that may hold data returned True."""
         problems = []
-        if self.ring.is_away or self.ring.reason_not_ready():
+        if self.ring.is_unreachable or self.ring.reason_not_ready():
             problems.append("the ring of ingesters is not up to date")
 
         async def result_of(instance: InstanceDesc) -> bool:
@@ -62,9 +62,11 @@ class ReplicatedCopies:
 
         members = self.ring.read_set()
         problems += [f"ingester {each.instance_id} is down" for each in members.missing]
-        results = await asyncio.gather(*map(result_of, members.asked))
+        results = await asyncio.gather(*map(result_of, members.queried))
         if problems:
             log.warning(
-                "ingesters keep local copies", tenant=tenant, reason="; ".join(problems)
+                "cannot drop the local copies of all ingesters",
+                tenant=tenant,
+                reason="; ".join(problems),
             )
         return all(results) and not problems

@@ -106,8 +106,8 @@ class Outbox:
             while may_wait and not self._closed and self._waiting_bytes > others_max:
                 if not self._changed.wait(self.stalled_s):
                     raise ReaderStalled(
-                        f"{self._waiting_bytes} bytes of a response wait, and the"
-                        f" caller read none for {self.stalled_s} s"
+                        f"the caller has read nothing for {self.stalled_s} s;"
+                        f" {self._waiting_bytes} bytes of the response are queued"
                     )
             if self._closed:
                 return

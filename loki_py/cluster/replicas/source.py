@@ -207,7 +207,7 @@ class ReplicatedSource:
         Raises: QuorumNotReached; RequestRejected if an instance refuses the request.
         """
         read_set = self._ring.read_set()
-        suspects = {instance.instance_id for instance in read_set.asked}
+        suspects = {instance.instance_id for instance in read_set.queried}
         suspects.intersection_update(self._suspects.at(self._clock.monotonic_ns()))
         for left_out in (suspects, ()) if suspects else ((),):
             tracker = ReadTracker(read_set, self._replication_factor, self._zone_aware)
@@ -236,12 +236,12 @@ class ReplicatedSource:
                     one.instance_id
                 )
 
-        asked = [
-            i for i in tracker.instances.asked if i.instance_id not in tracker.failed
+        queried = [
+            i for i in tracker.instances.queried if i.instance_id not in tracker.failed
         ]
-        spare = [] if wait_for_all else self._spare_of(asked, tracker)
+        spare = [] if wait_for_all else self._spare_of(queried, tracker)
         try:
-            begin(instance for instance in asked if instance not in spare)
+            begin(instance for instance in queried if instance not in spare)
             while running and tracker.outcome is ReadOutcome.PENDING:
                 done, _ = await asyncio.wait(
                     running,
@@ -253,7 +253,7 @@ class ReplicatedSource:
                     spare = []
                 for task in done:
                     _record_outcome(task, running.pop(task), tracker, found)
-            if tracker.outcome is not ReadOutcome.WHOLE:
+            if tracker.outcome is not ReadOutcome.COMPLETE:
                 return None
             if wait_for_all and running:
                 done, _ = await asyncio.wait(running, timeout=SPARE_S)
@@ -265,22 +265,22 @@ class ReplicatedSource:
             await asyncio.gather(*running, return_exceptions=True)
 
     def _spare_of(
-        self, asked: Sequence[InstanceDesc], tracker: ReadTracker
+        self, queried: Sequence[InstanceDesc], tracker: ReadTracker
     ) -> list[InstanceDesc]:
         """Return the instances to call only if others fail or are slow.
 
         The choice rotates: one instance, or one zone, but not ours.
         """
-        own = {tracker.domain_of(i) for i in asked if i.instance_id == self._own_id}
-        domains = sorted(set(map(tracker.domain_of, asked)) - own)
+        own = {tracker.domain_of(i) for i in queried if i.instance_id == self._own_id}
+        domains = sorted(set(map(tracker.domain_of, queried)) - own)
         if not domains:
             return []
         self._rotation += 1
         spared = domains[self._rotation % len(domains)]
-        others = {i.instance_id for i in asked if tracker.domain_of(i) != spared}
-        if replace(tracker, answered=others).outcome is not ReadOutcome.WHOLE:
+        others = {i.instance_id for i in queried if tracker.domain_of(i) != spared}
+        if replace(tracker, responded=others).outcome is not ReadOutcome.COMPLETE:
             return []
-        return [instance for instance in asked if instance.instance_id not in others]
+        return [instance for instance in queried if instance.instance_id not in others]
 
 
 def _record_outcome(
@@ -294,4 +294,4 @@ def _record_outcome(
     except LokiError as error:
         tracker.fail(name, error)
     else:
-        tracker.answer(name)
+        tracker.succeed(name)

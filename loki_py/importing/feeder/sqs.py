@@ -112,7 +112,7 @@ class SqsConsumer(TaskService):
         except (LokiError, ValueError) as error:
             self.error = str(error)
             self._feeder.metrics.errors.labels("sqs").inc()
-            _log.warning("call of SQS failed", call=name, error=self.error)
+            _log.warning("SQS call failed", call=name, error=self.error)
             return None
         self.error = ""
         return response

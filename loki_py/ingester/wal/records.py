@@ -145,7 +145,9 @@ def decode_old_series(payload: Buffer) -> SeriesRecord:
 def _one_series(buf: Decbuf) -> tuple[int, LabelSet]:
     ref, count = buf.u32le(), buf.u32le()
     if count % 2:
-        raise CorruptData(f"series {ref} has {count} texts, not pairs")
+        raise CorruptData(
+            f"series {ref} has {count} label strings, which is an odd number"
+        )
     ends = list(accumulate(buf.u32le_array(count)))
     raw = buf.take(ends[-1] if ends else 0)
     try:

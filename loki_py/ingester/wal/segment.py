@@ -107,7 +107,7 @@ def decode_header(buffer: Buffer) -> SegmentHeader:
     """
     if len(buffer) < SEGMENT_HEADER_BYTES:
         raise TruncatedData(
-            f"segment header wants {SEGMENT_HEADER_BYTES} bytes, {len(buffer)} remain"
+            f"segment header needs {SEGMENT_HEADER_BYTES} bytes, {len(buffer)} remain"
         )
     try:
         return _decode_copy(buffer, 0)

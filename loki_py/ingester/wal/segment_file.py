@@ -170,6 +170,6 @@ class SegmentFile:
             rest = memoryview(b"".join(map(memoryview, buffers)))[written:]
             count = self._disk.writev(self._descriptor, [rest])
             if count == 0:
-                raise OSError(f"disk took {written} of {wanted} bytes")
+                raise OSError(f"the disk accepted only {written} of {wanted} bytes")
             written += count
         return wanted

@@ -213,7 +213,7 @@ class Frame:
         if source in self.made:
             self.made[target] = self.made.pop(source)
 
-    def made_besides(self, name: str = "") -> int:
+    def output_bytes_except(self, name: str = "") -> int:
         """Return the bytes of template output, except for the label `name`."""
         return sum(self.made.values()) - self.made.get(name, 0)
 

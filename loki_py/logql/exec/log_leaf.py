@@ -204,7 +204,7 @@ class LogEvaluator:
             checkpoint()
             part = batch.slice(start, min(start + _FRAME_ROWS_MAX, len(batch)))
             frame = self._whole.run(part, table)
-            budget.add(frame.made_besides())
+            budget.add(frame.output_bytes_except())
             labels_bytes += frame.count_labels()
             check_labels(labels_bytes, lines=budget.lines)
             frames.append(frame)

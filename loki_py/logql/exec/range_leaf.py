@@ -235,14 +235,14 @@ class RangeEvaluator:
         return Shortcuts(
             from_times=self.map_times if self._counts_times else None,
             from_rollups=self if self._takes_rollups else None,
-            of_parts=self.map_apart,
+            of_parts=self.map_parts,
         )
 
     def map(self, batch: EntryBatch) -> tuple[RangePartial, ...]:
         """Return the samples of a batch, or only its first failure; thread-safe."""
-        return self.map_apart(batch, np.array([len(batch)]))[0]
+        return self.map_parts(batch, np.array([len(batch)]))[0]
 
-    def map_apart(
+    def map_parts(
         self, batch: EntryBatch, ends: Rows
     ) -> list[tuple[RangePartial, ...]]:
         """Return `map` of each part of a batch; on a failure, every part returns it.
@@ -295,7 +295,7 @@ class RangeEvaluator:
                 partials.append(RangePartial(labels, block, matched))
         return tuple(partials)
 
-    def are_alike(self, min_ns: Ints, max_ns: Ints) -> Mask:
+    def are_in_one_bucket(self, min_ns: Ints, max_ns: Ints) -> Mask:
         """Return which spans of time lie within a single bucket."""
         alike: Mask = self._windows.bucket_of(min_ns) == self._windows.bucket_of(max_ns)
         return alike

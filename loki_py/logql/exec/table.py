@@ -163,7 +163,7 @@ def check_size(values_count: int) -> None:
     """Raise LimitExceeded if a table would have more than VALUES_MAX values."""
     if values_count > VALUES_MAX:
         raise LimitExceeded(
-            f"the query has to hold {values_count} or more points at once; limit is "
+            f"the query needs at least {values_count} points in memory; limit is "
             f"{VALUES_MAX}; consider aggregating with functions like sum(), count() "
             "or topk(), a shorter time range or a longer step",
             status=400,

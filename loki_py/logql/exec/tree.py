@@ -157,8 +157,8 @@ def _joined(parts: Iterable[str], size_max: int, label: str) -> str:
         value += part
         if len(value) > size_max:
             raise LimitExceeded(
-                f"label_replace makes a value of {len(value)} or more bytes for label "
-                f"'{label}', which is more than {size_max}",
+                f"label_replace produces a value of {len(value)} or more bytes for "
+                f"label '{label}', which is more than {size_max}",
                 status=400,
             )
     return value

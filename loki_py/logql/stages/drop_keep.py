@@ -62,7 +62,7 @@ def _effects_of(stage: ast.Drop | ast.Keep) -> Effects:
         writes_labels=Writes.NOTHING,
         drops_rows=False,
         is_slow=False,
-        is_overtaken=True,
+        allows_filter_pushdown=True,
     )
 
 

@@ -98,7 +98,7 @@ def is_wanted_stem(name: str, wants: Wants) -> bool:
     return _is_wanted(name, wants) or _is_wanted(name + DUPLICATE_SUFFIX, wants)
 
 
-def is_of_use(frame: Frame, name: str, exposed: Collection[str]) -> bool:
+def is_needed(frame: Frame, name: str, exposed: Collection[str]) -> bool:
     """Return whether a field may become one of the labels, in these rows."""
     taken = taken_mask(frame, name)
     if taken is None:

@@ -182,7 +182,7 @@ class FrameTemplate:
         if len(parts) == 1:
             OutputBudget(len(frame), size).add(total)
             return Rendered(texts[0], details, total)
-        if size + total > bounds.MADE_BYTES_MAX:
+        if size + total > bounds.OUTPUT_BYTES_MAX:
             return None
         whole = pl.select(pl.concat_str(map(pl.lit, texts))).to_series()
         is_long = (whole.str.len_bytes() > TEXT_BYTES_MAX).any()
@@ -251,7 +251,7 @@ def line_format(stage: ast.LineFormat, wants: Wants) -> Apply:  # noqa: ARG001
     template = _template_of(stage.template, name=LINE)
 
     def apply(frame: Frame) -> None:
-        rendered = template.fill(frame, size=frame.made_besides(MADE_LINE))
+        rendered = template.fill(frame, size=frame.output_bytes_except(MADE_LINE))
         frame.made[MADE_LINE] = rendered.size
         _set_failures(frame, rendered)
         texts = rendered.texts
@@ -281,7 +281,7 @@ def label_format(stage: ast.LabelFormat, wants: Wants) -> Apply:  # noqa: ARG001
                 frame.rename(source, target)
                 continue
             snapshot = snapshot or frame.copy()
-            rendered = source.fill(snapshot, size=frame.made_besides(target))
+            rendered = source.fill(snapshot, size=frame.output_bytes_except(target))
             frame.made[target] = rendered.size
             _set_failures(frame, rendered)
             frame.set_parsed(target, rendered.texts)
@@ -320,7 +320,7 @@ def _label_effects(stage: ast.LabelFormat) -> Effects:
         writes_line=Writes.NOTHING,
         drops_rows=False,
         names_its_labels=True,
-        is_overtaken=True,
+        allows_filter_pushdown=True,
     )
 
 

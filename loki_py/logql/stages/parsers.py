@@ -24,7 +24,7 @@ from loki_py.logql.exec.frame import (
 from loki_py.logql.stages.extraction import (
     PARSER_EFFECTS,
     by_label,
-    is_of_use,
+    is_needed,
     is_wanted_stem,
     rows_with_all,
     set_cells,
@@ -139,7 +139,7 @@ def _useful_fields(frame: Frame, labels: Names) -> list[str] | None:
     """Return the fields that may become the labels in these rows; None for all."""
     if labels is None:
         return None
-    return [n for n in sorted(metadata_sources(labels)) if is_of_use(frame, n, labels)]
+    return [n for n in sorted(metadata_sources(labels)) if is_needed(frame, n, labels)]
 
 
 def _parser(extract: _Extract, wants: Wants, *, error: str | None) -> Apply:
@@ -263,7 +263,7 @@ def _either(a: Mask | None, b: Mask | None) -> Mask | None:
 def _effects_of(stage: ast.JsonParser | ast.LogfmtParser) -> Effects:
     """An expression also overwrites the label of an earlier parser."""
     if stage.extractions:
-        return replace(PARSER_EFFECTS, alters_labels=True, is_overtaken=True)
+        return replace(PARSER_EFFECTS, alters_labels=True, allows_filter_pushdown=True)
     return PARSER_EFFECTS
 
 

@@ -158,7 +158,9 @@ def _early_filters(
     filters: dict[str, Test] = {}
     for stage in stages:
         effects = effects_of(stage)
-        if effects.alters_labels and (only_equivalent or not effects.is_overtaken):
+        if effects.alters_labels and (
+            only_equivalent or not effects.allows_filter_pushdown
+        ):
             break
         if not isinstance(stage, ast.LabelFilterStage):
             continue

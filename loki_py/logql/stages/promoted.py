@@ -18,7 +18,7 @@ from loki_py.errors import RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import DUPLICATE_SUFFIX, Frame, Mask
 from loki_py.logql.exec.stream_table import StreamTables
-from loki_py.logql.stages.extraction import finish, is_of_use
+from loki_py.logql.stages.extraction import finish, is_needed
 from loki_py.logql.stages.fields import Fields, json_fields, logfmt_fields
 from loki_py.logql.stages.parsers import exposed_by, reads_errors
 from loki_py.logql.stages.stage import Wants
@@ -123,7 +123,7 @@ class PromotedFields:
         columns = {
             name: pl.Series(fields[name])
             for name in sorted(self.exposed)
-            if is_of_use(frame, name, self.exposed)
+            if is_needed(frame, name, self.exposed)
         }
         finish(frame, columns, self.wants)
 

@@ -85,8 +85,9 @@ class Effects:
             batches are small, because lines may have thousands of fields.
         keeps_only: the only labels that remain after it.
         always_drops: the labels that it removes from every row.
-        is_overtaken: whether earlier parsers apply later label filters although it
-            alters labels. That changes results; it is true only where Loki does it.
+        allows_filter_pushdown: whether earlier parsers apply later label filters
+            although it alters labels. That changes results; it is true only where Loki
+            does it.
     """
 
     reads_labels: Names = None
@@ -99,7 +100,7 @@ class Effects:
     names_its_labels: bool = False
     keeps_only: Names = None
     always_drops: frozenset[str] = NO_NAMES
-    is_overtaken: bool = False
+    allows_filter_pushdown: bool = False
 
     @property
     def changes_line(self) -> bool:

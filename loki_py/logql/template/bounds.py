@@ -12,10 +12,10 @@ from loki_py.logql.template.utf8 import size_of
 TEXT_BYTES_MAX = 4 * 1024 * 1024
 """The maximum output of a function, or of a whole template, for one line."""
 
-ON_THE_WAY_BYTES_MAX = 16 * 1024 * 1024
+INTERMEDIATE_BYTES_MAX = 16 * 1024 * 1024
 """All results of a template's functions for one line, including intermediate ones."""
 
-MADE_BYTES_MAX = 64 * 1024 * 1024
+OUTPUT_BYTES_MAX = 64 * 1024 * 1024
 """All output of templates for one response, or for one batch of lines."""
 
 LABELS_BYTES_MAX = 256 * 1024 * 1024
@@ -62,11 +62,11 @@ class OutputBudget:
 
     def add(self, size: int) -> None:
         self.size += size
-        if self.size > MADE_BYTES_MAX:
+        if self.size > OUTPUT_BYTES_MAX:
             raise TemplatesTooLarge(
-                f"templates make {self.size} or more bytes of {self.lines} lines, "
-                f"which is more than {MADE_BYTES_MAX} at once; consider shorter output "
-                "or a lower limit"
+                f"templates produce {self.size} or more bytes for {self.lines} lines, "
+                f"which is more than {OUTPUT_BYTES_MAX} at once; consider shorter "
+                "output or a lower limit"
             )
 
 
@@ -74,6 +74,6 @@ def check_labels(size: int, *, lines: int) -> None:
     """Raise TemplatesTooLarge if the labels of these lines exceed LABELS_BYTES_MAX."""
     if size > LABELS_BYTES_MAX:
         raise TemplatesTooLarge(
-            f"parsers make labels of {size} bytes of {lines} lines, which is more than "
-            f"{LABELS_BYTES_MAX} at once; consider fewer stages or a lower limit"
+            f"parsers extract {size} bytes of labels from {lines} lines, which is more "
+            f"than {LABELS_BYTES_MAX} at once; consider fewer stages or a lower limit"
         )

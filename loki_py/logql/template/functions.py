@@ -8,7 +8,7 @@ from datetime import UTC, tzinfo
 
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.template import numbers, strings
-from loki_py.logql.template.bounds import ON_THE_WAY_BYTES_MAX, memory_of
+from loki_py.logql.template.bounds import INTERMEDIATE_BYTES_MAX, memory_of
 from loki_py.logql.template.builtins import BUILTINS
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.gotime import (
@@ -43,9 +43,9 @@ def _from_json(text: str) -> Value:
     Raises: CallFailed if the result would take too much memory.
     """
     weight = _json_weight(text)
-    if weight > ON_THE_WAY_BYTES_MAX:
+    if weight > INTERMEDIATE_BYTES_MAX:
         raise CallFailed(
-            f"values of {weight} bytes are more than {ON_THE_WAY_BYTES_MAX}"
+            f"values of {weight} bytes are more than {INTERMEDIATE_BYTES_MAX}"
         )
     try:
         value = json.loads(text, parse_int=float, parse_constant=_reject_constant)

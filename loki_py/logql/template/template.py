@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.template import nodes
-from loki_py.logql.template.bounds import ON_THE_WAY_BYTES_MAX, TEXT_BYTES_MAX
+from loki_py.logql.template.bounds import INTERMEDIATE_BYTES_MAX, TEXT_BYTES_MAX
 from loki_py.logql.template.errors import TemplateError
 from loki_py.logql.template.functions import FUNCTIONS
 from loki_py.logql.template.gotime import GoTime
@@ -245,7 +245,7 @@ class Execution:
 
     def _print(self, outputs: Column) -> None:
         self._size += size_of(outputs[0] if self.count == 1 else "".join(outputs))
-        most = TEXT_BYTES_MAX if self.count == 1 else ON_THE_WAY_BYTES_MAX
+        most = TEXT_BYTES_MAX if self.count == 1 else INTERMEDIATE_BYTES_MAX
         if self._size > most:
             raise self._failed(
                 f"output of {self._size} or more bytes is longer than {most}"
@@ -512,10 +512,10 @@ class Execution:
 
     def _count(self, size: int, node: nodes.Operand | nodes.Command) -> None:
         self._used += size
-        if self._used > ON_THE_WAY_BYTES_MAX:
+        if self._used > INTERMEDIATE_BYTES_MAX:
             message = (
-                f"functions make {self._used} bytes of the line, which is more than "
-                f"{ON_THE_WAY_BYTES_MAX}"
+                f"functions produce {self._used} bytes of the line, which is more than "
+                f"{INTERMEDIATE_BYTES_MAX}"
             )
             raise self._failure(node, message)
 

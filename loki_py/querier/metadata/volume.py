@@ -102,7 +102,7 @@ class VolumeCounter:
             sizes += batch.line_bytes()
         return self._part(batch.streams, batch.stream, batch.timestamp_ns, sizes, 1)
 
-    def are_alike(self, min_ns: _Ints, max_ns: _Ints) -> npt.NDArray[np.bool_]:
+    def are_in_one_bucket(self, min_ns: _Ints, max_ns: _Ints) -> npt.NDArray[np.bool_]:
         """Return which time ranges fall within a single interval."""
         if len(self._edges_ns) == 1:
             return np.ones(len(min_ns), np.bool_)
@@ -134,7 +134,7 @@ class VolumeCounter:
     def map_runs(self, fragment: Fragment) -> VolumePartial | None:
         """Return a fragment's line bytes without reading lines; None if not known."""
         sizes, runs = fragment.run_bytes, fragment.runs
-        if sizes is None or not self.are_alike(runs.min_ns, runs.max_ns).all():
+        if sizes is None or not self.are_in_one_bucket(runs.min_ns, runs.max_ns).all():
             return None
         return self._part(fragment.streams, runs.stream, runs.min_ns, sizes, 0)
 

@@ -328,7 +328,7 @@ class Planner:
 
     def _fragment_key(self, task: ScanTask) -> str:
         """Return a key for a task's live rows; "" if they depend on this query."""
-        live_from_ns, active = self._found.live_from_ns, self._tombstones.removals
+        live_from_ns, active = self._found.live_from_ns, self._tombstones.tombstones
         is_expiring = live_from_ns is not None and task.fragment.min_ns <= live_from_ns
         if task.duplicates or task.relabel or is_expiring:
             return ""

@@ -22,18 +22,18 @@ CHECKED_LINE_BYTES = 4 << 20
 class TombstoneFilter:
     """A tenant's tombstones, matched once per list of streams. Usable on any thread."""
 
-    def __init__(self, removals: Tombstones) -> None:
-        self.removals = removals
+    def __init__(self, tombstones: Tombstones) -> None:
+        self.tombstones = tombstones
         self._matched: dict[int, StreamTombstones] = {}
 
     def touching(self, fragment: Fragment) -> StreamTombstones | None:
         """Return the filter for a fragment's rows; None if all of them are live."""
-        if not self.removals:
+        if not self.tombstones:
             return None
         streams = fragment.streams
         matched = self._matched.get(id(streams))
         if matched is None:
-            matched = self._matched[id(streams)] = self.removals.over(streams)
+            matched = self._matched[id(streams)] = self.tombstones.over(streams)
         return matched if matched.touched(fragment.runs).any() else None
 
     def live(self, fragment: Fragment, stats: ReadStats) -> Fragment | None:
@@ -51,7 +51,7 @@ class TombstoneFilter:
 
     def columns_for(self, columns: Columns) -> Columns:
         """Return the columns to read for a scan of `columns` if tombstones apply."""
-        has_predicate = any(request.passes for request in self.removals.requests)
+        has_predicate = any(request.passes for request in self.tombstones.requests)
         return columns.whole() if has_predicate else columns
 
 

@@ -69,13 +69,13 @@ class Sources:
     Attributes:
         ingesters: one ingester, or one source that represents a whole ring.
         on_lost: called with an instance that was lost while it was read.
-        removals: the active tombstones; None if nothing is ever deleted or expired.
+        tombstones: the active tombstones; None if nothing is ever deleted or expired.
     """
 
     ingesters: Sequence[LabelledSource]
     store: StoreReader
     on_lost: Callable[[str], None] | None = None
-    removals: ActiveTombstones | None = None
+    tombstones: ActiveTombstones | None = None
     _series_slots: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(SERIES_READ_MAX)
     )
@@ -169,13 +169,13 @@ class Sources:
 
         Raises: Unavailable.
         """
-        if self.removals is None:
+        if self.tombstones is None:
             return NO_TOMBSTONES, start_ns
-        if not self.removals.is_prepared(tenant):
+        if not self.tombstones.is_prepared(tenant):
             await asyncio.gather(
-                self.removals.prepare(tenant), self.store.index.get(tenant, start_ns)
+                self.tombstones.prepare(tenant), self.store.index.get(tenant, start_ns)
             )
-        tombstones = self.removals.of(tenant)
+        tombstones = self.tombstones.of(tenant)
         start_ns = max(start_ns, min(tombstones.retained_from_ns, end_ns - 1))
         return tombstones.within(start_ns=start_ns, end_ns=end_ns), start_ns
 

@@ -152,7 +152,7 @@ class StoreReader:
 
     @property
     def waits(self) -> bool:
-        return self._store.reads_wait
+        return self._store.has_slow_reads
 
     def footer(self, ref: PackRef, stats: ReadStats) -> PackFooter:
         return self._opened(ref, stats).footer

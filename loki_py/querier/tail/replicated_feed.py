@@ -107,7 +107,7 @@ class _ReplicatedSubscription:
                 while self._tracker().outcome is ReadOutcome.PENDING:
                     self._changed.clear()
                     await self._changed.wait()
-        if self._tracker().outcome is not ReadOutcome.WHOLE:
+        if self._tracker().outcome is not ReadOutcome.COMPLETE:
             raise QuorumNotReached(self._tracker().reason_lost())
 
     async def arrivals(self) -> Arrivals:
@@ -139,7 +139,7 @@ class _ReplicatedSubscription:
 
     def _follow_new_instances(self) -> None:
         self._tasks = {n: task for n, task in self._tasks.items() if not task.done()}
-        for one in self._feed.ring.read_set().asked:
+        for one in self._feed.ring.read_set().queried:
             if one.instance_id not in self._tasks:
                 self._tasks[one.instance_id] = asyncio.create_task(self._follow(one))
 
@@ -147,10 +147,10 @@ class _ReplicatedSubscription:
         feed = self._feed
         instances = replace(feed.ring.read_set(), lost=())  # they get no new entries
         tracker = ReadTracker(instances, feed.replication_factor, feed.zone_aware)
-        for instance in tracker.instances.asked:
+        for instance in tracker.instances.queried:
             name = instance.instance_id
             if name in self._live:
-                tracker.answer(name)
+                tracker.succeed(name)
             elif name in self._failed:
                 tracker.fail(name, self._failed[name])
         return tracker
@@ -169,11 +169,11 @@ class _ReplicatedSubscription:
                 while True:
                     await self._take(name, await subscription.arrivals())
         except TimeoutError:
-            self._failed[name] = InstanceLost(name, "did not begin in time")
+            self._failed[name] = InstanceLost(name, "the tail did not start in time")
         except LokiError as error:
             self._failed[name] = error
         except Exception as error:  # noqa: BLE001  # counts as a lost instance
-            _log.exception("following an ingester broke", ingester=name)
+            _log.exception("the tail of an ingester failed", ingester=name)
             self._failed[name] = InstanceLost(name, repr(error))
         finally:
             self._live.discard(name)

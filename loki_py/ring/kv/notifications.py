@@ -38,7 +38,7 @@ class TenantNotifications(TaskService):
         self._changed = changed
         self._all_changed = all_changed
 
-    async def tell(self, tenant: str) -> None:
+    async def notify(self, tenant: str) -> None:
         """Notify all processes, this one first, that the tenant's state changed."""
         self._changed(tenant)
         try:

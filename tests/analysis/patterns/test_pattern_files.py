@@ -75,7 +75,7 @@ def test_unknown_version_is_refused(monkeypatch):
     newer = encode_pattern_file(PatternFile("t", "i", ROWS))
     monkeypatch.undo()
 
-    with pytest.raises(UnknownVersion, match="has version 2; known is 1"):
+    with pytest.raises(UnknownVersion, match="has version 2; supported is 1"):
         decode_pattern_file(newer)
 
 

@@ -91,8 +91,10 @@ def test_multi_tenant_query_needs_access_to_each_tenant(secret, org_id, denied):
         token_of("pair", "a", "b", scopes=["read"]),
         token_of("reader", "a", scopes=["read"]),
     ]
-    guard = Guard(Tenancy(enabled=True, takes_several=True), TokenRegistry(tokens).find)
-    arguments = f"Bearer {secret}", org_id, Gate(Access.READ, takes_several=True)
+    guard = Guard(
+        Tenancy(enabled=True, accepts_several=True), TokenRegistry(tokens).find
+    )
+    arguments = f"Bearer {secret}", org_id, Gate(Access.READ, accepts_several=True)
 
     if not denied:
         admitted = guard.admit(*arguments)

@@ -211,7 +211,7 @@ async def test_call_beyond_the_concurrency_limit_gets_a_retry_delay():
         may_end.set()
 
         assert (code, retry_ns_of(status)) == ("UNAVAILABLE", S)
-        assert status.message == "2 calls at once, limit: 1"
+        assert status.message == "2 concurrent calls, limit: 1"
         assert (await first)[0] == "OK"
         assert (await export(address, request_of("b")))[0] == "OK"
 

@@ -47,7 +47,9 @@ def test_check_of_a_truncated_range_raises_and_names_the_file(path):
     os.truncate(path, PAGE + 1)
 
     mapped.check(0, 2 * PAGE)
-    with pytest.raises(TruncatedData, match="file was cut from 16384 to 4097 bytes"):
+    with pytest.raises(
+        TruncatedData, match="file was truncated from 16384 to 4097 bytes"
+    ):
         mapped.check(3 * PAGE - 1, 2)
 
 
@@ -59,7 +61,9 @@ def test_truncation_is_detected_at_the_end_of_a_long_range(path):
     os.truncate(path, mapped.size_bytes - PAGE)
 
     mapped.check(0, mapped.size_bytes - PAGE)
-    with pytest.raises(TruncatedData, match="was cut from 1048576 to 1044480 bytes"):
+    with pytest.raises(
+        TruncatedData, match="was truncated from 1048576 to 1044480 bytes"
+    ):
         mapped.check(0, mapped.size_bytes)
 
 

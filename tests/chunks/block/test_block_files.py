@@ -184,7 +184,7 @@ def test_unknown_version_is_refused():
     preamble = blocks._PREAMBLE.pack(blocks.MAGIC, 5)
     crc = blocks._U32.pack(blocks.crc32c(preamble))
 
-    with pytest.raises(UnknownVersion, match="version 5; known is 4"):
+    with pytest.raises(UnknownVersion, match="version 5; supported is 4"):
         opened(preamble + crc + SMALL[blocks.PREAMBLE_BYTES :])
 
 

@@ -51,7 +51,7 @@ def test_multi_block_parts_return_the_rows_of_the_time_range(
     parts = file.select("t", None, size, start_ns=span.start, end_ns=span.stop)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(block_rows, "SEARCHED_ALONE_MAX", alone_max)
+        patch.setattr(block_rows, "BISECTED_RUNS_MAX", alone_max)
         patch.setattr(block_parts, "SPAN_ROWS_MIN", alone_max)
         found = [times_of(file, part) for part in parts]
         for columns in (Columns(), Columns(in_place=True)):

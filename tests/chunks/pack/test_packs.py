@@ -295,7 +295,7 @@ def test_unknown_version_is_refused(monkeypatch):
     data, _ = written(batch_of([(A, 1, "x")]))
     monkeypatch.undo()
 
-    with pytest.raises(UnknownVersion, match="version 4; known are 1 to 3"):
+    with pytest.raises(UnknownVersion, match="version 4; supported are 1 to 3"):
         opened(data)
 
 

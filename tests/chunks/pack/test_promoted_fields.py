@@ -162,7 +162,7 @@ def test_joined_batch_gives_the_same_partial_results_as_its_parts(monkeypatch):
         batch = pack.run(row_read(selection_of(pack), scan.columns, fields=scan.fields))
         whole = evaluate(plan_for(text), [batch])
 
-        apart = leaf.evaluator.map_apart(batch, np.array(edges[1:]))
+        apart = leaf.evaluator.map_parts(batch, np.array(edges[1:]))
 
         for partial, span in zip(apart, pairwise(edges), strict=True):
             alone = evaluate(plan_for(text), [batch.slice(*span)])

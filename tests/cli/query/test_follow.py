@@ -170,7 +170,7 @@ def test_broken_connection_resumes_without_gaps_or_duplicates(server, run):
     _, out, err = run("tail", "x", "-o", "raw")
 
     assert out.splitlines() == ["one", *(line for _, line in between), "last"]
-    assert "was lost; connecting again" in err
+    assert "was lost; reconnecting" in err
     assert server.params(1)["start"] == str(T + 1)
 
 

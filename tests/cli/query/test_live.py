@@ -46,7 +46,7 @@ def test_newest_entries_appear_between_the_counts_and_the_help_line():
         '10 entries  error 1  info 9  {app="web"}',
         '00:00:00.123 info     {app="web"} line 8',
         '00:00:00.123 error    {app="web"} bad',
-        "Ctrl-C ends it",
+        "press Ctrl-C to quit",
     ]
 
 
@@ -87,13 +87,13 @@ def test_levels_have_colours():
 
 def test_status_message_is_shown_until_new_entries_arrive():
     screen, console = screen_of(120, 3)
-    screen.note("lost; connecting again")
+    screen.note("lost; reconnecting")
     screen.drop([DROPPED, DROPPED])
-    assert rendered(screen, console)[-1] == "lost; connecting again"
+    assert rendered(screen, console)[-1] == "lost; reconnecting"
     assert "2 dropped" in rendered(screen, console)[0]
 
     screen.show([row("x")])
-    assert rendered(screen, console)[-1] == "Ctrl-C ends it"
+    assert rendered(screen, console)[-1] == "press Ctrl-C to quit"
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@ async def cluster(tmp_path):
             pair = await stack.enter_async_context(served(ingester, name=name))
             clients[name], servers[name] = pair
         ring = SimpleNamespace(
-            is_away=False,
+            is_unreachable=False,
             reason_not_ready=lambda: None,
             read_set=lambda: ReadSet(MEMBERS, ()),
         )
@@ -92,6 +92,6 @@ async def test_eviction_returns_false_if_an_ingester_may_be_missed(cluster, faul
     elif fault == "unreachable":
         await cluster.servers["b"].stop()
     else:
-        cluster.ring.is_away = True
+        cluster.ring.is_unreachable = True
 
     assert not await cluster.evict()

@@ -291,7 +291,7 @@ async def test_message_of_another_version_is_rejected_with_a_clear_error():
             await call(b"LP\x02\x00\x00\x00\x00\x00")
         await channel.close()
 
-    assert refused.value.details() == "message has version 2; this program knows 1"
+    assert refused.value.details() == "message has version 2; supported is 1"
     error = error_of_call("i-1", refused.value)
     assert isinstance(error, Unavailable)
     assert str(error) == refused.value.details()

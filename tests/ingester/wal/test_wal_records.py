@@ -124,7 +124,9 @@ def test_labels_with_an_odd_number_of_strings_are_rejected():
     odd = bytearray(OLD_SERIES)
     odd[16] = 3  # the string count of the only series
 
-    with pytest.raises(CorruptData, match="series 3 has 3 texts, not pairs"):
+    with pytest.raises(
+        CorruptData, match="series 3 has 3 label strings, which is an odd number"
+    ):
         decode_old_series(bytes(odd))
 
 

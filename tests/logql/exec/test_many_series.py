@@ -296,7 +296,7 @@ def test_groups_with_too_many_points_are_refused(monkeypatch):
     expr = parse(f"max by (n) ({RATE})")
     leaves = {ranges_of(expr)[0]: SlicedTable(lambda: many(100, 1 << 30))}
 
-    with pytest.raises(LimitExceeded, match="hold 1600 or more points"):
+    with pytest.raises(LimitExceeded, match="at least 1600 points"):
         data_of(expr, leaves, grid=Grid(0, 1, 1 << 30), instant=False, series_max=0)
 
 

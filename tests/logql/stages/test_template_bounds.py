@@ -14,7 +14,7 @@ OUTPUT_BYTES_MAX = 10_000
 
 @pytest.fixture(autouse=True)
 def small_bound(monkeypatch):
-    monkeypatch.setattr(bounds, "MADE_BYTES_MAX", OUTPUT_BYTES_MAX)
+    monkeypatch.setattr(bounds, "OUTPUT_BYTES_MAX", OUTPUT_BYTES_MAX)
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_series_with_too_long_labels_are_refused(monkeypatch):
     with pytest.raises(LimitExceeded, match=f"more than {OUTPUT_BYTES_MAX}"):
         ask(query, ROWS)
 
-    monkeypatch.setattr(bounds, "MADE_BYTES_MAX", 100_000)
+    monkeypatch.setattr(bounds, "OUTPUT_BYTES_MAX", 100_000)
     monkeypatch.setattr(range_leaf, "_LABEL_BYTES_MAX", 1000)
     with pytest.raises(LimitExceeded, match="more than 1000; consider shorter labels"):
         ask(query, ROWS)
@@ -96,7 +96,7 @@ def test_single_line_with_too_much_template_output_is_rejected():
     query = f'count_over_time({{app="a"}} | {stages} [1s])'.replace("`x`", '"x"')
 
     with pytest.raises(
-        LimitExceeded, match="templates make 12000 or more bytes of 1 lines"
+        LimitExceeded, match="templates produce 12000 or more bytes for 1 lines"
     ):
         ask(query, ROWS)
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 import polars as pl
 import pytest
-from fakes.templates import made_by
+from fakes.templates import render_template
 from logql.engine import ask, batch, lines
 
 from loki_py.logql.exec.frame import Frame
@@ -65,7 +65,7 @@ def frame_of_entries():
 def alone(source, entry):
     labels = {n: v for n, v in zip(NAMES, entry, strict=False) if v is not None}
     try:
-        output = made_by(source, {**labels, "app": "x"}, entry[-1], TIME_NS)
+        output = render_template(source, {**labels, "app": "x"}, entry[-1], TIME_NS)
     except TemplateError as error:
         return None, str(error)
     return output, None

@@ -188,8 +188,8 @@ class Call:
     def _close(self) -> None:
         """Tell the server that the caller has died; later if it lost power."""
         self._is_over = True
-        is_silent = self._hosts[0] in self._network.unpowered
-        self._cancel_server(KEEPALIVE_S if is_silent else LATENCY_S_MAX)
+        is_unresponsive = self._hosts[0] in self._network.unpowered
+        self._cancel_server(KEEPALIVE_S if is_unresponsive else LATENCY_S_MAX)
 
     def _cancel_server(self, delay_s: float) -> None:
         if self._listener is not None and (task := self._listener.calls.get(self)):

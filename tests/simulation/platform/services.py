@@ -122,16 +122,16 @@ class BucketClient:
 
     network: Network
     objects: MemoryStore
-    reads_wait: bool = True
+    has_slow_reads: bool = True
     was_reachable: bool = False
-    is_silent: bool = False
+    is_unresponsive: bool = False
     _gives_up: bool = False
 
     def start(self) -> None:
         with contextlib.suppress(Unavailable):
             self.was_reachable = self._call("list", lambda: True)
 
-    def give_up_if_silent(self) -> None:
+    def fail_fast_if_unresponsive(self) -> None:
         self._gives_up = True
 
     def close(self) -> None:
@@ -174,7 +174,7 @@ class BucketClient:
     def _call(self, verb: str, action: Callable[[], object]):
         process = SCHEDULER.current.process
         is_write = verb in {"put", "delete"}
-        if self._gives_up and self.is_silent:
+        if self._gives_up and self.is_unresponsive:
             raise Unavailable("bucket: not tried, because the process stops")
         if is_write:
             process.on_io(verb)
@@ -195,7 +195,7 @@ class BucketClient:
 
     def _pass(self, process: Process, what: str) -> None:
         delay_s = self.network.delay_s(process.host, "bucket", what)
-        self.is_silent = delay_s is None
+        self.is_unresponsive = delay_s is None
         if delay_s is None:
             SCHEDULER.sleep(SCHEDULER.rng.random() ** 4 * SILENCE_S_MAX)
             raise Unavailable("bucket: no response")
