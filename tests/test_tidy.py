@@ -157,6 +157,13 @@ def test_imports_point_down(package):
     assert wrong == []
 
 
+def test_contributing_shows_the_enforced_layers():
+    text = (ROOT.parent / "CONTRIBUTING.md").read_text()
+    diagram = re.search(r"```text\n(.+?)```", text, re.DOTALL)[1]
+
+    assert [row.split() for row in diagram.splitlines()] == LAYERS[""][-2::-1]
+
+
 def test_no_modules_import_each_other():
     """Imports inside functions and for type checks count too."""
 

@@ -273,7 +273,7 @@ async def test_query_is_answered_in_lokis_shape(world):
     assert response.status_code == 200
     assert response.headers["content-type"] == "application/json; charset=UTF-8"
     assert b"one \\u003cline\\u003e" in response.content
-    tenant, request = world.queries.asked[0]
+    tenant, request = world.queries.requests[0]
     assert tenant == "fake"
     assert request.limit == 7
     assert request.categorized
@@ -284,7 +284,7 @@ async def test_form_body_wins_over_the_url(world):
         "/loki/api/v1/query_range?limit=1&query=url", data={"query": "body"}
     )
 
-    request = world.queries.asked[0][1]
+    request = world.queries.requests[0][1]
     assert (request.query, request.limit) == ("body", 1)
 
 
@@ -333,7 +333,7 @@ async def test_old_query_is_answered_in_its_old_shape(world):
         "/api/prom/query", params={"query": '{a="b"}', "regexp": "one"}
     )
 
-    [(_, request)] = world.queries.asked
+    [(_, request)] = world.queries.requests
     assert request.query == '{a="b"}\n|~ "one"'
     assert response.json()["streams"] == [
         {

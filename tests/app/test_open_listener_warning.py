@@ -21,7 +21,7 @@ CLUSTER = (
 
 
 @pytest.mark.parametrize(
-    ("assignments", "told"),
+    ("assignments", "settings"),
     [
         ([], []),
         ([f"{HTTP}=0.0.0.0"], [HTTP]),
@@ -34,7 +34,7 @@ CLUSTER = (
         (CLUSTER, [GRPC]),
     ],
 )
-def test_open_listener_warning_names_the_setting(assignments, told):
+def test_open_listener_warning_names_the_setting(assignments, settings):
     config = parse_config("", assignments=assignments)
 
-    assert [key for key, _ in security_warnings(config)] == told
+    assert [key for key, _ in security_warnings(config)] == settings

@@ -28,20 +28,20 @@ class FakeServer:
     """Responds by path, and records the requests and pushes."""
 
     def __init__(self):
-        self.answers = {}
-        self.asked = []
+        self.responses = {}
+        self.requests = []
         self.pushed = []
         self.refusals = []
 
     def call(self, method, path, body, _headers):
         parts = urlsplit(path)
-        self.asked.append((parts.path, dict(parse_qsl(parts.query))))
-        if method == "POST" and parts.path not in self.answers:
+        self.requests.append((parts.path, dict(parse_qsl(parts.query))))
+        if method == "POST" and parts.path not in self.responses:
             if self.refusals:
                 raise self.refusals.pop(0)
             self.pushed.append(json.loads(body))
             return b""
-        response = self.answers[parts.path]
+        response = self.responses[parts.path]
         if isinstance(response, Exception):
             raise response
         return json.dumps(response).encode()

@@ -22,7 +22,7 @@ STREAMS = data(
 
 
 def test_query_prints_entries_and_notes(server, run):
-    server.answers["/loki/api/v1/query_range"] = STREAMS
+    server.responses["/loki/api/v1/query_range"] = STREAMS
 
     status, out, err = run("query", '{app="a"}', "--timezone", "UTC")
 
@@ -33,7 +33,7 @@ def test_query_prints_entries_and_notes(server, run):
 
 
 def test_query_options_become_request_parameters(server, run):
-    server.answers["/loki/api/v1/query_range"] = STREAMS
+    server.responses["/loki/api/v1/query_range"] = STREAMS
 
     run(
         "query",
@@ -47,7 +47,7 @@ def test_query_options_become_request_parameters(server, run):
         "raw",
     )
 
-    assert server.asked[0] == (
+    assert server.requests[0] == (
         "/loki/api/v1/query_range",
         {
             "query": "x",
@@ -61,7 +61,7 @@ def test_query_options_become_request_parameters(server, run):
 
 
 def test_metric_query_prints_json(server, run):
-    server.answers["/loki/api/v1/query_range"] = data("matrix", [{"metric": {}}])
+    server.responses["/loki/api/v1/query_range"] = data("matrix", [{"metric": {}}])
 
     status, out, _ = run("query", "rate(x)", "-q")
 
@@ -70,24 +70,24 @@ def test_metric_query_prints_json(server, run):
 
 
 def test_instant_query_prints_json(server, run):
-    server.answers["/loki/api/v1/query"] = data("vector", [])
+    server.responses["/loki/api/v1/query"] = data("vector", [])
 
     status, out, _ = run("instant-query", "x", "--now", "1767225600", "-q")
 
     assert (status, out) == (0, "[]\n")
-    assert server.asked[0][1]["time"] == str(T)
+    assert server.requests[0][1]["time"] == str(T)
 
 
 def test_labels_and_values_are_printed_one_per_line(server, run):
-    server.answers["/loki/api/v1/labels"] = {"status": "success", "data": ["a", "b"]}
-    server.answers["/loki/api/v1/label/a/values"] = {"status": "success"}
+    server.responses["/loki/api/v1/labels"] = {"status": "success", "data": ["a", "b"]}
+    server.responses["/loki/api/v1/label/a/values"] = {"status": "success"}
 
     assert run("labels", "-q")[1] == "a\nb\n"
     assert run("labels", "a", "-q")[1] == ""
 
 
 def test_series_are_label_sets_or_a_table(server, run):
-    server.answers["/loki/api/v1/series"] = {
+    server.responses["/loki/api/v1/series"] = {
         "status": "success",
         "data": [{"b": "2", "a": "1"}, {"a": "1"}],
     }
@@ -97,7 +97,7 @@ def test_series_are_label_sets_or_a_table(server, run):
 
 
 def test_refused_query_is_status_1_and_one_line(server, run):
-    server.answers["/loki/api/v1/query_range"] = RequestFailed("no", status=400)
+    server.responses["/loki/api/v1/query_range"] = RequestFailed("no", status=400)
 
     status, out, err = run("query", "x", "-q")
 
@@ -240,20 +240,20 @@ def test_push_stops_at_once_if_access_is_denied(server, run, tmp_path, status):
     )
 
     assert exit_status == 1
-    assert len(server.asked) == 1
+    assert len(server.requests) == 1
     assert err.startswith("loki-py: who?\n")
     assert ("--org-id" in err) == (status == 401)
 
 
 @pytest.mark.parametrize(
-    ("options", "told"),
+    ("options", "expected"),
     [
         ([], "not a time of 10, 13, 16 or 19 digits: '12'"),
         (["--timestamp-format", "%Y"], "time data '12' does not match format '%Y'"),
         (["--timestamp-format", "%Q"], "'Q' is a bad directive in format '%Q'"),
     ],
 )
-def test_unparsable_timestamp_is_reported(server, run, tmp_path, options, told):
+def test_unparsable_timestamp_is_reported(server, run, tmp_path, options, expected):
     path = tmp_path / "a"
     path.write_text("at 12 x\n")
 
@@ -261,7 +261,7 @@ def test_unparsable_timestamp_is_reported(server, run, tmp_path, options, told):
         "push", "--label", "app=a", "--timestamp-regex", r"\d+", *options, path
     )
 
-    assert (status, err) == (1, f"loki-py: {path}: {told}\n")
+    assert (status, err) == (1, f"loki-py: {path}: {expected}\n")
     assert server.pushed == []
 
 
@@ -270,7 +270,7 @@ def test_push_gives_up_if_the_server_stays_unreachable(server, run, tmp_path):
     server.refusals = [RequestFailed("gone")] * 100
 
     assert run("push", "--label", "app=a", "--retries", "2", tmp_path / "a")[0] == 1
-    assert len(server.asked) == 3
+    assert len(server.requests) == 3
 
 
 def test_missing_file_is_status_1(run, tmp_path):
@@ -283,7 +283,7 @@ def test_missing_file_is_status_1(run, tmp_path):
 @pytest.mark.parametrize("zone", ["Local", "local", "UTC", "Europe/Berlin"])
 def test_times_are_shown_and_read_in_the_zone(server, run, monkeypatch, zone):
     monkeypatch.setenv("TZ", "UTC")
-    server.answers["/loki/api/v1/query_range"] = STREAMS
+    server.responses["/loki/api/v1/query_range"] = STREAMS
     hour = 1 if "/" in zone else 0
 
     _, out, _ = run(
@@ -293,12 +293,12 @@ def test_times_are_shown_and_read_in_the_zone(server, run, monkeypatch, zone):
 
     offset = "+01:00" if hour else "Z"
     assert out.startswith(f"2026-01-01T0{hour}:00:00{offset} two\n")
-    assert server.asked[0][1]["start"] == str(T)
+    assert server.requests[0][1]["start"] == str(T)
 
 
 def test_options_may_precede_the_command(server, run):
     """As with logcli."""
-    server.answers["/loki/api/v1/labels"] = {"data": ["app"]}
+    server.responses["/loki/api/v1/labels"] = {"data": ["app"]}
 
     status, out, err = run(
         *("--addr=http://host:1", "-q", "-o", "raw", "--org-id", "t"), "labels"
@@ -309,13 +309,13 @@ def test_options_may_precede_the_command(server, run):
 
 @pytest.mark.parametrize("name", ["a b", "ü/x", "x?y=1", "../series"])
 def test_label_name_is_escaped_in_the_path(server, run, name):
-    server.answers[f"/loki/api/v1/label/{quote(name, safe='')}/values"] = {"data": []}
+    server.responses[f"/loki/api/v1/label/{quote(name, safe='')}/values"] = {"data": []}
 
     assert run("labels", name, "-q") == (0, "", "")
 
 
 def test_unreachable_server_error_has_the_address_and_a_hint(server, run):
-    server.answers["/loki/api/v1/labels"] = RequestFailed("no response from http://h")
+    server.responses["/loki/api/v1/labels"] = RequestFailed("no response from http://h")
 
     status, _, err = run("labels", "-q")
 
@@ -324,7 +324,7 @@ def test_unreachable_server_error_has_the_address_and_a_hint(server, run):
 
 
 @pytest.mark.parametrize(
-    ("arguments", "told"),
+    ("arguments", "expected"),
     [
         (("--from=yesterday",), "write it as 2026-01-31T18:30:00Z"),
         (("--since=5",), "write 5m, 1h30m or 2d"),
@@ -333,22 +333,22 @@ def test_unreachable_server_error_has_the_address_and_a_hint(server, run):
         (("--to=2026-01-01", "--from=2026-01-02"), "--from must be before --to"),
     ],
 )
-def test_invalid_option_error_explains_the_valid_form(run, arguments, told):
+def test_invalid_option_error_explains_the_valid_form(run, arguments, expected):
     status, _, err = run("labels", *arguments)
 
     assert status == 2
-    assert told in " ".join(err.replace("│", "").split())
+    assert expected in " ".join(err.replace("│", "").split())
 
 
 def test_compact_prints_the_result_and_fails_if_a_day_has_a_problem(server, run):
     day = {"tenant": "t", "day": "2026-01-01", "entries": 5, "problem": ""}
-    server.answers["/compactor/run"] = {"days": [day], "set_aside": []}
+    server.responses["/compactor/run"] = {"days": [day], "set_aside": []}
 
     assert run("compact", "--closed") == (0, json.dumps(day) + "\n", "")
-    assert server.asked == [("/compactor/run", {"closed": "true"})]
+    assert server.requests == [("/compactor/run", {"closed": "true"})]
 
     day["problem"] = "no space"
     assert run("compact")[0] == 1
 
-    server.answers["/compactor/run"] = {"days": [], "set_aside": []}
+    server.responses["/compactor/run"] = {"days": [], "set_aside": []}
     assert run("compact") == (0, "", "nothing to merge\n")

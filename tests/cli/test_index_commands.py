@@ -12,7 +12,7 @@ FIELDS = "/loki/api/v1/detected_fields"
 
 
 def test_stats_are_four_figures(server, run):
-    server.answers[f"{INDEX}/stats"] = {
+    server.responses[f"{INDEX}/stats"] = {
         "streams": 1,
         "chunks": 2,
         "bytes": 7_900,
@@ -23,7 +23,7 @@ def test_stats_are_four_figures(server, run):
 
     assert status == 0
     assert out == "{\n  bytes: 7.9kB\n  chunks: 2\n  streams: 1\n  entries: 50\n}\n"
-    assert server.asked[0][1]["query"] == '{app="a"}'
+    assert server.requests[0][1]["query"] == '{app="a"}'
 
 
 @pytest.mark.parametrize(
@@ -35,27 +35,27 @@ def test_sizes_are_formatted_as_in_loki(size_bytes, text):
 
 
 def test_volumes_are_indented_json(server, run):
-    server.answers[f"{INDEX}/volume"] = data("vector", [])
+    server.responses[f"{INDEX}/volume"] = data("vector", [])
 
     _, out, _ = run("volume", "{}", "--targetLabels", "a", "--targetLabels=b", "-q")
 
     assert out == "[]\n"
-    params = server.asked[0][1]
+    params = server.requests[0][1]
     assert (params["targetLabels"], params["limit"]) == ("a,b", "30")
     assert "step" not in params
 
 
 def test_volume_range_sends_a_step(server, run):
-    server.answers[f"{INDEX}/volume_range"] = data("matrix", [])
+    server.responses[f"{INDEX}/volume_range"] = data("matrix", [])
 
     run("volume_range", "{}", "--step=1m", "--aggregateByLabels", "-q")
 
-    params = server.asked[0][1]
+    params = server.requests[0][1]
     assert (params["step"], params["aggregateBy"]) == ("1m", "labels")
 
 
 def test_fields_are_sorted_with_their_types(server, run):
-    server.answers[FIELDS] = {
+    server.responses[FIELDS] = {
         "fields": [
             {"label": "b", "type": "int", "cardinality": 2, "parsers": ["json"]},
             {"label": "a", "type": "string", "cardinality": 1, "parsers": None},
@@ -68,11 +68,11 @@ def test_fields_are_sorted_with_their_types(server, run):
         "label: a\t\ttype: string\t\tcardinality: 1\n"
         "label: b\t\ttype: int\t\tcardinality: 2\n"
     )
-    assert server.asked[0][1]["line_limit"] == "5"
+    assert server.requests[0][1]["line_limit"] == "5"
 
 
 def test_values_of_a_field_are_printed_one_per_line(server, run):
-    server.answers["/loki/api/v1/detected_field/a/values"] = {"values": ["x", "y"]}
+    server.responses["/loki/api/v1/detected_field/a/values"] = {"values": ["x", "y"]}
 
     assert run("detected-fields", "{}", "a", "-q")[1] == "x\ny\n"
 

@@ -56,7 +56,7 @@ def terminal(monkeypatch, capsys):  # noqa: ARG001  # capsys replaces the output
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.usefixtures("terminal")
 def test_no_command_passes_control_characters_to_the_terminal(run, server, name):
-    arguments, path, server.answers[API + path] = CASES[name]
+    arguments, path, server.responses[API + path] = CASES[name]
 
     _, out, err = run(*arguments)
 
@@ -68,7 +68,7 @@ def test_no_command_passes_control_characters_to_the_terminal(run, server, name)
     "name", sorted(CASES.keys() - {"lines", "series", "counts", "warning"})
 )
 def test_output_to_files_and_pipes_is_not_escaped(run, server, name):
-    arguments, path, server.answers[API + path] = CASES[name]
+    arguments, path, server.responses[API + path] = CASES[name]
 
     _, out, err = run(*arguments, "--quiet")
 
@@ -77,7 +77,7 @@ def test_output_to_files_and_pipes_is_not_escaped(run, server, name):
 
 @pytest.mark.usefixtures("terminal")
 def test_escaped_json_on_a_terminal_decodes_to_the_original(run, server):
-    arguments, path, server.answers[API + path] = CASES["json lines"]
+    arguments, path, server.responses[API + path] = CASES["json lines"]
 
     _, out, _ = run(*arguments)
 
@@ -86,7 +86,7 @@ def test_escaped_json_on_a_terminal_decodes_to_the_original(run, server):
 
 @pytest.mark.usefixtures("terminal")
 def test_raw_output_is_not_escaped(run, server):
-    _, path, server.answers[API + path] = CASES["lines"]
+    _, path, server.responses[API + path] = CASES["lines"]
 
     _, out, _ = run("query", SELECTOR, "--output=raw")
 
@@ -95,7 +95,7 @@ def test_raw_output_is_not_escaped(run, server):
 
 @pytest.mark.usefixtures("terminal")
 def test_part_files_are_not_escaped(run, server, tmp_path):
-    _, path, server.answers[API + path] = CASES["json lines"]
+    _, path, server.responses[API + path] = CASES["json lines"]
 
     run("query", SELECTOR, "-ojsonl", f"--part-path-prefix={tmp_path}/part")
 

@@ -7,16 +7,16 @@ from loki_py.client.connection import Connections, RequestFailed
 
 
 class FakeStore:
-    """Records requests, and returns or raises the next item of `answers`."""
+    """Records requests, and returns or raises the next item of `responses`."""
 
     def __init__(self):
         self.requests = []
-        self.answers = []
+        self.responses = []
 
     def request(self, method, path, body):
         parts = urlsplit(path)
         self.requests.append((method, parts.path, dict(parse_qsl(parts.query)), body))
-        response = self.answers.pop(0) if self.answers else b""
+        response = self.responses.pop(0) if self.responses else b""
         if isinstance(response, RequestFailed):
             raise response
         return (

@@ -139,7 +139,7 @@ def test_a_table_with_a_missing_line_is_refused(client):
 
 
 def test_transient_errors_are_retried(store, client):
-    store.answers = [RequestFailed("busy", status=503), RequestFailed("gone"), b""]
+    store.responses = [RequestFailed("busy", status=503), RequestFailed("gone"), b""]
 
     client.push([Entry({"app": "a"}, "one", T)])
 
@@ -148,7 +148,7 @@ def test_transient_errors_are_retried(store, client):
 
 
 def test_permanent_error_is_not_retried(store, client):
-    store.answers = [RequestFailed("entry too old", status=400)]
+    store.responses = [RequestFailed("entry too old", status=400)]
 
     with pytest.raises(RequestFailed, match="too old"):
         client.push([Entry({"app": "a"}, "one", T)])
@@ -157,7 +157,7 @@ def test_permanent_error_is_not_retried(store, client):
 
 
 def test_retries_are_limited(store, client):
-    store.answers = [RequestFailed("busy", status=503)] * 9
+    store.responses = [RequestFailed("busy", status=503)] * 9
 
     with pytest.raises(RequestFailed):
         client.labels()
@@ -172,7 +172,7 @@ def test_backoff_grows_to_a_limit_and_respects_retry_after():
 
 
 def test_entries_come_newest_first_with_their_metadata(store, client):
-    store.answers = [
+    store.responses = [
         streams_response(
             ({"app": "a"}, [(T, "one", {}), (T + 2, "three", {})]),
             (
@@ -201,7 +201,7 @@ def test_paging_within_one_timestamp_neither_repeats_nor_loses_entries(store, cl
     """If a page ends within a timestamp, the next page starts at that timestamp."""
     one = [(T, "a", {}), (T + 1, "b", {}), (T + 1, "c", {})]
     two = [(T + 1, "b", {}), (T + 1, "c", {}), (T + 1, "d", {}), (T + 2, "e", {})]
-    store.answers = [
+    store.responses = [
         streams_response(({"app": "a"}, one)),
         streams_response(({"app": "a"}, two)),
     ]
@@ -216,7 +216,7 @@ def test_paging_within_one_timestamp_neither_repeats_nor_loses_entries(store, cl
 
 
 def test_paging_stops_at_the_limit(store, client):
-    store.answers = [
+    store.responses = [
         streams_response(({"app": "a"}, [(T + 5, "e", {}), (T + 4, "d", {})])),
         streams_response(({"app": "a"}, [(T + 4, "d", {}), (T + 3, "c", {})])),
     ]
@@ -228,7 +228,7 @@ def test_paging_stops_at_the_limit(store, client):
 
 
 def test_entries_become_a_table_with_a_column_per_label(store, client):
-    store.answers = [
+    store.responses = [
         streams_response(
             (
                 {"app": "a", "line": "7"},
@@ -254,7 +254,7 @@ def test_entries_become_a_table_with_a_column_per_label(store, client):
 
 def test_a_name_that_is_label_and_metadata_is_one_column(store, client):
     extra = {"structuredMetadata": {"pod": "p"}}
-    store.answers = [
+    store.responses = [
         streams_response(
             ({"pod": "label"}, [(T, "one", {})]), ({"app": "b"}, [(T, "two", extra)])
         )
@@ -266,7 +266,7 @@ def test_a_name_that_is_label_and_metadata_is_one_column(store, client):
 
 
 def test_empty_result_becomes_an_empty_table(store, client):
-    store.answers = [streams_response()]
+    store.responses = [streams_response()]
 
     table = client.query("{}", start=T, end=T + 9).to_arrow()
 
@@ -276,7 +276,7 @@ def test_empty_result_becomes_an_empty_table(store, client):
 
 def test_entries_become_a_pandas_frame(store, client):
     pytest.importorskip("pandas")
-    store.answers = [streams_response(({"app": "a"}, [(T, "one", {})]))]
+    store.responses = [streams_response(({"app": "a"}, [(T, "one", {})]))]
 
     frame = client.query("{}", start=T, end=T + 9).to_pandas()
 
@@ -294,7 +294,7 @@ def test_entries_become_a_pandas_frame(store, client):
     ],
 )
 def test_samples_are_read_whatever_their_kind(store, client, kind, result, expected):
-    store.answers = [samples_response(kind, result)]
+    store.responses = [samples_response(kind, result)]
 
     found = client.query_instant("1 + 1")
 
@@ -304,14 +304,14 @@ def test_samples_are_read_whatever_their_kind(store, client, kind, result, expec
 
 
 def test_metric_result_of_a_log_query_call_raises_wrong_kind(store, client):
-    store.answers = [samples_response("matrix", [])]
+    store.responses = [samples_response("matrix", [])]
 
     with pytest.raises(WrongKind, match="query_samples"):
         client.query("rate({}[1m])")
 
 
 def test_step_and_time_are_sent_exactly(store, client):
-    store.answers = [samples_response("matrix", []), samples_response("vector", [])]
+    store.responses = [samples_response("matrix", []), samples_response("vector", [])]
 
     client.query_samples("q", start=T, end=T + 9, step=timedelta(milliseconds=1500))
     client.query_instant("q", at=datetime(2026, 1, 1, 0, 0, 0, 1, tzinfo=UTC))
@@ -327,20 +327,20 @@ def test_datetime_without_a_time_zone_is_refused(client):
 
 def test_response_without_data_gives_no_labels(store, client):
     """The store omits `data` if there are no labels."""
-    store.answers = [{"status": "success"}]
+    store.responses = [{"status": "success"}]
 
     assert client.labels() == []
 
 
 def test_series_sends_the_selector(store, client):
-    store.answers = [{"status": "success", "data": [{"app": "a"}]}]
+    store.responses = [{"status": "success", "data": [{"app": "a"}]}]
 
     assert client.series('{app="a"}') == [{"app": "a"}]
     assert store.requests[0][2]["match[]"] == '{app="a"}'
 
 
 def test_names_of_labels_are_encoded_into_paths(store, client):
-    store.answers = [{"status": "success", "data": ["x"]}]
+    store.responses = [{"status": "success", "data": ["x"]}]
 
     assert client.label_values("a/b c") == ["x"]
     assert store.requests[0][1] == "/loki/api/v1/label/a%2Fb%20c/values"

@@ -101,7 +101,7 @@ def test_many_records_go_in_few_requests(store, handler, logger):
 
 
 def test_batch_is_retried_until_the_store_accepts_it(store, handler, logger):
-    store.answers = [
+    store.responses = [
         RequestFailed("busy", status=503),
         RequestFailed("busy", status=429),
     ]
@@ -115,7 +115,7 @@ def test_batch_is_retried_until_the_store_accepts_it(store, handler, logger):
 
 
 def test_rejected_batch_is_dropped_and_reported(store, handler, logger, capsys):
-    store.answers = [RequestFailed("entry too old", status=400)]
+    store.responses = [RequestFailed("entry too old", status=400)]
     logger.info("one")
     handler.flush()
     logger.info("two")
@@ -160,7 +160,7 @@ def test_the_queue_is_bounded_in_bytes_too(monkeypatch, logger, capsys):
 
 
 def test_close_counts_undelivered_if_the_store_is_down(store, handler, logger, capsys):
-    store.answers = [RequestFailed("no answer")] * 1000
+    store.responses = [RequestFailed("no answer")] * 1000
     logger.info("one")
     logger.info("two")
     handler.close()
@@ -171,10 +171,10 @@ def test_close_counts_undelivered_if_the_store_is_down(store, handler, logger, c
 
 
 def test_record_after_close_is_sent_with_the_undelivered_ones(store, handler, logger):
-    store.answers = [RequestFailed("no answer")] * 1000
+    store.responses = [RequestFailed("no answer")] * 1000
     logger.info("early")
     handler.close()
-    store.answers = []
+    store.responses = []
     store.requests.clear()
 
     logger.info("late")

@@ -14,7 +14,7 @@ POINTS_MAX = 11_000
 UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "ms": 0.001}
 
 
-def answer(batch, fragment_source_of, path, params):
+def engine_response(batch, fragment_source_of, path, params):
     """Return (status, body) of a query."""
     try:
         result = run(

@@ -33,7 +33,7 @@ def corpus_batch(folder=corpus.HERE):
 )
 def test_result_matches_the_recording(case):
     """Status, labels, lines and numbers are those of the reference."""
-    got = comparison.answer(
+    got = comparison.engine_response(
         corpus_batch(), corpus.fragment_source_of, case["path"], case["params"]
     )
 
@@ -47,7 +47,7 @@ def test_result_matches_the_recording(case):
 def test_result_on_unusual_data_matches_the_recording(case):
     """The second corpus has escapes, empty values, NaN and equal timestamps."""
     data = corpus_batch(corpus.MORE)
-    got = comparison.answer(
+    got = comparison.engine_response(
         data, corpus.fragment_source_of, case["path"], case["params"]
     )
 
@@ -60,7 +60,7 @@ def test_error_messages_match_the_recording():
     wrong = []
     errors = [case for case in CASES if case["status"] >= 400]
     for case in errors:
-        got = comparison.answer(
+        got = comparison.engine_response(
             corpus_batch(), corpus.fragment_source_of, case["path"], case["params"]
         )
         if error_text(case["body"]) != error_text(got[1]):

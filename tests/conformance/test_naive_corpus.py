@@ -3,7 +3,7 @@
 import comparison
 import corpus
 import pytest
-from naive.evaluate import QueryCase, QueryFailed, answer
+from naive.evaluate import QueryCase, QueryFailed, naive_result
 from naive.rows import Entry
 from replay import same
 from test_corpus_cases import CASES
@@ -78,7 +78,7 @@ def test_naive_results_match_the_recording():
     for case in cases:
         query_case = query_case_of(case["path"], case["params"])
         try:
-            found = body_of(query_case, answer(query_case, entries))
+            found = body_of(query_case, naive_result(query_case, entries))
             got = 200, {"status": "success", "data": found}
         except QueryFailed as error:
             got = 400, str(error)

@@ -355,14 +355,14 @@ def test_error_message_is_truncated_for_a_thousand_different_errors():
     assert store.discarded("line_too_long") == 1000
 
 
-@pytest.mark.parametrize(("status", "told"), [(260, True), (200, False)])
-def test_a_blocked_tenant_stores_nothing(status, told):
+@pytest.mark.parametrize(("status", "is_reported"), [(260, True), (200, False)])
+def test_a_blocked_tenant_stores_nothing(status, is_reported):
     store = Store(
         block_ingestion_until="2040-01-01T00:00:00Z", block_ingestion_status_code=status
     )
     push = ({"app": "a"}, [(NOW_NS, "x")])
 
-    if told:
+    if is_reported:
         assert store.refusal(push, tenant="t") == (
             260,
             (

@@ -89,7 +89,7 @@ async def test_stream_rejected_by_a_majority_is_rejected():
     """The client gets the same error as from a single ingester."""
     cluster = Cluster()
     for ingester in cluster.ingesters[:2]:
-        ingester.answer = PushResult({3: LimitExceeded("too fast")})
+        ingester.result = PushResult({3: LimitExceeded("too fast")})
     response = await cluster.push()
 
     assert list(response.rejected) == [3]
@@ -136,7 +136,7 @@ async def test_discards_of_all_replicas_are_reported_once():
     """A quorum that refused a stream refused the same entries of it."""
     cluster = Cluster()
     for ingester in cluster.ingesters:
-        ingester.answer = limited(Discard("stream_limit", 3, 70, 4))
+        ingester.result = limited(Discard("stream_limit", 3, 70, 4))
 
     response = await cluster.push()
 
@@ -147,7 +147,7 @@ async def test_discards_of_all_replicas_are_reported_once():
 async def test_discard_by_a_single_replica_is_not_reported():
     """A quorum stored the entries."""
     cluster = Cluster()
-    cluster.ingesters[1].answer = limited(Discard("stream_limit", 3, 70, 4))
+    cluster.ingesters[1].result = limited(Discard("stream_limit", 3, 70, 4))
 
     response = await cluster.push()
 

@@ -247,11 +247,11 @@ def test_majority_of_live_replicas_is_enough_and_one_fewer_is_not(factor, quorum
         check(quorum - 1)
 
 
-@pytest.mark.parametrize("answers", list(product("arf", repeat=3)))
-def test_outcome_follows_the_majority(answers):
-    """Every way in which three replicas can answer (ack, refuse, fail)."""
+@pytest.mark.parametrize("responses", list(product("arf", repeat=3)))
+def test_outcome_follows_the_majority(responses):
+    """Every way in which three replicas can result (ack, refuse, fail)."""
     tracker, parts = tracked(routed([0], [0]))
-    for part, kind in zip(parts, answers, strict=True):
+    for part, kind in zip(parts, responses, strict=True):
         if kind == "a":
             tracker.ack(part, {})
         elif kind == "r":
@@ -259,9 +259,9 @@ def test_outcome_follows_the_majority(answers):
         else:
             tracker.fail(part, DOWN)
 
-    if answers.count("a") >= 2:
+    if responses.count("a") >= 2:
         assert tracker.outcome is QuorumOutcome.REACHED
-    elif answers.count("r") >= 2:
+    elif responses.count("r") >= 2:
         assert tracker.outcome is QuorumOutcome.REJECTED
     else:
         assert tracker.outcome is QuorumOutcome.LOST

@@ -28,7 +28,7 @@ def small_disk(tmp_path):
     subprocess.run(["umount", "--lazy", str(folder)], check=True)
 
 
-@pytest.mark.parametrize("ratio", ["0.97", "1.0"], ids=["told ahead", "ENOSPC"])
+@pytest.mark.parametrize("ratio", ["0.97", "1.0"], ids=["detected early", "ENOSPC"])
 def test_full_disk_rejects_pushes_serves_queries_and_recovers(
     small_disk, tmp_path, ratio
 ):

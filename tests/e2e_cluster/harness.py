@@ -218,7 +218,9 @@ class Load:
         queries_s: how long each query took.
     """
 
-    def __init__(self, nodes, *, writers=3, asks=True, rest_s=0.01, seed=0) -> None:
+    def __init__(
+        self, nodes, *, writers=3, sends_queries=True, rest_s=0.01, seed=0
+    ) -> None:
         self._nodes = nodes
         self._rest_s = rest_s
         self._stopping = threading.Event()
@@ -238,7 +240,7 @@ class Load:
             threading.Thread(target=self._write, args=(n, seed), daemon=True)
             for n in range(writers)
         ]
-        if asks:
+        if sends_queries:
             self._threads.append(threading.Thread(target=self._query, daemon=True))
 
     def __enter__(self) -> Self:
@@ -256,7 +258,7 @@ class Load:
         with self._lock:
             return len(self.acked)
 
-    def promised(self) -> set[tuple[int, str]]:
+    def acknowledged(self) -> set[tuple[int, str]]:
         """Return the entries that were acknowledged so far."""
         with self._lock:
             return set(self.acked)
@@ -267,12 +269,12 @@ class Load:
             end_ns = time.time_ns() + NS_PER_S
             return api.lines(self.selector, start_ns=self.start_ns, end_ns=end_ns)
 
-    def grows(self, lines: int = 300) -> None:
+    def wait_for_pushes(self, lines: int = 300) -> None:
         """Wait until this many more lines are acknowledged."""
         wanted = self.acked_count() + lines
         until(lambda: self.acked_count() >= wanted, seconds=60)
 
-    def answered(self, queries: int = 3) -> None:
+    def wait_for_queries(self, queries: int = 3) -> None:
         """Wait until this many more queries have succeeded."""
         wanted = self.queries[200] + queries
         until(lambda: self.queries[200] >= wanted, seconds=60)
@@ -312,14 +314,14 @@ class Load:
         while not self._stopping.is_set():
             node = rng.choice(self._nodes)
             with self._lock:
-                promised = len(self.acked)
+                acknowledged = len(self.acked)
             begin = time.monotonic()
             status, count = self._counted(node)
             elapsed_s = time.monotonic() - begin
             self.queries[status] += 1
             self.queries_s.append(elapsed_s)
-            if status == 200 and count < promised:
-                self.wrong.append((promised, count))
+            if status == 200 and count < acknowledged:
+                self.wrong.append((acknowledged, count))
             time.sleep(0.2)
 
     def _counted(self, node: Node) -> tuple[int, int]:
@@ -381,13 +383,13 @@ def check_found(load: Load, nodes) -> None:
     """Assert that each node returns every acknowledged line once, and no unsent one."""
     assert load.wrong == []
     for node in nodes:
-        promised = load.promised()
+        acknowledged = load.acknowledged()
         counts = Counter(load.found(node))
         assert [pair for pair, count in counts.items() if count > 1] == []
-        assert promised
-        assert promised - counts.keys() == set()
+        assert acknowledged
+        assert acknowledged - counts.keys() == set()
         assert counts.keys() - load.sent == set()
-        found = f"{node.name} finds {len(promised)} of {len(promised)} promised lines"
+        found = f"{node.name} finds all {len(acknowledged)} acknowledged lines"
         print(f"{found}, each once")  # noqa: T201  # the test's figures
 
 
@@ -403,7 +405,7 @@ def check_ring(nodes) -> None:
     assert max(owned.values()) == 1
 
 
-def told(title: str, load: Load) -> None:
+def print_statistics(title: str, load: Load) -> None:
     """Print the statistics of a run to the test log."""
     figures = {
         "acknowledged lines": len(load.acked),

@@ -18,8 +18,8 @@ def test_sharded_streams_return_every_line_once(tmp_path):
     with Cluster(tmp_path, **SETTINGS) as cluster:
         nodes = cluster.add("node-0", "node-1", "node-2")
         with Load(nodes) as load:
-            load.grows(2_000)
-            load.answered()
+            load.wait_for_pushes(2_000)
+            load.wait_for_queries()
         with nodes[0].api() as api:
             for n in range(60):
                 line = time.time_ns(), f"order {n} took {n} ms"

@@ -56,7 +56,7 @@ def test_request_is_processed_once_no_ingester_has_the_text(tmp_path):
                 api.request("POST", "/loki/api/v1/delete", params=request).status == 204
             )
         last.kill()
-        with Load([first], writers=1, asks=False, rest_s=0.2) as load:
+        with Load([first], writers=1, sends_queries=False, rest_s=0.2) as load:
             for _ in range(2):
                 assert state_after_a_run() == "received"
             cluster.restart(last)

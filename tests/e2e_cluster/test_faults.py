@@ -9,7 +9,7 @@ from e2e_cluster.harness import (
     check_found,
     check_ring,
     percentile,
-    told,
+    print_statistics,
     until,
 )
 
@@ -41,14 +41,14 @@ def test_killing_any_one_ingester_loses_nothing(cluster):
     nodes = nodes_of(cluster)
     with Load(nodes) as load:
         for victim in nodes:
-            load.grows()
+            load.wait_for_pushes()
             victim.kill()
-            load.grows()
-            load.answered()
+            load.wait_for_pushes()
+            load.wait_for_queries()
             check_found(load, nodes_of(cluster, but=[victim])[:1])
             cluster.restart(victim)
 
-    told("one killed after the other", load)
+    print_statistics("one killed after the other", load)
     check_found(load, nodes)
     assert load.given_up == 0
     # Only 500s count: a dead process gives the status 0, and a starting one 503.
@@ -59,7 +59,7 @@ def test_killing_two_ingesters_fails_requests_but_loses_nothing(cluster):
     """Without a quorum nothing is acknowledged, and no query returns partial data."""
     first, *others = nodes_of(cluster)
     with Load([first]) as load:
-        load.grows()
+        load.wait_for_pushes()
         for victim in others:
             victim.kill()
         until(lambda: load.refused.total() >= 5)
@@ -71,9 +71,9 @@ def test_killing_two_ingesters_fails_requests_but_loses_nothing(cluster):
         for victim in others:
             victim.spawn()
         cluster.settle()
-        load.grows()
+        load.wait_for_pushes()
 
-    told("two killed at once", load)
+    print_statistics("two killed at once", load)
     assert push.status == 500
     assert query.status == 500
     assert "too many unhealthy instances in the ring" in query.text
@@ -84,13 +84,13 @@ def test_killing_two_ingesters_fails_requests_but_loses_nothing(cluster):
 def test_frozen_ingester_does_not_slow_pushes_or_queries(cluster):
     victim, *others = nodes_of(cluster)
     with Load(others) as load:
-        load.grows()
+        load.wait_for_pushes()
         victim.pause()
-        load.grows(3_000)
-        load.answered(10)
+        load.wait_for_pushes(3_000)
+        load.wait_for_queries(10)
     victim.resume()
 
-    told("one frozen", load)
+    print_statistics("one frozen", load)
     assert percentile(load.pushes_s, 0.99) < 1
     assert max(load.queries_s) < 5
     assert set(load.queries) == {200}
@@ -101,21 +101,21 @@ def test_cluster_keeps_working_without_etcd(cluster, nightly):
     """Processes use the last known ring; a new process reports that it has no ring."""
     nodes = nodes_of(cluster)
     with Load(nodes) as load:
-        load.grows()
+        load.wait_for_pushes()
         cluster.etcd.kill()
         gone = time.monotonic() + (ETCD_AWAY_S_NIGHTLY if nightly else ETCD_AWAY_S)
         newcomer = cluster.spawn("distributor-9", target="distributor")
         until(lambda: "ring is not loaded" in newcomer.reason_not_ready())
         while time.monotonic() < gone:
-            load.grows(100)
-            load.answered(1)
+            load.wait_for_pushes(100)
+            load.wait_for_queries(1)
         refused = load.refused.copy()
         cluster.etcd.start()
         cluster.settle()
-        load.grows()
+        load.wait_for_pushes()
     cluster.remove(newcomer)
 
-    told("etcd away", load)
+    print_statistics("etcd away", load)
     check_ring(nodes)
     assert load.given_up == 0
     assert refused.total() == 0
@@ -129,10 +129,10 @@ def test_rolling_restart_loses_no_line(cluster, nightly):
     with Load(nodes) as load:
         for _ in range(2 if nightly else 1):
             for node in nodes:
-                load.grows()
+                load.wait_for_pushes()
                 assert node.stop() == 0
                 cluster.restart(node)
 
-    told("rolling restart", load)
+    print_statistics("rolling restart", load)
     assert load.given_up == 0
     check_found(load, nodes)

@@ -14,7 +14,7 @@ from e2e_cluster.harness import (
     Node,
     check_found,
     check_ring,
-    told,
+    print_statistics,
     until,
 )
 from fakes.fault_proxy import FaultProxy
@@ -24,7 +24,7 @@ from fakes.skewed_clock import NoCompiler, prefix_of
 from loki_py.storage.s3 import new_client
 
 NAMES = ("ingester-0", "ingester-1", "ingester-2")
-FATES = ("", "503", "cut", "lost")
+FAULTS = ("", "503", "cut", "lost")
 SMALL_HEADS = {
     "ingester.head_size": "64KB",
     "ingester.pack_target_size": "256KB",
@@ -41,7 +41,7 @@ def test_killing_all_processes_at_once_loses_nothing(tmp_path, nightly):
         nodes = cluster.add(*NAMES)
         with Load(nodes) as load:
             for number in range(10 if nightly else 1):
-                load.grows()
+                load.wait_for_pushes()
                 kill_together(nodes)
                 if number % 2 == 0:
                     cluster.etcd.kill()
@@ -49,9 +49,9 @@ def test_killing_all_processes_at_once_loses_nothing(tmp_path, nightly):
                 for node in nodes:
                     node.spawn()
                 cluster.settle()
-            load.grows()
+            load.wait_for_pushes()
 
-        told("all killed at once", load)
+        print_statistics("all killed at once", load)
         check_ring(nodes)
         assert load.given_up == 0
         check_found(load, nodes)
@@ -63,16 +63,16 @@ def test_ring_is_rebuilt_after_etcd_is_wiped(tmp_path):
         nodes = cluster.add(*NAMES)
         tokens = {name: shard["tokens"] for name, shard in nodes[0].ring().items()}
         with Load(nodes) as load:
-            load.grows()
+            load.wait_for_pushes()
             cluster.etcd.kill()
             cluster.etcd.wipe()
-            load.grows()
+            load.wait_for_pushes()
             cluster.etcd.start()
             cluster.settle()
-            load.grows()
-            load.answered()
+            load.wait_for_pushes()
+            load.wait_for_queries()
 
-        told("etcd lost everything", load)
+        print_statistics("etcd lost everything", load)
         check_ring(nodes)
         ring = nodes[0].ring()
         assert {name: shard["tokens"] for name, shard in ring.items()} == tokens
@@ -92,13 +92,13 @@ def test_two_ingesters_leave_permanently_while_another_is_killed(tmp_path):
         stay = cluster.add(*NAMES)
         leave = cluster.add("ingester-3", "ingester-4")
         with Load(stay) as load:
-            load.grows(3_000)
+            load.wait_for_pushes(3_000)
             leaving = [threading.Thread(target=shut_down, args=(n,)) for n in leave]
             for thread in leaving:
                 thread.start()
             until(lambda: lines_about("state=LEAVING", leave[0]))
             stay[0].kill()
-            load.grows()
+            load.wait_for_pushes()
             stay[0].spawn()
             for thread in leaving:
                 thread.join(180)
@@ -108,9 +108,9 @@ def test_two_ingesters_leave_permanently_while_another_is_killed(tmp_path):
                 node.process = None
                 del cluster.nodes[node.name]
             cluster.settle()
-            load.grows()
+            load.wait_for_pushes()
 
-        told("two leave for good, one is killed", load)
+        print_statistics("two leave for good, one is killed", load)
         assert load.given_up == 0
         check_found(load, stay)
         stay[1].kill()
@@ -125,22 +125,22 @@ def test_ingester_killed_while_leaving_restarts_with_its_data(tmp_path):
         stay = cluster.add(*NAMES)
         (leaver,) = cluster.add("ingester-3")
         with Load(stay) as load:
-            load.grows(3_000)
+            load.wait_for_pushes(3_000)
             leaving = threading.Thread(target=ask_to_leave, args=(leaver,))
             leaving.start()
             until(lambda: lines_about("handed over", leaver))
             leaver.kill()
             leaving.join()
-            load.grows()
+            load.wait_for_pushes()
             check_found(load, stay)
             cluster.restart(leaver)
-            load.grows()
+            load.wait_for_pushes()
             stay[0].kill()
-            load.grows()
+            load.wait_for_pushes()
             check_found(load, [*stay[1:], leaver])
             cluster.restart(stay[0])
 
-        told("killed while it leaves", load)
+        print_statistics("killed while it leaves", load)
         check_ring([*stay, leaver])
         assert load.given_up == 0
         check_found(load, [*stay, leaver])
@@ -153,7 +153,7 @@ def test_requests_fail_fast_with_one_ingester_frozen_and_one_killed(tmp_path):
         nodes = cluster.add(*NAMES)
         healthy, frozen, killed = nodes
         with Load([healthy]) as load:
-            load.grows()
+            load.wait_for_pushes()
             frozen.pause()
             killed.kill()
             until(lambda: load.refused.total() >= 30, seconds=60)
@@ -161,9 +161,9 @@ def test_requests_fail_fast_with_one_ingester_frozen_and_one_killed(tmp_path):
                 query = api.query_range(load.selector, start=load.start_ns)
             frozen.resume()
             cluster.restart(killed)
-            load.grows()
+            load.wait_for_pushes()
 
-        told("one frozen, one killed", load)
+        print_statistics("one frozen, one killed", load)
         assert query.status == 500
         assert "missing ingester-1 (" in query.text
         assert "ingester-2 (" in query.text
@@ -188,14 +188,14 @@ def test_clock_skew_loses_nothing(tmp_path):
         cluster.settle()
         nodes = list(cluster.nodes.values())
         with Load(nodes) as load:
-            load.grows(2_000)
+            load.wait_for_pushes(2_000)
             nodes[1].kill()
-            load.grows()
-            load.answered()
+            load.wait_for_pushes()
+            load.wait_for_queries()
             cluster.restart(nodes[1])
-            load.grows()
+            load.wait_for_pushes()
 
-        told("clocks that are minutes apart", load)
+        print_statistics("clocks that are minutes apart", load)
         assert load.given_up == 0
         assert load.reasons == []
         check_found(load, nodes)
@@ -220,7 +220,7 @@ def test_bucket_outage_loses_no_line(tmp_path):
         cluster.settle()
         nodes = list(cluster.nodes.values())
         with Load(nodes) as load:
-            load.grows()
+            load.wait_for_pushes()
             bucket.rename(away)
             bucket.write_text("no folder")
             until(lambda: load.refused.total() > 20, seconds=200)
@@ -229,10 +229,10 @@ def test_bucket_outage_loses_no_line(tmp_path):
             away.rename(bucket)
             for node in nodes:
                 until(lambda n=node: accepts_pushes(n), seconds=120)
-            load.grows()
-            load.answered()
+            load.wait_for_pushes()
+            load.wait_for_queries()
 
-        told("bucket away", load)
+        print_statistics("bucket away", load)
         assert any("disk is" in reason for reason in while_full)
         check_found(load, nodes)
 
@@ -264,17 +264,17 @@ def test_bucket_that_fails_a_third_of_the_time_loses_no_line(tmp_path):
         )
         stack.enter_context(cluster)
         nodes = cluster.add(*NAMES)
-        proxy.faults.fate = lambda *_: rng.choices(FATES, (14, 2, 2, 2))[0]
+        proxy.faults.fault = lambda *_: rng.choices(FAULTS, (14, 2, 2, 2))[0]
         with Load(nodes) as load:
             for victim in nodes:
-                load.grows(2_000)
+                load.wait_for_pushes(2_000)
                 victim.kill()
-                load.grows()
+                load.wait_for_pushes()
                 cluster.restart(victim)
-            until(lambda: set(FATES) <= set(proxy.faults.fates[100:]), seconds=120)
-            load.answered()
+            until(lambda: set(FAULTS) <= set(proxy.faults.injected[100:]), seconds=120)
+            load.wait_for_queries()
 
-        told("a bucket that fails", load)
+        print_statistics("a bucket that fails", load)
         assert load.given_up == 0
         check_found(load, nodes)
         for node in nodes:

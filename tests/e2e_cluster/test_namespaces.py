@@ -9,7 +9,7 @@ from e2e_cluster.harness import (
     Node,
     check_found,
     check_ring,
-    told,
+    print_statistics,
     until,
 )
 from fakes.namespaces import Namespaces, NotPossible
@@ -66,18 +66,18 @@ def test_node_with_its_peer_link_down_loses_no_line(apart):
     nodes = list(cluster.nodes.values())
     connected = nodes[:2]
     with Load(connected) as load:
-        load.grows()
+        load.wait_for_pushes()
         spaces.cut(2)
         until(lambda: failures_at(connected[0]) > 0)
-        load.grows()
-        load.answered(10)
+        load.wait_for_pushes()
+        load.wait_for_queries(10)
         check_found(load, connected)
         spaces.heal(2)
-        load.grows()
+        load.wait_for_pushes()
         with nodes[2].api() as api:  # it connects again after a back-off
             until(lambda: api.query_range(load.selector).status == 200)
 
-    told("one whose link to peers is down", load)
+    print_statistics("one whose link to peers is down", load)
     check_ring(nodes)
     assert load.given_up == 0
     assert load.refused.total() == 0

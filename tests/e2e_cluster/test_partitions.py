@@ -7,7 +7,7 @@ from e2e_cluster.harness import (
     check_found,
     check_ring,
     percentile,
-    told,
+    print_statistics,
     until,
 )
 from fakes.wires import Wire
@@ -58,19 +58,19 @@ def test_node_cut_off_from_etcd_keeps_serving_and_rejoins_with_its_tokens(wires)
     connected, cut, other = nodes
     tokens = connected.ring()[cut.name]["tokens"]
     with Load(nodes) as load:
-        load.grows()
+        load.wait_for_pushes()
         wire.cut()
         # Its ring entry expired with its lease, but it is still known to hold data.
         until(lambda: connected.ring()[cut.name]["tokens"] == [])
         assert connected.ring()[cut.name]["state"] == "UNHEALTHY"
-        load.grows()
-        load.answered()
+        load.wait_for_pushes()
+        load.wait_for_queries()
         check_found(load, [connected, cut, other])
         wire.heal()
         cluster.settle()
-        load.grows()
+        load.wait_for_pushes()
 
-    told("one cut off from etcd", load)
+    print_statistics("one cut off from etcd", load)
     assert connected.ring()[cut.name]["tokens"] == tokens
     check_ring(nodes)
     assert load.given_up == 0
@@ -86,16 +86,16 @@ def test_node_unreachable_by_peers_causes_no_delay_or_loss(wires):
     connected = nodes[0]
     failures = failures_at(connected)
     with Load(nodes) as load:
-        load.grows()
+        load.wait_for_pushes()
         wire.cut()
         until(lambda: failures_at(connected) > failures)
-        load.grows(1_000)
-        load.answered(10)
+        load.wait_for_pushes(1_000)
+        load.wait_for_queries(10)
         check_found(load, nodes)
         wire.heal()
-        load.grows()
+        load.wait_for_pushes()
 
-    told("one cut off from its peers", load)
+    print_statistics("one cut off from its peers", load)
     check_ring(nodes)
     assert load.given_up == 0
     assert load.refused.total() == 0

@@ -13,7 +13,7 @@ from e2e_cluster.harness import (
     Load,
     check_found,
     check_ring,
-    told,
+    print_statistics,
     until,
 )
 from websockets.sync.client import connect
@@ -50,10 +50,10 @@ def own_cluster(tmp_path):
 def test_separate_components_work_as_one_store(cluster):
     """Pushes go to distributors, queries to queriers, entries to ingesters."""
     distributor, querier = cluster.nodes["distributor-0"], cluster.nodes["querier-0"]
-    with Load([distributor], asks=False) as load:
-        load.grows()
+    with Load([distributor], sends_queries=False) as load:
+        load.wait_for_pushes()
 
-    told("distributor, querier and three ingesters", load)
+    print_statistics("distributor, querier and three ingesters", load)
     check_found(load, [querier])
     for name in NAMES:
         with cluster.nodes[name].api() as api:
@@ -70,11 +70,11 @@ def test_separate_components_work_as_one_store(cluster):
 def test_tail_shows_each_replicated_entry_once(cluster):
     """Three ingesters send each entry; the client sees it once."""
     distributor, querier = cluster.nodes["distributor-0"], cluster.nodes["querier-0"]
-    with Load([distributor], asks=False) as load:
+    with Load([distributor], sends_queries=False) as load:
         url = f"ws://127.0.0.1:{querier.port}/loki/api/v1/tail"
         query = urllib.parse.urlencode({"query": load.selector})
         with connect(f"{url}?{query}&start={load.start_ns}&limit=5000") as tail:
-            load.grows()
+            load.wait_for_pushes()
             found = _lines_of(tail, load)
 
     counts = Counter(found)
@@ -84,7 +84,7 @@ def test_tail_shows_each_replicated_entry_once(cluster):
 
 def _lines_of(tail, load):
     """Read a tail until it has shown all entries acknowledged before this call."""
-    wanted = load.promised()
+    wanted = load.acknowledged()
     found = []
     while wanted - set(found):
         frame = json.loads(tail.recv(timeout=30))
@@ -135,19 +135,19 @@ def test_ingester_that_left_permanently_is_not_needed_for_queries(own_cluster):
     distributor = cluster.nodes["distributor-0"]
     querier = cluster.nodes["querier-0"]
     (newcomer,) = cluster.add("ingester-3", target="ingester")
-    with Load([distributor], asks=False) as load:
-        load.grows()
+    with Load([distributor], sends_queries=False) as load:
+        load.wait_for_pushes()
         leave(ingesters[0])
-        load.grows()
+        load.wait_for_pushes()
         cluster.nodes.pop("ingester-0")
         with querier.api() as api:
             assert "ingester-0" not in api.get("/ring").text
         ingesters[1].kill()
-        load.grows()
+        load.wait_for_pushes()
 
         check_found(load, [querier])
         cluster.restart(ingesters[1])
-    told("one left for good, one killed", load)
+    print_statistics("one left for good, one killed", load)
     check_found(load, [querier])
     assert newcomer.process is not None
 
@@ -158,8 +158,8 @@ def test_queries_fail_until_dead_ingesters_are_forgotten(own_cluster):
     querier = cluster.nodes["querier-0"]
     distributor = cluster.nodes["distributor-0"]
     victims = [cluster.nodes[name] for name in NAMES[-2:]]
-    with Load([distributor], asks=False) as load:
-        load.grows()
+    with Load([distributor], sends_queries=False) as load:
+        load.wait_for_pushes()
     for victim in victims:
         victim.kill()
         del cluster.nodes[victim.name]
@@ -200,15 +200,15 @@ def test_ingesters_join_and_leave_under_load(tmp_path):
     with Cluster(tmp_path) as cluster:
         stay = cluster.add(*NAMES)
         with Load(stay) as load:
-            load.grows()
+            load.wait_for_pushes()
             added = cluster.add("ingester-4", **{"ingester.handover_max_size": "64MB"})
             added += cluster.add("ingester-3")
-            load.grows()
+            load.wait_for_pushes()
             check_ring(stay + added)
             check_found(load, stay + added)
             for node in added:
                 leave(node)
-                load.grows()
+                load.wait_for_pushes()
                 check_found(load, stay[:1])
                 del cluster.nodes[node.name]
         handed, none = (lines_about("handed over", node) for node in added)
@@ -216,7 +216,7 @@ def test_ingesters_join_and_leave_under_load(tmp_path):
         assert all("refused=0" in line for line in handed)
         assert none == []
 
-        told("three, five, three", load)
+        print_statistics("three, five, three", load)
         check_ring(stay)
         assert stay[0].ring().keys() == set(NAMES)
         assert load.given_up == 0

@@ -20,8 +20,8 @@ def alert_starts(alertmanager, since=0):
     """Return each alert's start time, from its latest notification to Alertmanager."""
     alerts = [
         alert
-        for taken in alertmanager.taken[since:]
-        for alert in json.loads(taken.body)
+        for received in alertmanager.received[since:]
+        for alert in json.loads(received.body)
     ]
     return {alert["labels"]["alertname"]: alert["startsAt"] for alert in alerts}
 
@@ -53,6 +53,6 @@ def test_alerts_keep_firing_when_their_ruler_is_killed(tmp_path, alertmanager):
 
         before = alert_starts(alertmanager)
         one.kill()
-        since = len(alertmanager.taken)
+        since = len(alertmanager.received)
         until(lambda: len(alert_starts(alertmanager, since)) == len(GROUPS), seconds=60)
         assert alert_starts(alertmanager, since) == before

@@ -15,18 +15,18 @@ class Faults:
     """The faults to inject; may be changed at any time.
 
     Attributes:
-        fate: given the number of a request and its first bytes, returns "" (no fault),
+        fault: given the number of a request and its first bytes, returns "" (no fault),
             "503", "stall" (no response), "cut" (half the response, then a close) or
             "lost" (the server executes the request, but its response is dropped).
         delay_s: the delay before each chunk of a response.
         rewrite: transforms each chunk of a response.
     """
 
-    fate: Callable[[int, bytes], str] = lambda _number, _first: ""
+    fault: Callable[[int, bytes], str] = lambda _number, _first: ""
     delay_s: float = 0.0
     rewrite: Callable[[bytes], bytes] | None = None
     requests: int = 0
-    fates: list[str] = field(default_factory=list)
+    injected: list[str] = field(default_factory=list)
 
 
 class FaultProxy:
@@ -79,13 +79,13 @@ class FaultProxy:
                 self._threads.append(thread)
                 thread.start()
 
-    def next_fate(self, first: bytes) -> str:
+    def next_fault(self, first: bytes) -> str:
         with self._lock:
             number = self.faults.requests
             self.faults.requests += 1
-            fate = self.faults.fate(number, first)
-            self.faults.fates.append(fate)
-            return fate
+            fault = self.faults.fault(number, first)
+            self.faults.injected.append(fault)
+            return fault
 
     def closed(self, *connections: socket.socket) -> None:
         with self._lock:
@@ -103,7 +103,7 @@ class FaultProxy:
 class _Connection:
     def __init__(self, proxy, client, server) -> None:
         self.proxy, self.client, self.server = proxy, client, server
-        self.fate = ""
+        self.fault = ""
         self.has_responded = True
         self.ends = 0
         self.lock = threading.Lock()
@@ -113,11 +113,11 @@ class _Connection:
             while data := self.client.recv(CHUNK_BYTES):
                 if self.has_responded:
                     self.has_responded = False
-                    self.fate = self.proxy.next_fate(data)
-                if self.fate == "503":
+                    self.fault = self.proxy.next_fault(data)
+                if self.fault == "503":
                     self.client.sendall(ERROR_503)
                     break
-                if self.fate != "stall":
+                if self.fault != "stall":
                     self.server.sendall(data)
         except OSError:
             pass
@@ -130,10 +130,10 @@ class _Connection:
                 if data.startswith(b"HTTP/1.1 100"):
                     self.client.sendall(data)
                     continue
-                fate, self.has_responded = self.fate, True
-                if fate == "lost":
+                fault, self.has_responded = self.fault, True
+                if fault == "lost":
                     break
-                if fate == "cut":
+                if fault == "cut":
                     self.client.sendall(data[: len(data) // 2])
                     break
                 faults = self.proxy.faults

@@ -11,7 +11,7 @@ from typing import Self
 
 
 @dataclass(frozen=True)
-class Taken:
+class Received:
     """A received request, and the status of its response."""
 
     path: str
@@ -28,16 +28,16 @@ class HttpReceiver:
         statuses: status codes for the next responses; afterwards the default is 204.
         refuses: returns whether a body gets a 400.
         headers: added to every response.
-        answer: the body of responses other than 204.
+        response_body: the body of responses other than 204.
         port: 0 for any free port.
         certificate: the certificate and key files; None for plain HTTP.
     """
 
     statuses: list[int] = field(default_factory=list)
     refuses: Callable[[bytes], bool] = lambda _: False
-    taken: list[Taken] = field(default_factory=list)
+    received: list[Received] = field(default_factory=list)
     headers: Mapping[str, str] = field(default_factory=dict)
-    answer: bytes = b""
+    response_body: bytes = b""
     port: int = 0
     certificate: tuple[Path, Path] | None = None
 
@@ -54,14 +54,14 @@ class HttpReceiver:
                 receiver._unblocked.wait(60)
                 status = receiver._status_of(body)
                 headers = dict(self.headers.items())
-                receiver.taken.append(Taken(self.path, headers, body, status))
+                receiver.received.append(Received(self.path, headers, body, status))
                 self.send_response(status)
-                answer = b"" if status == 204 else receiver.answer
+                response_body = b"" if status == 204 else receiver.response_body
                 for header in receiver.headers.items():
                     self.send_header(*header)
-                self.send_header("Content-Length", str(len(answer)))
+                self.send_header("Content-Length", str(len(response_body)))
                 self.end_headers()
-                self.wfile.write(answer)
+                self.wfile.write(response_body)
 
             def log_message(self, *_: object) -> None:
                 pass
@@ -97,7 +97,7 @@ class HttpReceiver:
 
     def bodies(self) -> list[bytes]:
         """Return the bodies of the accepted requests."""
-        return [each.body for each in self.taken if each.status < 300]
+        return [each.body for each in self.received if each.status < 300]
 
     def _status_of(self, body: bytes) -> int:
         if self.statuses:

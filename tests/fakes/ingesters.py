@@ -50,7 +50,7 @@ class FakeIngester:
         self.taken_over = []
         self.error = None
         self.hangs = False
-        self.answer = PushResult()
+        self.result = PushResult()
         self.packs_covered = frozenset()
         self.missing = ()
         self.skipped = NOTHING_SKIPPED
@@ -65,12 +65,12 @@ class FakeIngester:
     async def push(self, tenant, batch):
         await self._inject_fault()
         self.batches.append((tenant, batch))
-        return self.answer
+        return self.result
 
     async def take_over(self, tenant, batch):
         await self._inject_fault()
         self.taken_over.append((tenant, batch))
-        return self.answer
+        return self.result
 
     async def select(self, tenant, scan):
         await self._inject_fault()
@@ -117,10 +117,10 @@ class FakeIngester:
 
 
 class FakeTail:
-    """A tail of a FakeIngester; it delivers the batches passed to `bring`."""
+    """A tail of a FakeIngester; it delivers the batches passed to `deliver`."""
 
     def __init__(self, ingester, tenant, matchers):
-        self.asked = (tenant, tuple(matchers))
+        self.requests = (tenant, tuple(matchers))
         self.closed = False
         self._ingester = ingester
         self._queue = asyncio.Queue()
@@ -137,7 +137,7 @@ class FakeTail:
     def close(self):
         self.closed = True
 
-    def bring(self, *batches, dropped=(), dropped_count=0):
+    def deliver(self, *batches, dropped=(), dropped_count=0):
         self._queue.put_nowait(Arrivals(batches, dropped, dropped_count))
 
     def lose(self, error):

@@ -6,10 +6,10 @@ class Pushes:
 
     def __init__(self, error=None):
         self.error = error
-        self.taken = []
+        self.received = []
 
     async def push(self, tenant, body, *, push_format):
         batch = await body.decoded()
         if self.error is not None:
             raise self.error
-        self.taken.append((tenant, batch.line.to_pylist(), push_format))
+        self.received.append((tenant, batch.line.to_pylist(), push_format))

@@ -15,14 +15,14 @@ class FakeQueries:
     """Returns a fixed stream, or raises `error` if it is set."""
 
     def __init__(self):
-        self.asked = []
+        self.requests = []
         self.error = None
         self.lines = ["one <line>"]
         self.waits = False
         self.cancelled = False
 
     async def query_range(self, tenant, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         if self.waits:
             try:
                 await asyncio.Event().wait()
@@ -43,13 +43,13 @@ class FakeQueries:
         return await self.query_range(tenant, request)
 
     async def labels(self, tenant, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         return WithWarnings(["a"])
 
     async def label_values(self, tenant, name, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         return WithWarnings([name])
 
     async def series(self, tenant, request):
-        self.asked.append((tenant, request))
+        self.requests.append((tenant, request))
         return WithWarnings([LabelSet.of({"a": "b"})])

@@ -3,7 +3,7 @@
 import os
 
 import pytest
-from test_ingester_service import SECOND, Cell
+from test_ingester_service import SECOND, IngesterRig
 
 from loki_py.errors import Overloaded
 from loki_py.ingester import service
@@ -17,67 +17,67 @@ def _low_limit(monkeypatch):
     monkeypatch.setattr(service, "BACKFILL_STREAMS_MAX", STREAMS_MAX)
 
 
-def full_batch(cell, name):
+def full_batch(rig, name):
     streams = [LabelSet.of({"app": f"{name}-{n}"}) for n in range(STREAMS_MAX)]
-    return cell.batch(*((n, 0, "line") for n in range(STREAMS_MAX)), streams=streams)
+    return rig.batch(*((n, 0, "line") for n in range(STREAMS_MAX)), streams=streams)
 
 
-def packs_count(cell):
-    return len(list(cell.store.list("t/packs/")))
+def packs_count(rig):
+    return len(list(rig.store.list("t/packs/")))
 
 
 @pytest.mark.parametrize("is_flushed", [False, True])
 async def test_backfill_at_the_limit_makes_room_and_continues(tmp_path, is_flushed):
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
         for part in range(3):
-            await ingester.backfill("t", full_batch(cell, part))
+            await ingester.backfill("t", full_batch(rig, part))
             if is_flushed:
                 await ingester.flush()
 
         assert len(ingester._state.tables["t"]) == STREAMS_MAX
-        assert packs_count(cell) == 2 + is_flushed
+        assert packs_count(rig) == 2 + is_flushed
 
 
 async def test_retries_wait_for_queriers_without_flushing_again(tmp_path):
-    cell = Cell(tmp_path)
-    cell.settings["index_lag_ns"] = 30 * SECOND
-    async with cell.ingester() as ingester:
-        await ingester.backfill("t", full_batch(cell, "first"))
+    rig = IngesterRig(tmp_path)
+    rig.settings["index_lag_ns"] = 30 * SECOND
+    async with rig.ingester() as ingester:
+        await ingester.backfill("t", full_batch(rig, "first"))
         for retry in range(3):
-            await ingester.push("t", cell.batch((0, retry, "live")))
+            await ingester.push("t", rig.batch((0, retry, "live")))
             with pytest.raises(Overloaded, match="10 imported or idle streams"):
-                await ingester.backfill("t", full_batch(cell, "second"))
-        cell.clock.advance(30 * SECOND)
+                await ingester.backfill("t", full_batch(rig, "second"))
+        rig.clock.advance(30 * SECOND)
 
-        response = await ingester.backfill("t", full_batch(cell, "second"))
+        response = await ingester.backfill("t", full_batch(rig, "second"))
 
-        assert (response.rejected, packs_count(cell)) == ({}, 1)
+        assert (response.rejected, packs_count(rig)) == ({}, 1)
 
 
 async def test_live_streams_do_not_count(tmp_path):
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", full_batch(cell, "live"))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", full_batch(rig, "live"))
 
-        response = await ingester.backfill("t", full_batch(cell, "old"))
+        response = await ingester.backfill("t", full_batch(rig, "old"))
 
-        assert (response.rejected, packs_count(cell)) == ({}, 0)
+        assert (response.rejected, packs_count(rig)) == ({}, 0)
 
 
 async def test_imported_streams_are_not_active_after_a_restart(tmp_path):
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.backfill("t", cell.batch((0, -86_400, "imported")))
-        await ingester.push("t", cell.batch((1, 0, "live")))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.backfill("t", rig.batch((0, -86_400, "imported")))
+        await ingester.push("t", rig.batch((1, 0, "live")))
     [file] = tmp_path.glob("blocks/*.blocks")
-    os.utime(file, ns=(cell.clock.now_ns(),) * 2)
+    os.utime(file, ns=(rig.clock.now_ns(),) * 2)
 
-    async with cell.ingester() as ingester:
-        since = {"appended_since_ns": cell.clock.now_ns() - 1_800 * SECOND}
+    async with rig.ingester() as ingester:
+        since = {"appended_since_ns": rig.clock.now_ns() - 1_800 * SECOND}
         table = ingester._state.tables["t"]
         assert table.active(**since).sum() == 1
 
-        cell.clock.advance(SECOND)
-        await ingester.push("t", cell.batch((0, -86_400, "late, but pushed now")))
+        rig.clock.advance(SECOND)
+        await ingester.push("t", rig.batch((0, -86_400, "late, but pushed now")))
         assert table.active(**since).sum() == 2

@@ -1,7 +1,7 @@
 """A disk keeps its id, and the ingester knows the age of its unflushed entries."""
 
 import pytest
-from test_ingester_service import SECOND, Cell
+from test_ingester_service import SECOND, IngesterRig
 
 from loki_py.ingester import disk_id
 from loki_py.ingester.disk_id import DiskId
@@ -55,16 +55,16 @@ def test_full_disk_keeps_its_serial(tmp_path, monkeypatch):
 
 
 async def test_oldest_unflushed_push_is_known_until_a_restart(tmp_path):
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
         assert ingester.unflushed_since_ns() is None
-        cell.clock.advance(SECOND)
-        await ingester.push("t", cell.batch((0, -100, "old")))
-        pushed_ns = cell.clock.now_ns()
-        cell.clock.advance(SECOND)
+        rig.clock.advance(SECOND)
+        await ingester.push("t", rig.batch((0, -100, "old")))
+        pushed_ns = rig.clock.now_ns()
+        rig.clock.advance(SECOND)
         assert ingester.unflushed_since_ns() == pushed_ns
 
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         assert ingester.unflushed_since_ns() == 0
         await ingester.flush()
         assert ingester.unflushed_since_ns() is None

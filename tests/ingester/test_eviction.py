@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from test_failing_flushes import AwayStore
 from test_hot_files import entries_flushed
-from test_ingester_service import SECOND, THREE, Cell, expected, rows_of
+from test_ingester_service import SECOND, THREE, IngesterRig, expected, rows_of
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.runtime.tasks import end_task
@@ -22,178 +22,180 @@ SECRET = (0, 0, "card=4111111111111111")
 ALWAYS = {"start_ns": 0, "end_ns": 1 << 62}
 
 
-def files_with_secret(cell):
-    files = [path for path in cell.folder.rglob("*") if path.is_file()]
+def files_with_secret(rig):
+    files = [path for path in rig.folder.rglob("*") if path.is_file()]
     return [path.name for path in files if SECRET[2].encode() in path.read_bytes()]
 
 
 @pytest.mark.parametrize("where", ["head", "block file", "hot tier", "dropped part"])
 async def test_one_eviction_leaves_the_line_only_in_packs(tmp_path, where):
     """A tenant that shares the file is flushed too, regardless of the retain period."""
-    cell = Cell(tmp_path, chunk_retain_ns=0 if where == "dropped part" else DAY_NS)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(SECRET))
-        await ingester.push("other", cell.batch(*THREE))
+    rig = IngesterRig(
+        tmp_path, chunk_retain_ns=0 if where == "dropped part" else DAY_NS
+    )
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(SECRET))
+        await ingester.push("other", rig.batch(*THREE))
         if where == "block file":
             ingester._cutter.seal()
         elif where != "head":
             await ingester.flush()
         if where == "dropped part":
-            await ingester.drop_replaced("t", list(cell.store.list("t/packs/")))
+            await ingester.drop_replaced("t", list(rig.store.list("t/packs/")))
             assert await rows_of(ingester) == []
-        assert files_with_secret(cell)
+        assert files_with_secret(rig)
 
         assert await ingester.evict("t", **ALWAYS, token="a")
 
-        assert files_with_secret(cell) == []
+        assert files_with_secret(rig) == []
         assert await rows_of(ingester) == []
-        assert entries_flushed(cell) == 1 + len(THREE)
+        assert entries_flushed(rig) == 1 + len(THREE)
 
 
 async def test_files_of_other_time_ranges_and_tenants_are_not_evicted(tmp_path):
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
-        end_ns = cell.clock.time_ns + SECOND
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
+        end_ns = rig.clock.time_ns + SECOND
 
         assert await ingester.evict("t", start_ns=0, end_ns=end_ns, token="a")
         assert await ingester.evict("other", **ALWAYS, token="a")
 
-        assert await rows_of(ingester) == expected(cell, *THREE)
-        assert cell.flushed == []
+        assert await rows_of(ingester) == expected(rig, *THREE)
+        assert rig.flushed == []
 
 
 async def test_eviction_waits_for_queriers_and_converges_under_pushes(tmp_path):
-    cell = Cell(tmp_path)
-    cell.settings = {"index_lag_ns": 35 * SECOND}
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(SECRET))
+    rig = IngesterRig(tmp_path)
+    rig.settings = {"index_lag_ns": 35 * SECOND}
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(SECRET))
         for seconds in (34, 1):
             assert not await ingester.evict("t", **ALWAYS, token="a")
             assert SECRET[2] in [line for _, _, line in await rows_of(ingester)]
-            await ingester.push("t", cell.batch((0, 0, "later")))
-            cell.clock.advance(seconds * SECOND)
+            await ingester.push("t", rig.batch((0, 0, "later")))
+            rig.clock.advance(seconds * SECOND)
 
         assert await ingester.evict("t", **ALWAYS, token="a")
 
         assert [line for _, _, line in await rows_of(ingester)] == ["later"] * 2
-        assert files_with_secret(cell) == []
+        assert files_with_secret(rig) == []
 
 
 async def test_entries_that_are_handed_over_later_are_evicted_too(tmp_path):
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
         assert await ingester.evict("t", **ALWAYS, token="a")
-        await ingester.take_over("t", cell.batch(SECRET))
+        await ingester.take_over("t", rig.batch(SECRET))
 
         assert await ingester.evict("t", **ALWAYS, token="a")
-        assert files_with_secret(cell) == []
+        assert files_with_secret(rig) == []
 
 
 async def test_nothing_is_evicted_while_the_bucket_is_unavailable(tmp_path):
-    cell = Cell(tmp_path)
-    bucket, cell.store = cell.store, AwayStore()
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(SECRET))
+    rig = IngesterRig(tmp_path)
+    bucket, rig.store = rig.store, AwayStore()
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(SECRET))
 
         assert not await ingester.evict("t", **ALWAYS, token="a")
-        assert await rows_of(ingester) == expected(cell, SECRET)
-    cell.store = bucket
-    async with cell.ingester() as ingester:
+        assert await rows_of(ingester) == expected(rig, SECRET)
+    rig.store = bucket
+    async with rig.ingester() as ingester:
         assert await ingester.evict("t", **ALWAYS, token="a")
-        assert entries_flushed(cell) == 1
+        assert entries_flushed(rig) == 1
 
 
 async def test_undeletable_file_is_not_reported_as_evicted(tmp_path, monkeypatch):
-    cell, unlink = Cell(tmp_path), Path.unlink
+    rig, unlink = IngesterRig(tmp_path), Path.unlink
 
     def refusing(path, **options):
         if path.suffix == ".blocks":
             raise PermissionError(path)
         unlink(path, **options)
 
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(SECRET))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(SECRET))
         with monkeypatch.context() as patched:
             patched.setattr(Path, "unlink", refusing)
             assert not await ingester.evict("t", **ALWAYS, token="a")
             assert not await ingester.evict("t", **ALWAYS, token="a")
 
         assert await ingester.evict("t", **ALWAYS, token="a")
-        assert files_with_secret(cell) == []
+        assert files_with_secret(rig) == []
 
 
-async def block_file_with_secret(cell):
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(SECRET))
-    (path,) = cell.folder.glob("blocks/*.blocks")
+async def block_file_with_secret(rig):
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(SECRET))
+    (path,) = rig.folder.glob("blocks/*.blocks")
     return path
 
 
 async def test_damaged_files_are_emptied_after_the_delay(tmp_path):
     """The request survives a restart, and queries still report the missing data."""
-    cell = Cell(tmp_path)
-    cell.settings = {"erase_delay_ns": 60 * SECOND}
-    path = await block_file_with_secret(cell)
+    rig = IngesterRig(tmp_path)
+    rig.settings = {"erase_delay_ns": 60 * SECOND}
+    path = await block_file_with_secret(rig)
     path.write_bytes(path.read_bytes()[:-9])
     (tmp_path / "wal/quarantine").mkdir()
     (tmp_path / "wal/quarantine/1-2.bytes").write_text(SECRET[2])
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         assert await ingester.evict("t", **ALWAYS, token="a")
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         await ingester._erase_damaged()
-        assert len(files_with_secret(cell)) == 2
-        cell.clock.advance(60 * SECOND)
+        assert len(files_with_secret(rig)) == 2
+        rig.clock.advance(60 * SECOND)
         await ingester._erase_damaged()
 
-        assert files_with_secret(cell) == []
-    async with cell.ingester() as ingester:
+        assert files_with_secret(rig) == []
+    async with rig.ingester() as ingester:
         assert len(ingester._blocks.missing) == 1
 
 
 async def test_intact_quarantined_file_is_never_emptied(tmp_path):
-    cell = Cell(tmp_path)
-    path = await block_file_with_secret(cell)
+    rig = IngesterRig(tmp_path)
+    path = await block_file_with_secret(rig)
     aside = path.rename(path.with_suffix(".blocks.damaged"))
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         assert not await ingester.evict("t", **ALWAYS, token="a")
         assert await ingester.evict("other", **ALWAYS, token="a")
 
-    assert files_with_secret(cell) == [aside.name]
+    assert files_with_secret(rig) == [aside.name]
 
 
 async def test_block_file_of_a_newer_release_is_named_and_left_alone(tmp_path):
-    cell = Cell(tmp_path)
-    path = await block_file_with_secret(cell)
+    rig = IngesterRig(tmp_path)
+    path = await block_file_with_secret(rig)
     preamble = blocks.MAGIC + struct.pack("<I", blocks.VERSION + 1)
     preamble += struct.pack("<I", crc32c(preamble))
     path.write_bytes(preamble + b"any other layout" * 20)
 
     with pytest.raises(UnknownVersion, match=path.name):
-        async with cell.ingester():
+        async with rig.ingester():
             pass
     assert list(path.parent.iterdir()) == [path]
 
 
 async def test_dropped_copies_stay_dropped_and_unflushed_entries_remain(tmp_path):
-    cell = Cell(tmp_path)
-    end_ns = cell.clock.time_ns + 10 * SECOND
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(SECRET))
+    rig = IngesterRig(tmp_path)
+    end_ns = rig.clock.time_ns + 10 * SECOND
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(SECRET))
         await ingester.flush()
-        await ingester.push("t", cell.batch(*THREE))
-    async with cell.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
+    async with rig.ingester() as ingester:
         assert await ingester.drop_copies("t", end_ns=end_ns)
-    async with cell.ingester() as ingester:
-        assert await rows_of(ingester) == expected(cell, *THREE)
-    assert files_with_secret(cell) == []
+    async with rig.ingester() as ingester:
+        assert await rows_of(ingester) == expected(rig, *THREE)
+    assert files_with_secret(rig) == []
 
 
 async def test_hot_tier_shrinks_from_its_oldest_file(tmp_path):
-    cell = Cell(tmp_path, chunk_retain_ns=DAY_NS)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path, chunk_retain_ns=DAY_NS)
+    async with rig.ingester() as ingester:
         for row in THREE:
-            await ingester.push("t", cell.batch(row))
+            await ingester.push("t", rig.batch(row))
             await ingester.flush()
         before = ingester.hot_tier_bytes()
         assert before == sum(p.stat().st_size for p in tmp_path.glob("*/*.blocks"))
@@ -201,30 +203,30 @@ async def test_hot_tier_shrinks_from_its_oldest_file(tmp_path):
         freed = await ingester.shrink_hot_tier(before - 1)
 
         assert freed == before - ingester.hot_tier_bytes() > 0
-        assert await rows_of(ingester) == expected(cell, *THREE[1:])
+        assert await rows_of(ingester) == expected(rig, *THREE[1:])
 
 
 async def test_idle_store_keeps_no_copy_for_more_than_a_day(tmp_path):
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(SECRET))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(SECRET))
         await ingester.flush()
-        cell.clock.advance(DAY_NS + SECOND)
+        rig.clock.advance(DAY_NS + SECOND)
         await ingester._flushes.flush_due()
 
-        assert files_with_secret(cell) == []
+        assert files_with_secret(rig) == []
 
 
 @pytest.mark.parametrize("days_off", [-5, 400])
 async def test_flush_keys_use_the_day_of_the_newest_entry(tmp_path, days_off):
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, -3 * 86_400, "old"), (1, 0, "new")))
-    cell.clock.time_ns += days_off * DAY_NS
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, -3 * 86_400, "old"), (1, 0, "new")))
+    rig.clock.time_ns += days_off * DAY_NS
+    async with rig.ingester() as ingester:
         await ingester.flush()
 
-    keys = [parts_of_key(key) for key in cell.store.list("")]
+    keys = [parts_of_key(key) for key in rig.store.list("")]
     assert [(key.kind, key.day) for key in keys] == [
         ("index", "2023-11-14"),
         ("packs", "2023-11-14"),
@@ -235,11 +237,11 @@ async def test_cancelled_call_does_not_let_two_threads_delete_the_same_files(
     tmp_path, monkeypatch
 ):
     """A compactor that disconnects cancels its call, but not the thread."""
-    cell, began, gate = Cell(tmp_path), threading.Semaphore(0), threading.Event()
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(SECRET))
+    rig, began, gate = IngesterRig(tmp_path), threading.Semaphore(0), threading.Event()
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(SECRET))
         await ingester.flush()
-        packs, syncs = list(cell.store.list("t/packs/")), []
+        packs, syncs = list(rig.store.list("t/packs/")), []
 
         def sync_folder(folder):
             syncs.append(folder)
@@ -255,4 +257,4 @@ async def test_cancelled_call_does_not_let_two_threads_delete_the_same_files(
         asyncio.get_running_loop().call_soon(gate.set)
         await second
 
-        assert (len(syncs), files_with_secret(cell)) == (1, [])
+        assert (len(syncs), files_with_secret(rig)) == (1, [])

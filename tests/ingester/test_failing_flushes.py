@@ -8,7 +8,7 @@ import random
 import pyarrow.parquet as pq
 import pytest
 from fakes.memory_store import MemoryStore
-from test_ingester_service import ALL, THREE, A, Cell, expected, rows_of
+from test_ingester_service import ALL, THREE, A, IngesterRig, expected, rows_of
 
 from loki_py.chunks.pack.writer import PackWriter
 from loki_py.errors import Unavailable
@@ -32,33 +32,33 @@ class AwayStore(MemoryStore):
 
 async def test_flushes_during_a_store_outage_do_not_fill_the_disk(tmp_path):
     """The temporary pack file is removed after every attempt."""
-    cell = Cell(tmp_path)
-    cell.store = AwayStore()
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path)
+    rig.store = AwayStore()
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         for _ in range(3):
             with pytest.raises(Unavailable, match="not reached"):
                 await ingester.flush()
         left = list((tmp_path / "flush").iterdir())
-        cell.store.is_unreachable = False
+        rig.store.is_unreachable = False
         await ingester.flush()
 
         assert left == []
-        assert await rows_of(ingester) == expected(cell, *THREE)
-    assert len(cell.flushed) == 1
+        assert await rows_of(ingester) == expected(rig, *THREE)
+    assert len(rig.flushed) == 1
 
 
 async def test_flush_works_on_a_full_disk(tmp_path):
     """Packs are then built in memory, so that the disk can be emptied."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         ingester._flusher._free_bytes = lambda _: 0
         (tmp_path / "flush").rmdir()
         await ingester.flush()
 
-        assert await rows_of(ingester) == expected(cell, *THREE)
-    assert len(cell.flushed) == 1
+        assert await rows_of(ingester) == expected(rig, *THREE)
+    assert len(rig.flushed) == 1
 
 
 class FullFile(io.FileIO):
@@ -84,7 +84,7 @@ async def test_flush_continues_in_memory_when_the_disk_fills_up(
         "loki_py.ingester.flusher.slices_of.__kwdefaults__", {"slice_bytes": 900}
     )
     monkeypatch.setitem(PackWriter.__init__.__kwdefaults__, "row_group_bytes", 900)
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     opened = []
 
     def open_pack(path):
@@ -92,9 +92,9 @@ async def test_flush_continues_in_memory_when_the_disk_fills_up(
         return opened[-1]
 
     rows = [(0, n, random.Random(n).randbytes(450).hex()) for n in range(10)]
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         for _ in range(2):
-            await ingester.push("t", cell.batch(*rows, streams=(A,)))
+            await ingester.push("t", rig.batch(*rows, streams=(A,)))
             await cut(ingester)
         ingester._flusher._open_pack = open_pack
         await ingester.flush()
@@ -104,37 +104,37 @@ async def test_flush_continues_in_memory_when_the_disk_fills_up(
     assert len(opened) == 1
     assert left == []
     assert record.duplicates == len(rows)
-    assert lines_of_packs(cell) == [line for _, _, line in rows]
+    assert lines_of_packs(rig) == [line for _, _, line in rows]
 
 
 @pytest.mark.parametrize("is_cut", [False, True], ids=["changed", "cut"])
 async def test_damaged_block_does_not_block_other_flushes(tmp_path, is_cut):
     """No retry could read it, and entries waiting for it would fill the disk."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 1, "a needle in the hay")))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 1, "a needle in the hay")))
     (path,) = (tmp_path / "blocks").glob("*.blocks")
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         if is_cut:
             os.truncate(path, 0)
         else:
             path.write_bytes(path.read_bytes().replace(b"needle", b"noodle"))
-        await ingester.push("t", cell.batch((0, 2, "more")))
+        await ingester.push("t", rig.batch((0, 2, "more")))
         await ingester.flush()
 
-        assert lines_of_packs(cell) == ["more"]
+        assert lines_of_packs(rig) == ["more"]
         selection = await ingester.select("t", ALL)
         assert selection.fragments == []
         assert path.name in selection.missing[0]
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         assert path.name in (await ingester.select("t", ALL)).missing[0]
         await ingester.flush()
 
-        assert lines_of_packs(cell) == ["more"]
+        assert lines_of_packs(rig) == ["more"]
 
 
-def lines_of_packs(cell):
-    packs = [io.BytesIO(cell.store.get(key)) for key in cell.store.list("t/packs/")]
+def lines_of_packs(rig):
+    packs = [io.BytesIO(rig.store.get(key)) for key in rig.store.list("t/packs/")]
     return [line for pack in packs for line in pq.read_table(pack)["line"].to_pylist()]
 
 
@@ -148,15 +148,15 @@ async def test_packs_are_bounded_where_metadata_outweighs_lines(
     )
     monkeypatch.setattr("loki_py.ingester.flusher.PACK_BYTES_MIN", 10_000)
     monkeypatch.setattr("loki_py.ingester.flusher.PACK_BYTES_MAX", 10_000)
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     rows = [(n % 2, n, "ok") for n in range(100)]
     values = [random.Random(n).randbytes(500).hex() for n in range(100)]
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*rows, m=values))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*rows, m=values))
         if is_full:
             ingester._flusher._free_bytes = lambda _: 0
         await ingester.flush()
-    sizes = [len(cell.store.get(key)) for key in cell.store.list("t/packs/")]
+    sizes = [len(rig.store.get(key)) for key in rig.store.list("t/packs/")]
 
     assert 5 <= len(sizes) <= 12
     assert max(sizes) < 30_000
@@ -164,28 +164,28 @@ async def test_packs_are_bounded_where_metadata_outweighs_lines(
 
 async def test_flush_succeeds_if_the_disk_is_too_full_for_its_record(tmp_path):
     """It is not retried forever; it is repeated once after the next start."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
 
     def write_record(_):
         raise OSError(errno.ENOSPC, "no room")
 
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         ingester._blocks.write_record = write_record
         for _ in range(2):
             await ingester.flush()
-        assert len(cell.flushed) == 1
-    async with cell.ingester() as ingester:
+        assert len(rig.flushed) == 1
+    async with rig.ingester() as ingester:
         await ingester.flush()
 
-        assert await rows_of(ingester) == expected(cell, *THREE)
-    assert len(cell.flushed) == 2
+        assert await rows_of(ingester) == expected(rig, *THREE)
+    assert len(rig.flushed) == 2
 
 
 async def test_unexpected_error_in_one_flush_does_not_stop_the_others(tmp_path):
     """It is counted and retried; other tenants are flushed and dropped on time."""
-    cell = Cell(tmp_path, pack_bytes_target=1, hot_tier_bytes_max=0)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path, pack_bytes_target=1, hot_tier_bytes_max=0)
+    async with rig.ingester() as ingester:
         real_flush = ingester._flusher.flush
 
         def flush(tenant, *args, **kwargs):
@@ -195,18 +195,18 @@ async def test_unexpected_error_in_one_flush_does_not_stop_the_others(tmp_path):
 
         ingester._flusher.flush = flush
         for tenant in ("broken", "whole"):
-            await ingester.push(tenant, cell.batch(*THREE))
+            await ingester.push(tenant, rig.batch(*THREE))
             await cut(ingester)
         for _ in range(2):
             await ingester._flushes.flush_due()
 
-        assert [tenant for tenant, _, _ in cell.flushed] == ["whole"]
+        assert [tenant for tenant, _, _ in rig.flushed] == ["whole"]
         assert await rows_of(ingester, tenant="whole") == []
-        assert await rows_of(ingester, tenant="broken") == expected(cell, *THREE)
+        assert await rows_of(ingester, tenant="broken") == expected(rig, *THREE)
         assert ingester._metrics.flush_failures._value.get() == 2
         ingester._flusher.flush = real_flush
         await ingester._flushes.flush_due()
-    assert [tenant for tenant, _, _ in cell.flushed] == ["whole", "broken"]
+    assert [tenant for tenant, _, _ in rig.flushed] == ["whole", "broken"]
 
 
 async def cut(ingester):

@@ -6,7 +6,7 @@ from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
 from prometheus_client import CollectorRegistry
 from test_failing_flushes import AwayStore
-from test_ingester_service import THREE, A, B, Cell, expected, rows_of
+from test_ingester_service import THREE, A, B, IngesterRig, expected, rows_of
 
 from loki_py.cluster.protocols import PushResult
 from loki_py.config.limits import Limits, StaticOverrides
@@ -55,127 +55,127 @@ class FakeSuccessors:
         )
 
 
-def uploaded(cell):
+def uploaded(rig):
     """Return the labels and the entry count of each uploaded chunk."""
     return sorted(
         (index.labels[series].as_py(), entries)
-        for _, _, data in cell.flushed
+        for _, _, data in rig.flushed
         for index in [decode_index_file(data)]
         for series, entries in index.chunks.select("series", "entries").iter_rows()
     )
 
 
 async def test_small_chunks_go_to_others_and_nothing_is_uploaded(tmp_path):
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     successors = FakeSuccessors()
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         await ingester.flush(successors)
 
-        assert successors.rows() == expected(cell, *THREE)
-        assert await rows_of(ingester) == expected(cell, *THREE)
-    assert cell.flushed == []
+        assert successors.rows() == expected(rig, *THREE)
+        assert await rows_of(ingester) == expected(rig, *THREE)
+    assert rig.flushed == []
 
 
 async def test_handed_over_entries_are_not_flushed_after_a_restart(tmp_path):
     """The successors flush them together with their own entries."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         await ingester.flush(FakeSuccessors())
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         await ingester.flush()
 
-        assert await rows_of(ingester) == expected(cell, *THREE)
-    assert cell.flushed == []
+        assert await rows_of(ingester) == expected(rig, *THREE)
+    assert rig.flushed == []
 
 
 async def test_large_chunks_are_uploaded_and_small_ones_handed_over(tmp_path):
     """The size limit is per stream; no entry is both uploaded and handed over."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     successors = FakeSuccessors(chunk_bytes_max=10)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*MANY))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*MANY))
         await ingester.flush(successors)
         await ingester.flush()
 
-        assert await rows_of(ingester) == expected(cell, *MANY)
-    assert successors.rows() == expected(cell, MANY[0])
-    assert uploaded(cell) == [(A.text, 4)]
+        assert await rows_of(ingester) == expected(rig, *MANY)
+    assert successors.rows() == expected(rig, MANY[0])
+    assert uploaded(rig) == [(A.text, 4)]
 
 
 async def test_chunk_size_is_summed_over_all_block_files(tmp_path):
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     successors = FakeSuccessors(chunk_bytes_max=20)
     for line in ("seven 1", "seven 2"):
-        async with cell.ingester() as ingester:
+        async with rig.ingester() as ingester:
             await ingester.push(
-                "t", cell.batch((0, 1, line), (0, 2, line), (1, 1, line))
+                "t", rig.batch((0, 1, line), (0, 2, line), (1, 1, line))
             )
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         await ingester.flush(successors)
 
     assert [text for text, _, _ in successors.rows()] == [B.text, B.text]
-    assert uploaded(cell) == [(A.text, 4)]
+    assert uploaded(rig) == [(A.text, 4)]
 
 
 @pytest.mark.parametrize("refuses_from", [0, 1], ids=["at once", "in the middle"])
 async def test_chunks_that_others_refuse_are_uploaded_whole(tmp_path, refuses_from):
     """That includes entries already accepted; the other chunk stays handed over."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     successors = FakeSuccessors(refused=(A,), refuses_from=refuses_from)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 3, "of another file")))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 3, "of another file")))
         await ingester.flush(successors)
         await ingester.flush()
 
-    assert uploaded(cell) == [(A.text, 3)]
-    assert expected(cell, THREE[1])[0] in successors.rows()
+    assert uploaded(rig) == [(A.text, 3)]
+    assert expected(rig, THREE[1])[0] in successors.rows()
 
 
 async def test_rejected_chunk_is_not_offered_again(tmp_path):
     """It is uploaded whole, so sending more of it would be wasted."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     successors = FakeSuccessors(refused=(A,))
     for line in ("one", "two", "three"):
-        async with cell.ingester() as ingester:
-            await ingester.push("t", cell.batch((0, 1, line), (1, 1, line)))
-    async with cell.ingester() as ingester:
+        async with rig.ingester() as ingester:
+            await ingester.push("t", rig.batch((0, 1, line), (1, 1, line)))
+    async with rig.ingester() as ingester:
         await ingester.flush(successors)
         sent = ingester._metrics.chunks_sent._value.get()
 
     assert successors.offered == [{A.text, B.text}, {B.text}, {B.text}]
-    assert uploaded(cell) == [(A.text, 3)]
+    assert uploaded(rig) == [(A.text, 3)]
     assert sent == 1
 
 
 async def test_chunks_are_counted_as_sent_once_the_rest_is_uploaded(tmp_path):
     """If the upload fails they are sent again, but counted only once."""
-    cell = Cell(tmp_path)
-    cell.store = AwayStore()
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*MANY))
+    rig = IngesterRig(tmp_path)
+    rig.store = AwayStore()
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*MANY))
         with pytest.raises(Unavailable, match="flush failed: not reached"):
             await ingester.flush(FakeSuccessors(chunk_bytes_max=10))
-        cell.store.is_unreachable = False
+        rig.store.is_unreachable = False
         await ingester.flush(FakeSuccessors(chunk_bytes_max=10))
 
         assert ingester._metrics.chunks_sent._value.get() == 1
-    assert uploaded(cell) == [(A.text, 4)]
+    assert uploaded(rig) == [(A.text, 4)]
 
 
 async def test_chunks_are_uploaded_if_no_quorum_accepts_them(tmp_path):
     """That includes entries that some of the next owners have stored."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     successors = FakeSuccessors()
     successors.error = QuorumNotReached("two are down")
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         await ingester.flush(successors)
 
-    assert uploaded(cell) == [(A.text, 2), (B.text, 1)]
+    assert uploaded(rig) == [(A.text, 2), (B.text, 1)]
 
 
 async def test_handover_is_replicated_like_a_push():
@@ -209,26 +209,26 @@ async def test_handover_is_replicated_like_a_push():
 
 
 async def test_taken_over_entries_survive_a_kill(tmp_path):
-    cell = Cell(tmp_path)
-    async with cell.ingester(stop=False) as ingester:
-        response = await ingester.take_over("t", cell.batch(*THREE))
-    async with cell.ingester() as ingester:
-        assert await rows_of(ingester) == expected(cell, *THREE)
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester(stop=False) as ingester:
+        response = await ingester.take_over("t", rig.batch(*THREE))
+    async with rig.ingester() as ingester:
+        assert await rows_of(ingester) == expected(rig, *THREE)
     assert response.rejected == {}
 
 
 async def test_take_over_skips_the_rate_and_timestamp_checks(tmp_path):
     """The original push was checked; the stream limit still applies."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     limits = Limits.model_construct(
         stream_rate_bytes=1, stream_burst_bytes=1, streams_global_max=1
     )
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         ingester._overrides = StaticOverrides(limits)
         for rows in ([(0, 9_000, "new")], [(0, 0, "old, and more than a byte")]):
-            response = await ingester.take_over("t", cell.batch(*rows, streams=(A,)))
+            response = await ingester.take_over("t", rig.batch(*rows, streams=(A,)))
             assert response.rejected == {}
-        response = await ingester.take_over("t", cell.batch((0, 1, "x"), streams=(B,)))
+        response = await ingester.take_over("t", rig.batch((0, 1, "x"), streams=(B,)))
 
         assert len(await rows_of(ingester)) == 2
     assert isinstance(response.rejected[0], LimitExceeded)
@@ -236,12 +236,12 @@ async def test_take_over_skips_the_rate_and_timestamp_checks(tmp_path):
 
 async def test_tails_do_not_see_taken_over_entries(tmp_path):
     """Tails saw these entries when they were first pushed."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
         following = ingester.tail("t", ())
         await following.begun()
-        await ingester.take_over("t", cell.batch((0, 1, "old")))
-        await ingester.push("t", cell.batch((0, 2, "new")))
+        await ingester.take_over("t", rig.batch((0, 1, "old")))
+        await ingester.push("t", rig.batch((0, 2, "new")))
         [batch] = (await following.arrivals()).batches
         following.close()
 

@@ -3,7 +3,16 @@
 import os
 
 import pytest
-from test_ingester_service import ALL, SECOND, THREE, A, B, Cell, expected, rows_of
+from test_ingester_service import (
+    ALL,
+    SECOND,
+    THREE,
+    A,
+    B,
+    IngesterRig,
+    expected,
+    rows_of,
+)
 
 from loki_py.errors import DataUnreadable
 from loki_py.index.files import decode_index_file
@@ -15,41 +24,41 @@ from loki_py.model.matchers import Matcher, MatchType
 async def test_small_flushed_files_are_bounded_by_their_number(tmp_path, monkeypatch):
     """Small files would never reach the hot tier's byte limit."""
     monkeypatch.setattr(hot_tier, "HOT_FILES_MIN", 5)
-    cell = Cell(tmp_path, hot_tier_bytes_max=1 << 20)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path, hot_tier_bytes_max=1 << 20)
+    async with rig.ingester() as ingester:
         for second in range(12):
-            await ingester.push("t", cell.batch((0, 0, f"line {second}")))
+            await ingester.push("t", rig.batch((0, 0, f"line {second}")))
             await ingester.flush()
-            cell.clock.advance(SECOND)
+            rig.clock.advance(SECOND)
 
         assert len(list((tmp_path / "blocks").glob("*.blocks"))) == 5
         assert len(list((tmp_path / "blocks").glob("*.flushed"))) == 5
         newest = [(0, second - 12, f"line {second}") for second in range(7, 12)]
-        assert await rows_of(ingester) == expected(cell, *newest)
+        assert await rows_of(ingester) == expected(rig, *newest)
 
 
-def entries_flushed(cell):
-    files = [decode_index_file(index) for _, _, index in cell.flushed]
+def entries_flushed(rig):
+    files = [decode_index_file(index) for _, _, index in rig.flushed]
     return sum(file.chunks["entries"].sum() for file in files)
 
 
 async def test_dropped_entries_are_not_flushed_again_after_a_restart(tmp_path):
     """Their file is retained because another tenant has entries in it."""
-    cell = Cell(tmp_path, hot_tier_bytes_max=0)
-    async with cell.ingester() as ingester:
-        await ingester.push("other", cell.batch(*THREE))
-        await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
+    async with rig.ingester() as ingester:
+        await ingester.push("other", rig.batch(*THREE))
+        await ingester.push("t", rig.batch(*THREE))
     for second in range(3):
-        async with cell.ingester() as ingester:
+        async with rig.ingester() as ingester:
             await ingester._flushes.flush("t", FlushReason.FULL)
             await ingester._flushes._enforce_limits()
-            assert entries_flushed(cell) == 3 + second
+            assert entries_flushed(rig) == 3 + second
             assert len(list((tmp_path / "blocks").glob("*.blocks"))) == 1
-            await ingester.push("t", cell.batch((0, second, "more")))
-    async with cell.ingester() as ingester:
+            await ingester.push("t", rig.batch((0, second, "more")))
+    async with rig.ingester() as ingester:
         await ingester.flush()
 
-        assert entries_flushed(cell) == 3 + 3 + len(THREE)
+        assert entries_flushed(rig) == 3 + 3 + len(THREE)
         assert list((tmp_path / "blocks").iterdir()) == []
 
 
@@ -58,42 +67,42 @@ async def test_block_file_truncated_while_mapped_fails_its_queries(
     tmp_path, left_bytes
 ):
     """The error names the file; the process and other tenants are unaffected."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     long = [(0, second, f"{second}" * 50_000) for second in range(10)]
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*long))
-    async with cell.ingester() as ingester:
-        await ingester.push("other", cell.batch(*THREE))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*long))
+    async with rig.ingester() as ingester:
+        await ingester.push("other", rig.batch(*THREE))
         (path,) = (tmp_path / "blocks").glob("*.blocks")
         os.truncate(path, left_bytes % path.stat().st_size // 4096 * 4096)
 
         with pytest.raises(DataUnreadable, match=f"{path.name}.*was truncated from"):
             await rows_of(ingester, ALL)
-        assert await rows_of(ingester, tenant="other") == expected(cell, *THREE)
+        assert await rows_of(ingester, tenant="other") == expected(rig, *THREE)
 
 
 async def test_tenant_without_streams_is_forgotten_until_it_pushes_again(tmp_path):
     """Departed tenants use no memory, but their tails keep working."""
-    cell = Cell(tmp_path, hot_tier_bytes_max=0)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
+    async with rig.ingester() as ingester:
         tail = ingester.tail("t", (Matcher("app", MatchType.EQUAL, A.get("app")),))
-        await ingester.push("t", cell.batch((0, 0, "old")))
+        await ingester.push("t", rig.batch((0, 0, "old")))
         await tail.arrivals()
         await ingester.flush()
         ingester._tick()
         assert shown_tenants(ingester) == {"t"}
 
-        cell.clock.advance(cell.config.chunk_idle_ns + SECOND)
+        rig.clock.advance(rig.config.chunk_idle_ns + SECOND)
         await ingester.flush()
         ingester._tick()
         assert shown_tenants(ingester) == set()
         assert ingester._state.tables == ingester._state.appended_ns == {}
 
-        await ingester.push("t", cell.batch((0, 0, "of b"), streams=(B,)))
-        await ingester.push("t", cell.batch((0, 0, "new")))
+        await ingester.push("t", rig.batch((0, 0, "of b"), streams=(B,)))
+        await ingester.push("t", rig.batch((0, 0, "new")))
         [batch] = (await tail.arrivals()).batches
         assert batch.line.to_pylist() == ["new"]
-        assert expected(cell, (0, 0, "new"))[0] in await rows_of(ingester)
+        assert expected(rig, (0, 0, "new"))[0] in await rows_of(ingester)
 
 
 def shown_tenants(ingester):

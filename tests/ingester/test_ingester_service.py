@@ -31,7 +31,7 @@ A, B = LabelSet.of({"app": "a"}), LabelSet.of({"app": "b"})
 ALL = Scan((Matcher("app", MatchType.REGEXP, ".+"),), 0, 2**62)
 
 
-class Cell:
+class IngesterRig:
     """One ingester's folders, store and clock, shared across its restarts."""
 
     def __init__(self, folder, **changes):
@@ -103,9 +103,9 @@ async def rows_of(ingester, scan=ALL, tenant="t"):
     return sorted(rows)
 
 
-def expected(cell, *rows):
+def expected(rig, *rows):
     return sorted(
-        ((A, B)[s].text, cell.clock.time_ns + t * SECOND, line) for s, t, line in rows
+        ((A, B)[s].text, rig.clock.time_ns + t * SECOND, line) for s, t, line in rows
     )
 
 
@@ -114,33 +114,33 @@ THREE = ((0, 1, "one"), (1, 1, "two"), (0, 2, "three"))
 
 async def test_pushed_entries_are_read_back(tmp_path):
     """A scan returns the pushed entries, filtered by stream and time."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        response = await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        response = await ingester.push("t", rig.batch(*THREE))
 
         assert response.rejected == {}
-        assert await rows_of(ingester) == expected(cell, *THREE)
+        assert await rows_of(ingester) == expected(rig, *THREE)
         only_a = dataclasses.replace(
             ALL, matchers=(Matcher("app", MatchType.EQUAL, "a"),)
         )
-        assert await rows_of(ingester, only_a) == expected(cell, THREE[0], THREE[2])
-        late = dataclasses.replace(ALL, start_ns=cell.clock.time_ns + 2 * SECOND)
-        assert await rows_of(ingester, late) == expected(cell, THREE[2])
+        assert await rows_of(ingester, only_a) == expected(rig, THREE[0], THREE[2])
+        late = dataclasses.replace(ALL, start_ns=rig.clock.time_ns + 2 * SECOND)
+        assert await rows_of(ingester, late) == expected(rig, THREE[2])
 
 
 @pytest.mark.parametrize("is_cut", [False, True], ids=["head", "block"])
 async def test_chunks_skipped_by_a_scan_are_counted(tmp_path, is_cut):
     """A chunk outside the time range counts as `outside_time`, whatever its stream."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     only_a = dataclasses.replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, "a"),))
-    late = dataclasses.replace(ALL, start_ns=cell.clock.time_ns + 2 * SECOND)
-    none = dataclasses.replace(only_a, start_ns=cell.clock.time_ns + 9 * SECOND)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    late = dataclasses.replace(ALL, start_ns=rig.clock.time_ns + 2 * SECOND)
+    none = dataclasses.replace(only_a, start_ns=rig.clock.time_ns + 9 * SECOND)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         if not is_cut:
             await check_skipped(ingester, only_a, late, none)
     if is_cut:
-        async with cell.ingester() as ingester:
+        async with rig.ingester() as ingester:
             await check_skipped(ingester, only_a, late, none)
 
 
@@ -153,34 +153,34 @@ async def check_skipped(ingester, only_a, late, none):
 
 async def test_tenants_never_see_each_other(tmp_path):
     """The same labels in two tenants are two streams."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 1, "mine")))
-        await ingester.push("other", cell.batch((0, 1, "theirs")))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 1, "mine")))
+        await ingester.push("other", rig.batch((0, 1, "theirs")))
 
-        assert await rows_of(ingester) == expected(cell, (0, 1, "mine"))
+        assert await rows_of(ingester) == expected(rig, (0, 1, "mine"))
         assert await rows_of(ingester, tenant="nobody") == []
 
 
 async def test_stop_cuts_heads_so_that_nothing_is_replayed(tmp_path):
     """After a graceful stop the WAL is empty and block files hold everything."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
 
     assert list((tmp_path / "wal").glob("*.wal")) == []
     assert len(list((tmp_path / "blocks").glob("*.blocks"))) == 1
-    async with cell.ingester() as ingester:
-        assert await rows_of(ingester) == expected(cell, *THREE)
+    async with rig.ingester() as ingester:
+        assert await rows_of(ingester) == expected(rig, *THREE)
 
 
 async def test_wal_restores_entries_after_a_crash(tmp_path):
     """Entries that were only in heads are replayed after an unclean shutdown."""
-    cell = Cell(tmp_path)
-    async with cell.ingester(stop=False) as ingester:
-        await ingester.push("t", cell.batch(*THREE, trace=["x", None, "z"]))
-    async with cell.ingester() as ingester:
-        assert await rows_of(ingester) == expected(cell, *THREE)
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester(stop=False) as ingester:
+        await ingester.push("t", rig.batch(*THREE, trace=["x", None, "z"]))
+    async with rig.ingester() as ingester:
+        assert await rows_of(ingester) == expected(rig, *THREE)
         selection = await ingester.select("t", ALL)
         batch = selection.fragments[0].read(Columns(), ReadStats())
         assert sorted(batch.metadata["trace"].to_pylist(), key=str) == [None, "x", "z"]
@@ -188,77 +188,77 @@ async def test_wal_restores_entries_after_a_crash(tmp_path):
 
 async def test_replay_cuts_block_files_when_heads_are_full(tmp_path):
     """A WAL larger than the head size limit is replayed into block files."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     rows = [(0, i, f"line {i}" * 10) for i in range(200)]
-    async with cell.ingester(stop=False) as ingester:
+    async with rig.ingester(stop=False) as ingester:
         for row in rows:
-            await ingester.push("t", cell.batch(row))
+            await ingester.push("t", rig.batch(row))
 
-    cell.config = with_changes(cell.config, head_bytes_max=1000)
-    async with cell.ingester() as ingester:
+    rig.config = with_changes(rig.config, head_bytes_max=1000)
+    async with rig.ingester() as ingester:
         assert len(list((tmp_path / "blocks").glob("*.blocks"))) > 2
-        assert await rows_of(ingester) == expected(cell, *rows)
+        assert await rows_of(ingester) == expected(rig, *rows)
 
 
 async def test_generations_are_cut_by_size_and_wal_segments_deleted(tmp_path):
     """Heads over the bound move to a block file, and their segments are deleted."""
-    cell = Cell(tmp_path, head_bytes_max=2000)
+    rig = IngesterRig(tmp_path, head_bytes_max=2000)
     rows = [(i % 2, i, f"line {i}" * 10) for i in range(100)]
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         for row in rows:
-            await ingester.push("t", cell.batch(row))
+            await ingester.push("t", rig.batch(row))
 
-        assert await rows_of(ingester) == expected(cell, *rows)
+        assert await rows_of(ingester) == expected(rig, *rows)
         while len(list((tmp_path / "wal").glob("*.wal"))) > 1:  # noqa: ASYNC110 - no event for it
             await asyncio.sleep(0.01)
 
 
 async def test_duplicates_are_stored_once(tmp_path):
     """The same entry twice is one entry, in one push or in two, cut or not."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 1, "x"), (0, 1, "x"), (0, 1, "y")))
-        await ingester.push("t", cell.batch((0, 1, "x")))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 1, "x"), (0, 1, "x"), (0, 1, "y")))
+        await ingester.push("t", rig.batch((0, 1, "x")))
 
-        assert await rows_of(ingester) == expected(cell, (0, 1, "x"), (0, 1, "y"))
-    async with cell.ingester() as ingester:
-        assert await rows_of(ingester) == expected(cell, (0, 1, "x"), (0, 1, "y"))
+        assert await rows_of(ingester) == expected(rig, (0, 1, "x"), (0, 1, "y"))
+    async with rig.ingester() as ingester:
+        assert await rows_of(ingester) == expected(rig, (0, 1, "x"), (0, 1, "y"))
 
 
 async def test_flush_writes_a_pack_and_an_index_that_names_it(tmp_path):
     """The store has both, listeners are notified, and the entries stay readable."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         await ingester.flush()
 
-        packs = list(cell.store.list("t/packs/"))
-        (index,) = cell.store.list("t/index/")
-        assert [(t, key) for t, key, _ in cell.flushed] == [("t", index)]
-        chunks = decode_index_file(cell.store.get(index)).chunks
+        packs = list(rig.store.list("t/packs/"))
+        (index,) = rig.store.list("t/index/")
+        assert [(t, key) for t, key, _ in rig.flushed] == [("t", index)]
+        chunks = decode_index_file(rig.store.get(index)).chunks
         assert chunks["entries"].sum() == 3
         assert (await ingester.select("t", ALL)).packs_covered == set(packs)
-        assert await rows_of(ingester) == expected(cell, *THREE)
+        assert await rows_of(ingester) == expected(rig, *THREE)
 
 
 async def test_flushed_files_stay_hot_over_a_restart(tmp_path):
     """A start finds flushed block files again and does not flush them twice."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         await ingester.flush()
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         await ingester.flush()
 
-        assert await rows_of(ingester) == expected(cell, *THREE)
-        assert len(list(cell.store.list("t/packs/"))) == 1
+        assert await rows_of(ingester) == expected(rig, *THREE)
+        assert len(list(rig.store.list("t/packs/"))) == 1
 
 
 async def test_no_hot_tier_leaves_nothing_on_local_disk(tmp_path):
     """With a hot tier of 0 bytes, flushed files and records are deleted at once."""
-    cell = Cell(tmp_path, hot_tier_bytes_max=0)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         await ingester.flush()
 
         assert list((tmp_path / "blocks").iterdir()) == []
@@ -268,15 +268,15 @@ async def test_no_hot_tier_leaves_nothing_on_local_disk(tmp_path):
 
 async def test_half_dropped_flush_is_not_used_after_a_restart(tmp_path):
     """If one file of a flush is missing, queries read the pack, not the other files."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 1, "first")))
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 2, "second")))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 1, "first")))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 2, "second")))
         await ingester.flush()
     next((tmp_path / "blocks").glob("*.blocks")).unlink()
 
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         selection = await ingester.select("t", ALL)
         assert (list(selection.fragments), selection.packs_covered) == ([], frozenset())
         assert list((tmp_path / "blocks").iterdir()) == []
@@ -284,36 +284,36 @@ async def test_half_dropped_flush_is_not_used_after_a_restart(tmp_path):
 
 async def test_failed_fsync_is_never_acknowledged(tmp_path):
     """A push whose fsync fails raises, and the next one works again."""
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     failing = [True]
 
     def sync(_descriptor):
         if failing[0]:
             raise OSError(5, "Input/output error")
 
-    cell.disk = Disk(sync=sync)
-    async with cell.ingester() as ingester:
+    rig.disk = Disk(sync=sync)
+    async with rig.ingester() as ingester:
         with pytest.raises(DurabilityFailed):
-            await ingester.push("t", cell.batch((0, 1, "lost?")))
+            await ingester.push("t", rig.batch((0, 1, "lost?")))
         failing[0] = False
         while True:
             try:
-                await ingester.push("t", cell.batch((0, 2, "kept")))
+                await ingester.push("t", rig.batch((0, 2, "kept")))
                 break
             except DurabilityFailed:
                 await asyncio.sleep(0.01)
 
-        assert expected(cell, (0, 2, "kept"))[0] in await rows_of(ingester)
+        assert expected(rig, (0, 2, "kept"))[0] in await rows_of(ingester)
 
 
 async def test_push_after_stop_is_refused(tmp_path):
     """A stopping ingester must not accept entries that it could lose."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
         pass
 
     with pytest.raises(NotReady):
-        await ingester.push("t", cell.batch((0, 1, "late")))
+        await ingester.push("t", rig.batch((0, 1, "late")))
 
 
 class SlowStore(MemoryStore):
@@ -330,16 +330,16 @@ class SlowStore(MemoryStore):
 
 async def test_retain_period_starts_at_the_end_of_the_flush(tmp_path):
     """However long the flush took, queriers get the full period to discover it."""
-    cell = Cell(tmp_path, hot_tier_bytes_max=0, chunk_retain_ns=35 * SECOND)
-    cell.store = SlowStore(cell.clock)
-    rows = expected(cell, *THREE)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*THREE))
+    rig = IngesterRig(tmp_path, hot_tier_bytes_max=0, chunk_retain_ns=35 * SECOND)
+    rig.store = SlowStore(rig.clock)
+    rows = expected(rig, *THREE)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*THREE))
         await ingester.flush()
-        cell.clock.advance(34 * SECOND)
+        rig.clock.advance(34 * SECOND)
         await ingester._flushes.flush_due()
         assert await rows_of(ingester) == rows
-        cell.clock.advance(SECOND)
+        rig.clock.advance(SECOND)
         await ingester._flushes.flush_due()
 
         assert await rows_of(ingester) == []
@@ -350,18 +350,18 @@ async def test_large_stream_is_flushed_in_slices_of_time(tmp_path, monkeypatch):
     monkeypatch.setattr(
         "loki_py.ingester.flusher.slices_of.__kwdefaults__", {"slice_bytes": 500}
     )
-    cell = Cell(tmp_path)
+    rig = IngesterRig(tmp_path)
     rows = [(0, (i * 37) % 100, f"line {i:03d} " * 5) for i in range(100)]
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*rows))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch(*rows))
         await ingester.flush()
 
-        (pack,) = cell.store.list("t/packs/")
+        (pack,) = rig.store.list("t/packs/")
     import io
 
     import pyarrow.parquet as pq
 
-    table = pq.read_table(io.BytesIO(cell.store.get(pack)))
+    table = pq.read_table(io.BytesIO(rig.store.get(pack)))
     assert table["line"].to_pylist() == [
         line for _, _, line in sorted(rows, key=lambda r: r[1])
     ]
@@ -370,19 +370,19 @@ async def test_large_stream_is_flushed_in_slices_of_time(tmp_path, monkeypatch):
 @pytest.mark.parametrize("pattern", ["*.blocks", "*.flushed"])
 async def test_corrupt_file_is_quarantined_and_the_rest_served(tmp_path, pattern):
     """A damaged footer or flush record does not keep the ingester from starting."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 1, "first")))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 1, "first")))
         await ingester.flush()
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 2, "second")))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 2, "second")))
     path = min((tmp_path / "blocks").glob(pattern))
     changed = bytearray(path.read_bytes())
     changed[-5] ^= 1
     path.write_bytes(changed)
 
-    async with cell.ingester() as ingester:
-        assert expected(cell, (0, 2, "second"))[0] in await rows_of(ingester)
+    async with rig.ingester() as ingester:
+        assert expected(rig, (0, 2, "second"))[0] in await rows_of(ingester)
         assert path.with_name(path.name + ".damaged").exists()
         missing = (await ingester.select("t", ALL)).missing
         assert len(missing) == (1 if pattern == "*.blocks" else 0)
@@ -391,25 +391,25 @@ async def test_corrupt_file_is_quarantined_and_the_rest_served(tmp_path, pattern
 
 async def test_damaged_block_is_named_and_others_are_read(tmp_path):
     """A flipped bit in one block is an error that names it, not a wrong line."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 1, "a needle in the hay")))
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 1, "a needle in the hay")))
     path = next((tmp_path / "blocks").glob("*.blocks"))
     data = path.read_bytes()
     path.write_bytes(data.replace(b"needle", b"noodle"))
 
-    async with cell.ingester() as ingester:
+    async with rig.ingester() as ingester:
         with pytest.raises(DataUnreadable, match=r"block 0 of 0000000001-\w+\.blocks"):
             await rows_of(ingester)
 
 
 async def test_many_medium_pushes_are_merged_in_bounded_work(tmp_path):
     """Batches that cannot be merged any further are left as they are."""
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
         for second in range(70):
             rows = [(0, second * 10_000 + i, "x") for i in range(9_000)]
-            await ingester.push("t", cell.batch(*rows))
+            await ingester.push("t", rig.batch(*rows))
 
         selection = await ingester.select("t", ALL)
         assert sum(fragment.rows_max for fragment in selection.fragments) == 70 * 9_000
@@ -417,14 +417,14 @@ async def test_many_medium_pushes_are_merged_in_bounded_work(tmp_path):
 
 async def test_disk_usage_matches_df(tmp_path, monkeypatch):
     """Space that the filesystem reserves for root does not count as available."""
-    cell = Cell(tmp_path, disk_ratio_max=0.9)
+    rig = IngesterRig(tmp_path, disk_ratio_max=0.9)
 
     def tick_with(ingester, **usage):
         with monkeypatch.context() as patch:
             patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(**usage))
             ingester._tick()
 
-    async with cell.ingester(stop=False) as ingester:
+    async with rig.ingester(stop=False) as ingester:
         tick_with(ingester, total=100, used=84, free=11)
         assert ingester._disk_error == ""
         tick_with(ingester, total=100, used=90, free=5)
@@ -436,12 +436,12 @@ async def test_disk_usage_matches_df(tmp_path, monkeypatch):
 async def test_entry_in_two_overlapping_block_files_counts_once(
     tmp_path, second, count
 ):
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 1, "x"), (0, 3, "x")))
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, second, "x"), (0, 4, "x")))
-    async with cell.ingester() as ingester:
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, 1, "x"), (0, 3, "x")))
+    async with rig.ingester() as ingester:
+        await ingester.push("t", rig.batch((0, second, "x"), (0, 4, "x")))
+    async with rig.ingester() as ingester:
         scan = dataclasses.replace(ALL, columns=Columns(line=False))
         batches = batches_of((await ingester.select("t", scan)).fragments, scan)
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 from fakes.served import served
-from test_ingester_service import SECOND, Cell
+from test_ingester_service import SECOND, IngesterRig
 
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.model.matchers import Matcher, MatchType
@@ -17,14 +17,14 @@ from loki_py.scan.spec import Columns, ReadStats, Scan
 @pytest.fixture
 async def head(tmp_path):
     """Yield a head fragment, and a scope that covers only times outside its scan."""
-    cell = Cell(tmp_path)
-    now_ns = cell.clock.now_ns()
+    rig = IngesterRig(tmp_path)
+    now_ns = rig.clock.now_ns()
     before, inside, after = (
         (now_ns + s * SECOND, now_ns + (s + 5) * SECOND) for s in (0, 10, 20)
     )
     scan = Scan((Matcher("app", MatchType.REGEXP, ".+"),), *inside, Columns())
-    async with cell.ingester() as ingester, served(ingester) as (client, _):
-        await ingester.push("t", cell.batch((0, 1, "a"), (0, 11, "b"), (0, 21, "c")))
+    async with rig.ingester() as ingester, served(ingester) as (client, _):
+        await ingester.push("t", rig.batch((0, 1, "a"), (0, 11, "b"), (0, 21, "c")))
         [fragment] = (await client.select("t", scan)).fragments
         yield fragment, Scope(np.ones(1, np.bool_), (before, after))
 

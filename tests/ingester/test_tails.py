@@ -202,7 +202,7 @@ async def test_waiting_reader_may_give_up_and_come_again():
 
 async def test_tails_get_only_durable_entries(tmp_path):
     """An entry is published after its fsync, and never if the fsync fails."""
-    from test_ingester_service import Cell as IngesterCell
+    from test_ingester_service import IngesterRig as IngesterCell
 
     bench = IngesterCell(tmp_path)
     disk = FakeDisk()

@@ -29,7 +29,7 @@ def batch(rows):
     )
 
 
-def ask(text, *batches, start=0, end=100, step=1, **options):
+def run_query(text, *batches, start=0, end=100, step=1, **options):
     """Return the result's data of a query, times in seconds."""
     plan = plan_of(
         parse(text),

@@ -5,11 +5,11 @@ import math
 import pytest
 
 
-def alike(ours, theirs):
+def are_equal(ours, theirs):
     """Return whether two results are equal, allowing for rounding errors."""
     if isinstance(ours, dict) and isinstance(theirs, dict):
         return list(ours) == list(theirs) and all(
-            alike(ours[key], theirs[key]) for key in ours
+            are_equal(ours[key], theirs[key]) for key in ours
         )
     if isinstance(ours, float) and isinstance(theirs, float):
         both_nan = math.isnan(ours) and math.isnan(theirs)

@@ -10,7 +10,7 @@ from naive.stream_hash import stream_hash
 from loki_py.logql import ast
 from loki_py.model.labels import LabelSet
 
-__all__ = ["QueryCase", "QueryFailed", "answer"]
+__all__ = ["QueryCase", "QueryFailed", "naive_result"]
 
 
 @dataclass(frozen=True)
@@ -27,7 +27,7 @@ class QueryCase:
     instant: bool = False
 
 
-def answer(case, entries):
+def naive_result(case, entries):
     """Return the result of a query.
 
     For a log query: {labels: [(timestamp_ns, line)]}; for a metric query over a

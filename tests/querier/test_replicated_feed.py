@@ -57,8 +57,8 @@ async def test_entry_from_three_replicas_is_sent_once(cluster):
     await tail.begun()
     await wait_until_all_are_tailed(cluster)
     for ingester in cluster.ingesters:
-        ingester.tails[0].bring(batch_of([(A, 1, "one"), (A, 2, "two")]))
-    cluster.ingesters[2].tails[0].bring(batch_of([(A, 3, "last")]))
+        ingester.tails[0].deliver(batch_of([(A, 1, "one"), (A, 2, "two")]))
+    cluster.ingesters[2].tails[0].deliver(batch_of([(A, 3, "last")]))
 
     found = await received(tail, 3)
     assert [line for _, _, line in found] == ["one", "two", "last"]
@@ -71,7 +71,7 @@ async def test_entry_sent_twice_by_one_replica_is_sent_twice(cluster):
     await tail.begun()
     await wait_until_all_are_tailed(cluster)
     for _ in range(2):
-        cluster.ingesters[0].tails[0].bring(batch_of([(A, 1, "one")]))
+        cluster.ingesters[0].tails[0].deliver(batch_of([(A, 1, "one")]))
 
     assert len(await received(tail, 2)) == 2
     tail.close()
@@ -82,7 +82,7 @@ async def test_tail_works_with_one_replica_down(cluster):
     tail = cluster.feed.tail("t", ())
     await tail.begun()
     await wait_until_all_are_tailed(cluster)
-    cluster.ingesters[1].tails[0].bring(batch_of([(A, 1, "one")]))
+    cluster.ingesters[1].tails[0].deliver(batch_of([(A, 1, "one")]))
 
     assert len(await received(tail, 1)) == 1
     tail.close()
@@ -135,7 +135,7 @@ async def test_instance_that_recovers_is_tailed_again(cluster):
     async with asyncio.timeout(5):
         while len(cluster.ingesters[0].tails) < 2:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
-    cluster.ingesters[0].tails[-1].bring(batch_of([(A, 1, "one")]))
+    cluster.ingesters[0].tails[-1].deliver(batch_of([(A, 1, "one")]))
 
     assert len(await received(tail, 1)) == 1
     tail.close()

@@ -22,8 +22,8 @@ def five(zones=("",)):
     return [instance(f"i{n}", tokens=[n], zone=zones[n % len(zones)]) for n in range(5)]
 
 
-def tracker_of(asked, *, missing=(), rf=3, zone_aware=False):
-    return ReadTracker(ReadSet(tuple(asked), tuple(missing)), rf, zone_aware)
+def tracker_of(queried, *, missing=(), rf=3, zone_aware=False):
+    return ReadTracker(ReadSet(tuple(queried), tuple(missing)), rf, zone_aware)
 
 
 @pytest.mark.parametrize(("count", "quorum"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)])
@@ -141,8 +141,8 @@ def holding(each, *placement):
 
 
 def test_instance_with_unreplicated_entries_is_required():
-    asked = five()[:3]
-    instances = ReadSet(tuple(asked), (), holders={"i2": holding(asked[2], 1)})
+    queried = five()[:3]
+    instances = ReadSet(tuple(queried), (), holders={"i2": holding(queried[2], 1)})
     without_i1, without_i2 = (ReadTracker(instances, 3, False) for _ in range(2))
 
     without_i1.succeed("i0")
@@ -152,9 +152,9 @@ def test_instance_with_unreplicated_entries_is_required():
 
 
 def test_zone_is_required_if_its_entries_were_written_without_zones():
-    asked = five(zones="xyz")
-    holders = {each.instance_id: holding(each, 3, False) for each in asked}
-    tracker = ReadTracker(ReadSet(tuple(asked), (), holders=holders), 3, True)
+    queried = five(zones="xyz")
+    holders = {each.instance_id: holding(each, 3, False) for each in queried}
+    tracker = ReadTracker(ReadSet(tuple(queried), (), holders=holders), 3, True)
 
     tracker.fail("i0", OSError())
 
@@ -175,10 +175,12 @@ def test_zone_is_required_if_its_entries_were_written_without_zones():
     ],
 )
 def test_lost_disk_counts_as_a_missing_instance(rf, zones, down, outcome):
-    asked = five(zones or ("",))
-    tracker = ReadTracker(ReadSet(tuple(asked), (), lost=(asked[0],)), rf, bool(zones))
+    queried = five(zones or ("",))
+    tracker = ReadTracker(
+        ReadSet(tuple(queried), (), lost=(queried[0],)), rf, bool(zones)
+    )
 
-    for name in (each.instance_id for each in asked):
+    for name in (each.instance_id for each in queried):
         tracker.fail(name, OSError()) if name in down else tracker.succeed(name)
 
     assert tracker.outcome is outcome

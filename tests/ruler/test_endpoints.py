@@ -66,7 +66,7 @@ def post(url, targets=None, **settings):
 def test_url_is_used_as_written(receiver, path):
     post(receiver.url + path)
 
-    assert receiver.taken[0].path == path
+    assert receiver.received[0].path == path
 
 
 @pytest.mark.parametrize("status", [301, 302, 307, 308])
@@ -75,9 +75,9 @@ def test_redirect_is_followed_with_the_body_and_credentials(receiver, status):
 
     post(f"{receiver.url}/a/b", bearer_token="x")
 
-    taken = receiver.taken[1]
-    assert (taken.path, taken.body) == ("/moved", b"body")
-    assert taken.headers["Authorization"] == "Bearer x"
+    received = receiver.received[1]
+    assert (received.path, received.body) == ("/moved", b"body")
+    assert received.headers["Authorization"] == "Bearer x"
 
 
 def test_redirect_to_another_server_drops_credentials(receiver, other):
@@ -85,7 +85,7 @@ def test_redirect_to_another_server_drops_credentials(receiver, other):
 
     post(receiver.url, headers={"X-Key": "k"}, bearer_token="x", sigv4=KEYS)
 
-    sent = other.taken[0].headers
+    sent = other.received[0].headers
     assert sent["X-Scope-OrgID"] == "t"
     assert not {"Authorization", "X-Key", "X-Amz-Date"} & sent.keys()
 
@@ -96,7 +96,7 @@ def test_redirects_are_bounded(receiver, follows, count):
 
     with pytest.raises(RequestFailed, match="307"):
         post(receiver.url, follow_redirects=follows)
-    assert len(receiver.taken) == count
+    assert len(receiver.received) == count
 
 
 def test_alerts_follow_redirects_too(receiver):
@@ -107,7 +107,7 @@ def test_alerts_follow_redirects_too(receiver):
         alertmanager_target(f"{receiver.url}/am/", client, tenant="t", timeout_ns=9 * S)
     )
 
-    assert [each.path for each in receiver.taken] == ["/am/api/v2/alerts", "/new"]
+    assert [each.path for each in receiver.received] == ["/am/api/v2/alerts", "/new"]
 
 
 @pytest.mark.parametrize(
@@ -155,18 +155,18 @@ def test_proxy_gets_the_request_unless_the_host_is_exempt(receiver, other):
     post(f"{receiver.url}/w", proxy_url=proxy)
     post(f"{receiver.url}/direct", proxy_url=proxy, no_proxy="a.test,127.0.0.1")
 
-    [proxied], [direct] = other.taken, receiver.taken
+    [proxied], [direct] = other.received, receiver.received
     assert (proxied.path, direct.path) == (f"{receiver.url}/w", "/direct")
     sent = {name.lower(): value for name, value in proxied.headers.items()}
     assert base64.b64decode(sent["proxy-authorization"].split()[1]) == b"u:p@"
 
 
-def signature_of(taken, signed):
+def signature_of(received, signed):
     """Return AWS's signature, version 4, of a request as it arrived."""
-    headers = {name.lower(): value for name, value in taken.headers.items()}
+    headers = {name.lower(): value for name, value in received.headers.items()}
     lines = [f"{name}:{headers[name]}" for name in signed.split(";")]
-    body = hashlib.sha256(taken.body).hexdigest()
-    request = "\n".join(["POST", *taken.path.split("?"), *lines, "", signed, body])
+    body = hashlib.sha256(received.body).hexdigest()
+    request = "\n".join(["POST", *received.path.split("?"), *lines, "", signed, body])
     scope = [headers["x-amz-date"][:8], KEYS["region"], "aps", "aws4_request"]
     digest = hashlib.sha256(request.encode()).hexdigest()
     text = "\n".join(
@@ -181,30 +181,32 @@ def signature_of(taken, signed):
 def test_sigv4_signs_what_is_sent(receiver):
     post(f"{receiver.url}/workspaces/w/remote_write?a=b", sigv4=KEYS)
 
-    [taken] = receiver.taken
-    pairs = taken.headers["Authorization"].replace(",", "").split()[1:]
+    [received] = receiver.received
+    pairs = received.headers["Authorization"].replace(",", "").split()[1:]
     given = dict(pair.split("=") for pair in pairs)
     assert given["Credential"].startswith("made-up/")
-    assert given["Signature"] == signature_of(taken, given["SignedHeaders"])
+    assert given["Signature"] == signature_of(received, given["SignedHeaders"])
 
 
 def test_sigv4_assumes_its_role_once(receiver, other, monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT_URL_STS", other.url)
-    other.statuses, other.answer = [200], ROLE
+    other.statuses, other.response_body = [200], ROLE
     targets = RemoteWriteTargets(ManualClock(), tenant=None)
     role = {**KEYS, "role_arn": "arn:aws:iam::123456789012:role/writer"}
 
     for _ in range(2):
         post(receiver.url, targets, sigv4=role)
 
-    assert len(other.taken) == 1
-    assert "Credential=of-role/" in receiver.taken[1].headers["Authorization"]
-    assert receiver.taken[1].headers["X-Amz-Security-Token"] == "token"
+    assert len(other.received) == 1
+    assert "Credential=of-role/" in receiver.received[1].headers["Authorization"]
+    assert receiver.received[1].headers["X-Amz-Security-Token"] == "token"
 
 
 def test_oauth2_token_is_cached_until_it_expires_or_is_refused(receiver, other):
     other.statuses = [200] * 3
-    other.answer = b'{"access_token":"abc","token_type":"bearer","expires_in":"60"}'
+    other.response_body = (
+        b'{"access_token":"abc","token_type":"bearer","expires_in":"60"}'
+    )
     oauth2 = {"client_id": "me", "client_secret": "s", "token_url": other.url}
     oauth2 |= {"scopes": ["a", "b"], "endpoint_params": {"audience": "prom"}}
     clock = ManualClock()
@@ -215,12 +217,14 @@ def test_oauth2_token_is_cached_until_it_expires_or_is_refused(receiver, other):
         clock.advance(seconds * S)
         receiver.statuses = statuses
         post(receiver.url, targets, oauth2=oauth2)
-        counts.append(len(other.taken))
+        counts.append(len(other.received))
 
     assert counts == [1, 1, 2, 3]
-    assert {each.headers["Authorization"] for each in receiver.taken} == {"Bearer abc"}
-    assert other.taken[0].headers["Authorization"] == "Basic bWU6cw=="
-    assert parse_qs(other.taken[0].body.decode()) == {
+    assert {each.headers["Authorization"] for each in receiver.received} == {
+        "Bearer abc"
+    }
+    assert other.received[0].headers["Authorization"] == "Basic bWU6cw=="
+    assert parse_qs(other.received[0].body.decode()) == {
         "grant_type": ["client_credentials"],
         "scope": ["a b"],
         "audience": ["prom"],
@@ -236,5 +240,5 @@ def test_refused_oauth2_client_drops_no_samples(receiver, other):
         post(receiver.url, oauth2=oauth2)
 
     assert caught.value.is_retryable
-    assert b"client_id=me&client_secret=s" in other.taken[1].body
-    assert receiver.taken == []
+    assert b"client_id=me&client_secret=s" in other.received[1].body
+    assert receiver.received == []

@@ -30,12 +30,12 @@ class World:
     def __init__(self):
         self.found = {}
         self.queries = []
-        self.told = []
+        self.notifications = []
         self.samples = []
         self.forgotten = []
         self.released = []
 
-    async def ask(self, tenant, query, at_ns):
+    async def run_query(self, tenant, query, at_ns):
         self.queries.append((tenant, query, at_ns))
         found = self.found.get(query, ())
         if isinstance(found, Exception):
@@ -44,7 +44,7 @@ class World:
 
     async def send(self, tenant, notices):
         assert tenant == "t"
-        self.told += notices
+        self.notifications += notices
 
     async def write(self, tenant, samples, *, at_ns):
         assert tenant == "t"
@@ -61,7 +61,7 @@ class World:
         return GroupRun(
             "t",
             NamedGroup("ns", group),
-            RuleContext(CONFIG, self.ask, self, self, ManualClock()),
+            RuleContext(CONFIG, self.run_query, self, self, ManualClock()),
         )
 
 
@@ -148,7 +148,9 @@ async def test_alert_is_resent_until_it_is_resolved(world):
     await run.evaluate(T0 + 240 * S)
 
     # An alert is resent only after strictly more than the one-minute resend delay.
-    times = [((n.starts_ns - T0) // S, (n.ends_ns - T0) // S) for n in world.told]
+    times = [
+        ((n.starts_ns - T0) // S, (n.ends_ns - T0) // S) for n in world.notifications
+    ]
     assert times == [(60, 300), (60, 420), (60, 240)]
 
 
@@ -162,7 +164,7 @@ async def test_alert_of_a_rule_that_fails_is_not_resolved(world):
 
     assert states(run) == [AlertState.FIRING]
     # It is resent for as long as the outage tolerance (one hour).
-    assert (world.told[-1].ends_ns - T0) // S == 3600 + 240
+    assert (world.notifications[-1].ends_ns - T0) // S == 3600 + 240
 
 
 def restarted(world, run, *rules, seconds=1):
@@ -183,7 +185,7 @@ async def test_restart_restores_all_alerts(world):
     assert states(later) == [AlertState.PENDING] * 2
     await later.evaluate(T0 + 60 * S)
     assert states(later) == [AlertState.FIRING] * 2
-    assert {each.starts_ns for each in world.told} == {T0 + 60 * S}
+    assert {each.starts_ns for each in world.notifications} == {T0 + 60 * S}
 
 
 async def test_alert_that_ended_during_a_restart_is_resolved(world):
@@ -193,7 +195,7 @@ async def test_alert_that_ended_during_a_restart_is_resolved(world):
     world.found = {}
 
     await restarted(world, run, ALERT).evaluate(T0 + 60 * S)
-    assert [each.ends_ns for each in world.told][-1] == T0 + 60 * S
+    assert [each.ends_ns for each in world.notifications][-1] == T0 + 60 * S
 
 
 async def test_changed_rule_keeps_its_alerts(world):
@@ -221,25 +223,25 @@ async def test_templates_can_run_queries(world):
     text = '{{ query "vector(7)" | len }}'
     await world.run(replace(ALERT, annotations={"a": text})).evaluate(T0)
 
-    assert world.told[0].annotations == (("a", "2"),)
+    assert world.notifications[0].annotations == (("a", "2"),)
     assert ("t", "vector(7)", T0) in world.queries
 
 
 async def test_template_queries_time_out(world):
     clock = ManualClock()
-    real_ask = world.ask
+    real_ask = world.run_query
 
-    async def ask(tenant, query, at_ns):
+    async def run_query(tenant, query, at_ns):
         clock.advance(50 * S)
         return await real_ask(tenant, query, at_ns)
 
     world.found["vector(2)"] = [SHOP]
     text = "{{ range $n := 9 }}{{ query (printf `vector(%d)` $n) | len }}{{ end }}"
     run = world.run(replace(ALERT, annotations={"a": text}))
-    run._evaluator, run.clock = replace(run._evaluator, run_query=ask), clock
+    run._evaluator, run.clock = replace(run._evaluator, run_query=run_query), clock
     await run.evaluate(T0)
 
-    [(_, annotation)] = world.told[0].annotations
+    [(_, annotation)] = world.notifications[0].annotations
     assert "templates take longer than 60.0 s" in annotation
     assert len(world.queries) == 3
 

@@ -96,7 +96,7 @@ async def test_each_alertmanager_gets_every_alert(alertmanager):
             await until(lambda: alertmanager.bodies() and other.bodies())
 
     assert labels(alertmanager) == labels(other) == [{"n": "1"}, {"n": "2"}]
-    [first], [second] = alertmanager.taken, other.taken
+    [first], [second] = alertmanager.received, other.received
     assert first.path == "/api/v2/alerts"
     assert first.headers["X-Scope-OrgID"] == "t"
     assert first.headers["Content-Type"] == "application/json"
@@ -113,7 +113,7 @@ async def test_configured_credentials_override_those_in_the_url(alertmanager, tm
         await notifying.send(1)
         await until(alertmanager.bodies)
 
-    assert alertmanager.taken[0].headers["Authorization"] == "Bearer secret"
+    assert alertmanager.received[0].headers["Authorization"] == "Bearer secret"
 
 
 async def test_alertmanager_that_hangs_delays_no_other(alertmanager):
@@ -133,7 +133,7 @@ async def test_recovered_alertmanager_gets_the_latest_state(alertmanager):
     alertmanager.statuses = [500] * 5
     async with Notifying(alertmanager.url) as notifying:
         await notifying.send(1, 2)
-        await until(lambda: alertmanager.taken)
+        await until(lambda: alertmanager.received)
         await notifying.send(1, ends_ns=10**9)
         await until(lambda: len(labels(alertmanager)) == 2)
 
@@ -200,8 +200,8 @@ async def test_alertmanagers_are_found_by_srv_records(alertmanager):
         await until(lambda: len(labels(alertmanager)) == 3)
 
     assert dns_results == []
-    assert alertmanager.taken[0].path == "/prefix/api/v2/alerts"
-    assert "Authorization" in alertmanager.taken[0].headers
+    assert alertmanager.received[0].path == "/prefix/api/v2/alerts"
+    assert "Authorization" in alertmanager.received[0].headers
 
 
 async def test_alertmanager_removed_from_the_config_is_forgotten(alertmanager):

@@ -101,14 +101,14 @@ async def test_samples_of_one_timestamp_are_sent_in_one_request(tmp_path, receiv
         await writing.write(1, 2)
         await until(receiver.bodies)
 
-    [taken] = receiver.taken
+    [received] = receiver.received
     assert names(receiver) == [[1, 2]]
-    assert taken.path == "/api/v1/write?a=b"
-    assert taken.headers["Content-Encoding"] == "snappy"
-    assert taken.headers["Content-Type"] == "application/x-protobuf"
-    assert taken.headers["X-Prometheus-Remote-Write-Version"] == "0.1.0"
-    assert taken.headers["X-Scope-OrgID"] == "t"
-    assert taken.headers["X-Extra"] == "1"
+    assert received.path == "/api/v1/write?a=b"
+    assert received.headers["Content-Encoding"] == "snappy"
+    assert received.headers["Content-Type"] == "application/x-protobuf"
+    assert received.headers["X-Prometheus-Remote-Write-Version"] == "0.1.0"
+    assert received.headers["X-Scope-OrgID"] == "t"
+    assert received.headers["X-Extra"] == "1"
     assert list(tmp_path.rglob("*.*")) == []
 
 
@@ -117,11 +117,11 @@ async def test_failed_request_is_retried_before_the_next(tmp_path, receiver, sta
     receiver.statuses = [status] * 3
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
-        await until(lambda: len(receiver.taken) >= 2)
+        await until(lambda: len(receiver.received) >= 2)
         await writing.write(2)
         await until(lambda: arrived(receiver) == [1, 2])
 
-    assert len({each.body for each in receiver.taken[:4]}) == 1
+    assert len({each.body for each in receiver.received[:4]}) == 1
     assert writing.metric("samples_retried_total") == 3
     assert writing.metric("samples_total") == 2
 
@@ -209,7 +209,7 @@ async def test_batch_splitting_is_bounded_if_the_receiver_rejects_everything(
     async with Writing(tmp_path, receiver.url) as writing:
         await until(lambda: writing.metric("samples_failed_total") == 200)
         await until(lambda: writing.metric("samples_pending") == 0)
-        assert len(receiver.taken) <= 2 * (remote_write.SPLITS_MAX + 4) + 2
+        assert len(receiver.received) <= 2 * (remote_write.SPLITS_MAX + 4) + 2
         receiver.refuses = lambda _: False
         await writing.write(200)
         await until(lambda: arrived(receiver) == [200])
@@ -219,7 +219,7 @@ async def test_samples_that_are_too_old_are_dropped(tmp_path, receiver):
     receiver.statuses = [500] * 1000
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
-        await until(lambda: receiver.taken)
+        await until(lambda: receiver.received)
         writing.clock.advance(5 * HOUR_NS)
         await until(lambda: writing.metric("samples_dropped_total") == 1)
         receiver.statuses = []
@@ -270,7 +270,7 @@ async def test_write_relabel_configs_are_applied(tmp_path, receiver):
         await until(receiver.bodies)
 
     assert names(receiver) == [[2]]
-    assert b"source\x12\x04loki" in decompressed(receiver.taken[0].body)
+    assert b"source\x12\x04loki" in decompressed(receiver.received[0].body)
 
 
 async def test_invalid_or_drop_all_relabeling_does_not_fail_the_write(
@@ -284,7 +284,7 @@ async def test_invalid_or_drop_all_relabeling_does_not_fail_the_write(
     drop = [{"action": "drop"}]
     async with Writing(tmp_path, receiver.url, write_relabel_configs=drop) as writing:
         await writing.write(1)
-    assert receiver.taken == []
+    assert receiver.received == []
 
 
 def test_example_in_the_docs_matches_the_writer(tmp_path):

@@ -56,7 +56,7 @@ class Rulers:
                     poll_ns=poll_ns,
                     disabled_tenants="off",
                 ),
-                world.ask,
+                world.run_query,
                 world,
                 world,
                 SystemClock(),
@@ -226,14 +226,14 @@ async def test_disabled_tenant_is_not_evaluated(rulers, world):
 
 async def test_slow_group_delays_no_other_and_counts_missed_iterations(rulers, world):
     slow = asyncio.Event()
-    real_ask = world.ask
+    real_ask = world.run_query
 
-    async def ask(tenant, query, at_ns):
+    async def run_query(tenant, query, at_ns):
         if query == "vector(9)":
             await slow.wait()
         return await real_ask(tenant, query, at_ns)
 
-    world.ask = ask
+    world.run_query = run_query
     rulers.put(Rule(record="slow", expr="vector(9)"), name="slow")
     rulers.put(RECORD)
     ruler = await rulers.start(world)
@@ -288,7 +288,7 @@ async def test_next_process_restores_alerts(rulers, world):
 
     nothing = World()
     second = await rulers.start(nothing)
-    await until(lambda: nothing.told)
+    await until(lambda: nothing.notifications)
     [alert] = second.runs("t")[0].rules[0].alerts.values()
     assert alert.state is AlertState.RESOLVED
     assert (alert.labels, alert.active_ns) == (before.labels, before.active_ns)
@@ -299,7 +299,7 @@ async def test_ruler_stopped_before_loading_alerts_does_not_overwrite_them(
 ):
     rulers.put(ALERT)
     first = await rulers.start(world, owns=lambda _: True)
-    await until(lambda: world.told)
+    await until(lambda: world.notifications)
     await rulers.running.pop().stop()
     [before] = stored = list(rulers.objects.list("t/alerts/"))
 
@@ -322,13 +322,16 @@ async def test_moved_group_keeps_its_alerts_on_the_new_ruler(rulers, world):
     other.found = world.found
     first = await rulers.start(world, owns=lambda place: owners[place[0]] == 0)
     second = await rulers.start(other, owns=lambda place: owners[place[0]] == 1)
-    await until(lambda: world.told)
+    await until(lambda: world.notifications)
     assert second.runs("t") == []
 
     owners["t"] = 1
     await until(lambda: other.samples)
     await until(lambda: not first.runs("t"))
-    [before], [after] = world.told[:1], second.runs("t")[0].rules[0].alerts.values()
+    [before], [after] = (
+        world.notifications[:1],
+        second.runs("t")[0].rules[0].alerts.values(),
+    )
     assert after.fired_ns == before.starts_ns
     # Its series continue: no stale markers were written.
     assert all(None not in data.values() for _, data in world.samples)

@@ -6,8 +6,8 @@ import pytest
 from fakes.entry_batches import batch_of
 from fakes.logql_engine import engine_result
 from fakes.logql_scripts import cases_of, leaf_spec_of, shown
-from naive.compare import alike, without_details
-from naive.evaluate import QueryCase, QueryFailed, answer
+from naive.compare import are_equal, without_details
+from naive.evaluate import QueryCase, QueryFailed, naive_result
 
 from loki_py.errors import RequestRejected
 from loki_py.logql import ast
@@ -37,11 +37,11 @@ def test_script_query_returns_the_expected_result(entries, numbers, query, expec
 
     assert got == expected
     if found is not None:
-        naive = without_details(answer(case, entries))
-        assert alike(without_details(found), naive)
+        naive = without_details(naive_result(case, entries))
+        assert are_equal(without_details(found), naive)
     elif case is not None and not isinstance(case.expr, ast.LogQuery):
         with pytest.raises(QueryFailed):
-            answer(case, entries)
+            naive_result(case, entries)
 
 
 @pytest.mark.parametrize("query", sorted({case.values[2] for case in CASES}))

@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from simulation.coverage import EXPECTED, LONG_RUN_STEPS
-from simulation.defects import DEFECTS, put_in
+from simulation.defects import DEFECTS, inject
 from simulation.generation import history_of
 from simulation.history import History, parse_history
 from simulation.runs import Options, constant_of, prepare, run
@@ -45,7 +45,7 @@ def main() -> int:
         return 0
     prepare()
     if options.defect:
-        put_in(options.defect)
+        inject(options.defect)
     summary = _simulate(_histories(options.seeds, files), options)
     _print(json.dumps(summary))
     is_long = summary["steps"] >= LONG_RUN_STEPS

@@ -62,6 +62,6 @@ DEFECTS: dict[str, dict[str, object]] = {
 """For each defect: the attributes of `loki_py` to patch, and their replacements."""
 
 
-def put_in(name: str) -> None:
+def inject(name: str) -> None:
     for target, replacement in DEFECTS[name].items():
         patch(f"loki_py.{target}", replacement).start()

@@ -67,7 +67,9 @@ def test_sqs_client_reloads_the_credentials_file(write_keys):
         for key in ("FIRST", "SECOND"):
             write_keys(key)
             client.delete_message(QueueUrl=url, ReceiptHandle="r")
-            assert f"Credential={key}/" in receiver.taken[-1].headers["Authorization"]
+            assert (
+                f"Credential={key}/" in receiver.received[-1].headers["Authorization"]
+            )
         client.close()
 
 

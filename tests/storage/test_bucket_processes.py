@@ -94,7 +94,7 @@ def bucket(tmp_path_factory):
         client.create_bucket(Bucket=config.bucket)
         client.close()
         chosen = random.Random(7)
-        proxy.faults.fate = lambda _number, _first: (
+        proxy.faults.fault = lambda _number, _first: (
             chosen.choice(("503", "cut", "lost")) if chosen.random() < 0.3 else ""
         )
         with Server(settings_of(config)) as server:
@@ -110,7 +110,7 @@ def bucket(tmp_path_factory):
             reference = responses_of(server.port)
             server.stop()
             shutil.rmtree(server.data)
-        assert sum(fate != "" for fate in proxy.faults.fates) > 3
+        assert sum(fault != "" for fault in proxy.faults.injected) > 3
         yield config, reference, proxy
 
 

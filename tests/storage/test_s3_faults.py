@@ -49,16 +49,16 @@ def through_proxy(server, **settings):
     try:
         yield store, proxy.faults, registry
     finally:
-        proxy.faults.fate = lambda _number, _first: ""
+        proxy.faults.fault = lambda _number, _first: ""
         store.close()
         proxy.stop()
 
 
-def often(seed, chance, *fates):
+def often(seed, chance, *injected):
     """Return a seeded function that picks a fault for a share of the requests."""
     chosen = random.Random(seed)
     return lambda _number, _first: (
-        chosen.choice(fates) if chosen.random() < chance else ""
+        chosen.choice(injected) if chosen.random() < chance else ""
     )
 
 
@@ -67,7 +67,7 @@ def test_third_of_requests_failing_loses_nothing(request, server_name):
     """30 % get a 503, are cut short, or succeed but lose their response."""
     server = request.getfixturevalue(server_name)
     with through_proxy(server, backoff_config=MANY_RETRIES) as (store, faults, _):
-        faults.fate = often(1, 0.3, "503", "cut", "lost")
+        faults.fault = often(1, 0.3, "503", "cut", "lost")
         keys = [f"t/packs/{number}" for number in range(12)]
         for key in keys:
             store.put(key, key.encode() + DATA)
@@ -80,7 +80,7 @@ def test_third_of_requests_failing_loses_nothing(request, server_name):
             store.delete(key)
 
         assert sorted(store.list("")) == sorted(keys[4:])
-        assert sum(fate != "" for fate in faults.fates) > 10
+        assert sum(fault != "" for fault in faults.injected) > 10
 
 
 def test_large_upload_survives_failing_requests(moto, tmp_path):
@@ -91,7 +91,7 @@ def test_large_upload_survives_failing_requests(moto, tmp_path):
     with through_proxy(moto, backoff_config=MANY_RETRIES) as (store, faults, _):
         lost = set()
 
-        def fate(_number, first):
+        def fault(_number, first):
             """Lose the response to the first request of each kind."""
             line = first.partition(b" HTTP/")[0]
             kinds = [kind for kind in KINDS if line.startswith(kind[0])]
@@ -101,21 +101,21 @@ def test_large_upload_survives_failing_requests(moto, tmp_path):
                 return "lost"
             return ""
 
-        faults.fate = fate
+        faults.fault = fault
         store.put("t/packs/large", source)
 
         assert lost == set(KINDS)
-        assert faults.fates.count("lost") == 3
+        assert faults.injected.count("lost") == 3
         assert store.get("t/packs/large") == data
 
 
 def test_put_is_retried_if_its_response_is_lost(rclone):
     with through_proxy(rclone) as (store, faults, registry):
         before = faults.requests
-        faults.fate = lambda number, _first: "lost" if number == before else ""
+        faults.fault = lambda number, _first: "lost" if number == before else ""
         store.put("t/packs/1", DATA)
 
-        assert faults.fates[before:] == ["lost", ""]
+        assert faults.injected[before:] == ["lost", ""]
         assert store.get("t/packs/1") == DATA
         retried = {"operation": "S3.PutObject"}
         assert registry.get_sample_value("loki_s3_retries_total", retried) == 1
@@ -126,17 +126,17 @@ def test_stalled_request_times_out_and_is_retried(rclone):
     with through_proxy(rclone, http_config=http) as (store, faults, _):
         store.put("t/packs/1", DATA)
         before = faults.requests
-        faults.fate = lambda number, _first: "stall" if number == before else ""
+        faults.fault = lambda number, _first: "stall" if number == before else ""
 
         assert store.get("t/packs/1") == DATA
-        assert faults.fates[before:] == ["stall", ""]
+        assert faults.injected[before:] == ["stall", ""]
         assert store._client.meta.config.read_timeout == 0.3
 
 
 def test_outage_raises_unavailable_with_the_number_of_attempts(rclone):
     backoff = {"min_period": "1ms", "max_period": "2ms", "max_retries": 2}
     with through_proxy(rclone, backoff_config=backoff) as (store, faults, registry):
-        faults.fate = lambda _number, _first: "503"
+        faults.fault = lambda _number, _first: "503"
 
         with pytest.raises(Unavailable, match=r"S3\.GetObject of t/1: .*tried 3 times"):
             store.get("t/1")
@@ -154,7 +154,7 @@ def test_outage_exhausts_the_shared_retry_budget(rclone):
     backoff = {"min_period": "0s", "max_period": "0s", "max_retries": 60}
     with through_proxy(rclone, backoff_config=backoff) as (store, faults, registry):
         store.put("t/1", b"x")
-        faults.fate = lambda _number, _first: "503"
+        faults.fault = lambda _number, _first: "503"
         before = faults.requests
         for _ in range(4):
             with pytest.raises(Unavailable):
@@ -162,7 +162,7 @@ def test_outage_exhausts_the_shared_retry_budget(rclone):
 
         assert faults.requests - before < 180  # of 244; the budget refills over time
         assert registry.get_sample_value("loki_s3_retries_refused_total") >= 1
-        faults.fate = lambda _number, _first: ""
+        faults.fault = lambda _number, _first: ""
         assert store.get("t/1") == b"x"
 
 

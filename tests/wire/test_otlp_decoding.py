@@ -423,7 +423,7 @@ def test_json_with_an_invalid_character_is_accepted(character):
 
 
 @pytest.mark.parametrize(
-    ("body", "told"),
+    ("body", "expected"),
     [
         (b"\x12\x03abc", "the body has no field of an OTLP logs request"),
         (
@@ -436,8 +436,8 @@ def test_json_with_an_invalid_character_is_accepted(character):
         ),
     ],
 )
-def test_protobuf_of_another_message_type_is_rejected(body, told):
-    assert refusal(body, PROTO) == (400, f"proto: {told}")
+def test_protobuf_of_another_message_type_is_rejected(body, expected):
+    assert refusal(body, PROTO) == (400, f"proto: {expected}")
 
 
 @pytest.mark.parametrize("length", [2**31, 2**56 - 1, 2**63 - 1, 2**64 - 1])

@@ -239,7 +239,7 @@ def test_unknown_fields_are_ignored():
 
 
 @pytest.mark.parametrize(
-    ("body", "told"),
+    ("body", "expected"),
     [
         ({"resourceSpans": []}, ", `resourceSpans`; of `resourceLogs`"),
         ({"resourceLogs": [{"scopes": 1}]}, "at `$.resourceLogs[0]`"),
@@ -247,16 +247,16 @@ def test_unknown_fields_are_ignored():
         (record_of(body={"text": "lost"}), f"at `{RECORD}.body`"),
     ],
 )
-def test_object_with_only_unknown_fields_is_rejected(body, told):
+def test_object_with_only_unknown_fields_is_rejected(body, expected):
     status, text = refusal(body)
 
     assert status == 400
     assert text.startswith("json: Object contains only unknown fields, ")
-    assert text.endswith(told)
+    assert text.endswith(expected)
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "told"),
+    ("name", "value", "expected"),
     [
         ("body", "a line", "Expected `object`, got `str`"),
         ("timeUnixNano", "now", "Expected `int`, got 'now'"),
@@ -270,10 +270,10 @@ def test_object_with_only_unknown_fields_is_rejected(body, told):
         ),
     ],
 )
-def test_error_names_the_json_path(name, value, told):
+def test_error_names_the_json_path(name, value, expected):
     assert refusal(record_of(**{name: value})) == (
         400,
-        f"json: {told} - at `{RECORD}.{name}`",
+        f"json: {expected} - at `{RECORD}.{name}`",
     )
 
 

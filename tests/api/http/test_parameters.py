@@ -43,7 +43,7 @@ class RecordingServer:
         """Return the parsed request that the query service received."""
         response = await self.send(path, **sent)
         assert response.status_code == 200, response.text
-        return self.queries.asked[-1][1]
+        return self.queries.requests[-1][1]
 
 
 @pytest.fixture

@@ -123,7 +123,7 @@ async def test_records_are_pushed_with_any_compression(compression):
         )
 
     assert (code, response) == ("OK", ExportLogsServiceResponse())
-    assert pushes.taken == [("t1", lines, "otlp")]
+    assert pushes.received == [("t1", lines, "otlp")]
 
 
 async def test_request_without_records_succeeds():
@@ -132,7 +132,7 @@ async def test_request_without_records_succeeds():
     async with served(pushes) as address:
         assert (await export(address, b""))[0] == "OK"
 
-    assert pushes.taken == []
+    assert pushes.received == []
 
 
 @pytest.mark.parametrize(
@@ -359,8 +359,8 @@ async def test_mutual_tls_requires_a_client_certificate(tmp_path):
 
 
 async def test_port_in_use_fails_startup_only_if_it_was_configured(capsys):
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as received:
+        port = received.getsockname()[1]
         service = grpc_of(Pushes(), port=port)
         with pytest.raises(NotReady, match=f"cannot listen on 127.0.0.1:{port}"):
             await service.start()
@@ -375,8 +375,8 @@ async def test_port_in_use_fails_startup_only_if_it_was_configured(capsys):
 
 async def test_port_taken_after_the_startup_check_makes_the_process_not_ready():
     service = grpc_of(Pushes())
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        service.port = taken.getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as received:
+        service.port = received.getsockname()[1]
         await service._listen()
 
     assert "cannot listen on" in service.reason_not_ready()

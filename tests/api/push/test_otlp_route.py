@@ -53,7 +53,7 @@ def test_records_are_pushed_and_the_response_is_empty(path):
     pushes = Pushes()
 
     assert export(pushes, ONE_RECORD, path=path) == (204, {}, b"")
-    assert pushes.taken == [("t1", [""], "otlp")]
+    assert pushes.received == [("t1", [""], "otlp")]
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@ def reloader_of(load):
 
 
 @pytest.mark.parametrize(
-    ("failure", "told"),
+    ("failure", "expected"),
     [
         (ConfigInvalid("keys.json: not JSON"), "keys.json: not JSON"),
         (KeyError("topsecret"), "KeyError at "),
@@ -50,7 +50,7 @@ def reloader_of(load):
     ],
     ids=lambda value: type(value).__name__,
 )
-async def test_failure_is_reported_and_the_next_valid_file_is_loaded(failure, told):
+async def test_failure_is_reported_and_the_next_valid_file_is_loaded(failure, expected):
     load = FakeLoader()
     reloader, succeeded = reloader_of(load)
     await reloader.start()
@@ -66,7 +66,7 @@ async def test_failure_is_reported_and_the_next_valid_file_is_loaded(failure, to
     assert succeeded("loki_py_reload_failures_total") >= 1
     assert time.time() - succeeded("loki_py_reload_success_timestamp_seconds") < 60
     assert events[0]["what"] == "keys"
-    assert events[0]["error"].startswith(told)
+    assert events[0]["error"].startswith(expected)
     assert "topsecret" not in str(events)
 
 

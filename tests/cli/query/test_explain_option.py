@@ -13,11 +13,11 @@ def response_with(stats):
 
 def test_the_plan_is_printed(server, run):
     plan = [{**LEAF, "tasks": ["lines t/packs/1"]}]
-    server.answers[QUERY_RANGE] = response_with({"plan": plan})
+    server.responses[QUERY_RANGE] = response_with({"plan": plan})
 
     status, out, _ = run("query", '{a="b"}', "--explain", "-q")
 
-    assert (status, server.asked[0][1]["explain"]) == (0, "true")
+    assert (status, server.requests[0][1]["explain"]) == (0, "true")
     assert [" ".join(line.split()) for line in out.splitlines()] == [
         'scan {a="b"}: 3 chunks match',
         "prune 1,200 row groups ruled out",
@@ -28,7 +28,7 @@ def test_the_plan_is_printed(server, run):
 
 
 def test_server_that_returns_no_plan_is_reported(server, run):
-    server.answers[QUERY_RANGE] = response_with({})
+    server.responses[QUERY_RANGE] = response_with({})
 
     status, _, error = run("query", '{a="b"}', "--explain", "-q")
 
@@ -39,4 +39,4 @@ def test_server_that_returns_no_plan_is_reported(server, run):
 @pytest.mark.parametrize("option", ["--tail", "--stdin"])
 def test_explain_is_refused_with_tail_or_stdin(server, run, option):
     assert run("query", '{a="b"}', "--explain", option)[0] == 2
-    assert server.asked == []
+    assert server.requests == []

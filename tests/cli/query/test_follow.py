@@ -187,7 +187,7 @@ def test_reconnect_at_the_max_duration_is_silent(server, run):
 
 
 @pytest.mark.parametrize(
-    ("refusal", "told"),
+    ("refusal", "expected"),
     [
         (refused(400, b"parse error\n"), "returned 400: parse error\n"),
         (
@@ -196,13 +196,13 @@ def test_reconnect_at_the_max_duration_is_silent(server, run):
         ),
     ],
 )
-def test_refused_query_is_reported_and_not_retried(server, run, refusal, told):
+def test_refused_query_is_reported_and_not_retried(server, run, refusal, expected):
     server.connections = [refusal]
 
     status, _, err = run("tail", "x", "-q")
 
     assert status == 1
-    assert err.endswith(told)
+    assert err.endswith(expected)
 
 
 def test_tail_gives_up_if_the_server_stays_unreachable(server, run):

@@ -74,7 +74,7 @@ async def test_pushed_batch_arrives_as_it_was_sent():
 async def test_refusals_come_back_at_the_positions_of_the_push():
     """A rejected stream is identified by its index in the sender's batch."""
     ingester = FakeIngester()
-    ingester.answer = PushResult(
+    ingester.result = PushResult(
         {0: LimitExceeded("too fast")}, [Discard("rate_limited", 2, 20, 0)]
     )
     rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
@@ -90,7 +90,7 @@ async def test_refusals_come_back_at_the_positions_of_the_push():
 async def test_chunks_of_a_leaving_ingester_arrive_like_a_push():
     """Here too, rejections use the indices of the sender's batch."""
     ingester = FakeIngester()
-    ingester.answer = PushResult({0: LimitExceeded("too many streams")})
+    ingester.result = PushResult({0: LimitExceeded("too many streams")})
     rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
     async with served(ingester) as (client, _):
         response = await client.take_over("t", rows)
@@ -413,8 +413,8 @@ async def test_tail_is_followed_over_the_wire():
     async with served(ingester) as (client, _):
         tail = client.tail("t", EVERY_APP)
         await tail.begun()
-        ingester.tails[0].bring(one, two)
-        ingester.tails[0].bring(dropped=(one,), dropped_count=5)
+        ingester.tails[0].deliver(one, two)
+        ingester.tails[0].deliver(dropped=(one,), dropped_count=5)
         arrivals = [await tail.arrivals() for _ in range(4)]
         tail.close()
         async with asyncio.timeout(5):

@@ -3,7 +3,7 @@
 import math
 
 import pytest
-from logql.engine import ask, batch, points
+from logql.engine import batch, points, run_query
 
 from loki_py.errors import LimitExceeded, QueryInvalid
 from loki_py.model.results import Scalar
@@ -23,7 +23,7 @@ BY_BOTH = f"sum by (app, pod) ({COUNT})"
 
 def at_ten(query, **options):
     """Return labels to value at 10 seconds."""
-    vector = ask(query, ROWS, start=10, end=10, instant=True, **options)
+    vector = run_query(query, ROWS, start=10, end=10, instant=True, **options)
     return dict(zip(vector.labels, vector.values.tolist(), strict=True))
 
 
@@ -60,7 +60,7 @@ def test_samples_divided_by_zero_are_nan():
 
 def test_constant_divided_by_zero_is_infinite():
     """A constant expression follows IEEE 754."""
-    got = ask("1 / 0", ROWS, start=10, end=10, instant=True)
+    got = run_query("1 / 0", ROWS, start=10, end=10, instant=True)
 
     assert isinstance(got, Scalar)
     assert got.value == math.inf
@@ -127,13 +127,13 @@ def test_thousands_of_series_may_be_reduced_to_a_few():
         (f"max by (app) ({labelled})", 1),
         (f"{every} > 1990", 9),
     ):
-        vector = ask(query, rows, end=10, instant=True, series_max=500)
+        vector = run_query(query, rows, end=10, instant=True, series_max=500)
         assert len(vector.labels) == size, query
     for query in (every, labelled, f"topk(501, {every})"):
         with pytest.raises(LimitExceeded, match=r"maximum number of series \(500\)"):
-            ask(query, rows, end=10, instant=True, series_max=500)
+            run_query(query, rows, end=10, instant=True, series_max=500)
 
 
 def test_constant_over_a_range_is_one_series():
     """A number has a point at every step."""
-    assert points(ask("2 * 3", ROWS, start=0, end=2)) == {(): {0: 6, 1: 6, 2: 6}}
+    assert points(run_query("2 * 3", ROWS, start=0, end=2)) == {(): {0: 6, 1: 6, 2: 6}}

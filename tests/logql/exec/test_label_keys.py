@@ -5,7 +5,7 @@ import polars as pl
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from logql.engine import ask, batch
+from logql.engine import batch, run_query
 from naive.stream_hash import stream_hash, xxh64
 
 from loki_py.api.query.encode import encode_result
@@ -83,7 +83,7 @@ def test_the_kernel_and_python_build_the_same_label_sets(
 
     def response(python_rows_max):
         monkeypatch.setattr(series, "_PYTHON_ROWS_MAX", python_rows_max)
-        found = ask(f'{{app="a"}} {stages}', rows, categorize=categorize)
+        found = run_query(f'{{app="a"}} {stages}', rows, categorize=categorize)
         return encode_result(found, {})
 
     assert response(0) == response(100)

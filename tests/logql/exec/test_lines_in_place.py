@@ -5,7 +5,7 @@ import dataclasses
 import numpy as np
 import pyarrow as pa
 import pytest
-from logql.engine import ask, lines, points
+from logql.engine import lines, points, run_query
 
 from loki_py.base.encoding.string_views import viewed_in
 from loki_py.model.batch import EntryBatch
@@ -73,8 +73,9 @@ def test_results_do_not_depend_on_the_memory_layout_of_lines(query, special, apa
     batch = copied(special)
     readable = lines if query.startswith("{") else points
 
-    expected = readable(ask(query, batch, end=60, step=10))
+    expected = readable(run_query(query, batch, end=60, step=10))
 
     assert (
-        readable(ask(query, in_place(batch, apart=apart), end=60, step=10)) == expected
+        readable(run_query(query, in_place(batch, apart=apart), end=60, step=10))
+        == expected
     )

@@ -2,7 +2,7 @@
 
 import numpy as np
 import pytest
-from logql.engine import SECOND_NS, ask, batch, fragment_source_of, lines
+from logql.engine import SECOND_NS, batch, fragment_source_of, lines, run_query
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql.exec.tail_leaf import TailEvaluator
@@ -18,7 +18,7 @@ def test_limit_returns_the_newest_entries_across_all_streams():
     """The limit counts the lines of all streams together, newest first."""
     rows = batch([(A, 1, "a1"), (B, 2, "b2"), (A, 3, "a3"), (B, 4, "b4")])
 
-    got = lines(ask(ALL, rows, limit=3))
+    got = lines(run_query(ALL, rows, limit=3))
 
     assert got == {
         (("app", "a"),): [(3, "a3")],
@@ -30,8 +30,8 @@ def test_equal_timestamps_keep_their_order_forward_and_reverse_it_backward():
     """Ties within a stream come in the order of arrival, or exactly reversed."""
     rows = batch([(A, 1, "x"), (A, 1, "y"), (A, 1, "z")])
 
-    forward = lines(ask(ALL, rows, forward=True))
-    backward = lines(ask(ALL, rows))
+    forward = lines(run_query(ALL, rows, forward=True))
+    backward = lines(run_query(ALL, rows))
 
     assert forward == {(("app", "a"),): [(1, "x"), (1, "y"), (1, "z")]}
     assert backward == {(("app", "a"),): [(1, "z"), (1, "y"), (1, "x")]}
@@ -45,7 +45,11 @@ def test_limit_breaks_timestamp_ties_by_stream_hash(forward, order):
     batches = [batch([({**named, "k": k}, 1, k)]) for k in order]
 
     results = [
-        lines(ask('{case="tie"} | keep case', *batches, limit=limit, forward=forward))
+        lines(
+            run_query(
+                '{case="tie"} | keep case', *batches, limit=limit, forward=forward
+            )
+        )
         for limit in (1, 2)
     ]
 
@@ -85,7 +89,7 @@ def test_interval_is_applied_after_the_limit():
     """Of the first `limit` entries, only those at least the interval apart remain."""
     rows = batch([(A, i, str(i)) for i in range(20)])
 
-    got = lines(ask(ALL, rows, limit=10, forward=True, interval_ns=4 * SECOND_NS))
+    got = lines(run_query(ALL, rows, limit=10, forward=True, interval_ns=4 * SECOND_NS))
 
     assert got == {(("app", "a"),): [(0, "0"), (4, "4"), (8, "8")]}
 
@@ -94,8 +98,8 @@ def test_streams_split_by_metadata_unless_categorized():
     """Metadata joins the stream's labels; if categorized, each entry has its own."""
     rows = batch([(A, 1, "k=v", {"id": "1"}), (A, 2, "k=w", {"id": "2"})])
 
-    merged = ask('{app="a"} | logfmt', rows)
-    apart = ask('{app="a"} | logfmt', rows, categorize=True)
+    merged = run_query('{app="a"} | logfmt', rows)
+    apart = run_query('{app="a"} | logfmt', rows, categorize=True)
 
     assert list(lines(merged)) == [
         (("app", "a"), ("id", "1"), ("k", "v")),
@@ -114,7 +118,7 @@ def test_streams_split_by_metadata_unless_categorized():
 def test_metadata_named_like_a_stream_label_gets_the_extracted_suffix():
     rows = batch([(A, 1, "x", {"app": "other"}), (A, 2, "y", {})])
 
-    got = lines(ask('{app="a"} | app_extracted="other"', rows))
+    got = lines(run_query('{app="a"} | app_extracted="other"', rows))
 
     assert got == {(("app", "a"), ("app_extracted", "other")): [(1, "x")]}
 
@@ -128,10 +132,10 @@ def test_result_does_not_depend_on_batch_boundaries():
     rows.sort(key=lambda row: row[1])
     query = ALL + ' | logfmt | n!="7" |~ "n=.*[13579]"'
 
-    whole = lines(ask(query, batch(rows), limit=20))
+    whole = lines(run_query(query, batch(rows), limit=20))
     parts = [batch(rows[i : i + 13]) for i in range(0, 200, 13)]
 
-    assert lines(ask(query, *parts, limit=20)) == whole
+    assert lines(run_query(query, *parts, limit=20)) == whole
 
 
 def test_instant_log_query_is_refused():
@@ -164,8 +168,8 @@ def test_equal_timestamps_in_two_fragments_keep_their_arrival_order(last):
     older = batch([(A, 1, "first"), (A, 2, "second")])
     newer = batch([(A, 2, "third"), (A, last, "fourth")])
 
-    forward = lines(ask(ALL, older, newer, forward=True))[(("app", "a"),)]
-    backward = lines(ask(ALL, older, newer))[(("app", "a"),)]
+    forward = lines(run_query(ALL, older, newer, forward=True))[(("app", "a"),)]
+    backward = lines(run_query(ALL, older, newer))[(("app", "a"),)]
 
     assert [line for _, line in forward] == ["first", "second", "third", "fourth"]
     assert backward == forward[::-1]
@@ -179,16 +183,16 @@ def test_parser_is_skipped_if_the_query_uses_no_labels(stage):
     rows = batch([({"app": "a"}, 1, "{"), ({"app": "a"}, 2, "= =")])
     query = f'(count_over_time({{app="a"}} | {stage} [10s]))'
 
-    assert ask(f"sum{query}", rows, end=10, instant=True).values.tolist() == [2]
+    assert run_query(f"sum{query}", rows, end=10, instant=True).values.tolist() == [2]
     with pytest.raises(QueryInvalid, match="pipeline error"):
-        ask(f"sum by (b) {query}", rows, end=10, instant=True)
+        run_query(f"sum by (b) {query}", rows, end=10, instant=True)
 
 
 def test_tail_orders_equal_timestamps_as_queries_do():
     """By the hash of their stream, whatever the order in which they arrive."""
     rows = [({"app": "x", "pod": str(i)}, 5, f"line {i}") for i in range(9)]
     query = '{app="x"} | drop pod'
-    (queried,) = lines(ask(query, batch(rows), forward=True)).values()
+    (queried,) = lines(run_query(query, batch(rows), forward=True)).values()
 
     for arrived in (rows, rows[::-1]):
         tail = TailEvaluator(parse(query), categorized=False).entries_of(batch(arrived))

@@ -9,9 +9,9 @@ from fakes.entry_batches import batch_of
 from fakes.logql_engine import engine_result
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from logql.engine import SECOND_NS, ask, batch, points
+from logql.engine import SECOND_NS, batch, points, run_query
 from naive import evaluate
-from naive.compare import alike
+from naive.compare import are_equal
 from naive.rows import Entry
 
 from loki_py.api.query.encode import encode_result
@@ -150,11 +150,11 @@ def test_range_function_is_the_same_with_one_slice_per_series(function, monkeypa
         for i in range(400)
     )
     query = function.format('{app="a"} | logfmt | unwrap v')
-    whole = points(ask(query, rows, end=80, step=4))
+    whole = points(run_query(query, rows, end=80, step=4))
 
     monkeypatch.setattr(summaries, "SLICE_CELLS", 1)
 
-    assert points(ask(query, rows, end=80, step=4)) == whole
+    assert points(run_query(query, rows, end=80, step=4)) == whole
 
 
 SAMPLES = '{app="a"} | logfmt | unwrap v'
@@ -206,9 +206,9 @@ def test_projected_series_agree_with_the_naive_evaluator(inner, monkeypatch):
         case = evaluate.QueryCase(
             parse(query), 0, 120 * SECOND_NS, step_ns=10 * SECOND_NS
         )
-        want = evaluate.answer(case, entries)
+        want = evaluate.naive_result(case, entries)
 
-        assert alike(engine_result(case, batches), want), query
+        assert are_equal(engine_result(case, batches), want), query
 
 
 @pytest.mark.parametrize(
@@ -253,7 +253,7 @@ def test_a_series_per_line_in_many_windows_needs_little_memory(query, expected):
     query = query.format(f"avg_over_time({SAMPLES} [1h])")
     tracemalloc.start()
     try:
-        found = points(ask(query, ONE_SERIES_EACH, end=LINES))[()]
+        found = points(run_query(query, ONE_SERIES_EACH, end=LINES))[()]
         peak_bytes = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
@@ -265,7 +265,7 @@ def test_a_series_per_line_in_many_windows_needs_little_memory(query, expected):
 def test_a_sparse_result_of_a_million_points_is_returned():
     query = f"avg_over_time({SAMPLES} [100s])"
 
-    matrix = ask(query, ONE_SERIES_EACH, end=LINES + 100, series_max=LINES)
+    matrix = run_query(query, ONE_SERIES_EACH, end=LINES + 100, series_max=LINES)
 
     assert matrix.points_count == 1_000_000
     response = encode_result(matrix, {})
@@ -325,7 +325,7 @@ def test_label_sets_that_the_aggregation_merges_count_once_against_the_limit():
     rows = batch([({"app": "a"}, 1, "v=1 id="), ({"app": "a"}, 2, "v=3")])
     inner = 'sum_over_time({app="a"} | logfmt --keep-empty | unwrap v [5s])'
 
-    found = ask(f"avg by (id) ({inner})", rows, end=2, instant=True, series_max=1)
+    found = run_query(f"avg by (id) ({inner})", rows, end=2, instant=True, series_max=1)
 
     assert (found.labels, found.values.tolist()) == ([()], [2])
 
@@ -340,7 +340,7 @@ def test_stddev_and_stdvar_of_one_series_are_zero_even_if_it_is_not_finite(
     inner = f"last_over_time({SAMPLES} [5s])"
 
     def values(query):
-        return ask(query, rows, end=2, instant=True).values
+        return run_query(query, rows, end=2, instant=True).values
 
     assert values(f"{function} by (pod) ({inner})").tolist() == [0, 0]
     np.testing.assert_equal(values(f"{function}({inner})"), [np.nan])
@@ -356,7 +356,9 @@ def test_a_range_of_too_many_series_is_refused(monkeypatch):
     monkeypatch.setattr(range_leaf, "_SERIES_MAX", 3)
 
     with pytest.raises(LimitExceeded, match="more than 3 series"):
-        ask('topk(1, count_over_time({app="a"}[10s]))', ENTRIES, end=10, instant=True)
+        run_query(
+            'topk(1, count_over_time({app="a"}[10s]))', ENTRIES, end=10, instant=True
+        )
 
 
 @pytest.mark.parametrize(
@@ -368,7 +370,7 @@ def test_samples_over_the_limit_are_rejected(monkeypatch, function):
     query = function.format('{app="a"} | unwrap pod')
 
     with pytest.raises(LimitExceeded, match="more than 3 samples"):
-        ask(query, ENTRIES, end=10, step=10)
+        run_query(query, ENTRIES, end=10, step=10)
 
 
 def test_aggregation_states_over_the_sample_limit_are_rejected(monkeypatch):
@@ -376,4 +378,4 @@ def test_aggregation_states_over_the_sample_limit_are_rejected(monkeypatch):
     monkeypatch.setattr(summaries, "_SAMPLES_MAX", 3)
 
     with pytest.raises(LimitExceeded, match="more than 3 samples"):
-        ask('count_over_time({app="a"}[10s])', ENTRIES, end=10, instant=True)
+        run_query('count_over_time({app="a"}[10s])', ENTRIES, end=10, instant=True)

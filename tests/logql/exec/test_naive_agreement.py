@@ -16,8 +16,8 @@ from naive.cases import (
     setting_of,
     some,
 )
-from naive.compare import alike, without_details
-from naive.evaluate import QueryCase, QueryFailed, answer
+from naive.compare import are_equal, without_details
+from naive.evaluate import QueryCase, QueryFailed, naive_result
 
 from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.logql import ast
@@ -53,11 +53,11 @@ def parsed(query):
 
 def agree(rng, query, case, entries):
     note(query)
-    want = outcome(answer, case, entries)
+    want = outcome(naive_result, case, entries)
     got = outcome(engine_result, case, batches_of(rng, entries))
     if isinstance(case.expr, ast.LogQuery):
         want, got = without_details(want), without_details(got)
-    assert alike(got, want), f"{query}\n got {got}\nwant {want}"
+    assert are_equal(got, want), f"{query}\n got {got}\nwant {want}"
 
 
 def check_log_query(rng):

@@ -14,7 +14,7 @@ from fakes.logql_engine import engine_result
 from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 from naive.cases import chance, some
-from naive.compare import alike
+from naive.compare import are_equal
 from naive.evaluate import QueryCase
 from naive.stages import label_passes
 
@@ -124,7 +124,7 @@ def check_lines_in_separate_batches(rng):
     together = result_of(query, rows, [0, len(rows)], **options)
     apart = result_of(query, rows, range(len(rows) + 1), **options)
 
-    assert alike(together, apart), f"{query}\n{rows}\n{together}\n{apart}"
+    assert are_equal(together, apart), f"{query}\n{rows}\n{together}\n{apart}"
 
 
 def check_filter_matches_unfiltered_result(rng):

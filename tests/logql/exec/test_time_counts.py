@@ -6,8 +6,8 @@ from hypothesis import given, note, settings
 from hypothesis import strategies as st
 from naive.cases import STREAMS as LABELS
 from naive.cases import some
-from naive.compare import alike
-from naive.evaluate import QueryCase, answer
+from naive.compare import are_equal
+from naive.evaluate import QueryCase, naive_result
 from naive.rows import Entry
 
 from loki_py.logql.parser import parse
@@ -148,7 +148,7 @@ def test_counts_from_runs_agree_with_the_naive_evaluator(rng):
         labels: {times_ns[at]: value for at, value in points.items()}
         for labels, points in series_of(runs_plan).items()
     }
-    assert alike(got, answer(case, entries))
+    assert are_equal(got, naive_result(case, entries))
 
 
 def test_more_series_and_buckets_than_the_kernel_has_slots_are_counted():

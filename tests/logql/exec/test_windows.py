@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from logql.engine import ask, batch, points
+from logql.engine import batch, points, run_query
 
 from loki_py.logql.exec.grid import Windows, range_grid
 from loki_py.logql.exec.reductions import COUNT
@@ -25,7 +25,7 @@ def test_counts_equal_a_naive_count_of_each_window(times, window, step, offset):
     rows = batch([(A, time, "x") for time in sorted(times)])
     query = f'sum(count_over_time({{app="a"}}[{window}s] offset {offset}s))'
 
-    got = points(ask(query, rows, start=0, end=200, step=step)).get((), {})
+    got = points(run_query(query, rows, start=0, end=200, step=step)).get((), {})
 
     last = -(-200 // step) * step
     for when in range(0, last + 1, step):
@@ -53,7 +53,7 @@ def test_unwrapped_functions_equal_numpy_on_each_window(function, naive, step):
     rows = [batch([(A, 5 * i, f"v={v}")]) for i, v in enumerate(values)]
     query = f'{function}({{app="a"}} | logfmt | unwrap v [10s])'
 
-    got = points(ask(query, *rows, start=0, end=60, step=step))[(("app", "a"),)]
+    got = points(run_query(query, *rows, start=0, end=60, step=step))[(("app", "a"),)]
 
     for when in range(0, 61, step):
         inside = [v for i, v in enumerate(values) if when - 10 < 5 * i <= when]
@@ -70,7 +70,7 @@ def test_quantiles_are_interpolated(quantile, step):
     rows = batch([(A, 2 * i, f"v={v}") for i, v in enumerate(values)])
     query = f'quantile_over_time({quantile}, {{app="a"}} | logfmt | unwrap v [10s])'
 
-    found = points(ask(query + " by (app)", rows, start=0, end=30, step=step))
+    found = points(run_query(query + " by (app)", rows, start=0, end=30, step=step))
 
     for when, value in found[(("app", "a"),)].items():
         inside = [v for i, v in enumerate(values) if when - 10 < 2 * i <= when]
@@ -153,7 +153,7 @@ def test_quantiles_of_long_windows_with_short_steps_are_correct():
     rows = batch([(A, int(t), f"v={v}") for t, v in zip(when, values, strict=True)])
     query = 'quantile_over_time(0.9, {app="a"} | logfmt | unwrap v [1h]) by (app)'
 
-    found = points(ask(query, rows, start=3600, end=7200, step=10))
+    found = points(run_query(query, rows, start=3600, end=7200, step=10))
 
     for at, value in found[(("app", "a"),)].items():
         inside = values[(when > at - 3600) & (when <= at)]
@@ -178,6 +178,6 @@ def test_absent_over_time_is_one_for_empty_windows():
     """The result has the labels that occur in exactly one matcher, an equality."""
     rows = batch([(A, 10, "x")])
 
-    got = points(ask('absent_over_time({app="a"}[5s])', rows, end=20, step=5))
+    got = points(run_query('absent_over_time({app="a"}[5s])', rows, end=20, step=5))
 
     assert got == {(("app", "a"),): {0: 1, 5: 1, 15: 1, 20: 1}}

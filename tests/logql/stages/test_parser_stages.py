@@ -6,9 +6,9 @@ import pytest
 from fakes import parser_lines
 from fakes.entry_batches import batch_of
 from fakes.logql_engine import engine_result
-from logql.engine import SECOND_NS, ask, batch
-from naive.compare import alike
-from naive.evaluate import QueryCase, answer
+from logql.engine import SECOND_NS, batch, run_query
+from naive.compare import are_equal
+from naive.evaluate import QueryCase, naive_result
 from naive.rows import Entry
 
 from loki_py.logql.parser import parse
@@ -60,7 +60,9 @@ def test_full_and_partial_extraction_agree_with_the_naive_evaluator(
 
     for query in queries:
         case = QueryCase(parse(query), 0, SECOND_NS, SECOND_NS, limit=1_000)
-        assert alike(engine_result(case, [rows]), answer(case, entries)), query
+        assert are_equal(engine_result(case, [rows]), naive_result(case, entries)), (
+            query
+        )
 
 
 def test_a_second_parser_reads_only_the_wanted_field_of_lines_that_lack_it(monkeypatch):
@@ -79,7 +81,7 @@ def test_a_second_parser_reads_only_the_wanted_field_of_lines_that_lack_it(monke
     lines = ['{"a":{"b":1},"c":2}'] * 9 + ["a_b=1 c=2"]
     logs = f'{{app="x"}} | json | logfmt | {NO_ERRORS} | a_b!=""'
 
-    ask(
+    run_query(
         f"sum by (app, a_b) (count_over_time({logs} [9s]))",
         batch([({"app": "x"}, 1, line) for line in lines]),
     )

@@ -1,7 +1,7 @@
 """Template output is bounded, however it is produced and for any number of lines."""
 
 import pytest
-from logql.engine import ask, batch, points
+from logql.engine import batch, points, run_query
 
 from loki_py.errors import LimitExceeded
 from loki_py.logql.exec import range_leaf
@@ -34,11 +34,11 @@ def test_result_with_too_much_template_output_is_rejected(stages):
     """Each line's output is short; the error gives the line count and the limit."""
     query = f'{{app="a"}} | {stages}'
 
-    assert len(ask(query, ROWS, limit=10).line) == 10
+    assert len(run_query(query, ROWS, limit=10).line) == 10
     with pytest.raises(
         LimitExceeded, match=f"of 64 lines, .* than {OUTPUT_BYTES_MAX} at"
     ):
-        ask(query, ROWS)
+        run_query(query, ROWS)
 
 
 def test_metric_query_runs_templates_in_portions():
@@ -49,7 +49,7 @@ def test_metric_query_runs_templates_in_portions():
         " | line_format `{{ .big }}{{ .n }}` | n > 3 [2m]))"
     )
 
-    found = points(ask(query, ROWS, start=63, end=63))
+    found = points(run_query(query, ROWS, start=63, end=63))
 
     assert found == {(): {63: 900 * 60 + 6 + 54 * 2}}
 
@@ -58,19 +58,19 @@ def test_filters_after_templates_run_in_portions():
     """Row numbers still refer to the whole batch."""
     query = '{app="a"} | line_format `{{ repeat 300 __line__ }}` |= "n=6n=6n=6"'
 
-    assert [when / 1e9 for when in ask(query, ROWS).timestamp_ns] == [6]
+    assert [when / 1e9 for when in run_query(query, ROWS).timestamp_ns] == [6]
 
 
 def test_series_with_too_long_labels_are_refused(monkeypatch):
     """There is a limit for the labels of one batch, and one for those of a range."""
     query = 'count_over_time({app="a"} | label_format b=`{{repeat 60 __line__}}` [2m])'
     with pytest.raises(LimitExceeded, match=f"more than {OUTPUT_BYTES_MAX}"):
-        ask(query, ROWS)
+        run_query(query, ROWS)
 
     monkeypatch.setattr(bounds, "OUTPUT_BYTES_MAX", 100_000)
     monkeypatch.setattr(range_leaf, "_LABEL_BYTES_MAX", 1000)
     with pytest.raises(LimitExceeded, match="more than 1000; consider shorter labels"):
-        ask(query, ROWS)
+        run_query(query, ROWS)
 
 
 @pytest.mark.parametrize("parser", ["regexp `(?P<a{}>.*)`", "pattern `<a{}>`"])
@@ -81,10 +81,12 @@ def test_bytes_copied_from_lines_into_labels_are_bounded(monkeypatch, parser):
     stages = " | ".join(parser.format(i) for i in range(20))
     query = f'{{app="a"}} | {stages}'
 
-    assert len(ask(query, rows, limit=3).line) == 3
+    assert len(run_query(query, rows, limit=3).line) == 3
     with pytest.raises(LimitExceeded, match="of 64 lines, which is more than 100000"):
-        ask(query, rows)
-    found = points(ask(f"count(count_over_time({query} [2m]))", rows, start=63, end=63))
+        run_query(query, rows)
+    found = points(
+        run_query(f"count(count_over_time({query} [2m]))", rows, start=63, end=63)
+    )
     assert found == {(): {63: 64}}
 
 
@@ -98,7 +100,7 @@ def test_single_line_with_too_much_template_output_is_rejected():
     with pytest.raises(
         LimitExceeded, match="templates produce 12000 or more bytes for 1 lines"
     ):
-        ask(query, ROWS)
+        run_query(query, ROWS)
 
 
 def test_nested_label_replace_has_a_size_limit():
@@ -108,4 +110,4 @@ def test_nested_label_replace_has_a_size_limit():
         query = f'label_replace({query}, "a", "{"$1" * 10}", "a", "(.*)")'
 
     with pytest.raises(LimitExceeded, match="for label 'a', which is more than 75536"):
-        ask(query, ROWS, instant=True)
+        run_query(query, ROWS, instant=True)

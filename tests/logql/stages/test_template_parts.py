@@ -6,7 +6,7 @@ import numpy as np
 import polars as pl
 import pytest
 from fakes.templates import render_template
-from logql.engine import ask, batch, lines
+from logql.engine import batch, lines, run_query
 
 from loki_py.logql.exec.frame import Frame
 from loki_py.logql.exec.stream_table import StreamTable
@@ -38,7 +38,7 @@ def test_defined_template_sees_the_entry_too(call):
     defined = '{{define "t"}}' + inline + '{{end}}{{template "t"}}'
 
     found, expected = (
-        lines(ask(f'{{app="x"}} | line_format `{each}`', rows))
+        lines(run_query(f'{{app="x"}} | line_format `{each}`', rows))
         for each in (defined, inline)
     )
 
