@@ -31,10 +31,12 @@ LABEL, METADATA = "label:", "metadata:"
 LEVEL = f"{METADATA}detected_level"
 
 ENTRY_BYTES_MAX = 100_000
-"""A longer stack trace continues in a new entry, to stay below `max_line_size`."""
+"""The size at which a stack trace continues in a new entry, so that entries stay below
+`max_line_size`."""
 
 TIMES_MAX = 250_000
-"""Distinct timestamps whose entries are counted; the least recent are evicted."""
+"""Maximum timestamps that `DistinctTimes` tracks; the least recently seen are
+evicted."""
 
 
 def batches_of(
@@ -57,7 +59,7 @@ def batches_of(
 
 
 def _entries_of(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
-    """Yield whole entries; the last of each stream waits for the next frame."""
+    """Yield complete entries; each stream's last entry waits for the next frame."""
     pending = pl.DataFrame()
     try:
         for frame in frames:
@@ -80,7 +82,7 @@ def _entries_of(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
 
 
 def _trimmed(entries: pl.DataFrame) -> pl.DataFrame:
-    """Drop blank lines after an entry, and entries that have nothing else."""
+    """Strip trailing blank lines from entries, and drop entries that become empty."""
     if entries.is_empty():
         return entries
     line = pl.col("line")
@@ -88,7 +90,7 @@ def _trimmed(entries: pl.DataFrame) -> pl.DataFrame:
 
 
 def _joined(rows: pl.DataFrame) -> pl.DataFrame:
-    """Return one row for each entry, with the other columns of its first row."""
+    """Join each entry's lines into one row; other columns come from its first row."""
     keys = [name for name in rows.columns if name.startswith(LABEL)]
     is_first = np.zeros(len(rows), np.bool_)
     if keys:
@@ -127,9 +129,9 @@ def _is_overflowing(sizes: Ints, continues: np.ndarray) -> np.ndarray:
 
 @dataclass(slots=True)
 class DistinctTimes:
-    """Adds a nanosecond for each earlier entry with the same time.
+    """Makes timestamps distinct by adding 1 ns per earlier entry with the same time.
 
-    So equal lines stay separate entries, and all stay in the order of the file.
+    Equal lines thus stay separate entries, and entries keep their order in the file.
     """
 
     _times: Ints = field(default_factory=lambda: np.zeros(0, np.int64))  # ascending

@@ -1,8 +1,9 @@
 """Record an import's progress in a file, so that an interrupted import can resume.
 
 A checkpoint only saves time: without it, the import sends duplicates, which the store
-drops. So the file is not synced, and an import that cannot write it continues. It is
-removed at the end, because the store may be a new one the next time.
+drops. So the file is not synced, and an import continues if it cannot write the file.
+The file is removed when the import ends, because the next import may go to a new, empty
+store.
 
     file := (version-hash SPACE (entries | "all") NEWLINE)*      the last line wins
 
@@ -26,7 +27,7 @@ def default_folder() -> Path:
 
 
 class Checkpoints:
-    """A `pipeline.ImportProgress`, and a context manager that ends the import.
+    """Implements `pipeline.ImportProgress`; a clean `with` exit deletes the file.
 
     Args:
         command: identifies this import: store, tenant and sources.

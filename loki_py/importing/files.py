@@ -64,7 +64,7 @@ def batches_of(
 
 
 def _labels_of(source: Source, options: FileOptions) -> dict[str, str]:
-    """Return the file's name as labels; its rotated copies have the same service."""
+    """Return labels derived from the file name; rotated copies get the same service."""
     labels = {"filename": source.name}
     if _SERVICE_LABELS.isdisjoint(name for name, v in options.labels.items() if v):
         *folders, name = source.name.split("/")
@@ -117,7 +117,11 @@ def _check_is_text(head: bytes, text: bytes) -> None:
 def _parquet_tables(
     source: Source, file: BinaryIO, chunks: Iterator[bytes], notes: Notes
 ) -> Iterator[pl.DataFrame]:
-    """Parquet is read from its end, so a stream is copied to a temporary file."""
+    """Yield a Parquet file's tables.
+
+    Parquet is read from its end, so input that is compressed or not seekable is first
+    copied to a temporary file.
+    """
     if file.seekable() and "compression" not in notes.recognized:
         yield from tables.parquet_tables(file)
         notes.read_bytes = source.size_bytes

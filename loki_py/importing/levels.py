@@ -1,6 +1,7 @@
-"""Levels that the store's own detection does not know. Pure.
+"""Detect log levels that the store's own level detection misses. Pure.
 
-Each function returns null where it finds none, and the store then inspects the line.
+Each function returns null for a line in which it finds no level; the store then runs
+its own detection on that line.
 """
 
 import polars as pl
@@ -26,7 +27,7 @@ _LEVELS = {
 }
 
 _IN_TEXT = (
-    # klog's letter, and logcat's after the time and two ids.
+    # The level letter of klog, and that of logcat, which follows the time and two ids.
     r"^([IWEF])[0-9]{4,8} [0-9]{2}:"
     r"|^[-0-9]{5,10} [0-9:.]{12} +[0-9]+ +[0-9]+ ([VDIWEF]) "
     # Error logs of nginx and Apache.

@@ -26,15 +26,16 @@ TIME_NAMES = (
     "asctime", "time_iso8601", "time_local", "timemillis", "t_date", "date",
 )  # fmt: skip
 LEVEL_NAMES = ("level", "lvl", "severity", "levelname", "loglevel", "log_level", "l")
-"""Both in order of preference; case and punctuation around a name are ignored."""
+"""Field names for the time and the level, each list in order of preference. Case and
+punctuation around a name are ignored."""
 
 SAMPLE_BATCHES_MAX = 3
 
 FIELDS_TRIED_MAX = 50
-"""Maximum number of fields with other names that are searched for a timestamp."""
+"""Maximum fields, besides those in TIME_NAMES, that are searched for a timestamp."""
 
 JOURNAL_FIELDS_MAX = 64
-"""Fields of journal entries that become structured metadata."""
+"""Maximum number of journal fields that become structured metadata."""
 
 NO_TIME_FOUND = (
     "no time was found in its first lines; name it with --time-field, or with "
@@ -55,7 +56,7 @@ _STACK_TRACE = (
     r"|During handling of the above |The above exception was |goroutine [0-9]+ \["
     r"|created by |[\w.$]+(?:Exception|Error|Throwable)(?::|$)|[\w./*()-]+\(.*\)$)"
 )
-"""Continuation lines, for formats in which every line has its own timestamp."""
+"""Matches stack trace lines, in formats where every line has its own timestamp."""
 
 Decode = Callable[[pl.Series], pl.DataFrame]
 
@@ -73,9 +74,9 @@ class LineFile:
 
 
 def frames_of(batches: Iterable[pl.Series], file: LineFile) -> Iterator[pl.DataFrame]:
-    """Yield the rows of a file, in the format that its first lines have.
+    """Yield the rows of a file, detecting its format from the first lines.
 
-    Raises: Unreadable if they have no timestamp; any error of `batches`.
+    Raises: Unreadable if the first lines have no timestamp; any error of `batches`.
     """
     decode = None
     last_ns: int | None = None
@@ -86,7 +87,8 @@ def frames_of(batches: Iterable[pl.Series], file: LineFile) -> Iterator[pl.DataF
                 continue
             decode = _decoder_of(sample, file)
         frame = decode(lines)
-        # A line without a timestamp gets the previous one; leading lines get the first.
+        # A line without a timestamp inherits the previous line's. Lines before the
+        # first timestamp get that first timestamp.
         times = frame["time"].forward_fill()
         last_ns = times.drop_nulls().first() if last_ns is None else last_ns  # type: ignore[assignment]
         if last_ns is None:
@@ -131,7 +133,7 @@ def time_field_of(
 
 
 def _sample_first(batches: Iterable[pl.Series]) -> Iterator[pl.Series]:
-    """Yield the same lines, with enough in the first batch to recognize them."""
+    """Yield the batches, merging the first few into a sample for format detection."""
     rest, first = iter(batches), []
     try:
         for lines in islice(rest, SAMPLE_BATCHES_MAX):
@@ -201,7 +203,7 @@ def _text_decoder(sample: pl.Series, file: LineFile) -> Decode:
         times = reader.read(texts_of(lines))
         file.notes.recognized["time"] = str(reader)
         continues = times == NO_TIME
-        if not reader.readings and not continues.any():  # all have the file's time
+        if not reader.readings and not continues.any():  # all have the file's mtime
             continues = lines.str.contains(_STACK_TRACE).to_numpy()
         elif (is_indented := lines.str.contains(r"^\s").to_numpy()).mean() < 0.99:
             continues |= is_indented  # a time in a stack trace begins no entry
@@ -215,7 +217,7 @@ def _text_decoder(sample: pl.Series, file: LineFile) -> Decode:
 def _fields_decoder(
     parse: Callable[..., Fields], sample: pl.Series, file: LineFile
 ) -> Decode | None:
-    """Return a decoder for lines with a timestamp field; None if there is none."""
+    """Return a decoder for JSON or logfmt lines; None if no field has a timestamp."""
     options = file.options
     fields = parse(sample.head(10 * SAMPLE_ROWS))
     is_record = np.zeros(len(fields.error), np.bool_)
@@ -253,7 +255,7 @@ def _fields_decoder(
 
 
 def _label_name_of(key: str) -> str:
-    """Return the name under which the parsers find a key, or a path with dots."""
+    """Return the label name that the parsers give to a key or a dotted path."""
     return re.sub("[^a-zA-Z0-9_]", "_", key)
 
 
@@ -272,7 +274,7 @@ def _frame_of(lines: pl.Series, times: Ints, continues: Any) -> pl.DataFrame:
 def _wrapped(
     raw: pl.Series, inner: pl.Series, times: Ints, notes: Notes
 ) -> pl.DataFrame:
-    """Return the rows of lines that a runtime has wrapped in a record each.
+    """Return rows for lines that Docker, CRI or the journal wrapped in records.
 
     A line that is not such a record, for example after a crash, is stored unchanged.
     """
@@ -290,7 +292,7 @@ def _wrapped(
 
 
 def _limit_continuations(frame: pl.DataFrame) -> pl.DataFrame:
-    """Treat a line as a continuation only within a second of the previous one."""
+    """Treat a line as a continuation only within a second of the previous line."""
     gap = pl.col("time").diff().over([n for n in frame.columns if n.startswith(LABEL)])
     is_soon = (gap.abs() < NS_PER_S).fill_null(True)
     return frame.with_columns(continues=pl.col("continues") & is_soon)

@@ -10,7 +10,8 @@ from loki_py.importing.options import Notes, Unreadable
 from loki_py.wire.text import texts_of
 
 LINE_BYTES_MAX = 8 << 20
-"""A longer line is skipped without being buffered; stores reject far shorter ones."""
+"""The maximum line size. A longer line is skipped without being buffered; the store's
+own limit is far lower."""
 
 LINE_ABORT_BYTES = 1 << 30
 """A line of this size aborts the source, because the line may never end."""

@@ -1,8 +1,8 @@
 """Read the objects of Loki's directory or bucket; nothing is written. Blocking.
 
-A chunk's key is `tenant/fingerprint/from:through:checksum`, in hex. Up to schema v11 a
-colon follows the fingerprint. On a filesystem the last part is in base64, and up to
-v11 the whole key.
+A chunk's key is `tenant/fingerprint/from:through:checksum`, in hex. Up to schema v11, a
+colon instead of a slash follows the fingerprint. On a filesystem, the part after the
+last slash is base64-encoded; up to v11, the whole key is.
 """
 
 import base64

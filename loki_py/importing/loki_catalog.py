@@ -1,8 +1,9 @@
 """Find out which chunks Loki's bucket has for each tenant and day. Blocking.
 
-Only the index says which chunks are live: those replaced by a deletion stay in the
-bucket for a while. It has a table for each day, `<prefix><days since 1970>/`, with
-files of all tenants from ingesters, and `<tenant>/` files once it is compacted.
+Only the index says which chunks are live: chunks replaced by a deletion stay in the
+bucket for a while. The index has a table for each day, `<prefix><days since 1970>/`. A
+table holds the ingesters' files, which mix all tenants, and after compaction a
+`<tenant>/` folder for each tenant.
 """
 
 import re
@@ -27,7 +28,7 @@ from loki_py.model.tenants import check_tenant
 NS_MAX = (1 << 63) - 1
 
 CHUNK_DAYS_MAX = 4_000
-"""Maximum days under which a chunk is listed if it was found by key, without index."""
+"""Maximum days that one chunk is assigned to when importing without the index."""
 
 _INDEX_FILE = re.compile(r"(?:[^/]*[^/0-9])?([0-9]{1,6})/(?:([^/]+)/)?([^/]+)")
 _DELETES = "delete_requests/"
@@ -54,10 +55,10 @@ class ImportSelection:
 
 @dataclass(frozen=True, slots=True)
 class DayChunks:
-    """The chunks that have entries of a tenant's day.
+    """The chunks that contain a tenant's entries for one day.
 
     Attributes:
-        chunks: a row for each `ChunkRef`, by stream and time.
+        chunks: a row for each `ChunkRef`, sorted by stream and time.
         start_ns, end_ns: the selected part of the day.
     """
 
@@ -76,11 +77,12 @@ class DayChunks:
 
 @dataclass(slots=True)
 class ChunkCatalog:
-    """The selected chunks, at 40 bytes each.
+    """The list of chunks to import; each takes 40 bytes of memory.
 
     Attributes:
-        problems: by key, why an index file could not be read.
-        warnings: about deleted lines that the import brings back.
+        problems: maps the key of each unreadable index file to the error.
+        warnings: messages about deleted lines that the import may bring back, and about
+            days without an index table.
     """
 
     selection: ImportSelection
@@ -151,7 +153,7 @@ class ChunkCatalog:
         wanted = self.selection
         if wanted.has_tenant(tenant) and wanted.has_day(day) and wanted.has_chunk(ref):
             if (tenant, day) not in self._chunks:
-                check_tenant(tenant)  # it becomes a path and a header
+                check_tenant(tenant)  # the tenant is used in paths and headers
             if not 0 <= min(ref) <= max(ref) < 1 << 64:
                 raise Unreadable("it lists a chunk with impossible times")
             self._chunks[tenant, day].extend(ref)

@@ -7,8 +7,9 @@
     table   := count:varint  (entries min_ns max_ns offset plain_bytes stored_bytes)*
     tail    := [symbols_bytes:u64  symbols_offset:u64  table_bytes:u64] table_offset:u64
 
-Only format 4 has what is in brackets. Format 2 lacks `plain_bytes`, and format 1 also
-`codec`. For the contents of blocks and symbols, see `base/kernels/loki_entries.c`.
+Only format 4 has the fields in brackets. Formats 1 and 2 lack `plain_bytes`, and format
+1 also lacks `codec`. For the contents of blocks and symbols, see
+`base/kernels/loki_entries.c`.
 """
 
 from collections.abc import Iterator
@@ -49,7 +50,7 @@ _decode_head = msgspec.json.Decoder(_ChunkHeader).decode
 
 @dataclass(slots=True)
 class _Unpacker:
-    """Unpacks the parts of one chunk, up to PLAIN_BYTES_MAX together."""
+    """Decompresses the parts of one chunk, up to PLAIN_BYTES_MAX in total."""
 
     codec: int
     left_bytes: int
@@ -69,14 +70,14 @@ class _Unpacker:
         return plain
 
     def _plain(self, data: bytes) -> bytes:
-        if self.codec == _SNAPPY:  # it cannot grow much, so it needs no cap
+        if self.codec == _SNAPPY:  # snappy expands little, so it needs no cap
             return bytes(cramjam.snappy.decompress(data))
         encoding = _ENCODINGS[self.codec]
         return decompress(data, encoding=encoding, decoded_bytes_max=self.left_bytes)
 
 
 def batch_of_chunk(data: bytes) -> EntryBatch:
-    """Return the entries, under the one stream of the chunk.
+    """Return a chunk's entries as a batch with a single stream.
 
     Raises: Unreadable.
     """
@@ -103,7 +104,8 @@ def batch_of_chunk(data: bytes) -> EntryBatch:
 
 def _labels_of(reader: BigEndianReader) -> LabelSet:
     size = reader.fixed(4)
-    # Early versions did not count these four bytes. The body's length decides.
+    # Early versions did not count the length field's own four bytes in `size`. The
+    # body's length shows which convention this chunk uses.
     if BigEndianReader(reader.data, size).fixed(4) == len(reader.data) - size - 4:
         size -= 4
     unpack = _Unpacker(_SNAPPY, PLAIN_BYTES_MAX)

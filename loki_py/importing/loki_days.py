@@ -26,7 +26,7 @@ BATCH_CHUNKS_MAX = 1_000
 """A batch ends when it reaches either limit."""
 
 _DERIVED_STREAM_LABELS = "__aggregated_metric__", "__pattern__"
-"""Labels of the streams that Loki derives from others."""
+"""Labels that mark the streams that Loki derives from other streams."""
 
 
 def batches_of_day(
@@ -34,8 +34,9 @@ def batches_of_day(
 ) -> Iterator[EntryBatch]:
     """Yield the day's entries; a chunk that cannot be read is noted and left out.
 
-    Chunks are sorted by stream and start. So only entries of the next chunk's stream,
-    from its start on, may still have duplicates; these are deferred to the next batch.
+    Chunks are sorted by stream and start time. So when a batch is full, only entries in
+    the next chunk's stream, at or after that chunk's start, can still have duplicates.
+    These entries are deferred to the next batch.
 
     Raises: OSError.
     """

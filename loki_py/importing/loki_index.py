@@ -7,8 +7,8 @@
     record  := fingerprint:u64  count  (name value)*  count  [bytes:u32 markers]  chunk*
     chunk   := from:zigzag  span_ms  kilobytes  entries  checksum:u32  [number]
 
-Numbers without a size are varints, and `from` counts from the end of the chunk before.
-Markers came with version 3, and the last number with version 4.
+Numbers without a size are varints, and `from` counts from the end of the previous
+chunk. `markers` exist from version 3 on, and `number` from version 4 on.
 """
 
 import struct
@@ -40,7 +40,7 @@ class ChunkRef(NamedTuple):
 
 
 def chunks_of_index(data: bytes) -> Iterator[tuple[str, ChunkRef]]:
-    """Yield each chunk with its tenant, which is "" in the file of a single tenant.
+    """Yield each chunk with its tenant; the tenant is "" in a single-tenant file.
 
     Raises: Unreadable.
     """

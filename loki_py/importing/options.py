@@ -1,4 +1,4 @@
-"""The user's options for importing files, and a decoder's notes about one. Pure."""
+"""The user's options for importing files, and a decoder's notes on a file. Pure."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,7 +8,8 @@ from enum import StrEnum
 from loki_py.errors import ValidationFailed
 
 RATIO_MAX = 200
-"""Real logs shrink to a hundredth at best; more suggests a decompression bomb."""
+"""The default limit on the decompression ratio. Real logs reach 100 at most; a higher
+ratio suggests a decompression bomb."""
 
 PROBLEMS_MAX = 10
 """Maximum problems, and warnings, reported per source; further ones are dropped."""
@@ -36,12 +37,13 @@ class DateOrder(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class FileOptions:
-    """Overrides of auto-detection; each has an option of `import files`.
+    """Overrides of auto-detection; each field is an option of `import files`.
 
     Attributes:
-        labels: for all entries; an empty value removes a label.
-        zone: of times without an offset; None is the machine's.
-        year: of the first line, if lines have none; 0 infers it from the file's mtime.
+        labels: added to all entries; an empty value removes a label.
+        zone: the time zone of times without an offset; None means the machine's zone.
+        year: the year of the first line, if timestamps lack one; 0 infers it from the
+            file's mtime.
         time_regex: finds the time in a line: its first group, or the whole match.
         time_format: for strptime, or `file` for the file's mtime.
         joins_lines: whether stack traces stay with their first line.
@@ -77,8 +79,9 @@ class Notes:
     """What a decoder reports about its source.
 
     Attributes:
-        recognized: what it guessed, by topic, for a dry run.
-        read_bytes: of the source as it is stored.
+        recognized: what the decoder detected, such as format and time; shown by a dry
+            run.
+        read_bytes: bytes read from the source, before decompression.
         skipped: entries that were left out.
         problems: error messages; any of them makes the import fail at the end.
         warnings: about data that was imported, but perhaps not as intended.

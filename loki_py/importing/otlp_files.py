@@ -1,7 +1,7 @@
 """Decode OTLP files, as the OpenTelemetry Collector's file exporter writes them.
 
-That is JSON with a request on each line, or protobuf requests that each have a length
-prefix. A file may also be a single request. Pure.
+The exporter writes either JSON with one request per line, or length-prefixed protobuf
+requests. A file may also be a single request. Pure.
 """
 
 import re
@@ -41,7 +41,7 @@ def batches_of(
     """Yield the entries that a push to `/otlp/v1/logs` with default rules produces.
 
     Args:
-        labels: added to those of the resources; "" removes one.
+        labels: added to each resource's labels; an empty value removes a label.
         modified_ns: the time of records that have none.
 
     Raises: Unreadable.

@@ -20,7 +20,7 @@ REQUESTS_MAX = 2
 
 REQUEST_BYTES = 2 << 20
 REQUEST_ROWS_MAX = 50_000
-"""A larger batch is sent in parts."""
+"""Maximum bytes and rows per request; a larger batch is split."""
 
 Sink = Callable[[str, EntryBatch], BackfillResult]
 """Stores a tenant's entries durably, or raises; "" is the connection's tenant."""
@@ -33,7 +33,8 @@ class ImportItem:
     Attributes:
         name: shown to the user.
         version: differs if the source, or how it is decoded, has changed.
-        batches: decodes it, always to the same batches; raises Unreadable or OSError.
+        batches: decodes the source, yielding the same batches on every call; raises
+            Unreadable or OSError.
     """
 
     name: str
@@ -47,7 +48,7 @@ class ImportProgress(Protocol):
     """Records the progress of an import, so that it can resume."""
 
     def stored_of(self, item: ImportItem) -> int | None:
-        """Return how many of its first entries are stored; None if all are."""
+        """Return how many of the item's leading entries are stored; None if all are."""
         ...
 
     def note(self, item: ImportItem, stored: int | None) -> None: ...
@@ -59,11 +60,11 @@ class Totals:
 
     Attributes:
         read: entries that were decoded or skipped in this run.
-        resumed: of these, the ones that an earlier run had stored.
+        resumed: how many of the `read` entries an earlier run had already stored.
         skipped: entries that a decoder left out.
         failed, binary, finished_before: numbers of sources.
         bounds_ns: the lowest and highest timestamp of the entries read.
-        shared_labels: the pairs that all streams have.
+        shared_labels: the label pairs that all streams have in common.
     """
 
     result: BackfillResult = field(default_factory=BackfillResult)
@@ -127,7 +128,8 @@ class Import:
             while len(sent) > count:
                 future, end = sent.popleft()
                 result.add(future.result())
-                # After a gap, another run may number the entries differently.
+                # Once entries were refused or skipped, another run may number the
+                # entries differently.
                 if not result.refused and not notes.problems:
                     self.progress.note(item, end)
 

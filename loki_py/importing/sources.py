@@ -25,7 +25,7 @@ class Source:
     Attributes:
         name: its absolute path, or its `s3://` address.
         size_bytes: 0 for a pipe.
-        open: returns a reader; both raise OSError.
+        open: returns a reader; opening and reading raise OSError.
     """
 
     name: str
@@ -54,7 +54,7 @@ def sources_of(paths: Iterable[str], *, s3_endpoint: str = "") -> list[Source]:
 
 
 def s3_client(endpoint: str) -> Any:
-    """Return a client with the credentials and the region of AWS's own tools."""
+    """Return an S3 client that finds credentials and region as AWS's own tools do."""
     import boto3  # noqa: PLC0415  # slow to import
 
     with s3_errors():
@@ -63,7 +63,7 @@ def s3_client(endpoint: str) -> Any:
 
 @contextlib.contextmanager
 def s3_errors() -> Iterator[None]:
-    """Raise the errors of S3 as OSError, like those of files."""
+    """Translate S3 errors into OSError, so that callers treat them as file errors."""
     from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415
     from urllib3.exceptions import HTTPError  # noqa: PLC0415
 
@@ -126,7 +126,7 @@ def _files(pattern: str) -> Iterator[Source]:
     for path in [pattern] if os.path.lexists(pattern) else sorted(matches):
         if Path(path).is_dir():
             yield from _below(path)
-        elif path == pattern or Path(path).is_file():  # a pipe only if it is named
+        elif path == pattern or Path(path).is_file():  # globs do not match pipes
             yield _source_of(path)
 
 
@@ -156,7 +156,7 @@ def _source_of(name: str) -> Source:
     found = path.stat()
     is_file = stat.S_ISREG(found.st_mode)
     modified_ns = found.st_mtime_ns if is_file else time.time_ns()
-    # A name that is not UTF-8 becomes a label too.
+    # The name becomes a label, so bytes that are not UTF-8 are replaced.
     shown = os.fsencode(path).decode(errors="replace")
     size_bytes = found.st_size if is_file else 0
     return Source(shown, size_bytes, modified_ns, lambda: path.open("rb"))

@@ -1,8 +1,8 @@
 """Decode CSV, as spreadsheets save it, and Parquet into the rows of `assembly`.
 
-The message column is the line, and the other columns are structured metadata. A table
-without such a column gets each row as a JSON object. Pure, except that it reads the
-Parquet file that it is given.
+The message column is the line, and the other columns are structured metadata. If a
+table has no message column, each line is the whole row as a JSON object. Pure, except
+that it reads the Parquet file that it is given.
 """
 
 import csv
@@ -39,10 +39,10 @@ MESSAGE_NAMES = ("message", "msg", "line", "log", "body", "text", "content", "ev
 
 DELIMITERS = ",;\t|"
 TITLE_ROWS_MAX = 20
-"""Rows that may precede the header."""
+"""Maximum rows searched for the header, which may follow some title rows."""
 
 QUOTED_BYTES_MAX = 1 << 20
-"""A quote that is open for longer is treated as a stray one."""
+"""A quote that stays open for more than this many bytes is treated as a stray quote."""
 
 BATCH_BYTES = 1_500_000
 BATCH_ROWS_MAX = 20_000
@@ -53,7 +53,7 @@ _CLOCK_ONLY = "^[0-9]{1,2}:[0-9]{2}"
 
 @dataclass(frozen=True, slots=True)
 class CsvLayout:
-    """Attributes: start: the number of lines before the first row of data."""
+    """A CSV file's layout; `start` is the number of lines before the first data row."""
 
     delimiter: str
     names: Sequence[str]
@@ -175,7 +175,8 @@ def _parsed(data: bytes, layout: CsvLayout, notes: Notes) -> Iterator[pl.DataFra
 def _repaired_rows(text: str, layout: CsvLayout) -> list[list[str]]:
     """Repair a row that has too few or too many fields; return the resulting rows.
 
-    Extra fields go into the last one. If a quote is never closed, each line is a row.
+    Extra fields are merged into the last field. If a quote is never closed, each line
+    becomes a row.
     """
     width, delimiter = len(layout.names), layout.delimiter
     lines = re.split("[\r\n]+", text)
@@ -251,7 +252,7 @@ def _plain(column: "pa.Array") -> pl.Series:
 def frames_of(tables: Iterable[pl.DataFrame], file: LineFile) -> Iterator[pl.DataFrame]:
     """Yield the rows of `assembly`, with column roles taken from the first table.
 
-    Raises: Unreadable if they have no timestamp; any error of `tables`.
+    Raises: Unreadable if the rows have no timestamp; any error of `tables`.
     """
     columns = None
     for table in _with_serial_dates_converted(
@@ -289,7 +290,11 @@ def _with_serial_dates_converted(
 
 @dataclass(frozen=True, slots=True)
 class _ColumnRoles:
-    """Attributes: time: one column, or a date column and a time-of-day column."""
+    """Which columns of a table hold the time, the message and the level.
+
+    Attributes:
+        time: one column, or a date column and a time-of-day column.
+    """
 
     time: Sequence[str]
     reader: TimeReader
@@ -356,7 +361,7 @@ def _time_columns(table: pl.DataFrame, file: LineFile) -> tuple[list[str], TimeR
 
 
 def _dates_and_clocks(table: pl.DataFrame, given: str) -> Iterator[list[str]]:
-    """Yield pairs of columns of which the second has only the time of day."""
+    """Yield the pairs of columns that may hold a date and a time of day."""
     names = table.columns
     pairs = [given.split(",")]
     if not given:

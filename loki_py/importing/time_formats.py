@@ -2,8 +2,8 @@
 
 The groups are `year`, `month` (a number or a name), `day`, `hour`, `minute`, `second`,
 `fraction` or `millis`, `half` (AM or PM) and `zone`; or `epoch` and `fraction`; or the
-`lead` and `digits` of a unix time with an exponent. Where the order is not known, the
-date is `first`, `middle` and perhaps `last`.
+`lead` and `digits` of a unix time with an exponent. If the order of day, month and year
+is not known, the date's groups are `first`, `middle` and perhaps `last`.
 """
 
 from dataclasses import dataclass
@@ -32,7 +32,7 @@ _DENSE_CLOCK = (
     rf"(?P<hour>[0-9]{{2}})(?P<minute>[0-9]{{2}})(?P<second>[0-9]{{2}}){_FRACTION}"
 )
 _HALF = r"(?:[ \u202f]?(?P<half>[AaPp][Mm])(?-u:\b))?"
-# After a space, a sign needs all four digits: `12:00:00 -12 degrees` has no zone.
+# An offset after a space needs four digits, so `12:00:00 -12 degrees` has no zone.
 _ZONE = (
     r"(?P<zone>(?:Z| ?(?:UTC|GMT)?[+-][01][0-9]:?[0-5][0-9]|[+-][01][0-9]"
     r"| ?(?:UTC|GMT))(?-u:\b))?"
@@ -50,8 +50,8 @@ class TimeFormat:
 
     Attributes:
         example: shown to the user.
-        is_distinct: whether only timestamps match it. Other formats are accepted only
-            if most lines of a file match them.
+        is_distinct: whether only timestamps match the pattern. A format that is not
+            distinct is accepted only if most lines of a file match it.
     """
 
     example: str
@@ -129,7 +129,7 @@ FORMATS = (
         is_distinct=False,
     ),
 )
-"""If several match equally often at the same position, the first wins."""
+"""If several formats match equally often at the same position, the first one wins."""
 
 DATE_ONLY = TimeFormat("2006-01-02", rf"{_YEAR}-(?P<month>[0-9]{{2}})-{_DAY}$")
-"""Enough for a field, but not for a line of text."""
+"""A date without a time; accepted as the value of a field, but not in a text line."""

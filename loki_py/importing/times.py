@@ -34,7 +34,7 @@ FILE_TIME = "file"
 
 SAMPLE_ROWS = 1_000
 
-_OFFSET_STEP_S = 900  # zones change their offset on a quarter of an hour
+_OFFSET_STEP_S = 900  # zones change their offset only at multiples of 15 minutes
 _STEP_BACK_S = 600  # a larger step back in the repeated hour is the DST change
 _ORDERS = {
     DateOrder.DMY: ("day", "month", "year"),
@@ -45,7 +45,7 @@ _ORDERS = {
 
 @dataclass(frozen=True, slots=True)
 class _TimeCandidate:
-    """A format, where in the text it is looked for, and the order of its date."""
+    """A format to try, with the regex that locates it and its day/month/year order."""
 
     format: TimeFormat
     pattern: str
@@ -57,7 +57,7 @@ class TimeReader:
     """Reads the times of one file, in the order of its lines.
 
     Attributes:
-        readings: tried in this order, each on the rows that have no time yet.
+        readings: the formats to try, in order, each on the rows that have no time yet.
         used: what was assumed about year and zone, for a dry run.
     """
 
@@ -65,11 +65,11 @@ class TimeReader:
     options: FileOptions
     modified_ns: int
     used: dict[str, str] = field(default_factory=dict)
-    _last_month: tuple[int, int] | None = None  # with its year
+    _last_month: tuple[int, int] | None = None  # month and year of the last date
     _last_local: tuple[int, bool] = (
         0,
         False,
-    )  # and whether it was in the repeated hour
+    )  # the last local time, and whether it was in the second pass of a DST hour
 
     @classmethod
     def of(
@@ -134,7 +134,7 @@ class TimeReader:
                 break
             rows, texts = rows[is_left], texts.filter(is_left)
             if reading is self.readings[0]:
-                # Most of the others are stack traces, so skip them in one pass.
+                # Most unmatched rows are stack traces, so rule them out in one pass.
                 is_left = texts.str.contains(
                     _any_of(tuple(self.readings[1:]))
                 ).to_numpy()
@@ -191,7 +191,8 @@ class TimeReader:
             self.used["year"] = f"from the year {self.options.year} on"
             last_month, last_year = self._last_month or (month[0], self.options.year)
             steps = np.diff(month, prepend=last_month)
-            # From December to January, and back for a line that was written late.
+            # Add a year from December to January; subtract one if a late line goes back
+            # to December.
             years = last_year + np.cumsum(
                 (steps <= -6).astype(np.int64) - (steps >= 11)
             )
@@ -215,7 +216,8 @@ class TimeReader:
         steps, place = np.unique(local_s // _OFFSET_STEP_S, return_inverse=True)
         pairs = [_offsets_at(step * _OFFSET_STEP_S, zone) for step in steps.tolist()]
         first, second = np.array(pairs, np.int64)[place].T
-        # When summer time ends, an hour repeats; the repeat begins with a step back.
+        # When summer time ends, an hour repeats. The second pass through that hour
+        # begins where the timestamps jump back.
         is_twice = first > second
         last_s, was_second = self._last_local
         is_back = is_twice & (np.diff(local_s, prepend=last_s) < -_STEP_BACK_S)
@@ -280,8 +282,8 @@ def _best_format(texts: pl.Series, *, is_field: bool) -> tuple[TimeFormat, str] 
             is_sure = each.is_distinct and pattern == each.at_start and not is_field
             share_min = 0.0 if is_sure else 0.5 if each.is_distinct or is_field else 0.8
             if len(places) > share_min * len(texts):
-                # Match counts are rounded; among equals, the earlier position wins.
-                # Stack traces may quote times, so those at the start count twice.
+                # Match counts are rounded; in a tie, the earlier position wins. Stack
+                # traces may quote times, so matches at the start of a line count twice.
                 tenths = min(round(10 * (1 + is_sure) * len(places) / len(texts)), 10)
                 is_later = pattern != each.at_start
                 scored.append(
@@ -297,7 +299,7 @@ def _best_format(texts: pl.Series, *, is_field: bool) -> tuple[TimeFormat, str] 
 def _order_of(
     found: TimeFormat, pattern: str, texts: pl.Series, options: FileOptions
 ) -> DateOrder:
-    """Return the only order in which all dates of the sample are valid."""
+    """Return the only day/month/year order in which all sampled dates are valid."""
     if found.has_order or options.date_order is not DateOrder.AUTO:
         return options.date_order
     parts = texts.str.head(SEARCH_CHARS).str.extract_groups(pattern).struct.unnest()
@@ -322,7 +324,7 @@ def _order_of(
 
 
 def _ordered(parts: pl.DataFrame, order: DateOrder) -> pl.DataFrame:
-    """Name the numbers of a date by their meaning."""
+    """Rename the columns `first`, `middle` and `last` to day, month and year."""
     if "first" not in parts.columns:
         return parts
     names = _ORDERS[order]
@@ -364,7 +366,7 @@ def _fractions_ns(parts: pl.DataFrame) -> Ints:
 
 
 def _of_epoch(parts: pl.DataFrame) -> Ints:
-    """Return unix times whose unit follows from their number of digits."""
+    """Convert unix times to nanoseconds, inferring the unit from the digit count."""
     unit_ns = 10 ** (19 - parts["epoch"].str.len_bytes().to_numpy().astype(np.int64))
     fractions_ns = _fractions_ns(parts) // (NS_PER_S // unit_ns)
     times: Ints = _numbers(parts, "epoch") * unit_ns + fractions_ns
@@ -384,7 +386,7 @@ def _zone_offsets(parts: pl.DataFrame) -> pl.DataFrame:
 
 
 def _offsets_at(local_s: int, zone: Any) -> tuple[int, int]:
-    """Return the offset of a local time when it first occurs, and when it repeats."""
+    """Return the UTC offsets at a local time's first and second occurrence (DST)."""
     naive = datetime(1970, 1, 1) + timedelta(seconds=local_s)  # noqa: DTZ001
     first, second = (
         local_s

@@ -1,4 +1,4 @@
-"""Read a stream in chunks of one size, decompressed if its first bytes say so.
+"""Read a stream in fixed-size chunks, detecting and undoing any compression.
 
 Blocking, but opens nothing.
 """
@@ -16,16 +16,16 @@ import zstandard
 from loki_py.importing.options import Notes, Unreadable
 
 CHUNK_BYTES = 1_500_000
-"""Encoded as JSON, a chunk of lines is a request of about 2 MB."""
+"""The size of a chunk; encoded as JSON, its lines make a request of about 2 MB."""
 
 RATIO_FROM_BYTES = 32 << 20
-"""Below this, a file may unpack to any multiple of its size."""
+"""The decompressed size above which the limit on the decompression ratio applies."""
 
 WINDOW_BYTES_MAX = 128 << 20
-"""Memory that a zstd or xz stream may ask for."""
+"""The maximum memory that decompressing a zstd or xz stream may use."""
 
 LAYERS_MAX = 2
-"""A rotated file is sometimes compressed again on its way."""
+"""Maximum layers of compression; a rotated file is sometimes compressed twice."""
 
 _READ_BYTES = 64 << 10
 _FEED_BYTES = 1 << 10  # zstd unpacks this to 32 MiB at most
@@ -59,7 +59,7 @@ def chunks_of(file: BinaryIO, notes: Notes, *, ratio_max: int) -> _Chunks:
 
 
 def unpacked(chunks: _Chunks, notes: Notes) -> _Chunks:
-    """Yield the bytes, decompressed if they are compressed, without delaying any.
+    """Yield the bytes as soon as they arrive, decompressed if they are compressed.
 
     Raises: Unreadable.
     """
@@ -112,7 +112,7 @@ def _decoded(decoder: Any, data: bytes) -> Generator[bytes, None, bytes]:
                 raise _Bzip2Error(error) from None
             yield found
         return decoder.unused_data
-    # These cannot bound their output, so they get little input at a time.
+    # zlib and zstd decoders get little input at a time, which bounds their output.
     for at in range(0, len(data), _FEED_BYTES):
         yield decoder.decompress(data[at : at + _FEED_BYTES])
         if decoder.eof:

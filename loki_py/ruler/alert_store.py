@@ -3,7 +3,8 @@
     <tenant>/alerts/<namespace>/<group>/<ulid>.json     as in `store`; the newest wins
 
 Blocking; called on worker threads. If two rulers evaluate a group at the same time,
-each writes its own object. Either one is valid, because each holds a whole evaluation.
+each writes its own object. Either object is valid, because each holds the state after a
+complete evaluation.
 """
 
 from collections import defaultdict
@@ -52,7 +53,7 @@ class GroupAlerts(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def encode_alerts(at_ns: int, rules: Iterable[tuple[RuleId, Alerts, str]]) -> bytes:
-    """Return the object for a group's rules, each with its alerts and its error."""
+    """Encode a group's rules, each with its alerts and its error, for storage."""
     stored = tuple(
         StoredRule(name, labels, tuple(map(_storable, alerts.values())), error)
         for (name, labels), alerts, error in rules
@@ -77,7 +78,7 @@ def decode_alerts(data: bytes) -> GroupAlerts:
 def matched(
     wanted: Iterable[Hashable], known: Iterable[tuple[Hashable, T]]
 ) -> Sequence[T | None]:
-    """Return the known value of each wanted rule; equal rules are paired in order."""
+    """Look up each wanted rule in `known`; duplicate rules are paired in order."""
     waiting: dict[Hashable, list[T]] = defaultdict(list)
     for rule, each in known:
         waiting[rule].append(each)
@@ -91,7 +92,7 @@ def stored_rules(stored: GroupAlerts, rules: Sequence[RuleId]) -> Sequence[Store
 
 
 TENANTS_MAX = 1_000
-"""Tenants whose alerts are cached; the least recently used is evicted."""
+"""Maximum tenants whose alerts are cached; the least recently used is evicted."""
 
 _log = logger_of("ruler")
 
@@ -148,7 +149,7 @@ class AlertStore:
 class StoredAlerts:
     """The alerts of all groups of a tenant, as their rulers stored them last.
 
-    Objects never change, so those that were read are cached while they are listed.
+    Objects never change, so each is cached for as long as it appears in the listing.
     """
 
     def __init__(self, store: ObjectStore) -> None:

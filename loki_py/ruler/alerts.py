@@ -29,7 +29,7 @@ class RuleFailed(RequestRejected):
 
 
 class AlertState(Enum):
-    """The states of an alert, by the names that clients know."""
+    """The states of an alert; the values are the names that API clients expect."""
 
     PENDING = "pending"
     FIRING = "firing"
@@ -98,12 +98,12 @@ class AlertPolicy:
 
 
 def alert_labels(series: Labels, added: Iterable[tuple[str, str]], name: str) -> Labels:
-    """Return the labels of an alert: those of the series, of its rule, and its name."""
+    """Return an alert's labels: the series' labels, the rule's, and `alertname`."""
     return labels_with(series, (*added, (ALERT_NAME, name)))
 
 
 def labels_with(series: Labels, added: Iterable[tuple[str, str]]) -> Labels:
-    """Return the labels, overridden by the added ones; an empty value removes one."""
+    """Return the series' labels, overridden by `added`; "" removes a label."""
     labels = {**dict(series), **dict(added)}
     return tuple(sorted(pair for pair in labels.items() if pair[1]))
 
@@ -113,7 +113,7 @@ def after(
 ) -> dict[Labels, Alert]:
     """Return the alerts after an evaluation.
 
-    Raises: RuleFailed if two have the same labels, or there are more than the limit.
+    Raises: RuleFailed if two alerts have the same labels, or the limit is exceeded.
     """
     present = {each.labels: each for each in found}
     if len(present) < len(found):
@@ -184,8 +184,9 @@ def after_outage(
 ) -> Alerts:
     """Return the alerts after a time in which no ruler evaluated their group.
 
-    A restart changes nothing. A longer outage does not count towards `for`, and pending
-    alerts stay pending for at least `grace_ns`. Beyond `tolerated_ns` all are dropped.
+    An outage of up to RESTART_NS changes nothing. A longer outage does not count
+    towards `for`, and pending alerts stay pending for at least `grace_ns`. After an
+    outage longer than `tolerated_ns`, all alerts are dropped.
     """
     if len(outage_ns) <= RESTART_NS:
         return alerts

@@ -126,7 +126,7 @@ class OAuth2:
             try:
                 token = coerced(self._fetch(), _Token)
             except (RequestFailed, OSError, ValueError, msgspec.DecodeError) as error:
-                # Without a status, so that the samples wait instead of being dropped.
+                # The error has no HTTP status, so the samples are retried, not dropped.
                 raise RequestFailed(f"oauth2: no token: {error}") from error
             if not (token.access_token.isascii() and token.access_token.isprintable()):
                 raise RequestFailed("oauth2: the token cannot be sent in a header")
@@ -139,7 +139,7 @@ class OAuth2:
         return True
 
     def _fetch(self) -> bytes:
-        """Send the client's credentials in a header, or else in the form."""
+        """Request a token with basic auth; if rejected, put the secret in the form."""
         config, (target, secret) = self._config, self._target_of()
         form = {"grant_type": "client_credentials", **config.endpoint_params}
         if config.scopes:

@@ -1,6 +1,7 @@
-"""The rules of tenants as the API shows and changes them.
+"""List and change the tenants' rules, for the API.
 
-Owns nothing. The state of groups that other rulers evaluate comes from the store.
+Owns no tasks or state. For groups that other rulers evaluate, the state is read from
+the object store.
 """
 
 import asyncio
@@ -46,7 +47,7 @@ class RuleCatalog:
     """Serves all tenants; every method may raise RequestRejected or Unavailable.
 
     Attributes:
-        alerts: as other rulers stored them.
+        alerts: reads the alerts that other rulers have stored.
         notify: notifies all rulers that rules of a tenant have changed.
         interval_ns: the default for groups without an interval.
     """
@@ -75,7 +76,7 @@ class RuleCatalog:
         return found
 
     async def put(self, tenant: str, namespace: str, group: RuleGroup) -> None:
-        """Store a group, replacing the one with its name."""
+        """Store a group, replacing any group with the same name."""
         await asyncio.to_thread(self._put, tenant, namespace, group)
         await self.notify(tenant)
 
@@ -117,11 +118,11 @@ class RuleCatalog:
     def _stored_status(
         self, tenant: str, named: NamedGroup, alerts: Mapping[str, GroupAlerts | None]
     ) -> GroupStatus:
-        """Return what the ruler of another process last stored."""
+        """Return the status that another ruler last stored for the group."""
         group, stored = named.group, alerts.get(alerts_prefix(tenant, *named.place))
         if stored is None:
             return GroupStatus(named, [RuleState(rule) for rule in group.rules])
-        # Only changes are stored, but the group is evaluated all the time.
+        # Not every evaluation is stored, so report the last scheduled time instead.
         interval_ns, now_ns = group.interval_ns or self.interval_ns, self.clock.now_ns()
         offset_ns = offset_ns_of(tenant, *named.place, interval_ns=interval_ns)
         at_ns = last_due_ns(now_ns, interval_ns=interval_ns, offset_ns=offset_ns)

@@ -30,10 +30,10 @@ ERROR_BYTES_MAX = 1 << 10
 RETRY_AFTER_S_MAX = 3_600.0
 
 _REDIRECTS = frozenset({301, 302, 307, 308})
-"""All of them are followed with the same POST, because a GET would deliver nothing."""
+"""The redirects that are followed, always with a POST: a GET would deliver nothing."""
 
 _PUBLIC_HEADERS = frozenset({"user-agent", "x-scope-orgid"})
-"""The configured headers that other servers get after a redirect."""
+"""The only configured headers that are sent after a redirect to a different server."""
 
 
 class Authorizer(Protocol):
@@ -150,7 +150,7 @@ class Endpoint:
 
 
 def retry_after_s(value: str, *, now_s: float) -> float | None:
-    """Return the pause that a header asks for in seconds or by a date, if any."""
+    """Parse `Retry-After` (seconds or a date) into a delay; None if it is invalid."""
     try:
         seconds = float(value) if value.strip().isdecimal() else None
         if seconds is None:
@@ -170,7 +170,7 @@ def _new_manager(target: Target, proxy: str) -> urllib3.PoolManager:
         "cert_reqs": "CERT_REQUIRED" if server.verify_tls else "CERT_NONE",
         "server_hostname": server.tls_name,
     }
-    if not server.verify_tls:  # the operator asked for that
+    if not server.verify_tls:  # the operator turned verification off
         urllib3.disable_warnings(urllib3.exceptions.InsecureRequestWarning)
     headers = {
         name: ", ".join(value.get_secret_value() for value in values)

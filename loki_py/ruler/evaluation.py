@@ -1,8 +1,9 @@
 """Turn the result of a rule's query into recorded series, or into alerts.
 
-Pure, except for templates that run queries of their own. A rule records series, or has
-alerts, which are recorded too: `ALERTS` lists the active ones, and `ALERTS_FOR_STATE`
-has the time at which each became active.
+Pure, except for templates that run queries of their own. A recording rule produces
+series. An alerting rule produces alerts, which are also recorded as series: `ALERTS`
+lists the active alerts, and `ALERTS_FOR_STATE` has the time at which each became
+active.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

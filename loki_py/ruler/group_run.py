@@ -1,7 +1,8 @@
 """Evaluate the rules of one group in order, and send their samples and alerts.
 
-If a rule fails, it keeps its alerts and the other rules still run. Its alerts are sent
-again for as long as an outage is tolerated, so that a failure does not resolve them.
+If a rule fails, it keeps its alerts and the other rules still run. The failed rule's
+alerts are still resent for up to `outage_ns_max`, so that Alertmanager does not resolve
+them.
 """
 
 import asyncio
@@ -40,10 +41,11 @@ from loki_py.ruler.remote_write import RemoteWriter
 from loki_py.ruler.templates import TemplateContext, TemplateExpander
 
 INTERVAL_NS_MIN = 1_000_000_000
-"""Groups of tenants are not evaluated more often, whatever their interval."""
+"""The minimum interval that a rule group may set; shorter intervals are raised to
+it."""
 
 TEMPLATES_NS_MAX = 60 * 1_000_000_000
-"""How long the templates of a rule may run queries."""
+"""The time after which a rule's templates may start no more queries."""
 
 _log = logger_of("ruler")
 
@@ -53,7 +55,7 @@ RunQuery: TypeAlias = Callable[[str, str, int], Awaitable[Data]]
 
 @dataclass(frozen=True, slots=True)
 class RuleContext:
-    """What all groups of a ruler need for an evaluation."""
+    """The settings and services that all groups of a ruler share for evaluation."""
 
     config: RulerConfig
     run_query: RunQuery
@@ -87,7 +89,7 @@ class RuleState:
 
     @property
     def state(self) -> str:
-        """The state of its most urgent alert."""
+        """The state of the rule's most urgent alert."""
         states = {alert.state.value for alert in self.alerts.values()}
         idle = "unknown" if self.error is None else "inactive"
         return next((each for each in ("firing", "pending") if each in states), idle)
@@ -106,7 +108,7 @@ class GroupRun:
         self.evaluated_ns = self.duration_ns = self.samples_count = 0
         self.clock, self._config = evaluator.clock, evaluator.config
         self._evaluator = evaluator
-        self._former_series: frozenset[Labels] = frozenset()  # of an earlier version
+        self._former_series: frozenset[Labels] = frozenset()  # before a group edit
 
     @property
     def interval_ns(self) -> int:

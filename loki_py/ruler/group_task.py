@@ -1,8 +1,8 @@
 """Evaluate a group periodically, at times that are the same after each restart.
 
-A group is due at T = k · interval + offset, where the offset follows from its name, so
-groups of one interval are spread over it. If an evaluation takes so long that several
-others become due, only the newest of these runs.
+A group is due at T = k · interval + offset. The offset is a hash of the group's name,
+so groups with the same interval run at different times. If an evaluation takes so long
+that several more become due, only the newest of them runs.
 """
 
 import asyncio
@@ -20,8 +20,8 @@ from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.metrics import GroupMetrics
 
 STORED_NS = 5 * 60 * 1_000_000_000
-"""Unchanged alerts are stored again after this time, because their age shows how long
-an outage was."""
+"""How often unchanged alerts are stored again. After an outage, the age of the stored
+alerts shows how long the outage lasted."""
 
 _MS = 1_000_000
 _log = logger_of("ruler")
@@ -43,8 +43,9 @@ class GroupTask:
 
     Args:
         slots: limits how many groups are evaluated at once.
-        before: the task of an earlier version of the group; this one ends it.
-        has_peers: whether other rulers read the health of its rules from the store.
+        before: the task of an earlier version of the group; the new task ends it.
+        has_peers: whether other rulers read the health of the group's rules from the
+            store.
     """
 
     def __init__(
@@ -61,7 +62,7 @@ class GroupTask:
         self._store, self._slots, self._metrics = store, slots, metrics
         self._clock = run.clock
         self._marks = partial(run.marks, with_health=has_peers)
-        # The stored state's `marks` and time; None marks force it to be stored again.
+        # The last stored `GroupRun.marks` and their time; None as marks forces a write.
         self._stored: tuple[object, int] = frozenset(), 0
         self._store_failed = False
         self._label = run.tenant, ";".join(run.named.place)
@@ -71,11 +72,11 @@ class GroupTask:
 
     @property
     def is_broken(self) -> bool:
-        """Whether it ended without being stopped."""
+        """Whether the task ended without being stopped."""
         return self._task.done() and not self._stopping.is_set()
 
     async def finish(self) -> None:
-        """Wait for the running evaluation, and start no other."""
+        """Wait for the running evaluation to end, and start no further evaluations."""
         self._stopping.set()
         await asyncio.wait({self._task})
 
@@ -159,7 +160,7 @@ class GroupTask:
                 continue
             if stored is not None:
                 self.run.restore(stored, now_ns=self._clock.now_ns())
-                # That may have changed the alerts, so they are stored again.
+                # Restoring may have changed the alerts, so they are stored again.
                 self._stored = None if stored.rules else self._marks(), 0
             return
 

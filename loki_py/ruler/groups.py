@@ -1,4 +1,4 @@
-"""Rules and their groups, as values."""
+"""Immutable data classes for rules and rule groups."""
 
 import base64
 from collections.abc import Iterable, Mapping, Sequence
@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 
 RuleId: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
-"""Identifies a rule when its group changes: its name, and its labels as written."""
+"""Identifies a rule across edits of its group: its name and its unexpanded labels."""
 
 
 def rule_id(name: str, labels: Mapping[str, str]) -> RuleId:
@@ -50,7 +50,7 @@ class RuleGroup:
         interval_ns: the time between two evaluations, 0 for the configured one.
         limit: the maximum series or alerts per rule, 0 for no limit.
         query_offset_ns: how far the query time is before the evaluation.
-        labels: added to each rule that does not set them itself.
+        labels: added to each rule; a rule's own labels take precedence.
     """
 
     name: str
@@ -79,10 +79,10 @@ class NamedGroup:
 
 
 def in_order(groups: Iterable[NamedGroup]) -> Sequence[NamedGroup]:
-    """Return groups in the order in which Loki lists those of its object store."""
+    """Sort groups as Loki does when it lists groups from its object store."""
     return sorted(groups, key=_place_of)
 
 
 def _place_of(each: NamedGroup) -> tuple[str, bytes]:
-    # The keys of Loki's groups have their names in base64.
+    # Loki's object keys contain the group name in base64.
     return each.namespace, base64.urlsafe_b64encode(each.group.name.encode())

@@ -1,7 +1,7 @@
 """Send firing and resolved alerts to every Alertmanager.
 
-Each tenant has a queue of its own for each of its Alertmanagers, so none waits for
-another. A failed request is retried with the newest state of its alerts.
+There is one queue for each pair of tenant and Alertmanager, so no queue delays another.
+A failed request is retried with the newest state of its alerts.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ class Notification:
 
     Attributes:
         ends_ns: when it was resolved, or when it expires unless it is sent again.
-        link: to the query of its rule.
+        link: a URL that opens the rule's query.
     """
 
     labels: Labels
@@ -76,7 +76,7 @@ def notification_of(
 
 
 def link_to(query: str, *, external_url: str, datasource_uid: str) -> str:
-    """Return the address of Grafana's Explore with a query."""
+    """Return the URL that opens a query in Grafana's Explore view."""
     pane: dict[str, object] = {"expr": print_expr(parse(query)), "queryType": "range"}
     if datasource_uid:
         pane["datasource"] = {"type": "loki", "uid": datasource_uid}
@@ -131,7 +131,8 @@ PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 15.0
 """Bounds of the backoff between two attempts."""
 
 RETRY_AFTER_S_MAX = 60.0
-"""A longer `Retry-After` is capped, or firing alerts would expire."""
+"""The longest `Retry-After` that is obeyed; waiting longer lets firing alerts
+expire."""
 
 SHUTDOWN_SEND_S = 2.0
 """How long sending may continue at shutdown; the next process resends the alerts."""
@@ -197,7 +198,7 @@ class Notifier:
         """Stop the queues of a tenant that has no groups here any more."""
         for url, queue in self._queues.pop(tenant, {}).items():
             await queue.stop()
-            if url not in self._queues.get(tenant, ()):  # it may have come back
+            if url not in self._queues.get(tenant, ()):  # the tenant may be back
                 self._metrics.forget(*queue.label)
 
     def _with_final_labels(

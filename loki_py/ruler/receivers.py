@@ -35,7 +35,7 @@ class Receiver:
 
     Args:
         target_of: reads the settings; raises OSError, ValueError.
-        refresh_ns: the period.
+        refresh_ns: the time between reconnects.
     """
 
     def __init__(
@@ -65,7 +65,7 @@ class Receiver:
         await in_own_thread(send, name="ruler-send")
 
     def close(self) -> None:
-        """Close connections; one that is in use is closed after its response."""
+        """Close the connections; a connection in use is closed after its response."""
         self._is_closed = True
         if self._endpoint is not None:
             self._endpoint.close()
@@ -106,7 +106,7 @@ def alertmanager_target(
 
 
 class RemoteWriteTargets:
-    """Makes the targets of one queue; tokens and AWS credentials outlast a target.
+    """Builds the `Target` of one queue, reusing tokens and AWS credentials.
 
     Args:
         tenant: None if requests carry no tenant header.
@@ -223,7 +223,7 @@ class Alertmanagers:
     ) -> None:
         self._clock = clock
         self._look_up = look_up
-        self._found: dict[str, tuple[Sequence[str], int]] = {}  # URLs, and when
+        self._found: dict[str, tuple[Sequence[str], int]] = {}  # URLs and lookup time
         self._locks: dict[str, asyncio.Lock] = {}
 
     async def urls_of(self, config: AlertmanagerConfig) -> Sequence[str]:

@@ -1,8 +1,9 @@
-"""Send samples by Prometheus's remote write; they wait on disk until then.
+"""Send samples by Prometheus remote write, buffering them on disk until sent.
 
-Each tenant has a queue of its own for each of its receivers, so none waits for another.
-Requests are sent in order and retried for hours until the receiver responds. If it
-rejects one, the halves are sent separately, so that bad samples do not drop good ones.
+There is one queue for each pair of tenant and receiver, so no queue delays another.
+Requests are sent in order and retried for hours until the receiver responds. If the
+receiver rejects a request, its two halves are sent separately, so that bad samples do
+not cause good samples to be dropped.
 """
 
 import asyncio
@@ -33,14 +34,14 @@ from loki_py.ruler.sample_files import Closed, SampleBatch, SampleFiles, read_pa
 from loki_py.wire.remote_write import compressed, decompressed, encode_samples
 
 REFRESH_NS = 10 * NS_PER_S
-"""How old the settings of a receiver may be."""
+"""How often a receiver's settings and credential files are read again."""
 
 SHUTDOWN_SEND_S = 2.0
 """How long sending may continue at shutdown; the next process sends the rest."""
 
 SPLITS_MAX, SPLITS_MIN = 16, 4
-"""How often a rejected request is halved; less often if the receiver rejected every
-part of the previous one."""
+"""How many times a rejected request may be halved. The lower limit applies if the
+receiver accepted nothing of the previous request."""
 
 _HEADERS = {
     "Content-Type": "application/x-protobuf",
@@ -51,7 +52,7 @@ _MS = 1_000_000
 _log = logger_of("ruler")
 
 Samples: TypeAlias = Sequence[tuple[Labels, float | None]]
-"""Labels and values; None where a series ends."""
+"""The labels and value of each series; None marks a series as stale."""
 
 Receivers: TypeAlias = Callable[[str], Mapping[str, RemoteWriteClientConfig]]
 """Returns the receivers of a tenant by name."""
@@ -59,7 +60,7 @@ Receivers: TypeAlias = Callable[[str], Mapping[str, RemoteWriteClientConfig]]
 
 @dataclass(frozen=True, slots=True)
 class WriterSettings:
-    """Where samples wait, and for how long.
+    """Where unsent samples are kept on disk, and for how long.
 
     Attributes:
         names_tenant: whether requests carry the tenant header.
@@ -73,7 +74,7 @@ class WriterSettings:
 def remote_write_of(
     config: RulerConfig, limits: Limits
 ) -> Mapping[str, RemoteWriteClientConfig]:
-    """Return the receivers of a tenant by name; its overrides win."""
+    """Return the receivers of a tenant by name; the tenant's overrides win."""
     if not config.remote_write.enabled or limits.remote_write_disabled:
         return {}
     clients = dict(config.remote_write.clients)
@@ -328,7 +329,10 @@ class _Queue:
 def _requests_of(
     parts: Sequence[SampleBatch], samples_max: int
 ) -> Iterator[Sequence[SampleBatch]]:
-    """Yield runs of parts with at most this many samples, or with one part."""
+    """Group consecutive batches into requests of at most `samples_max` samples.
+
+    A batch that is larger on its own forms a request by itself.
+    """
     first = count = 0
     for at, part in enumerate(parts):
         if count and count + part.count > samples_max:

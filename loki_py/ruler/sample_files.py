@@ -8,10 +8,10 @@ Format (docs/formats/samples.md):
     file    := frame*                  frames as in `base.encoding.framing`, seed 0
     payload := time:u64le count:u32le request:u8[*]
 
-`request` is that of `wire.remote_write`, compressed. A file is always sent as the
-same requests, so a retry never mixes new samples with duplicates that the receiver
-could reject. Files are written without fsync: a killed process loses nothing, a power
-failure may lose the last seconds.
+`request` is a compressed request, as encoded by `wire.remote_write`. A file is always
+split into the same requests, so a retry never mixes new samples with duplicates that
+the receiver could reject. Files are written without fsync: a killed process loses
+nothing, but a power failure may lose the last seconds.
 
 Blocking, for one thread at a time; disk errors raise OSError.
 """
@@ -67,10 +67,10 @@ class Closed:
 
 
 class SampleFiles:
-    """The samples that wait for one receiver.
+    """The on-disk queue of unsent samples for one receiver.
 
     Args:
-        samples_max: a file is closed when it has this many.
+        samples_max: a file is closed when it has this many samples.
     """
 
     def __init__(self, folder: Path, *, samples_max: int) -> None:
@@ -85,7 +85,7 @@ class SampleFiles:
 
     @property
     def count(self) -> int:
-        """How many samples wait."""
+        """The number of unsent samples."""
         return self._count + sum(each.count for each in tuple(self.closed))
 
     def start(self) -> None:
@@ -153,7 +153,7 @@ class SampleFiles:
         closed.path.unlink(missing_ok=True)
 
     def skip(self, closed: Closed) -> None:
-        """Forget a file until the next start."""
+        """Take a file off the queue but keep it on disk, for the next start."""
         if closed in self.closed:
             self.closed.remove(closed)
             self._closed_bytes -= closed.size

@@ -1,7 +1,8 @@
 """The ruler: polls the rule groups, and evaluates those that this process owns.
 
-Owns a task per group. It notices a change at once if `changed` is called, otherwise
-within `poll_ns`. A tenant's first stored rules may take `IDLE_POLLS` polls.
+Owns a task per group. The ruler notices a change at once if `changed` is called,
+otherwise within `poll_ns`. Noticing a tenant's first stored rules may take `IDLE_POLLS`
+polls.
 """
 
 import asyncio
@@ -26,7 +27,8 @@ GROUPS_AT_ONCE = 16
 """Maximum groups evaluated concurrently."""
 
 GROUPS_AT_ONCE_EACH = 4
-"""The same limit per tenant, whose other queries share the scheduler with its rules."""
+"""Maximum groups of one tenant evaluated concurrently; the tenant's rules share the
+scheduler with its other queries."""
 
 OWNERSHIP_CHECK_S = 5.0
 """How often the ruler checks whether groups have moved to another ruler."""
@@ -60,7 +62,8 @@ class Ruler:
     Args:
         store: keeps alerts for the next ruler.
         owns: returns whether this ruler evaluates a group, or None if the ring does not
-            know; then the group stays where it is. Not given if this is the only ruler.
+            know; then the group stays with its current ruler. Omitted if this is the
+            only ruler.
     """
 
     def __init__(
@@ -137,10 +140,10 @@ class Ruler:
                     await self._changed.wait()
 
     def _due_tenants(self, *, of_all: bool) -> set[str]:
-        """Return the tenants with files, the new ones, and those that are due.
+        """Return the tenants to poll: those with rule files, new ones, and those due.
 
-        With fewer tenants to share its cost, the tenant listing is refreshed less
-        often. Blocking.
+        The fewer tenants there are, the less often the list of tenants is refreshed, to
+        keep the cost per tenant low. Blocking.
 
         Raises: Unavailable.
         """
@@ -158,7 +161,7 @@ class Ruler:
     def _read_groups(
         self, tenants: Collection[str], before: Mapping[Place, NamedGroup]
     ) -> _Polled:
-        """Return the groups of these tenants, and others from `before`. Blocking."""
+        """Read the groups of `tenants`; keep other tenants' from `before`. Blocking."""
         found = {at: group for at, group in before.items() if at[0] not in tenants}
         unread = set()
         for tenant in filter(self._config.serves, tenants):
@@ -172,7 +175,7 @@ class Ruler:
         return _Polled(found, frozenset(unread))
 
     def _reconcile(self, polled: _Polled) -> None:
-        """Start, replace and end tasks, so that each owned group has one."""
+        """Start, replace and end tasks, so that each owned group has one task."""
         for place, named in polled.groups.items():
             known = self._tasks.get(place)
             if known is not None and known.is_broken:

@@ -1,9 +1,10 @@
-"""The rule groups of all tenants: objects, a new one for each change, and files.
+"""Store rule groups as objects, one per version, and read groups from rule files.
 
     <tenant>/rules/<namespace>/<group>/<ulid>.json
 
-Namespace and group are hashes of their names, which may be longer than a part of a key.
-The newest of a group's objects is current; the others are its earlier versions.
+In the key, namespace and group are hashes, because the names may be too long for a key
+segment. The newest of a group's objects is current; the others are its earlier
+versions.
 
 Blocking; called on worker threads.
 """
@@ -54,7 +55,7 @@ class _CachedFile:
 
 
 class RuleFiles:
-    """The groups in files, `<directory>/<tenant>/<namespace>`, in Prometheus's format.
+    """Reads Prometheus-format rule files at `<directory>/<tenant>/<namespace>`.
 
     The directory need not exist. If a file cannot be read, the groups that were last
     read from it stay in force.
@@ -86,8 +87,11 @@ class RuleFiles:
 
 
 def _load_file(path: Path, known: _CachedFile | None) -> _CachedFile | None:
-    """Return the file's groups; the previous ones if it is invalid, None if deleted."""
-    mark = (0, 0, 0)  # of no file
+    """Return the file's groups; None if the file was deleted.
+
+    If the file is invalid, the groups that were last read from it are returned.
+    """
+    mark = (0, 0, 0)  # matches no real file
     try:
         found = path.stat()
         mark = (found.st_mtime_ns, found.st_size, found.st_ino)
@@ -132,7 +136,7 @@ VERSIONS_RETAINED = 5
 """Versions retained per group, including the newest."""
 
 READS_MAX = 10
-"""Attempts to read a group that is replaced between listing and reading."""
+"""Maximum attempts to read a group that keeps changing between listing and reading."""
 
 _HASH_CHARS = 32
 
@@ -146,7 +150,7 @@ def key_prefix(
 
 
 def newest_of(keys: Iterable[str]) -> Mapping[str, str]:
-    """Return the key of each group's newest version by the prefix of the group."""
+    """Map each group's key prefix to the key of the group's newest version."""
     return {f"{key.rpartition('/')[0]}/": key for key in sorted(keys)}
 
 
@@ -159,8 +163,9 @@ class StoredGroup(msgspec.Struct, frozen=True, kw_only=True):
 class RuleStore:
     """Reads and writes rule groups; may be used from several threads.
 
-    Objects never change, so they are cached as long as they are listed. Every method
-    may raise Unavailable. Changing a namespace that is a file raises RequestRejected.
+    Objects never change, so each is cached for as long as it appears in the listing.
+    Every method may raise Unavailable. Changing a namespace that comes from a rule file
+    raises RequestRejected.
 
     Args:
         folder: optional read-only rule files with more groups, one namespace per file.
@@ -279,7 +284,7 @@ def decode_versioned(data: bytes, kind: type[T], *, version: int, what: str) -> 
 
 
 def decode_group(data: bytes) -> NamedGroup:
-    """Return the group of an object.
+    """Decode a stored rule group.
 
     Raises: UnknownVersion, CorruptData.
     """

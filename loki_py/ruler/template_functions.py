@@ -39,7 +39,7 @@ def _shown(number: float) -> str:
 
 
 def _scaled(number: float, factor: int = 1000, suffix: str = "") -> str:
-    """Return a number with the first prefix that brings it near 1, if one does."""
+    """Format a number with the SI or binary prefix that fits its size, if any."""
     if number == 0 or not math.isfinite(number):
         return _shown(number)
     prefixes, step = (_LARGE, factor) if abs(number) >= 1 else (_SMALL, 1 / factor)

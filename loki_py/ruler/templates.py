@@ -1,7 +1,8 @@
 """Expand an alert's templates with its series, value and context.
 
-The engine is that of `line_format`, with its bounds on loops and sizes. Nothing here
-does I/O; `query` runs the caller's callback on the thread that expands the template.
+Templates run on the `line_format` engine, with its bounds on loops and sizes. Nothing
+here does I/O; `query` runs the caller's callback on the thread that expands the
+template.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -23,7 +24,7 @@ _VARIABLES = (
     "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}"
     "{{$externalURL := .ExternalURL}}{{$value := .Value}}"
 )
-"""Prepended to each template, as in Prometheus; columns in errors include it."""
+"""Prepended to each template, as in Prometheus; column numbers in errors count it."""
 
 _DATA = (
     "struct { Labels map[string]string; ExternalLabels map[string]string; "
@@ -34,10 +35,10 @@ _NAMES = (*ALERT_FUNCTIONS, "query", "now", "externalURL", "pathPrefix")
 _NAME_PREFIX = "__alert_"
 """Errors name a template by this prefix plus the name of its rule."""
 QUERIES_MAX = 1_000
-"""Distinct queries that the templates of a rule may run for all its alerts."""
+"""Maximum distinct queries that a rule's templates may run, across all its alerts."""
 
 SERIES_MAX = 100_000
-"""Maximum total series that these queries may return."""
+"""Maximum total series that the queries in a rule's templates may return."""
 
 QueryVector = Callable[[str], Sequence[tuple[Labels, float]]]
 """Returns the series of a query's result; blocks. Raises: LokiError."""
@@ -73,7 +74,7 @@ class TemplateExpander:
     def expanded(
         self, templates: Mapping[str, str], labels: Labels, value: float
     ) -> dict[str, str]:
-        """Return the expanded templates by name; a failed one yields its error."""
+        """Return the expanded templates by name; a failure expands to its error."""
         if not any("{{" in text for text in templates.values()):
             return dict(templates)
         context = self.context

@@ -1,7 +1,8 @@
 """Backtest a rule group: when would it have fired, and what does it cost?
 
-A range query gives the result that an instant query would have had at each evaluation.
-If it fails, its range is halved until the evaluations that fail are found.
+One range query gives the results that instant queries would have had at all evaluation
+times. If the range query fails, its range is halved repeatedly to find the evaluations
+that fail.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -34,15 +35,16 @@ VALUES_MAX = 200_000
 """Maximum total values that a rule's query may return across all evaluations."""
 
 FAILURES_MAX = 30
-"""Queries that may fail before the rest of a rule's evaluations count as failed."""
+"""After this many failed queries, a failing range is no longer halved, and all its
+evaluations count as failed."""
 
 FIRINGS_MAX = 1_000
-"""Alerts of a rule that are listed; the others are only counted."""
+"""Maximum alerts listed per rule; further alerts are only counted."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunCost:
-    """The cost of a rule's evaluation with the largest result."""
+    """The cost of one evaluation of a rule, measured where its result was largest."""
 
     duration_ns: int = 0
     read_bytes: int = 0
@@ -186,7 +188,7 @@ def times_of(interval_ns: int, *, start_ns: int, end_ns: int) -> range:
 
 
 def _size_of(found: Sequence[Sample] | str) -> float:
-    """Return a number that is larger where a query probably had to read more."""
+    """Estimate from a query's result how much it had to read, for ranking only."""
     if isinstance(found, str):
         return -1
     return sum(value for _, value in found if value > 0)

@@ -76,7 +76,7 @@ def _template_errors_of(rule: Rule) -> Iterator[str]:
 
 
 def check_counts(group: RuleGroup, limits: Limits, *, groups_count: int) -> None:
-    """Reject a group with too many rules, or one group too many.
+    """Reject a group that exceeds the tenant's limit on rules or on groups.
 
     Args:
         groups_count: the tenant's number of groups, including this one.

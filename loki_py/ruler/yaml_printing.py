@@ -42,7 +42,7 @@ _UNPRINTABLE = (
 
 
 def print_namespaces(groups: Iterable[NamedGroup]) -> str:
-    """Return groups below the names of their namespaces."""
+    """Print groups as a YAML mapping from each namespace to its groups."""
     found: dict[str, list[Values]] = {}
     for each in groups:
         found.setdefault(each.namespace, []).append(_group_values(each.group))

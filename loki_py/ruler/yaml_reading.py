@@ -1,6 +1,6 @@
 """Read groups of rules from YAML, in the formats of Loki's API and Prometheus's files.
 
-Scalars keep their text, because YAML's types are not those of rules: a group may be
+Scalars are kept as text, because YAML's implicit types do not fit rules: a group may be
 named 12. The `read_` functions raise RulesUnreadable. Pure.
 """
 
@@ -43,8 +43,8 @@ class RulesUnreadable(ValidationFailed):
 class _Composer(Composer):
     """Builds nodes from the YAML parser's events.
 
-    libyaml's own nodes are not used: with deep nesting they take quadratic time, and at
-    some depth they crash the process.
+    libyaml's own composer is not used: with deep nesting it takes quadratic time, and
+    at some depth it crashes the process.
     """
 
     def __init__(self, text: str) -> None:
@@ -124,7 +124,7 @@ def read_named(text: str, *, namespace: str) -> Sequence[NamedGroup]:
 
 
 def read_namespaces(text: str) -> Sequence[NamedGroup]:
-    """Return the groups that the API lists below the names of their namespaces."""
+    """Parse an API listing, which maps each namespace to its groups."""
     return _read(_Reader(allows_unknown=True).namespaces, text)
 
 
@@ -204,7 +204,7 @@ class _Reader:
         return Rule(**self._values(node, keys))
 
     def _values(self, node: Node, keys: _Keys) -> dict[str, Any]:
-        """Return the values of a mapping that are set, by their names."""
+        """Return the non-null values of a mapping, keyed by their field names."""
         found = {}
         for key, value in self._mapping(node).items():
             if key in keys:

@@ -1,6 +1,7 @@
 """Insights: the top values and patterns of a log query, and what changed in it.
 
-Reading order: `service` scans with a `reservoir`, and `sample` turns its rows into
-tables. `fields`, `patterns` and `changes` compute the results from these, with the
-help of `templates` and `features`; `conditions` prints their LogQL filters.
+Reading order: `service` draws random rows with a `reservoir`, and `sample` turns the
+rows into tables. `fields`, `patterns` and `changes` compute the results from the
+tables, with the help of `templates` and `features`. `conditions` prints the LogQL
+filter for each result.
 """

@@ -1,9 +1,9 @@
 """Rank the features that are more common in a selected range than in a baseline.
 
 The score is the G statistic of a feature's counts in the two samples, summed over the
-strata. A pod that fails, or a route that is slow, may log as many lines as before. So
-features are also scored within *scopes*: the error lines, and the lines whose high
-numbers stand out.
+strata (error lines and other lines). A pod that fails, or a route that is slow, may log
+as many lines as before. So features are also scored within subsets of the lines, called
+*scopes*: the error lines, and the lines in which a numeric field is unusually high.
 """
 
 from collections.abc import Iterator
@@ -22,14 +22,15 @@ from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.model.results import Floats
 
 SCORE_MIN = 20.0
-"""By chance, about one feature in 250,000 has a higher score."""
+"""The minimum score of a change; about one feature in 250,000 exceeds it by chance."""
 
 RATIO_MIN = 1.5
 SCOPED_DISCOUNT = 1.2
-"""Divides scores within a scope, so that a single condition wins a tie."""
+"""Scores within a scope are divided by this, so that an unscoped change wins a tie."""
 
 SCOPE_ROWS_MIN = 20
-"""If a scope has fewer baseline lines, all eligible lines serve as its baseline."""
+"""The minimum number of baseline lines in a scope. With fewer, all baseline lines that
+have the scope's field are used for comparison."""
 
 OVERLAP_MIN = 0.8
 """Features whose lines overlap at least this much (Jaccard index) are one change."""
@@ -43,7 +44,10 @@ _SELECTION, _BASELINE = 0, 1
 
 @dataclass(frozen=True, slots=True)
 class _Subset:
-    """The lines that meet a condition, and those that have its field."""
+    """A scope: `mask` marks lines that meet a condition, `eligible` those that could.
+
+    A line could meet the condition if it has the condition's field.
+    """
 
     condition: Condition
     mask: Mask
@@ -55,7 +59,8 @@ class _Change:
     """A feature that stands out, and its rows in both samples.
 
     Attributes:
-        affected: the share of the feature's selected lines that are in the scope.
+        affected: among the selection's lines that have both the feature and the scope's
+            field, the share that is in the scope.
     """
 
     score: float
@@ -81,7 +86,7 @@ def changes_of(
 
 
 class _Comparison:
-    """The lines of both samples in one table, those of the selection first."""
+    """Compares two samples in one table, with the selection's lines first."""
 
     def __init__(self, selection: Sample, baseline: Sample) -> None:
         self._selected = len(selection.lines)
@@ -96,7 +101,7 @@ class _Comparison:
         self._totals = np.array([selection.total, baseline.total])
 
     def ranked(self) -> list[_Change]:
-        """Return each feature that stands out once, in its best scope."""
+        """Return the features that stand out, each only once, in its best scope."""
         plain = list(self._changes(None))
         best: dict[tuple[str, str, str], _Change] = {}
         scoped = (
@@ -147,7 +152,7 @@ class _Comparison:
                 yield _Change(discounted, condition, scope.condition, rows, affected)
 
     def _counts(self, mask: Mask | None) -> Rows:
-        """Count the sampled lines by feature, side and stratum."""
+        """Count sampled lines by feature, side (selection or baseline) and stratum."""
         features, strata = self._features, len(STRATA)
         group = self._side * strata + self._lines["stratum"].to_numpy()
         cell = features.feature * 2 * strata + group[features.row]
@@ -157,23 +162,23 @@ class _Comparison:
         return counts.reshape(-1, 2, strata)
 
     def _is_typical_of(self, scope: _Subset) -> Mask:
-        """Return which features grew within the scope, not merely along with it."""
+        """Return a mask of the features whose share of the scope's lines has grown."""
         is_known = scope.mask[self._selected :].sum() >= SCOPE_ROWS_MIN
         now = self._shares(scope.mask)[:, _SELECTION]
         usual = self._shares(scope.mask if is_known else scope.eligible)[:, _BASELINE]
         return now >= RATIO_MIN * usual
 
     def _shares(self, mask: Mask) -> Floats:
-        """Return each feature's share of the masked lines, by side."""
+        """Return each feature's share of the masked lines, in each of the samples."""
         lines = (self._counts(mask) * self._weights).sum(axis=2)
         return np.asarray(lines / self._lines_in(np.flatnonzero(mask)).clip(min=1))
 
     def _lines_in(self, rows: Rows) -> Floats:
-        """Return how many lines the sampled rows represent, by side."""
+        """Return how many selection lines and baseline lines the rows represent."""
         return np.bincount(self._side[rows], self._weight[rows], 2).astype(np.float64)
 
     def grouped(self, ranked: list[_Change]) -> list[list[_Change]]:
-        """Group each change with the first better one on nearly the same lines."""
+        """Group the changes that cover nearly the same lines, in order of rank."""
         groups: list[tuple[Mask, int, list[_Change]]] = []
         for change in ranked:
             checkpoint()
@@ -190,8 +195,9 @@ class _Comparison:
     def _cause_first(self, members: list[_Change]) -> list[_Change]:
         """Put the likeliest cause first in a group, and give it the group's score.
 
-        `pod=…` among the errors says where the fault is, `status=503` on the same lines
-        is only a symptom. A top feature that is absent from the baseline beats both.
+        `pod=…` among the errors says where the fault is, while `status=503` on the same
+        lines is only a symptom. But if the top-ranked feature is absent from the
+        baseline, it stays first.
         """
         best = members[0]
         is_new = best.rows.max() < self._selected
@@ -238,7 +244,7 @@ def _g_of(counts: Rows, exposure: Floats) -> Floats:
     """Return each feature's G statistic over the strata in which it has grown.
 
     Args:
-        counts: sampled lines by feature, side and stratum.
+        counts: sampled lines by feature, side (selection or baseline) and stratum.
         exposure: the expected proportions of the counts if nothing has changed, by side
             and stratum.
     """

@@ -47,7 +47,7 @@ def parser_stages(parsers: Collection[str]) -> str:
 
 
 def filter_of(*conditions: Condition, negated: bool = False) -> str:
-    """Return stages that keep the lines meeting all conditions; negated, the rest.
+    """Return stages that keep the lines meeting all conditions (negated: all others).
 
     A condition on the line itself cannot be combined with others.
     """

@@ -25,11 +25,13 @@ THRESHOLD_QUANTILES = [0.9, 0.99]
 """A number is high if it is above one of these quantiles of the baseline."""
 
 MANY_VALUES = 20
-"""With fewer distinct values, a field is neither a measure nor an identifier."""
+"""The number of distinct values that a field needs to be treated as a numeric measure
+or as an identifier."""
 
 CLOCK_CORRELATION_MIN = 0.9
 IDENTIFIER_SHARE_MAX = 0.2
-"""An identifier counts only if it is in more than this share of the field's lines."""
+"""A value of an identifier field is a feature only if it occurs in more than this share
+of the lines that have the field."""
 
 _IS_TIME = r"^.{0,17}(?:\d{4}[-/]\d\d[-/]\d\d|\d\d:\d\d:\d\d).{0,30}$"
 _UNITS = {"number": "", "duration": "s", "bytes": "B"}
@@ -41,7 +43,7 @@ class Features:
 
     Attributes:
         table: `name`, `operator` and `operand` of each feature.
-        feature, row: a pair for each feature of each line.
+        feature, row: parallel arrays, with one element for each feature of each line.
     """
 
     table: pl.DataFrame
@@ -104,7 +106,11 @@ def _is_clock(field: SampledField, timestamp_ns: pl.Series) -> bool:
 
 
 def _values(field: SampledField) -> Iterator[pl.DataFrame]:
-    """Yield the field's values; if most of them are new, only the dominant ones."""
+    """Yield the field's values as features.
+
+    If most values are absent from the baseline, the field holds identifiers, and only
+    its dominant values are yielded.
+    """
     cells = field.cells.filter(pl.col("value").str.len_chars() <= VALUE_CHARS_MAX)
     now = cells.filter(~pl.col("is_baseline"))
     new = now.join(cells.filter("is_baseline"), "value", "anti")["value"]

@@ -11,7 +11,7 @@ from loki_py.analysis.insights.sample import Sample
 from loki_py.base.runtime.checkpoints import checkpoint
 
 VALUE_CHARS_MAX = 2_000
-"""Longer values are counted, but not listed."""
+"""The maximum length of a listed value; longer values are only counted."""
 
 TYPE_SHARE_MIN = 0.9
 """A field is numeric if at least this share of its values are."""
@@ -21,10 +21,11 @@ PERCENTILES = {"min": 0.0, "p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
 
 @dataclass(frozen=True, slots=True)
 class SampledField:
-    """One field and its cells.
+    """A field, with its cells: its value in each sampled line that has the field.
 
     Attributes:
-        source: `label`, `metadata` or `parsed`; the last of these if it has several.
+        source: `label`, `metadata` or `parsed`. If the field has several sources, the
+            one that comes last in this list.
     """
 
     name: str
@@ -40,7 +41,7 @@ class SampledField:
 
 
 def commonest_fields(cells: pl.DataFrame, count: int) -> list[SampledField]:
-    """Return the fields that the most lines have."""
+    """Return the `count` fields that occur in the most lines."""
     summary = (
         cells.group_by("name")
         .agg(

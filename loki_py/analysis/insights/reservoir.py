@@ -1,8 +1,9 @@
 """Draw a bounded random sample from the lines that pass a query's filters.
 
 Each row gets a pseudo-random key, and the sample is the rows with the lowest keys. The
-key depends on timestamp and stream, so a repeated request draws the same sample. Errors
-are a stratum of their own, because they are rare and explain most incidents.
+key depends on timestamp and stream, so a repeated request draws the same sample. Error
+lines are sampled separately, as their own stratum, because they are rare and explain
+most incidents.
 """
 
 from collections.abc import Sequence
@@ -25,7 +26,7 @@ ERROR_LEVELS = ("error", "critical", "fatal")
 OTHERS, ERRORS = STRATA = (0, 1)
 
 STRATUM_BYTES_MAX = 16 << 20
-"""Bytes of the sampled lines of one stratum; long lines make the sample smaller."""
+"""Maximum bytes of sampled lines per stratum; long lines make the sample smaller."""
 
 Keys = npt.NDArray[np.uint64]
 _KEY_MAX = np.iinfo(np.uint64).max
@@ -93,7 +94,7 @@ class Reservoir:
         return self._shrink((self._size, self._size))
 
     def finish(self) -> Candidates:
-        """Return the sample; errors get half of it, more if other lines are few."""
+        """Return the sample; up to half is errors, or more if other lines are few."""
         others, errors = self._matched.tolist()
         errors = min(errors, max(self._size // 2, self._size - others))
         return self._shrink((self._size - errors, errors))

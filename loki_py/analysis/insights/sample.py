@@ -30,10 +30,11 @@ SERVICE = "service_name"
 EXAMPLE_CHARS_MAX = 2_000
 SERVICES_MAX = 5
 EXACT_MAX = 2.0**53
-"""Larger numbers are identifiers: a float would round them."""
+"""Numbers of this size or larger count as identifiers, as a float would round them."""
 
 _WEIGHT_STEPS = 2**20
-"""Weights are rounded to multiples of 1 / this, so sums do not depend on the order."""
+"""Weights are rounded to multiples of 1 / _WEIGHT_STEPS, so that their sums do not
+depend on the order of addition."""
 
 _IS_JSON = r"^\s*\{"
 _IS_LOGFMT = r'(?:^|\s)[\w.-]+=(?:"(?:[^"\\]|\\.)*"|\S*)\s+[\w.-]+='
@@ -47,11 +48,12 @@ class Sample:
     """Sampled lines of a query in [start_ns, end_ns).
 
     Attributes:
-        lines: by `row`, from 0: `line`, `timestamp_ns`, `stratum`, `weight`, `service`
-            and `level`.
+        lines: a row for each line: `row` (numbered from 0), `line`, `timestamp_ns`,
+            `stratum`, `weight`, `service` and `level`.
         cells: a row for each field of each line: `row`, `name`, `value`, `source`,
-            `parser` ("" if the query needs no further one), `type`, `number` (null
-            for text; seconds or bytes where it has a unit) and `weight`.
+            `parser` ("" if the query needs no extra parser for the field), `type`,
+            `number` (null for text; in seconds or bytes if the value has a unit) and
+            `weight`.
         weights: how many lines each sampled line represents, by stratum.
     """
 
@@ -114,7 +116,7 @@ def sample_of(
 
 
 def services_of(lines: pl.DataFrame) -> list[str]:
-    """Return the services with the most of these lines."""
+    """Return the services that account for the most of the given lines."""
     sums = (
         lines.filter(pl.col("service") != "").group_by("service").agg(pl.sum("weight"))
     )
@@ -127,7 +129,7 @@ def example_of(lines: pl.DataFrame) -> str:
 
 
 def _cells_of(frame: Frame) -> Iterator[pl.DataFrame]:
-    """Yield the fields of a frame; on a name clash, the one that wins comes first."""
+    """Yield a frame's fields in order of precedence, in case their names clash."""
     yield from parsed_fields(frame)
     for name, values in frame.metadata.items():
         yield fields_table(frame.row, name, values, "metadata")

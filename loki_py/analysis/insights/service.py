@@ -1,6 +1,7 @@
 """Sample log queries through the querier, and compute insights from the samples.
 
-The scans are ordinary ones, so limits, deletes and clusters apply as to any query.
+Sampling uses ordinary scans, so limits and deletes apply, and clusters work, as for any
+query.
 """
 
 import asyncio
@@ -27,7 +28,8 @@ from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.scan.spec import Scan
 
 READ_BYTES_MAX = 1 << 30
-"""If a range has more bytes of lines, only windows spread over it are read."""
+"""Maximum bytes of lines that are read in full; of a larger time range, only short
+windows spread over the range are read."""
 
 WIDENING = 8
 """Windows grow by this factor until they hold enough matching lines."""
@@ -56,7 +58,7 @@ class SampleRequest:
 
 @dataclass(frozen=True, slots=True)
 class Insight:
-    """A result, the samples it was computed from, and the warnings of their scans."""
+    """A result, with its input samples and the warnings from scanning them."""
 
     items: list[dict[str, Any]]
     samples: Sequence[Sample]
@@ -160,7 +162,7 @@ class InsightQuerier:
     def _checked(
         self, tenant: str, request: SampleRequest
     ) -> tuple[ast.LogQuery, Scan | None]:
-        """Return the query and its scan; None if the range is too old to be read."""
+        """Return the query and its scan; the scan is None if the range is too old."""
         limits = self._overrides.limits_of(tenant)
         query = parse(request.query)
         if not isinstance(query, ast.LogQuery):
@@ -203,9 +205,10 @@ class InsightQuerier:
 
 
 def windows_of(scan: Scan, share: float) -> list[Scan]:
-    """Return scans of this share of the range, one in each of its equal intervals.
+    """Split the range into equal intervals, and return a scan of `share` of each.
 
-    Their offsets differ, so that they do not all hit or all miss a periodic job.
+    Each scan starts at a different offset in its interval, so that the scans do not all
+    hit or all miss a periodic job.
     """
     if share == 1:
         return [scan]

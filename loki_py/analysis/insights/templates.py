@@ -1,8 +1,9 @@
 """Group strings that differ only in their variable words, and print each group's regex.
 
-Words with digits are variable. Strings with the same punctuation are then split by the
-word that has the fewest values, until the remaining words have many values and most of
-the string is constant. A rare message thus keeps its own template.
+Words with digits are variable. Strings with the same punctuation form a group. A group
+is then split repeatedly at the word position that has the fewest distinct values, until
+all varying positions have many values and most positions are constant. A rare message
+thus keeps its own template.
 """
 
 import re
@@ -15,7 +16,7 @@ from loki_py.base.runtime.checkpoints import checkpoint
 
 WILDCARD = "<_>"
 TEXT_CHARS_MAX = 400
-"""Longer strings are grouped by their beginning."""
+"""Strings are grouped by at most this many leading characters."""
 
 VARIANTS_MAX = 3
 """A word with more values than this can become a wildcard."""
@@ -38,7 +39,7 @@ _Words = tuple[str, ...]
 
 
 def messages_of(lines: pl.Series) -> pl.Series:
-    """Return the quoted message of JSON and logfmt lines, and other lines whole."""
+    """Return the quoted message field of each line; the whole line if it has none."""
     return lines.str.extract(_MESSAGE).fill_null(lines)
 
 

@@ -1,9 +1,9 @@
 """Drain: group lines that differ only in a few tokens.
 
-A tree finds candidates by the text between tokens and then by token, with one branch
-for tokens that vary. The line joins the most similar candidate, and tokens that differ
-become wildcards. He, Zhu, Zheng, Lyu: "Drain: an online log parsing approach with fixed
-depth tree", 2017.
+A tree finds the candidate clusters for a line, first by the text between its tokens and
+then token by token; each node has one branch for all tokens that vary. The line joins
+the most similar candidate, and tokens that differ become wildcards. He, Zhu, Zheng,
+Lyu: "Drain: an online log parsing approach with fixed depth tree", 2017.
 """
 
 from collections.abc import Iterator, Sequence
@@ -94,7 +94,7 @@ class Drain:
 
 
 def _branch_of(node: _Node, text: str) -> str:
-    """Return the key of the child for a token; it is added if there is none."""
+    """Return the key of the node's child for a token, adding the child if needed."""
     children = node.children
     if text in children:
         return text

@@ -1,9 +1,10 @@
 """Query patterns: those that ingesters are counting, and those already stored.
 
-An ingester's counts are in several places, each line in one of them, so they are
-summed. Replicas count the same lines, so the highest of their counts is taken. If a
-stream was spread over more ingesters than it has replicas, none saw all its lines: then
-their sum divided by the replication factor is higher, and is used.
+One ingester's counts are spread over its memory and several files. Each line is counted
+in only one of these places, so the counts are summed. Replicas count the same lines, so
+the highest count among the ingesters is taken. But if a stream was spread over more
+ingesters than it has replicas, no ingester saw all its lines. Then the sum over all
+ingesters, divided by the replication factor, is higher and is used instead.
 
 Ingesters are queried first and the store is listed after. Counts stored in between
 appear in both, so each ingester names the files that its response covers, and those
@@ -46,7 +47,7 @@ class Pattern:
     """One pattern of the lines of one level.
 
     Attributes:
-        samples: (start of the step in ns, lines), ascending.
+        samples: pairs of (start of the step in ns, line count), in time order.
     """
 
     pattern: str
@@ -56,7 +57,7 @@ class Pattern:
 
 @dataclass(frozen=True, slots=True)
 class PatternResult:
-    """The patterns, those with most lines first.
+    """The result of a pattern query, sorted by descending line count.
 
     Attributes:
         missing: which stored patterns cannot be read, and why.
@@ -143,10 +144,10 @@ def merged_patterns(
     step_ns: int,
     replication_factor: float = math.inf,
 ) -> list[Pattern]:
-    """Return the patterns of all parts, those with most lines first.
+    """Merge the ingesters' counts into patterns, sorted by descending line count.
 
     Args:
-        parts: rows, and the ingester that counted them.
+        parts: pairs of an ingester's name and rows that it counted.
         replication_factor: how many ingesters count each line, at most.
     """
     filled = [(writer, rows) for writer, rows in parts if len(rows)]
@@ -197,15 +198,16 @@ def _patterns_of(total: "pa.Table") -> list[Pattern]:
 
 
 _ANYTHING = "\ue000"
-"""Replaces wildcards: no filter's text contains it, but `.` matches it."""
+"""The stand-in for a wildcard when a pattern is tested against a line filter. No
+filter's text contains this character, but `.` matches it."""
 
 
 def without_deleted(rows: PatternRows, tombstones: Tombstones) -> PatternRows:
-    """Return the rows whose lines are not all deleted or expired, as far as known.
+    """Drop the rows whose lines are all known to be deleted or expired.
 
-    We have only the patterns, not the lines. So a filter hides a pattern if the fixed
-    text passes it. Uncertain matches are removed when the delete request is processed;
-    see `scrub`.
+    We have only the patterns, not the lines. So a delete request's filter hides a
+    pattern if the pattern's fixed text passes the filter. Patterns that only might
+    match are removed later, when the request is processed; see `scrub`.
 
     Raises: CorruptData if the labels of a stream are invalid.
     """

@@ -27,7 +27,8 @@ from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 
 CLEAN_DAYS_MAX = 100_000
-"""Days that are remembered as clean, so that their files are not read again."""
+"""Maximum number of days remembered as having nothing to scrub, so that their files are
+not read again."""
 
 _EPOCH = date(1970, 1, 1)
 
@@ -78,8 +79,8 @@ class PatternScrubber:
             return
         unknown: list[str] = []
         days = self._days(tenant)
-        # In files from earlier releases, each day's file of a write contains the
-        # strings of all days of that write.
+        # Earlier releases wrote files that also contain the strings of the other days
+        # in the same write. So those other days' files must be scrubbed too.
         writes = {
             _write_of(key)
             for start_ns, keys in days.items()
@@ -158,7 +159,10 @@ class PatternScrubber:
 
 
 def _of_day(tombstones: Tombstones, start_ns: int) -> Tombstones:
-    """Return the tombstones of one day; they change only when more of it is removed."""
+    """Return the tombstones that apply to one day.
+
+    The result changes only when more of the day's data is to be removed.
+    """
     end_ns, retention = start_ns + DAY_NS, tombstones.retention
     periods_ns = [retention.period_ns, *(rule.period_ns for rule in retention.streams)]
     expired = [
@@ -175,7 +179,7 @@ def _write_of(key: ObjectKey) -> tuple[str, int]:
 
 
 def _successor_of(key: ObjectKey, data: bytes) -> str:
-    """Return the key of a rewritten file; a retry after a crash gets the same one."""
+    """Return the key for a rewritten file; a retry after a crash gets the same key."""
     digest = hashlib.sha256(key.text.encode() + data).digest()
     ulid = ulid_of(created_ns_of(key.ulid), digest[:ULID_RANDOM_BYTES])
     return replace(key, ulid=ulid).text

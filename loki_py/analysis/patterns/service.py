@@ -53,7 +53,7 @@ PAUSE_FACTOR = 4
 need the GIL, and have to wait while this thread has it."""
 
 PENDING_MAX = 100
-"""Samples that may wait for the thread; more are dropped."""
+"""Maximum samples queued for the thread; further samples are dropped."""
 
 FORGET_EVERY_NS = 60_000_000_000
 PERSIST_NS = 15 * 60_000_000_000
@@ -63,10 +63,11 @@ LOCAL_SAVE_NS = 60_000_000_000
 """How often counts are written to the local disk."""
 
 PERSIST_SAMPLES = SAMPLES_MAX // 2
-"""With this many counts in memory, they are stored earlier."""
+"""Once memory holds this many counts, they are stored without waiting for
+PERSIST_NS."""
 
 ROWS_WAITING_MAX = 2 * SAMPLES_MAX
-"""Counts that may wait for the object store; beyond it, the oldest are dropped."""
+"""Maximum counts queued for the object store; beyond it, the oldest are dropped."""
 
 WRITES_MAX = 8
 """Maximum concurrent file writes."""
@@ -79,7 +80,7 @@ _log = logger_of("patterns")
 
 
 class PatternService:
-    """The patterns of recent lines.
+    """Finds and counts the patterns of recently pushed lines.
 
     Args:
         unstored: buffers counts on the local disk until they are stored.
@@ -118,7 +119,7 @@ class PatternService:
         self._forgot_ns = clock.monotonic_ns()
 
     def offer(self, tenant: str, batch: EntryBatch, skip: Sequence[int] = ()) -> None:
-        """Hand over a sample of a batch; returns at once.
+        """Queue a sample of the batch for the pattern thread, without waiting.
 
         Args:
             skip: positions of streams that were rejected.
@@ -171,7 +172,7 @@ class PatternService:
         async with self._persisting:
             self._persisted_ns = self._clock.monotonic_ns()
             files = await self._on_thread(self._take_counts)
-            # Save them locally under the keys that they will have in the object store.
+            # Save the files locally, under the keys they will have in the object store.
             await self._keep(dict(files))
             await self._write_all(files)
             await self._keep({})
@@ -217,7 +218,7 @@ class PatternService:
         await self._on_thread(self._waiting.pop, key, None)
 
     async def start(self) -> None:
-        """Read the counts that an earlier process left, and start to store counts."""
+        """Recover the counts of an earlier process, and start storing periodically."""
         try:
             left = await asyncio.to_thread(self._unstored.read)
         except (OSError, Unavailable) as error:

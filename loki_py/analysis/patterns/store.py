@@ -1,6 +1,6 @@
-"""Patterns in the object store, and on the local disk until they are there.
+"""Store pattern counts in the object store, buffering them on the local disk.
 
-Blocking; called on worker threads. Files never change, so recently read ones are
+Blocking; called on worker threads. Files never change, so recently read files are
 cached, up to a limit. Damaged files are reported and never used.
 """
 
@@ -47,7 +47,7 @@ from loki_py.storage.removal import Reason, remove_object
 FORMAT_VERSION = 1
 CHECK_MAGIC = b"lokipat1"
 FILE_BYTES_MAX = 64 << 20
-"""A larger object is treated as damaged."""
+"""The maximum size of a pattern file; a larger object is treated as damaged."""
 
 KEY_VERSION = b"loki_py.patterns.version"
 
@@ -66,7 +66,7 @@ class PatternFile:
 def encode_pattern_file(file: PatternFile) -> bytes:
     """Return the bytes of a file: docs/formats/patterns.md, version 1.
 
-    It is read whole, so one checksum is enough.
+    A file is always read whole, so one checksum is enough.
     """
     values = {
         KEY_VERSION: str(FORMAT_VERSION),
@@ -82,7 +82,7 @@ def encode_pattern_file(file: PatternFile) -> bytes:
         use_dictionary=_TEXTS,
         column_encoding={"time": "DELTA_BINARY_PACKED"},
         dictionary_pagesize_limit=FILE_BYTES_MAX,
-        store_schema=True,  # with it, the key-value metadata and the dictionaries
+        store_schema=True,  # preserves key-value metadata and dictionary types
         **PARQUET_OPTIONS,
     )
     return with_check(sink.getvalue(), magic=CHECK_MAGIC, what=WHAT)
@@ -124,7 +124,7 @@ CACHE_BYTES_MAX = 64 << 20
 """Memory for cached files."""
 
 FILE_BYTES = 11 << 10
-"""Memory that a file takes besides its rows."""
+"""The memory overhead of a cached file, in addition to its rows."""
 
 READ_THREADS = 4
 
@@ -134,7 +134,7 @@ _log = logger_of("patterns")
 def files_of(
     tenant: str, writer: str, rows: PatternRows, *, now_ns: int
 ) -> list[tuple[str, PatternFile]]:
-    """Return keys and files that hold the rows, one for each day."""
+    """Split the rows into one file per day, and return each file with its key."""
     if not len(rows):
         return []
     days = rows["time"].cast(pa.int64()).to_numpy() // DAY_NS
@@ -237,8 +237,8 @@ class PatternStore:
 class UnstoredCounts:
     """Counts on the local disk that the object store does not have yet.
 
-    They are recovered after a crash. The files and keys are the same as in the object
-    store. Called on one thread at a time.
+    The counts are recovered after a crash. The files and keys are the same as in the
+    object store. Called on one thread at a time.
 
     Args:
         disk: a folder that only this process uses.
@@ -268,7 +268,7 @@ class UnstoredCounts:
     def keep(self, files: Mapping[str, PatternFile]) -> None:
         """Write these files and delete all others.
 
-        If we crash in between, some counts are duplicated.
+        After a crash between writing and deleting, some counts are duplicated.
 
         Raises: OSError, Unavailable.
         """

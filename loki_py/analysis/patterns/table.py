@@ -1,7 +1,7 @@
 """The patterns of all streams and their counts, in limited memory.
 
-Counts are taken out from time to time to be stored. The patterns stay, so that later
-lines match them.
+Counts are taken out from time to time to be stored. The patterns stay in the table, so
+that later lines can match them.
 
 Pure: the caller supplies the clock.
 """
@@ -22,11 +22,12 @@ CLUSTERS_MAX = 100_000
 """Maximum clusters; beyond it, those of the least active streams are evicted."""
 
 SAMPLES_MAX = 1_000_000
-"""Maximum counts across clusters; beyond it, lines in new intervals are not counted."""
+"""Maximum counts (one per cluster and time interval) in the table; beyond it, lines
+that would need a new count are not counted."""
 
 
 class PatternTable:
-    """Trees by tenant, stream and level.
+    """Holds one `Drain` tree for each tenant, stream and level.
 
     Not thread-safe.
 
@@ -57,7 +58,7 @@ class PatternTable:
 
         Args:
             key: tenant, stream and level.
-            weight: how many lines each of these represents.
+            weight: how many pushed lines each given line represents.
             now_ns: the monotonic clock.
         """
         tree = self._trees.setdefault(key, Drain())

@@ -4,8 +4,8 @@ A line is `separators[0] tokens[0] separators[1] … separators[-1]`, exactly. A
 may become a wildcard. The filter `|>` takes the first occurrence of each literal and
 does not backtrack, so every split keeps these invariants:
 
-- No token is empty, and only the first and the last separator may be.
-- A separator does not occur earlier, within the token before it.
+- No token is empty; only the first and the last separator may be empty.
+- The text of a separator does not also occur within the token before it.
 - No separator contains text that `|>` would read as a capture.
 """
 
@@ -20,7 +20,7 @@ LOGFMT_PAIRS_MIN = 2
 
 PATH_WORDS_MAX = 28
 PATH_VALUES_MAX = 14
-"""How many words of a text, or values of logfmt, choose the branch of the tree."""
+"""How many words of plain text, or logfmt values, select a branch of the Drain tree."""
 
 _STRING = r'(?:[^"\\]|\\.)*+'
 _WORD = re.compile(r"([\w\-.:/<>]+)")
@@ -37,9 +37,12 @@ class Tokens:
 
     Attributes:
         texts: the tokens; WILDCARD for those that are known to vary.
-        separators: the text around them; lines share a pattern only if it is equal.
-        path: the tokens that should be equal too, unless they look variable.
-        fixed_count: keys and punctuation in the separators; they count as equal tokens.
+        separators: the text around the tokens; lines can share a pattern only if their
+            separators are equal.
+        path: the leading tokens, which select the branch of the Drain tree; they should
+            be equal within a pattern, unless they look variable.
+        fixed_count: the number of keys and punctuation marks in the separators; each
+            counts as a matching token when lines are compared.
     """
 
     texts: Sequence[str]
@@ -51,8 +54,8 @@ class Tokens:
 def tokens_of(line: str) -> Tokens | None:
     """Split a line; None if it is too short or too long for a pattern.
 
-    The tokens of a JSON line are the words of its message, or else its values. Those of
-    logfmt are its values, those of any other line its words.
+    The tokens of a JSON line are the words of its message, or its values if it has no
+    message. A logfmt line is split into its values, and any other line into its words.
     """
     if len(line) > LINE_CHARS_MAX:
         return None
@@ -66,10 +69,10 @@ def tokens_of(line: str) -> Tokens | None:
 
 
 def text_of(texts: Sequence[str], separators: Sequence[str]) -> str:
-    """Return the pattern.
+    """Join tokens and separators into the text of a pattern.
 
-    Wildcards with a space between them become one, unless more words follow: these
-    could match too early, among the words that the wildcard replaces.
+    Wildcards with a space between them are merged, unless more words follow. Those
+    words could match too early, within the text that the merged wildcard stands for.
     """
     parts = [separators[-1]]
     may_merge = bool(separators[-1].strip(" ")) or not separators[-1]
@@ -112,7 +115,7 @@ def _json_message(line: str) -> Tokens | None:
 
 
 def _json_values(line: str) -> Tokens | None:
-    """Return the values; beyond the limit, the rest of the line is one wildcard."""
+    """Tokenize JSON values; at TOKENS_MAX, the rest of the line becomes a wildcard."""
     spans: list[tuple[int, int, bool]] = []
     key = ""
     for part in _JSON_PART.finditer(line):
@@ -129,11 +132,11 @@ def _json_values(line: str) -> Tokens | None:
 
 
 def _logfmt(line: str) -> Tokens | None:
-    """Return the values if the line has only pairs."""
+    """Tokenize the values of a logfmt line; None unless it has only key=value pairs."""
     spans: list[tuple[int, int, bool]] = []
     at = 0
-    # Each pair must begin where the one before ends, because a search for the next
-    # one takes time quadratic in the length of a word.
+    # Each pair must begin where the previous pair ends, because searching for the next
+    # pair takes time quadratic in the length of a word.
     while (pair := _PAIR.match(line, at)) is not None:
         at = pair.end()
         if pair[2]:
@@ -146,7 +149,10 @@ def _logfmt(line: str) -> Tokens | None:
 def _split_at(
     line: str, spans: Sequence[tuple[int, int, bool]], *, path_max: int
 ) -> Tokens | None:
-    """Return the tokens at (start, end, varies); None if that breaks an invariant."""
+    """Split a line at the given (start, end, is variable) spans.
+
+    Returns None if the split would break an invariant listed in the module docstring.
+    """
     starts = [*(start for start, _, _ in spans), len(line)]
     separators = [line[: starts[0]]]
     for (start, end, _), following in zip(spans, starts[1:], strict=True):

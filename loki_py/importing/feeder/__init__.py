@@ -1,8 +1,9 @@
 """Import the log files that appear in buckets.
 
-An event only names an object; the settings decide whether it is read, and its tenant.
-Decoding is deterministic, so an object that is read twice gives duplicates, which the
-store drops. Receipts and checkpoints only save that work.
+An event only names an object; the settings decide whether the object is read, and for
+which tenant. Decoding is deterministic, so an object that is read twice gives
+duplicates, which the store drops. Receipts (markers for fully imported object versions)
+and checkpoints only avoid that repeated work.
 
 Reading order: `events`, `routing`, `service`; `reader` (one object), `buckets`,
 `ledger`; `listing`, `sqs`, `status`.

@@ -21,7 +21,8 @@ from loki_py.importing.feeder.routing import Prefix
 from loki_py.importing.options import Unreadable
 
 RANGE_BYTES = 8 << 20
-"""An object is fetched in ranges, so that no connection waits for the backfill."""
+"""Bytes fetched per range request. Objects are fetched in ranges so that no connection
+stays open while the backfill runs."""
 
 TRIES_MAX = 3
 

@@ -16,7 +16,7 @@ KEY_BYTES_MAX = 1024
 
 
 class ObjectRef(NamedTuple):
-    """An object of a source bucket, in whatever version."""
+    """Names an object in a source bucket, regardless of its version."""
 
     bucket: str
     key: str
@@ -29,8 +29,9 @@ class BucketEvent(NamedTuple):
     """The content of a message.
 
     Attributes:
-        objects: those that were created, each once; other events are left out.
-        subscribe_url: confirms a subscription to SNS.
+        objects: the objects that were created, without duplicates; other kinds of event
+            are ignored.
+        subscribe_url: the URL to open to confirm an SNS subscription.
     """
 
     objects: tuple[ObjectRef, ...] = ()

@@ -4,8 +4,8 @@
     @feeder/partial/<object>/<attempt>-<count>         empty: <count> entries are stored
     @feeder/quarantine/<object>                        `Quarantined` as JSON
 
-`prefix`, `receipt`, `object` and `attempt` are digests, because a source's key need not
-be a valid one here. All methods raise Unavailable.
+`prefix`, `receipt`, `object` and `attempt` are digests, because a key of a source
+bucket may not be valid in our store. All methods raise Unavailable.
 """
 
 import hashlib
@@ -28,7 +28,7 @@ _QUARANTINE = "@feeder/quarantine/"
 
 
 class Quarantined(msgspec.Struct, frozen=True):
-    """An object that was not imported, or not all of it.
+    """An object whose import failed, completely or in part.
 
     Attributes:
         etag: empty if S3 denied access; then each event and listing retries the object.
@@ -56,7 +56,7 @@ def receipt_of(ref: ObjectRef, etag: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Ledger:
-    """Shared by all feeders; losing any of it costs only time."""
+    """The progress records of all feeders; losing one only causes repeated work."""
 
     store: ObjectStore
 
@@ -78,7 +78,7 @@ class Ledger:
         self._remove(_receipt_key(prefix, receipt), Reason.SOURCE_GONE)
 
     def checkpoint(self, ref: ObjectRef, attempt: str) -> int:
-        """Return how many of the first entries are stored."""
+        """Return how many of the object's leading entries are already stored."""
         keys = self.store.list(f"{_partial_folder(ref)}{attempt}-")
         return max((int(key.rpartition("-")[2]) for key in keys), default=0)
 
@@ -101,7 +101,7 @@ class Ledger:
         return sum(1 for _ in self.store.list(_QUARANTINE))
 
     def quarantine(self, record: Quarantined) -> None:
-        self.release(record.ref, Reason.REPLACED)  # objects are never changed
+        self.release(record.ref, Reason.REPLACED)  # keys are never overwritten
         key = _QUARANTINE + digest_of(*record.ref)
         self.store.put(key, msgspec.json.encode(record))
 
@@ -109,7 +109,10 @@ class Ledger:
         self._remove(_QUARANTINE + digest_of(*ref), reason)
 
     def _record(self, key: str) -> Quarantined | None:
-        """Return None also for a damaged record; its object is then read again."""
+        """Read a quarantine record; None if it is missing or damaged.
+
+        Without a record, the source object is read again.
+        """
         with suppress(ObjectNotFound, ValueError):
             return decoder_of(Quarantined).decode(self.store.get(key))
         return None

@@ -21,7 +21,8 @@ from loki_py.importing.feeder.routing import Prefix
 from loki_py.importing.feeder.service import Feeder
 
 RECEIPTS_MAX = 1_000_000
-"""Receipts in memory during a listing, 32 MB; further ones cost requests."""
+"""Maximum receipts held in memory during a listing (32 MB); each further receipt is
+looked up with extra requests."""
 
 RETRY_NS = 60 * NS_PER_S
 """A listing with a failure is repeated after this time at the latest."""
@@ -36,7 +37,7 @@ class PrefixListing:
     """The running or last listing of a prefix.
 
     Attributes:
-        listed: objects that belong to its sources.
+        listed: the number of listed objects that belong to the prefix's sources.
         outcomes: counts for the objects that had no receipt.
     """
 
@@ -48,7 +49,7 @@ class PrefixListing:
 
 
 class _Receipts:
-    """A prefix's receipts at the start of a listing, and which ones it has seen."""
+    """A prefix's receipts at the start of a listing, each marked once it is seen."""
 
     def __init__(self, ledger: Ledger, prefix: Prefix) -> None:
         self._ledger, self._prefix = ledger, prefix
@@ -75,7 +76,8 @@ class Lister(TaskService):
     """Lists each prefix at the start, and then every `interval_ns`; 0 is never.
 
     Args:
-        owns: whether this process lists a prefix, among the feeders of a cluster.
+        owns: returns whether this process, rather than another feeder of the cluster,
+            lists a prefix.
     """
 
     def __init__(

@@ -79,7 +79,7 @@ class ObjectReader:
     count_bytes: Callable[[int], None]
 
     def read(self, reading: ObjectProgress, *, is_retry: bool) -> ObjectOutcome:
-        """Return once the entries, or the reason why there are none, are durable.
+        """Import an object; return once its entries or quarantine record are durable.
 
         Args:
             is_retry: read the object even if this version is quarantined.
@@ -141,8 +141,9 @@ class ObjectReader:
     def _parts(self, reading: ObjectProgress, version: Version) -> Iterator[EntryBatch]:
         """Yield the entries, each with the name of its object."""
         bucket, key = version.ref
-        # Decoders name the service after a file, or after its folder if its name is
-        # only an extension. This makes the bucket the default service, not each object.
+        # Decoders name the service after the file, or after its folder if the file name
+        # is only an extension. So this source name makes the bucket the default
+        # service, instead of creating a service for each object.
         source = Source(
             f"{bucket}/{'.csv' if _CSV_ENDING.search(key) else ''}",
             version.size_bytes,
@@ -161,7 +162,8 @@ class ObjectReader:
         except LokiError:
             raise
         except (Exception, pl.exceptions.PanicException) as error:
-            # It would fail again, and its event would block those after it.
+            # Decoding would fail again, and the object's event would block later
+            # events.
             _log.exception("decoding failed", object=str(version.ref))
             raise Unreadable(f"decoding failed: {error!r}") from error
 

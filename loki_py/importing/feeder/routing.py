@@ -32,7 +32,7 @@ class Route:
     """How an object is imported.
 
     Attributes:
-        prefix: of the source that it belongs to.
+        prefix: the bucket and key prefix of the source that the object belongs to.
         tenant: not validated, since it may come from the key.
     """
 
@@ -70,7 +70,7 @@ class Router:
         self.prefixes = list(dict.fromkeys(route.prefix for _, route in self._routes))
 
     def route_of(self, ref: ObjectRef) -> Route | None:
-        """Return None for an object that must not be read."""
+        """Return how to import an object; None if it must not be read."""
         parts = ref.key.split("/")
         # Proxies and some servers resolve dots, which could lead out of the prefix.
         if not parts[-1] or {".", ".."} & set(parts) or self._is_ours(ref):
@@ -90,7 +90,10 @@ class Router:
         return None
 
     def _is_ours(self, ref: ObjectRef) -> bool:
-        """Compare bucket names only, because a server can have many addresses."""
+        """Return whether the object belongs to our own store.
+
+        Buckets are compared by name only, because a server can have many addresses.
+        """
         parts = [part for part in ref.key.split("/") if part]
         for store in self._stores:
             if store.s3.bucket != ref.bucket:

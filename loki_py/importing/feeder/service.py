@@ -39,7 +39,8 @@ EVENTS_MAX = 100
 """Maximum notifications handled concurrently; more are rejected."""
 
 PUSH_TRIES_MAX = 8
-"""Attempts per batch, over about half a minute; then its object fails."""
+"""Maximum attempts to push a batch, over about half a minute; after that, the import of
+the object fails."""
 
 PUSH_PAUSE_S_MAX = 20.0
 
@@ -47,7 +48,7 @@ STOP_S_MAX = 5.0
 """How long a stop waits for the threads; each ends at its next batch."""
 
 RETRY_OBJECTS_MAX = 100
-"""Quarantined objects that a retry loads at a time."""
+"""The number of quarantined objects that a retry loads at a time."""
 
 _log = logger_of("feeder")
 
@@ -80,7 +81,7 @@ class Feeder:
 
     Args:
         new_client: returns a client of S3; may block.
-        push: the backfill.
+        push: backfills a batch for a tenant.
 
     Attributes:
         buckets: set once the service has started.
@@ -131,7 +132,7 @@ class Feeder:
         self.buckets.client.close()
 
     async def notify(self, body: bytes | str) -> None:
-        """Import what a notification names; it may be acknowledged on return.
+        """Import a notification's objects; on return, it is safe to acknowledge.
 
         Raises: ValidationFailed; Unavailable if it must be sent again.
         """
@@ -142,7 +143,7 @@ class Feeder:
         try:
             notification = notification_of(body)
             if url := notification.subscribe_url:
-                # Fetching it would let any caller choose where we send requests.
+                # Fetching the URL would let any caller choose where we send requests.
                 _log.warning("open this URL to confirm the SNS subscription", url=url)
             if (await self.feed(notification.objects))[ObjectOutcome.FAILED]:
                 raise NotReady(f"an object was not imported: {self.last_error}")
@@ -208,7 +209,10 @@ class Feeder:
     async def _feed(
         self, ref: ObjectRef, route: Route, *, is_retry: bool
     ) -> ObjectOutcome:
-        """Read an object; its lock and slot outlive a caller that is cancelled."""
+        """Read an object in a task of its own.
+
+        If the caller is cancelled, the task holds its lock and slot until it ends.
+        """
         if self._is_stopping:
             return ObjectOutcome.FAILED
         task = asyncio.create_task(

@@ -1,6 +1,6 @@
 """Receive notifications from SQS, and delete each once its objects are imported.
 
-Owns a task that receives, and one for each message.
+Owns one task that receives messages, and one task for each message.
 """
 
 import asyncio
@@ -39,13 +39,13 @@ _log = logger_of("feeder")
 
 
 class SqsConsumer(TaskService):
-    """Feeds the messages of one queue; SQS redelivers a message that fails.
+    """Passes one queue's messages to the feeder; SQS redelivers a message that fails.
 
     Args:
         s3: has the credentials, and the region unless the queue's URL names one.
 
     Attributes:
-        error: of the last call, or "".
+        error: the error of the last SQS call; "" if the call succeeded.
     """
 
     def __init__(self, feeder: Feeder, config: FeederSqsConfig, s3: S3Config) -> None:
