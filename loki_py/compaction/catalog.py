@@ -9,12 +9,13 @@ from loki_py.index.files import IndexFile, MergeRecord, PackRef
 from loki_py.model.object_keys import day_of
 
 _OVERLAPPING_WRITER = "repair"
-"""`index rebuild` of earlier releases put packs with equal entries into one file."""
+"""The writer name in index files that `index rebuild` of earlier releases wrote. The
+packs of such a file may contain duplicates of each other's entries."""
 
 
 @dataclass(frozen=True, slots=True)
 class FileSummary:
-    """An index file without its chunks.
+    """The metadata of an index file, without its list of chunks.
 
     Attributes:
         oldest_ns, newest_ns: inclusive time bounds of its entries; 0 if it has none.
@@ -61,12 +62,12 @@ class FileSummary:
 
     @property
     def size_limit(self) -> str:
-        """The size limit setting that made this merge hide its sources, or ""."""
+        """The name of the size limit that caused this merge; "" for other files."""
         return self.merge.size_limit if self.merge else ""
 
     @property
     def is_in_place(self) -> bool:
-        """Whether its entries are distinct and all belong to its folder's day."""
+        """Whether the file has no duplicates, and only entries of its folder's day."""
         is_of_day = day_of(self.oldest_ns) == self.day == day_of(self.newest_ns)
         return is_of_day and not self.has_duplicates
 
@@ -81,11 +82,11 @@ class FileSummary:
 
 @dataclass(slots=True)
 class Catalog:
-    """The objects of a tenant as last listed, with our own changes since.
+    """A tenant's objects as last listed, plus this compactor's changes since then.
 
     Attributes:
         files: the readable index files by key.
-        damaged: why the other index files cannot be read, by key.
+        damaged: the error message of each unreadable index file, by key.
         packs: the keys of all packs.
     """
 
@@ -110,7 +111,7 @@ class Catalog:
         return self.files.keys() | self.damaged.keys()
 
     def replaced(self) -> set[str]:
-        """Return the keys of the index files that others replace."""
+        """Return the keys of the index files that a merge has replaced."""
         return {key for file in self.files.values() for key in file.replaces}
 
     def live(self) -> list[FileSummary]:
@@ -119,7 +120,10 @@ class Catalog:
         return [self.files[key] for key in keys if self.files[key].packs]
 
     def open_merges(self) -> list[FileSummary]:
-        """Return the last file of each merge that can still be undone, oldest first."""
+        """Return the merges that can still be undone, oldest first.
+
+        Each merge is represented by the last index file that it wrote.
+        """
         found = [file for file in self.files.values() if file.replaces or file.merge]
         return sorted(found, key=lambda file: file.written_ns)
 
@@ -128,7 +132,7 @@ class Catalog:
         return sorted(merge.replaces & self.keys())
 
     def unindexed(self) -> list[str]:
-        """Return the packs that no index file lists, as its own or as replaced."""
+        """Return the packs that neither an index file nor a merge record lists."""
         files = self.files.values()
         replaced = {key for file in files if file.merge for key in file.merge.packs}
         return sorted(self.packs - pack_keys_of(files) - replaced)

@@ -1,15 +1,16 @@
 """Finish or undo a tenant's merges; only this step of a round deletes indexed data.
 
-The last index file of a merge hides the sources and records why. The merge stays open
-for a delay, and then ends in one of two ways:
+The last index file that a merge writes hides the merge's sources and records the
+reasons. The merge stays *open* for a delay, and then ends in one of two ways:
 
-- Finished, if the new packs verify and every reason still applies: the sources are
-  deleted, index files first.
+- Finished, if the new packs pass verification and every reason still applies: the
+  sources are deleted, index files first.
 - Undone, as soon as a reason no longer applies or a new pack is lost: the sources stay.
 
-Either way the last file is then swapped for a copy that replaces nothing. So sources
-that remain, or are later restored from a backup, become live again. If the backup also
-has the last file, the merge is open again and its reasons are checked again.
+Either way, that last index file is then swapped for a copy that hides nothing. So
+sources that remain, or are later restored from a backup, become live again. If the
+backup also has the original last index file, the merge is open again and its reasons
+are checked again.
 
 Blocking; used by one thread at a time.
 """
@@ -59,11 +60,11 @@ class Cleaner:
     at_step: AtStep = lambda _: None
 
     def clean(self, ripe: Collection[str], *, checks_all: bool) -> None:
-        """Undo the merges that are no longer justified, and finish those that are due.
+        """Undo merges that are no longer justified; finish merges whose delay is over.
 
         Args:
-            ripe: the last index files of the merges whose delay is over.
-            checks_all: whether to verify the new packs of the other merges too.
+            ripe: the merges whose delay is over, as keys of their last index files.
+            checks_all: whether to also verify the new packs of merges not in `ripe`.
 
         Raises: Unavailable; the next round resumes the work.
         """
@@ -87,7 +88,7 @@ class Cleaner:
         return [*sources, *sorted(packs & catalog.packs - pack_keys_of(others))]
 
     def erased(self) -> frozenset[str]:
-        """Return the ids in `Due.erasing` whose merges have nothing left to delete."""
+        """Return the request ids in `Due.erasing` whose hidden objects are all gone."""
         waiting = (
             merge.merge.requests
             for merge in self.catalog.open_merges()
@@ -139,7 +140,7 @@ class Cleaner:
             self._close(merge)
 
     def _bad_packs(self, merge: FileSummary, *, checks_all: bool) -> dict[str, str]:
-        """Return the problem of each new pack that does not verify."""
+        """Return an error message for each new pack that fails verification, by key."""
         problems = {}
         for file in _outputs_of(merge, self.catalog):
             for ref in file.packs:
@@ -159,8 +160,8 @@ class Cleaner:
         """Make the merge's sources live again.
 
         Args:
-            without: new packs that are bad. They are removed from the index only if all
-                sources still exist; otherwise queries have to report the loss.
+            without: new packs that failed verification. They are removed from the index
+                only if all sources still exist; otherwise queries must report the loss.
         """
         catalog = self.catalog
         packs = set(merge.merge.packs if merge.merge else ())
@@ -172,7 +173,7 @@ class Cleaner:
         self.report.undone(merge.day, why)
 
     def _close(self, file: FileSummary, without: Collection[str] = ()) -> None:
-        """Swap an index file for a copy that replaces nothing."""
+        """Swap an index file for a copy that hides no other index files."""
         catalog = self.catalog
         others = (each for each in catalog.live() if each is not file)
         needed = pack_keys_of([file]).difference(without, pack_keys_of(others))
@@ -188,7 +189,7 @@ class Cleaner:
 
 
 def _outputs_of(merge: FileSummary, catalog: Catalog) -> list[FileSummary]:
-    """Return the merge's output index files that still exist, the last one first."""
+    """Return the merge's remaining output index files, starting with `merge` itself."""
     siblings = merge.merge.siblings if merge.merge else ()
     return [merge, *filter(None, map(catalog.files.get, siblings))]
 
@@ -205,7 +206,7 @@ def _is_blocked(merge: FileSummary, catalog: Catalog) -> bool:
 
 
 def _next_of(waiting: list[FileSummary], catalog: Catalog) -> FileSummary | None:
-    """Return a merge that still exists and replaced no other waiting merge's output."""
+    """Return the next merge to end: its sources came from no other waiting merge."""
     waiting[:] = [merge for merge in waiting if merge.key in catalog.files]
     for merge in waiting:
         if not any(_follows(merge, other, catalog) for other in waiting):

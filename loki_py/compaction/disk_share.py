@@ -1,4 +1,4 @@
-"""Measure a single process's usage of the disk that holds its packs. Blocking."""
+"""Measure the usage of the disk that holds a single-process store's packs. Blocking."""
 
 import os
 from collections.abc import Collection
@@ -10,12 +10,12 @@ from shutil import disk_usage
 
 @dataclass(frozen=True, slots=True)
 class DiskShare:
-    """The share of that disk that the process may use.
+    """The share of the object store's disk that this process may use.
 
     Folders may be relative paths, symlinks, nested, or on other disks.
 
     Attributes:
-        share_max: above 0 and up to 1.
+        share_max: the allowed fraction of the disk; above 0 and up to 1.
         objects: the folder of the object store.
         blocks: the folder of the hot tier.
         others: the other folders that only this process writes to.
@@ -30,25 +30,28 @@ class DiskShare:
         return int(disk_usage(self.objects).total * self.share_max)
 
     def has_hot_tier(self) -> bool:
-        """Return whether dropping local copies makes room for packs."""
+        """Return whether the hot tier is on the same disk as the object store."""
         return _device_of(self.blocks) == _device_of(self.objects)
 
     def object_bytes(self) -> int:
         return self._bytes_below(self.objects.resolve())
 
     def local_bytes(self) -> int:
-        """Return our usage of that disk, excluding the object store."""
+        """Return the bytes that our other folders use on the object store's disk."""
         return sum(map(self._bytes_below, self._roots() - {self.objects.resolve()}))
 
     def _roots(self) -> set[Path]:
         return {each.resolve() for each in (self.objects, self.blocks, *self.others)}
 
     def _bytes_below(self, root: Path) -> int:
-        """Leave out the other roots, so that no file counts twice."""
+        """Return the size of the files below `root` on the object store's disk.
+
+        Nested roots are skipped, so that no file counts twice.
+        """
         roots, device, total = self._roots(), _device_of(self.objects), 0
         for parent, folders, names in os.walk(root):
             folders[:] = [name for name in folders if Path(parent, name) not in roots]
-            # On an overlay file system, files report another device than their folder.
+            # On an overlay file system, a file's device differs from its folder's.
             for name in names if _device_of(Path(parent)) == device else ():
                 with suppress(FileNotFoundError):  # deleted since it was listed
                     total += Path(parent, name).lstat().st_size

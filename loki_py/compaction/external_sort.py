@@ -19,23 +19,24 @@ from loki_py.model.batch import EntryBatch, Rows, concat
 from loki_py.model.labels import LabelSet
 
 RUN_BYTES = 16 << 20
-"""Size of the rows sorted in memory at once. Smaller inputs need no file."""
+"""Bytes of rows sorted in memory at once. Smaller inputs need no temporary file."""
 
 STEP_BYTES = 8 << 20
-"""Approximate size of the rows of one step."""
+"""Approximate total bytes of the rows in one step."""
 
 SAMPLES_PER_STEP = 128
-"""For each run, a step may exceed its size by the distance between two samples."""
+"""How many keys are sampled per STEP_BYTES of rows. A step may exceed STEP_BYTES by one
+sampling interval per run."""
 
 _Key: TypeAlias = tuple[int, int]
-"""A key of `MergeOrder`, and a timestamp."""
+"""A row's sort position: its key from `MergeOrder.keys_of`, and its timestamp."""
 
 _FIXED_COLUMNS = ("key", "stream", "timestamp", "line", "rest")
 
 
 @dataclass(frozen=True, slots=True)
 class _Run:
-    """A sorted file, samples of its keys starting with the first, and its last key."""
+    """A file of sorted rows, with a sample of its keys that includes the first key."""
 
     path: Path
     samples: Rows
@@ -44,7 +45,7 @@ class _Run:
     def rows(
         self, start: _Key | None, end: _Key | None, streams: Sequence[LabelSet]
     ) -> Iterator[EntryBatch]:
-        """Yield the rows in [start, end), if any; they refer to the mapped file."""
+        """Yield the rows in [start, end), if any, as views of the mapped file."""
         first = tuple(self.samples[:, 0].tolist())
         if (end and end <= first) or (start and start > self.last):
             return
@@ -75,7 +76,7 @@ class ExternalSort:
         columns_count: how many metadata columns a row may end up with.
 
     Attributes:
-        duplicates: the rows that were dropped so far.
+        duplicates: the number of duplicate rows dropped so far.
     """
 
     def __init__(self, order: MergeOrder, folder: Path, *, columns_count: int) -> None:
@@ -90,7 +91,7 @@ class ExternalSort:
         self._runs: list[_Run] = []
 
     def add(self, batch: EntryBatch) -> None:
-        """Add rows; those with equal stream and timestamp stay in arrival order."""
+        """Add rows. Rows with equal stream and timestamp stay in arrival order."""
         if len(batch):
             self._streams = batch.streams
             self._pending.append(batch)
@@ -116,7 +117,7 @@ class ExternalSort:
                 yield self._sorted(parts)
 
     def close(self) -> None:
-        """Remove the files."""
+        """Remove the temporary files."""
         for path in self._paths:
             path.unlink(missing_ok=True)
 
@@ -124,7 +125,7 @@ class ExternalSort:
         return batch.line_bytes() + batch.metadata_bytes() + self._row_bytes
 
     def _sorted(self, parts: list[EntryBatch]) -> EntryBatch:
-        """Return the rows in order; empties the list, to free them early."""
+        """Return the rows of `parts`, sorted; clears the list to free memory early."""
         batch = concat(parts)
         parts.clear()
         batch, dropped = self._order.sorted(batch)

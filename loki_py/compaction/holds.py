@@ -1,12 +1,12 @@
-"""Suspend deletion while the clock or the retention looks wrong.
+"""Suspend deletion (a *hold*) while the clock or the retention settings look wrong.
 
 Compactors record the time, and whether overrides set retention, in the object store
 (docs/formats/compactor.md):
 
     @compactor/<ulid>.json
 
-A process compares its clock with that record plus the time that has passed on its
-monotonic clock since it read it. Per-tenant holds come from `installations`.
+A process compares its wall clock with the expected time: the recorded time plus the
+monotonic time since the record was read. Per-tenant holds come from `installations`.
 
 Blocking; used by one thread at a time.
 """
@@ -32,16 +32,18 @@ PREFIX = "@compactor/"
 VERSION = 1
 
 RECORD_NS = HOUR_NS
-"""How often the time is recorded."""
+"""How often the current time is written to the object store."""
 
 NEAR_NS = 2 * HOUR_NS
-"""A clock this close to the recorded time, or to the newest entry, is trusted."""
+"""The clock is trusted if it is within this much of the expected time, or of the newest
+entry's timestamp."""
 
 FAR_NS = 100 * DAY_NS
-"""Downtime cannot explain a larger clock difference; an operator must confirm it."""
+"""The largest clock difference that downtime can explain. An operator must confirm a
+larger difference."""
 
 PROBATION_NS = DAY_NS
-"""A smaller difference is accepted once the process has run with it for this long."""
+"""How long the process must run before it accepts a clock difference up to FAR_NS."""
 
 _KEY = re.compile(rf"{PREFIX}{ULID_PATTERN}\.json")
 _CONFIRM = f"if that is right, run {CONFIRM_COMMAND}"
@@ -50,7 +52,7 @@ log = logger_of("compactor")
 
 
 class StoreRecord(msgspec.Struct, frozen=True):
-    """The last state that a compactor trusted.
+    """The time and the override state that a compactor last trusted.
 
     Attributes:
         has_overrides: whether the overrides set retention for any tenant.
@@ -74,15 +76,15 @@ class Holds:
     has_overrides: Callable[[], bool]
     installations: Installations
     _record: StoreRecord | None = None
-    _trusted: tuple[int, int] = (0, 0)  # a wall time, and the monotonic time then
-    _doubted_ns: int | None = None  # monotonic; since when the clock has differed
+    _trusted: tuple[int, int] = (0, 0)  # last trusted wall time and its monotonic time
+    _doubted_ns: int | None = None  # monotonic time when the clock began to differ
     _started_ns: int = 0
 
     def __post_init__(self) -> None:
         self._started_ns = self.clock.now_ns()
 
     def update(self, *, write: bool = True) -> None:
-        """Read the records if that is needed, and renew them.
+        """Read the time record and the installation records if needed, and renew them.
 
         Raises: Unavailable.
         """
@@ -90,7 +92,10 @@ class Holds:
         self.update_installations(write=write)
 
     def update_installations(self, *, write: bool = True) -> None:
-        """Do only the part of `update` that lists no tenant. Raises: Unavailable."""
+        """Update only the installation records, which needs no listing of tenants.
+
+        Raises: Unavailable.
+        """
         now_ns = self.retention_now_ns() if self._record else self.clock.now_ns()
         self.installations.update(now_ns=now_ns, write=write)
 
@@ -144,7 +149,7 @@ class Holds:
         return ""
 
     def notice(self) -> str:
-        """Return `reason`, or why retention lags behind the clock, or ""."""
+        """Return why deletion is suspended or retention lags the clock; else ""."""
         if self._record is None or self.reason() or self._gap_ns() <= NEAR_NS:
             return self.reason()
         return (
@@ -199,7 +204,8 @@ class Holds:
     def _last_write_ns(self) -> int:
         """Return when the newest index file was written, for a store without a record.
 
-        Files of this process are ignored, because its clock is the one being checked.
+        Files written since this process started are ignored, because their timestamps
+        may come from the clock that is being checked.
         """
         own = range(self._started_ns - MINUTE_NS, self.clock.now_ns() + MINUTE_NS)
         times = (

@@ -21,7 +21,7 @@ from loki_py.storage.inventory import problem_of, read_entry
 def summarize(
     space: Workspace, keys: Iterable[str]
 ) -> tuple[list[FileSummary], dict[str, str]]:
-    """Return the readable index files, and the problem of each damaged one.
+    """Return the readable index files, and an error message for each damaged file.
 
     Files that have been deleted meanwhile are skipped.
 
@@ -51,7 +51,7 @@ def index_pack(space: Workspace, tenant: str, key: str) -> FileSummary:
 
 
 def copy_index(space: Workspace, key: str, without: Collection[str]) -> FileSummary:
-    """Write an index file that lists the same packs as another, and replaces nothing.
+    """Write a copy of an index file that lists its packs but hides no other files.
 
     Args:
         without: packs to leave out.
@@ -76,7 +76,9 @@ def copy_index(space: Workspace, key: str, without: Collection[str]) -> FileSumm
 def is_still_expired(
     space: Workspace, keys: Iterable[str], then: Tombstones, now: Tombstones
 ) -> bool:
-    """Return whether all entries of these files that `then` expired are still expired.
+    """Return whether every entry expired under `then` is also expired under `now`.
+
+    Only the entries of the index files in `keys` are considered.
 
     Raises: Superseded, Unavailable.
     """
@@ -90,7 +92,7 @@ def is_still_expired(
     then_ns, now_ns = bounds_of(then), bounds_of(now)
     for pack in stored.packs:
         runs = pack.runs
-        # The part of each chunk between the two bounds was dropped but is retained now.
+        # Entries in [now_ns, then_ns) were dropped as expired, but would be kept now.
         start_ns = np.maximum(runs.min_ns, now_ns[runs.stream])
         if ((start_ns <= runs.max_ns) & (start_ns < then_ns[runs.stream])).any():
             return False

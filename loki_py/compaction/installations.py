@@ -1,4 +1,4 @@
-"""Detect retention that is shorter than before, or than another installation's.
+"""Detect retention that is shorter than it was, or than another installation's.
 
 Each installation records its rules in the object store (docs/formats/compactor.md):
 
@@ -34,11 +34,11 @@ RENEWAL_NS = HOUR_NS
 """How often an installation writes its record, even if nothing has changed."""
 
 ABANDONED_NS = 7 * DAY_NS
-"""An installation whose record is older no longer uses the store."""
+"""The record age after which an installation is assumed to no longer use the store."""
 
 RECORDS_MAX = 100
 """How many of the newest records are read. Each start with an empty disk leaves a
-record behind; older ones are deleted once they are abandoned."""
+record behind; records beyond this limit are deleted once they are abandoned."""
 
 LISTINGS_MAX = 3
 
@@ -51,8 +51,9 @@ class InstallationRecord(msgspec.Struct, frozen=True):
     """The retention rules of one installation.
 
     Attributes:
-        instance: the process that wrote it and its installation, for messages.
-        rules: a tenant whose override has disappeared keeps its previous rules here.
+        instance: names the writing process and its installation, for messages.
+        rules: the rules in force; for a tenant whose override has disappeared, the
+            previous rules.
         dismissed: the keys of other records that an operator has overruled.
     """
 
@@ -67,7 +68,7 @@ class _StoredRecords(NamedTuple):
     """The records in the store.
 
     Attributes:
-        others: the other records that are not abandoned, by key, oldest first.
+        others: other installations' records, unless abandoned; by key, oldest first.
         outdated: the keys to delete once we have written a new record.
     """
 
@@ -82,8 +83,8 @@ class Installations:
     """The records of all installations that use one object store and prefix.
 
     Attributes:
-        rules: returns the rules that are in force here.
-        own_id: a ULID; set before the first `update`.
+        rules: returns this installation's current rules.
+        own_id: this installation's ULID; set before the first `update`.
     """
 
     store: ObjectStore
@@ -125,13 +126,13 @@ class Installations:
         """Read the records, and renew our own.
 
         Args:
-            now_ns: a time that can be trusted.
+            now_ns: the current time, from a source that can be trusted.
 
         Raises: Unavailable.
         """
         rules = self.rules()
         if rules.is_empty and self._is_recorded(rules, now_ns):
-            return  # nothing is removed here, so other records do not matter
+            return  # our rules remove nothing, so other records do not matter
         found = self._listed(now_ns)
         self._own = found.own or self._own
         # With a new disk we have a new id, and the newest record was probably ours.
@@ -149,9 +150,10 @@ class Installations:
             self._write(record, found.outdated)
 
     def confirm(self, *, now_ns: int) -> None:
-        """Accept the rules, and ignore other installations until they write again.
+        """Accept our rules, and ignore other installations until they write again.
 
-        Their records stay, because each writer needs its own to detect lost overrides.
+        Their records are not deleted, because each installation needs its own record to
+        detect that its overrides have disappeared.
 
         Raises: Unavailable.
         """
@@ -179,9 +181,9 @@ class Installations:
         )
 
     def _listed(self, now_ns: int) -> _StoredRecords:
-        """Raises: Unavailable."""
+        """Read the records, retrying if one disappears. Raises: Unavailable."""
         for _ in range(LISTINGS_MAX):
-            with suppress(ObjectNotFound):  # it has just been renewed under another key
+            with suppress(ObjectNotFound):  # a record was just renewed under a new key
                 return self._read(now_ns)
         raise Unavailable(f"the records below {PREFIX} keep changing")
 
@@ -222,7 +224,10 @@ class Installations:
 
 
 def _unknown(key: str) -> InstallationRecord:
-    """Return a stand-in for an unreadable record, even ours: it retains everything."""
+    """Return a stand-in that retains everything, for an unreadable record.
+
+    The stand-in is used even if the unreadable record is our own.
+    """
     instance = f"its record {key} cannot be read"
     return InstallationRecord(instance, _made_ns_of(key), InstallationRules())
 

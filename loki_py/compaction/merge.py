@@ -20,7 +20,7 @@ from loki_py.model.runs import run_starts
 
 MINUTE_NS = 60_000_000_000
 SLICES_NS = tuple(60 * MINUTE_NS * hours for hours in (1, 2, 3, 4, 6, 8, 12, 24))
-"""Lengths of slices; each divides a day."""
+"""The possible lengths of a time slice; each divides a day evenly."""
 
 SHORT_SLICES_NS = tuple(MINUTE_NS * minutes for minutes in (15, 5, 1))
 """Slice lengths for services in which a single stream would fill a pass."""
@@ -42,7 +42,7 @@ class InputChunks(NamedTuple):
 
     Attributes:
         from_ns, through_ns: their time bounds, clipped to the merge's time range.
-        line_bytes: their share of the line bytes that remain after deduplication.
+        line_bytes: each chunk's estimated line bytes after deduplication.
         size_bytes: estimated uncompressed size, including metadata and duplicates.
     """
 
@@ -55,7 +55,7 @@ class InputChunks(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Pass:
-    """The rows of the streams with ranks in a range, in [start_ns, end_ns)."""
+    """The rows in [start_ns, end_ns) of the streams whose sort rank is in `ranks`."""
 
     ranks: range
     start_ns: int = -(1 << 63)
@@ -63,7 +63,7 @@ class Pass:
 
 
 class MergeOrder:
-    """The order of one merge.
+    """The sort order of one merge's output rows.
 
     Attributes:
         rank: for each stream, its position among the streams of a slice.
@@ -115,7 +115,7 @@ class MergeOrder:
         return replace(found, stream=batch.stream[starts[first]][found.stream]), dropped
 
     def passes(self, bytes_max: int) -> Iterator[Pass]:
-        """Yield passes in order that cover all rows, each up to about `bytes_max`."""
+        """Split all rows into passes of up to about `bytes_max`, in output order."""
         chunks, count = self._chunks, len(self._streams_counts)
         sizes = np.bincount(self._service[chunks.stream], chunks.size_bytes, count)
         ends = (self._first_rank + self._streams_counts).tolist()
@@ -146,7 +146,10 @@ class MergeOrder:
                 yield Pass(ranks[part.start : part.stop], *span)
 
     def _slice_lengths(self) -> Rows:
-        """Return for each service the shortest slice length that is worth its cost."""
+        """Return for each service the shortest slice length that leaves enough data.
+
+        See SLICE_BYTES_MIN, CHUNK_BYTES_MIN and SHORT_SLICES_NS.
+        """
         chunks, count = self._chunks, len(self._service)
         oldest, newest = _extents(
             chunks.stream, chunks.from_ns, chunks.through_ns, count=count
@@ -182,14 +185,17 @@ def _extents(
 def _bytes_in(chunks: InputChunks, start_ns: int, end_ns: int) -> _Floats:
     """Return each chunk's bytes in a time range, assuming an even spread."""
     first, last = (each.astype(np.float64) for each in chunks[1:3])
-    last += MINUTE_NS / 60  # no chunk is shorter than a float's precision
+    last += MINUTE_NS / 60  # add a second, so no duration rounds to 0 as a float
     overlap = np.minimum(last, end_ns) - np.maximum(first, start_ns)
     shares: _Floats = overlap.clip(0) / (last - first)
     return chunks.size_bytes * shares
 
 
 def _groups(sizes: npt.NDArray[np.number], bytes_max: int) -> Iterator[range]:
-    """Yield ranges of adjacent items that fit `bytes_max`; a larger item is alone."""
+    """Yield index ranges of adjacent items that together fit `bytes_max`.
+
+    An item that is larger than `bytes_max` gets a range of its own.
+    """
     ends = np.cumsum(sizes)
     at = 0
     while at < len(sizes):

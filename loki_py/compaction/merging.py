@@ -1,9 +1,9 @@
 """Merge the packs of some index files into new packs, one set for each day.
 
-The new packs are written first, then an index file for each of their days. The last of
-these replaces all sources and records why, so it commits the merge: until then, the
-others only add duplicates, which queries drop. Nothing that existed before is deleted
-here; see `cleaning`.
+The new packs are written first, then an index file for each of their days. The last
+index file replaces all sources and records why, so writing it commits the merge. Until
+then, the other new index files only add duplicates, which queries drop. Nothing that
+existed before is deleted here; see `cleaning`.
 
 Blocking; runs in the merge process.
 """
@@ -62,7 +62,10 @@ class MergeJob:
 
     @property
     def day(self) -> str:
-        """The folder of the last index file; every reader of a source also reads it."""
+        """The day folder for the merge's last index file, which hides the sources.
+
+        Every reader of a source also reads this folder.
+        """
         return day_of(max(file.newest_ns for file in self.files))
 
 
@@ -133,13 +136,13 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
 
 
 def preview_merge(space: Workspace, job: MergeJob) -> MergeRecord:
-    """Return what the merge would replace, and every reason that may apply."""
+    """Return the packs the merge would replace, and every reason that may apply."""
     stored, tombstones, plan = _planned(space, job)
     return _record_of(job, stored, plan, tombstones.tombstones)
 
 
 def drop_files(space: Workspace, job: MergeJob, limit: str) -> FileSummary:
-    """Hide the files because of a size limit, by a merge that keeps nothing.
+    """Hide the files because of a size limit, using a merge with no output packs.
 
     Raises: Superseded, Unavailable.
     """
@@ -202,7 +205,7 @@ def _check_rows(
 def _check_current(
     space: Workspace, job: MergeJob, entries: Sequence[PackEntry]
 ) -> None:
-    """Raise Superseded if another compactor has changed what the merge relies on."""
+    """Raise Superseded if another compactor removed the merge's sources or packs."""
     listed = set(keys_of(space.store, job.tenant, "index"))
     new, _ = summarize(space, listed.difference(job.known))
     replaced = {key for file in new for key in file.replaces}
@@ -244,7 +247,7 @@ def _publish(
 
 
 def _emptied(folder: Path) -> Path:
-    """Remove what an interrupted merge left in our own folder."""
+    """Recreate the scratch folder, removing any files of an interrupted merge."""
     with contextlib.suppress(FileNotFoundError):
         shutil.rmtree(folder)
     folder.mkdir(parents=True)
@@ -269,7 +272,7 @@ class _Uploads:
     def remove(self) -> None:
         """Delete the uploaded packs after a failure, since the disk may be full.
 
-        Packs that remain are indexed and merged later, like those left by a crash.
+        Packs that cannot be deleted are indexed and merged later, as after a crash.
         """
         store, job = self.space.store, self.job
         try:

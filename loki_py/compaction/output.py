@@ -15,7 +15,8 @@ PACK_BYTES = 128 << 20
 """A new pack is started after this many compressed bytes."""
 
 COLUMN_CHUNKS_MAX = 50_000
-"""The same for column chunks, each of which takes 1 KB in a querier's memory."""
+"""A new pack is started after this many Parquet column chunks, because each takes 1 KB
+of a querier's memory."""
 
 NewWriter: TypeAlias = Callable[[ByteSink], PackWriter]
 Upload: TypeAlias = Callable[[Path, int], str]
@@ -31,11 +32,11 @@ class _OpenPack:
 
 @dataclass(slots=True)
 class SpanPacks:
-    """Writes rows that arrive in file order to packs; each pack covers one span.
+    """Writes sorted rows to packs; each pack holds rows of only one time span.
 
     Attributes:
         folder: where packs are written before their upload.
-        span_ns: rows of different spans, counted from 1970, go to different packs.
+        span_ns: the length of a time span; spans are aligned to the Unix epoch.
         pack_bytes: size at which a pack is closed.
     """
 

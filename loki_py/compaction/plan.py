@@ -21,7 +21,7 @@ from loki_py.model.runs import StreamRuns
 from loki_py.model.tombstones import FIRST_NS, StreamTombstones
 
 DAYS_AT_ONCE_MAX = 32
-"""Days that one pass over the packs writes; each needs memory for a row group."""
+"""Maximum days written in one pass over the packs; each day buffers a row group."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,9 +29,10 @@ class StoredPack:
     """A pack as its index file describes it.
 
     Attributes:
-        file: number of the index file.
-        chunks: in file order; `stream` (u32, numbered in file order), and the
-            numbers of `model.chunk_refs.CHUNK_COLUMNS`.
+        file: the position of its index file among the files being merged.
+        chunks: one row per chunk, in the pack's row order. The columns are `stream` (a
+            u32 index into `IndexContents.streams`) and the numeric columns of
+            `model.chunk_refs.CHUNK_COLUMNS`.
     """
 
     ref: PackRef
@@ -57,11 +58,11 @@ class StoredPack:
 
 @dataclass(frozen=True, slots=True)
 class IndexContents:
-    """What some index files of a tenant describe.
+    """The streams and packs that some index files of a tenant list.
 
     Attributes:
-        streams: in file order.
-        packs: in the order of the files.
+        streams: sorted by `file_order_of`.
+        packs: in the order of their index files.
     """
 
     streams: tuple[LabelSet, ...]
@@ -90,7 +91,7 @@ class IndexContents:
 
 
 def stored_of(files: Sequence[IndexFile]) -> IndexContents:
-    """Return the contents of the files; a pack that several list is included once.
+    """Return the files' contents; a pack listed in several files is included once.
 
     Raises: CorruptData if labels are not canonical.
     """
@@ -111,10 +112,10 @@ def stored_of(files: Sequence[IndexFile]) -> IndexContents:
 
 @dataclass(frozen=True, slots=True)
 class Merge:
-    """The rows of some packs in [start_ns, end_ns) that become new packs.
+    """One unit of rewriting: the rows of `packs` in [start_ns, end_ns).
 
     Attributes:
-        span_ns: rows of different spans, counted from 1970, go to different packs.
+        span_ns: each new pack stays within one epoch-aligned time span of this length.
     """
 
     packs: tuple[StoredPack, ...]
@@ -130,7 +131,7 @@ class MergePlan:
     Attributes:
         unchanged: packs that stay.
         rewritten: the packs to read, without the chunks that are removed entirely.
-        rows_gone: the rows of those chunks.
+        rows_gone: the number of rows in the chunks that are removed entirely.
     """
 
     unchanged: tuple[StoredPack, ...]

@@ -1,4 +1,4 @@
-"""Work out from settings and delete requests what is due to be removed.
+"""Decide which entries are due for removal, from settings and delete requests.
 
 Blocking; used by one thread at a time.
 """
@@ -23,7 +23,7 @@ K = TypeVar("K", bound=Hashable)
 
 @dataclass(slots=True)
 class AgeClock(Generic[K]):
-    """Measures the age of items, even if a clock that was ahead timestamped them."""
+    """Measures the age of items, even if their creation time is in the future."""
 
     clock: Clock
     _first_seen: dict[K, tuple[int, int]] = field(default_factory=dict)
@@ -31,10 +31,10 @@ class AgeClock(Generic[K]):
     def of(self, made_ns: Mapping[K, int | None]) -> dict[K, int]:
         """Return the age of each item, and forget all other items.
 
-        An item is at least as old as the first call that included it.
+        An item's age is at least the time since it was first passed to this method.
 
         Args:
-            made_ns: when each was created; None if that is unknown.
+            made_ns: the creation time of each item; None if unknown.
         """
         now = wall_ns, monotonic_ns = self.clock.now_ns(), self.clock.monotonic_ns()
         self._first_seen = {key: self._first_seen.get(key, now) for key in made_ns}
@@ -50,7 +50,7 @@ class CompactionPolicy:
 
     Attributes:
         is_enabled: `compactor.retention_enabled`; nothing is due without it.
-        cancel_ns: a request is due when it is this old.
+        cancel_ns: the cancel period; a delete request is due once it is this old.
     """
 
     requests: DeleteStore
@@ -85,11 +85,11 @@ class CompactionPolicy:
         return self.at_present(Due(due, processed, erasing, retention_of(limits)))
 
     def at_present(self, due: Due) -> Due:
-        """Return the same rules with `now_ns` set to the latest trusted time."""
+        """Return a copy of `due` with `now_ns` set to the latest trusted time."""
         return replace(due, now_ns=self.holds.retention_now_ns())
 
     def cutoff_of(self, tenant: str, catalog: Catalog, disk: Cutoff) -> Cutoff:
-        """Return which days of a tenant the stricter size limit drops."""
+        """Return the stricter of the disk's cutoff and the tenant's size cutoff."""
         bytes_max = self.overrides.limits_of(tenant).retention_bytes
         if not self.is_enabled or self.holds.reason_of(tenant):
             return Cutoff()

@@ -22,10 +22,11 @@ class PlannedAction:
     """An object and what would happen to it; the fields are those of the API.
 
     Attributes:
-        action: `hide` (by a merge; it is deleted after the delay), `wait` (it is hidden
-            already), `delete` or `restore`.
+        action: `hide` (a merge hides the object, which is deleted after the delay),
+            `wait` (the object is already hidden), `delete` or `restore`.
         reason: a value of `storage.removal.Reason`.
-        detail: the request ids or the limit; when the wait ends; why it is restored.
+        detail: for `hide`, the delete request ids or the size limit's name; for `wait`,
+            when the delay ends; for `restore`, why the merge is undone.
     """
 
     tenant: str
@@ -45,7 +46,8 @@ def preview_of(
 ) -> list[PlannedAction]:
     """Return the plan for a tenant whose requests and objects were just listed.
 
-    No line is read, so for a request with a filter it lists the packs that may match.
+    No log lines are read, so for a delete request with a filter the plan includes every
+    pack that may match.
 
     Raises: LokiError, OSError.
     """

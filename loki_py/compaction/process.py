@@ -38,7 +38,7 @@ class JobRunner(Protocol):
 
 
 class MergeProcess(Worker):
-    """A `JobRunner`; its process builds the workspace from `settings`."""
+    """A `JobRunner` whose child process builds its `Workspace` from `settings`."""
 
     def __init__(self, settings: object) -> None:
         super().__init__(MODULE, settings)

@@ -86,7 +86,7 @@ class Report:
     """The events of one round for one tenant.
 
     Attributes:
-        days: by day; the key "" holds events that concern the whole tenant.
+        days: a report for each day; the key "" holds tenant-wide events.
     """
 
     tenant: str

@@ -1,4 +1,4 @@
-"""How long an installation retains each tenant's entries, and comparisons. Pure."""
+"""Describe and compare the per-tenant retention rules of installations. Pure."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ class RetentionRules(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         bytes_max: `retention_bytes`; 0 is no limit.
-        given: the `RETENTION_LIMITS` that were set, not inherited.
+        given: the `RETENTION_LIMITS` that the tenant's overrides set explicitly.
     """
 
     retention: Retention = FOR_EVER
@@ -33,7 +33,7 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
     """The rules for all tenants; by default nothing is ever removed.
 
     Attributes:
-        tenants: those whose overrides set one of the `RETENTION_LIMITS`.
+        tenants: the rules of each tenant whose overrides set any `RETENTION_LIMITS`.
         is_enabled: `compactor.retention_enabled`; if false, the rules remove nothing.
     """
 
@@ -56,7 +56,7 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
         return is_shorter or _is_lower(self.disk_share_max, other.disk_share_max)
 
     def lost_overrides(self, before: "InstallationRules", tenant: str) -> list[str]:
-        """Return the tenant's dropped overrides, if they shorten its retention."""
+        """Return the overrides removed since `before`, if retention is now shorter."""
         then, now = before.of_tenant(tenant), self.of_tenant(tenant)
         lost = [name for name in then.given if name not in now.given]
         return lost if lost and now.is_shorter_than(then) else []
@@ -95,12 +95,15 @@ def _rules_of(limits: Limits) -> RetentionRules:
 
 
 def _is_lower(limit: float, other: float) -> bool:
-    """Compare two limits, where 0 means unlimited."""
+    """Return whether `limit` is lower than `other`; 0 means unlimited."""
     return bool(limit) and (not other or limit < other)
 
 
 def _is_shorter(one: Retention, other: Retention) -> bool:
-    """Selectors cannot be compared, so different ones may match any stream."""
+    """Return whether `one` may expire an entry that `other` retains.
+
+    If their stream selectors differ, any rule is assumed to match any stream.
+    """
     selectors = [[(r.matchers, r.priority) for r in e.streams] for e in (one, other)]
     if selectors[0] != selectors[1]:
         return _is_lower(one.shortest_ns, other.longest_ns)

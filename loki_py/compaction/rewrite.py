@@ -39,15 +39,16 @@ from loki_py.storage.fetch import prefetched
 from loki_py.storage.packs import open_pack
 
 READ_BYTES = 4 << 20
-"""Line bytes that are decoded at once."""
+"""How many bytes of log lines are decoded in one batch."""
 
 AHEAD_BYTES = 12 << 20
-"""Compressed bytes that are fetched ahead."""
+"""How many compressed bytes of packs are prefetched."""
 
 FETCH_THREADS = 16
 
 EXPANSION_RATIO = 8
-"""Assumed compression ratio of a pack, unless its line bytes show a larger size."""
+"""The compression ratio assumed when estimating a chunk's uncompressed size. The
+estimate is never below the chunk's line bytes."""
 
 
 class PackDamaged(CorruptData):
@@ -168,7 +169,7 @@ class Rewriter:
 
 @dataclass(frozen=True, slots=True)
 class _Input:
-    """A pack that is read, and the rows of its chunks."""
+    """An opened input pack, and the selection of its rows to rewrite."""
 
     pack: StoredPack
     opened: Pack
@@ -229,7 +230,7 @@ def _chunks_of(inputs: Sequence[_Input], merge: Merge) -> InputChunks:
             )
         )
     chunks = pl.concat(frames)
-    # Replicas hold the same lines, so only the writer with the most of them counts.
+    # Replicas hold the same lines, so scale each stream down to its largest replica.
     chunks = chunks.with_columns(own=pl.col("bytes").sum().over("stream", "writer"))
     share = (pl.col("own").max() / (pl.col("bytes").sum() + 1)).over("stream")
     columns = chunks.select(

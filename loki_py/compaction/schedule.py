@@ -1,10 +1,10 @@
 """Decide which index files are merged together.
 
 Recent files are merged in size tiers, so that an entry is rewritten a logarithmic
-number of times. Copies of replicas are merged at once. When a day is closed, all of its
-files become one.
+number of times. Files that hold replicas of the same entries are merged immediately.
+When a day is closed (see `groups_of`), all of its files are merged into one.
 
-A group is in flush order, because entries with the same stream and timestamp keep the
+Files are merged in flush order, as entries with the same stream and timestamp keep the
 order of their files.
 
 Pure.
@@ -17,13 +17,14 @@ from loki_py.compaction.catalog import FileSummary
 from loki_py.config.units import DAY_NS
 
 FILES_AT_ONCE_MAX = 100
-"""More index files are merged in several steps."""
+"""Maximum index files in one merge; more files are merged in several steps."""
 
 TIER_FILES = 8
-"""Files of one tier are merged if there are this many, or if some are replicas."""
+"""The number of files in a size tier that triggers a merge. Replicas merge sooner."""
 
 TIER_RATIO = 1.5
-"""A file is in a tier if it is at most this many times the sum of all smaller ones."""
+"""A file joins a size tier if its size is at most this many times the total size of all
+smaller files."""
 
 Group = tuple[FileSummary, ...]
 
@@ -31,7 +32,7 @@ Group = tuple[FileSummary, ...]
 def groups_of(
     files: Sequence[FileSummary], *, now_ns: int, closed_ns: int | None
 ) -> list[Group]:
-    """Return the merges that are due among live files; no file is in two.
+    """Return the groups of live files that are due to be merged; groups are disjoint.
 
     Files with entries of other days are split by day first, separately, so that a few
     late lines do not cause those whole days to be rewritten.
@@ -43,7 +44,7 @@ def groups_of(
     files = sorted(files, key=lambda f: (f.flushed_ns, f.oldest_ns, f.newest_ns, f.key))
     misplaced = {file.key for file in files if not file.is_in_place}
     groups = list(_runs(files, misplaced))
-    # Days that these files add entries to must wait, or they would be merged twice.
+    # A day that gets entries from misplaced files waits, or it would be merged twice.
     spans = [(file.oldest_ns, file.newest_ns) for group in groups for file in group]
     days: dict[str, list[FileSummary]] = {}
     for file in files:
@@ -64,7 +65,8 @@ def _runs(files: Sequence[FileSummary], chosen: Collection[str]) -> Iterator[Gro
     """Yield the chosen files in groups that can be merged without reordering entries.
 
     The result of a merge takes the place of its first source. So a file cannot join a
-    group if that moves it ahead of another with which it may share a timestamp.
+    group if the merge would move it ahead of a skipped file whose time range overlaps
+    its own.
     """
     run: list[FileSummary] = []
     skipped: list[FileSummary] = []
@@ -83,7 +85,7 @@ def _runs(files: Sequence[FileSummary], chosen: Collection[str]) -> Iterator[Gro
 
 def _is_closed(files: Sequence[FileSummary], now_ns: int, closed_ns: int) -> bool:
     end_ns = (files[0].newest_ns // DAY_NS + 1) * DAY_NS
-    # A file from the future was written with a wrong clock; do not wait for that.
+    # A write time far in the future comes from a wrong clock, and is not waited for.
     is_quiet = all(abs(now_ns - file.written_ns) >= closed_ns for file in files)
     return is_quiet and end_ns + closed_ns <= now_ns
 

@@ -36,16 +36,16 @@ IDLE_ROUNDS = 6
 """An idle tenant is listed only once in this many rounds, as listings cost money."""
 
 REASONS_MAX = 20
-"""Tenants whose holds are logged and shown."""
+"""Maximum number of tenants whose reason for suspended deletion is logged and shown."""
 
 LINGER_S = 10
-"""The merge process waits this long for more work: starting it takes a second."""
+"""How long an idle merge process is kept alive, since starting it takes a second."""
 
 log = logger_of("compactor")
 
 
 class HotCopies(Protocol):
-    """The local copies of flushed entries in this process."""
+    """The hot tier of this process's ingester."""
 
     def hot_tier_bytes(self) -> int: ...
 
@@ -59,7 +59,7 @@ class CompactorProgress:
     Attributes:
         due: tenants that are still waiting in this round.
         running: the tenant being processed.
-        done: the work of the last round that had any.
+        done: the reports of the most recent round that did any work.
     """
 
     due: Sequence[str] = ()
@@ -69,13 +69,14 @@ class CompactorProgress:
 
 @dataclass(slots=True, eq=False)
 class Compactor:
-    """Works on one tenant at a time.
+    """Runs compaction rounds, processing one tenant at a time.
 
     Attributes:
         identify: returns the id of this installation, which all its compactors share.
         interval_ns: time between rounds; with 0, rounds run only on request.
         owns: returns whether this compactor is responsible for a tenant.
-        disk: a single process's disk limit, and the hot tier, which is shrunk first.
+        disk: in single-process mode, the disk limit and the hot tier. The hot tier is
+            shrunk before any day is dropped.
         scratch: the `Workspace.folder` of its jobs.
     """
 
@@ -112,7 +113,7 @@ class Compactor:
         return list(dict.fromkeys(filter(None, [notice, *self._reasons()])))
 
     def _reasons(self) -> list[str]:
-        """Return why deletion is suspended: for all tenants, or for the first few."""
+        """Return why deletion is suspended globally, else for the first few tenants."""
         holds = self.tools.policy.holds
         if holds.reason():
             return [holds.reason()]
@@ -128,20 +129,20 @@ class Compactor:
         ]
 
     async def run(self, *, closed: bool = False) -> Sequence[DayReport]:
-        """Do all that is due now; return what was done.
+        """Run a manual round now; return reports of what was done.
 
         Raises: Unavailable if the object store cannot be listed.
         """
         return await self._run_exclusively(lambda: self._round(Round(True, closed)))
 
     async def run_scheduled(self) -> Sequence[DayReport]:
-        """Do a round as the timer does."""
+        """Run one scheduled (not manual) round."""
         return await self._run_exclusively(lambda: self._round(Round()))
 
     async def preview(
         self, *, closed: bool = False
     ) -> tuple[list[PlannedAction], list[DayReport]]:
-        """Return what `run` would remove, and the tenants for which that is unknown.
+        """Return what `run` would remove, and reports of tenants whose preview failed.
 
         Raises: Unavailable.
         """
@@ -172,7 +173,7 @@ class Compactor:
             await self._logged(self.run_scheduled())
 
     async def _renew(self) -> None:
-        """Renew our record for other installations, even if rounds are rare."""
+        """Renew our installation record regularly, even if rounds are rare."""
         while not 0 < self.interval_ns <= RENEWAL_NS:
             await asyncio.sleep(RENEWAL_NS / 1e9)
             await self._logged(self._run_exclusively(self._update_installations))
@@ -186,7 +187,7 @@ class Compactor:
     async def _run_exclusively(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run `work` exclusively, after any other work has ended.
 
-        It continues if the caller is cancelled, because its threads cannot be stopped.
+        If the caller is cancelled, the work continues: its threads cannot be stopped.
         """
         await self._one_at_a_time.acquire()
         self._work = task = asyncio.create_task(work(), name="compaction")
@@ -209,7 +210,7 @@ class Compactor:
                     await asyncio.to_thread(self.tools.jobs.stop)
 
     async def _record_start(self) -> None:
-        """Record the time for the next start, unless that needs listing all tenants."""
+        """Record the startup time in the store, unless that needs a full listing."""
         await asyncio.to_thread(self._empty_scratch)
         if await asyncio.to_thread(self.tools.policy.holds.needs_all_listings):
             await self._update_installations()
@@ -254,7 +255,7 @@ class Compactor:
                 await self._update_installations()  # merging may have taken hours
             disk = await self._make_room()
             for name, own in self._tenants.items():
-                # After a failure it is unknown what the tenant's rules and objects are.
+                # Skip failed tenants: their rules and objects are unknown.
                 if "" not in reports[name].days and (name in due or disk.limit):
                     with self._working_on(reports[name]):
                         await own.finish(kind, disk, reports[name])
@@ -277,7 +278,7 @@ class Compactor:
             shutil.rmtree(self.scratch, ignore_errors=True)  # the next round retries
 
     def _find_tenants(self) -> None:
-        """Keep a `TenantCompactor` for each tenant that is ours now. Blocking."""
+        """Keep a `TenantCompactor` for each tenant that we now own. Blocking."""
         before = self._tenants
         self._tenants = {
             name: before.get(name) or TenantCompactor(name, self.tools)
@@ -291,7 +292,7 @@ class Compactor:
         }
 
     def _is_due(self, tenant: str, kind: Round) -> bool:
-        """Return whether the tenant is listed in this round, and count the round."""
+        """Count down the tenant's skipped rounds; return whether to process it now."""
         self._rounds_to_skip[tenant] -= 1
         return kind.is_manual or self._rounds_to_skip[tenant] < 0
 
@@ -308,7 +309,7 @@ class Compactor:
             self.progress.running, self.progress.due = None, ()
 
     async def _make_room(self) -> Cutoff:
-        """Shrink the hot tier to fit the disk share; return which days to drop too."""
+        """Shrink the hot tier to fit the disk share; return the cutoff for old days."""
         if self.disk is None:
             return Cutoff()
         share, hot_tier = self.disk
@@ -319,7 +320,7 @@ class Compactor:
         return await asyncio.to_thread(self._disk_cutoff)
 
     def _room_bytes(self) -> int:
-        """Return the room for the object store and the hot tier together. Blocking."""
+        """Return the bytes that the object store and the hot tier may use. Blocking."""
         assert self.disk is not None
         share, hot_tier = self.disk
         hot_bytes = hot_tier.hot_tier_bytes() if share.has_hot_tier() else 0

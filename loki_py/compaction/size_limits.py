@@ -20,8 +20,8 @@ class Cutoff:
 def usage_of(catalog: Catalog) -> Counter[str]:
     """Return the bytes of a tenant's packs by the day of their newest entry.
 
-    Days that a size limit has hidden still count until they are deleted, so the rule
-    that hid them also shows whether they fit again.
+    Days that a size limit has hidden still count until they are deleted. So the same
+    calculation that hid those days also shows whether they fit the limit again.
     """
     hidden = [
         catalog.files[key]
@@ -41,7 +41,10 @@ def usage_of(catalog: Catalog) -> Counter[str]:
 
 
 def cutoff_of(usage: Mapping[str, int], bytes_max: int, limit: str) -> Cutoff:
-    """Return the cutoff that drops the fewest oldest days; the newest always stays."""
+    """Return the cutoff that drops just enough old days to fit `bytes_max`.
+
+    The newest day is never dropped.
+    """
     left, cutoff = sum(usage.values()), Cutoff()
     for day, following in pairwise(sorted(usage)):
         if left <= bytes_max:

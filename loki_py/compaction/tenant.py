@@ -1,4 +1,4 @@
-"""Bring the objects of one tenant up to date: index, merge, limit, clean.
+"""Compact one tenant: index unindexed packs, merge, apply size limits, and delete.
 
 A round has two parts, because the disk's limit concerns all tenants together: `merge`
 is called for each tenant first, then `finish`. Blocking steps run on threads, one at a
@@ -41,26 +41,28 @@ from loki_py.storage.inventory import keys_of, problem_of
 from loki_py.storage.removal import Reason
 
 PASSES_MAX = 8
-"""A merge can make another one due; a round follows this many such steps."""
+"""Maximum scheduling passes in a row; one merge can make another merge due."""
 
 FAILURES_MAX = 3
 """After this many failed merges, the tenant's other merges wait for the next round."""
 
 UPGRADES_MAX = 4
-"""Files that one pass rewrites only for their format, so that a round stays short."""
+"""Maximum files per pass that are rewritten only to upgrade their format. The limit
+keeps a round short."""
 
 UNINDEXED_NS_MAX = 10 * MINUTE_NS
-"""How long a pack's writer gets to index it; capped at the deletion delay."""
+"""How long the compactor waits for a pack's writer to write the index file, before it
+indexes the pack itself. The wait is capped at the deletion delay."""
 
 BUSY_NS = HOUR_NS
 """A tenant is idle if no work is left and its index has not grown for this long."""
 
 
 class PatternFiles(Protocol):
-    """Stored patterns, which hold text of lines. Blocking."""
+    """The stored log patterns, which contain text from log lines. Blocking."""
 
     def scrub(self, tenant: str, tombstones: Tombstones, *, before_ns: int = 0) -> None:
-        """Destroy the patterns of removed lines, and of the days before a time."""
+        """Delete the patterns of removed lines, and of the days before `before_ns`."""
         ...
 
     def plan(
@@ -71,12 +73,12 @@ class PatternFiles(Protocol):
 
 
 class LakeTables(Protocol):
-    """The views of the index that other query engines read. Blocking."""
+    """The tables through which other query engines read the live packs. Blocking."""
 
     def update(
         self, tenant: str, catalog: Catalog, *, may_remove: bool
     ) -> Collection[str]:
-        """Publish the live packs; return those whose format is too old for that."""
+        """Publish the live packs; return the packs left out for an outdated format."""
         ...
 
 
@@ -87,7 +89,7 @@ class CompactorContext:
     Attributes:
         closed_ns: see `schedule.groups_of`.
         delay_ns: how long a merge can be undone.
-        on_changed: called with a tenant whose live packs have changed; any thread.
+        on_changed: called, on any thread, with a tenant whose live packs have changed.
     """
 
     store: ObjectStore
@@ -110,8 +112,8 @@ class Round:
     Attributes:
         is_manual: an operator started the round. Quarantined objects are retried, the
             packs of open merges are verified, and entries that have expired since
-            midnight are removed too. Scheduled rounds skip those entries, or each would
-            rewrite packs for the few that expired since the previous round.
+            midnight are removed too. Scheduled rounds skip those entries; otherwise
+            every round would rewrite packs just to remove a few newly expired entries.
         closed: treat all days as closed, including today.
     """
 
@@ -128,7 +130,7 @@ class TenantCompactor:
     """Remembers the index of a tenant between rounds, so each file is read once.
 
     Attributes:
-        bad_packs: why some packs cannot be read, by key; they are not merged.
+        bad_packs: the error of each unreadable pack, by key; these are not merged.
     """
 
     def __init__(self, tenant: str, tools: CompactorContext) -> None:
@@ -137,9 +139,10 @@ class TenantCompactor:
         self.bad_packs: dict[str, str] = {}
         self._tools = tools
         self._due = Due()
-        # The evicted requests, each with the unindexed packs that may hold its entries.
+        # Delete requests whose entries the ingesters no longer hold, each with the
+        # unindexed packs that may contain those entries.
         self._evicted: dict[DeleteRequest, set[str]] = {}
-        self._tried: dict[str, tuple[Due, bool]] = {}  # by file: did nothing match?
+        self._tried: dict[str, tuple[Due, bool]] = {}  # per file: (due, no match)
         self._outdated: Collection[str] = ()
         self._scrubbed: tuple[Tombstones, int] | None = None
         self._merge_ages = AgeClock[str](tools.clock)
@@ -159,7 +162,7 @@ class TenantCompactor:
         )
 
     def set_aside(self) -> dict[str, str]:
-        """Return why some objects cannot be read, by key."""
+        """Return the error of each unreadable index file and pack, by key."""
         return self.catalog.damaged | self.bad_packs
 
     async def merge(self, kind: Round, report: Report) -> None:
@@ -171,7 +174,7 @@ class TenantCompactor:
             for memory in (self.bad_packs, self._tried, self.catalog.damaged):
                 memory.clear()
         await asyncio.to_thread(self.update_due)
-        # Entries that ingesters still hold must be in packs before these are listed.
+        # Ingesters must flush the entries to be deleted before we list the packs.
         evicted = [r for r in self._due.unprocessed if await self._evict(r)]
         await asyncio.to_thread(self.refresh)
         # Nearly every listing catches a flush that has written its pack but not yet its
@@ -210,7 +213,7 @@ class TenantCompactor:
         await self._update_table()
 
     def update_due(self) -> Due:
-        """List the delete requests. Blocking."""
+        """Reload the tenant's due delete requests and retention. Blocking."""
         self._due = self._tools.policy.due_of(self.tenant)
         return self._due
 
@@ -235,7 +238,7 @@ class TenantCompactor:
         self._due = tools.policy.at_present(self._due)
 
     def due_merges(self, kind: Round) -> list[MergeJob]:
-        """Return the merges to do next; no file is in two."""
+        """Return the merges to do next; each file is in at most one merge."""
         tools, due = self._tools, kind.scheduled(self._due)
         live = self.catalog.live()
         readable = [f for f in live if pack_keys_of([f]).isdisjoint(self.bad_packs)]
@@ -269,13 +272,17 @@ class TenantCompactor:
         )
 
     def delays_left_ns(self) -> dict[str, int]:
-        """Return how long each open merge still waits, by its last index file."""
+        """Return each open merge's remaining delay, keyed by its last index file."""
         merges = {file.key: file.written_ns for file in self.catalog.open_merges()}
         ages = self._merge_ages.of(merges)
         return {key: max(self._tools.delay_ns - ages[key], 0) for key in merges}
 
     def pattern_tombstones(self, kind: Round) -> Tombstones:
-        """Return the tombstones for stored patterns, where removal cannot be undone."""
+        """Return the tombstones to apply to stored patterns.
+
+        Removing patterns cannot be undone, so retention rules are included only once
+        they have been unchanged for the deletion delay.
+        """
         due = kind.scheduled(self._due)
         age_ns = self._rule_ages.of({due.retention: None})[due.retention]
         if due.retention == FOR_EVER or age_ns < self._tools.delay_ns:
@@ -306,8 +313,8 @@ class TenantCompactor:
         """Index the packs that have been without an index file for a while.
 
         If their writer is only slow, two index files list them, which is harmless.
-        Packs of a day with a damaged index file are skipped: once restored, it may list
-        them.
+        Packs of a day with a damaged index file are skipped, because that file may list
+        them once it is restored.
         """
         tools = self._tools
         in_doubt = set(map(folder_of, self.catalog.damaged))

@@ -53,7 +53,7 @@ class Finding:
 
 
 def repair_of(error: Exception, if_damaged: str) -> str:
-    """Return the repair advice for a file; an intact file must never be discarded."""
+    """Return the repair advice for a file; never advise discarding an intact file."""
     if isinstance(error, UnknownVersion):
         return _UPGRADE
     return _REPORT if isinstance(error, Undecodable) else if_damaged
@@ -134,7 +134,7 @@ def rebuild_index(space: Workspace, tenant: str) -> Iterator[RebuiltDay]:
     """Index all packs that lack an index file, and remove missing packs from the index.
 
     Nothing else may write to the store. A damaged index file stays while any pack is
-    unreadable, since it may be the only record of what is missing.
+    unreadable, since that file may be the only record of what is missing.
 
     Raises: UnknownVersion, Unavailable.
     """
@@ -168,7 +168,7 @@ def _incomplete(catalog: Catalog) -> Iterator[FileSummary]:
 def _drop_lost_packs(space: Workspace, catalog: Catalog, file: FileSummary) -> None:
     """Swap an index file for a copy without its missing packs, and undo its merge.
 
-    A copy replaces nothing, so the remaining sources of that merge become live again.
+    The copy hides no files, so the remaining sources of that merge become live again.
     """
     merges = [
         m for m in catalog.open_merges() if m.merge and file.key in m.merge.siblings

@@ -1,4 +1,4 @@
-"""The resources of the merge process's jobs, and how they publish index files.
+"""The resources that jobs in the merge process use, and the writing of index files.
 
 Blocking.
 """
@@ -35,7 +35,7 @@ class Workspace:
     """The object store, and a local folder for one job at a time.
 
     Attributes:
-        writer: the instance; part of every key.
+        writer: the name of this instance; it is part of every new object key.
         folder: where packs are written before their upload.
         pack_bytes: compressed size of a new pack.
     """
@@ -88,7 +88,7 @@ class Workspace:
         return self.put_index(self.new_key(tenant, "index", day), data)
 
     def put_index(self, key: str, data: bytes) -> FileSummary:
-        """Store an index file, once it is known to be readable."""
+        """Check that an index file can be decoded, then store it."""
         summary = FileSummary.of(key, decode_index_file(data))
         self.store.put(key, data)
         self.at_step("index written")

@@ -17,11 +17,11 @@ from loki_py.deletion.store import DeleteStore
 from loki_py.model.tombstones import FOR_EVER, NO_TOMBSTONES, Tombstone, Tombstones
 
 REFRESH_NS = 30_000_000_000
-"""Maximum age of a listing. A request takes this long to have an effect only if another
-process created it and the change notification was lost."""
+"""How long a tenant's cached requests stay valid. A new request takes this long to have
+an effect only if another process created it and the change notification was lost."""
 
 TENANTS_MAX = 10_000
-"""Tenants whose requests are cached."""
+"""Maximum number of tenants whose requests are cached."""
 
 DISABLED = "disabled"
 """The deletion mode in which requests have no effect."""
@@ -32,8 +32,8 @@ class _CachedTombstones:
     """A tenant's deletions as last listed.
 
     Attributes:
-        listed_ns: monotonic time of the listing; None if they have changed since.
-        changes: how often they changed.
+        listed_ns: monotonic time of the listing; None if the cache was invalidated.
+        changes: how many times the cache was invalidated.
     """
 
     tombstones: tuple[Tombstone, ...] = ()
@@ -75,7 +75,7 @@ class ActiveTombstones:
         return self._clock.monotonic_ns() - cached.listed_ns < REFRESH_NS
 
     async def prepare(self, tenant: str) -> None:
-        """List the tenant's requests unless the cached ones are up to date.
+        """List the tenant's requests unless the cached requests are up to date.
 
         Raises: DataUnreadable, Unavailable.
         """
@@ -91,7 +91,7 @@ class ActiveTombstones:
                 cached.listed_ns = now_ns
 
     def changed(self, tenant: str) -> None:
-        """List the tenant's requests again before its next query."""
+        """Invalidate the tenant's cached requests, so its next query reloads them."""
         if (cached := self._tenants.get(tenant)) is not None:
             cached.change()
 

@@ -1,4 +1,4 @@
-"""What the compactor removes from a tenant's packs. Pure."""
+"""The delete requests and retention that the compactor applies to a tenant. Pure."""
 
 from collections.abc import Collection
 from dataclasses import dataclass, replace
@@ -38,7 +38,7 @@ class Due:
         """Return the reasons that can apply to entries in an inclusive time range.
 
         Args:
-            applied: ids of requests that are known to match none of them.
+            applied: ids of requests that are known to match none of those entries.
         """
         requests = tuple(
             each

@@ -30,10 +30,11 @@ class DeleteRequest(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         id: eight hexadecimal digits.
-        query: a log query; what it returns is deleted.
+        query: a log query; the entries that it matches are deleted.
         start_ns, end_ns: the half-open interval [start_ns, end_ns).
-        created_ns: when it was made.
-        by: "", or the size limit for which an earlier release made the request.
+        created_ns: when the request was created.
+        by: empty for a user's request. If an earlier release created the request to
+            enforce a size limit, the name of that limit.
     """
 
     id: str

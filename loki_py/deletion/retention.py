@@ -1,4 +1,4 @@
-"""How long a tenant's limits retain its entries. Pure."""
+"""Validate a tenant's retention limits, and convert them to a `Retention`. Pure."""
 
 from functools import partial
 
@@ -9,7 +9,7 @@ from loki_py.model.tombstones import FOR_EVER, Retention, StreamRetention
 
 
 def check_retention(limits: Limits) -> None:
-    """Check the selectors that were set with these limits, not those they inherit.
+    """Validate the `retention_stream` selectors, unless the limits only inherit them.
 
     Raises: ConfigInvalid, naming the limit and the selector.
     """

@@ -1,6 +1,6 @@
 """Create, list and cancel the delete requests of tenants.
 
-Owns nothing. `notify` informs every process that a tenant's requests changed.
+Owns no tasks. `notify` informs every process that a tenant's requests changed.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ class Deletions:
     async def create(
         self, tenant: str, query: str, *, start_ns: int, end_ns: int
     ) -> DeleteRequest:
-        """Delete what a query returns in [start, end); queries omit it at once."""
+        """Create a delete request for [start, end); it hides the entries at once."""
         self._check_available(tenant)
         deleting_query(query)
         request = await asyncio.to_thread(
@@ -70,8 +70,8 @@ class Deletions:
         """Cancel a request; entries that the compactor has removed do not return.
 
         Args:
-            force: cancel it although its entries may be removed already. A processed
-                request then stops hiding later pushes.
+            force: cancel even if the request's entries may already be removed. A
+                processed request then stops hiding matching entries pushed later.
 
         Raises: RequestRejected, Unavailable.
         """

@@ -63,8 +63,8 @@ def _live_of(states: Mapping[str, set[RequestState]]) -> dict[str, RequestState]
 class DeleteStore:
     """The delete requests of all tenants.
 
-    Files never change, so those that were read are cached as long as their requests are
-    listed.
+    Request files never change, so each file is read once and then cached for as long as
+    its request is listed.
     """
 
     def __init__(self, store: ObjectStore) -> None:
@@ -114,7 +114,7 @@ class DeleteStore:
     def list_with_erasing(
         self, tenant: str
     ) -> tuple[Sequence[ListedRequest], frozenset[str]]:
-        """Return `list`, and the ids for `Due.erasing`.
+        """Return the result of `list`, and the ids of processed but unerased requests.
 
         Requests that earlier releases created for size limits are left out: they would
         hide later pushes, and the compactor applies the limits without them.
@@ -144,7 +144,7 @@ class DeleteStore:
     def find(self, tenant: str, request_id: str) -> tuple[RequestState, int] | None:
         """Return a request's state and creation time; None if cancelled or unknown.
 
-        Its file is not read, so that damaged ones can be cancelled.
+        The request's file is not read, so that a damaged request can be cancelled.
 
         Raises: Unavailable.
         """
@@ -160,7 +160,7 @@ class DeleteStore:
                 self._store.put(marker_of(key, state), b"")
 
     def mark_erased(self, tenant: str, request_ids: Collection[str]) -> None:
-        """Mark requests as erased, also those that were cancelled meanwhile."""
+        """Mark requests as erased, even if they were cancelled meanwhile."""
         for key in self._states(tenant):
             if id_of(key) in request_ids:
                 self._store.put(marker_of(key, RequestState.ERASED), b"")

@@ -4,7 +4,7 @@ The table is a view of the live index. The compactor publishes a snapshot of it 
 each change, and everything else reads the newest snapshot.
 
 Reading order: `table` defines the contents of a snapshot, `selection` chooses its
-packs, and `snapshots` locates it in the store. `publishing` writes it with `iceberg`.
-`sql` queries it. `sink` copies it to ClickHouse with `clickhouse`. `extra` checks that
-the optional libraries are installed.
+packs, and `snapshots` locates it in the store. `publishing` writes snapshots, which
+`iceberg` encodes. `sql` queries the table. `sink` copies the table to ClickHouse using
+`clickhouse`. `extra` checks that the optional libraries are installed.
 """

@@ -1,8 +1,8 @@
 """Make a ClickHouse table equal to a tenant's current snapshot, a day at a time.
 
-Each row carries a digest of the packs that its day was copied from, so the target
-itself says which days differ, and no cursor is needed. A day is written to a staging
-table and then replaces its partition atomically.
+Each row carries a digest of the packs that its day was copied from, so the
+ClickHouse table itself shows which days differ, and no cursor is needed. A day is
+written to a staging table and then replaces its partition atomically.
 
 Blocking; runs in a child process.
 """
@@ -34,7 +34,7 @@ from loki_py.storage.packs import open_pack
 TABLE = "otel_logs"
 
 INSERT_BYTES = 32 << 20
-"""Line bytes that are read and inserted at once."""
+"""How many bytes of log lines are read and inserted in one batch."""
 
 _CREATE = f"""
 CREATE TABLE IF NOT EXISTS {TABLE} (
@@ -64,7 +64,7 @@ PARTITION BY (Tenant, Day)
 ORDER BY (ServiceName, TimestampTime, Timestamp)
 """
 
-# All rows of a part have the same values, so its first row is enough.
+# All rows of a MergeTree part share their day and digest, so only its first is read.
 _DIGESTS = f"""
 SELECT toString(Day), groupUniqArray(Digest) FROM {TABLE}
 WHERE Tenant = %(tenant)s AND _part_offset = 0 GROUP BY Day
@@ -75,9 +75,9 @@ _PARTITION = "PARTITION (%(tenant)s, %(day)s)"
 
 
 def sync_tenant(space: Workspace, dsn: str, tenant: str) -> int:
-    """Replace or drop the days that differ; return their number.
+    """Replace or drop the days that differ from the snapshot; return how many.
 
-    Raises: Unavailable, also for errors of the target; CorruptData, ObjectNotFound.
+    Raises: Unavailable, also for ClickHouse errors; CorruptData, ObjectNotFound.
     """
     import clickhouse_connect  # noqa: PLC0415  # not in the server's process
     from clickhouse_connect.driver.exceptions import ClickHouseError  # noqa: PLC0415
@@ -106,7 +106,8 @@ def sync_tenant(space: Workspace, dsn: str, tenant: str) -> int:
 def options_of(dsn: str) -> dict[str, Any]:
     """Return the driver's arguments for a DSN.
 
-    The driver ignores the scheme and `secure` in it: it chooses TLS by the port.
+    `secure` is passed explicitly, because the driver ignores the DSN's scheme and its
+    `secure` parameter, and would choose TLS by the port.
     """
     parts = urlsplit(dsn)
     if parts.scheme == "chdb":
@@ -138,7 +139,7 @@ def _replace(
             }
             client.insert_arrow(staging, pa.table(_columns_of(batch) | columns))
             space.at_step("rows inserted")
-    # A repeated insert, or another server behind a load balancer, would show here.
+    # The count detects repeated inserts, and inserts load-balanced to another server.
     count = int(client.command(f"SELECT count() FROM {staging}"))  # noqa: S608
     if count != (wanted := sum(file.rows for file in day.files)):
         raise Unavailable(f"{staging} has {count} rows of {name}, not {wanted}")

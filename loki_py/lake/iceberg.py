@@ -94,7 +94,7 @@ def files_of(
 
 
 def _schema_of(table: LakeTable) -> Schema:
-    """The field ids are those of `chunks.pack.schema`."""
+    """Return the Iceberg schema, with the same field ids as `chunks.pack.schema`."""
     text = StringType()
 
     def map_of(key_id: int) -> MapType:
@@ -177,7 +177,7 @@ def _metadata_of(
         "last-partition-id": 999,
         "default-sort-order-id": 0,
         "sort-orders": [{"order-id": 0, "fields": []}],
-        # Without `gc.enabled`, engines refuse to expire snapshots or remove files.
+        # `gc.enabled` = false keeps engines from expiring snapshots or removing files.
         "properties": {COMPLETE_PROPERTY: complete.isoformat(), "gc.enabled": "false"},
         "current-snapshot-id": snapshot_id,
         "refs": {"main": {"snapshot-id": snapshot_id, "type": "branch"}},

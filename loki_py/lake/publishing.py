@@ -1,4 +1,4 @@
-"""Publish a snapshot when a tenant's live packs have changed, and remove old ones.
+"""Publish a snapshot when a tenant's live packs have changed, and remove old snapshots.
 
 `Publisher` runs on a thread of the compactor, `write_snapshot` in its merge process.
 """
@@ -47,10 +47,10 @@ class Published(NamedTuple):
 def write_snapshot(
     space: Workspace, tenant: str, catalog: Catalog, location: str, flushed_ns: int
 ) -> Published:
-    """Write a snapshot of the catalog, unless the current one is the same.
+    """Write a snapshot of the catalog, unless it would equal the current snapshot.
 
     Args:
-        flushed_ns: entries before this time have left the ingesters.
+        flushed_ns: the ingesters have flushed all entries before this time.
 
     Raises: Unavailable.
     """
@@ -107,14 +107,14 @@ class Publisher:
         snapshots, live = snapshots_of(self.store, tenant), catalog.live()
         if not (snapshots or live):
             return ()
-        # In whole hours, and not far beyond the newest entry, so that the table of an
-        # idle tenant stops changing.
+        # `flushed_ns` is rounded down to the hour and capped at an hour after the
+        # newest entry, so that the table of an idle tenant stops changing.
         newest_ns = max((file.newest_ns for file in live), default=0)
         flushed_ns = min(self.clock.now_ns() - self.flush_ns, newest_ns + HOUR_NS)
         flushed_ns -= flushed_ns % HOUR_NS
         inputs = digest_of([inputs_of(live), str(flushed_ns), *catalog.damaged])
         known, last = self._published.get(tenant, ("", None))
-        # Another compactor may have published an older view since.
+        # Another compactor may have published an older state since our last snapshot.
         is_current = last and committed(snapshots)[-1:] == [last.name]
         if not (last and is_current and last.is_final and known == inputs):
             last = self.jobs.run(
@@ -130,7 +130,7 @@ class Publisher:
     def _remove_replaced(
         self, tenant: str, snapshots: Mapping[str, Sequence[SnapshotPart]]
     ) -> None:
-        """Remove snapshots, complete or not, replaced at least `delay_ns` ago."""
+        """Remove snapshots superseded at least `delay_ns` ago, even if uncommitted."""
         ages = self._ages.setdefault(tenant, AgeClock(self.clock))
         made = {name: written_ns_of(name) for name in committed(snapshots)}
         ripe = (name for name, age in ages.of(made).items() if age >= self.delay_ns)

@@ -1,8 +1,9 @@
-"""Choose the live packs that hold no entry twice.
+"""Choose a set of live packs that contains no duplicate entries.
 
 Queries drop duplicates while they read, but other engines cannot. The packs of one
-index file have none. Two files can share an entry only where a stream has overlapping
-times in both; then the smaller is left out until the compactor has merged them.
+index file contain no duplicates. Two index files can share an entry only if a stream's
+time ranges in them overlap. In that case the smaller file is left out until the
+compactor has merged the two.
 
 Blocking; reads the footers of the days that have changed.
 """
@@ -33,7 +34,7 @@ from loki_py.storage.abc import ObjectStore
 from loki_py.storage.packs import open_pack
 
 FIELD_IDS_VERSION = 3
-"""The first version of packs whose columns have field ids."""
+"""The first pack format version in which columns have Parquet field ids."""
 
 FETCH_THREADS = 8
 
@@ -56,12 +57,12 @@ class _Pack:
 
 
 def inputs_of(files: Sequence[FileSummary]) -> str:
-    """Return a digest that changes with the packs of these files, not their keys."""
+    """Return a digest of the index files' pack keys, ignoring the files' own keys."""
     return digest_of(" ".join(pack.key for pack in file.packs) for file in files)
 
 
 def table_of(store: ObjectStore, catalog: Catalog, before: LakeTable) -> LakeTable:
-    """Return the table of a tenant; unchanged days are taken from an earlier one.
+    """Return the table of a tenant; unchanged days are reused from `before`.
 
     Raises: Unavailable.
     """
@@ -136,7 +137,7 @@ def _read(store: ObjectStore, ref: PackRef, *, has_spans: bool) -> _Pack:
 
 
 def _services_of(footer: PackFooter) -> tuple[str, str] | None:
-    """Return the bounds of the service names, if every row group has them."""
+    """Return the min and max service name; None if a row group lacks statistics."""
     parquet = footer.parquet.parsed()
     column = footer.parquet.column_names.index(SERVICE)
     names: list[str] = []

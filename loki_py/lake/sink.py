@@ -1,4 +1,4 @@
-"""Keep one ClickHouse target current, independent of the compactor and other targets.
+"""Keep one ClickHouse server in sync, without blocking the compactor or other sinks.
 
 Owns a task, and a child process while it works.
 """
@@ -20,7 +20,7 @@ log = logger_of("lake")
 
 @dataclass(slots=True, eq=False)
 class Sink:
-    """Copies the tenants whose snapshot has changed; failures wait for the next round.
+    """Copies changed snapshots to ClickHouse; a failed copy is retried next round.
 
     Attributes:
         failures: counts failed copies.
@@ -55,7 +55,7 @@ class Sink:
             self._task.get_loop().call_soon_threadsafe(self._note, tenant, name)
 
     def status(self) -> list[dict[str, object]]:
-        """Return a row for each tenant."""
+        """Return the sync status of each tenant."""
         return [
             {
                 "target": self.target,

@@ -1,7 +1,8 @@
 """Find and read the snapshots of a tenant's table (docs/formats/lake.md).
 
-A snapshot is four objects `<tenant>/lake/metadata/<name>.<part>`. The metadata is
-written last and commits it; the committed snapshot with the highest name is current.
+A snapshot is four objects `<tenant>/lake/metadata/<name>.<part>`. The metadata object
+is written last and commits the snapshot. The committed snapshot with the highest name
+is the current snapshot.
 
 Blocking.
 """
@@ -19,7 +20,7 @@ from loki_py.model.object_keys import prefix_of
 from loki_py.storage.abc import ObjectStore
 
 TRIES_MAX = 3
-"""A snapshot can be removed between the listing and the read."""
+"""Maximum read attempts; an object can be removed between the listing and the read."""
 
 _NAME = re.compile(r"\d{9}-[0-7][0-9A-HJKMNP-TV-Z]{25}")
 
@@ -41,7 +42,7 @@ def key_of(tenant: str, name: str, part: SnapshotPart) -> str:
 
 
 def snapshots_of(store: ObjectStore, tenant: str) -> dict[str, list[SnapshotPart]]:
-    """Return the parts that exist of each snapshot, oldest snapshot first."""
+    """Return which objects of each snapshot exist, oldest snapshot first."""
     prefix = prefix_of(tenant, "lake") + "metadata/"
     parts = {part.value: part for part in SnapshotPart}
     found: dict[str, list[SnapshotPart]] = {}
@@ -59,7 +60,7 @@ def committed(snapshots: Mapping[str, Sequence[SnapshotPart]]) -> list[str]:
 def read_current(
     store: ObjectStore, tenant: str, part: SnapshotPart
 ) -> tuple[str, bytes] | None:
-    """Return the name of the current snapshot and one of its parts, if there is one."""
+    """Return the current snapshot's name and the bytes of `part`; None if absent."""
     for _ in range(TRIES_MAX):
         if not (names := committed(snapshots_of(store, tenant))):
             return None

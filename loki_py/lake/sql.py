@@ -1,8 +1,8 @@
 """Run SQL on a tenant's table with DuckDB, in this process.
 
-The table is chosen from the index as for a snapshot, so nothing need be published.
-Objects of a bucket are read through our own client, because DuckDB would have to
-download an extension. Blocking.
+The table's packs are selected from the index in the same way as for a snapshot, so no
+snapshot has to be published first. Objects in a bucket are read through our own client,
+because DuckDB would have to download an extension. Blocking.
 """
 
 from collections.abc import Sequence
@@ -65,7 +65,7 @@ class _Packs(AbstractFileSystem):  # type: ignore[misc]
 
 
 def live_table(space: Workspace, tenant: str) -> LakeTable:
-    """Return the table of the index as it is now.
+    """Return the tenant's table, built from the current index.
 
     Raises: Unavailable, UnknownVersion.
     """

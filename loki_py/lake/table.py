@@ -15,7 +15,7 @@ TABLE = "logs"
 FIXED_COLUMNS = ("timestamp", "nanos", SERVICE, "labels", "line", REST)
 
 METADATA_COLUMNS_MAX = 1_000
-"""Structured metadata names beyond this limit get no column in the table."""
+"""Maximum number of structured metadata names that get their own table column."""
 
 
 class DataFile(Struct, frozen=True):
@@ -24,7 +24,7 @@ class DataFile(Struct, frozen=True):
     Attributes:
         oldest_ns, newest_ns: bounds of its entries, both included.
         services: the lowest and the highest service name; None if unknown.
-        layout: its position in `TableDay.layouts`.
+        layout: the index of the pack's layout in `TableDay.layouts`.
     """
 
     key: str
@@ -41,8 +41,8 @@ class PackLayout(Struct, frozen=True):
     """The optional columns of a pack.
 
     Attributes:
-        metadata: the column of each metadata name that has one.
-        has_rest: whether there is a map of other names.
+        metadata: maps structured metadata names to their columns in the pack.
+        has_rest: whether the pack has a map column for all other metadata names.
     """
 
     metadata: dict[str, str]
@@ -71,10 +71,11 @@ class LakeTable(Struct, frozen=True):
     """One state of the table.
 
     Attributes:
-        days: by yyyy-mm-dd.
+        days: the contents of each day, keyed by yyyy-mm-dd.
         columns: the table's column for each metadata name.
-        schema_id: changes whenever `columns` do.
-        missing_ns: the oldest flushed entry that may be missing; None if there is none.
+        schema_id: incremented whenever `columns` changes.
+        missing_ns: the timestamp of the oldest flushed entry that may be missing from
+            the table; None if no entry is missing.
     """
 
     days: dict[str, TableDay] = {}
@@ -104,7 +105,7 @@ class SnapshotState(Struct, frozen=True):
     """Our own record of a snapshot.
 
     Attributes:
-        location: the URL that keys are appended to.
+        location: the object store's base URL, to which object keys are appended.
         complete_ns: entries before this time are in the table.
     """
 
@@ -122,9 +123,9 @@ def digest_of(texts: Iterable[str]) -> str:
 def columns_of(days: Iterable[TableDay], before: Mapping[str, str]) -> dict[str, str]:
     """Return the table's column for each metadata name.
 
-    A column keeps its name as long as it exists. A new one gets `_` appended while its
-    name is taken, ignoring case, as some engines do. Names with the same field id get
-    no column, because readers could not tell their values apart.
+    A column keeps its name as long as it exists. A new column's name gets `_` appended
+    until it is unique; case is ignored, because some engines ignore it. Metadata names
+    that share a field id get no column, as readers could not tell their values apart.
     """
     names = {name for day in days for each in day.layouts for name in each.metadata}
     names.update(ROLLUP_NAMES)

@@ -7,5 +7,5 @@ operators); then the modules that use the store or the clock: `identity`, `lifec
 (maintains our own entry), `mirror` (the last known state), `watcher` (feeds a mirror),
 `holder_keys` (records which instances may hold data) and `holders` (reads those keys).
 
-Nothing here knows what an ingester is.
+This package does not depend on the ingester's code.
 """

@@ -28,7 +28,7 @@ class InstanceState(Enum):
     """The states of an instance; one that has left has no entry."""
 
     PENDING = "PENDING"
-    """Started, and is reading its disk. May hold data if it already has tokens."""
+    """The instance is reading its disk. It may hold data if it already has tokens."""
     JOINING = "JOINING"
     """Has its tokens and serves reads; accepts no pushes yet."""
     ACTIVE = "ACTIVE"
@@ -51,7 +51,7 @@ class Placement(msgspec.Struct, frozen=True):
         )
 
     def covers(self, other: "Placement") -> bool:
-        """Whether it survives every failure that the other survives."""
+        """Whether this placement survives every failure that `other` survives."""
         return self.weakest(other) == other
 
 
@@ -60,8 +60,9 @@ class Holding(msgspec.Struct, frozen=True):
 
     Attributes:
         placement: the weakest placement of any of the entries.
-        since_ns: none was pushed before this time.
-        serial: a counter stored on the disk; a disk with a lower value is an old copy.
+        since_ns: all of the entries were pushed at or after this time.
+        serial: a counter that is also stored on the disk. A disk with a lower value is
+            an outdated copy.
     """
 
     placement: Placement
@@ -70,10 +71,10 @@ class Holding(msgspec.Struct, frozen=True):
 
 
 class Repair(msgspec.Struct, frozen=True):
-    """Turns a holder key into a repair marker: the entries on that disk are lost.
+    """The details of a repair marker, which records that a holder's entries are lost.
 
     Attributes:
-        cause: for messages; a key of `repairs.CAUSES`.
+        cause: why the entries are lost; a key of `repairs.CAUSES`, used in messages.
         waiting: the holders that have yet to flush what they had at `began_ns`.
         lost_with: if not empty, the lost holders that together may have been a quorum.
     """
@@ -94,11 +95,12 @@ class InstanceDesc:
         registered_ns: when the instance first registered, by its own clock.
         started_ns: when this process started; distinguishes two processes with one id.
         heartbeat_ns: its last heartbeat, by its own clock.
-        cluster_id, disk_id: see `identity`; empty in entries of `f25f94c5` and earlier.
-        release: the version of its program; empty in those entries too.
+        cluster_id, disk_id: see `identity`; empty if the writer ran commit `f25f94c5`
+            or earlier.
+        release: the version of loki_py that it runs; also empty for those old writers.
         reads: the newest version of each shared format that it can read, by name.
-        holding, repair: only in the keys of `holders`.
-        seen_ns: when we saw the heartbeat, in contact time (`RingDesc`); not written.
+        holding, repair: set only in holder keys and repair markers; see `holders`.
+        seen_ns: when we saw the heartbeat, in contact time (`RingDesc`); not stored.
     """
 
     instance_id: str

@@ -19,14 +19,14 @@ from loki_py.ring.repairs import Keys
 from loki_py.ring.settings import RingSettings
 
 ATTEMPTS_MAX = 1_000
-"""Attempts per change; an attempt fails only if another process made a change."""
+"""Maximum attempts per change; an attempt is retried only after a write conflict."""
 
 Changes: TypeAlias = Mapping[str, InstanceDesc | None]
-"""New values by name; None deletes the key."""
+"""The new value of each changed key, by name; None deletes the key."""
 
 Claim: TypeAlias = Callable[[InstanceDesc | None], tuple[InstanceDesc, str | None]]
-"""Receives the stored key of our id, if any. Returns our new key, and the cause of a
-repair if the entries that the stored key represented are lost."""
+"""A callback that receives the holder key stored under our instance id, if any. It
+returns our new key and, if the stored key's entries are lost, the repair's cause."""
 
 _log = logger_of("ring")
 
@@ -41,7 +41,7 @@ class HolderKeys:
         self._clock = clock
 
     async def claim(self, own: InstanceDesc, decide: Claim) -> InstanceDesc:
-        """Write the key of this process, whose ring entry is `own`; return it.
+        """Write and return this process's holder key; `own` is its ring entry.
 
         Raises: InstanceSuperseded if another process has the ring entry.
         """
@@ -80,7 +80,7 @@ class HolderKeys:
         await self._change(changes_of)
 
     async def sign(self, markers: Collection[str], signers: Collection[str]) -> None:
-        """Record that holders have flushed; delete the markers that this completes."""
+        """Record that `signers` have flushed; delete markers of finished repairs."""
 
         def changes_of(keys: Keys) -> Changes:
             new = {
@@ -149,7 +149,7 @@ class HolderKeys:
         raise KvUnavailable(f"{ATTEMPTS_MAX} attempts to change a holder conflicted")
 
     async def _entry_of(self, owner: InstanceDesc) -> dict[str, int]:
-        """Return the revision of the owner's ring entry, by its key."""
+        """Return `{key: revision}` for the owner's ring entry."""
         key = self._ring.instance_key(owner.instance_id)
         entry = (await self._kv.read(key)).entries.get(key)
         if entry is None:

@@ -1,10 +1,11 @@
-"""A ring whose members hold data, and which of them are missing.
+"""Watch a ring whose members hold data, and track which members are missing.
 
 The store deletes an instance's entry when its lease ends, but the instance still has
 its data. So each instance that may hold data, a *holder*, has a second key without a
-lease. It writes that key before it accepts the first push. The key is removed when all
-its data is stored elsewhere, and becomes a marker when that data is lost (`repairs`).
-Readers count an instance with that key and without an entry as missing. Otherwise an
+lease. The holder writes this *holder key* before it accepts its first push. The key is
+removed when all the holder's data is stored elsewhere, and becomes a repair marker if
+the data is lost (see `repairs`).
+Readers count an instance with a holder key but no ring entry as missing. Otherwise an
 instance that has been down for hours would silently be left out of query results.
 
 Owns two watchers. Start it before the components that use it, and stop it after them.
@@ -75,7 +76,7 @@ class DataRing(RingWatcher):
         return self._views.stamp(is_unreachable=self.is_unreachable)
 
     def is_outdated(self, stamp: str) -> bool:
-        """Return whether the process with that stamp has stale holder keys."""
+        """Return whether the reader that sent `stamp` has stale holder keys."""
         now_ns = self._clock.monotonic_ns()
         return not self.is_unreachable and self._views.is_outdated(stamp, now_ns=now_ns)
 
@@ -115,7 +116,7 @@ class DataRing(RingWatcher):
         return (*super().unhealthy(), *self._gone(self.ring.instances))
 
     def read_set(self) -> ReadSet:
-        """Return the instances that a query must call now, and those missing."""
+        """Return the instances that a query must call, and the missing instances."""
         if self.is_settling:
             return ReadSet((), (), why_empty=_SETTLING)
         keys, timeout_ns = self.keys, self.settings.heartbeat_timeout_ns

@@ -25,7 +25,7 @@ class OwnIdentity:
         new_id: becomes the cluster's id if the store has none.
         disk_id: set before the first registration; empty without an ingester.
         cluster_id: set at the first registration. It never changes afterwards, because
-            callers send the id that they have seen in our entry.
+            callers send the id that they have seen in our ring entry.
     """
 
     kv: KvStore
@@ -37,7 +37,7 @@ class OwnIdentity:
     cluster_id: str = ""
 
     async def stored_cluster_id(self) -> str:
-        """Return the cluster's id; if the store has lost it, write ours.
+        """Return the cluster's id; if the store has none, write the id that we have.
 
         Raises: KvUnavailable.
         """
@@ -48,7 +48,7 @@ class OwnIdentity:
         return found
 
     async def added_to(self, desc: InstanceDesc) -> InstanceDesc:
-        """Return an entry of this process with its identity.
+        """Return a copy of the ring entry with this process's identity fields set.
 
         Raises: KvUnavailable.
         """
@@ -63,7 +63,7 @@ class OwnIdentity:
 
 
 async def id_in_cluster(kv: KvStore, prefix: str, new_id: str) -> str:
-    """Return the stored id, or store the new one.
+    """Return the stored cluster id; if there is none, store and return `new_id`.
 
     Raises: KvUnavailable.
     """

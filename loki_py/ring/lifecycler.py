@@ -1,9 +1,9 @@
 """Maintain this process's entry in a ring: register, send heartbeats, leave.
 
-Owns one task, one lease and the tokens file. Start it early, `join` when pushes can be
-accepted, `leave` when no more should come, and `stop` it last. If the store cannot be
-reached, the instance keeps serving, and registers again with its old tokens when the
-store is back.
+Owns one task, one lease and the tokens file. Start the lifecycler early and stop it
+last. Call `join` when pushes can be accepted, and `leave` when they should end. If the
+store cannot be reached, the instance keeps serving, and registers again with its old
+tokens when the store is back.
 """
 
 import asyncio
@@ -66,7 +66,7 @@ def read_tokens(path: Path) -> tuple[int, ...]:
 
 
 def write_tokens(path: Path, tokens: Sequence[int]) -> None:
-    """Write the tokens; a crash leaves the old file or the new one.
+    """Write the tokens; a crash leaves either the old file or the new file.
 
     Raises: OSError.
     """
@@ -80,7 +80,8 @@ def write_tokens(path: Path, tokens: Sequence[int]) -> None:
 
 
 CLAIMS_MAX = 1_000
-"""Attempts to claim tokens; one fails only if another instance claimed some."""
+"""Maximum attempts to claim tokens; a retry is needed only if another instance claimed
+tokens at the same time."""
 
 
 class InstanceSuperseded(Unavailable):
@@ -88,7 +89,7 @@ class InstanceSuperseded(Unavailable):
 
 
 class Lifecycler(TaskService):
-    """This process as one instance of one ring. Used on one event loop.
+    """Maintains this process's membership in one ring. Used on one event loop.
 
     Attributes:
         store_error: why the store rejected the last heartbeat; empty if it did not.
@@ -142,7 +143,7 @@ class Lifecycler(TaskService):
 
     @property
     def is_registered(self) -> bool:
-        """Whether the entry with our id was ours at the last heartbeat."""
+        """Whether this process owned its ring entry at the last heartbeat."""
         return bool(self._revision)
 
     def join(self) -> None:
@@ -170,7 +171,8 @@ class Lifecycler(TaskService):
     async def give_up_tokens(self) -> None:
         """Stop, and delete the tokens file.
 
-        With tokens, the restarted instance counts as missing until it reads its disk.
+        If the tokens were kept, the restarted instance would count as missing until it
+        had read its disk.
         """
         await self.stop()
         if self._tokens_path is not None:
@@ -179,7 +181,8 @@ class Lifecycler(TaskService):
     def reason_not_ready(self) -> str | None:
         """Return why other instances do not see us in the ring; None if they do.
 
-        If we were ACTIVE when the store became unreachable, they still do.
+        If we were ACTIVE when the store became unreachable, other instances still see
+        us in the ring.
         """
         name, state = self.settings.name, self.desc.state
         if self._wanted is InstanceState.LEAVING:
@@ -302,7 +305,10 @@ class Lifecycler(TaskService):
         }
 
     def _check_not_superseded(self, found: InstanceDesc | None) -> None:
-        """Raise if a newer process has our id; an older entry is from a snapshot."""
+        """Raise InstanceSuperseded if a newer process has registered with our id.
+
+        An older process's entry is ignored: it comes from a restored etcd snapshot.
+        """
         if (
             found is not None
             and self._was_registered
@@ -320,7 +326,7 @@ class Lifecycler(TaskService):
         try:
             await asyncio.to_thread(write_tokens, self._tokens_path, desc.tokens)
         except OSError as error:
-            # We will get other tokens at the next restart; nothing changes now.
+            # The only consequence is that we get different tokens after a restart.
             _log.warning("cannot write the tokens file", error=str(error))
 
     def _note_state(self, desc: InstanceDesc) -> None:

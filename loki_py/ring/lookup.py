@@ -3,7 +3,7 @@
 The owner of a token is the instance with the first token strictly greater,
 wrapping at the end. Further replicas are the next different instances, in
 different zones if the ring is zone-aware. Instances that accept no writes are not in
-the table, so the next ones take their place.
+the table, so the next instances clockwise take their place.
 
 Pure: a table is built from a `RingDesc` once and looks up a thousand tokens in one
 call.
@@ -32,8 +32,8 @@ class Ownership:
     """The tokens for which one instance is a replica.
 
     Attributes:
-        share: their fraction of all tokens.
-        ends: ascending; the first token after each interval.
+        share: the fraction of the token space that the instance is a replica for.
+        ends: the exclusive end of each token interval, ascending.
         is_own: for each interval, whether the instance is a replica.
     """
 
@@ -42,7 +42,7 @@ class Ownership:
     is_own: npt.NDArray[np.bool_]
 
     def count_of(self, tokens: Tokens) -> int:
-        """Return how many of the tokens are the instance's."""
+        """Return how many of the tokens the instance is a replica for."""
         after = np.searchsorted(self.ends, tokens, side="right") % len(self.ends)
         return int(np.count_nonzero(self.is_own[after]))
 
@@ -57,8 +57,8 @@ class ReplicaTable:
     Attributes:
         instances: the instances in the table; replica sets are indices into this.
         tokens: ascending; may be empty.
-        replicas: int32[len(tokens), replication factor], in ring order, padded with
-            NOBODY.
+        replicas: an array with one row per token and one column per replica. Each row
+            is in ring order and padded with NOBODY.
     """
 
     instances: tuple[InstanceDesc, ...]
@@ -67,7 +67,7 @@ class ReplicaTable:
     replication_factor: int
 
     def replicas_of(self, tokens: Tokens) -> Replicas:
-        """Return int32[n, replication factor]: the owners of each token."""
+        """Return a row for each token, with its owners as indices into `instances`."""
         if not len(self.tokens):
             return np.full((len(tokens), self.replication_factor), NOBODY, np.int32)
         after = np.searchsorted(self.tokens, tokens, side="right")
@@ -98,8 +98,8 @@ def build_table(
 ) -> ReplicaTable:
     """Return the table of the given instances.
 
-    A replica set is smaller than the factor if there are too few instances or, with
-    zones, too few zones.
+    A replica set is smaller than the replication factor if there are too few instances
+    or, in a zone-aware ring, too few zones.
     """
     assert replication_factor >= 1
     ordered = tuple(sorted(instances, key=lambda instance: instance.instance_id))
@@ -107,7 +107,7 @@ def build_table(
     counts = [len(instance.tokens) for instance in ordered]
     owners = np.repeat(np.arange(len(ordered), dtype=np.int32), counts)
     order = np.argsort(tokens, kind="stable")  # equal tokens stay in the order of ids
-    # No two replicas may be in the same domain.
+    # No two replicas may be in the same failure domain (zone or instance).
     names = [i.zone if zone_aware else i.instance_id for i in ordered]
     domains = np.unique(names, return_inverse=True)[1].astype(np.int32)
     replicas = _walk(owners[order], domains, replication_factor)
@@ -124,9 +124,9 @@ class TableCache:
         self._keys: list[tuple[str, tuple[int, ...], str, str, int]] = []
 
     def table_of(self, instances: Sequence[InstanceDesc]) -> ReplicaTable:
-        """Return the instances' table; the last one if only heartbeats changed."""
+        """Return the instances' table, reusing the cache if only heartbeats changed."""
         # A restarted instance needs a new table, because callers must see its new start
-        # time: a connection to its former process would wait before it reconnects.
+        # time. Otherwise they would keep the old connection, which is in backoff.
         keys = [
             (i.instance_id, i.tokens, i.zone, i.address, i.started_ns)
             for i in instances
@@ -142,7 +142,7 @@ class TableCache:
 
 
 def _walk(owners: Replicas, domains: Replicas, replication_factor: int) -> Replicas:
-    """Walk clockwise from all tokens at once until every set is full."""
+    """Walk clockwise from all tokens at once until every replica set is full."""
     count = len(owners)
     replicas = np.full((count, replication_factor), NOBODY, np.int32)
     owner_domains = domains[owners]

@@ -6,9 +6,9 @@ Trouble in the store must not look like the death of instances:
   it pauses while the store is unreachable or rejects writes. A long silence counts only
   in part, because delayed heartbeats may still arrive.
 - Instances whose entries vanish during or right after an outage get time to register
-  again, because the outage alone may have ended their leases. A former etcd leader that
-  resumes also ends leases, so in a ring whose instances announce that they are leaving,
-  an ACTIVE instance always gets a grace period of a few heartbeats.
+  again, because the outage alone may have ended their leases. A paused etcd leader that
+  resumes can also end leases. So in a ring whose instances announce that they are
+  leaving, an ACTIVE instance always gets a grace period of a few heartbeats.
 - If the store was rolled back to a snapshot or lost its data, our state takes
   precedence, and `corrections` returns the writes that bring the store up to date.
 """
@@ -24,7 +24,8 @@ from loki_py.ring.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.settings import RingSettings
 
 GRACE_HEARTBEATS = 3
-"""Grace period of an ACTIVE instance whose entry was deleted unannounced."""
+"""How many heartbeat periods an ACTIVE instance stays in the ring after its entry was
+deleted without the instance announcing that it leaves."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +43,7 @@ class Correction:
 
 
 class RingMirror:
-    """One ring, as the listings and changes of its store describe it.
+    """A local copy of one ring, built from the store's listings and watch events.
 
     Attributes:
         refused: instances whose entries this program cannot read, and why.
@@ -54,10 +55,10 @@ class RingMirror:
         self._settings = settings
         self._clock = clock
         self._instances: dict[str, InstanceDesc] = {}
-        self._revisions: dict[str, int] = {}  # of the keys that the store has
+        self._revisions: dict[str, int] = {}  # the revision of each stored key
         self.revision = 0
         self._outdated: set[str] = set()
-        self._unconfirmed: set[str] = set()  # without a heartbeat since an outage
+        self._unconfirmed: set[str] = set()  # ids with no heartbeat since an outage
         self._grace_ns: dict[str, int] = {}  # end of the grace period, monotonic
         self._contact_ns = 0
         self._last_heartbeat_ns = 0  # monotonic
@@ -116,7 +117,7 @@ class RingMirror:
         )
 
     def apply(self, changes: Sequence[KvChange]) -> None:
-        """Apply the changes of a watch."""
+        """Apply a batch of watch events."""
         self._pass_time(has_heartbeat=any(change.entry for change in changes))
         self._instances = dict(self._instances)
         for change in changes:
@@ -143,7 +144,7 @@ class RingMirror:
         return sorted(found, key=lambda c: bool(c.instance and c.instance.repair))
 
     def drop_unstored(self, *, but: Container[str]) -> None:
-        """Stop waiting for instances to register again."""
+        """Drop the instances that have no key in the store, except those in `but`."""
         self._instances = {
             name: each
             for name, each in self._instances.items()
@@ -220,9 +221,9 @@ class RingMirror:
     def _is_current(self, stored: InstanceDesc, known: InstanceDesc | None) -> bool:
         if known is not None:
             return stored.heartbeat_ns >= known.heartbeat_ns
-        # If it predates our last contact, it had been deleted by then. Clocks may
-        # differ, but a live instance rewrites its keys, and a marker is always kept:
-        # repeating a repair does no harm.
+        # An unknown key written before our last contact had been deleted by then. Clock
+        # skew is harmless here: a live instance rewrites its keys, and a repair marker
+        # is always kept, since repeating a repair does no harm.
         return stored.heartbeat_ns > self.heard_ns or stored.repair is not None
 
     def _decoded(self, name: str, entry: KvEntry) -> InstanceDesc | None:

@@ -1,10 +1,11 @@
 """The repair that follows when a holder's entries are lost. Pure.
 
-Entries that were on a quorum are then on fewer disks. The holder's key becomes a
-*repair marker*, which reads count as a missing instance. Every other holder flushes
-what it has and signs the marker; the last signature removes it, because the object
-store has those entries now. If several lost holders may have been the whole quorum of
-an entry, the marker stays as a warning until an operator accepts the loss.
+Entries that were stored on a quorum of disks now have fewer copies. The lost holder's
+key becomes a *repair marker*, which reads count as a missing instance. Every other
+holder flushes its entries and then *signs* the marker. The last signature removes the
+marker, because the object store now has those entries. If several lost holders may
+have been the whole quorum of an entry, the marker stays as a warning until an operator
+accepts the loss.
 
 `keys` are the holder keys and markers of one ring, by name.
 """
@@ -42,7 +43,7 @@ def waiting_for(marker: InstanceDesc, holders: Collection[str]) -> tuple[str, ..
 
 
 def running_in(keys: Keys) -> dict[str, InstanceDesc]:
-    """Return the markers that lack a signature."""
+    """Return the markers of repairs that still wait for a holder to flush."""
     return {
         n: each for n, each in keys.items() if each.repair and waiting_for(each, keys)
     }
@@ -58,11 +59,11 @@ def losses_in(keys: Keys) -> dict[str, InstanceDesc]:
 def cause_of(
     former: InstanceDesc, own: InstanceDesc, *, was_member: bool
 ) -> str | None:
-    """Return why a starting holder lacks its former key's entries; None if it has them.
+    """Return why a restarted holder has lost its entries; None if it still has them.
 
     Args:
-        was_member: whether the disk was used in a ring before. It is the only evidence
-            if the key was written by a release without disk ids.
+        was_member: whether the disk was used in a ring before. This is the only
+            evidence if `former` was written by a release without disk ids.
     """
     if not former.disk_id:
         return None if was_member else NEW_DISK
@@ -98,7 +99,7 @@ def marker_of(
 def signed(
     marker: InstanceDesc, signers: Collection[str], keys: Keys
 ) -> InstanceDesc | None:
-    """Return the marker with these signatures; None if it is no longer needed."""
+    """Return the marker signed by `signers`; None if the marker is no longer needed."""
     assert marker.repair is not None
     waiting = tuple(name for name in waiting_for(marker, keys) if name not in signers)
     if not (waiting or marker.repair.lost_with):
@@ -107,7 +108,7 @@ def signed(
 
 
 def accepted(marker: InstanceDesc) -> InstanceDesc:
-    """Return the marker without its possible loss."""
+    """Return the marker with its warning about a possible loss cleared."""
     assert marker.repair is not None
     return replace(marker, repair=structs.replace(marker.repair, lost_with=()))
 

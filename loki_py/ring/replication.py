@@ -1,9 +1,10 @@
 """How many replicas must respond, and when their responses complete a read.
 
-A read is complete if the instances without a response cannot be the quorum of any
-acknowledged entry. With zones, their zones are counted, because two replicas of an
-entry are never in the same zone. This uses the placement with which their entries were
-written, not the one that is configured now.
+A read is complete if the instances that have not responded cannot be the whole write
+quorum of any acknowledged entry. In a zone-aware ring, zones are counted instead of
+instances, because two replicas of an entry are never in the same zone. The check uses
+the placement (replication factor and zone awareness) with which the entries were
+written, not the placement that is configured now.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -23,8 +24,8 @@ def quorum_of(replica_count: int) -> int:
 def lost_domains_max(replication_factor: int) -> int:
     """Return how many missing instances (or zones) a read tolerates.
 
-    An acknowledged entry is stored in a quorum of them, whatever the ring looked like
-    then. If fewer than a quorum are missing, at least one copy is left.
+    An acknowledged entry is stored on a quorum of instances, whatever the ring looked
+    like at the time. If fewer than a quorum are missing, at least one copy is left.
     """
     return quorum_of(replication_factor) - 1
 
@@ -57,15 +58,15 @@ class ReadOutcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ReadSet:
-    """The instances that a read calls, and those that are missing.
+    """The instances that a read calls, and the instances that are missing.
 
     Attributes:
         queried: healthy instances that serve reads.
         missing: instances that may hold entries and cannot respond.
         lost: the markers of running repairs.
         holders: the holder keys, by instance id.
-        warnings: about entries that may be permanently lost.
-        why_empty: the error if there are no instances.
+        warnings: messages about entries that may be permanently lost.
+        why_empty: the error message to use if there are no instances.
     """
 
     queried: tuple[InstanceDesc, ...]
@@ -100,17 +101,17 @@ def read_set(
 def _serves_entries_of(instance: InstanceDesc, holder: InstanceDesc | None) -> bool:
     """Whether a process serves the entries that its holder key represents."""
     if holder is not None and (holder.disk_id or instance.disk_id):
-        # It writes the key once it has read and checked its disk, before it joins.
+        # A process writes its holder key after checking its disk, and before joining.
         return holder.started_ns == instance.started_ns
     return instance.state is not InstanceState.PENDING
 
 
 @dataclass(slots=True)
 class ReadTracker:
-    """Decide one read from the responses seen so far.
+    """Decides from the responses so far whether a read is complete, lost or pending.
 
     `outcome` leaves PENDING at most once: a complete read stays complete, and a lost
-    one stays lost.
+    read stays lost.
     """
 
     instances: ReadSet

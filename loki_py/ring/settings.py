@@ -18,9 +18,9 @@ class RingSettings:
     Attributes:
         name: a component such as `ingester`, or `member` for all processes.
         prefix: the key prefix of all rings, with a trailing slash.
-        heartbeat_period_ns: between two heartbeats of an instance.
+        heartbeat_period_ns: the time between two heartbeats of an instance.
         heartbeat_timeout_ns: age of a heartbeat at which its instance counts
-            as unhealthy; 0 never.
+            as unhealthy; 0 disables the timeout.
         full_read_period_ns: how often a watcher reads all keys.
         is_leased: whether keys expire with the process that wrote them.
         announces_leaving: whether instances are LEAVING before their entry is deleted.
@@ -71,8 +71,8 @@ class RingSettings:
     def epoch_key(self) -> str:
         """The key that changes whenever an instance takes tokens.
 
-        The instance writes it on the condition that it has not changed since the
-        instance read the ring, so no two choose tokens from the same state.
+        The write succeeds only if the key has not changed since the instance read the
+        ring. So no two instances choose tokens from the same state of the ring.
         """
         return f"{self.keys_prefix}epoch"
 
@@ -86,19 +86,22 @@ class RingSettings:
 
     @property
     def forget_ns(self) -> int:
-        """Silence after which an instance is forgotten; 0 never."""
+        """How long a silent instance stays in the ring; 0 means forever."""
         return FORGET_TIMEOUTS * self.heartbeat_timeout_ns
 
     @property
     def lease_s(self) -> int:
-        """How long an entry outlives its instance."""
+        """The lease TTL: how long a ring entry remains after its instance dies."""
         silence_ns = self.forget_ns or 100 * self.heartbeat_period_ns
         return max(-(-silence_ns // NS_PER_S), 1)
 
 
 @dataclass(frozen=True, slots=True)
 class OwnInstance:
-    """This process in a ring; `tokens_count` is 0 if the ring only lists members."""
+    """The settings with which this process registers in a ring.
+
+    `tokens_count` is 0 if the ring only lists members and assigns no tokens.
+    """
 
     instance_id: str
     address: str

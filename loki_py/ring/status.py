@@ -35,7 +35,7 @@ class Release(msgspec.Struct, frozen=True):
 
 
 class ClusterStatus(msgspec.Struct, frozen=True):
-    """The state of a cluster; the defaults are that of a single process.
+    """The state of a cluster; the defaults describe a single-process deployment.
 
     Attributes:
         read_error, write_error: why etcd cannot be read or written; empty if it can.
@@ -72,7 +72,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
 
 
 def repairs_in(keys: repairs.Keys, configured: Placement) -> tuple[RunningRepair, ...]:
-    """Return the repairs of lost disks, and that of a changed placement."""
+    """Return the running repairs: for lost disks, and for under-replicated entries."""
     found = [
         RunningRepair(
             f"{repairs.event_of(marker)} at {print_time(marker.repair.began_ns)}",
@@ -98,7 +98,7 @@ def losses_in(keys: repairs.Keys) -> tuple[PossibleLoss, ...]:
 
 
 def releases_of(instances: Iterable[InstanceDesc]) -> tuple[Release, ...]:
-    """Group the entries of any rings by release and readable formats."""
+    """Group instances, from any rings, by release and by the formats they can read."""
     names: dict[tuple[str, tuple[tuple[str, int], ...]], set[str]] = {}
     for each in instances:
         release = each.release or UNKNOWN_RELEASE, tuple(sorted(each.reads.items()))

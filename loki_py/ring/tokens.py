@@ -1,10 +1,10 @@
 """Choose an instance's tokens so that load is spread evenly.
 
-Random tokens leave instances up to 30 % off the mean with 128 tokens. Here a new
-instance takes ranges of equal size from its peers, always from the peer that owns the
-most, until it owns its even share. A hash decides which interval of that peer is split,
-because regular patterns repeat the same neighbours, and replicas are placed on
-neighbours.
+With 128 random tokens each, an instance's load can be up to 30 % off the mean. Instead,
+a new instance takes token ranges of equal size, each from the peer that currently owns
+the most, until the new instance owns an even share. A hash decides which interval of
+that peer is split. A regular pattern would give an instance the same neighbours again
+and again, and replicas are placed on neighbours.
 
 Pure and deterministic: equal arguments, equal tokens.
 """
@@ -28,8 +28,8 @@ def choose_tokens(
     """Return `count` new tokens for an instance, ascending.
 
     Args:
-        peers: the tokens of the instances that share the load, without the instance
-            itself; with zones, those of its own zone.
+        peers: the tokens of the other instances that share the load; in a zone-aware
+            ring, only the instances in the same zone.
         taken: further tokens that must not be chosen.
     """
     owners = {name: sorted(tokens) for name, tokens in peers.items() if tokens}
@@ -83,7 +83,7 @@ def claim_tokens(
     peers: Mapping[str, Sequence[int]],
     taken: frozenset[int],
 ) -> tuple[int, ...]:
-    """Return the tokens to join with: the old ones that are free, and new ones.
+    """Return `count` tokens: previous tokens that are still free, plus new tokens.
 
     Args:
         previous: the tokens that the instance had before, if any.
@@ -100,7 +100,7 @@ def claim_tokens(
 
 
 def shares_of(tokens: Mapping[str, Sequence[int]]) -> dict[str, float]:
-    """Return for each instance the fraction of streams whose first owner it is."""
+    """Return for each instance the fraction of streams that it is first owner of."""
     intervals = _intervals_of(tokens)
     return {name: sum(own.values()) / TOKEN_END for name, own in intervals.items()}
 
@@ -124,7 +124,7 @@ def _intervals_of(owners: Mapping[str, Sequence[int]]) -> dict[str, dict[int, in
 
 
 def _interval_to_cut(instance_id: str, intervals: Mapping[int, int], share: int) -> int:
-    """Return the end of an interval that is wide enough, else of the widest."""
+    """Return the end token of an interval wider than `share`, or else of the widest."""
     wide = [end for end, width in intervals.items() if width > share]
     if not wide:
         return max(intervals, key=lambda end: (intervals[end], end))

@@ -1,10 +1,11 @@
 """Detect whether another process reads with outdated holder keys. Pure.
 
 A process needs some seconds to notice that it is cut off from the store, and never
-notices that its watch lags. So every read carries a stamp of the keys that it relies
-on, and the ingesters that it calls compare the stamp with their own keys. A holder
-waits NOTICE_S after changing its key before it relies on the change. By then a reader
-either has seen the change, or is rejected by every ingester that has.
+notices that its watch lags. So every read carries a *stamp*: a hash and revision of the
+holder keys that the reader knows. Each ingester that is called compares the stamp with
+its own copy of the keys. A holder waits NOTICE_S after changing its key before it
+relies on the change. By then a reader has either seen the change, or is rejected by
+every ingester that has seen it.
 """
 
 from collections import deque
@@ -15,7 +16,7 @@ from loki_py.config.units import NS_PER_S
 NOTICE_S = 1.0
 
 LAG_NS_MAX = NS_PER_S // 2
-"""A reader may lag by this much, as watches do in normal operation."""
+"""How far a reader's holder keys may lag behind ours; watches normally lag a little."""
 
 VIEWS_MAX = 100
 """Maximum number of views remembered from the last LAG_NS_MAX."""
@@ -41,14 +42,19 @@ class Views:
             self._views.append(_View(digest, revision, now_ns))
 
     def stamp(self, *, is_unreachable: bool) -> str:
-        """Return the stamp for a read; if the store is down, any other view wins."""
+        """Return the stamp for a read, as `<hash>@<revision>`.
+
+        If the store is unreachable the revision is 0, so that any process with
+        different keys treats the stamp as outdated.
+        """
         digest = self._views[-1].digest if self._views else ""
         return f"{digest}@{0 if is_unreachable else self._revision}"
 
     def is_outdated(self, stamp: str, *, now_ns: int) -> bool:
         """Return whether a stamp lacks a change that we have known for LAG_NS_MAX.
 
-        The first view allows no lag, because its changes may be of any age.
+        No lag is allowed behind the first view that we loaded, because the changes in
+        that view may be of any age.
         """
         views = self._views
         while len(views) > 1 and views[1].seen_ns <= now_ns - LAG_NS_MAX:

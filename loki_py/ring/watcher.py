@@ -27,12 +27,12 @@ from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings
 
 SETTLE_NS = 5 * NS_PER_S
-"""How long a process that started during an outage of the store distrusts it: running
-processes have by then written back what it may have lost."""
+"""How long a process that started during a store outage waits before it trusts the
+recovered store. By then, running processes have written back any lost keys."""
 
 CORRECTING_NS = 15 * NS_PER_S
-"""How long after the first correction of a store other processes may add theirs. A
-later correction would bring back keys that have been deleted meanwhile."""
+"""How long processes may write keys back to a rolled-back store, counted from the first
+such correction. A later correction would bring back keys that were deleted since."""
 
 _log = logger_of("ring")
 
@@ -94,7 +94,7 @@ class RingWatcher(TaskService):
         return self._trouble
 
     async def forget(self, instance_id: str) -> None:
-        """Remove an instance; one that still runs registers again."""
+        """Remove an instance; if it is still running, it will register again."""
         await self._kv.delete(self.settings.instance_key(instance_id))
 
     def writable(self) -> tuple[InstanceDesc, ...]:
@@ -109,7 +109,7 @@ class RingWatcher(TaskService):
     def reason_not_ready(self) -> str | None:
         """Return why the ring cannot be used yet, None if it can.
 
-        It can be used while the store is unreachable, if it was read before.
+        Once the ring has been read, it stays usable while the store is unreachable.
         """
         name = self.settings.name
         if not self._mirror.is_loaded:
@@ -137,7 +137,10 @@ class RingWatcher(TaskService):
         return listing.revision
 
     async def _was_corrected(self) -> bool:
-        """Return whether the rollback was noticed long ago; else record the time."""
+        """Return whether the rollback was first noticed more than CORRECTING_NS ago.
+
+        If no process has noticed the rollback yet, record the current time.
+        """
         key, now_ns = self.settings.corrected_key, self._clock.now_ns()
         entry = (await self._kv.read(key)).entries.get(key)
         corrected_ns = int(entry.value) if entry and entry.value.isdigit() else 0

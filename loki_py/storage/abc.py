@@ -7,7 +7,7 @@ from typing import Protocol
 from loki_py.errors import Unavailable
 
 KEY_BYTES_MAX = 1024
-"""Longer keys are rejected; S3 has the same limit."""
+"""Maximum length of a key; S3 has the same limit."""
 
 KEY_PART_BYTES_MAX = 255
 """Maximum length of a key part between slashes; file systems have the same limit."""
@@ -23,7 +23,7 @@ class ObjectInput(Protocol):
     def size(self) -> int: ...
 
     def read_at(self, nbytes: int, offset: int) -> bytes:
-        """Return these bytes, fewer at the end of the object.
+        """Return `nbytes` bytes from `offset`, or fewer if the object ends first.
 
         Raises: ObjectNotFound, TruncatedData, Unavailable.
         """
@@ -55,7 +55,7 @@ class ObjectStore(Protocol):
     def get(self, key: str) -> bytes: ...
 
     def open_input(self, key: str, tail_bytes: int = 0) -> ObjectInput:
-        """Open the object; `tail_bytes` from its end will be read first."""
+        """Open the object; `tail_bytes` hints how much of its end is read first."""
         ...
 
     def size(self, key: str) -> int: ...
@@ -84,7 +84,7 @@ class Bucket(ObjectStore, Protocol):
     """A remote object store.
 
     Attributes:
-        was_reachable: whether `start` reached it.
+        was_reachable: whether `start` could reach the bucket.
     """
 
     was_reachable: bool

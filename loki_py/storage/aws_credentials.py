@@ -1,8 +1,8 @@
 """AWS credentials that may appear, or be replaced, while the process runs.
 
-A boto3 client looks for credentials only once. If a sidecar writes their file shortly
-afterwards, or rotates the keys in it, the client fails permanently. Importing this
-module imports boto3. Does I/O.
+A boto3 client looks for credentials only once. If a sidecar writes the credentials file
+shortly afterwards, or rotates the keys in the file, the client fails permanently.
+Importing this module imports boto3. Does I/O.
 """
 
 import threading
@@ -23,7 +23,7 @@ from botocore.exceptions import BotoCoreError, NoCredentialsError
 from loki_py.config.storage_schema import S3Config
 
 LOOKUP_S = 5.0
-"""The pause between two lookups while credentials are missing, or come from a file."""
+"""Minimum time between lookups of credentials that are missing or come from a file."""
 
 _FILE_METHODS = frozenset({"shared-credentials-file", "config-file"})
 
@@ -31,7 +31,8 @@ _FILE_METHODS = frozenset({"shared-credentials-file", "config-file"})
 class FoundCredentials(Credentials):  # type: ignore[misc]
     """Looks for credentials when a request is signed. Thread-safe.
 
-    Once they are found, they are only reloaded from their file, if they came from one.
+    Once credentials are found, the search is not repeated. Credentials that came from a
+    file are reloaded from that file.
 
     Args:
         new_session: returns a new session of botocore.
@@ -41,12 +42,12 @@ class FoundCredentials(Credentials):  # type: ignore[misc]
         super().__init__("", "")
         self._new_session = new_session
         self._found: Any = None
-        self._file: Any = None  # the provider that read them
+        self._file: Any = None  # the provider, if the credentials came from a file
         self._next_s = float("-inf")
         self._lock = threading.Lock()
 
     def get_frozen_credentials(self) -> Any:
-        """Return the present keys. Raises: BotoCoreError."""
+        """Return the current access keys. Raises: BotoCoreError."""
         with self._lock:
             if time.monotonic() >= self._next_s:
                 try:

@@ -13,7 +13,7 @@ from loki_py.storage.abc import Bucket
 NewBuckets: TypeAlias = Callable[
     [Sequence[StorageConfig], CollectorRegistry], Sequence[Bucket]
 ]
-"""Returns an unconnected client for each storage config. They share their metrics."""
+"""Returns an unconnected client per storage config; the clients share metrics."""
 
 BUCKETS = {"s3": "loki_py.storage.s3"}
 """For each `BucketConfig.scheme`, the module whose `new_buckets` is a `NewBuckets`.

@@ -19,7 +19,7 @@ from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.metrics import Metrics
 
 FORMAT_VERSION = 1
-"""Part of frames and keys, so that a new version ignores the values of older ones."""
+"""Included in frames and keys, so that values cached in an older format are ignored."""
 
 KEY_BYTES = 16
 
@@ -27,7 +27,7 @@ _MAGIC = b"LKC" + bytes([FORMAT_VERSION])
 _HEAD = struct.Struct("<4s16sII")
 
 FRAME_BYTES = _HEAD.size
-"""What a frame adds to its payload."""
+"""The size of the header that precedes each payload."""
 
 
 class Cache(Protocol):
@@ -45,7 +45,7 @@ class Cache(Protocol):
         ...
 
     def forget(self, keys: Sequence[bytes]) -> None:
-        """Drop the values if that can be done now."""
+        """Drop the values, on a best-effort basis."""
         ...
 
 
@@ -56,11 +56,11 @@ class SharedCache(Cache, Protocol):
 
 
 def cache_key(*, object_key: str, what: str, version: int = FORMAT_VERSION) -> bytes:
-    """Return the key of one part of one object.
+    """Return the cache key for a byte range of an object, or for the object's size.
 
     Args:
         object_key: begins with its tenant, so that no two tenants share a key.
-        what: which bytes of the object.
+        what: names the byte range, or the size.
     """
     tenant = object_key.partition("/")[0]
     text = f"{version}\0{tenant}\0{object_key}\0{what}"
@@ -88,7 +88,7 @@ def decode_value(key: bytes, value: bytes) -> bytes | None:
 
 
 class EmbeddedCache(Lru[bytes]):
-    """A `Cache` in memory; its size is the bytes of keys and values."""
+    """A `Cache` in memory; both keys and values count towards its size limit."""
 
     def get_many(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
         return {key: value for key in keys if (value := self.get(key)) is not None}
@@ -133,8 +133,8 @@ _SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25)
 class CacheMetrics:
     """The cache metrics; each attribute is one metric.
 
-    Key counts are gauges that only grow, because Loki's names for them lack the
-    `_total` suffix that counters get here.
+    Key counts only grow, but are exported as gauges: a counter would get a `_total`
+    suffix, which Loki's names for these metrics do not have.
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:

@@ -1,9 +1,9 @@
 """A cache in memcached servers, each of which may be slow, down or removed.
 
 Owns threads that talk to the servers. Whatever a server does, a caller waits at most
-`call_ns_max` per 16 values that it reads, and never for a write. The values of a failed
-server are misses; after repeated failures it only gets a probe now and then. Importing
-this module imports pymemcache. Does I/O.
+`call_ns_max` per 16 values that it reads, and never for a write. Reads from a failed
+server count as misses; after repeated failures, the server only gets an occasional
+probe. Importing this module imports pymemcache. Does I/O.
 """
 
 import contextlib
@@ -37,13 +37,13 @@ KEYS_MAX = 16
 """Maximum values per request: about as many as can be received within 100 ms."""
 
 PENDING_MAX = 64
-"""Maximum queued and running requests; further ones are dropped."""
+"""Maximum queued and running requests; further requests are dropped."""
 
 WRITTEN_BYTES_PER_S_MIN = 4 << 20
 """A write times out if the server accepts its bytes more slowly than this."""
 
 PROBE_NS = 5 * NS_PER_S
-"""How long to wait before trying a failed server, or a failed look-up, again."""
+"""How long to wait before trying a failed server, or a failed DNS lookup, again."""
 
 log = logger_of("memcached")
 
@@ -193,7 +193,7 @@ class MemcachedCache:
         return [self._namespace + key.hex() for key in keys]
 
     def _get(self, names: Sequence[str], silent: set[_Server]) -> dict[str, bytes]:
-        """Return the values received within one timeout; add failures to `silent`."""
+        """Return values received within the timeout; add failed servers to `silent`."""
         now_ns = self._clock.monotonic_ns()
         calls = {}
         for server, own in self._spread(names):
@@ -271,7 +271,7 @@ class MemcachedCache:
     def _spread(
         self, names: Iterable[str], *, may_block: bool = False
     ) -> Iterable[tuple[_Server, list[str]]]:
-        """Return each server with the names that it owns."""
+        """Group the memcached keys by the server that owns them."""
         if may_block and self._is_look_up_due():
             self._look_up()
         servers = self._servers

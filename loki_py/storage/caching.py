@@ -1,8 +1,8 @@
-"""An object store with a cache in front of it, which holds objects in pages.
+"""A read-through cache in front of an object store; objects are cached in pages.
 
 A page is a fixed-size part of an object. Reads are looked up page by page; adjacent
-missing pages are fetched from the store in one request. A value that does not verify is
-a miss. Does I/O.
+missing pages are fetched from the store in one request. A cached value that fails its
+checksum counts as a miss. Does I/O.
 """
 
 import struct
@@ -24,8 +24,8 @@ from loki_py.storage.cache import (
 from loki_py.storage.ranges import RangeInput
 
 PAGE_BYTES = 128 << 10
-"""Bytes in one cache value. Opening an object fetches this much of its end, so the last
-page needs no further request."""
+"""The size of a page, which is one cache value. Opening an object fetches this much of
+the object's end, so the last page needs no further request."""
 
 _SIZE = struct.Struct("<Q")
 _SIZE_NAME = "size"
@@ -34,8 +34,8 @@ _SIZE_NAME = "size"
 class CachingStore:
     """An `ObjectStore` that serves reads from a cache where possible.
 
-    Results are those of the store, with one difference: bytes of an
-    object that another process deleted may still be read for a while.
+    Results are the same as without the cache, except that an object that another
+    process deleted may stay readable for a while.
     """
 
     has_slow_reads = True
@@ -64,13 +64,13 @@ class CachingStore:
         return data
 
     def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
-        """Return the object; it is opened in the store at the first miss."""
+        """Return a reader that opens the stored object only at the first cache miss."""
         check_key(key)
         lock, opened_once = threading.Lock(), cache(self._store.open_input)
 
         def opened() -> ObjectInput:
             with lock:
-                # The tail's first page may start before the tail, so fetch one more.
+                # The tail's first page may start before the tail, so add one page.
                 return opened_once(key, tail_bytes and tail_bytes + PAGE_BYTES)
 
         size = self._cached_size(key)
@@ -141,7 +141,7 @@ class CachingStore:
         }
 
     def _put_cached_pages(self, key: str, first: int, data: bytes) -> dict[int, bytes]:
-        """Cache whole pages from number `first` on, and return them."""
+        """Split `data` into pages numbered from `first`; cache and return the pages."""
         pages = {
             first + number: data[number * PAGE_BYTES : (number + 1) * PAGE_BYTES]
             for number in range(_pages_count(len(data)))
@@ -153,7 +153,7 @@ class CachingStore:
         return pages
 
     def _looked_up(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
-        """Return the payloads of those values that verify."""
+        """Return the payloads of the cached values that pass verification."""
         self._metrics.fetched_keys.inc(len(keys))
         good = {}
         for key, value in self._cache.get_many(keys).items():

@@ -11,7 +11,7 @@ class DeferredStore:
     """An `ObjectStore` that passes every call to the store that `choose` returns.
 
     Args:
-        choose: blocks; called again by the next call if it raises Unavailable.
+        choose: may block. If it raises Unavailable, the next operation calls it again.
     """
 
     def __init__(self, choose: Callable[[], ObjectStore]) -> None:

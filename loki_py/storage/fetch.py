@@ -20,18 +20,18 @@ ReadRange: TypeAlias = Callable[[int, int], "bytes | pa.Buffer"]
 """Returns the bytes of one object at an offset and length. Blocking."""
 
 Buffers: TypeAlias = list[tuple[int, pa.Buffer]]
-"""Fetched ranges, ascending: each offset with the bytes there."""
+"""Fetched ranges as (offset, bytes) pairs, in ascending order."""
 
 REQUESTS_MAX = 32
-"""Requests that one reader should have in flight."""
+"""The target number of concurrent requests per reader."""
 
 
 class Fetch:
-    """Ranges of one object, requested at once.
+    """Concurrent requests for byte ranges of one object.
 
     Args:
         pool: threads that may wait for the store.
-        ranges: one request each; see `coalesce`.
+        ranges: each range is fetched with one request; see `coalesce`.
     """
 
     def __init__(
@@ -66,10 +66,10 @@ def prefetched(
     *,
     bytes_max: int,
 ) -> Iterator[tuple[T, Buffers]]:
-    """Yield each item with its bytes, in order, while later ones are being fetched.
+    """Yield each item with its bytes, in order, while later items are being fetched.
 
     Args:
-        reads: items, each with the reader of its object and its ranges; read lazily.
+        reads: (item, read function, byte ranges) tuples; consumed lazily.
         bytes_max: how many bytes may be prefetched in addition to the next item.
 
     Raises: ObjectNotFound, TruncatedData, Unavailable.

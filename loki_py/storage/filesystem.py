@@ -1,8 +1,7 @@
-"""Objects in a directory, each a file, written by write-then-rename.
+"""An object store in a directory: one file per object, written and then renamed.
 
 The guarantees of `ObjectStore` hold on any file system whose rename is atomic
-and whose fsync is reliable; nothing is weaker than the protocol. Several processes may
-share the directory.
+and whose fsync is reliable. Several processes may share the directory.
 """
 
 import contextlib
@@ -25,7 +24,7 @@ UNFINISHED_FOLDER = ".unfinished"
 """Objects are written here before they are renamed; no key starts with a dot."""
 
 TAIL_BYTES = 32 << 10
-"""Opening an object reads this much of its end: the footer of most packs."""
+"""Minimum tail read when an object is opened; it covers the footer of most packs."""
 
 CACHED_READS_MIN = 64
 """After this many consecutive page cache hits, further reads are expected to hit."""
@@ -61,7 +60,7 @@ class FilesystemStore:
             unfinished = self._unfinished / secrets.token_hex(8)
             try:
                 with unfinished.open("xb") as file:
-                    # Tells `start` of another process that this is in use.
+                    # The lock keeps another process's `start` from deleting the file.
                     fcntl.flock(file, fcntl.LOCK_EX)
                     if isinstance(source, Path):
                         with source.open("rb") as data:
@@ -83,8 +82,8 @@ class FilesystemStore:
     def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
         """Return the file for reading by ranges; no descriptor stays open.
 
-        Nothing is mapped: others may write to the directory, and reading a mapped
-        file that was truncated would end the process.
+        The file is not memory-mapped: other programs may write to the directory, and
+        reading a mapped file that was truncated would crash the process.
         """
         size = self.size(key)
         fetch = partial(self._read_range, self._root / key, key)
@@ -125,7 +124,7 @@ class FilesystemStore:
         return self._root / key
 
     def _read_range(self, path: Path, key: str, offset: int, length: int) -> bytes:
-        """Return these bytes, fewer if the file ends."""
+        """Return `length` bytes from `offset`, or fewer if the file ends first."""
         with _translating_not_found(key):
             # Searches read many short ranges; a file object costs more than the read.
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -138,9 +137,9 @@ class FilesystemStore:
                 os.close(descriptor)
 
     def _sync_folders(self, folder: Path) -> None:
-        """Make the name of an object durable, and those of its folders."""
-        # Not only the folders that this put made: another process may have made
-        # one a moment ago and not have synced it yet.
+        """Sync `folder` and its parents up to the root, so a new object is durable."""
+        # Folders that this put did not create are synced too: another process may have
+        # just created one without having synced it yet.
         while folder != self._root.parent:
             sync_folder(folder)
             folder = folder.parent

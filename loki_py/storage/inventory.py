@@ -18,7 +18,7 @@ from loki_py.model.object_keys import ObjectKind, parts_of_key, prefix_of, tenan
 from loki_py.storage.abc import ObjectStore
 
 READ_BYTES = 8 << 20
-"""A pack is compared with its checksum in reads of this size."""
+"""The size of each read while a pack's checksum is verified."""
 
 
 def tenants_in(store: ObjectStore) -> list[str]:
@@ -40,7 +40,7 @@ def problem_of(key: str, error: CorruptData | ObjectNotFound) -> str:
 
 
 def check_pack(store: ObjectStore, ref: PackRef) -> None:
-    """Read a whole pack and compare it with what the index says.
+    """Read a whole pack, and check its size and SHA-256 against the index.
 
     Raises: CorruptData, ObjectNotFound, Unavailable.
     """
@@ -49,7 +49,7 @@ def check_pack(store: ObjectStore, ref: PackRef) -> None:
 
 
 def decode_pack(store: ObjectStore, ref: PackRef) -> None:
-    """Do `check_pack`, and decode the pack, which is held in memory for that.
+    """Verify a pack like `check_pack`, then decode the whole pack in memory.
 
     Raises: CorruptData, ObjectNotFound, Unavailable.
     """
@@ -73,7 +73,7 @@ def _checked_parts(store: ObjectStore, ref: PackRef) -> Iterator[bytes]:
 
 
 def read_entry(store: ObjectStore, tenant: str, key: str) -> PackEntry:
-    """Return the index entry of a pack, from the pack alone; all bytes are checked.
+    """Build a pack's index entry from the pack itself, verifying all its bytes.
 
     Raises: CorruptData, ObjectNotFound, Unavailable.
     """
@@ -90,7 +90,7 @@ def read_entry(store: ObjectStore, tenant: str, key: str) -> PackEntry:
 def unindexed_entries(
     store: ObjectStore, tenant: str, named: Collection[str]
 ) -> tuple[list[PackEntry], dict[str, str]]:
-    """Return the entries of the packs not in `named`, and the errors of bad ones.
+    """Return index entries for the packs not in `named`, and errors for corrupt packs.
 
     Raises: Unavailable.
     """

@@ -1,4 +1,4 @@
-"""An object that is read by ranges."""
+"""Read a stored object by byte ranges."""
 
 from collections.abc import Callable
 
@@ -10,8 +10,8 @@ class RangeInput:
 
     Args:
         fetch: returns the bytes at (offset, length).
-        size: bytes of the object.
-        held: an offset and the bytes there, which stay in memory: a pack's footer.
+        size: the object's size in bytes.
+        held: (offset, bytes) of a range kept in memory, such as a pack's footer.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Delete objects. No other module does, and each deletion needs a reason.
+"""The only module that deletes objects; each deletion needs a reason.
 
 The caller must know why the object is no longer needed. That no index file lists an
 object is never a sufficient reason.
@@ -19,17 +19,17 @@ class Reason(Enum):
     """Why an object is deleted; the value appears in logs and metrics."""
 
     REPLACED = "replaced"
-    """Newer objects, which exist and verify, hold its content."""
+    """Newer objects hold the object's content, and have passed verification."""
     EXPIRED = "expired"
-    """Its entries are past the retention period; any others are in newer objects."""
+    """The object has expired entries; its unexpired entries are in newer objects."""
     SIZE_LIMIT = "size_limit"
-    """It belongs to the oldest days of a tenant or disk that is over its limit."""
+    """The object is from the oldest days of a tenant or disk over its size limit."""
     DELETE_REQUEST = "delete_request"
     """A user requested the deletion; any other content is in newer objects."""
     FAILED_WRITE = "failed_write"
-    """The caller wrote it for an operation that is known to have failed."""
+    """The caller wrote the object for an operation that is known to have failed."""
     SOURCE_GONE = "source_gone"
-    """It is the feeder's record of a source object that is gone or no longer read."""
+    """The object is the feeder's record of a source that is gone or no longer read."""
 
 
 def remove_object(

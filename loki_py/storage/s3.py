@@ -1,7 +1,7 @@
 """Objects in an S3 bucket, or on a server that speaks S3's protocol.
 
 boto3 does the work: it signs requests, retries them and uploads large objects in parts.
-`_Retries` decides when it retries. Importing this module imports boto3, which costs
+`_Retries` decides when to retry. Importing this module imports boto3, which costs
 time and memory, so only code that uses S3 imports it. Does I/O.
 
 A stored object is immediately visible to every operation. A put whose response was lost
@@ -49,13 +49,13 @@ WHOLE_PARTS_MAX = 2
 """Objects larger than this many parts use a multipart upload."""
 
 PART_THREADS = 4
-"""Parts of one object that are uploaded at once; their bytes are in memory."""
+"""How many parts of one object are uploaded concurrently; each is held in memory."""
 
 TAIL_BYTES = 128 << 10
 """Minimum tail fetched when an object is opened; it covers a small pack's rollups."""
 
 LIST_KEYS_MAX = 1_000
-"""Keys per listing response; S3 returns no more."""
+"""Keys requested per listing page; this is S3's maximum."""
 
 RETRIES_LEFT_MAX = 100
 """The retry budget that all requests share.
@@ -116,7 +116,7 @@ class S3Metrics:
 
 
 class S3Store:
-    """A `Bucket` of S3.
+    """A `Bucket` backed by S3.
 
     Args:
         prefix: the folder that has all objects; empty or ending in a slash.
@@ -185,7 +185,7 @@ class S3Store:
             self._client.close()
 
     def put(self, key: str, source: bytes | Path) -> None:
-        """Upload the bytes with their checksum, large ones in parts.
+        """Upload an object with its checksum; large objects use a multipart upload.
 
         If the server rejects CRC-32C headers, this and later uploads use MD5, which
         every server supports.
@@ -248,7 +248,7 @@ class S3Store:
             return self._get(key)[0]
 
     def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
-        """Return the object for reading by ranges; its end is fetched."""
+        """Open the object for range reads, and prefetch its tail."""
         check_key(key)
         with _errors_of("S3.GetObject", key):
             size, tail = self._tail(key, max(tail_bytes, TAIL_BYTES))
@@ -260,7 +260,7 @@ class S3Store:
         return (key for key in keys if key.startswith(prefix) and is_key(key))
 
     def folders(self, prefix: str) -> Iterator[str]:
-        """Yield the folders, also if the server ignores the delimiter."""
+        """Yield the folders, even if the server ignores the delimiter."""
         keys = self._listed(prefix, Delimiter="/")
         below = (key.removeprefix(prefix).partition("/") for key in keys)
         yield from sorted(
@@ -297,7 +297,7 @@ class S3Store:
     def _get(self, key: str, **wanted: str) -> tuple[bytes, Mapping[str, Any]]:
         """Return the complete body of a GET, and the response.
 
-        boto3 does not retry if the response ends too early.
+        Truncated responses are retried here, because boto3 does not retry them.
         """
         for tries in itertools.count(1):
             response = self._client.get_object(**self._location(key), **wanted)
@@ -325,7 +325,7 @@ class S3Store:
         return data if "ContentRange" in response else data[offset:end]
 
     def _tail(self, key: str, length: int) -> tuple[int, bytes]:
-        """Return the size of the object, and its end."""
+        """Return the object's size and its last `length` bytes."""
         try:
             data, response = self._get(key, Range=f"bytes=-{length}")
         except ClientError as error:
@@ -421,7 +421,7 @@ class _Retries:
 def new_client(config: S3Config) -> Any:
     """Return an S3 client, without sending any request.
 
-    Its own retries are turned off.
+    The built-in retries of boto3 are turned off.
 
     Raises: Unavailable if no client can be created from the settings.
     """
@@ -438,7 +438,7 @@ def new_client(config: S3Config) -> Any:
         connect_timeout=http.connect_ns_max / NS_PER_S,
         read_timeout=http.silence_ns_max / NS_PER_S,
         tcp_keepalive=True,
-        # Building the default takes an eighth of a request's CPU time.
+        # Building the default user agent takes an eighth of a request's CPU time.
         user_agent="loki_py",
     )
     try:
@@ -458,7 +458,7 @@ def new_client(config: S3Config) -> Any:
 
 
 def endpoint_of(config: S3Config) -> str | None:
-    """Return the URL of the endpoint, None for AWS's own."""
+    """Return the URL of the endpoint, or None for the default AWS endpoint."""
     if not config.endpoint or "://" in config.endpoint:
         return config.endpoint or None
     return f"{'http' if config.insecure else 'https'}://{config.endpoint}"
@@ -482,7 +482,7 @@ def encryption_of(sse: S3SseConfig) -> Mapping[str, str]:
 
 @contextmanager
 def _errors_of(operation: str, key: str) -> Iterator[None]:
-    """Raise errors of boto3 as ObjectNotFound and Unavailable."""
+    """Translate boto3 errors into ObjectNotFound or Unavailable."""
     try:
         yield
     except (ClientError, *_NO_RESPONSE) as error:
@@ -529,7 +529,7 @@ def _size_of(response: Mapping[str, Any]) -> int:
 
 def _check(data: bytes, checksum: str | None) -> None:
     if checksum is not None and checksum != f"{crc32c(data):08x}":
-        # Retried like a truncated response, because the next one may be right.
+        # Retried like a truncated response, because the next response may be intact.
         raise TruncatedData(f"object has CRC-32C {crc32c(data):08x}, not {checksum}")
 
 

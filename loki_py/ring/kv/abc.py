@@ -39,7 +39,7 @@ class KvListing:
     """The keys with a prefix, all read at the same revision.
 
     Attributes:
-        revision: the revision of the whole store; watch from the next one.
+        revision: the revision of the whole store; a watch can resume after it.
         entries: by key.
     """
 
@@ -63,11 +63,11 @@ class KvChange:
 class KvStore(Protocol):
     """The key-value store of the rings.
 
-    Revisions grow with every write, over all keys, unless the store loses its data or
-    is restored from a snapshot. A write is seen by every later `read`, from every
-    process. Every method but `watch` ends within the store's call timeout and raises
-    KvUnavailable if the store does not respond. `watch` raises it if the store stops
-    responding.
+    One revision counter covers all keys. It grows with every write, unless the store
+    loses its data or is restored from a snapshot. A write is seen by every later
+    `read`, from every process. Every method except `watch` ends within the store's call
+    timeout, and raises KvUnavailable if the store does not respond. `watch` raises
+    KvUnavailable if the store stops responding.
 
     Used on one event loop.
     """
@@ -87,8 +87,8 @@ class KvStore(Protocol):
 
         Args:
             puts: values by key, None to delete the key; all or none are written.
-            lease: the keys are deleted when this lease ends; 0 means no lease. It
-                replaces any lease that they had before.
+            lease: the keys are deleted when this lease ends; 0 means no lease. Any
+                previous lease of the keys is replaced.
             expected: the revision that a key must still have; 0 if it must not exist.
 
         Raises: RevisionConflict, LeaseGone.

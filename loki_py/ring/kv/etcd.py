@@ -1,8 +1,9 @@
 """The key-value store of a cluster in etcd.
 
 Every call has a deadline. If a server does not respond, the next one in the list is
-used; the channel reconnects by itself with growing pauses. Watches end with
-KvUnavailable if the server is gone, within about nine seconds if it no longer responds.
+used; the gRPC channel reconnects by itself with backoff. A watch ends with
+KvUnavailable if the server is gone; an unresponsive server is detected within about
+nine seconds.
 
 We use etcd's messages and stubs from aetcd, but not its client, which supports neither
 TLS nor deadlines on watches.
@@ -41,8 +42,8 @@ Metadata = tuple[tuple[str, str], ...]
 
 MESSAGE_BYTES_MAX = 64 << 20
 # Pings detect a server that is frozen or cut off, which TCP does not report. etcd
-# rejects more than one in 5 s. The minimum reconnect backoff also limits a single
-# attempt to connect, including the TLS handshake.
+# rejects more than one ping in 5 s. The minimum reconnect backoff also limits the
+# duration of each connection attempt, including the TLS handshake.
 _OPTIONS: tuple[tuple[str, int | str], ...] = (
     ("grpc.keepalive_time_ms", 6_000),
     ("grpc.keepalive_timeout_ms", 3_000),
@@ -53,7 +54,7 @@ _OPTIONS: tuple[tuple[str, int | str], ...] = (
     ("grpc.max_reconnect_backoff_ms", 2_000),
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
-    # `http_proxy` is for the web; etcd is in the same network.
+    # Ignore the `http_proxy` environment variable; etcd is in the local network.
     ("grpc.enable_http_proxy", 0),
 )
 
@@ -219,7 +220,7 @@ class EtcdKv:
         except (grpc.aio.UsageError, asyncio.InvalidStateError) as error:
             raise self._unavailable(f"the call was cut off: {error}") from error
         except asyncio.CancelledError:
-            # Closing a channel cancels its calls, but not the tasks that await them.
+            # Closing a channel raises CancelledError even in tasks nobody cancelled.
             task = asyncio.current_task()
             if task is None or not task.cancelling():
                 raise self._unavailable("the channel was closed") from None

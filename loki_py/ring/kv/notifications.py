@@ -20,8 +20,8 @@ class TenantNotifications(TaskService):
     """Sends and receives the change notifications of one topic.
 
     Args:
-        key: one for each topic; its value is the tenant of the last change.
-        changed: called with a tenant.
+        key: the topic's key in the store; its value is the tenant that changed last.
+        changed: called with the tenant whose state changed.
         all_changed: called when messages may have been missed.
     """
 
