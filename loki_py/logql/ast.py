@@ -41,7 +41,7 @@ class LineTerm:
 
     Attributes:
         value: the text, RE2 pattern, `<_>` pattern or IP pattern.
-        is_ip: whether it was written `ip("…")`; CONTAINS and NOT_CONTAINS only.
+        is_ip: whether the term was written `ip("…")`; CONTAINS and NOT_CONTAINS only.
     """
 
     value: str
@@ -50,7 +50,9 @@ class LineTerm:
 
 @dataclass(frozen=True, slots=True)
 class LineFilter:
-    """`|= "a" or "b"`: any term may match; for negative operators none may.
+    """A line filter such as `|= "a" or "b"`.
+
+    A line passes if any term matches or, with a negative operator, if none does.
 
     Attributes:
         terms: at least one, in the order written.
@@ -87,14 +89,14 @@ class Extraction:
 
 @dataclass(frozen=True, slots=True)
 class JsonParser:
-    """`| json`: every field, or only the extractions where there are any."""
+    """`| json`: extracts the listed fields, or every field if none are listed."""
 
     extractions: tuple[Extraction, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class LogfmtParser:
-    """`| logfmt`: every key, or only the extractions where there are any."""
+    """`| logfmt`: extracts the listed keys, or every key if none are listed."""
 
     extractions: tuple[Extraction, ...] = ()
     strict: bool = False
@@ -110,7 +112,7 @@ class RegexpParser:
 
 @dataclass(frozen=True, slots=True)
 class PatternParser:
-    """`| pattern`: see `patterns.parse_pattern`; it has a named capture."""
+    """`| pattern`: the pattern has a named capture; see `patterns.parse_pattern`."""
 
     pattern: str
 
@@ -179,7 +181,7 @@ class IpFilter:
 
 @dataclass(frozen=True, slots=True)
 class AndFilter:
-    """Both sides; written `and`, `,` or nothing."""
+    """Two filters that must both pass, joined by `and`, a comma or just a space."""
 
     left: "LabelFilter"
     right: "LabelFilter"
@@ -187,7 +189,7 @@ class AndFilter:
 
 @dataclass(frozen=True, slots=True)
 class OrFilter:
-    """Either side."""
+    """Two filters joined by `or`; at least one must pass."""
 
     left: "LabelFilter"
     right: "LabelFilter"
@@ -296,7 +298,7 @@ class LogQuery:
     """A stream selector and its pipeline.
 
     Attributes:
-        matchers: in the order written; at least one excludes the empty value.
+        matchers: in the order written; at least one does not match the empty string.
         stages: in the order of evaluation.
     """
 
@@ -390,7 +392,9 @@ class Grouping:
 
 @dataclass(frozen=True, slots=True)
 class RangeAggregation:
-    """`function(parameter, range) grouping`; unwrap and grouping fit the function.
+    """A range aggregation: `function(parameter, range) grouping`.
+
+    The parser has checked that the function allows the unwrap and the grouping.
 
     Attributes:
         parameter: the quantile; None for every other function.
@@ -419,7 +423,7 @@ class VectorAggregation:
 
 
 class BinaryOp(Enum):
-    """Operators between metric expressions, by text."""
+    """Operators between metric expressions; each value is the operator's text."""
 
     OR = "or"
     AND = "and"
@@ -474,8 +478,8 @@ class VectorMatching:
     """`on (…) group_left (…)`.
 
     Attributes:
-        labels: of `on`, or of `ignoring` where `on` is false.
-        on: whether series match on the labels, or on all others.
+        labels: the labels listed after `on` or `ignoring`.
+        on: true if series are matched by `labels`; false if by all other labels.
         include: labels of the "one" side that are copied to the result.
     """
 
@@ -487,10 +491,10 @@ class VectorMatching:
 
 @dataclass(frozen=True, slots=True)
 class BinaryOperation:
-    """`left op right`; never between two literals, those are folded.
+    """`left op right`; the parser folds an operation on two literals into one.
 
     Attributes:
-        returns_bool: comparisons return 0 or 1 and keep every series.
+        returns_bool: whether a comparison returns 0 or 1 and keeps every series.
         matching: None matches series on all labels, one to one.
     """
 
@@ -520,7 +524,7 @@ class LabelReplace:
     """`label_replace(operand, target, replacement, source, pattern)`.
 
     Attributes:
-        pattern: RE2, to be anchored; it compiles.
+        pattern: a valid RE2 expression, which is anchored when it is evaluated.
     """
 
     operand: "MetricExpr"

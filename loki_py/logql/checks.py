@@ -103,11 +103,14 @@ def vector_parameter(
 
 
 TEMPLATE_CHARS_MAX = 16_384
-"""Longer templates would take too long to compile."""
+"""The maximum length of a template; a longer one would take too long to compile."""
 
 _ERROR_LABEL = "__error__"
 _BARRIERS = (ast.LineFormat, ast.UnpackParser, ast.Decolorize)
-"""Between these stages, Loki's error messages name all line filters together."""
+"""Stages that change the line, and so split a pipeline into segments.
+
+Loki's error messages quote all line filters of a segment as one stage.
+"""
 
 
 def check_stages(expr: ast.Expr) -> None:
@@ -122,7 +125,11 @@ def check_stages(expr: ast.Expr) -> None:
 
 
 def _runs(expr: ast.Expr) -> Iterator[Sequence[ast.Stage]]:
-    """Yield the stages that Loki checks together: line filters first, as one stage."""
+    """Yield the groups of stages that Loki checks as one stage.
+
+    The line filters of a segment (see `_BARRIERS`) form one group, which comes first.
+    Every other stage is a group of its own.
+    """
     match expr:
         case ast.LogQuery():
             for _, group in groupby(expr.stages, lambda s: isinstance(s, _BARRIERS)):

@@ -104,14 +104,14 @@ class Cursor:
             raise self.unexpected()
 
     def argument(self, kind: str) -> str:
-        """Return the text of one token in parentheses."""
+        """Consume `(token)` and return the token's text."""
         self.expect("(")
         text = self.expect_text(kind)
         self.expect(")")
         return text
 
     def listed(self, parse: "Callable[[Cursor], T]") -> tuple[T, ...]:
-        """Return one or more items with commas between them."""
+        """Parse a comma-separated list of one or more items."""
         items = [parse(self)]
         while self.take_if(","):
             items.append(parse(self))

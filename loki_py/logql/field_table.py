@@ -1,7 +1,7 @@
 """The fields of some lines as a table, with a row for each field of each line.
 
-Detected fields and insights both summarize such a table. The parsers are LogQL's own,
-so a field has the name and value that a filter will see.
+The detected-fields and insights APIs both summarize such a table. The parsers are
+LogQL's own, so a field has the name and value that a filter will see.
 """
 
 from collections.abc import Iterator

@@ -37,7 +37,7 @@ FUNCTIONS: dict[str, str] = {
     **{each.value: each.value.upper() for each in ast.VectorFunction},
     **{each.value: f"{each.value.upper()}_CONV" for each in ast.UnwrapConversion},
 }
-"""The kinds of names that are tokens only where an argument list follows."""
+"""The token kind of each function name; it applies only if arguments follow."""
 
 SYMBOLS = frozenset({
     "=", "=~", "!~", "!>", "|~", "|=", "|>", "{", "}", "]", ",", ".", "(", ")", "|",
@@ -56,7 +56,7 @@ class Token:
     """One token.
 
     Attributes:
-        kind: as error messages name it.
+        kind: the token's type, spelled as in error messages.
         value: text of an IDENTIFIER, STRING, NUMBER or FLAG; ns of a DURATION
             or RANGE; bytes of a BYTES; "" otherwise.
         line, column: where error messages place it; line 0 where the token was
@@ -100,13 +100,13 @@ def error_at(message: str, line: int, column: int) -> QueryInvalid:
 
 
 def has_tokens(text: str, count: int) -> bool:
-    """Return whether a text has about this many tokens, by a quick and rough count."""
+    """Return whether a text has at least `count` tokens, by a quick, rough count."""
     found = (match for match in _ROUGH_TOKEN.finditer(text) if match.lastindex)
     return next(islice(found, count - 1, None), None) is not None
 
 
 class Lexer:
-    """The tokens of one query text, in order; then END on every further call."""
+    """Splits a query into tokens; after the last token, `next` keeps returning END."""
 
     def __init__(self, text: str) -> None:
         self._text = text

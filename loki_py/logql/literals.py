@@ -55,7 +55,10 @@ class TextInvalid(ValueError):
 
 
 def parse_prometheus_duration(text: str) -> int:
-    """Return the nanoseconds of `1h30m`: units y w d h m s ms, descending."""
+    """Parse a Prometheus duration such as `1h30m` into nanoseconds.
+
+    The units are y, w, d, h, m, s and ms, and must appear in that order.
+    """
     if text == "0":
         return 0
     if text == "":
@@ -78,7 +81,7 @@ def parse_prometheus_duration(text: str) -> int:
 
 
 def print_prometheus_duration(duration_ns: int) -> str:
-    """Return `1h30m`; parts below a millisecond are dropped, as Prometheus does."""
+    """Format a duration like `1h30m`, truncated to milliseconds as in Prometheus."""
     total = rest = duration_ns // NS_PER["ms"]
     if rest == 0:
         return "0s"
@@ -94,7 +97,7 @@ def print_prometheus_duration(duration_ns: int) -> str:
 
 
 def parse_go_duration(text: str) -> int:
-    """Return the nanoseconds of Go's `-1.5h`, `1m30s`, `100us`."""
+    """Parse a Go duration such as `-1.5h`, `1m30s` or `100us` into nanoseconds."""
     invalid = TextInvalid(f"time: invalid duration {quote(text)}")
     sign, rest = (-1, text[1:]) if text[:1] == "-" else (1, text.removeprefix("+"))
     if rest == "0":
@@ -120,7 +123,7 @@ def parse_go_duration(text: str) -> int:
 
 
 def print_go_duration(duration_ns: int) -> str:
-    """Return Go's `1h30m0s`, `250ms`, `1.5µs`."""
+    """Format a duration as Go does: `1h30m0s`, `250ms`, `1.5µs`."""
     if duration_ns == 0:
         return "0s"
     sign = "-" if duration_ns < 0 else ""
@@ -142,7 +145,7 @@ def _fraction(size: int, unit: int) -> str:
 
 
 def parse_duration(text: str) -> int:
-    """Return the nanoseconds of a Prometheus or else a Go duration."""
+    """Parse a duration into nanoseconds, trying Prometheus syntax before Go syntax."""
     try:
         return parse_prometheus_duration(text)
     except TextInvalid:
@@ -174,7 +177,7 @@ def parse_float(text: str) -> float:
 
 
 def print_float(value: float, *, exponent: bool = True) -> str:
-    """Return a number as Go's %v prints it, or without exponent as 'f' does."""
+    """Format a number like Go's %v or, if `exponent` is false, Go's 'f' format."""
     if math.isnan(value):
         return "NaN"
     if math.isinf(value):

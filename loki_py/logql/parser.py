@@ -16,18 +16,18 @@ from loki_py.logql.parser_metric import MetricParser
 from loki_py.model.matchers import Matcher
 
 QUERY_BYTES_MAX = 131_072
-"""A query text is shorter than this."""
+"""The exclusive upper limit on the size of a query's text."""
 
 PARSED_CACHED_MAX = 100
 PARSED_CHARS_MAX = 1_000
-"""Parsed queries up to this length are cached, because dashboards repeat theirs."""
+"""The maximum length of a query whose tree is cached; dashboards repeat queries."""
 
 TOKENS_MAX = 4_000
 """The maximum tokens per query; parsing more would delay all other requests."""
 
 
 def parse(text: str) -> Expr:
-    """Return the query, checked as far as its text allows."""
+    """Parse a query, and validate the patterns and templates of its stages."""
     return _cached(text) if len(text) <= PARSED_CHARS_MAX else _checked(text)
 
 

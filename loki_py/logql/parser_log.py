@@ -36,7 +36,7 @@ def parse_matchers(cursor: Cursor) -> tuple[Matcher, ...]:
 
 
 def _matcher(cursor: Cursor, name: str = "") -> Matcher:
-    """Return `name op "value"`; the caller may have read the name already."""
+    """Parse `name op "value"`; the caller may have read the name already."""
     name = name or cursor.expect_text(IDENTIFIER)
     op = cursor.expect("=", "=~", "!~", "!=").kind
     value = cursor.expect_text(STRING)
@@ -54,7 +54,7 @@ def _parsed(parse: Callable[[str], T], text: str, prefix: str = "") -> T:
 
 
 def parse_label_filter(cursor: Cursor) -> ast.LabelFilter:
-    """Return a label filter with everything that `and`, `,` and `or` join to it."""
+    """Parse a whole label filter expression, including `and`, `,` and `or`."""
     tree = _filters(cursor, 0)
     check_height(tree)
     return tree

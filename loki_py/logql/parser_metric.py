@@ -1,7 +1,8 @@
 """Parse metric expressions, and log queries inside them.
 
 Semantic errors do not stop the parser, because Loki reports a later syntax error first.
-They are collected in `MetricParser.faults`; the outermost, then the leftmost one wins.
+They are collected in `MetricParser.faults`; the outermost error is reported, or the
+leftmost if there are several.
 """
 
 import math
@@ -46,7 +47,7 @@ _Modifier: TypeAlias = tuple[bool, ast.VectorMatching | None]
 """Whether a comparison returns 0 or 1, and how series match."""
 
 _PLACEHOLDER = ast.Vector(0)
-"""Replaces a node that has a fault; the parse then fails, so callers never see it."""
+"""Stands in for a node with a semantic error; parsing fails, so no caller sees it."""
 
 
 class MetricParser:
@@ -112,7 +113,7 @@ class MetricParser:
         return ast.BinaryOperation(op, left, right, *modifier)
 
     def _fault(self, mark: int, message: str) -> ast.MetricExpr:
-        """Record a fault; it replaces those of its operands, recorded since `mark`."""
+        """Record a semantic error, replacing the operands' errors from `mark` on."""
         self.faults[mark:] = [message]
         return _PLACEHOLDER
 
@@ -261,7 +262,7 @@ def _log_range(cursor: Cursor) -> ast.LogRange:
 
 
 def _selector_range(cursor: Cursor, *, in_parentheses: bool) -> ast.LogRange:
-    """Return a range; if it began with a parenthesis, also consume the closing one."""
+    """Parse a log range; with `in_parentheses`, also consume the closing `)`."""
     matchers = parse_matchers(cursor)
     stages, unwrap = parse_pipeline(cursor, allows_unwrap=True)
     is_closed = in_parentheses and cursor.take_if(")")

@@ -1,4 +1,4 @@
-"""Parse the strings of stages: field paths, IP patterns and line patterns.
+"""Parse the string arguments of stages: field paths, IP patterns and line patterns.
 
 All parsers raise TextInvalid.
 """
@@ -52,7 +52,7 @@ def parse_path(text: str) -> tuple[str | int, ...]:
 
 
 def parse_key(text: str) -> str:
-    """Return the key that `a` or `"a"` means, as label names are spelled.
+    """Parse the key of a logfmt extraction, written as `a` or `"a"`.
 
     Loki accepts several strings in a row; such a key matches no line.
     """
@@ -146,7 +146,7 @@ class Capture:
 
 
 PATTERN_CHARS_MAX = 16_384
-"""Longer patterns are rejected before they are parsed."""
+"""The maximum length of a pattern, checked before it is parsed."""
 
 PatternPart: TypeAlias = str | Capture
 """A literal (never empty) or a capture."""

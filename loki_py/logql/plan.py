@@ -1,7 +1,8 @@
 """Query plans: the scans of a query, and the evaluators that compute its result.
 
-Pure: the executor reads the fragments of every leaf's scan (optionally on threads),
-maps each batch to a partial result, adds these in scan order, and calls `finish`.
+This module does no I/O. The executor reads the fragments of every leaf's scan
+(optionally on threads), maps each batch to a partial result, adds the partial results
+in scan order, and calls `finish`.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -85,7 +86,7 @@ class MetricPlan:
     Attributes:
         ranges: the aggregation of each leaf.
         data: computes the expression from the table of each leaf.
-        known: by position, the results of leaves that need not be scanned.
+        known: the results of leaves that need not be scanned, keyed by leaf index.
     """
 
     ranges: Sequence[ast.RangeAggregation]
@@ -132,14 +133,15 @@ def plan_of(
 
     Args:
         expr: the parsed query.
-        start_ns, end_ns: log queries read [start_ns, end_ns), and that one
-            nanosecond where the two are equal; metric queries have points from
-            start_ns to end_ns, both rounded outwards to multiples of the step; an
-            instant query is evaluated at end_ns.
-        step_ns: between points; range metric queries only.
+        start_ns, end_ns: log queries read [start_ns, end_ns), or the single nanosecond
+            start_ns if the two are equal. Metric queries have points from start_ns to
+            end_ns, both rounded outwards to multiples of the step. An instant query is
+            evaluated at end_ns.
+        step_ns: the time between points; range metric queries only.
         limit, forward, interval_ns: log queries only; of the first `limit` entries,
             only those at least `interval_ns` apart are returned.
-        categorize: keep the label categories apart; log queries only.
+        categorize: return stream labels, metadata and parsed labels separately; log
+            queries only.
         series_max: the most series that a metric query may return; 0 for no limit.
 
     Raises: QueryInvalid for an instant log query.
@@ -219,7 +221,7 @@ def _metric_plan(
 
 
 def run(plan: Plan, fragments_of: Callable[[Scan], Iterable[Fragment]]) -> Result:
-    """Run a plan on the calling thread; the reference for executors."""
+    """Run a plan on the calling thread; the reference implementation for executors."""
     stats, stop = ReadStats(), plan.early_stop
     for leaf in plan.leaves:
         evaluator: Evaluator[Any] = leaf.evaluator

@@ -50,7 +50,10 @@ def _label_needles(stages: Sequence[ast.Stage]) -> tuple[_Labels, ...]:
 
 
 def _parsed_values(stages: Sequence[ast.Stage]) -> tuple[tuple[str, str], ...]:
-    """Return the values that filters require of labels that only parsers have set."""
+    """Return the (label, value) pairs that equality filters after a parser require.
+
+    The search stops at the first stage that may write arbitrary lines or labels.
+    """
     conditions: list[ast.LabelFilter] = []
     is_parsed = False
     for stage in stages:
@@ -71,7 +74,7 @@ def _parsed_values(stages: Sequence[ast.Stage]) -> tuple[tuple[str, str], ...]:
 
 
 def _required_labels(condition: ast.LabelFilter, *, parsed: bool) -> list[_Labels]:
-    """Return sets of labels; a row that passes the filter has one of each set."""
+    """Return sets of labels; a passing row has at least one label from each set."""
     match condition:
         case ast.AndFilter(left, right) | ast.OrFilter(left, right):
             first, second = (_required_labels(f, parsed=parsed) for f in (left, right))
@@ -88,7 +91,10 @@ def _required_labels(condition: ast.LabelFilter, *, parsed: bool) -> list[_Label
 
 
 def _is_stored(name: str) -> bool:
-    """Errors and a federated query's `__tenant_id__` are set after rows were read."""
+    """Return whether a label can come from stored data.
+
+    Error labels and a federated query's `__tenant_id__` are set after rows are read.
+    """
     return not name.endswith("__")
 
 

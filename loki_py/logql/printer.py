@@ -144,7 +144,7 @@ def _replace_arguments(expr: ast.LabelReplace) -> Iterator[str]:
 
 
 def _head(expr: ast.VectorAggregation) -> str:
-    """Return `sum by (a,b)`; without `by ()`, which changes nothing."""
+    """Return text such as `sum by (a,b)`; an empty `by ()` is redundant and omitted."""
     return expr.function.value + _grouping(expr.grouping).removesuffix(" by ()")
 
 
@@ -168,11 +168,11 @@ def _extractions(items: Iterable[ast.Extraction]) -> str:
 
 
 LINE_CHARS_MAX = 100
-"""A node whose canonical text is longer is split."""
+"""The length above which `pretty` splits a node's text into several lines."""
 
 
 def pretty(expr: ast.Expr) -> str:
-    """Return the text that format_query returns: long parts get lines of their own."""
+    """Pretty-print a query for the format_query API, splitting long expressions."""
     text = print_expr(expr)
     if len(text.encode()) <= LINE_CHARS_MAX:
         return text
@@ -201,14 +201,14 @@ def pretty(expr: ast.Expr) -> str:
 
 
 def _stage_lines(stages: Sequence[ast.Stage]) -> Iterator[str]:
-    """Yield a line for each stage; neighbouring line filters share one."""
+    """Yield a line of text for each stage; adjacent line filters share a line."""
     for is_filter, run in groupby(stages, lambda s: isinstance(s, ast.LineFilter)):
         printed = map(print_stage, run)
         yield from [" ".join(printed)] if is_filter else printed
 
 
 def _leg(parent: ast.BinaryOperation, leg: ast.MetricExpr) -> str:
-    """Return one side, in parentheses where it would otherwise bind differently."""
+    """Pretty-print an operand, in parentheses if operator precedence requires them."""
     text = pretty(leg)
     if not isinstance(leg, ast.BinaryOperation) or "\n" not in text:
         return text

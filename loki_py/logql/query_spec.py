@@ -28,7 +28,7 @@ class QuerySpec:
     afresh: bool = False
 
     def plan(self, expr: ast.Expr, *, series_max: int = SERIES_MAX_DEFAULT) -> Plan:
-        """Return the plan of `expr`, which is the parsed text; raises QueryInvalid."""
+        """Return the plan of `expr`, the parsed form of `text`; raises QueryInvalid."""
         return plan_of(
             expr,
             start_ns=self.start_ns,
@@ -45,7 +45,7 @@ class QuerySpec:
 
 @dataclass(frozen=True, slots=True)
 class LeafSpec:
-    """One leaf of the plan of a query, by its position."""
+    """Identifies one leaf of a query's plan by its index."""
 
     query: QuerySpec
     leaf: int

@@ -7,15 +7,19 @@ import re2
 from loki_py.logql.literals import TextInvalid
 
 _PROGRAM_BYTES_MAX = 4 << 20
-"""RE2's memory limit for one expression; it rejects a larger one within 25 ms."""
+"""RE2's memory limit per expression; larger expressions fail within 25 ms."""
 
 _EXPENSIVE_PROGRAM_BYTES_MAX = 16 << 10
 _EXPENSIVE_CHARS_MAX = 1_000
-"""The limit for a short expression that is compiled only for its error: 15 ms."""
+"""The maximum length of a too costly expression that is still compiled.
+
+It is compiled only to get RE2's error message, which takes up to 15 ms.
+"""
 
 _TOO_LARGE = "expression too large"
 
-# RE2's reasons in C++ and in Go; the quoted excerpt differs in only one case.
+# Maps RE2's C++ error messages to Go's. The part of the pattern that they quote differs
+# in only one case.
 _GO_REASONS = {
     "missing )": "missing closing )",
     "missing ]": "missing closing ]",
@@ -77,7 +81,10 @@ def _message(pattern: str, error: Exception) -> str:
 
 
 WEIGHT_MAX = 262_144
-"""The maximum total weight of a query's regular expressions: 20 ms on a slow core."""
+"""The maximum total weight (see `weight_of`) of a query's regular expressions.
+
+Compiling that much takes 20 ms on a slow core.
+"""
 
 _DOT = 16
 """The weight of `.`, which must match every UTF-8 form of a character."""
@@ -86,9 +93,9 @@ _CLASS = 2_000
 """The weight of a Unicode class such as `\\pL`."""
 
 _REPEATED_MAX = 1_000
-"""RE2 itself rejects more repetitions."""
+"""The maximum repetition count that RE2 accepts."""
 
-# A Unicode class with its own repetition, or the repetition of something else.
+# Matches a Unicode class with an optional `{n,m}`, or any other `{n,m}` repetition.
 _COSTLY = re.compile(
     r"\\[pP](?:\{\^?\w{0,40}\}|\w)(\{(?P<of_class>\d{1,4})(?:,(?P<to>\d{0,4}))?\})?"
     r"|(?P<group>\))?\{(?P<least>\d{1,4})(?:,(?P<most>\d{0,4}))?\}"

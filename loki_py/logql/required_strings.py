@@ -1,4 +1,4 @@
-"""The strings that line filters require of a line.
+"""Find the strings that a line must contain to pass a line filter.
 
 A regular expression contributes only the strings that every match must contain. A
 pattern with syntax that this module does not know contributes none.
@@ -13,10 +13,10 @@ from loki_py.logql import ast
 from loki_py.logql.patterns import parse_line_pattern
 
 ALTERNATIVES_MAX = 16
-"""A clause with more alternatives than this is not searched for."""
+"""The maximum alternatives in a clause; a larger clause is not searched for."""
 
 Clause: TypeAlias = tuple[str, ...]
-"""Alternative strings."""
+"""Alternative strings, of which a line must contain at least one."""
 
 _TOKEN = re.compile(
     r"""
@@ -37,7 +37,7 @@ _FOLDED = re.compile(r"[ksKS]|[^\x00-\x7f]")
 
 
 def required_strings(stage: ast.LineFilter) -> list[Clause]:
-    """Return clauses; a passing line contains one string of each, ignoring case."""
+    """Return the clauses that every passing line satisfies, ignoring case."""
     if stage.op.is_negative or any(term.is_ip for term in stage.terms):
         return []
     each = [_clauses_of(stage.op, term.value) for term in stage.terms]
@@ -53,7 +53,7 @@ def _clauses_of(op: ast.LineFilterOp, value: str) -> list[Clause]:
 
 
 def _any_of(each: Iterable[Sequence[Clause]]) -> list[Clause]:
-    """Merge alternatives into one clause, using the most selective clause of each."""
+    """Merge `or` branches into one clause, from each branch's most selective clause."""
     strings: list[str] = []
     for clauses in each:
         if not clauses:
@@ -64,12 +64,12 @@ def _any_of(each: Iterable[Sequence[Clause]]) -> list[Clause]:
 
 @dataclass(slots=True)
 class _Group:
-    """An open group of a pattern.
+    """The parser's state for a regular expression group that is not yet closed.
 
     Attributes:
         done: the clauses of the alternatives before the current one.
-        clauses: of the current alternative.
-        text: the run of literal characters at its end.
+        clauses: the clauses of the current alternative.
+        text: the literal characters at the end of the current alternative.
         last: the clauses of a group that has just ended; they count unless the group
             is optional.
     """
@@ -91,14 +91,14 @@ class _Group:
         self.clauses = []
 
     def repeat(self, token: str) -> None:
-        """Handle a repetition of the last item, which may occur zero times."""
+        """Handle a repetition operator; drop the last item if it becomes optional."""
         if _ONCE_OR_MORE.match(token) is None:
             self.text, self.last = self.text[:-1], []
         self.end_text()
 
 
 def regexp_clauses(pattern: str) -> list[Clause]:
-    """Return clauses; a match contains one string of each, ignoring case."""
+    """Return the clauses that every match of the pattern satisfies, ignoring case."""
     groups = [_Group()]
     at = 0
     while at < len(pattern):

@@ -1,4 +1,4 @@
-"""Aggregations over series: slices of a table in, a table out."""
+"""Vector aggregations, such as `sum` and `topk`, over tables of series."""
 
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -59,11 +59,11 @@ def _spread(
     fields: Fields,
     merge: Callable[[Ints, Fields], tuple[Ints, Fields]],
 ) -> tuple[Ints, Fields]:
-    """Apply `merge` to the points of runs, without materializing every point.
+    """Apply `merge` to the points in runs of steps, without materializing each point.
 
-    A run consists of spans of 2**k steps, one for each bit of its length. From the
-    longest spans down, those that start in the same cell are merged and then halved.
-    The cost is (runs + points of the result) * log(length).
+    A run consists of spans of 2**k steps, one span for each set bit of its length.
+    Starting with the longest spans, spans that start in the same cell (group and step)
+    are merged and then halved. The cost is (runs + points of the result) * log(length).
     """
     spans: list[tuple[Ints, Fields]] = []
     for bit in reversed(range(int(length.max(initial=1)).bit_length())):
@@ -87,9 +87,9 @@ def _joined(parts: list[tuple[Ints, Fields]]) -> tuple[Ints, Fields]:
 
 
 def _top_of(table: StepTable, node: ast.VectorAggregation) -> StepTable:
-    """Keep the k largest (or smallest) of each group at each step.
+    """Keep the k largest (or smallest) values of each group at each step.
 
-    NaN is the worst value. Ties go to the series that is first in label order.
+    NaN always ranks last. Ties go to the series that is first in label order.
     """
     assert node.parameter is not None
     table = table.sorted()

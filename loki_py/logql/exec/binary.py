@@ -21,7 +21,10 @@ _ARITHMETIC: dict[BinaryOp, Callable[[Floats, Floats], Floats]] = {
     BinaryOp.MODULO: np.fmod,
     BinaryOp.POWER: np.power,
 }
-"""For samples, division by zero gives NaN. Constants follow IEEE 754 instead."""
+"""The function of each arithmetic operator.
+
+Dividing a sample by zero gives NaN; dividing two constants follows IEEE 754 instead.
+"""
 
 _DUPLICATE = (
     "found duplicate series on the {} hand-side;many-to-many matching not "
@@ -37,9 +40,11 @@ _NOT_UNIQUE = "multiple matches for labels: grouping labels must ensure unique m
 def binary(
     node: ast.BinaryOperation, left: StepTable | float, right: StepTable | float
 ) -> StepTable:
-    """Return the operation's result; the parser has already folded two constants.
+    """Return the result of a binary operation; at least one operand is a table.
 
-    Raises: QueryInvalid if series do not match one to one, or as grouped.
+    The parser has already folded operations on two constants.
+
+    Raises: QueryInvalid if series have more matches than the operation allows.
     """
     with np.errstate(all="ignore"):
         if not isinstance(left, StepTable):
@@ -105,7 +110,7 @@ def _between_tables(
         )
     results: dict[Key, int] = {}
     cell = numbered(keys, results)[series] * many.steps_count + many.start[i]
-    # As in Loki, a match counts even if a comparison drops its value.
+    # As in Loki, duplicate matches fail even if a comparison would drop their values.
     if has_duplicates(cell):
         is_grouped = cardinality is not MatchCardinality.ONE_TO_ONE
         raise QueryInvalid(_NOT_UNIQUE if is_grouped else _MANY_TO_ONE)
@@ -123,7 +128,9 @@ def _with_included(
     one: StepTable,
     one_series: Ints,
 ) -> tuple[list[Key], Ints]:
-    """Return the labels of the distinct pairs of matched series, and each match's pair.
+    """Return the keys of the distinct pairs of matched series, and an index array.
+
+    The index array gives, for each match, the position of its pair's key.
 
     A pair has the labels of the "many" side, plus `names` from the "one" side.
     """
@@ -143,7 +150,7 @@ def _with_included(
 def _applied(
     node: ast.BinaryOperation, left: Floats, right: Floats, *, compared: Floats
 ) -> tuple[Floats, Mask]:
-    """Return the values, and a mask of those to keep.
+    """Apply the operator; return the results and a mask of the results to keep.
 
     Args:
         compared: the values that a comparison returns where it is true.

@@ -1,4 +1,4 @@
-"""Number the distinct values of columns, and the distinct combinations of those."""
+"""Assign integer codes to the distinct values of one column, or of several."""
 
 from collections.abc import Iterable
 from typing import TypeAlias
@@ -10,7 +10,10 @@ import pyarrow.compute as pc
 from loki_py.model.results import Indices
 
 Codes: TypeAlias = tuple[Indices, int]
-"""A code for each row, equal where the values are equal, and a bound on the codes."""
+"""An integer code for each row, and an exclusive upper bound on the codes.
+
+Two rows have the same code if they have the same value.
+"""
 
 _KEY_MAX = 2**62
 _NULL_AS_VALUE = pc.DictionaryEncodeOptions("encode")
@@ -26,7 +29,10 @@ def codes_of(values: pl.Series) -> Codes:
 
 
 def combined(codes: Iterable[Codes], rows: int) -> tuple[Indices, Indices]:
-    """Return one row of each combination of codes, and each row's combination."""
+    """Group rows that have the same code in every column.
+
+    Return one representative row for each group, and the group number of each row.
+    """
     key, size = np.zeros(rows, np.int64), 1
     for code, count in codes:
         if size * count >= _KEY_MAX:
@@ -37,7 +43,7 @@ def combined(codes: Iterable[Codes], rows: int) -> tuple[Indices, Indices]:
     if size > 4 * rows + 1024:
         _, first, index = np.unique(key, return_index=True, return_inverse=True)
         return first, index
-    # Few possible keys need no sort.
+    # With few possible keys, a lookup table avoids the sort.
     row_of = np.full(size, -1, dtype=np.int64)
     row_of[key] = np.arange(rows)
     is_used = row_of >= 0

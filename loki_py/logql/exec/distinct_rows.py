@@ -1,4 +1,4 @@
-"""Distinct rows: stages that read only labels run once for each combination of them."""
+"""Group rows by their labels, so that label-only stages run once per group."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -18,7 +18,7 @@ class DistinctRows:
     """One entry for each group of rows that have the same labels.
 
     Attributes:
-        group: by row, its entry in `batch`.
+        group: for each original row, the index of its group's entry in `batch`.
     """
 
     batch: EntryBatch
@@ -28,7 +28,9 @@ class DistinctRows:
     def of(
         cls, batch: EntryBatch, *, apart: npt.NDArray[np.bool_] | None = None
     ) -> "DistinctRows":
-        """Group rows without lines by stream, metadata and promoted fields.
+        """Group the rows of a batch by stream, metadata and promoted fields.
+
+        The batch has promoted fields instead of lines.
 
         Args:
             apart: marks rows that must not share a group with unmarked rows.
@@ -52,7 +54,7 @@ class DistinctRows:
     def of_rollups(
         cls, streams: Sequence[LabelSet], rollups: Rollups
     ) -> "DistinctRows":
-        """Group rollups by stream and kind; the entries have empty lines."""
+        """Group rollups by stream and metadata; the entries get empty lines."""
         kinds = int(rollups.kind.max(initial=0)) + 1
         codes = (rollups.stream.astype(np.int64), len(streams)), (rollups.kind, kinds)
         some, group = combined(codes, len(rollups))
@@ -67,11 +69,11 @@ class DistinctRows:
         return cls(batch, group)
 
     def rows_of(self, passed: Rows) -> Rows:
-        """Return the rows that these entries represent."""
+        """Return the original rows that the entries `passed` of `batch` represent."""
         return self.expanded(passed)[0]
 
     def expanded(self, passed: Rows) -> tuple[Rows, Rows]:
-        """Return the rows of these entries, and the position of each one's entry."""
+        """Return `rows_of(passed)`, and the index in `passed` of each row's entry."""
         if len(passed) == len(self.batch):
             return np.arange(len(self.group)), self.group
         position = np.full(len(self.batch), -1)

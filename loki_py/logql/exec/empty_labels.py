@@ -1,8 +1,8 @@
-"""Where grouping treats an empty label as a missing one.
+"""The cases in which grouping treats an empty label like a missing label.
 
 A parser can set a label to "", as `| json name` does if the field is missing. Loki
 keeps such labels, except in the queries that its frontend rewrites for sharding or
-splitting: the rewritten query drops them. These rules follow its default settings.
+splitting: the rewritten query drops them. These rules follow Loki's default settings.
 """
 
 from dataclasses import replace
@@ -13,7 +13,7 @@ from loki_py.logql.stages.label_filter import names_of
 from loki_py.model.matchers import Matcher, MatchType
 
 SPLIT_RANGE_NS = 3_600 * 10**9
-"""Loki splits the ranges of instant queries that are longer than this."""
+"""The range length above which Loki splits an instant query."""
 
 _ADDITIVE = {
     RangeFunction.COUNT_OVER_TIME,
@@ -30,7 +30,7 @@ _SHARDED = _ADDITIVE | {
 
 
 def ignores_empty(node: ast.VectorAggregation) -> bool:
-    """Return whether an aggregation `by` labels puts empty and missing in one group."""
+    """Return whether the aggregation groups empty labels with missing labels."""
     operand = node.operand
     if not isinstance(operand, ast.RangeAggregation) or operand.grouping is not None:
         return False
@@ -47,7 +47,7 @@ def _removes_labels(stage: ast.Stage) -> bool:
 
 
 def average_without_empty(expr: ast.MetricExpr) -> ast.MetricExpr:
-    """Make `avg_over_time(…) by (…)` drop those labels where they are empty."""
+    """Make `avg_over_time(…) by (…)` drop grouping labels whose value is empty."""
     match expr:
         case ast.RangeAggregation(
             RangeFunction.AVG_OVER_TIME,
@@ -65,7 +65,10 @@ def average_without_empty(expr: ast.MetricExpr) -> ast.MetricExpr:
 
 
 def long_sum_without_empty(expr: ast.MetricExpr) -> ast.MetricExpr:
-    """Drop empty labels in a sum pushed into a long range of an instant query."""
+    """Make the `sum` of an instant query drop empty labels if its range is long.
+
+    This applies only if the sum's grouping was pushed down into the range aggregation.
+    """
     match expr:
         case ast.VectorAggregation(
             VectorFunction.SUM, ast.RangeAggregation() as operand, _, grouping

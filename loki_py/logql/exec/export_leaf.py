@@ -109,7 +109,7 @@ class ExportEvaluator:
 
 
 def samples_of(matrix: Matrix, columns: Sequence[str] | None) -> "pa.RecordBatch":
-    """Return the result of a metric query, series by series."""
+    """Return the result of a metric query as one Arrow batch, ordered by series."""
     series = np.arange(len(matrix.labels)).repeat(np.diff(matrix.offsets))
     if columns is None:
         labels = [map_of_labels(matrix.labels, series)]

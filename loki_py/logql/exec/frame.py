@@ -1,4 +1,4 @@
-"""Frames: the rows of a batch while they pass a pipeline, as columns."""
+"""Frames: the columnar form of a batch's rows while a pipeline processes them."""
 
 from collections.abc import Iterator
 from copy import copy
@@ -32,16 +32,16 @@ _RECOUNT_BYTES_MIN = 1 << 16
 
 
 class Frame:
-    """n rows with labels in three categories: stream, metadata, parsed.
+    """Rows with labels in three categories: stream, metadata and parsed.
 
-    Label columns are String with null for "has no such label". A parsed label
-    hides a metadata label of its name, and both hide a stream label. Errors
-    are stored separately from these categories.
+    Label columns are String with null for "has no such label". A parsed label hides a
+    metadata label of the same name, and both hide a stream label. Errors are stored
+    separately from these categories.
 
     Attributes:
         line: the current lines; None if nothing reads them.
-        columns, sparse: the parsed labels. Those in `sparse` have names that occur
-            nowhere else in the frame; one moves to `columns` when it is used by name.
+        columns, sparse: the parsed labels. The names in `sparse` occur nowhere else in
+            the frame. A sparse label moves to `columns` when it is accessed by name.
         made: the bytes of template output for all rows, by target label; output for
             the line is under LINE.
         labels_bytes: an upper bound on the size of parsed labels: columns may share
@@ -100,7 +100,7 @@ class Frame:
 
     @property
     def parsed(self) -> dict[str, pl.Series]:
-        """All parsed labels as columns, which costs names x rows."""
+        """All parsed labels as dense columns; their size is names x rows."""
         for cells in self.sparse:
             self.columns |= {name: cells.column(name) for name in cells.names}
         self.sparse = []
@@ -122,7 +122,7 @@ class Frame:
         return self.error if name == ERROR else self.labelled(name)
 
     def labelled(self, name: str) -> pl.Series | None:
-        """Return the same as `value`, but for labels only, not for errors."""
+        """Return the label per row like `value`, but ignore the `error` column."""
         found = _coalesced(self.parsed_value(name), self.metadata.get(name))
         return _coalesced(found, self.stream_value(name))
 
@@ -144,7 +144,7 @@ class Frame:
         return values
 
     def stream_has(self, name: str) -> Mask | None:
-        """Return where the row's stream has the label, removed or not."""
+        """Return a mask of the rows whose stream has the label, even if removed."""
         has = self.table.has(name)
         return None if has is None else has[self.stream]
 
@@ -160,7 +160,10 @@ class Frame:
     def set_parsed(
         self, name: str, values: pl.Series, where: Mask | None = None
     ) -> None:
-        """Set a parsed label on all rows, or on those of `where`; null sets nothing."""
+        """Set a parsed label on the rows in the mask `where` (default: all rows).
+
+        A row whose new value is null is left unchanged.
+        """
         if where is not None:
             values = with_nulls(values, ~where)
         old = self.parsed_value(name)
@@ -189,7 +192,10 @@ class Frame:
         return self.labels_bytes
 
     def remove(self, name: str, where: Mask | None = None) -> None:
-        """Remove a label of every category, errors too, on all rows or on some."""
+        """Remove a label from the rows in the mask `where` (default: all rows).
+
+        This applies to all categories, and to the error labels.
+        """
         mask = np.ones(len(self), dtype=np.bool_) if where is None else where
         if name == ERROR and self.error is not None:
             self.error = with_nulls(self.error, mask)
@@ -313,11 +319,11 @@ def frame_of(
     """Return the frame of a batch's rows, with the metadata labels that are wanted.
 
     A metadata name that the row's stream has as a label is exposed as
-    `<name>_extracted`; `metadata_wanted` holds exposed names, None is all.
+    `<name>_extracted`; `metadata_wanted` holds the exposed names, or None for all.
 
     Args:
         rows: which rows; None for all.
-        lines: of those rows; None if nothing reads them.
+        lines: the lines of the selected rows; None if nothing reads them.
     """
     frame = Frame(
         table,

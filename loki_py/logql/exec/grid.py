@@ -1,8 +1,8 @@
-"""Evaluation times, and windows over them as runs of buckets.
+"""The evaluation times of a metric query, and their windows as time buckets.
 
 The time axis is cut at every possible window edge: at each evaluation time T and, if
-the range is not a multiple of the step, at each T - range. A window is then a run of
-whole buckets, all runs are equally long, and entries are aggregated once per bucket,
+the range is not a multiple of the step, at each T - range. Every window then consists
+of the same number of consecutive buckets. Entries are aggregated once per bucket,
 however many windows contain them.
 """
 
@@ -17,12 +17,15 @@ Ints: TypeAlias = npt.NDArray[np.int64]
 Fields: TypeAlias = tuple[npt.NDArray[np.float64], ...]
 
 EDGES_MAX = 1 << 20
-"""A long range with a tiny step has billions of buckets, nearly all of them empty."""
+"""The maximum number of buckets for which `Windows.edges_ns` is computed.
+
+A long range with a tiny step has billions of buckets, nearly all of them empty.
+"""
 
 
 @dataclass(frozen=True)
 class Grid:
-    """The evaluation times start_ns, start_ns + step_ns, …; `count` of them."""
+    """The `count` evaluation times start_ns, start_ns + step_ns, and so on."""
 
     start_ns: int
     step_ns: int
@@ -34,7 +37,7 @@ class Grid:
 
 
 def range_grid(start_ns: int, end_ns: int, step_ns: int) -> Grid:
-    """Return the times of a range query: multiples of the step around the interval."""
+    """Return a range query's times; both ends are rounded outwards to the step."""
     first = start_ns // step_ns * step_ns
     last = -(-end_ns // step_ns) * step_ns
     return Grid(first, step_ns, (last - first) // step_ns + 1)
@@ -95,7 +98,7 @@ class Windows:
 
     @property
     def first_bucket(self) -> int:
-        """The number of bucket 0, counted over all grids with this step."""
+        """The absolute number of bucket 0, comparable between grids of equal step."""
         each = 2 if self._whole and self._part_ns else 1
         return self.grid.start_ns // self.grid.step_ns * each
 
@@ -129,7 +132,7 @@ class Windows:
         return min(self._whole + 1, self.grid.count)
 
     def steps_of(self, bucket: Ints) -> tuple[Ints, Ints]:
-        """Return the windows [first, end) that contain each bucket."""
+        """Return for each bucket the steps [first, end) whose windows contain it."""
         if self._whole and self._part_ns:
             first, end = bucket // 2 - self._whole, (bucket + 1) // 2
         else:

@@ -1,7 +1,7 @@
 """Label sets as keys and as hashes, built for many rows at once by `labels.c`.
 
 A query can have a series for nearly every line. Tuples of Python strings would then
-cost more than all the rest, so they are built only for the result.
+cost more than the rest of the query, so they are built only for the result.
 
     key := (name 0x00 value 0x00)*     sorted by name; 0x00 is 01 01, and 0x01 is 01 02
 
@@ -83,7 +83,7 @@ def numbered(keys: Sequence[Key], numbers: dict[Key, int]) -> Indices:
 
 
 def ranks_of(keys: Sequence[Any]) -> Indices:
-    """Return each key's position in sorted order; equal ones keep their order."""
+    """Return each key's position in sorted order; equal keys keep their order."""
     ranks = np.empty(len(keys), np.int64)
     ranks[sorted(range(len(keys)), key=keys.__getitem__)] = np.arange(len(keys))
     return ranks
@@ -117,7 +117,7 @@ def keys_of(labels: Sequence[Labels]) -> Sequence[Key]:
 
 
 class LabelPart(NamedTuple):
-    """Some labels of rows: the row, name and value of each label that a row has."""
+    """A subset of the rows' labels, stored as (row, name, value) triples."""
 
     names: Sequence[str]
     row: Numbers
@@ -133,12 +133,12 @@ class LabelPart(NamedTuple):
     def of_columns(
         cls, names: Sequence[str], joined: pl.Series, rows: Indices | None = None
     ) -> "LabelPart":
-        """Return the labels of some rows, or of all.
+        """Build a part from label columns, for the given rows (default: all).
 
         Args:
-            joined: a column for each name, one after another, because one Polars call
-                costs as much as processing 1,000 values; null where a row lacks the
-                label.
+            joined: the columns of all `names`, concatenated; null where a row lacks the
+                label. They are concatenated because one Polars call costs as much as
+                processing 1,000 values.
         """
         size = len(joined) // len(names)
         if rows is not None:

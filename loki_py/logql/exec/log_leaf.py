@@ -41,22 +41,25 @@ from loki_py.scan.fragments import no_rows
 from loki_py.scan.spec import Columns
 
 _SLACK = 8
-"""Buffered rows are trimmed to the limit once they exceed this multiple of it."""
+"""The multiple of the query's limit above which buffered rows are trimmed."""
 
 QUICK_ROWS_MAX = 1_000
 QUICK_BYTES_MAX = 1 << 20
-"""A result this small takes about a millisecond, if its only metadata is a level."""
+"""The maximum rows and bytes of a result that is built without a worker thread.
+
+Such a result takes about a millisecond, if its only metadata is the log level.
+"""
 
 _STREAMS_UNUSED_MAX = 16
-"""With at most this many streams, dropping unused ones costs more than it saves."""
+"""The stream count up to which removing unused streams costs more than it saves."""
 
 _FRAME_ROWS_MAX = 10_000
-"""Rows of the result that go through the whole pipeline together."""
+"""The maximum number of result rows that go through the whole pipeline at once."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogPartial:
-    """The surviving rows of one batch, whole entries."""
+    """The rows of one batch that passed the filters, as unmodified entries."""
 
     rows: EntryBatch
     matched: int
@@ -121,7 +124,7 @@ class LogEvaluator:
         )
 
     def add(self, partial: LogPartial) -> None:
-        """Add a partial result; one thread, in scan order."""
+        """Add a partial result; must be called from one thread, in scan order."""
         self.rows_matched += partial.matched
         if len(partial.rows) == 0:
             return
@@ -159,8 +162,8 @@ class LogEvaluator:
         """Return whether no unread fragment can contribute.
 
         Args:
-            bound_ns: the newest time of all unread fragments, or the oldest
-                where the query runs forward.
+            bound_ns: the newest time of all unread fragments, or the oldest time if the
+                query runs forward.
         """
         if self._held_rows < self.limit:
             return False
@@ -177,7 +180,8 @@ class LogEvaluator:
         """
         if self._held_rows > self.limit:
             self._trim_to_limit()
-        # Backward order is restored below, since the receiver reverses them too.
+        # For a backward query the batches are reversed again after joining, because the
+        # receiving evaluator also reverses them.
         held = self._held if self._forward else self._held[::-1]
         batches = _joined_batches(held)
         if not self._forward:
@@ -194,7 +198,7 @@ class LogEvaluator:
             none = _NO_ROWS.timestamp_ns
             categories = categories_of((), none) if self._categorize else None
             return Streams([], np.zeros(1, np.int64), none, _NO_ROWS.line, categories)
-        # One batch for all sources: each run of the pipeline has a fixed cost.
+        # Join everything into one batch, because each pipeline run has a fixed cost.
         batch = joined([with_used_streams(each) for each in _joined_batches(held)])
         table = StreamTable(batch.streams)
         frames = []
@@ -241,14 +245,15 @@ class LogEvaluator:
     ) -> Rows:
         """Return the first rows, up to the limit, in Loki's order.
 
-        That is by time; then by the hash of the stream, in either direction; then by
-        the text of the labels; then by arrival, the last first if backward. Rows with
-        equal timestamps may be ordered differently if the response cannot show it.
+        Rows are sorted by time, then by ascending stream hash (in both query
+        directions), then by the text of the labels, then by arrival (latest first in a
+        backward query). Rows with equal timestamps may be ordered differently if that
+        makes no difference to the response.
 
         Args:
-            times: of all rows of the frames.
+            times: the timestamps of all rows of the frames.
             labels: distinct label sets of the result.
-            index: which of them each row has.
+            index: for each row, the index of its label set in `labels`.
         """
         limit = self.limit
         when = times if self._forward else -times
@@ -263,7 +268,8 @@ class LogEvaluator:
         # Rows of one stream with the same labels are ordered by arrival alone.
         stream = joined_arrays([frame.stream for frame in frames])
         kind = stream.astype(np.int64) * len(labels) + index
-        # A tie is visible within one result stream, or always if an interval is set.
+        # The order of rows with equal timestamps shows in the response if they are in
+        # the same result stream, or if an interval is set.
         visible = same_time & (
             self._interval_ns > 0 or index[order[1:]] == index[order[:-1]]
         )
@@ -286,14 +292,14 @@ class LogEvaluator:
         return batch.filter(times <= cutoff_ns if self._forward else times >= cutoff_ns)
 
     def _best(self, timestamp_ns: npt.NDArray[np.int64]) -> Rows:
-        """Return the rows at or before the limit-th in query order, in row order."""
+        """Return the first `limit` rows in query order, plus ties, sorted by row."""
         edge = self._edge_of(timestamp_ns)
         self._update_cutoff(edge)
         keep = timestamp_ns <= edge if self._forward else timestamp_ns >= edge
         return np.flatnonzero(keep)
 
     def _update_cutoff(self, edge_ns: int) -> None:
-        """Record that at least `limit` rows are no older (forward: newer) than this.
+        """Record that at least `limit` rows sort at or before the time `edge_ns`.
 
         Threads may race here: whichever edge is stored last is a valid cutoff.
         """
@@ -332,7 +338,7 @@ def surviving(pipeline: Pipeline, batch: EntryBatch, table: StreamTable) -> Rows
 def _lines_of(
     frames: Sequence[Frame], batch: EntryBatch, rows: Rows
 ) -> "pa.LargeStringArray":
-    """Return some lines of the frames, or of their batch if frames have none."""
+    """Return the lines of `rows`; take them from `batch` if frames have no lines."""
     if frames[0].line is None:
         stored = batch.line
         if views.is_viewed(stored):
@@ -345,7 +351,7 @@ def _lines_of(
 
 
 def _joined_batches(held: Sequence[EntryBatch]) -> list[EntryBatch]:
-    """Return one batch for each source, in order of first arrival."""
+    """Concatenate batches that share a stream list, in order of first arrival."""
     by_source: dict[int, list[EntryBatch]] = {}
     for batch in held:
         by_source.setdefault(id(batch.streams), []).append(batch)
@@ -353,7 +359,7 @@ def _joined_batches(held: Sequence[EntryBatch]) -> list[EntryBatch]:
 
 
 def with_used_streams(batch: EntryBatch) -> EntryBatch:
-    """Return the batch without the streams that have no rows, if there are many."""
+    """Return the batch without its unused streams, unless its stream list is short."""
     if len(batch.streams) <= _STREAMS_UNUSED_MAX:
         return batch
     used, stream = np.unique(batch.stream, return_inverse=True)
@@ -374,7 +380,7 @@ def _filtering_stages(stages: Sequence[ast.Stage]) -> Sequence[ast.Stage]:
 
 
 def categories_of(frames: Sequence[Frame], rows: Rows) -> Categories:
-    """Return the labels of rows of the frames that are not stream labels."""
+    """Return the structured metadata and the parsed labels of the given rows."""
     metadata, metadata_index = _merged([metadata_labels(frame) for frame in frames])
     parsed, parsed_index = _merged([parsed_labels(frame) for frame in frames])
     return Categories(metadata, metadata_index[rows], parsed, parsed_index[rows])
@@ -383,7 +389,7 @@ def categories_of(frames: Sequence[Frame], rows: Rows) -> Categories:
 def _merged(
     parts: Sequence[tuple[Sequence[Labels], Rows]],
 ) -> tuple[list[Labels], Rows]:
-    """Return the distinct label sets of all parts, sorted, and each row's position."""
+    """Return the sorted distinct label sets of `parts`, and each row's index."""
     keys = [keys_of(labels) for labels, _ in parts]
     every = sorted(set().union(*keys))
     place_of = {key: place for place, key in enumerate(every)}
@@ -403,9 +409,9 @@ def _tie_breakers(
     index: Rows,
     tied: Mask,
 ) -> tuple[Hashes, Rows]:
-    """Return by row the hash of its stream and the rank of its printed labels.
+    """Return, for each row, its stream's hash and the rank of its printed labels.
 
-    Both are 0 where a row is not tied.
+    Both are 0 for rows that are not in the mask `tied`.
     """
     streams = np.zeros(len(tied), np.uint64)
     streams[tied] = table.hashes(stream[tied])
@@ -416,7 +422,7 @@ def _tie_breakers(
 
 
 def _spaced(order: Rows, times: Rows, interval_ns: int) -> Rows:
-    """Return the rows that are at least the interval after the previous one."""
+    """Thin out the rows so that they are at least `interval_ns` apart."""
     distance = np.abs(times[order] - times[order[:1]])
     chosen = []
     at = 0

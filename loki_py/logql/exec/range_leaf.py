@@ -1,4 +1,4 @@
-"""Range aggregations: samples into (series, bucket) states, states into windows."""
+"""Evaluate range aggregations: reduce samples by series and bucket, then by window."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -52,11 +52,16 @@ _ORDERED = frozenset(
         RangeFunction.RATE_COUNTER,
     }
 )
-"""Functions that depend on the order of rows with equal timestamps. That order would
-change if some samples came from promoted fields and others from lines."""
+"""Functions that depend on the order of rows with equal timestamps.
+
+That order would change if some samples came from promoted fields and others from lines.
+"""
 
 _SERIES_MAX = 1_000_000
-"""Distinct label sets that a range may have; hashed series do not count."""
+"""The maximum number of distinct label sets in one range aggregation.
+
+Series that differ only by hash (see `ProjectedRange`) count as one label set.
+"""
 
 _SERIES_BYTES = 200
 """The approximate memory per label set, excluding the bytes of its key."""
@@ -68,8 +73,11 @@ _LABEL_BYTES_MAX = 512 * 1024 * 1024
 """The maximum total size of the keys of a range's label sets."""
 
 _WIDE_ROWS_MAX = 4096
-"""Rows per batch when all labels are extracted: a template that reads all labels
-creates a column for every name that occurs in any of the rows."""
+"""The maximum rows per batch when parsers extract all labels.
+
+A template that reads all labels creates a column for every name that occurs in any of
+the rows.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +120,7 @@ class _Samples(NamedTuple):
     Attributes:
         block, ranks: the samples with their timestamps; see `Summary.block_of`.
         rows, matched: the row of each sample, and the rows that survived the pipeline.
-        budgeted_bytes: the size of the labels if templates produced any, else 0.
+        budgeted_bytes: the size of the label sets if a template set a label, else 0.
         failure, failed_row: the error of the first sample that has one, and its row.
     """
 
@@ -134,7 +142,10 @@ class _LabelSets:
         self._tuples: dict[Labels, int] = {}
 
     def renumbered(self, partial: RangePartial) -> SampleBlock:
-        """Return the block with these numbers; unused label sets get none."""
+        """Return the partial result's block, with series numbered by `self.keys`.
+
+        A label set that has no sample is not given a number.
+        """
         labels, block = partial.labels, partial.block
         used = np.bincount(block.series, minlength=len(labels)).nonzero()[0].tolist()
         numbers = np.zeros(len(labels), np.int64)
@@ -153,7 +164,7 @@ class _LabelSets:
 
 
 def joined(partials: Sequence[RangePartial]) -> RangePartial:
-    """Return one partial result with the effect of all, added in order."""
+    """Merge partial results into one that is equivalent to adding them in order."""
     label_sets = _LabelSets()
     block = SampleBlock.joined([label_sets.renumbered(each) for each in partials])
     failures = (each.failure for each in partials if each.failure is not None)
@@ -163,7 +174,7 @@ def joined(partials: Sequence[RangePartial]) -> RangePartial:
 
 
 Samples: TypeAlias = Callable[[Frame], Floats]
-"""A value for each row of a frame; may drop rows and set errors."""
+"""A function that returns each row's sample value; may drop rows and set errors."""
 
 
 def entries(frame: Frame) -> Floats:
@@ -172,7 +183,7 @@ def entries(frame: Frame) -> Floats:
 
 
 def line_bytes(frame: Frame) -> Floats:
-    """Return the bytes of each line, as the pipeline left it."""
+    """Return the size in bytes of each line after the pipeline has run."""
     return frame.lines.str.len_bytes().to_numpy().astype(np.float64)
 
 
@@ -181,7 +192,7 @@ class RangeEvaluator:
 
     Args:
         pipeline: the aggregation's stages.
-        series_max: `add` fails as soon as there are more label sets; 0 for no limit.
+        series_max: the maximum number of label sets, enforced by `add`; 0 for no limit.
 
     Attributes:
         fields: the promoted fields that can replace lines; None if lines are needed.
@@ -245,7 +256,9 @@ class RangeEvaluator:
     def map_parts(
         self, batch: EntryBatch, ends: Rows
     ) -> list[tuple[RangePartial, ...]]:
-        """Return `map` of each part of a batch; on a failure, every part returns it.
+        """Return the result of `map` for each consecutive row range (part) of a batch.
+
+        If a sample has an error, the result of every part is that failure.
 
         Args:
             ends: the exclusive end row of each part.
@@ -271,7 +284,7 @@ class RangeEvaluator:
     def _partials_of(
         self, samples: _Samples, ends: Rows
     ) -> Iterator[tuple[int, RangePartial]]:
-        """Yield the number and the partial result of each part with a matching row."""
+        """Yield (part index, partial result) for each part that has a matching row."""
         labels, whole = samples.labels, samples.block
         matched = np.diff(samples.matched.searchsorted(ends), prepend=0).tolist()
         edges = pairwise([0, *samples.rows.searchsorted(ends).tolist()])
@@ -283,7 +296,7 @@ class RangeEvaluator:
                 yield part, RangePartial(labels, block, matched[part], samples.failure)
 
     def map_times(self, all_runs: Sequence[TimeRuns]) -> tuple[RangePartial, ...]:
-        """Return the counts of runs, as `map` would."""
+        """Return what `map` would, by counting the runs' timestamps."""
         assert self._grouping is not None
         names = tuple(dict.fromkeys(self._grouping.labels))
         partials = []
@@ -296,7 +309,7 @@ class RangeEvaluator:
         return tuple(partials)
 
     def are_in_one_bucket(self, min_ns: Ints, max_ns: Ints) -> Mask:
-        """Return which spans of time lie within a single bucket."""
+        """Return a mask of the time ranges that lie within a single bucket."""
         alike: Mask = self._windows.bucket_of(min_ns) == self._windows.bucket_of(max_ns)
         return alike
 
@@ -360,7 +373,7 @@ class RangeEvaluator:
         return _Samples(labels, block, ranks, rows, matched, size, failure, failed_row)
 
     def add(self, partial: Sequence[RangePartial]) -> None:
-        """Add the partial results of a batch; one thread, in scan order.
+        """Add a batch's partial results; must be called from one thread, in scan order.
 
         Raises: QueryInvalid if a sample in a window has an error.
         """
@@ -416,14 +429,18 @@ class RangeEvaluator:
 
 
 def _key_bytes(labels: Sequence[Labels]) -> int:
-    """Return the size of the keys; plain tuples share their strings with streams."""
+    """Return the total size of the label sets' keys, in bytes.
+
+    Label sets stored as tuples count as 0, because they share the streams' strings.
+    """
     return sum(map(len, labels.keys)) if isinstance(labels, KeyedLabels) else 0
 
 
 def _absence(table: SlicedTable, matchers: Sequence[Matcher]) -> SlicedTable:
-    """Return the one series that is 1 wherever the table's only series has no point.
+    """Return the result of `absent_over_time`: 1 at each step without a point.
 
-    It has the labels that a missing stream would have.
+    `table` has at most one series. The result has the labels that a missing stream
+    would have, taken from the equality matchers.
     """
     counts = Counter(matcher.name for matcher in matchers)
     labels = sorted(

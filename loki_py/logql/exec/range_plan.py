@@ -1,4 +1,4 @@
-"""From a range aggregation to its scan and evaluator."""
+"""Plan a range aggregation: push groupings down, and build its scan and evaluator."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -35,11 +35,17 @@ _IDEMPOTENT = {
     VectorFunction.MAX: RangeFunction.MAX_OVER_TIME,
     VectorFunction.MIN: RangeFunction.MIN_OVER_TIME,
 }
-"""The greatest of several series' greatest samples is the greatest of all samples."""
+"""For `max` and `min`, the range function whose series may be merged beforehand.
+
+The maximum of the series' maxima is the maximum of all their samples.
+"""
 
 
 class _Use(NamedTuple):
-    """The labels that a query reads of a range (None: all); see `ProjectedRange`."""
+    """The labels that a query reads from a range aggregation's series; None for all.
+
+    See `ProjectedRange` for the fields.
+    """
 
     shown: Grouping | None
     merges: bool = False
@@ -92,7 +98,10 @@ def _with_pushed_sum(expr: ast.MetricExpr) -> ast.MetricExpr:
 def _uses_in(
     expr: ast.MetricExpr, shown: Grouping | None
 ) -> Iterator[tuple[ast.RangeAggregation, _Use]]:
-    """Yield each range and its use, given that only `shown` is read of `expr`."""
+    """Yield each range aggregation in `expr`, with the labels that are read from it.
+
+    `shown` is the labels that the query reads from the result of `expr`; None for all.
+    """
     match expr:
         case ast.RangeAggregation():
             yield expr, _Use(shown)
@@ -114,7 +123,7 @@ def _uses_in(
 
 
 def _projected(node: ast.RangeAggregation, uses: set[_Use]) -> ast.RangeAggregation:
-    """Return one range for all its uses, so that its lines are read once."""
+    """Return one aggregation that serves all `uses`, so its lines are read once."""
     groupings = [use.shown for use in uses if use.shown is not None]
     if len(groupings) < len(uses) or node.function is RangeFunction.ABSENT_OVER_TIME:
         return node
@@ -184,7 +193,7 @@ def _pipeline(aggregation: ast.RangeAggregation, also: frozenset[str]) -> Pipeli
     names = None
     if grouping is not None and not grouping.without:
         names = frozenset(grouping.labels)
-    # Hints change what parsers find, so they use the same grouping as Loki.
+    # Hints affect what parsers extract, so they must be based on Loki's grouping.
     hints = hints_of(stages, grouping=names, also=also)
     if isinstance(aggregation, ProjectedRange) and aggregation.merges:
         shown = aggregation.shown
@@ -207,7 +216,7 @@ def scan_of(
         start_ns=windows.start_ns,
         end_ns=windows.end_ns,
         columns=evaluator.columns,
-        # Of samples with equal timestamps, the one that is added last counts as later.
+        # If timestamps are equal, the sample that is added last counts as later.
         newest_first=not evaluator.is_ordered,
         prefilter=prefilter_of(query.stages),
         fields=evaluator.fields,

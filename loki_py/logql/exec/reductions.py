@@ -1,7 +1,7 @@
 """Reductions: how samples of one series and bucket fold into a state, then a value.
 
-A reduction's state is a tuple of float64 arrays whose first is the number of
-samples; if that is 0 the others do not matter.
+A reduction's state is a tuple of float64 arrays. The first array holds the sample
+counts; where a count is 0, the values in the other arrays are ignored.
 """
 
 from collections.abc import Callable
@@ -49,9 +49,9 @@ class Reduction:
     def of_runs(self, states: Fields, lows: Ints, highs: Ints) -> Fields:
         """Return the combination of each run [lows, highs) of states.
 
-        Spans of 2, 4, … states are combined from spans of half their length, and a run
-        consists of one for each bit of its length. Unlike with prefix sums, an infinite
-        or huge value does not spoil other runs.
+        Each span of 2, 4, 8, … states is combined from two spans of half its length. A
+        run consists of one span for each set bit of its length. Unlike with prefix
+        sums, an infinite or huge value does not affect other runs.
         """
         length, at = highs - lows, lows.copy()
         combined = tuple(np.zeros(len(lows)) for _ in states)
@@ -77,7 +77,7 @@ def _ones(values: Floats) -> Floats:
 
 def _sum(group: Ints, count: int, weights: Floats) -> Floats:
     if len(weights) and weights.strides == (0,):
-        # A broadcast constant, such as the state of plain entries.
+        # The weights are a broadcast constant, such as the count 1 of every entry.
         return np.bincount(group, minlength=count) * weights[:1]
     return np.bincount(group, weights=weights, minlength=count).astype(np.float64)
 
@@ -95,7 +95,7 @@ SUM = Reduction(lambda values, _, __: (_ones(values), values), _sums, _added)
 
 
 def _extreme(ufunc: np.ufunc) -> Reduction:
-    """Return the reduction by np.fmin or np.fmax; NaN loses against any number."""
+    """Return the reduction by np.fmin or np.fmax; NaN is ignored next to a number."""
 
     def fold(group: Ints, count: int, fields: Fields) -> Fields:
         best = np.full(count, np.nan)

@@ -1,4 +1,7 @@
-"""Rows to series: the distinct label sets of a frame's rows, or their hashes."""
+"""Group the rows of a frame into series, by label set or by its hash.
+
+Functions that return label sets also return each row's index into those label sets.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -23,19 +26,25 @@ from loki_py.logql.stages.label_cells import Cells
 from loki_py.model.results import Labels
 
 _ROWS_PER_GROUP = 16
-"""With at least this many rows per group, unused groups may be returned as well."""
+"""The minimum rows per stream group for using the stream table's cached groups.
+
+The cached groups may include label sets that no row has.
+"""
 
 _DENSE_NAMES_MAX = 4
-"""Up to this many sparse labels are grouped as columns, which finds equal rows fast."""
+"""The maximum number of sparse labels that are converted to columns for grouping.
+
+Equal rows are found faster in columns.
+"""
 
 _CELLS_MAX = 500_000
-"""Values of columns that are hashed at a time; the kernel gets a copy of them."""
+"""The maximum label values hashed per kernel call; each call copies its values."""
 
 _PYTHON_ROWS_MAX = 64
 """Up to this many keys are cheaper to build in Python than to pass to the kernel."""
 
 _KEY_ROWS_MAX = 8192
-"""Rows whose keys are built at a time; each key repeats the labels of its stream."""
+"""The maximum number of keys built at once; each key copies its stream's labels."""
 
 
 def series_names(
@@ -44,8 +53,8 @@ def series_names(
     """Return the names of the labels that tell the frame's series apart.
 
     Args:
-        grouping: which labels count; None for all, errors too.
-        unwrapped: this label counts only if `by` names it.
+        grouping: which labels count; None for all, including error labels.
+        unwrapped: the unwrapped label, which counts only if `by` names it.
     """
     if grouping is not None and not grouping.without:
         return list(dict.fromkeys(grouping.labels))
@@ -55,19 +64,19 @@ def series_names(
 
 
 def series_of(frame: Frame, grouping: Grouping | None) -> tuple[Sequence[Labels], Rows]:
-    """Return the distinct label sets of the rows under a grouping, and each row's."""
+    """Return the distinct label sets under a grouping, and each row's index in them."""
     return distinct_labels(frame, series_names(frame, grouping))
 
 
 def distinct_labels(
     frame: Frame, names: Sequence[str]
 ) -> tuple[Sequence[Labels], Rows]:
-    """Return the distinct combinations of the named labels, and each row's."""
+    """Return the distinct label sets over `names`, and each row's index in them."""
     return _distinct(frame, _selected(frame, names))
 
 
 def label_hashes(frame: Frame, names: Sequence[str]) -> Hashes:
-    """Return by row the hash of its named labels."""
+    """Return, for each row, the hash of its labels that are in `names`."""
     stream_names, columns, sparse = _selected(frame, names)
     hashes = row_hashes(len(frame), map(LabelPart.of_cells, sparse))
     at_once = max(_CELLS_MAX // max(len(frame), 1), 1)
@@ -85,7 +94,7 @@ def label_hashes(frame: Frame, names: Sequence[str]) -> Hashes:
 
 
 def all_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
-    """Return the distinct combinations of all labels, errors too, and each row's."""
+    """Return the distinct label sets, errors included, and each row's index in them."""
     return series_of(frame, None)
 
 
@@ -99,19 +108,19 @@ def stream_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
 
 
 def metadata_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
-    """Return the distinct combinations of structured metadata, and each row's."""
+    """Return the distinct sets of structured metadata, and each row's index in them."""
     return _distinct(frame, _LabelSelection((), frame.metadata))
 
 
 def parsed_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
-    """Return the distinct combinations of parsed labels and errors, and each row's."""
+    """Return the distinct sets of parsed and error labels, and each row's index."""
     errors = {ERROR: frame.error, ERROR_DETAILS: frame.error_details}
     columns = _present({**frame.columns, **errors})
     return _distinct(frame, _LabelSelection((), columns, frame.sparse))
 
 
 class _LabelSelection(NamedTuple):
-    """Some labels of a frame: those that depend on the stream alone, and the others."""
+    """Selected labels of a frame, split into per-stream labels and per-row labels."""
 
     stream_names: tuple[str, ...]
     columns: Mapping[str, pl.Series]
@@ -146,9 +155,9 @@ def _present(columns: Mapping[str, pl.Series | None]) -> dict[str, pl.Series]:
 
 
 def _distinct(frame: Frame, labels: _LabelSelection) -> tuple[Sequence[Labels], Rows]:
-    """Return the distinct combinations of the labels, and each row's.
+    """Return the distinct label sets of a selection, and each row's index in them.
 
-    Combinations that no row has may be among them.
+    The result may include label sets that no row has.
     """
     if not labels.columns and not labels.sparse:
         _, count = frame.table.codes(labels.stream_names)
@@ -174,7 +183,7 @@ def _representatives(frame: Frame, labels: _LabelSelection) -> tuple[Rows, Rows]
     for values in labels.columns.values():
         codes.append(codes_of(values))
         if 2 * codes[-1][1] > len(frame):
-            return every, every  # coding the other columns would save few keys
+            return every, every  # most rows are distinct, so grouping gains little
     by_stream, count = frame.table.codes(labels.stream_names)
     codes.append((by_stream.take(frame.stream), count))
     return combined(codes, len(frame))
@@ -193,7 +202,7 @@ def _few_keys_of(frame: Frame, labels: _LabelSelection, rows: Rows) -> list[Key]
 
 
 def _keys_of(frame: Frame, labels: _LabelSelection, rows: Rows) -> list[Key]:
-    """Return the keys of some rows, which ascend if there are sparse labels."""
+    """Return the keys of `rows`; with sparse labels, `rows` must be ascending."""
     keep = np.zeros(len(frame), np.bool_)
     keep[rows] = True
     parts = [LabelPart.of_cells(cells.filter(keep)) for cells in labels.sparse]

@@ -1,4 +1,4 @@
-"""What a query derives from the label sets of a source: columns, groups, hashes."""
+"""The label columns, groups and hashes that a query derives from a list of streams."""
 
 from collections.abc import Sequence
 from itertools import chain
@@ -16,7 +16,7 @@ from loki_py.model.stream_list import MISSING, StreamList
 
 
 class StreamTable:
-    """The label sets of a source as columns, cached for one query."""
+    """The label sets of a list of streams as columns, cached for one query."""
 
     def __init__(self, streams: Sequence[LabelSet]) -> None:
         self.streams = streams
@@ -28,7 +28,10 @@ class StreamTable:
         self._groups: dict[tuple[str, ...], tuple[list[Labels], StreamIndex]] = {}
 
     def column(self, name: str) -> pl.Series | None:
-        """Return the label by stream, null where missing; None if no stream has it."""
+        """Return the label's value for each stream; None if no stream has the label.
+
+        The value is null for a stream that lacks the label.
+        """
         if name not in self._columns:
             codes, values = self._listed.coded(name)
             column = None
@@ -39,12 +42,12 @@ class StreamTable:
         return self._columns[name]
 
     def has(self, name: str) -> Mask | None:
-        """Return by stream whether it has the label; None if none has."""
+        """Return a mask of the streams that have the label; None if there are none."""
         codes, values = self._listed.coded(name)
         return codes != MISSING if len(values) else None
 
     def codes(self, names: tuple[str, ...]) -> Codes:
-        """Return a code for each stream; equal codes mean equal named labels."""
+        """Return a code for each stream; streams that agree in `names` share a code."""
         first, codes = self._combined(names)
         return codes, len(first)
 
@@ -58,13 +61,13 @@ class StreamTable:
     def groups(
         self, names: tuple[str, ...], stream: StreamIndex
     ) -> tuple[list[Labels], Rows]:
-        """Return the distinct combinations of the named labels, and each row's."""
+        """Return the distinct label sets over `names`, and each row's index in them."""
         return self.groups_by_stream(names)[0], self.codes(names)[0].take(stream)
 
     def groups_by_stream(
         self, names: tuple[str, ...]
     ) -> tuple[list[Labels], StreamIndex]:
-        """Return the distinct combinations of the named labels, and each stream's."""
+        """Return the distinct label sets over `names`, and each stream's index."""
         if names not in self._groups:
             (first, codes), ordered = self._combined(names), sorted(names)
             dicts = (self.streams[i].as_dict for i in first.tolist())
@@ -79,30 +82,30 @@ class StreamTable:
         return pl.Series(values, dtype=pl.String)
 
     def hashes(self, stream: StreamIndex) -> Hashes:
-        """Return by row the hash by which Loki orders streams at equal timestamps.
+        """Return each row's stream hash, by which Loki breaks timestamp ties.
 
-        Clients see it in `first_over_time` and `last_over_time`, and in which lines a
-        limit keeps. It is XXH64 of all names and values, each followed by 0xff.
+        The hash affects `first_over_time`, `last_over_time`, and which lines a limit
+        keeps. It is XXH64 of all names and values, each followed by 0xff.
         """
         used, at = np.unique(stream, return_inverse=True)
         parts = (chain(*self.streams[i].pairs, ("",)) for i in used.tolist())
         return hashes_of([b"\xff".join(map(str.encode, each)) for each in parts])[at]
 
     def names(self) -> list[str]:
-        """Return every label name that occurs; the caller must not change it."""
+        """Return every label name that occurs; do not modify the returned list."""
         if self._names is None:
             self._names = list(self._listed.names)
         return self._names
 
 
 class StreamTables:
-    """The stream tables of one query's sources, by identity of `streams`."""
+    """One query's cache of stream tables, keyed by the identity of the stream list."""
 
     def __init__(self) -> None:
         self._tables: dict[int, StreamTable] = {}
 
     def of(self, streams: Sequence[LabelSet]) -> StreamTable:
-        """Return the table of the sequence; a grown sequence gets a new one."""
+        """Return the table for a stream list; rebuild it if the list has grown."""
         table = self._tables.get(id(streams))
         if table is None or table.streams is not streams or table.count < len(streams):
             # Two threads may race here; their tables are equal, so either can win.

@@ -26,13 +26,22 @@ from loki_py.logql.exec.whole_windows import counter_rates, quantiles
 from loki_py.model.results import Floats
 
 SLICE_CELLS = 250_000
-"""Non-empty buckets whose windows are computed per slice; a series is never split."""
+"""The target number of non-empty buckets in one slice of the result table.
+
+A series is never split between slices.
+"""
 
 _HELD_STATES_MAX = 1_000_000
-"""States are folded when they exceed this, and twice what the last fold left."""
+"""The number of buffered states above which they are merged by series and bucket.
+
+The number must also have doubled since the last merge.
+"""
 
 _SAMPLES_MAX = 30_000_000
-"""The limit on a range's distinct states, or samples if all are needed: 1.4 GB."""
+"""The maximum number of distinct states in one range aggregation, about 1.4 GB.
+
+For functions that need every sample, it limits the samples instead.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,10 +49,10 @@ class SampleBlock:
     """Samples or states, as columns.
 
     Attributes:
-        series: the position of each one's label set.
-        when: its timestamp or bucket.
-        fields: the sample or state. If series are hashed, the last field tells apart
-            those that have the same label set: see `hash_field`.
+        series: for each row, the index of its label set.
+        when: each row's timestamp or bucket.
+        fields: each row's sample or state. If series are hashed, the last field
+            distinguishes series with the same label set: see `hash_field`.
     """
 
     series: Ints
@@ -52,7 +61,7 @@ class SampleBlock:
 
     @classmethod
     def joined(cls, blocks: Sequence["SampleBlock"]) -> "SampleBlock":
-        """Return one or more blocks, whose series are numbered alike, as one."""
+        """Concatenate one or more blocks that use the same series numbers."""
         if len(blocks) == 1:
             return blocks[0]
         columns = ((block.series, block.when, *block.fields) for block in blocks)
@@ -76,14 +85,17 @@ class WindowRuns(NamedTuple):
 
 
 Valued = Callable[[WindowRuns], tuple[WindowRuns, Floats]]
-"""Return the runs, split if their value varies, and the value of each."""
+"""A function that evaluates runs of steps, and returns the runs and their values.
+
+It splits a run whose value differs from step to step.
+"""
 
 
 class Summary(ABC):
     """Accumulates samples or their states until the scan is complete.
 
     Attributes:
-        ranks: whether samples of equal time must come with ranks.
+        ranks: whether `block_of` needs ranks to order samples with equal timestamps.
         counts: whether only the number of samples matters; a block may then hold
             counts by bucket as its one field.
         held: how many samples or states are retained.
@@ -92,7 +104,7 @@ class Summary(ABC):
     ranks = False
     counts = False
     _steps_per_cell = 1
-    """How many runs a bucket with samples may become, roughly."""
+    """An estimate of how many runs in the result one non-empty bucket can produce."""
 
     def __init__(self, windows: Windows, *, hashed: bool) -> None:
         self.held = 0
@@ -108,7 +120,8 @@ class Summary(ABC):
     def _by_cell(self, block: SampleBlock) -> tuple[Ints, Valued]:
         """Return the non-empty cells in order, and a function that evaluates runs.
 
-        A cell is series * buckets + bucket; the runs will be runs of these cells.
+        A cell is series * buckets + bucket; the `lows` and `highs` of the runs index
+        the returned cells.
         """
 
     def add(self, block: SampleBlock) -> None:
@@ -127,7 +140,10 @@ class Summary(ABC):
             )
 
     def finish(self, keys: Sequence[Key]) -> SlicedTable:
-        """Return the series, ordered by labels or hash; `keys` by series number."""
+        """Return the series, ordered by labels or by hash.
+
+        `keys` holds the label sets, indexed by series number.
+        """
         if not self._blocks:
             none = np.zeros(0, np.int64)
             empty = StepTable(
@@ -166,7 +182,10 @@ class Summary(ABC):
 
 
 def _by_hash(block: SampleBlock) -> tuple[SampleBlock, Ints, Floats]:
-    """Number the series in hash order; also return each one's label set and hash."""
+    """Renumber a block's series in hash order.
+
+    Return the block, and the label set index and the hash of each series.
+    """
     hashes, series = np.unique(block.fields[-1].view(np.int64), return_inverse=True)
     labels = np.empty(len(hashes), np.int64)
     labels[series] = block.series
@@ -178,7 +197,10 @@ def _by_hash(block: SampleBlock) -> tuple[SampleBlock, Ints, Floats]:
 
 
 def _runs_of(windows: Windows, cell: Ints) -> WindowRuns:
-    """Return the runs of ascending cells: a run ends where a cell enters or leaves."""
+    """Return the runs of steps whose windows contain the same cells.
+
+    `cell` must be sorted. A run ends where a cell enters or leaves the window.
+    """
     series, bucket = np.divmod(cell, windows.buckets)
     if windows.are_disjoint:
         each = np.arange(len(cell))
@@ -263,7 +285,7 @@ class StateSummary(Summary):
 
 
 class QuantileSummary(Summary):
-    """All samples, with their buckets."""
+    """Keeps every sample with its bucket, for `quantile_over_time`."""
 
     def __init__(self, windows: Windows, quantile: float, *, hashed: bool) -> None:
         super().__init__(windows, hashed=hashed)
@@ -291,7 +313,7 @@ class QuantileSummary(Summary):
 
 
 class SampleSummary(Summary):
-    """All samples, with their timestamps: for `rate_counter`."""
+    """Keeps every sample with its timestamp, for `rate_counter`."""
 
     def __init__(self, windows: Windows, *, hashed: bool) -> None:
         super().__init__(windows, hashed=hashed)
@@ -336,6 +358,6 @@ def _distinct_cells(cell: Ints) -> tuple[Ints, Ints]:
 def _sliced(
     columns: Sequence[np.ndarray], lows: Ints, highs: Ints
 ) -> tuple[tuple[np.ndarray, ...], Ints, Ints]:
-    """Return the part of the columns that ascending runs cover, and the runs in it."""
+    """Slice the columns to what the sorted runs cover; shift the runs to match."""
     low, high = (lows[0], highs[-1]) if len(lows) else (0, 0)
     return tuple(column[low:high] for column in columns), lows - low, highs - low

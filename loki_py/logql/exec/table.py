@@ -1,7 +1,8 @@
-"""Tables: series on one grid, as metric arithmetic sees them.
+"""Tables of series on one time grid: the operands of metric expressions.
 
-A table stores runs of steps with one value, so its size follows the samples and not
-series times steps: a lone sample is one run, however many windows contain it.
+A table is run-length encoded: here, a run is consecutive steps with the same value. The
+table's size therefore grows with the number of samples, not with series times steps. A
+lone sample is one run, however many windows contain it.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -16,18 +17,19 @@ from loki_py.logql.exec.label_keys import Key, numbered, ranks_of
 from loki_py.model.results import Floats, Mask
 
 VALUES_MAX = 10_000_000
-"""The runs, or points, that one table may have: 320 MB."""
+"""The maximum number of runs or points in one table, about 320 MB."""
 
 
 @dataclass(frozen=True, slots=True)
 class StepTable:
-    """Series with values at some of `steps_count` steps, as runs.
+    """Run-length encoded series, with values at some of `steps_count` steps.
 
     Attributes:
         keys: the labels of each series; every series has a run. Series with equal keys
             differ in labels that the query does not show, or label_replace made them
             equal; they stay separate until `distinct`.
-        series, start, length, value: of each run, ordered by series and start.
+        series, start, length, value: arrays with one element per run, ordered by series
+            and start.
     """
 
     keys: Sequence[Key]
@@ -57,11 +59,14 @@ class StepTable:
         return len(self.keys)
 
     def cells(self, group: Ints) -> Ints:
-        """Return group * steps_count + start for each run; `group` is by series."""
+        """Return group * steps_count + start for each run.
+
+        `group` is an array indexed by series.
+        """
         return group[self.series] * self.steps_count + self.start
 
     def filter(self, keep: Mask) -> "StepTable":
-        """Return some of the runs."""
+        """Return a table with only the runs in the mask `keep`."""
         return self if keep.all() else self._runs(keep).without_empty_series()
 
     def without_empty_series(self) -> "StepTable":
@@ -76,7 +81,7 @@ class StepTable:
         return StepTable(self.keys, self.steps_count, *places, self.value[which])
 
     def points(self) -> "StepTable":
-        """Return the same table with runs of one step.
+        """Return the table with every run expanded into runs of a single step.
 
         Raises: LimitExceeded if there are more than VALUES_MAX points.
         """
@@ -101,9 +106,9 @@ class StepTable:
         return self.reordered(ranks_of(self.keys))
 
     def distinct(self) -> "StepTable":
-        """Return the points, merging series with equal labels.
+        """Return the table as single points, with series of equal labels merged.
 
-        Raises: QueryInvalid if two of them have a point at the same step.
+        Raises: QueryInvalid if two such series have a point at the same step.
         """
         table = self.points()
         numbers: dict[Key, int] = {}
@@ -129,7 +134,7 @@ class SlicedTable:
 
 
 def expanded(length: Ints) -> tuple[Ints, Ints]:
-    """Return for each element of runs its run, and its position in that run."""
+    """Expand run lengths: return each element's run and its offset in that run."""
     run = np.arange(len(length)).repeat(length)
     return run, np.arange(len(run)) - (length.cumsum() - length)[run]
 

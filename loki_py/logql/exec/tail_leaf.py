@@ -1,4 +1,4 @@
-"""Tails: entries that survive the pipeline, in order of time, whole batches at once."""
+"""Tail queries: filter each batch with the pipeline and sort its entries by time."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -26,8 +26,8 @@ class TailEntries:
         labels_index: int64[n], each row's position in `labels`.
         timestamp_ns: int64[n].
         line: large_string[n].
-        categories: set if labels are categorized; `labels` are then those of
-            streams alone.
+        categories: set if labels are categorized; `labels` then holds only stream
+            labels.
     """
 
     labels: Sequence[Labels]
@@ -63,7 +63,7 @@ class TailEntries:
 class TailEvaluator:
     """Runs a query's pipeline on batches as they come.
 
-    What it derives from a source's label sets is cached for the next batch.
+    The stream table of each stream list is cached for the next batch.
     """
 
     def __init__(self, query: ast.LogQuery, *, categorized: bool) -> None:

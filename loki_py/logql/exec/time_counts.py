@@ -12,21 +12,24 @@ from loki_py.model.results import Labels
 from loki_py.model.runs import TimeRuns
 
 _CELL_NUMBERS = 3
-"""The kernel gives series, bucket and count of each cell."""
+"""The number of integers that the kernel outputs per cell: series, bucket, count."""
 
 _COPIED_PER_RUN_MAX = 16
-"""The kernel gets a copy of the tables of all streams, unless the runs are few."""
+"""The maximum number of per-stream table elements copied to the kernel, per run.
+
+If the tables are larger, each run's series is looked up before the call instead.
+"""
 
 
 def counted(
     runs: TimeRuns, table: StreamTable, names: tuple[str, ...], windows: Windows
 ) -> tuple[Sequence[Labels], SampleBlock]:
-    """Return the series of the runs, and their entries by series and bucket.
+    """Return the runs' label sets, and the entry count of each series and bucket.
 
     Args:
-        table: of the runs' streams.
+        table: the stream table of the runs' streams.
         names: the labels that identify a series.
-        windows: with `edges_ns`, which must enclose all timestamps.
+        windows: must have `edges_ns`, and the edges must enclose all timestamps.
     """
     edges_ns = windows.edges_ns
     assert edges_ns is not None

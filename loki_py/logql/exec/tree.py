@@ -1,4 +1,4 @@
-"""A metric expression over the tables of its range aggregations."""
+"""Evaluate a metric expression from the tables of its range aggregations."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -28,8 +28,10 @@ from loki_py.logql.template.replacing import expanded, replacement_of
 from loki_py.model.results import Data, Matrix, Scalar, Vector
 
 GROWTH_BYTES_MAX = 64 * 1024
-"""How much longer label_replace may make a value; nested calls could double it
-without end."""
+"""The maximum by which `label_replace` may lengthen a value.
+
+Without a limit, each nested call could double the value's length.
+"""
 
 
 Leaves: TypeAlias = Mapping[ast.RangeAggregation, SlicedTable]
@@ -53,7 +55,7 @@ def data_of(
     tables: list[StepTable] = []
     series_count = points_count = 0
     for table in _slices(expr, leaves, grid):
-        # Over a range, series with equal labels become one.
+        # In a range query, series with equal labels are merged.
         series_count += len(table.keys if instant else set(table.keys))
         check_series(series_count, series_max)
         check_size(points_count := points_count + int(table.length.sum()))
@@ -105,7 +107,7 @@ def _slices(expr: ast.MetricExpr, leaves: Leaves, grid: Grid) -> Iterator[StepTa
 
 
 def _is_summed_already(node: ast.VectorAggregation) -> bool:
-    """Return whether each group is one series of a range, whose sum is that series."""
+    """Return whether this `sum` is a no-op because its range has the same grouping."""
     grouping = node.grouping or ONE_GROUP
     return (
         node.function is VectorFunction.SUM

@@ -1,6 +1,6 @@
 """Functions of all samples of a window: quantiles and counter rates.
 
-Pure numpy on sorted samples; a window is a run of them.
+These are pure NumPy functions; a window is a contiguous slice of the sorted samples.
 """
 
 import numpy as np
@@ -11,13 +11,13 @@ from loki_py.logql.exec.reductions import COUNT
 from loki_py.model.results import Floats
 
 _EXPANDED_MAX = 1_000_000
-"""Samples, counted once per window they are in, that are sorted at a time."""
+"""The maximum samples sorted at once; a sample counts once for each of its windows."""
 
 _OVERLAP_MAX = 16
-"""Each window is sorted on its own if the average sample is in at most this many."""
+"""The maximum average number of windows per sample for sorting each window alone."""
 
 _EXTRAPOLATION = 1.1
-"""Rates are extrapolated to a window's edge if it is within this many mean gaps."""
+"""The maximum distance for extrapolating to a window's edge, in mean sample gaps."""
 
 
 def quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Floats:
@@ -53,7 +53,7 @@ def _quantiles_by_sorting(
     nans = np.isnan(table).sum(axis=1)
     table.sort()
     lower, upper, weight = _places(quantile, counts)
-    # NaN was sorted last, where negative positions point.
+    # NaN must rank lowest but was sorted last; negative indices wrap around to it.
     return _between(table[rows, lower - nans], table[rows, upper - nans], weight)
 
 
@@ -94,7 +94,7 @@ def _chosen(rank: Ints, lows: Ints, highs: Ints, places: Ints) -> Ints:
 
 
 def _places(quantile: float, counts: Ints) -> tuple[Ints, Ints, Floats]:
-    """Return the two samples around a quantile, by rank, and the second's weight."""
+    """Return the ranks just below and above a quantile, and the upper rank's weight."""
     rank = quantile * (counts - 1)
     lower = np.floor(rank).astype(np.int64)
     return lower, np.minimum(lower + 1, counts - 1), rank - lower
@@ -117,9 +117,10 @@ def counter_rates(
     """Return the per-second increase of a counter in each window.
 
     A decrease is a reset: the counter is assumed to have restarted at zero. The
-    increase between the first and the last sample is extrapolated towards both ends
-    of the window: to the edge if it is near, relative to the samples' spacing, else by
-    half that spacing; but never to where the counter would have been below zero.
+    increase between the first and the last sample is extrapolated towards both ends of
+    the window. It is extrapolated to the edge if the edge is near, relative to the
+    samples' spacing, and otherwise by half that spacing. It is never extrapolated to a
+    time at which the counter would have been below zero.
 
     Args:
         times_ns, values: the samples, sorted by series and time.

@@ -1,4 +1,4 @@
-"""Pipeline stages. Each declares its effects beside its code, and is in `registry`.
+"""Pipeline stages; each declares its `Effects` and is listed in `registry`.
 
 Reading order: `stage` (the interface), `pipeline`, `search` (skipping stored lines).
 

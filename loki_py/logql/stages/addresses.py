@@ -19,7 +19,7 @@ _MAYBE_V4 = Regex(_V4)
 
 
 def addresses_in(pattern: str) -> Callable[[pl.Series], Mask]:
-    """Return a function that finds which strings contain an address of the pattern."""
+    """Return a function that finds the strings containing a matching IP address."""
     wanted = parse_ip_pattern(pattern)
     if wanted.version == 4:
         return lambda strings: _v4_in(strings, wanted)

@@ -1,7 +1,7 @@
-"""Label values as numbers: plain, durations and sizes, by column.
+"""Convert columns of label values to numbers, durations and sizes.
 
-Common spellings are converted as columns; of the rest, each distinct string is read
-once by the exact parsers in `logql.literals`.
+Common formats are converted a column at a time. Each remaining distinct string is
+parsed once by the exact parsers in `logql.literals`.
 """
 
 import re
@@ -42,7 +42,10 @@ def _spelled(units: Mapping[str, int]) -> dict[str, float]:
 _SPELLED_SIZES = _spelled(SIZE_UNITS)
 _SIZE_MAX = 2.0**64
 _DURATION_MAX = 2.0**43
-"""Longer durations, in nanoseconds, need more digits than a float has."""
+"""The limit, in nanoseconds, for converting durations with float arithmetic.
+
+Longer durations need more digits than a float has, and use the exact parser.
+"""
 
 _RELATIVE_TOLERANCE = 1e-15
 """The relative error up to which a product is rounded to the nearest integer."""
@@ -54,7 +57,7 @@ class Converted:
 
     Attributes:
         values: float64[n]; meaningless where bad or missing.
-        bad: where a string is not a number.
+        bad: a mask of the strings that are not numbers.
         details: the error message of each bad row; null elsewhere.
     """
 
@@ -108,7 +111,10 @@ def sizes_of(strings: pl.Series) -> Converted:
 def scaled_numbers(
     strings: pl.Series, units: Mapping[str, float]
 ) -> tuple[Floats, Mask]:
-    """Return number times unit of each string, and which ones `units.c` could read."""
+    """Parse strings such as `5ms` with `units.c`, as the number times the unit.
+
+    Return the values, and a mask of the strings that the kernel could parse.
+    """
     column = strings.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
     names = np.array([unit.encode() for unit in units], "S8").view(np.uint64)
     (values,) = run(

@@ -18,7 +18,7 @@ from loki_py.logql.stages.stage import (
 
 
 def drop(stage: ast.Drop, wants: Wants) -> Apply:  # noqa: ARG001
-    """Remove labels, by name, or by name if the value matches."""
+    """Remove the listed labels; a label with a matcher only where it matches."""
     targets = [(target.name, _matching(target)) for target in stage.targets]
 
     def apply(frame: Frame) -> None:
@@ -29,7 +29,7 @@ def drop(stage: ast.Drop, wants: Wants) -> Apply:  # noqa: ARG001
 
 
 def keep(stage: ast.Keep, wants: Wants) -> Apply:  # noqa: ARG001
-    """Remove all other labels but errors."""
+    """Remove all labels except the listed labels and the error labels."""
     targets = [(target.name, _matching(target)) for target in stage.targets]
 
     def apply(frame: Frame) -> None:

@@ -1,7 +1,8 @@
 """Turn the fields that a parser found into parsed labels of a frame.
 
 A field becomes the label `<name>_extracted` in the rows where its name is *taken* by a
-stream label or by structured metadata. A label that an earlier parser set stays.
+stream label or by structured metadata. A label that an earlier parser set is not
+overwritten.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -23,7 +24,7 @@ from loki_py.logql.stages.stage import NO_NAMES, Effects, Wants, Writes
 
 
 def finish(frame: Frame, columns: Mapping[str, pl.Series], wants: Wants) -> None:
-    """Set the labels of fields, and drop the rows that `wants.hints.filters` reject.
+    """Store fields as labels, and drop the rows that `wants.hints.filters` reject.
 
     Args:
         columns: each field's values, null where a row has none.
@@ -34,7 +35,7 @@ def finish(frame: Frame, columns: Mapping[str, pl.Series], wants: Wants) -> None
 
 
 def set_cells(frame: Frame, cells: Cells, wants: Wants) -> Mask | None:
-    """Set the labels of fields; return the rows that pass the filters, None for all."""
+    """Store fields as labels; return the rows that pass the filters, None for all."""
     cells = _without_late_duplicates(frame, cells)
     dense = cells.names
     if wants.labels is None:
@@ -48,7 +49,7 @@ def set_cells(frame: Frame, cells: Cells, wants: Wants) -> Mask | None:
 
 
 def _without_late_duplicates(frame: Frame, cells: Cells) -> Cells:
-    """Where the fields `a` and `a_extracted` become one label, keep the first."""
+    """If fields `a` and `a_extracted` become one label, keep the line's first field."""
     for name in cells.names:
         stem = name.removesuffix(DUPLICATE_SUFFIX)
         if stem == name or (collides := taken_mask(frame, stem)) is None:
@@ -99,7 +100,7 @@ def is_wanted_stem(name: str, wants: Wants) -> bool:
 
 
 def is_needed(frame: Frame, name: str, exposed: Collection[str]) -> bool:
-    """Return whether a field may become one of the labels, in these rows."""
+    """Return whether a field may become a label in `exposed` for any of the rows."""
     taken = taken_mask(frame, name)
     if taken is None:
         return name in exposed
@@ -124,7 +125,10 @@ def _set_new(frame: Frame, name: str, values: pl.Series) -> Mask:
 
 
 def taken_mask(frame: Frame, name: str) -> Mask | None:
-    """Return where a row has the name as stream or metadata label; None if none has."""
+    """Return a mask of the rows with a stream or metadata label of this name.
+
+    Return None if there is no such row.
+    """
     taken = frame.stream_has(name)
     metadata = frame.metadata.get(name)
     if metadata is not None:
@@ -152,4 +156,4 @@ PARSER_EFFECTS = Effects(
     drops_rows=False,
     is_slow=False,
 )
-"""What all parsers have in common."""
+"""The effects that all parsers have in common."""

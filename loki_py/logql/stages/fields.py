@@ -30,10 +30,10 @@ from loki_py.model.batch import joined_arrays
 
 Lines: TypeAlias = "pl.Series | pa.Array"
 Path: TypeAlias = tuple[str | int, ...]
-"""Keys of objects, and positions in arrays."""
+"""A JSON path: a sequence of object keys and array indices."""
 
 ENTRY = ""
-"""The name under which `packed_fields` returns the packed line. No label has it."""
+"""The field name under which `packed_fields` returns the line; no label is so named."""
 
 SLICE_BYTES = 2 << 20
 """About this many bytes of lines go into one call, so they stay in the CPU cache."""
@@ -41,17 +41,23 @@ SLICE_BYTES = 2 << 20
 _ROW_BYTES = 64
 """The bytes added per row when sizing a slice, to account for the row's results."""
 _GAP_BYTES_MAX = 512
-"""Smaller gaps between lines are copied with them."""
+"""The largest gap between two lines that are still copied as one byte range."""
 _RANGE_ROWS_MIN = 32
-"""Copying one byte range costs about as much as gathering this many lines."""
+"""The minimum average number of lines per byte range; below it, lines are gathered.
+
+Copying one byte range costs about as much as gathering this many lines.
+"""
 _NAMES_FIRST = 1 << 10
 """The initial size of the name table; it grows if a slice needs more."""
 _NAME_BYTES = 64
-"""Room for each name in the table, on average."""
+"""The average number of bytes reserved for each name in the name table."""
 _CELL_BYTES = 24
-"""A row, a name and a view."""
+"""The size of one extracted value's row number, name number and string view."""
 _HASH_SEED = hash(__name__) % 2**32
-"""Differs between processes, so that an attacker cannot precompute colliding keys."""
+"""The name table's hash seed.
+
+It differs between processes, so that an attacker cannot precompute colliding keys.
+"""
 
 _END, _STRING, _NUMBER = range(3)
 _NONE = 2**32 - 1
@@ -110,7 +116,7 @@ class Fields:
         return self.cells.column(name)
 
     def spread(self, rows: Mask) -> "Fields":
-        """Expand to all lines, given the mask `rows` of those that were parsed."""
+        """Expand the result to all lines; `rows` is the mask of the parsed lines."""
         error, error_at = np.zeros(len(rows), np.uint8), np.zeros(len(rows), np.uint32)
         error[rows] = self.error
         if self.error_at is None:
@@ -146,14 +152,14 @@ def json_fields(
 ) -> Fields:
     """Return the scalars of JSON objects; nested keys are joined with `_`.
 
-    Of two values with the same name, the first counts.
+    If a line has two values with the same name, the first is used.
 
     Args:
         names: the distinct label names to extract; None for all.
         stops_early: stop parsing a line once all `names` are found; later errors are
             missed.
         objects_of: if given, a nested object is read only if its name is a prefix of
-            one of these. Errors in other objects are missed.
+            one of these names. Errors in other objects are missed.
     """
     options = _Options(adds_names=names is None, stops_early=stops_early)
     return _extract("json_fields", lines, names or (), options, [*objects_of])
@@ -172,7 +178,10 @@ def json_paths(lines: Lines, paths: dict[str, Path]) -> Fields:
 
 
 def packed_fields(lines: Lines, names: Sequence[str] | None = None) -> Fields:
-    """Return the string fields of valid objects with `_entry`, which is named ENTRY."""
+    """Return the string fields of valid JSON objects that have an `_entry` key.
+
+    The value of `_entry` is returned under the name ENTRY.
+    """
     options = _Options(adds_names=names is None, last_wins=True)
     return _extract("packed_fields", lines, [ENTRY, *(names or ())], options)
 
@@ -188,7 +197,8 @@ def logfmt_fields(
 
     Args:
         names: the distinct label names to extract; None for all.
-        strict: a malformed pair is an error and ends its line; else it is skipped.
+        strict: a malformed pair is an error and stops the parsing of its line;
+            otherwise the pair is skipped.
         keep_empty: also return empty values, and keys without a value.
     """
     options = _Options(
@@ -287,7 +297,10 @@ def _slices_of(lines: Lines) -> Iterator[_LineSlice]:
 
 
 def _encoded(steps: Sequence[str | int | None]) -> tuple[npt.NDArray[np.uint32], bytes]:
-    """Return steps as `struct step`s and their text; None is END, which is appended."""
+    """Encode steps for the kernel as an array of `struct step` and a text buffer.
+
+    None is encoded as END, and a final END is appended.
+    """
     encoded, text = [], bytearray()
     for step in (*steps, None):
         if step is None:
@@ -317,7 +330,7 @@ class _FieldCollector:
         self._names = "".join(f"{name}\0" for name in names).encode()
         self._names_count = len(names)
         self._names_max = _NAMES_FIRST
-        # Only the values of paths can overlap.
+        # Only `json_paths` can output the same bytes of a line in several values.
         self._copies = len(names) if kernel == "json_paths" else 1
         self._rows = 0
         self._columns: list[list[npt.NDArray[Any]]] = []
@@ -343,7 +356,8 @@ class _FieldCollector:
         cells = rows * self._names_count
         needed = name_bytes + value_bytes + _CELL_BYTES * cells
         if self._options.adds_names:
-            # The shortest pair is a letter and a space. Unused room costs no memory.
+            # A field takes at least two bytes: a letter and a space. Output space that
+            # is never written uses no memory.
             cells, needed = line_bytes // 2 + rows, name_bytes + value_bytes
         used = sum(buffer.size for buffer in self._buffers)
         check_labels(used + needed, lines=self._rows + rows)

@@ -54,7 +54,7 @@ _TEMPLATES_CACHED_MAX = 100
 
 @dataclass(frozen=True, slots=True)
 class TemplatePart:
-    """Nodes of a template that do not depend on the nodes around them.
+    """A sequence of template nodes that can be evaluated on its own.
 
     Attributes:
         names: the labels that they read; None for any.
@@ -76,7 +76,7 @@ class TemplatePart:
                     names.add(name)
                 case nodes.Variable(_, "." | "$"):
                     reads_all = True
-                case nodes.Call():  # the template that it names may read anything
+                case nodes.Call():  # the called template may read anything
                     reads_all = True
                     functions |= _ENTRY_FUNCTIONS
                 case nodes.Function(_, name):
@@ -85,7 +85,7 @@ class TemplatePart:
 
     @property
     def field(self) -> str | None:
-        """The label, or LINE_FUNCTION, if the part only prints its value."""
+        """The label (or LINE_FUNCTION) that the part just prints; otherwise None."""
         match self.body:
             case (nodes.Action(nodes.Pipe(_, (nodes.Command(_, (only,)),), ())),):
                 if only == nodes.Function(only.at, LINE_FUNCTION):
@@ -97,7 +97,7 @@ class TemplatePart:
 
     @property
     def is_independent(self) -> bool:
-        """Whether the nodes around it can be evaluated without it."""
+        """Whether the rest of the template can be evaluated without this part."""
         return self.names is not None and not any(
             isinstance(node, nodes.Action) and node.pipe.variables for node in self.body
         )
@@ -122,8 +122,8 @@ class Rendered:
     """A template's output for some rows.
 
     Attributes:
-        texts: null if the template failed.
-        details: why it failed; null if it did not.
+        texts: each row's output; null where the template failed.
+        details: each row's error message; null where the template succeeded.
         size: the bytes of all texts.
     """
 
@@ -133,7 +133,7 @@ class Rendered:
 
 
 class FrameTemplate:
-    """A template for frames.
+    """A compiled template that is rendered for all rows of a frame.
 
     Attributes:
         reads: the labels that it reads; None if that is not known.
@@ -159,7 +159,7 @@ class FrameTemplate:
         Raises: TemplatesTooLarge.
         """
         if self._parts != [self._whole]:
-            with suppress(UnicodeEncodeError):  # where parts cut a character in two
+            with suppress(UnicodeEncodeError):  # a part split a UTF-8 character
                 rendered = self._joined(self._parts, frame, size)
                 if rendered is not None:
                     return rendered
@@ -193,7 +193,7 @@ class FrameTemplate:
     ) -> tuple[pl.Series, pl.Series | None]:
         """Return a part's output for each row, and the error messages, if any.
 
-        Raises: UnicodeEncodeError if it cuts a character in two.
+        Raises: UnicodeEncodeError if the part's output has an incomplete character.
         """
         columns = _columns_read(part, frame)
         if part.field is not None:
@@ -265,7 +265,7 @@ def line_format(stage: ast.LineFormat, wants: Wants) -> Apply:  # noqa: ARG001
 def label_format(stage: ast.LabelFormat, wants: Wants) -> Apply:  # noqa: ARG001
     """Rename labels, or set them to a template's output.
 
-    Every template of a stage sees the labels as they were before its first template.
+    All templates of a stage see the labels as they were before the first template ran.
     """
     steps = [
         (one.target, one.source)

@@ -24,13 +24,15 @@ _VIEW = np.dtype((np.void, 16))
 
 @dataclass(frozen=True)
 class Cells:
-    """c values in some rows, ordered by row; a row has each name at most once.
+    """Sparse label values: c cells of (row, name, value), ordered by row.
+
+    A row has at most one cell for each name.
 
     Attributes:
         rows_count: how many rows there are, with or without cells.
-        names: distinct; some may have no cell.
+        names: the distinct label names; some may have no cell.
         name: uint32[c], the position of each cell's name in `names`.
-        row: uint32[c].
+        row: uint32[c], the row of each cell.
         views: uint32[c, 4], the values as Arrow's string views into `buffers`.
     """
 
@@ -91,7 +93,7 @@ class Cells:
         return replace(self, name=name, row=row, views=self.views.take(at, axis=0))
 
     def without(self, names: Collection[str]) -> "Cells":
-        """Return the cells of all other names."""
+        """Return the cells whose names are not in `names`."""
         keep = np.array([name not in names for name in self.names], np.bool_)
         cells = self.where(keep.take(self.name))
         number = np.cumsum(keep, dtype=np.uint32) - np.uint32(1)
@@ -106,7 +108,7 @@ class Cells:
         return replace(cells, rows_count=count, row=number.take(cells.row))
 
     def spread(self, rows: Mask) -> "Cells":
-        """Undo `filter(rows)`: the other rows have no cells."""
+        """Restore the row numbers from before `filter(rows)`; added rows are empty."""
         number = np.flatnonzero(rows).astype(np.uint32)
         return replace(self, rows_count=len(rows), row=number.take(self.row))
 

@@ -1,4 +1,4 @@
-"""Label filters: strings, numbers, durations, sizes, addresses; and, or."""
+"""Label filters on strings, numbers, durations, sizes and IPs, with `and` and `or`."""
 
 from collections.abc import Callable
 
@@ -41,7 +41,8 @@ def names_of(node: ast.LabelFilter, *, with_error: bool = False) -> frozenset[st
     """Return the label names that a filter reads, as written.
 
     Args:
-        with_error: add the error label if rows with an error pass untested.
+        with_error: also return `__error__` for an IP filter, which lets all rows with
+            an error pass.
     """
     match node:
         case ast.AndFilter(left, right) | ast.OrFilter(left, right):
@@ -59,12 +60,12 @@ def test_of(node: ast.LabelFilter) -> Test:
     match node:
         case ast.AndFilter(left, right):
             first, second = test_of(left), test_of(right)
-            # Both see all rows: later stages may depend on the errors of either.
+            # No short-circuit: later stages may depend on errors that either side sets.
             return lambda frame, rows: first(frame, rows) & second(frame, rows)
         case ast.OrFilter(left, right):
             one, other = test_of(left), test_of(right)
-            # The right side sees only rows that the left one rejected, so that
-            # its errors do not appear where they do not matter.
+            # The right side tests only the rows that the left side rejected, so it sets
+            # no errors on rows that have already passed.
             return lambda frame, rows: (
                 (passed := one(frame, rows)) | other(frame, rows & ~passed)
             )
@@ -79,7 +80,8 @@ def test_of(node: ast.LabelFilter) -> Test:
 def early_test_of(node: ast.LabelFilter) -> Test | None:
     """Return a test that drops no row that the filter keeps, and sets no errors.
 
-    None if there is no such test, because rows that get an error later may pass.
+    Return None if there is no such test: the filter may pass a row because of an error
+    that is set later.
     """
     match node:
         case ast.AndFilter() | ast.OrFilter() | ast.IpFilter():

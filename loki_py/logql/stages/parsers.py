@@ -122,7 +122,7 @@ def exposed_by(stage: ast.JsonParser | ast.LogfmtParser, wants: Wants) -> Names:
 
 
 def reads_errors(wants: Wants) -> bool:
-    """Return whether an error of a parser would make a difference."""
+    """Return whether a parser's errors can affect the query's result."""
     return wants.hints.preserve_error or any(map(wants.label, _ERRORS))
 
 
@@ -136,17 +136,18 @@ def _labels_to_extract(wants: Wants, *, can_fail: bool) -> Names:
 
 
 def _useful_fields(frame: Frame, labels: Names) -> list[str] | None:
-    """Return the fields that may become the labels in these rows; None for all."""
+    """Return the fields that may become one of `labels` in the frame; None for all."""
     if labels is None:
         return None
     return [n for n in sorted(metadata_sources(labels)) if is_needed(frame, n, labels)]
 
 
 def _parser(extract: _Extract, wants: Wants, *, error: str | None) -> Apply:
-    """Return a stage that parses the lines that earlier parsers left incomplete.
+    """Return a parser stage, which skips rows that already have all needed labels.
 
     Args:
-        error: the kind of its errors; None if it has none.
+        error: the `__error__` value for lines that fail; None if the parser cannot
+            fail.
     """
     labels = _labels_to_extract(wants, can_fail=error is not None)
     error = error if reads_errors(wants) else None
@@ -165,7 +166,7 @@ def _parser(extract: _Extract, wants: Wants, *, error: str | None) -> Apply:
         else:
             lines = frame.lines.filter(pl.Series(~done))
             fields = extract(frame, lines, names).spread(~done)
-        # Filters see the rows as they were before an error later in the line.
+        # Errors are set afterwards, so early filters do not see this parser's error.
         passed = set_cells(frame, fields.cells, wants)
         if error is not None:
             ignored = rows_with_all(frame, required) if fields.error.any() else None
@@ -177,7 +178,7 @@ def _parser(extract: _Extract, wants: Wants, *, error: str | None) -> Apply:
 
 
 def _settable(labels: Names, fields: Sequence[str] | None) -> list[str] | None:
-    """Return those labels that the fields may become."""
+    """Return the subset of `labels` that extracting `fields` can set."""
     if labels is None or fields is None:
         return None
     return [
@@ -217,9 +218,9 @@ def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
 
 
 def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
-    """Set a label for each named key, to its last value."""
+    """Set a label for each named key, to the key's last value in the line."""
     keys = {o.name: o.key for o in stage.extractions if is_wanted_stem(o.name, wants)}
-    # Other keys are not valid label names, so no pair has them.
+    # Keys that are not valid label names can never match, so they are left out.
     names = sorted({key for key in keys.values() if key.isidentifier()})
 
     def apply(frame: Frame) -> None:
@@ -238,7 +239,8 @@ def _set_expression(
 ) -> None:
     """Set an expression's values, overwriting the label of an earlier parser.
 
-    Where it found nothing it sets "", unless the row has a label of that name.
+    If the expression found nothing in a row, the label is set to "", unless the row
+    already has a label of that name.
     """
     if values.null_count():
         old = frame.parsed_value(name)
@@ -261,7 +263,7 @@ def _either(a: Mask | None, b: Mask | None) -> Mask | None:
 
 
 def _effects_of(stage: ast.JsonParser | ast.LogfmtParser) -> Effects:
-    """An expression also overwrites the label of an earlier parser."""
+    """Return a parser's effects; with expressions, it may overwrite parsed labels."""
     if stage.extractions:
         return replace(PARSER_EFFECTS, alters_labels=True, allows_filter_pushdown=True)
     return PARSER_EFFECTS

@@ -30,11 +30,12 @@ class Pipeline:
     """Stages in order, compiled to produce only what the caller reads.
 
     Attributes:
-        columns: what a reader must load for it.
+        columns: the columns that a reader must load for the pipeline.
         extracts_all: whether some parser extracts every label of a line.
         is_empty: whether stages do nothing, so that every row survives as it is.
         by_line: whether a stage may take long for each line.
-        promoted: the first stage, or `| json | logfmt`, if fields can replace lines.
+        promoted: replaces the first stage (or a leading `| json | logfmt`) with a read
+            of promoted fields; None if lines are needed.
     """
 
     def __init__(self, stages: Sequence[ast.Stage], wants: Wants) -> None:
@@ -107,7 +108,10 @@ class Pipeline:
 def split_line_filters(
     stages: Sequence[ast.Stage],
 ) -> tuple[list[ast.LineFilter], list[ast.Stage]]:
-    """Return the filters that see the stored line, which run first, and the rest."""
+    """Split the stages into line filters on the unmodified line, and all others.
+
+    The pipeline runs these line filters first.
+    """
     unchanged = [*takewhile(lambda stage: not effects_of(stage).changes_line, stages)]
     filters = [stage for stage in unchanged if isinstance(stage, ast.LineFilter)]
     others = [stage for stage in unchanged if not isinstance(stage, ast.LineFilter)]
@@ -115,7 +119,7 @@ def split_line_filters(
 
 
 def _only_drops_errors(stage: ast.Stage) -> bool:
-    """Return whether a stage drops nothing but errors."""
+    """Return whether a stage is a `| drop` of error labels only."""
     return isinstance(stage, ast.Drop) and all(
         target.name in {ERROR, ERROR_DETAILS} for target in stage.targets
     )
@@ -147,9 +151,10 @@ def _early_filters(
 ) -> dict[str, Test]:
     """Return the filters that parsers apply to labels as they extract them.
 
-    In Loki, parsers apply the first filter of each label regardless of its position,
-    so the filter sees the label as parsed, and earlier stages see any error that it
-    sets. Stages keep their order only if series are grouped by labels.
+    In Loki, parsers apply the first filter on each label, wherever that filter is in
+    the pipeline. The filter therefore sees the label as parsed, and earlier stages see
+    any error that the filter sets. Loki keeps the written order of stages only if
+    series are grouped by labels.
 
     Args:
         only_equivalent: whether to omit filters whose result could differ from

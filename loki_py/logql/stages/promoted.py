@@ -1,7 +1,7 @@
-"""Promoted fields: parser stages find them for packs, and use them instead of lines.
+"""Promoted fields: extract them for packs, and read them instead of parsing lines.
 
-A column holds the value that the stage extracts from the line. Its label is chosen at
-query time, in the same way as without the column.
+A field's column holds the value that the parser stage would extract from the line. The
+label's name is chosen at query time, exactly as if the line were parsed.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -30,7 +30,7 @@ JSON, LOGFMT = "json", "logfmt"
 
 @dataclass(frozen=True)
 class _ParsedLines:
-    """A `scan.line_fields.ParsedLines`."""
+    """The fields of some lines; implements `scan.line_fields.ParsedLines`."""
 
     parser: str
     lines: "pa.LargeStringArray"
@@ -74,7 +74,7 @@ def _all_fields(parser: str, lines: "pa.LargeStringArray") -> Fields | None:
 
 
 def split_by_fields(batch: EntryBatch) -> Iterator[tuple[Rows, EntryBatch]]:
-    """Yield the rows that promoted fields describe, then those that need parsing."""
+    """Yield the rows that have promoted fields, then the rows that need parsing."""
     if batch.fields is None or batch.line is None:
         yield np.arange(len(batch)), batch
         return
@@ -105,7 +105,7 @@ class PromotedFields:
     def of(
         cls, stage: ast.Stage, wants: Wants, *, runs_both: bool = False
     ) -> "PromotedFields | None":
-        """Return the fields that suffice for a stage; None if it may need lines."""
+        """Return the replacement for a stage; None if the stage may need lines."""
         if wants.line or not isinstance(stage, ast.JsonParser | ast.LogfmtParser):
             return None
         exposed = exposed_by(stage, wants)

@@ -1,7 +1,7 @@
 """Regular expressions on columns, with RE2's semantics.
 
-Patterns run in the engine that is faster on columns (Rust's) where their
-syntax means the same in both, and in RE2 itself everywhere else.
+A pattern runs in Rust's regex engine, which is faster on columns, if its syntax means
+the same there as in RE2. All other patterns run in RE2 itself.
 """
 
 import re
@@ -43,7 +43,10 @@ _ANY_AT_EDGES = re.compile(
     r"(?P<flags>(?:\(\?[ims]+\))?)(?:\.\*\??)?(?P<rest>(?:\\.|[^\\])*?)(?:\.\*\??)?",
     re.DOTALL,
 )
-"""`.*` around a pattern changes no search, but keeps the engine from skipping ahead."""
+"""Matches a pattern and separates its leading and trailing `.*` from the rest.
+
+They do not change a search's result, but keep the engine from skipping ahead.
+"""
 
 _PERL = {
     "d": "0-9",
@@ -94,7 +97,7 @@ class Regex:
         self._trimmed = self._rust and _without_any_at_edges(self._rust)
 
     def found_in(self, values: pl.Series) -> Mask:
-        """Return where the pattern matches somewhere in the value; null is false."""
+        """Return a mask of the values that contain a match; false for null."""
         if self._trimmed is not None:
             try:
                 found = values.str.contains(self._trimmed, strict=True)
@@ -136,10 +139,10 @@ def _capturing_only(pattern: str, names: Sequence[str]) -> str:
 
 
 def anchored(pattern: str) -> Regex:
-    """Return the pattern as label matchers read it: whole value, `.` is anything."""
+    """Return the regex of a label matcher: anchored, and `.` also matches newlines."""
     return Regex(f"(?s)^(?:{pattern})$")
 
 
 def contains(values: pl.Series, needle: str) -> Mask:
-    """Return where the value contains the needle; null is false."""
+    """Return a mask of the values that contain the needle; false for null."""
     return true_in(values.str.contains(needle, literal=True))

@@ -1,4 +1,4 @@
-"""Every stage of the language, by its class in the syntax tree."""
+"""The implementations of all pipeline stages, looked up by syntax tree class."""
 
 from typing import Any
 

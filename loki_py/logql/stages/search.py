@@ -18,7 +18,10 @@ from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.spec import Columns, Scan
 
 NEEDLE_BYTES_MAX = 64
-"""Only the end of a longer string is searched for, to bound the cost of a false hit."""
+"""The maximum length of a search string (needle), to bound the cost of a false hit.
+
+For a longer string, only its end is searched for.
+"""
 
 CASE_BIT = 0x20
 """The bit in which upper and lower case differ in ASCII."""
@@ -27,17 +30,18 @@ SLICE_BYTES = 4 << 20
 """About this many bytes are searched per call, so their copy stays in the CPU cache."""
 
 COMMON_RATIO = 0.5
-"""A needle that this share of a batch's lines contains is not used again."""
+"""The share of matching lines at which a needle counts as common and is dropped."""
 
 
 @dataclass(slots=True)
 class _KernelNeedle:
-    """A `scan.line_search.Needle`.
+    """Strings to search for with the kernel; implements `scan.line_search.Needle`.
 
     Attributes:
         strings: a line must contain one of them.
         label: set if the string is the value of this parsed label. Lines with a
-            backslash or U+FFFD then pass too, since they may spell it differently.
+            backslash or U+FFFD then pass too, since they may encode the value
+            differently.
         found: see `Hits`.
         case_bit: CASE_BIT if case is ignored, else 0.
     """
@@ -98,7 +102,7 @@ class _KernelNeedle:
 
 
 def _slices(spans: Sequence[Span]) -> Iterator[list[Span]]:
-    """Yield the spans in groups that end with the line that exceeds SLICE_BYTES."""
+    """Yield the spans in groups of about SLICE_BYTES, split at line boundaries."""
     group: list[Span] = []
     room = SLICE_BYTES
     for start, offsets in spans:

@@ -1,4 +1,4 @@
-"""What a pipeline stage is given, what it must do, and what it declares."""
+"""The interface of pipeline stages: their inputs and their declared effects."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -10,8 +10,8 @@ from loki_py.logql.exec.frame import Frame, Mask
 Apply: TypeAlias = Callable[[Frame], None]
 """Change a frame in place: filter rows, set labels, replace lines.
 
-The outcome for a row depends only on that row: a query runs its stages on any batches,
-on several threads, and on some rows twice.
+The outcome for a row depends only on that row: a query may batch rows in any way, run
+stages on several threads, and process some rows twice.
 """
 
 Test: TypeAlias = Callable[[Frame, Mask], Mask]
@@ -32,9 +32,10 @@ class Hints:
     Attributes:
         required: the only labels that can matter to the result; None for all. A
             parser stops reading a line once it has found all of them.
-        preserve_error: rows whose parsing failed are results, not failures.
-        filters: label filters by the one name they read. A parser that sets
-            the name in a line applies them at once.
+        preserve_error: whether rows with a parse error are returned instead of failing
+            the query.
+        filters: label filters, keyed by the single label that each reads. A parser
+            applies a filter as soon as it sets that label.
     """
 
     required: Names = None
@@ -70,7 +71,7 @@ class Writes(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Effects:
-    """What a stage reads and changes. Every optimization relies only on this.
+    """What a stage reads and changes. All optimizations are based only on this.
 
     The defaults assume the worst, so an omission makes a query slower, never wrong.
     Setting the error labels does not count as writing labels.
@@ -79,15 +80,15 @@ class Effects:
         reads_labels: the labels whose values it uses.
         reads_entry: whether it uses the line or the timestamp.
         alters_labels: whether it may change or remove a label that is already set.
-        drops_rows: whether it filters; the filters of `Hints` do not count.
+        drops_rows: whether it filters rows; applying `Hints.filters` does not count.
         is_slow: whether it may take long per line, so that batches must be small.
         names_its_labels: whether the query names every label that it writes. If not,
             batches are small, because lines may have thousands of fields.
         keeps_only: the only labels that remain after it.
         always_drops: the labels that it removes from every row.
-        allows_filter_pushdown: whether earlier parsers apply later label filters
-            although it alters labels. That changes results; it is true only where Loki
-            does it.
+        allows_filter_pushdown: whether label filters after this stage may be applied by
+            parsers before it, even though the stage alters labels. Such a pushdown
+            changes results, so it is allowed only where Loki does the same.
     """
 
     reads_labels: Names = None
@@ -116,7 +117,7 @@ class Effects:
 
     @property
     def needs_only_labels(self) -> bool:
-        """Whether it only filters by labels, or removes some."""
+        """Whether the stage only filters by labels or removes labels."""
         writes = self.changes_line or self.writes_labels is not Writes.NOTHING
         return not (self.reads_entry or writes)
 
@@ -134,8 +135,9 @@ class StageKind(Generic[Node]):
     """The implementation of a stage; `registry.STAGES` lists them all.
 
     Attributes:
-        node: its class in the syntax tree.
-        build: compiles it. It need not produce what later stages do not want.
+        node: the stage's class in the syntax tree.
+        build: compiles the stage; the compiled stage may omit output that no later
+            stage reads.
     """
 
     node: type[Node]

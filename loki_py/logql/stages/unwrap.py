@@ -35,7 +35,7 @@ _CONVERSIONS: dict[UnwrapConversion | None, Callable[[pl.Series], Converted]] = 
 def unwrapped(unwrap: Unwrap) -> tuple[Callable[[Frame], Floats], frozenset[str]]:
     """Return a function that extracts a frame's samples, and the labels it reads.
 
-    It drops the rows that lack the label.
+    The function drops the rows that lack the label.
     """
     convert = _CONVERSIONS[unwrap.conversion]
     filters = [test_of(one) for one in unwrap.filters]

@@ -13,14 +13,16 @@ TEXT_BYTES_MAX = 4 * 1024 * 1024
 """The maximum output of a function, or of a whole template, for one line."""
 
 INTERMEDIATE_BYTES_MAX = 16 * 1024 * 1024
-"""All results of a template's functions for one line, including intermediate ones."""
+"""The maximum total size of all function results in a template, for one line."""
 
 OUTPUT_BYTES_MAX = 64 * 1024 * 1024
-"""All output of templates for one response, or for one batch of lines."""
+"""The maximum total template output for one response, or for one batch of lines."""
 
 LABELS_BYTES_MAX = 256 * 1024 * 1024
-"""All labels that parsers extract for one response, or for one batch of lines. Repeated
-stages can copy each line many times."""
+"""The maximum total size of parsed labels for one response, or one batch of lines.
+
+Repeated stages can copy each line many times.
+"""
 
 
 class TemplatesTooLarge(LimitExceeded):
@@ -49,7 +51,7 @@ def collected(parts: Iterable[str], separator: str = "") -> str:
 
 
 def memory_of(text: str) -> int:
-    """Return the memory size of a string; for a short one, its length suffices."""
+    """Return the memory size of a string; approximated by its length if it is short."""
     return getsizeof(text) if len(text) > 1024 else len(text)
 
 

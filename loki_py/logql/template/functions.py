@@ -1,6 +1,7 @@
-"""The functions of line_format and label_format, beside Go's own.
+"""The template functions that line_format and label_format add to Go's built-ins.
 
-Capitalised ones take their subject first, the others last.
+Functions with capitalised names take the input string as their first argument; all
+other functions take it last.
 """
 
 import json
@@ -24,13 +25,13 @@ from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.values import Value, is_true
 
 JSON_DEPTH_MAX = 100
-"""A document that nests deeper counts as invalid."""
+"""The maximum nesting depth for `fromJson`; a deeper document counts as invalid."""
 
 _VALUE_BYTES = 64
 """The memory size of an empty list or a number, including its slot in a list."""
 
 _UNIX_SIZES = {5: 86_400 * NS, 10: NS, 13: 1_000_000, 16: 1_000, 19: 1}
-"""Nanoseconds of one unit, by how many digits the number has."""
+"""The unit of a Unix timestamp in nanoseconds, keyed by its number of digits."""
 
 
 def _default(fallback: Value, *given: Value) -> Value:
@@ -122,7 +123,7 @@ FUNCTIONS: dict[str, Signature] = {
     "default": Signature("a*a", _default),
     "fromJson": Signature("s", _from_json, _json_weight, grows=True),
     **_TIME,
-    # The execution takes these from the entry.
+    # Placeholders: `Execution` gets these functions' values from `TemplateInputs`.
     **dict.fromkeys(("__line__", "__timestamp__", "now"), Signature("", lambda: None)),
 }
 """Every function of line_format and label_format by name."""

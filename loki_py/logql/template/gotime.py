@@ -22,7 +22,7 @@ LOCAL = timezone(timedelta(), "UTC")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LAYOUTS_MAX = 256
 _LAYOUT_CHARS_MAX = 256
-"""Longer layouts are not cached."""
+"""The maximum length of a layout whose compiled form is cached."""
 
 MONTHS = (
     "January", "February", "March", "April", "May", "June", "July", "August",
@@ -92,7 +92,7 @@ _Printer: TypeAlias = Callable[[datetime, int], str]
 
 
 def format_time(time: GoTime, layout: str) -> str:
-    """Return the instant in a layout made of Go's reference time.
+    """Format a time with a Go layout, such as `2006-01-02`.
 
     Raises: CallFailed if the result is too long.
     """

@@ -14,14 +14,14 @@ KEYWORDS = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class TemplateToken:
-    """One item.
+    """One token of a template; Go calls tokens items.
 
     Attributes:
         kind: a group of `_INSIDE`; `text`, `keyword`, `bool`, `nil`, `error`, `EOF`; or
             the item itself if it is punctuation.
         text: as written; for an error, its message.
         at: offset in the source.
-        line: from 1.
+        line: the line number, starting at 1.
     """
 
     kind: str
@@ -30,7 +30,7 @@ class TemplateToken:
     line: int
 
     def __str__(self) -> str:
-        """As parse errors show it."""
+        """Return the token as parse errors show it."""
         if self.kind == "EOF":
             return "EOF"
         if self.kind == "keyword":
@@ -90,7 +90,7 @@ class TemplateLexer:
         self._depth = 0
 
     def items(self) -> Iterator[TemplateToken]:
-        """Yield the items, `EOF` last; an `error` ends them early."""
+        """Yield the tokens; the last token is `EOF`, or `error` on a lexical error."""
         source = self._source
         try:
             while left := _LEFT.search(source, self._at):

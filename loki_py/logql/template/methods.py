@@ -24,7 +24,10 @@ _RFC3339_NANO = "2006-01-02T15:04:05.999999999Z07:00"
 
 
 def _uncallable(name: str, second: str = "") -> Signature:
-    """Return a method that fails: it has three results, or a non-error `second`."""
+    """Return the signature of a Go method that templates cannot call.
+
+    The method has three results, or a second result of type `second` instead of error.
+    """
     fault = f"function {name} has 3 return values; should be 1 or 2"
     if second:
         fault = f"invalid function signature for {name}: second return value should "

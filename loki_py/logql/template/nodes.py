@@ -10,8 +10,8 @@ class Constant:
 
     Attributes:
         text: as written.
-        as_int: the value where an int is expected; None if it is not one.
-        as_float: the same for a float.
+        as_int: the value where an int is expected; None if it is not an integer.
+        as_float: the value where a float is expected; None if it is not a number.
     """
 
     at: int
@@ -26,7 +26,7 @@ class Constant:
 
 @dataclass(frozen=True, slots=True)
 class Variable:
-    """`$x`, whose name has its `$`; or `.`."""
+    """A variable such as `$x`, or `.`; `name` includes the `$`."""
 
     at: int
     name: str
@@ -37,7 +37,7 @@ class Variable:
 
 @dataclass(frozen=True, slots=True)
 class Function:
-    """The name of a function, called with what follows it in its command."""
+    """A function name; the operands after it in the command are its arguments."""
 
     at: int
     name: str
@@ -72,11 +72,11 @@ class Command:
 
 @dataclass(frozen=True, slots=True)
 class Pipe:
-    """Commands, each given the value of the one before; may set variables.
+    """A pipeline, in which each command receives the previous command's value.
 
     Attributes:
-        variables: names that take the value, with their `$`.
-        assigns: `=` to variables that exist, not `:=`.
+        variables: the variables that are set to the result; names include the `$`.
+        assigns: true for an assignment with `=`, false for a declaration with `:=`.
     """
 
     at: int
@@ -100,7 +100,7 @@ def _shown(operand: Operand) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """Text that is copied."""
+    """Literal text, which is copied to the output."""
 
     text: str
 
@@ -117,7 +117,7 @@ class Branch:
     """`if`, `with` and `range`.
 
     Attributes:
-        kind: which of the three.
+        kind: "if", "with" or "range".
         otherwise: the body of `else`; empty if there is none.
     """
 

@@ -18,7 +18,7 @@ from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.values import Value
 
 DECIMAL = Context(prec=700, rounding=ROUND_HALF_UP)
-"""Has enough digits for the quotient of the largest and the smallest float."""
+"""A decimal context precise enough to divide the largest float by the smallest."""
 _DECIMAL_TEXT = re.compile(r"([-+]?[0-9]*)\.[0-9]*")
 _INT_TEXT = re.compile(
     r"[-+]?(?:0[xX](?:_?[0-9a-fA-F])+|0[bB](?:_?[01])+|0[oO]?(?:_?[0-7])+"
@@ -26,14 +26,14 @@ _INT_TEXT = re.compile(
 )
 _OCTAL_TEXT = re.compile(r"[-+]?0(?:_?[0-7])+")
 _INT_CHARS_MAX = 160
-"""Enough for 64 binary digits with underscores between them."""
+"""The maximum length of an integer's text: fits 64 binary digits with underscores."""
 
 _QUOTIENT_STEP = Decimal(1).scaleb(-16)
-"""Quotients have sixteen digits after the point."""
+"""The precision to which quotients are rounded: sixteen decimal places."""
 
 
 def wrapped(value: int) -> int:
-    """Return the value as a signed 64-bit integer holds it."""
+    """Wrap the value around to the range of a signed 64-bit integer."""
     return (value + 2**63) % 2**64 - 2**63
 
 
@@ -53,7 +53,7 @@ def to_int(value: Value) -> int:
 def _int_of_text(text: str) -> int:
     """Return the whole part of a decimal number, or a Go integer, or 0.
 
-    As in Go's sources a leading zero makes it octal.
+    As in Go source code, a leading zero means octal.
     """
     decimal = _DECIMAL_TEXT.fullmatch(text)
     digits = text if decimal is None else decimal[1]
@@ -90,7 +90,7 @@ def remainder(left: int, right: int) -> int:
 def decimal_fold(
     values: list[Value], step: Callable[[Decimal, Decimal], Decimal]
 ) -> float:
-    """Return numbers combined from the left without binary rounding."""
+    """Left-fold the values with `step` in decimal arithmetic, to avoid float error."""
     numbers = [to_float(value) for value in values]
     for number in numbers:
         if not math.isfinite(number):

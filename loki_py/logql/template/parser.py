@@ -46,7 +46,7 @@ class _Parser:
             raise self._error(f"unexpected {{{{{end.text}}}}}")
         return nodes.Tree(self._name, self._source, body, self._definitions)
 
-    # Items, with space where it matters.
+    # Reading tokens. Spaces are tokens too, because they separate operands.
 
     def _next(self) -> TemplateToken:
         self._last = self._ahead.pop() if self._ahead else next(self._items)

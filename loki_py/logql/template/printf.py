@@ -13,7 +13,7 @@ from loki_py.logql.template.values import PRINTED_BY_NAME, Value, shown, type_na
 from loki_py.model.labels import quote
 
 WIDTH_MAX = 10_000
-"""Larger widths and precisions are rejected; they would only waste memory."""
+"""The maximum width and precision; larger values would only waste memory."""
 
 _VERB = re.compile(
     r"%(?P<flags>[-+# 0]*)(?P<width>\*|[0-9]*)(?:\.(?P<precision>\*|[0-9]*))?"
@@ -50,7 +50,7 @@ class _Spec:
 def sprintf(layout: str, *values: Value) -> str:
     """Return the layout with its verbs replaced by the values.
 
-    Errors show in the output, as `%!d(string=x)`; they do not fail.
+    Formatting errors do not raise; they appear in the output, as in `%!d(string=x)`.
 
     Raises: CallFailed if a width exceeds WIDTH_MAX or the result is too long.
     """

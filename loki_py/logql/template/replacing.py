@@ -1,7 +1,7 @@
 """Count and replace the matches of a regular expression, in bounded size and time.
 
-A match costs about 8 µs in Python and 0.1 µs in Arrow, whose call costs 50 µs. Both run
-RE2; short strings go to the first and long ones to the second.
+A match costs about 8 µs in Python and 0.1 µs in Arrow, whose call costs 50 µs. Both use
+RE2. Short strings are handled in Python, and long strings in Arrow.
 """
 
 import re
@@ -32,7 +32,7 @@ _ARROW_GROUP_MAX = 9
 _compiled = lru_cache(maxsize=_REGEXPS_MAX)(compile_regexp)
 
 Replacement = Sequence[str | int]
-"""Literal strings and the numbers of groups."""
+"""A parsed replacement: a sequence of literal strings and capture group numbers."""
 
 
 def regexp_count(pattern: str, text: str) -> int:
@@ -82,7 +82,7 @@ def expanded(parts: Replacement, match: "re2._Match") -> Iterator[str]:
 
 
 def with_groups(replacement: str, match: "re2._Match") -> str:
-    """Return the replacement with the match's groups for `$1` and `${name}`."""
+    """Expand `$1` and `${name}` in the replacement with the match's groups."""
     return "".join(expanded(replacement_of(replacement, match.re), match))
 
 
@@ -96,7 +96,7 @@ def _replaced(regexp: "re2._Regexp", text: str, parts: Replacement) -> Iterator[
 
 
 def _matches(regexp: "re2._Regexp", text: str) -> "Iterator[re2._Match]":
-    """Yield the matches; an empty one right after another does not count."""
+    """Yield the matches, except an empty match directly after another match."""
     end = -1
     for match in regexp.finditer(text):
         if match.end() != end or match.start() != match.end():

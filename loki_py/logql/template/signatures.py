@@ -22,7 +22,7 @@ KIND_NAMES = {letter: TYPE_NAMES[kind] for letter, kind in KINDS.items()}
 
 @dataclass(frozen=True)
 class Signature:
-    """A function of templates.
+    """A template function, with the types of its parameters.
 
     Attributes:
         kinds: one letter per parameter (KINDS); the letter after `*` may repeat zero
@@ -61,7 +61,7 @@ class Signature:
         return fixed[position] if position < len(fixed) else self.more
 
     def count_fault(self, name: str, count: int) -> str | None:
-        """Return why it cannot be called with this many arguments, None if it can."""
+        """Return the error for a call with `count` arguments; None if it is valid."""
         wanted = len(self.fixed)
         if count == wanted or (count > wanted and self.more):
             return self.fault

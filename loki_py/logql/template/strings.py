@@ -18,7 +18,7 @@ from loki_py.model.labels import quote
 
 _BAD_ESCAPE = re.compile(r"%(?![0-9a-fA-F]{2}).{0,2}", re.DOTALL)
 _LOWER = {"\u0130": "i"}
-"""Go's lower case of characters for which Python has several characters."""
+"""Go's lower case for characters that Python's `lower` expands to several."""
 
 _BASE64 = re.compile(rb"[A-Za-z0-9+/]*")
 
@@ -63,7 +63,7 @@ def lowered(text: str) -> str:
 
 
 def uppered(text: str) -> str:
-    """Return the text in upper case; a character without a single capital stays."""
+    """Return the text in upper case, except characters that would become several."""
     upper = text.upper()
     if len(upper) == len(text):
         return upper
@@ -106,7 +106,7 @@ def indented(spaces: int, text: str) -> str:
 
 
 def replaced(text: str, old: str, new: str, count: int) -> str:
-    """Return the text with the first `count` of `old` replaced; all if negative."""
+    """Replace the first `count` occurrences of `old`; all if `count` is negative."""
     found = text.count(old) if old else len(text) + 1
     if count >= 0:
         found = min(found, count)

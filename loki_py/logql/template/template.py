@@ -1,8 +1,8 @@
 """Compile templates, and run them over many entries at once.
 
 Every value is a column with an item for each entry. If the entries need different paths
-(an `if` holds only for some, one of them fails, there is a loop), the run is abandoned
-and repeated for smaller groups. So an error always belongs to a single entry.
+(an `if` is true for only some entries, an entry fails, or there is a loop), the run is
+abandoned and repeated for smaller groups. So an error always belongs to a single entry.
 """
 
 import dataclasses
@@ -62,7 +62,7 @@ class _Divergence(Exception):
     """The entries take different paths; those with equal keys may be rerun together.
 
     Attributes:
-        keys: of each entry; empty if each must be run alone.
+        keys: one key for each entry; empty if every entry must be run alone.
     """
 
     def __init__(self, keys: Sequence[Hashable] = ()) -> None:
@@ -72,7 +72,7 @@ class _Divergence(Exception):
 
 @dataclass(frozen=True, slots=True)
 class TemplateInputs:
-    """What templates see of some entries.
+    """The labels, lines and timestamps of the entries that a template runs on.
 
     Attributes:
         labels: a column for each name, None where an entry lacks the label.
@@ -100,7 +100,7 @@ class TemplateInputs:
         return [""] * len(self) if column is None else [text or "" for text in column]
 
     def entry_value(self, function: str) -> Column | None:
-        """Return the values of a function of the entry; None for other functions."""
+        """Return each entry's `__line__`, `__timestamp__` or `now`; otherwise None."""
         match function:
             case "__line__":
                 return [*self.lines]
@@ -136,7 +136,7 @@ def outcomes_of(
 ) -> Iterator[tuple[Sequence[int], Sequence[str] | TemplateError]]:
     """Yield groups of rows with their outputs, or a single row with its error.
 
-    Strings may hold stray bytes, see `utf8`.
+    The outputs may contain bytes that are not valid UTF-8; see `utf8`.
     """
     count = len(entries)
     pending: list[tuple[Sequence[int], int]] = [
@@ -161,14 +161,15 @@ def outcomes_of(
 
 @dataclasses.dataclass(slots=True)
 class Execution:
-    """One run of a tree; make a new one for every run. May be subclassed.
+    """The state of one run of a template; not reusable. May be subclassed.
 
-    `.` is a variable like others: `with` and `range` declare it anew.
+    `.` is an ordinary variable, which `with` and `range` redeclare.
 
     Attributes:
-        functions: those that the tree was parsed with.
+        functions: the functions that the tree was parsed with.
         count: how many entries there are.
-        entry_value: a function's value for each entry; None for an ordinary function.
+        entry_value: returns each entry's value for a function such as `__line__`, and
+            None for an ordinary function.
     """
 
     tree: nodes.Tree
@@ -211,14 +212,14 @@ class Execution:
     def _run(
         self, name: str, body: Iterable[nodes.Node], dot: Column | TemplateInputs
     ) -> None:
-        """Run a template that sees none of the variables around it."""
+        """Run a template body in a new scope, without the caller's variables."""
         saved = self._variables, self._executing
         self._variables, self._executing = [("$", dot), (".", dot)], name
         self._walk(body)
         self._variables, self._executing = saved
 
     def _walk(self, body: Iterable[nodes.Node]) -> str | None:
-        """Run nodes; return the jump that ended them early, if one did."""
+        """Run nodes; return "break" or "continue" if that ended them, else None."""
         if self._depth >= DEPTH_MAX:
             raise self._failed(f"exceeded maximum template depth ({DEPTH_MAX})")
         self._depth += 1
@@ -494,7 +495,8 @@ class Execution:
     ) -> Column:
         """Call a function with each entry's arguments and return the results.
 
-        The results' memory is counted; after each call if they may be large.
+        The results count towards the memory limit. If they may be large, the limit is
+        checked after each call.
         """
         results: Column = []
         try:
@@ -532,7 +534,10 @@ class Execution:
         return self._failed(f"{place}: {valid(message)}", f":{line}:{column}")
 
     def _failed(self, message: str, place: str = "") -> Exception:
-        """Return one entry's error; for several, _Divergence to run each alone."""
+        """Return a TemplateError, or _Divergence if several entries are running.
+
+        _Divergence makes the caller rerun each entry alone.
+        """
         if self.count > 1:
             return _Divergence()
         return TemplateError(f"template: {self.tree.name}{place}: {message}")

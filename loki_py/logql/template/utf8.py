@@ -27,7 +27,7 @@ def size_of(text: str) -> int:
 
 
 def valid(text: str) -> str:
-    """Return the text as clients see it, with U+FFFD for each stray byte."""
+    """Return the text as clients see it, with U+FFFD for each invalid byte."""
     if text.isascii() or _STRAY.search(text) is None:
         return text
     return _STRAY.sub("\ufffd", text_of(raw(text)))
