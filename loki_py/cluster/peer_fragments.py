@@ -20,7 +20,10 @@ class PeerFragment(Fragment):
     @property
     @abstractmethod
     def call_key(self) -> Hashable | None:
-        """Equal keys can share one `evaluate` call; None if that is unsupported."""
+        """Fragments with equal keys can share one `evaluate` call.
+
+        None if the fragment cannot be evaluated remotely.
+        """
 
     @abstractmethod
     def evaluate(

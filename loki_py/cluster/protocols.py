@@ -30,7 +30,9 @@ class InstanceLost(Unavailable):
 
 @dataclass(frozen=True, slots=True)
 class Discard:
-    """Entries of a stream that were rejected for one reason (a metric label).
+    """The count and size of a stream's entries that were rejected for one reason.
+
+    The reason is used as a metric label.
 
     Attributes:
         stream: position in the batch's `streams`; -1 if unknown.
@@ -47,8 +49,8 @@ class PushResult:
     """What an ingester did with a batch.
 
     Attributes:
-        rejected: by position in the batch's `streams`, why some or all of the
-            stream's entries were rejected. All other entries are durable.
+        rejected: the error for each stream that had some or all entries rejected, keyed
+            by its position in the batch's `streams`. All other entries are durable.
         discards: how much was rejected, by stream and reason.
     """
 
@@ -64,12 +66,13 @@ class Selection:
         fragments: in the scan's order.
         packs_covered: keys of packs whose entries are all in the fragments; the
             reader must skip those packs.
-        chunks_matched: chunks that matched streams and time.
+        chunks_matched: the number of chunks that match the selector and time range.
         missing: warnings about data that the ingester can no longer read.
         streams: the label sets that range digests refer to.
         range_digests: takes a maximum count and returns the digests for comparing
             replicas; None if entries must be compared instead. Blocking.
-        are_digests_cached: whether that call is cheap enough for the event loop.
+        are_digests_cached: whether `range_digests` is cheap enough to call on the event
+            loop.
         ingesters_count: how many ingesters responded.
         skipped: chunks that the ingester has but that are in no fragment.
     """
@@ -162,8 +165,8 @@ class Arrivals:
 
     Attributes:
         batches: entries in the order in which they became durable.
-        dropped: entries, without lines, that did not fit in the buffer; only some
-            of them if there are many.
+        dropped: entries that did not fit in the buffer, without their lines. If many
+            were dropped, only some are listed.
         dropped_count: the total number of dropped entries.
     """
 
@@ -176,7 +179,9 @@ class Subscription(Protocol):
     """Delivers the new entries of some streams until it is closed."""
 
     async def begun(self) -> None:
-        """Wait until it is active: no entry that becomes durable later is missed.
+        """Wait until the subscription is active.
+
+        No entry that becomes durable after that is missed.
 
         Raises: Unavailable.
         """
@@ -213,7 +218,7 @@ class PatternsInMemory:
     """The pattern counts that one instance has in memory.
 
     Attributes:
-        writer: the instance.
+        writer: the id of the instance.
         rows: the counts; rows of the same stream, pattern and time add up.
         covered: keys of objects whose rows are included in `rows`; the reader
             must skip those objects.
@@ -230,7 +235,7 @@ class PatternSource(Protocol):
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> PatternsInMemory:
-        """Return its pattern counts for matching streams in [start, end).
+        """Return the in-memory pattern counts for matching streams in [start, end).
 
         Counts that have left memory are already in the object store.
 
@@ -253,7 +258,7 @@ class PatternSources(Protocol):
 
 
 class ReadSource(EntrySource, PatternSource, Protocol):
-    """One ingester, as the reader of all replicas sees it."""
+    """The calls that a replicated read makes to each ingester."""
 
 
 class PatternCounter(PatternSource, Protocol):
@@ -303,12 +308,12 @@ class LocalCopies(Protocol):
     async def drop_copies(self, tenant: str, *, end_ns: int) -> bool:
         """Delete local copies of flushed entries older than `end_ns`.
 
-        Returns whether none is left. Entries that are not flushed yet stay.
+        Returns True if no such copy is left. Entries that are not flushed yet stay.
         """
         ...
 
     async def drop_replaced(self, tenant: str, packs: Collection[str]) -> None:
-        """Drop local copies of packs that were merged, so that queries read one."""
+        """Drop local copies of replaced packs, so that queries read the merged pack."""
         ...
 
 
@@ -325,6 +330,7 @@ class ServedIngester(IngesterClient, EntryFeed, PatternSource, LocalCopies, Prot
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store entries that another ingester accepted and has not flushed.
 
-        Like `push`, but rates and ages were already checked, and tails notified.
+        Like `push`, but the other ingester has already checked rate and age limits and
+        notified the tails.
         """
         ...

@@ -25,10 +25,12 @@ from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import LISTED_MIN
 
 BATCHES_MAX = 8
-"""With more batches, some are merged: a look-up costs about 20 µs per batch."""
+"""Maximum number of chunk batches in a table. Beyond it, some are merged, because a
+look-up costs about 20 µs per batch."""
 
 SPARE_MIN = 10_000
-"""Series without chunks are retained up to this many plus the number of used series."""
+"""Series without chunks are dropped once they outnumber the series in use by more than
+this number."""
 
 _ORDER = ("pack", "row_first")
 _SCANNED_CHUNKS_MIN = 4_096
@@ -42,11 +44,15 @@ CHUNK_NUMBERS = ("from", "through", "row_first", "rows", "bytes")
 
 _FROM, _THROUGH, _ROW_FIRST, _ROWS, _BYTES = range(5)
 _CHUNKS = _ROW_FIRST
-"""Totals of a pack have the number of its chunks in place of `row_first`."""
+"""The row of `totals_of` that holds the chunk count; it replaces `row_first`."""
 
 
 def totals_of(numbers: _Rows, starts: _Rows) -> _Rows:
-    """Return the totals of the chunks from each start to the next, int64[5, n]."""
+    """Aggregate the chunks from each index in `starts` to the next.
+
+    The result is int64[5, n]: for each group of chunks, its first and last timestamp
+    and its numbers of chunks, rows and bytes.
+    """
     totals = np.empty((len(CHUNK_NUMBERS), len(starts)), np.int64)
     totals[_FROM] = np.minimum.reduceat(numbers[_FROM], starts)
     totals[_THROUGH] = np.maximum.reduceat(numbers[_THROUGH], starts)
@@ -60,8 +66,9 @@ class _ChunkBatch:
 
     Attributes:
         packs: each pack, with its number of chunks.
-        series, numbers: by chunk; the latter has a row for each of CHUNK_NUMBERS.
-        starts: where the chunks of each pack begin, and the end.
+        series, numbers: arrays indexed by chunk. `series` holds the series numbers;
+            `numbers` has a row for each name in CHUNK_NUMBERS.
+        starts: the index of each pack's first chunk, followed by the number of chunks.
         all_series: the distinct series numbers, ascending.
     """
 
@@ -86,7 +93,7 @@ class _ChunkBatch:
         return len(self.series)
 
     def totals(self, matchers: tuple[Matcher, ...], wanted: SeriesMask) -> _Rows:
-        """Return the totals of the wanted series by pack; they are cached."""
+        """Return each pack's totals over the wanted series; cached per selector."""
         totals = self._totals.get(matchers)
         if totals is None:
             numbers, starts = self.numbers, self.starts
@@ -115,7 +122,7 @@ class _ChunkBatch:
 
 @dataclass(frozen=True, slots=True)
 class _State:
-    """Everything that a look-up needs; series numbers are valid only within it."""
+    """Everything that a look-up needs; series numbers are specific to one state."""
 
     series: SeriesTable
     batches: Sequence[_ChunkBatch]
@@ -129,8 +136,9 @@ class ChunkSelection:
 
     Attributes:
         packs: the packs that have such chunks.
-        totals: by pack, see `totals_of`; the time range may be wider than the chunks'.
-        series: which series of the table have such chunks.
+        totals: one column per pack, see `totals_of`. A pack's time range may be wider
+            than that of its selected chunks.
+        series: a mask, indexed by series number, of the series with selected chunks.
         outside_time, other_streams, held: the number of chunks left out, by reason;
             `held` counts the matching chunks of packs in `skip`.
     """
@@ -187,9 +195,9 @@ class ChunkSelection:
         return self.series.cumsum(dtype=np.uint32) - np.uint32(1)
 
     def chunks_of(self, pack: int) -> tuple[_Numbers, _Rows]:
-        """Return the chunks of a pack: positions in `streams`, and CHUNK_NUMBERS.
+        """Return a pack's selected chunks: stream positions and CHUNK_NUMBERS columns.
 
-        The caller must not change them.
+        The positions refer to `streams`. The caller must not modify the arrays.
         """
         batch, position = self._batches[pack], self._pack_positions[pack]
         rows = slice(*batch.starts[position : position + 2].tolist())
@@ -294,7 +302,8 @@ class ChunkTable:
         if new:
             self._state = self._with_packs(self._state, file, new)
         self._references.update(packs)
-        # Last, since a reader that finds the key relies on the file's chunks.
+        # Set the key last: a reader that finds it expects the file's chunks to be
+        # there.
         self._packs_of[key] = packs
 
     def remove(self, keys: Iterable[str]) -> None:
@@ -322,7 +331,7 @@ class ChunkTable:
 
     @property
     def nbytes(self) -> int:
-        """The memory of all columns."""
+        """The size of all columns in bytes."""
         state = self._state
         return state.series.nbytes + sum(batch.nbytes for batch in state.batches)
 
@@ -339,7 +348,7 @@ class ChunkTable:
 
     @staticmethod
     def _with_packs(state: _State, file: IndexFile, new: Sequence[int]) -> _State:
-        """Return the state with the chunks of the packs at these positions."""
+        """Return the state extended by the chunks of the packs at positions `new`."""
         table, series = state.series.with_texts(file.labels)
         chunks = file.chunks
         if len(new) < len(file.packs):

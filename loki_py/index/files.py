@@ -80,8 +80,8 @@ class PackRef:
         object_bytes: size of the object.
         footer_bytes: size of everything after the row groups.
         sha256: hex digest of the whole object.
-        flushed_ns: when its first entries were flushed, before any merge. This gives
-            the arrival order of entries with the same stream and timestamp.
+        flushed_ns: when the pack's first entries were flushed, before any merge. This
+            gives the arrival order of entries with the same stream and timestamp.
     """
 
     key: str
@@ -103,13 +103,14 @@ class PackEntry:
 
 
 class MergeRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a merge replaced and why, so that this can be checked again later.
+    """What a merge replaced and why, so that the merge can be verified later.
 
     Attributes:
         packs: keys of the replaced packs.
         siblings: the other index files of the merge, written before this one.
         requests: ids of delete requests whose entries were dropped.
-        late_requests: likewise, for requests that had already been processed.
+        late_requests: like `requests`, but for delete requests that had already been
+            processed before this merge.
         retention, now_ns: entries expired under these rules at `now_ns` were dropped.
         size_limit: the setting that caused all entries to be dropped, or "".
     """
@@ -207,7 +208,7 @@ def encode_index_file(
             "through": "DELTA_BINARY_PACKED",
         },
         dictionary_pagesize_limit=DICTIONARY_BYTES_MAX,
-        store_schema=True,  # with it, the key-value metadata and the dictionaries
+        store_schema=True,  # keeps the key-value metadata and the dictionary types
         **PARQUET_OPTIONS,
     )
     return with_check(sink.getvalue(), magic=CHECK_MAGIC, what=WHAT)
@@ -249,7 +250,7 @@ def decode_index_links(data: "pa.Buffer | bytes") -> IndexLinks:
 def _decoded(
     data: "pa.Buffer | bytes", columns: Sequence[str] | None = None
 ) -> "tuple[dict[bytes, bytes], MergeRecord | None, pa.Table]":
-    """Return the key-value metadata, the merge record, and some columns or all."""
+    """Return the key-value metadata, the merge record, and `columns` (default: all)."""
     buffer = pa.py_buffer(data)
     verify(buffer, magic=CHECK_MAGIC, what=WHAT)
     try:

@@ -15,7 +15,7 @@ Row: TypeAlias = Mapping[str, Any]
 
 
 def index_rows(buffer: "pa.Buffer") -> Iterator[Row]:
-    """Yield the file itself, the files it replaces, its packs, then its chunks.
+    """Yield a summary of the file, the files it replaces, its packs and its chunks.
 
     Raises: CorruptData if the bytes are not a whole index file.
     """

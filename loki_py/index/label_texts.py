@@ -13,7 +13,11 @@ Positions: TypeAlias = npt.NDArray[np.uint32]
 
 
 def pairs_by_name(texts: "pa.StringArray") -> "list[tuple[str, Positions, pa.Array]]":
-    """Return per label name the positions of the strings that have it, and values."""
+    """Return (name, positions, values) for each label name in the strings.
+
+    `positions` are the indices of the strings that have the label, and `values` are the
+    label's values in those strings.
+    """
     escaped = pc.match_substring(texts, "\\")
     is_escaped = escaped.to_numpy(zero_copy_only=False)
     plain = np.flatnonzero(~is_escaped)

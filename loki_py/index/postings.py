@@ -20,13 +20,14 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 
 SELECTIONS_MAX = 16
-"""Cached results of `select`: queries often repeat a selector."""
+"""Maximum number of cached `select` results; queries often repeat a selector."""
 
 _VECTOR_VALUES_MIN = 64
-"""For fewer values, a call per value is cheaper than a vectorised match."""
+"""The minimum number of values for a vectorised match; below it, a loop is cheaper."""
 
 _VECTOR_STREAMS_MIN = 64
-"""For fewer streams, a loop over label pairs is cheaper than building columns."""
+"""The minimum number of streams that are added as columns; below it, a loop over the
+label pairs is cheaper."""
 
 _REGEXP_CHARS = frozenset("\\.+*?()[]{}^$")
 _NEGATED = frozenset({MatchType.NOT_EQUAL, MatchType.NOT_REGEXP})
@@ -35,7 +36,7 @@ _NEGATED = frozenset({MatchType.NOT_EQUAL, MatchType.NOT_REGEXP})
 def values_matched(
     matcher: Matcher, values: Sequence[str], position_of: Mapping[str, int]
 ) -> npt.NDArray[np.bool_]:
-    """Return bool[len(values)]: whether the matcher matches each value.
+    """Return a mask of the values that the matcher matches.
 
     Args:
         values: distinct, except for unused slots.
@@ -65,7 +66,7 @@ def column_matched(matcher: Matcher, values: pa.Array) -> npt.NDArray[np.bool_]:
 
 
 def literals_of(matcher: Matcher) -> Sequence[str] | None:
-    """Return the literal values that the operand matches; None for a real regexp.
+    """Return the literal values that a matcher lists; None if it needs a regexp.
 
     `a|b|c` as a regular expression is what Grafana sends for a list of values.
     """
@@ -108,7 +109,7 @@ class LabelIndex:
     def __init__(self) -> None:
         self._labels: dict[int, LabelSet] = {}
         self._columns: defaultdict[str, _PostingsColumn] = defaultdict(_PostingsColumn)
-        self._in_use = bytearray()  # by ref, 1 if the ref is in use
+        self._in_use = bytearray()  # indexed by ref; 1 if the ref is in use
         self._selected: dict[tuple[Matcher, ...], Refs] = {}
 
     def __len__(self) -> int:
@@ -179,7 +180,7 @@ class LabelIndex:
         return np.flatnonzero(selected).astype(np.uint32)
 
     def names(self, refs: Refs | None = None) -> list[str]:
-        """Return the label names that occur (on these streams), sorted."""
+        """Return the sorted label names of the streams in `refs`, or of all streams."""
         if refs is None:
             return sorted(self._columns)
         wanted = self._mask_of(refs)
@@ -188,7 +189,7 @@ class LabelIndex:
         )
 
     def values(self, name: str, refs: Refs | None = None) -> list[str]:
-        """Return the values of a label that occur (on these streams), sorted."""
+        """Return a label's sorted values on the streams in `refs` (default: all)."""
         column = self._columns.get(name)
         if column is None:
             return []
@@ -202,7 +203,7 @@ class LabelIndex:
 
 
 class _PostingsColumn:
-    """One label name: the refs that have it and the code of each one's value.
+    """The postings of one label: its streams' refs and dictionary-encoded values.
 
     Attributes:
         count: how many refs have the name.
@@ -265,7 +266,7 @@ class _PostingsColumn:
         self._settled = None
 
     def refs_of(self, matcher: Matcher, *, matched: bool) -> Refs:
-        """Return the refs whose value matches, or those whose value does not."""
+        """Return the refs for whose value the matcher's result equals `matched`."""
         refs, codes = self._columns()
         hit = values_matched(matcher, self._values, self._code_of)
         chosen: Refs = refs[hit[codes] == matched]
@@ -297,7 +298,7 @@ class _PostingsColumn:
         if self._gone:
             self._purge_removed()
         if self._settled is None:
-            # Copies: an array cannot grow while numpy has a view of it.
+            # Copy the arrays: an `array` cannot grow while numpy has a view of it.
             self._settled = (
                 np.array(self._refs, dtype=np.uint32),
                 np.array(self._codes, dtype=np.uint32),

@@ -1,7 +1,8 @@
 """Label sets of flushed streams as columns, parsed once per distinct string.
 
-There may be a million of them, so they are not Python objects: each is a string, plus a
-code for each of its labels. Parsing and matching are vectorised.
+There may be a million label sets, so they are not Python objects. Each is stored as a
+string, plus a dictionary code for each label value. Parsing and matching are
+vectorised.
 
 A table is immutable. Adding series creates a new table that shares the unchanged data
 with the old one and keeps the series numbers.
@@ -23,10 +24,11 @@ from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import MISSING, LabelColumn, StreamList
 
 LABELS_CACHED_MAX = 20_000
-"""The number of cached `LabelSet` objects, which cache their own derived values."""
+"""Maximum number of cached `LabelSet` objects; each caches its own derived values."""
 
 LABELS_INHERITED_MAX = 2_000
-"""A larger cache is dropped when series are added, since old streams may have ended."""
+"""The largest `LabelSet` cache that a table keeps when series are added. A larger cache
+is dropped, since old streams may have ended."""
 
 SeriesMask: TypeAlias = npt.NDArray[np.bool_]
 _Codes = npt.NDArray[np.uint32]
@@ -36,7 +38,7 @@ _NO_CODES = np.zeros(0, np.uint32)
 
 @dataclass(frozen=True, slots=True)
 class _SeriesColumn:
-    """One label name: which series have it, ascending, and the code of each value."""
+    """One label: the series that have it (ascending) and their encoded values."""
 
     series: _Codes
     codes: _Codes
@@ -92,14 +94,14 @@ class SeriesTable:
 
     @property
     def nbytes(self) -> int:
-        """The memory of all columns."""
+        """The size of all columns in bytes."""
         columns = self._columns.values()
         sizes = (c.series.nbytes + c.codes.nbytes + c.values.nbytes for c in columns)
         total: int = self._texts.nbytes + sum(sizes)
         return total
 
     def with_texts(self, texts: pa.Array) -> "tuple[SeriesTable, _Codes]":
-        """Return a table that also has these label strings, and the number of each.
+        """Return a table extended by these label strings, and their series numbers.
 
         Args:
             texts: distinct; assumed to be canonical, since they come from verified
@@ -141,7 +143,7 @@ class SeriesTable:
         )
 
     def select(self, matchers: Sequence[Matcher]) -> SeriesMask:
-        """Return a read-only mask by series number: whether all matchers match."""
+        """Return a read-only mask, indexed by series number, of the matching series."""
         known = self._selected.get(tuple(matchers))
         if known is None:
             if len(self._selected) >= SELECTIONS_MAX:
@@ -180,7 +182,7 @@ class SeriesTable:
         return sorted(column.values.filter(pa.array(is_used)).to_pylist())
 
     def coded(self, name: str, numbers: npt.NDArray[np.int64]) -> LabelColumn:
-        """Return a label of some series; see `StreamList.coded`."""
+        """Return one label's value for each given series; see `StreamList.coded`."""
         column = self._columns.get(name, _NO_COLUMN)
         codes = np.full(len(self._texts), MISSING)
         codes[column.series] = column.codes
@@ -222,5 +224,5 @@ class SeriesSubset(StreamList):
         return self._table.names(wanted)
 
     def coded(self, name: str) -> LabelColumn:
-        """Return a label as a column; see `StreamList`."""
+        """Return one label's value for each stream; see `StreamList`."""
         return self._table.coded(name, self._numbers)

@@ -38,7 +38,7 @@ class QueryContext:
         self._ended.set_result(None)
 
     def checkpoint(self) -> None:
-        """Yield to other tenants.
+        """Let the threads of other tenants run.
 
         Raises: ClientGone if the query has ended.
         """

@@ -28,7 +28,7 @@ async def export(
 
     Args:
         request: its limit and direction are ignored.
-        columns: see `schema_of`.
+        columns: the labels that get a column each; see `export_leaf.schema_of`.
         send: called on a thread; may block until the receiver has room.
 
     Raises: RequestRejected, Unavailable.

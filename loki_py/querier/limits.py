@@ -194,7 +194,7 @@ def hash_of(text: str) -> int:
 def _blocks(
     blocked: BlockedQuery, text: str, expr: ast.Expr, tags: Mapping[str, str]
 ) -> bool:
-    """Return whether the entry matches the query, its type and its tags."""
+    """Return whether a `blocked_queries` rule matches a query's text, type and tags."""
     if blocked.types and query_type_of(expr) not in blocked.types:
         return False
     if not _tags_match(blocked.tags, tags):

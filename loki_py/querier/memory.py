@@ -1,8 +1,9 @@
 """The memory budget of running queries, and each tenant's quota of it.
 
-It covers fetched bytes, the batches being evaluated, and partial and accumulated
-results, which all grow with a query. A query that runs out releases everything, waits
-until it can reserve what it needs, and restarts. So queries cannot deadlock.
+The budget covers fetched bytes, the batches being evaluated, and partial and
+accumulated results, which all grow with a query. A query that runs out of memory
+releases everything, waits until it can reserve what it needs, and restarts. So queries
+cannot deadlock.
 """
 
 import asyncio
@@ -23,14 +24,16 @@ WAIT_S_MAX = 10.0
 POLL_S = 0.05
 
 RESTART_RATIO = 2
-"""A query restarts with this many times what it needed, as it may need more later."""
+"""A restarted query reserves this multiple of the memory that it needed when it ran
+out, because it may need more later."""
 
 QUERY_MEMORY_BYTES = 1 << 30
 """The default budget for all queries together."""
 
 PREFETCH_BYTES_MAX = 64 << 20
 PREFETCH_RATIO = 8
-"""A leaf prefetches at most its tenant's quota / this ratio, or PREFETCH_BYTES_MAX."""
+"""A leaf prefetches at most its tenant's quota divided by this ratio, and never more
+than PREFETCH_BYTES_MAX."""
 
 
 class OutOfBudget(Exception):
@@ -80,7 +83,7 @@ class QueryMemory:
                 return await query(reservation)
             except OutOfBudget as error:
                 needed_bytes = error.needed_bytes
-                # The frames of its threads would keep the query's data alive.
+                # The traceback's frames would keep the query's data alive.
                 error.__traceback__ = None
             finally:
                 self._release(reservation)
@@ -157,7 +160,7 @@ class Reservation:
         return min(PREFETCH_BYTES_MAX, self.memory.tenant_bytes_max // PREFETCH_RATIO)
 
     def try_set(self, part: object, size_bytes: int) -> bool:
-        """Set the size of one part of the query; return False if there is no room."""
+        """Set the bytes reserved for the key `part`; False if there is no room."""
         with self._lock:
             total = self._size_bytes - self._parts.get(part, 0) + size_bytes
             if self.memory is not None and not self.memory.resize(self, total):

@@ -20,7 +20,7 @@ class RangeRequest:
     Attributes:
         start_ns, end_ns: as requested; log queries return [start_ns, end_ns),
             metric queries evaluate at both ends.
-        step_ns: between evaluations of a metric query, positive.
+        step_ns: the time between evaluations of a metric query, positive.
         limit: maximum number of entries that a log query returns, positive.
         newest_first: the direction of a log query.
         interval_ns: minimum time between entries of a stream, 0 for every entry.
@@ -48,8 +48,8 @@ class InstantRequest:
     """A metric query at one time.
 
     Attributes:
-        shared: range results shared with the tenant's other queries at this time;
-            None if there are no such queries.
+        shared: results of range aggregations, shared with the tenant's other queries
+            for the same evaluation time; None if there are no such queries.
         explain: also return the physical plan.
     """
 
@@ -80,7 +80,9 @@ MatcherGroups = Sequence[tuple[Matcher, ...]]
 
 
 def matcher_groups(selectors: Sequence[str]) -> MatcherGroups:
-    """Return the matchers of each selector; without one, a group that matches all.
+    """Return the matchers of each selector.
+
+    Without selectors, return one empty group, which matches every stream.
 
     Raises: QueryInvalid.
     """
@@ -117,7 +119,7 @@ class QueryCost:
         ingesters_reached: ingesters that were queried.
         bytes_estimated: line bytes of all matching chunks, from the index.
         skipped: chunks that were not read.
-        plans: of each leaf, if they were requested.
+        plans: the physical plan of each leaf, if `explain` was requested.
     """
 
     read: ReadStats = field(default_factory=ReadStats)

@@ -1,9 +1,9 @@
 """Partial results of metric queries, cached by the fragment that they came from.
 
-Packs, blocks and the closed sections of heads never change, so neither does a leaf's
-partial result for one of them. Evaluation points are always multiples of the step, so a
-result is valid for any time range if it covers the fragment's rows in that range.
-A refreshed dashboard panel reads only new data.
+Packs, blocks and the closed sections of heads never change, so a leaf's partial result
+for such a fragment never changes either. Evaluation points are always multiples of the
+step, so a cached result serves any query, provided that it covers the fragment's rows
+in the query's time range. A refreshed dashboard panel reads only new data.
 
 A missing or damaged result is computed again. Results also expire; otherwise later
 damage to a fragment would never be noticed.
@@ -44,13 +44,14 @@ from loki_py.storage.cache import (
 from loki_py.wire.messages import MapResponse, SamplesHeader
 
 RESULTS_BYTES_MAX = 64 << 20
-"""Memory for the results of all tenants; least recently used are evicted first."""
+"""The cache size for all tenants; the least recently used results are evicted first."""
 
 RESULT_BYTES_MAX = 1 << 20
-"""A larger result is not cached: reading the fragment again costs about as much."""
+"""The size of the largest cached result. For a larger result, reading the fragment
+again costs about as much as using the cache."""
 
 RESULT_AGE_S_MAX = 86_400
-"""Fragments are read again after at most this time."""
+"""The maximum age of a cached result; after that, the fragment is read again."""
 
 RESULTS_VERSION = 3
 """Increase this if LogQL's results or the stored format change."""
@@ -59,7 +60,7 @@ _LENGTH = struct.Struct("<I")
 
 
 class _Header(msgspec.Struct, array_like=True):
-    """Precedes the columns of a stored result, with the time range that it covers."""
+    """The header of a cached result, with the time range that the result covers."""
 
     start_ns: int
     end_ns: int
@@ -95,7 +96,8 @@ class ResultCache:
     ) -> "LeafResults | None":
         """Return the cache for one leaf; None if its results are not cached.
 
-        Log queries are not cached, nor are single points, which are rarely repeated.
+        Log queries are not cached. Neither are metric queries with a single evaluation
+        point, because they are rarely repeated.
         """
         if query.afresh or query.instant or isinstance(expr, LogQuery):
             return None
@@ -119,14 +121,15 @@ class ResultCache:
 
 @dataclass(frozen=True, slots=True)
 class LeafResults:
-    """The results of one leaf of a plan over one grid; a `plan.planner.LeafCache`.
+    """The cached results of one leaf for one query; a `plan.planner.LeafCache`.
 
     Attributes:
-        near: the in-process cache, for local fragments: their keys are not shared.
+        near: the in-process cache. Local fragments use only this cache, because other
+            processes do not share their keys.
         plan: part of the cache key: the step and the leaf, without its time range.
         now_s: when the query started.
-        shift: added to a bucket of these windows to get the stored bucket; 0 if
-            samples have timestamps instead of buckets.
+        shift: the offset from this query's bucket numbers to the cached bucket numbers;
+            0 if samples have timestamps instead of buckets.
         inside: the half-open range of buckets, or timestamps, that the windows cover.
     """
 
@@ -183,7 +186,7 @@ class LeafResults:
             stats.results_stored += 1
 
     def _rebased(self, partial: RangePartial) -> RangePartial:
-        """Return the samples that these windows cover, renumbered to their buckets."""
+        """Return the samples within this query's windows, with its bucket numbers."""
         block, (first, end) = partial.block, self.inside
         when = block.when - self.shift
         inside = (when >= first) & (when < end)

@@ -96,7 +96,7 @@ class Querier:
         )
 
     async def query_range(self, tenant: str, request: RangeRequest) -> QueryResponse:
-        """Return the entries, or the points, of an interval.
+        """Return the log entries or metric points of a range query.
 
         Raises: RequestRejected, Unavailable.
         """
@@ -232,8 +232,9 @@ class Querier:
     ) -> tuple[T, QueryCost, tuple[str, ...]]:
         """Wait for admission and run a query; return its value, cost and warnings.
 
-        The attempt is repeated if it runs out of memory, or loses an ingester or a pack
-        that others can replace. The tenant's timeout covers all attempts.
+        The attempt is repeated if it runs out of memory, or if it loses an ingester or
+        a pack whose entries are available elsewhere. The tenant's timeout covers all
+        attempts.
 
         Raises: RequestRejected, Unavailable.
         """
@@ -274,7 +275,8 @@ class Querier:
             chunks_count=selected.chunks_matched, line_bytes=selected.line_bytes
         )
         if leaf.spec and any(each.live_from_ns for each in selected.tenants):
-            # Retention can cut through fragments, and ingesters are unaware of that.
+            # The retention cutoff can fall inside a fragment. Ingesters do not know the
+            # cutoff, so they must bypass their result caches.
             afresh = replace(leaf.spec.query, afresh=True)
             leaf = replace(leaf, spec=replace(leaf.spec, query=afresh))
         run = LeafRun(leaf, context, self._executor.threads_of(context.tenant))

@@ -40,7 +40,10 @@ class Digests:
         return Digests(self.keys[rows], self.timestamp_ns[rows])
 
     def contained_in(self, others: "Digests") -> npt.NDArray[np.bool_]:
-        """Return bool[n], whether each entry is also in `others` (sorted by key)."""
+        """Return a mask of the entries that are also in `others`.
+
+        `others` must be sorted by key.
+        """
         if not len(others):
             return np.zeros(len(self), np.bool_)
         at = np.searchsorted(others.keys, self.keys)
@@ -52,12 +55,12 @@ class Digests:
 
 
 def digests_of(batch: EntryBatch) -> Digests:
-    """Return the hashes of the batch's entries; it must have all its columns."""
+    """Return the hash and timestamp of each entry; the batch must have all columns."""
     return Digests(keys_of(batch), batch.timestamp_ns)
 
 
 def keys_of(batch: EntryBatch) -> _Keys:
-    """Return u64[n]: the hash of each entry."""
+    """Return the 64-bit hash of each entry."""
     if not len(batch):
         return np.zeros(0, np.uint64)
     used = np.unique(batch.stream)
@@ -67,7 +70,7 @@ def keys_of(batch: EntryBatch) -> _Keys:
 
 
 def keys_in_stream(batch: EntryBatch) -> _Keys:
-    """Return u64[n]: a hash of each entry without its stream.
+    """Return a 64-bit hash of each entry that does not depend on its stream.
 
     The sum of these hashes is a good hash of a set of entries.
     """
@@ -85,10 +88,11 @@ def _with_content(batch: EntryBatch, keys: _Keys) -> _Keys:
 
 
 def _pairs_of(batch: EntryBatch) -> "_Keys | None":
-    """Return u64[n]: a hash of each entry's metadata, 0 if it has none.
+    """Return a 64-bit hash of each entry's metadata; 0 for an entry without any.
 
-    Returns None if the batch has no metadata. The hash is a sum over the pairs, so it
-    depends neither on their order nor on whether a name has a column or is in the map.
+    Returns None if the batch has no metadata. The hash is a sum over the name-value
+    pairs, so their order does not matter. Nor does it matter whether a name has its own
+    column or is in `metadata_rest`.
     """
     if not batch.metadata and batch.metadata_rest is None:
         return None
@@ -114,7 +118,7 @@ def _pairs_of(batch: EntryBatch) -> "_Keys | None":
 
 
 def _mixed(names: _Keys, values: _Keys) -> _Keys:
-    """Return a hash for each pair; sums of different pairs differ."""
+    """Hash each (name, value) pair; different sets of pairs get different sums."""
     found = (names * _SPREAD ^ values) * _SPREAD
     found = (found ^ found >> _HALF) * _SPREAD
     mixed: _Keys = found ^ found >> _HALF

@@ -28,7 +28,7 @@ class _Claim:
 
     Attributes:
         digests: sorted by key.
-        streams: a bit for each stream number that may be among them.
+        streams: a bit set of the stream numbers that the entries may have.
     """
 
     origin: str
@@ -79,7 +79,7 @@ class DuplicateFilter:
         *,
         streams: int = _ALL_STREAMS,
     ) -> _Mask:
-        """Claim entries for an origin; return which of them belong to it."""
+        """Claim entries for an origin; return a mask of the entries that it owns."""
         is_own = np.zeros(len(digests), np.bool_)
         if not len(digests):
             return is_own

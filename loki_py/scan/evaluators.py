@@ -22,7 +22,7 @@ class RollupEvaluator(RollupQuery, Protocol[Partial_co]):
     """An evaluator that needs only sums over entries."""
 
     def map_rollups(self, streams: Sequence[LabelSet], rollups: Rollups) -> Partial_co:
-        """Return what `map` would for the entries that the rollups count."""
+        """Return the same result as `map`, but computed from the entries' rollups."""
         ...
 
 
@@ -35,8 +35,9 @@ class Shortcuts(Generic[Partial]):
         from_runs: from the line bytes in a fragment's metadata; returns None if they
             are not enough. `map` then gets the rows without their lines.
         from_rollups: from the sums that are stored in packs.
-        of_parts: maps one batch, and returns a partial result for each of its parts,
-            which end before the given rows. So small tasks can share a batch.
+        of_parts: takes a batch and the exclusive end row of each slice of it, and
+            returns a partial result for each slice. This lets small tasks share a
+            batch.
     """
 
     from_times: Callable[[Sequence[TimeRuns]], Partial] | None = None
@@ -50,7 +51,7 @@ class Evaluator(Protocol[Partial]):
 
     @property
     def by_line(self) -> bool:
-        """Whether it may be slow per line, so that its first batch should be small."""
+        """Whether each line may be slow to evaluate; if so, batches start small."""
         ...
 
     @property
@@ -94,7 +95,7 @@ class EarlyStop(Protocol):
         """Return whether the remaining fragments cannot change the result.
 
         Args:
-            bound_ns: their newest timestamp if the scan is newest first; else their
-                oldest.
+            bound_ns: the newest timestamp of the remaining fragments if the scan is
+                newest first; otherwise their oldest timestamp.
         """
         ...

@@ -27,8 +27,9 @@ from loki_py.scan.spec import ALL_METADATA, Columns, ReadStats
 class Fragment(ABC):
     """Entries that can be read together. Methods block and are thread-safe.
 
-    Fragments of one origin never repeat an entry. Fragments of different origins may:
-    replicas, an entry pushed twice, a block file and the pack made from it.
+    Fragments of one origin never contain the same entry twice. Fragments of different
+    origins may share entries: for example replicas, an entry that was pushed twice, or
+    a block file and the pack made from it.
 
     Attributes:
         is_local: whether the rows are in memory or in a mapped file, so that reading
@@ -42,7 +43,7 @@ class Fragment(ABC):
     @property
     @abstractmethod
     def streams(self) -> Sequence[LabelSet]:
-        """The label sets that `stream` columns index."""
+        """The label sets that the positions in `stream` columns refer to."""
 
     @property
     @abstractmethod
@@ -83,7 +84,10 @@ class Fragment(ABC):
 
     @property
     def cache_key(self) -> str:
-        """Identifies the rows for any scan's time range; "" if they may change."""
+        """A key for the rows, independent of the scan's time range.
+
+        Empty if the rows may still change.
+        """
         return ""
 
     @abstractmethod
@@ -96,7 +100,7 @@ class Fragment(ABC):
     def read_timestamps(
         self, columns: Columns, stats: ReadStats
     ) -> Sequence[TimeRuns] | None:
-        """Return the timestamps by stream; None if `read` is needed for the columns."""
+        """Return each stream's timestamps; None if the columns require `read`."""
         del columns, stats
         return None
 
@@ -111,7 +115,7 @@ class Fragment(ABC):
 
 @dataclass(frozen=True, slots=True)
 class ScopedFragment(Fragment):
-    """The rows of a fragment that are in a scope; the others are read and dropped."""
+    """A fragment restricted to a scope; rows outside the scope are read and dropped."""
 
     whole: Fragment
     scope: Scope
@@ -142,7 +146,7 @@ class ScopedFragment(Fragment):
         return self.whole.rows_max
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
-        # The first rows of the whole fragment may all be outside the scope.
+        # Read without a limit: the fragment's first rows may all be outside the scope.
         return self.scope.rows_of(self.whole.read(replace(columns, limit=0), stats))
 
 
@@ -256,7 +260,7 @@ def cache_key_of(tenant: str, *parts: str | bytes) -> str:
 
 
 def key_part_of(numbers: npt.NDArray[np.int64]) -> bytes:
-    """Return ascending numbers as a part of a cache key; short if they have no gap."""
+    """Encode ascending numbers for a cache key; consecutive numbers become a range."""
     if len(numbers) and numbers[-1] - numbers[0] == len(numbers) - 1:
         return b"%d to %d" % (numbers[0], numbers[-1])
     return numbers.tobytes()

@@ -26,16 +26,19 @@ class ParsedLines(Protocol):
 
     @property
     def failed(self) -> npt.NDArray[np.bool_]:
-        """The lines with a parse error; their fields do not determine the result."""
+        """A mask of the lines with a parse error; their fields cannot replace them."""
         ...
 
     @property
     def foreign(self) -> frozenset[str] | None:
-        """The names that the other parser finds in lines without errors, if known."""
+        """The field names that `logfmt` finds if `parser` is `json`, and vice versa.
+
+        Lines in `failed` are ignored. None if the names are unknown.
+        """
         ...
 
     def column(self, name: str) -> "pa.LargeStringArray":
-        """Return a field of all lines, null where it is missing."""
+        """Return one field's value for each line; null if the line lacks the field."""
         ...
 
 
@@ -57,7 +60,11 @@ class WantedFields(Protocol):
 
     @property
     def runs_both(self) -> bool:
-        """Whether the query runs both parsers; the other must find no needed field."""
+        """Whether the query runs both `json` and `logfmt`.
+
+        If so, the fields promoted by one parser can be used only if the second parser
+        finds none of the needed fields.
+        """
         ...
 
     def needed_of(

@@ -14,7 +14,8 @@ from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet
 
 SEARCHED_ROWS_MIN = 2_048
-"""Fewer lines are not searched: filtering them one by one is as fast."""
+"""The minimum number of lines for a search; fewer lines are filtered one by one just as
+fast."""
 
 
 Span: TypeAlias = tuple[int, Rows]
@@ -26,7 +27,7 @@ Terms: TypeAlias = tuple[bytes, int, int, bool]
 
 
 class Hits(NamedTuple):
-    """The lines that may pass.
+    """The lines that a search found, which may pass the query's filters.
 
     Attributes:
         rows: ascending, numbered across all spans.
@@ -40,7 +41,7 @@ class Hits(NamedTuple):
 
 
 class Needle(Protocol):
-    """Strings of which a line must contain one."""
+    """A set of strings; a line must contain at least one of them."""
 
     @property
     def terms(self) -> Terms: ...
@@ -55,7 +56,7 @@ class Needle(Protocol):
         ...
 
     def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
-        """Return the lines that may pass; None if most do."""
+        """Return the lines that may pass the filters; None if most lines may pass."""
         ...
 
 
@@ -65,13 +66,14 @@ class LineSearch(Protocol):
     def needle_for(
         self, streams: Sequence[LabelSet], metadata_names: Collection[str] | None
     ) -> Needle | None:
-        """Return what to search for in such entries; None if it would not pay off.
+        """Return what to search for in these streams; None if a search would not pay.
 
         Args:
-            metadata_names: of their structured metadata; None if not all are known.
+            metadata_names: the names in the entries' structured metadata; None if not
+                all names are known.
         """
         ...
 
     def matching(self, batch: EntryBatch) -> EntryBatch:
-        """Return the rows that may pass, and possibly others."""
+        """Return a superset of the rows that pass the query's filters."""
         ...

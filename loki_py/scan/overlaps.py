@@ -1,4 +1,4 @@
-"""Where fragments of one scan may repeat each other's entries.
+"""Find the time ranges in which fragments of one scan may hold the same entries.
 
 Duplicates require runs of one stream, from two origins, that overlap in time. Only the
 bounds of runs are compared, and only for fragments that overlap another origin in time.
@@ -31,7 +31,10 @@ class _Intervals(NamedTuple):
     max_ns: Timestamps
 
     def covered(self, depth: int) -> "_Intervals":
-        """Return where >= `depth` intervals of a key overlap; sorted, disjoint."""
+        """Return the time ranges covered by at least `depth` intervals of one key.
+
+        The result is sorted and disjoint.
+        """
         keys, times = np.tile(self.key, 2), np.concatenate((self.min_ns, self.max_ns))
         is_end = np.repeat([False, True], len(self.key))
         order = np.lexsort((is_end, times, keys))

@@ -1,7 +1,8 @@
 """Prefilters: what every entry must contain to pass a query's filters.
 
-This is the one description of those filters below the query engine. Bloom filters, the
-search in stored lines and other processes all derive what they need from it.
+A prefilter is the only form in which the layers below the query engine see a query's
+filters. Bloom filters, the search in stored lines and other processes all derive what
+they need from it.
 """
 
 from dataclasses import dataclass, field
@@ -10,11 +11,12 @@ from typing import NamedTuple, Protocol
 from loki_py.model.batch import EntryBatch, Rows
 
 SEARCHED_STRINGS_MAX, SEARCHED_BYTES_MIN = 3, 3
-"""Searching for more alternatives, or shorter ones, costs as much as the filter."""
+"""The maximum number of alternative strings in a search, and their minimum length.
+Beyond these limits, the search costs as much as running the filter."""
 
 
 class LineNeedle(NamedTuple):
-    """Strings of which a line must contain one, ignoring case.
+    """A set of strings; a line must contain at least one of them, ignoring case.
 
     Attributes:
         is_exact: whether it is a single string that must match case-sensitively.
@@ -32,10 +34,10 @@ class LineNeedle(NamedTuple):
 
 
 class LabelNeedle(NamedTuple):
-    """A label with this value, from the entry's stream or its structured metadata.
+    """A label value that an entry must have in its stream or structured metadata.
 
     Attributes:
-        parsed: whether a parser may also have found it in the line.
+        parsed: whether the label may also come from parsing the line.
     """
 
     name: str
@@ -48,7 +50,7 @@ class RowFilter(Protocol):
 
     @property
     def metadata(self) -> frozenset[str]:
-        """The metadata names that they read."""
+        """The metadata names that the filters read."""
         ...
 
     def matching(self, batch: EntryBatch) -> Rows:
@@ -58,13 +60,14 @@ class RowFilter(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Prefilter:
-    """Conditions by which a reader may skip entries; it is free to ignore them.
+    """Conditions that let a reader skip entries; a reader may also ignore them.
 
     Attributes:
-        lines: a stored line must satisfy each of them.
+        lines: a stored line must match every one of these needles.
         labels: sets of labels; an entry must have one label of each set.
-        parsed: (name, value) that an entry must have after parsing. Unless its stream
-            or metadata has the name, the line contains the value or an escape sequence.
+        parsed: (name, value) pairs that an entry must have after parsing. If the name
+            is not a stream label or in the entry's metadata, the line must contain the
+            value or an escape sequence.
     """
 
     lines: tuple[LineNeedle, ...] = ()

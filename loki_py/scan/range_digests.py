@@ -1,8 +1,8 @@
 """Range digests: the count and hash sum of each stream's entries in each time slice.
 
-Replicas with the same entries of a stream and slice have equal digests there; those
-with different entries have different digests, except with a chance of 1 in 2^64. So
-most of the replicas' data is known to be equal without reading an entry.
+Replicas with the same entries in a stream and slice have equal digests. Replicas with
+different entries have different digests, except with a chance of 1 in 2^64. So most of
+the replicas' data is known to be equal without reading an entry.
 
 A slice is 2^shift ns long and begins at a multiple of that, so shorter slices can be
 merged into longer ones.
@@ -20,10 +20,10 @@ from loki_py.model.batch import EntryBatch, StreamIndex
 from loki_py.scan.digests import keys_in_stream
 
 SHIFT_MIN = 33
-"""The shortest slice: 8.6 s."""
+"""The shift of the shortest slice: 2^33 ns, or 8.6 s."""
 
 SHIFT_MAX = 43
-"""The longest: 2.4 hours."""
+"""The shift of the longest slice: 2^43 ns, or 2.4 hours."""
 
 DIGESTS_MAX = 4_096
 """Maximum number of digests for one selection, unless there are more streams."""
@@ -34,13 +34,13 @@ _Sums = npt.NDArray[np.uint64]
 
 @dataclass(frozen=True, slots=True)
 class RangeDigests:
-    """Digests by stream and slice, each once: columns of equal length.
+    """Range digests as columns of equal length, with one row per stream and slice.
 
     Attributes:
         shift: the length of a slice is 2^shift ns.
         stream: position of the stream.
         slice: i64, the slice's start divided by its length.
-        count: i64, entries.
+        count: i64, the number of entries.
         total: u64, the sum of the entries' hashes (`digests.keys_in_stream`).
     """
 
@@ -88,7 +88,7 @@ def range_digests_of(batch: EntryBatch) -> RangeDigests:
 
 
 def added(parts: Sequence[RangeDigests]) -> RangeDigests:
-    """Return the sum of all parts, with the longest slices that any of them has."""
+    """Add up several sets of digests, using the longest slice length among them."""
     if not parts:
         return NO_DIGESTS
     shift = max(part.shift for part in parts)
@@ -105,7 +105,7 @@ def added(parts: Sequence[RangeDigests]) -> RangeDigests:
 
 
 def at_most(digests: RangeDigests, count_max: int) -> RangeDigests:
-    """Return at most `count_max` digests, if slices can be long enough for that."""
+    """Lengthen the slices until at most `count_max` digests remain, if possible."""
     if len(digests) <= count_max:
         return digests
     streams_count = int((digests.stream[1:] != digests.stream[:-1]).sum()) + 1

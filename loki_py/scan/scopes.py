@@ -1,4 +1,6 @@
-"""Scopes: the rows of some streams in some time ranges, such as a replica's part.
+"""Scopes: the rows of some streams in some time ranges.
+
+For example, a scope describes the rows that are read from one replica.
 
 Pure.
 """
@@ -25,7 +27,8 @@ class Scope:
     """Rows of some streams in some time ranges.
 
     Attributes:
-        streams: bool by position in the selection's streams.
+        streams: a mask of the included streams, indexed by position in the selection's
+            stream list.
         spans: one or more; half-open, ascending, disjoint.
     """
 
@@ -45,10 +48,10 @@ class Scope:
     def span_within(
         self, span: tuple[int, int], min_ns: int, max_ns: int
     ) -> tuple[int, int]:
-        """Return the span, narrowed by the hull's ends that cut into [min_ns, max_ns].
+        """Narrow `span` to each end of `hull` that cuts into [min_ns, max_ns].
 
-        The span is part of a cache key. An end that moves with each query but is
-        outside these timestamps must not change it.
+        The span is part of a cache key. An end of `hull` may move with each query, so
+        it must not affect the key while it is outside [min_ns, max_ns].
         """
         start_ns, end_ns = self.hull
         return (

@@ -24,8 +24,8 @@ class Columns:
             as long as the batch is.
         search: finds lines that a reader may skip; skipping is optional. The
             planner compiles it from `Scan.prefilter`.
-        limit: if positive, a reader may skip all but this many of the newest rows,
-            or of the oldest unless `newest_first`.
+        limit: if positive, a reader need only return this many rows: the newest if
+            `newest_first`, otherwise the oldest.
     """
 
     line: bool = True
@@ -36,7 +36,7 @@ class Columns:
     newest_first: bool = field(default=True, compare=False)
 
     def whole(self) -> "Columns":
-        """Return a copy that loads all that identifies an entry: line and metadata."""
+        """Return a copy that loads line and all metadata, which identify an entry."""
         return replace(self, line=True, metadata=ALL_METADATA)
 
 
@@ -54,7 +54,8 @@ class Scan:
         newest_first: in which order the fragments are wanted.
         prefilter: what every matching entry must contain.
         fields: promoted fields that a reader may return instead of lines.
-        rows_wanted: the limit of a log query that every row passes; else 0.
+        rows_wanted: the entry limit of a log query whose pipeline drops no rows;
+            otherwise 0.
     """
 
     matchers: tuple[Matcher, ...]
@@ -73,8 +74,9 @@ class ReadStats:
 
     Attributes:
         head_rows, head_bytes: entries and their line bytes read from heads.
-        block_rows, block_bytes: the same from local blocks and packs, uncompressed.
-        metadata_bytes: structured metadata of what was read.
+        block_rows, block_bytes: entries and their uncompressed line bytes read from
+            local blocks and packs.
+        metadata_bytes: bytes of structured metadata that were read.
         compressed_bytes: bytes fetched from packs.
         chunks_matched: chunks that the index lists for the matchers and time range.
         chunks_read: chunks of which anything was read.
@@ -82,7 +84,8 @@ class ReadStats:
         units_timed: fragments of which only timestamps were read.
         units_repeated: fragments not read because others hold all of their entries.
         units_unneeded: scan tasks not run because the limit was already reached.
-        chunks_repeated: chunks of packs not read because another replica's are equal.
+        chunks_repeated: chunks of packs not read because another replica flushed the
+            same entries.
         chunks_deleted: chunks not read because tombstones cover them.
         rows_filtered: entries of packs whose metadata ruled them out.
         rows_promoted: entries whose promoted fields were read in place of the line.
@@ -94,7 +97,7 @@ class ReadStats:
         rows_without: the entries of matching streams in those row groups.
         rows_summed: entries of packs that rollups counted.
         results_asked: scan tasks that were looked up in the result cache.
-        results_found: those that were found, and so not read.
+        results_found: scan tasks that were found in the result cache, and so not read.
         results_stored: partial results that were added to the cache.
         shards: parts of the query that other queriers evaluated.
     """

@@ -1,7 +1,8 @@
 """Assign streams to replicas wherever their range digests are equal.
 
-Each stream is read from one of the replicas that hold it. In time slices where replicas
-differ in any stream, all of them are read, and the entries are compared.
+Each stream is read from one of the replicas that hold it. If the replicas differ in any
+stream of a time slice, all replicas are read for that slice, and their entries are
+compared.
 
 Pure.
 """
@@ -20,14 +21,17 @@ from loki_py.scan.scopes import ALWAYS, END_NS, FIRST_NS, Scope, Spans
 from loki_py.scan.stream_numbers import StreamNumbers
 
 SPANS_MAX = 32
-"""Time spans in which replicas differ; if there are more, nearby spans are joined."""
+"""Maximum number of time spans in which replicas differ; beyond it, nearby spans are
+joined."""
 
 SPREAD_ROWS_MIN = 4_000_000
-"""With fewer entries, a single replica that holds all of them is read: each further
-one costs more than it helps."""
+"""The minimum number of entries per replica for spreading a read over the replicas.
+Below it, a single complete replica is read, because each extra replica costs more than
+it saves."""
 
 INLINE_RUNS_MAX = 4_096
-"""Up to this many fragments times streams are assigned on the event loop."""
+"""Assignment runs on the event loop if the fragments' stream counts add up to at most
+this number."""
 
 _FRACTIONS = 1 << 20
 _Ints = npt.NDArray[np.int64]
@@ -50,7 +54,7 @@ def are_few(fragments: Sequence[Fragment]) -> bool:
 def assigned_fragments(
     selections: Sequence[Selection], *, prefers_first: bool = False
 ) -> tuple[list[Fragment], int]:
-    """Return the fragments of all selections, divided among replicas that are equal.
+    """Return the fragments to read, dividing identical data among the replicas.
 
     Also returns the number of chunks that no fragment covers. Blocking.
     """
@@ -71,10 +75,11 @@ def assigned_fragments(
 def assigned(
     replicas: Sequence[Replica], *, prefers_first: bool = False
 ) -> list[Fragment]:
-    """Return fragments with all entries; they overlap only where replicas differ.
+    """Return fragments that cover all entries and overlap only if replicas differ.
 
     Args:
-        prefers_first: whether the first replica is read unless the work is spread.
+        prefers_first: whether to choose the first replica for a read that is too small
+            to spread over several replicas.
     """
     shift = max(replica.digests.shift for replica in replicas)
     digests = [replica.digests.coarser(shift) for replica in replicas]
@@ -106,8 +111,9 @@ def _compared(
 ) -> tuple[_Ints, _Ints]:
     """Return the replica that is read for each stream, and the slices that differ.
 
-    It is one of the replicas that hold the stream in most slices. Streams with similar
-    fingerprints are stored side by side and go to the same replica.
+    The chosen replica is among those that have the stream in the most time slices.
+    Streams with similar fingerprints are stored side by side and go to the same
+    replica.
     """
     stream = np.concatenate(
         [n[c.stream] for n, c in zip(numbers, digests, strict=True)]
@@ -120,8 +126,8 @@ def _compared(
     wanted = (fraction * best.sum(axis=1)).astype(np.int64)
     owners = (np.cumsum(best, axis=1) > wanted[:, None]).argmax(axis=1)
 
-    # Group the digests by stream and slice. A group is fine if they are all equal and
-    # one of them is the owner's.
+    # Group the digests by stream and slice. A group is fine if its digests are all
+    # equal and include the digest of the replica chosen for the stream.
     order = np.lexsort((replica, slices, stream))
     stream, slices, replica = stream[order], slices[order], replica[order]
     count = np.concatenate([each.count for each in digests])[order]
@@ -170,9 +176,10 @@ def _fractions(
 ) -> npt.NDArray[np.float64]:
     """Return a number in [0, 1) per stream, which determines the replica to read.
 
-    With many entries, it is the stream's rank by fingerprint, which spreads the work.
-    With few, all streams get one number, taken from the lowest fingerprint: different
-    queries then go to different replicas, and a repeated query to the same one.
+    For a large read, the number is the stream's rank by fingerprint, which spreads the
+    work. For a small read, all streams get the same number, derived from the lowest
+    fingerprint. Different queries then go to different replicas, and a repeated query
+    goes to the same replica again.
     """
     streams_count = max(int(own.max(initial=-1)) for own in numbers) + 1
     rows = sum(int(each.count.sum()) for each in digests)
@@ -191,7 +198,7 @@ def _fractions(
 
 
 def _spans_of(differing: _Ints, shift: int) -> tuple[Spans, Spans]:
-    """Return the time spans outside the differing slices, and those covering them."""
+    """Return the time spans in which replicas agree, and those in which they differ."""
     if not len(differing):
         return ALWAYS, ()
     gaps = np.diff(differing)

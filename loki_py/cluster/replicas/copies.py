@@ -1,4 +1,4 @@
-"""The local copies of all ingesters of a ring, for the compactor.
+"""Let the compactor delete local copies of entries on all ingesters of a ring.
 
 Unlike a read, an eviction needs every ingester that may hold data, not a quorum.
 """

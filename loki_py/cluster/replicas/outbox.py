@@ -19,16 +19,17 @@ from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import MapResponse, encode_message
 
 MESSAGE_BYTES = 1 << 20
-"""Partial results are sent as soon as they have this size."""
+"""Collected partial results are sent as one message once they exceed this size."""
 
 WAITING_BYTES_MAX = 16 << 20
-"""Bytes of messages waiting to be sent; beyond it, the producing threads block."""
+"""Maximum size of the unsent messages; beyond it, the producing threads block."""
 
 STALLED_S = 5.0
-"""How long these threads wait if no message can be sent, before they give up."""
+"""How long a blocked producing thread waits for a message to be sent before it
+fails."""
 
 HEARTBEAT_S = 0.5
-"""After this long without a message, an empty one shows that work continues."""
+"""After this long without a message, an empty message is sent as a heartbeat."""
 
 Take: TypeAlias = Callable[[Partial], None]
 
@@ -39,10 +40,12 @@ class ReaderStalled(Unavailable):
 
 @dataclass(slots=True)
 class Outbox:
-    """The messages of the response to one call. Made on the loop that sends them.
+    """The queue of response messages for one call.
 
-    A thread that produces results faster than they are sent has to wait. The loop's own
-    thread never waits, so results added there must be small.
+    Create it on the event loop that sends the messages.
+
+    A thread that produces results faster than they are sent has to wait. The event
+    loop's thread never waits, so results added on that thread must be small.
     """
 
     loop: asyncio.AbstractEventLoop
@@ -72,7 +75,7 @@ class Outbox:
                 self._put(self.cut({}))
 
     def cut(self, stats: dict[str, int]) -> bytes:
-        """Return a message with everything added since the last one."""
+        """Return a message with all results added since the previous message."""
         message = encode_message(MapResponse(self._partials, stats), self._payload)
         self._partials, self._payload, self._payload_bytes = [], [], 0
         return message
@@ -88,7 +91,10 @@ class Outbox:
             self._changed.notify_all()
 
     async def next(self) -> bytes | None:
-        """Return the next message, None at the end; an empty one if work takes long."""
+        """Return the next message, or None at the end.
+
+        If no message is ready within `heartbeat_s`, return an empty message.
+        """
         try:
             message = await asyncio.wait_for(self._messages.get(), self.heartbeat_s)
         except TimeoutError:
@@ -99,7 +105,7 @@ class Outbox:
         return message
 
     def _put(self, message: bytes) -> None:
-        """Queue a message once there is room; an empty queue has room for any."""
+        """Queue a message once there is room; an empty queue accepts any size."""
         may_wait = threading.get_ident() != self._loop_thread
         others_max = max(self.waiting_bytes_max - len(message), 0)
         with self._changed:
@@ -126,7 +132,8 @@ async def responses(
         with Job(tenant):  # so that it runs on the tenant's threads
             return await work(outbox.take)
 
-    # Heartbeats start at once: a call that is queued here is not a lost ingester.
+    # Heartbeats start at once, so that the caller does not take a queued call for a
+    # lost ingester.
     task = asyncio.create_task(run())
     task.add_done_callback(outbox.end)
     try:

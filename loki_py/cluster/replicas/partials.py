@@ -1,7 +1,7 @@
 """Encode and decode the partial results of evaluators.
 
-An ingester evaluates rows for a query of another process and sends such results. Each
-column of numbers is sent in the smallest type that represents all of it exactly.
+An ingester sends partial results when it evaluates rows for another process's query.
+Each numeric column is sent in the smallest type that represents all its values exactly.
 
 Pure.
 """
@@ -47,7 +47,7 @@ _COLUMNS_MAX = 8
 
 
 def encode_partial(partial: Partial) -> Iterator[tuple[PartialHeader, Sequence[Any]]]:
-    """Yield header and payload of each part of a partial result."""
+    """Encode a partial result as a series of (header, payload) pairs."""
     if isinstance(partial, LogPartial):
         matched = partial.matched
         for rows in split_batch(partial.rows):
@@ -96,7 +96,7 @@ def decoded_partials(
 
 
 def counts_of(kind: type[Counts], desc: dict[str, int]) -> Counts:
-    """Return the counts of a message, ignoring names not known here."""
+    """Build `kind` from the counters in a message, ignoring unknown names."""
     known = {n: v for n, v in desc.items() if n in kind.__slots__}
     return kind(**known)
 

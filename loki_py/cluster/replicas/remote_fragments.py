@@ -3,7 +3,7 @@
 The event loop makes the calls, and the thread that reads waits for the response.
 
 Every failure except an invalid query raises `InstanceLost`: other instances may hold
-the same entries, so the query can be repeated without this one.
+the same entries, so the query can be retried without the failed instance.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ MAP_S_MAX = 600.0
 
 
 class Peer(Protocol):
-    """Another process; its calls run on the loop, with deadlines."""
+    """A client for another process; calls run on the event loop and have deadlines."""
 
     instance_id: str
 
@@ -52,11 +52,12 @@ class Peer(Protocol):
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
 class RemoteSelection:
-    """A session in another process.
+    """A handle to a read session, in which a peer keeps the fragments of a scan.
 
     Attributes:
         header: the peer's response to the scan.
-        wait_s_max: longest wait of a worker thread; longer than the deadline of calls.
+        wait_s_max: how long a worker thread waits for a response; must exceed the
+            deadline of the call.
     """
 
     peer: Peer
@@ -90,7 +91,7 @@ class RemoteSelection:
     def fetched(
         self, method: str, scope: Scope | None, **fields: Any
     ) -> Iterator[list[bytes]]:
-        """Call the peer on the loop, and give its response to this thread to decode.
+        """Call the peer via the event loop; yield the response on the calling thread.
 
         Raises: InstanceLost, also if decoding fails; RequestRejected.
         """
@@ -147,7 +148,8 @@ class RemoteFragment(PeerFragment):
 
     def restrict(self, scope: Scope) -> "RemoteFragment | None":
         """Return the rows in the scope; the peer drops the duplicates among them."""
-        # The runs of a head reach beyond the scan, and the peer has no rows there.
+        # A head's runs can extend past the scan's time range, but the peer returns no
+        # rows outside that range.
         runs = scope.runs_of(self.runs).clipped(self.min_ns, self.max_ns)
         if not len(runs.stream):
             return None

@@ -1,8 +1,9 @@
 """Let other processes read an ingester: its selections, fragments and partial results.
 
-Owns a pool of reading threads, and a session for each reader: the fragments that it may
-read. A session ends when its reader releases it, when it was not read for a while, or
-when there are too many. Reading it then fails, and the reader selects again.
+Owns a pool of reading threads, and a session for each reader. A session holds the
+fragments that the reader may read. It ends when the reader releases it, when it has
+been idle for a while, or when there are too many sessions. Reads from an ended session
+fail, and the reader selects again.
 """
 
 import asyncio
@@ -56,23 +57,25 @@ SESSIONS_MAX = 4_096
 IDLE_S_MAX = 120
 
 SCOPES_MAX = 4
-"""Scopes that a session caches; a reader needs two."""
+"""Maximum number of scopes that a session caches; a reader needs two."""
 
 READ_THREADS = 2
-"""Threads that read for one tenant."""
+"""The number of reading threads per tenant."""
 
 READS_MAX = 8
-"""Fragments that may be in memory while they are sent; no tenant gets them all."""
+"""Maximum number of fragments held in memory while they are sent. A single tenant
+cannot use all of these slots."""
 
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Scoped:
-    """The fragments of a session that have rows in a scope, by number.
+    """The fragments of a session that have rows in a scope, keyed by fragment number.
 
     Attributes:
-        duplicates: shared by all calls for the scope; None if no fragments overlap.
+        duplicates: the duplicate filter that all calls for the scope share; None if no
+            fragments overlap.
     """
 
     fragments: Mapping[int, Fragment]
@@ -139,8 +142,8 @@ class LeafRunner(Protocol):
         """Evaluate the fragments; return the read statistics.
 
         Args:
-            take: gets each partial result, on any thread, one call at a time, in the
-                order in which to merge them. Fragments that cannot change the result
+            take: receives each partial result in merge order. It may be called on any
+                thread, but never concurrently. Fragments that cannot change the result
                 are not read.
 
         Raises: QueryInvalid, DataUnreadable, Unavailable.
@@ -155,9 +158,9 @@ class LeafRunner(Protocol):
 def scope_of(
     request: ScopeDesc, bits: memoryview, streams: Sequence[LabelSet]
 ) -> Scope:
-    """Return the scope in a header.
+    """Decode a scope from a request's time spans and its bit mask of streams.
 
-    Raises: CorruptData if it has too few bits for the label sets, or no time span.
+    Raises: CorruptData if the mask has the wrong length, or there is no time span.
     """
     if not request.spans:
         raise CorruptData("scope has no time span")
@@ -168,10 +171,12 @@ def scope_of(
 
 
 class ReadCalls:
-    """The calls that read; each takes header and payload. Used on one event loop.
+    """The handlers of an ingester's read calls. Used on one event loop.
+
+    Each handler takes the header and the payload of a request.
 
     Attributes:
-        sessions: by name.
+        sessions: the open sessions, keyed by name.
     """
 
     def __init__(self, ingester: ServedIngester, *, leaves: LeafRunner) -> None:
@@ -235,7 +240,7 @@ class ReadCalls:
                 yield message
 
     async def digests(self, request: wire.DigestsRequest, bits: memoryview) -> bytes:
-        """Return digests of the rows that `read` sends if it reads lines."""
+        """Return a hash of each row that `read` would send when asked for lines."""
         session = self._session_of(request.tenant, request.session)
         scoped = await self._scoped(session, request.share, bits)
         # The cost is not counted, because the entries are only compared.
@@ -286,7 +291,7 @@ class ReadCalls:
     async def _range_digests_of(
         self, tenant: str, found: Selection
     ) -> RangeDigests | None:
-        """Return the digests of a selection, if all its fragments use one table."""
+        """Return a selection's digests, if all its fragments share one stream list."""
         if not found.range_digests or any(
             u.streams is not found.streams for u in found.fragments
         ):

@@ -1,10 +1,10 @@
 """Read the ingesters of a ring, and fail if an acknowledged entry could be missing.
 
-An `EntrySource` over the ring. It first calls as many ingesters as a complete result
-needs, and the others if one of these fails or is slow. It stops waiting when the
-missing ones cannot be the only holders of an acknowledged entry. If more are missing,
-the query fails and the error names them; a partial result is never returned as a
-complete one.
+An `EntrySource` over the ring. It first calls only as many ingesters as a complete
+result needs, and calls the rest if a call fails or is slow. It stops waiting once every
+acknowledged entry must be on an ingester that has responded. If too few ingesters
+respond, the query fails with an error that names the missing ingesters. An incomplete
+result is never presented as complete.
 
 An instance that was lost during a query is left out for a while, if reads are complete
 without it, so that a repeated query does not fail again.
@@ -35,7 +35,7 @@ from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 from loki_py.scan.spec import Scan, Skipped
 
 TENANTS_MAX = 10_000
-"""Tenants for which we remember that ingesters still hold flushed data."""
+"""Maximum number of tenants remembered as having flushed data in a hot tier."""
 
 SUSPECT_NS = 10_000_000_000
 """How long an instance that was lost during a query is left out, if possible."""
@@ -70,7 +70,7 @@ class ReadRing(Protocol):
 
 
 class ReplicatedSource:
-    """All ingesters of a ring, for one event loop.
+    """Reads all ingesters of a ring as one source. Used on one event loop.
 
     Args:
         own_id: the ingester of this process, if there is one. It is always read, and
@@ -134,7 +134,7 @@ class ReplicatedSource:
             )
 
         def per_replica(count: int) -> int:
-            """Divide a count over all replicas by the number of copies."""
+            """Convert a count summed over all replicas into the count for one copy."""
             return -(-count // min(self._replication_factor, len(found)))
 
         total = Skipped.total_of(each.skipped for each in found)
@@ -187,7 +187,7 @@ class ReplicatedSource:
             lambda one: one.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             ),
-            wait_for_all=True,  # each has counted only a part of a busy stream
+            wait_for_all=True,  # each ingester counts only part of a busy stream
         )
         return tuple(found.values())
 
@@ -269,7 +269,8 @@ class ReplicatedSource:
     ) -> list[InstanceDesc]:
         """Return the instances to call only if others fail or are slow.
 
-        The choice rotates: one instance, or one zone, but not ours.
+        One instance or one zone is held back, in rotation. The local ingester and its
+        zone are never held back.
         """
         own = {tracker.domain_of(i) for i in queried if i.instance_id == self._own_id}
         domains = sorted(set(map(tracker.domain_of, queried)) - own)

@@ -2,8 +2,8 @@
 
 If the connection or the other process fails, `InstanceLost` is raised. Errors that the
 other process raised on purpose are raised here with the same class, message and status.
-A class that only a newer peer knows becomes the nearest one with the same meaning: the
-caller's fault if the status is below 500, otherwise ours.
+An error class that only a newer peer knows becomes `RequestRejected` if its status is
+4xx, and `Unavailable` otherwise.
 """
 
 import asyncio
@@ -70,8 +70,8 @@ def error_of_call(instance_id: str, error: "grpc.aio.AioRpcError") -> LokiError:
 def rejection_of(error: Exception, *, stream: int = -1) -> Rejection:
     """Return the error as it is sent to the peer.
 
-    The peer gets the message of a `LokiError`, including one about its own corrupt
-    request. Any other exception is reported only as an internal error.
+    The peer gets the message of every `LokiError`, including a `CorruptData` caused by
+    the peer's request. Any other exception is reported only as an internal error.
     """
     if not isinstance(error, LokiError):
         return Rejection("Unavailable", "internal error; see the log", 503, stream)

@@ -54,18 +54,19 @@ LONG_CALLS_S_MAX = {
     "Map": MAP_S_MAX,
     "MapPacks": MAP_S_MAX,
 }
-"""The deadlines of methods that may take longer than the configured one."""
+"""Deadlines, in seconds, for the methods that may outlast the configured deadline."""
 
 RELEASE_S = 0.2
-"""How long the release of a session may wait to be sent together with others."""
+"""How long session releases are collected before they are sent in one call."""
 
 
 @dataclass(frozen=True, slots=True)
 class CallerIdentity:
-    """What this process says about itself in its calls.
+    """The information about this process that is sent with its calls.
 
     Attributes:
-        placement: sent with its pushes. With replicas, selects request range digests.
+        placement: sent with each push. If its replication factor is above 1, `select`
+            calls also request range digests.
         stamp: returns `DataRing.stamp`; None for calls that do not rely on the ring.
     """
 
@@ -97,11 +98,11 @@ class PushEncoder:
 
 
 class GrpcIngester:
-    """One ingester or querier in another process; used on one event loop.
+    """A client for an ingester or querier in another process; used on one event loop.
 
     Args:
-        instance: its ring entry. Every call carries the instance's identity, and uses
-            the newest protocol version that the instance supports.
+        instance: the peer's ring entry. Every call carries the instance's identity, and
+            uses the newest protocol version that the instance supports.
         encoder, labels: shared by the clients of a pool.
     """
 
@@ -144,7 +145,11 @@ class GrpcIngester:
         self._releases = Tasks()
 
     def _call(self, method: str, data: bytes, timeout_s: float | None = None) -> Any:
-        """Begin a call. Only reads need the ring stamp: they could miss a holder."""
+        """Begin a call.
+
+        Pushes carry no ring stamp (the version of our holder keys). Only reads need it,
+        because a read with outdated keys could miss a holder.
+        """
         metadata = [self._callee]
         if method in wire.PUSHES:
             metadata.append(self._placed)
@@ -153,7 +158,7 @@ class GrpcIngester:
         return self._methods[method](data, timeout=timeout_s, metadata=metadata)
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store the batch there; see `IngesterClient.push`.
+        """Store the batch on the remote ingester; see `IngesterClient.push`.
 
         Raises: InstanceLost if it is not known whether the batch was stored.
         """
@@ -250,7 +255,7 @@ class GrpcIngester:
     async def fetch(
         self, method: str, request: Any, payload: bytes = b""
     ) -> list[bytes]:
-        """Return all messages of a response; the usual deadline applies to each."""
+        """Return all messages of a response; each must arrive within the deadline."""
         data = encode_message(request, [payload])
         timeout_s = LONG_CALLS_S_MAX.get(method, self._deadline_s)
         clock = asyncio.get_running_loop().time

@@ -4,31 +4,33 @@ from typing import TypeAlias
 
 CALLS = "calls"
 CALLS_VERSION = 3
-"""The name of this protocol among a process's formats, and its newest version. From
-version 2 on the callee checks its identity; older processes lack that service."""
+"""The name under which a ring entry advertises this protocol, and its newest version.
+From version 2 on, the callee checks that a call is addressed to its identity. Older
+processes do not serve the gRPC service of those versions."""
 
 PUSH_MANY_VERSION = 3
 
 HEALTH_SERVICE = "grpc.health.v1.Health"
 ERROR_KEY = "loki-py-error-bin"
-"""Trailing metadata that holds a `Rejection` as JSON."""
+"""The key of the trailing metadata that holds a `Rejection`, as JSON."""
 
 CALLEE_KEY = "loki-py-callee"
-"""Metadata with the identity that the caller found in the ring."""
+"""The metadata key for the callee's identity, as the caller found it in the ring."""
 
 PLACEMENT_KEY = "loki-py-placement"
-"""Metadata of a push with its `Placement` as JSON."""
+"""The metadata key for the `Placement` of a push, as JSON."""
 
 RING_KEY = "loki-py-ring"
-"""Metadata of a read with the holder keys that it relies on; see `ring.views`."""
+"""The metadata key for the version of the holder keys that a read relies on; see
+`ring.views`."""
 
 KEEPALIVE_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
 RECONNECT_MS_MIN = 100
 RECONNECT_MS_MAX = 2_000
 CONNECT_MS_MAX = 5_000
-"""How long connecting may take: a peer that just started is busy, and if an attempt
-times out, every call fails until the next attempt."""
+"""The timeout of one connection attempt. It is generous because a peer that just
+started is busy, and after a timeout every call fails until the next attempt."""
 
 FRAME_BYTES_MAX = 4 << 20
 """HTTP/2's frame size; with the default of 16 KiB, framing costs more than the data."""
@@ -70,7 +72,7 @@ def client_options(message_bytes_max: int) -> Options:
         # Despite its name, this option is also the timeout of one connection attempt.
         ("grpc.min_reconnect_backoff_ms", CONNECT_MS_MAX),
         ("grpc.max_reconnect_backoff_ms", RECONNECT_MS_MAX),
-        # If an instance gets the address of a former one, it needs a new connection.
+        # An instance that reuses a former instance's address needs a new connection.
         ("grpc.use_local_subchannel_pool", 1),
         ("grpc.enable_http_proxy", 0),
     ]

@@ -1,7 +1,7 @@
 """Let other processes call the components of this one, by gRPC.
 
-Owns a listening port. Start it after the components that serve the calls, and stop it
-before them: `stop` gives running calls some time to finish.
+Owns a listening port. Start the server after the components that serve the calls, and
+stop it before them, because `stop` gives running calls some time to finish.
 """
 
 import asyncio
@@ -28,8 +28,9 @@ _UNHEALTHY = b"\x08\x02"
 _log = logger_of("grpc")
 
 Method: TypeAlias = Callable[[Any, memoryview], Any]
-"""Takes the header and payload of a request whose tenant was checked. A coroutine that
-returns a message, or for `STREAMED` methods an asynchronous generator of messages."""
+"""A call handler. It takes the header and payload of a request whose tenant was
+checked. It is a coroutine that returns a message or, for `STREAMED` methods, an
+asynchronous generator of messages."""
 
 
 class Calls(Protocol):
@@ -38,11 +39,11 @@ class Calls(Protocol):
     def methods(self) -> Mapping[str, Method]: ...
 
     def close(self) -> None:
-        """Wait for the work on threads. Blocking."""
+        """Wait for the component's worker threads to finish. Blocking."""
 
 
 class Callee(Protocol):
-    """This process as the target of calls."""
+    """Decides whether this process may serve an incoming call."""
 
     @property
     def identity(self) -> str:
@@ -55,16 +56,20 @@ class Callee(Protocol):
         """Return when a call may be served, or raise LokiError."""
 
     async def admit_push(self, placement: Placement | None) -> None:
-        """Do the same for an admitted push, with its placement if one was sent."""
+        """Return when a push that passed `admit` may be stored, or raise LokiError.
+
+        `placement` is None if the caller sent no placement.
+        """
 
 
 class GrpcServer:
-    """The gRPC side of a process.
+    """The gRPC server of a process.
 
     Args:
         reason_not_ready: returns why the process does not serve, or None if it does;
             used by the health service.
-        calls: the calls that its components serve; more may be added until it starts.
+        calls: the calls that the process's components serve; more may be added until
+            the server starts.
         callee: decides which calls are served; None to serve all of them.
     """
 

@@ -30,7 +30,7 @@ from loki_py.wire.payloads import (
 )
 
 PUSHES_BYTES_MAX = 512 << 20
-"""Bytes of all pushes being processed; further pushes are refused."""
+"""Maximum total size of the pushes in progress; further pushes are refused."""
 
 Store: TypeAlias = Callable[[str, EntryBatch], Awaitable[PushResult]]
 
@@ -79,7 +79,8 @@ class IngesterCalls(ReadCalls):
         edges = [0, *accumulate(request.sizes)]
         if edges[-1] != len(payload):
             raise CorruptData(f"pushes have {len(payload)} bytes, not {edges[-1]}")
-        # Copies, so that no tenant's head keeps the pushes of others in memory.
+        # Copy each push, so that a tenant's head does not keep other tenants' pushes in
+        # memory.
         messages = (bytes(payload[start:end]) for start, end in pairwise(edges))
         responses = await asyncio.gather(*map(self._response_to, messages))
         return encode_message(wire.PushManyResponse(responses))
@@ -151,7 +152,7 @@ class IngesterCalls(ReadCalls):
     ) -> AsyncIterator[bytes]:
         """Send new entries until the caller ends the call.
 
-        A slow reader slows this down, and the ingester's bounded queue drops entries.
+        If the caller reads too slowly, the ingester's bounded queue drops entries.
         """
         with closing(
             self._ingester.tail(request.tenant, request.matchers)

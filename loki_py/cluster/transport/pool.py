@@ -1,8 +1,9 @@
 """One client for each instance of a ring, made at its first call.
 
-Owns the channels. A client is replaced if its instance has restarted, because the old
-channel may still wait before it reconnects, and if our certificate has changed, because
-a channel keeps the certificate it was opened with. Unused clients are closed.
+Owns the channels. A client is replaced when its instance restarts, because the old
+channel may still be in its reconnect backoff. A client is also replaced when our
+certificate changes, because a channel keeps the certificate it was opened with. Unused
+clients are closed.
 """
 
 import asyncio
@@ -31,7 +32,7 @@ from loki_py.ring.desc import InstanceDesc
 from loki_py.wire.label_cache import LabelCache
 
 CLIENTS_MAX = 1_000
-"""Number of clients; beyond it, the least recently used are closed."""
+"""Maximum number of clients; beyond it, the least recently used are closed."""
 
 IDLE_NS_MAX = 600_000_000_000
 """Clients that were not used for this long are closed."""
@@ -59,11 +60,11 @@ class _InstanceClient:
 
 
 class IngesterPool:
-    """Clients by instance; a service. Used on one event loop.
+    """A service that keeps one client per instance. Used on one event loop.
 
     Args:
-        local: returns this process's ingester if the ring entry is its own; that
-            ingester is called without gRPC.
+        local: given a ring entry, returns this process's ingester if the entry refers
+            to it, or else None. The local ingester is called without gRPC.
     """
 
     def __init__(
@@ -109,7 +110,7 @@ class IngesterPool:
             self._files = files
 
     async def stop(self) -> None:
-        """Close every channel, after its running calls."""
+        """Close every channel at once, which cancels its running calls."""
         clients, self._clients = self._clients, {}
         for client in clients.values():
             await client.ingester.channel.close()

@@ -1,7 +1,8 @@
 """Send the pushes of several tenants to one ingester in one call.
 
-A call costs more than a small push does. Pushes that are submitted in one iteration of
-the event loop belong to one group (`distributor/groups.py`), so batching adds no delay.
+The overhead of a gRPC call exceeds the cost of a small push. Pushes that are submitted
+in one iteration of the event loop belong to one group (`distributor/groups.py`), so
+batching them adds no delay.
 
 Owns the tasks of the calls. Used on one event loop.
 """
@@ -17,10 +18,10 @@ from loki_py.wire import messages as wire
 from loki_py.wire.messages import decode_message, encode_message
 
 CALL_BYTES_MAX = 1 << 20
-"""Total size of the pushes that share a call."""
+"""Maximum total size of the pushes that share a call."""
 
 Call: TypeAlias = Callable[[str, bytes], Awaitable[bytes]]
-"""Takes a method name and its request; raises gRPC's errors."""
+"""Makes a call, given the method name and the encoded request; raises gRPC's errors."""
 
 
 class _Waiting(NamedTuple):
@@ -29,7 +30,7 @@ class _Waiting(NamedTuple):
 
 
 class PushCalls:
-    """The pushes to one instance that serves `PushMany`.
+    """Batches the pushes to one instance that supports `PushMany`.
 
     Args:
         message_bytes_max: the size limit of messages between processes.
@@ -43,7 +44,7 @@ class PushCalls:
         self._tasks = Tasks()
 
     def send(self, message: bytes) -> "asyncio.Future[wire.PushResponse]":
-        """Send the request of a `Push`; awaiting the result raises LokiError."""
+        """Send an encoded `Push` request; awaiting the result may raise LokiError."""
         loop = asyncio.get_running_loop()
         if not self._waiting:
             loop.call_soon(self._send_all)

@@ -21,15 +21,17 @@ BATCH_NS = 25_000_000
 
 BATCH_ROWS_MIN, BATCH_ROWS_MAX = 512, 100_000
 BATCH_ROWS_FIRST, BATCH_ROWS_FIRST_BY_LINE = 65_536, 4_096
-"""Batch size until the speed is known; smaller if lines are evaluated one by one."""
+"""Rows per batch until the evaluation speed is measured. The smaller value applies if
+lines are evaluated one by one."""
 
 
 @dataclass(slots=True, eq=False)
 class StartedTask:
-    """A task from its fetch until its results are added.
+    """The state of a running task, from its fetch until its results are added.
 
     Attributes:
-        fetched: None if it needs no fetch, is REMOTE, or was decoded.
+        fetched: the fetched rows; None if the task needs no fetch, is REMOTE, or was
+            already decoded.
     """
 
     task: ScanTask
@@ -61,7 +63,7 @@ class Evaluation:
         decoded = self._rows_of(group)
         for _, alike in groupby(decoded, lambda pair: _layout_of(pair[1])):
             self._map(*zip(*alike, strict=True))
-        if self.is_over:  # and so some rows may not have been mapped
+        if self.is_over:  # the results may be incomplete, so do not cache them
             return
         for each in group:
             if each.task.partial is None:
@@ -133,7 +135,8 @@ class Evaluation:
             target_rows = (
                 len(batch) * BATCH_NS // max(time.thread_time_ns() - began_ns, 1)
             )
-            # A batch has a fixed cost too, so a slow one shrinks the next only by half.
+            # Each batch has a fixed cost too, so at most halve the size after a slow
+            # batch.
             least = max(BATCH_ROWS_MIN, self._batch_rows // 2)
             self._batch_rows = max(least, min(target_rows, BATCH_ROWS_MAX))
             start = end

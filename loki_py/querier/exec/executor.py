@@ -1,8 +1,9 @@
 """The threads and the admission of queries, shared fairly among tenants.
 
-Each tenant has four kinds of threads. Coordinators wait for the others, fetchers for
-the object store, callers for other processes, and workers only compute. None waits for
-its own kind, so a full pool cannot deadlock. Threads start when they are needed.
+Each tenant has four kinds of threads. Coordinators wait for the other three kinds,
+fetchers wait for the object store, callers wait for other processes, and workers only
+compute. No thread waits for its own kind, so a full pool cannot deadlock. Threads start
+when they are needed.
 """
 
 import asyncio
@@ -25,11 +26,12 @@ from loki_py.storage.fetch import REQUESTS_MAX
 T = TypeVar("T")
 
 CALLS_MIN = 8
-"""Concurrent calls of one tenant to ingesters, or one per worker if that is more. The
-calls use the ingesters' CPU, so additional ones would only queue up."""
+"""A tenant may make this many concurrent calls to ingesters, or one per worker if that
+is more. The calls use the ingesters' CPU, so additional calls would only queue up."""
 
 LEAVES_MIN = 8
-"""Concurrent leaves per tenant, or twice its concurrent queries if that is more."""
+"""A tenant may run this many leaves at once, or twice its limit of concurrent queries
+if that is more."""
 
 
 class QueryExecutor:
@@ -71,11 +73,14 @@ class QueryExecutor:
         return Threads(fetchers, callers, workers, self._workers_count)
 
     async def coordinate(self, tenant: str, function: Callable[[], T]) -> T:
-        """Call a function that waits for fetchers and workers."""
+        """Call a function on a coordinator thread; it may wait for other threads."""
         return await asyncio.wrap_future(self._coordinators.of(tenant).submit(function))
 
     async def call(self, function: Callable[[], T], *, tenant: str = "") -> T:
-        """Call a function on a worker of the tenant; by default the current job's."""
+        """Call a function on a worker thread of the tenant.
+
+        The tenant defaults to that of the current job.
+        """
         return await asyncio.wrap_future(self._workers.of(tenant).submit(function))
 
     def serve_loop(self) -> None:

@@ -30,19 +30,22 @@ from loki_py.scan.spec import ReadStats
 from loki_py.storage.fetch import REQUESTS_MAX
 
 FETCHING_FIRST = 8
-"""Tasks that are fetched at once at the start of a leaf that may stop early."""
+"""The initial number of concurrent fetches for a leaf that may stop early."""
 
 TRIAL_TASKS = 4
 """After this many tasks, a leaf that may stop early starts to open packs ahead."""
 
 ROWS_MARGIN = 2
-"""Such a leaf plans tasks for this multiple of the rows that it expects to need."""
+"""A leaf that may stop early plans tasks for this multiple of the rows that it expects
+to need."""
 
 EVALUATING_PER_WORKER = 3
-"""Groups per worker that are queued, running, or done and waiting for earlier ones."""
+"""Maximum number of task groups per worker that are queued, running, or finished and
+waiting for earlier groups."""
 
 INLINE_ROWS_MAX = 8_192
-"""The coordinator evaluates up to this many local rows: a handover would cost more."""
+"""The coordinator thread evaluates up to this many local rows itself, because handing
+them to a worker would cost more."""
 
 PEER_ROW_BYTES = 256
 """Assumed size of a row from another process, until the row has arrived."""
@@ -52,11 +55,12 @@ GROUP_ROWS_MAX, GROUP_BYTES_MAX = 32_768, 8 << 20
 batch has a fixed cost, and threads with small batches mostly wait for the GIL."""
 
 FIRST_GROUP_SHARE = 1 / 2
-"""The first group is smaller: it starts sooner, and leaves work for a second worker."""
+"""The size of the first task group relative to a full group. A smaller group starts
+sooner, and leaves work for a second worker."""
 
 
 class Threads(NamedTuple):
-    """A tenant's threads: for the store, for peers, and `workers_count` to compute."""
+    """A tenant's thread pools for object store requests, peer calls and computing."""
 
     fetchers: Executor
     callers: Executor
@@ -71,7 +75,7 @@ class Threads(NamedTuple):
 
 
 class _Fetching(NamedTuple):
-    """A task, its fetch if it needs one, and its size as a share of a group's."""
+    """A task, its fetch (if any), and the fraction of a task group that it fills."""
 
     started: StartedTask
     fetch: "Future[None] | None"
@@ -83,7 +87,7 @@ class _Fetching(NamedTuple):
 
 
 class _Evaluating(NamedTuple):
-    """Tasks that one thread evaluates; no future if that was the coordinator."""
+    """Tasks that one thread evaluates; `future` is None if the coordinator ran them."""
 
     group: Sequence[StartedTask]
     future: "Future[None] | None"
@@ -161,7 +165,7 @@ class LeafRun:
 
     @property
     def _bound(self) -> int:
-        """No task that is still to be added has a lower `LeafScan.bound_of`."""
+        """A lower bound on `LeafScan.bound_of` for the tasks that are not added yet."""
         if self._evaluating:
             return self.leaf.bound_of(self._evaluating[0].group[0].task.fragment)
         if self._fetching:
@@ -179,7 +183,8 @@ class LeafRun:
     def _rows_needed(self) -> int:
         """Rows to scan to reach the limit, estimated from the match rate so far."""
         limit, matched = self._progress
-        # Beyond the limit, rows that are too old to be returned no longer count.
+        # Once the limit is reached, the match rate is unreliable: rows that are too old
+        # to be returned no longer count as matches.
         per_match = (self._rows_scanned + 1) / (matched + 1) if matched < limit else 1
         return int(ROWS_MARGIN * limit * per_match)
 
@@ -257,7 +262,7 @@ class LeafRun:
         return True
 
     def _split_next(self, rows: UnsplitRows, *, is_idle: bool) -> bool:
-        """Turn the next rows into tasks, unless started tasks probably suffice."""
+        """Split the next rows into tasks, unless running tasks probably suffice."""
         if is_due := is_idle or self._rows_needed > rows.rows_min:
             self._queue.pop()
             self._queue.add_tasks(rows.split(self._rows_needed))
@@ -321,7 +326,7 @@ class LeafRun:
         self._evaluating.clear()
 
     def _fetch(self, started: StartedTask) -> None:
-        """Get a task's rows from another machine; if it is REMOTE, its results."""
+        """Fetch a task's rows or, for a REMOTE task, its partial results."""
         task, stats, fragment = started.task, started.stats, started.task.fragment
         if task.access is AccessPath.REMOTE:
             assert isinstance(fragment, FragmentGroup)
@@ -341,7 +346,7 @@ def _is_of_peer(task: ScanTask) -> bool:
 
 
 def _share_of(started: StartedTask) -> float:
-    """Return how much of a group a task fills; a peer's tasks stay apart."""
+    """Return the fraction of a group that a task fills; infinite for a peer's task."""
     task = started.task
     if _is_of_peer(task):
         return math.inf

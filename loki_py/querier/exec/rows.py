@@ -16,7 +16,7 @@ class TaskRows(NamedTuple):
     """A fetched task. Both functions raise DataUnreadable or Unavailable.
 
     Attributes:
-        decode: returns its rows.
+        decode: returns the task's rows.
         filtered: drops the deleted, expired and duplicate rows.
     """
 

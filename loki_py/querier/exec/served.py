@@ -1,7 +1,7 @@
 """Evaluate leaves for queriers in other processes: over an ingester, or over packs.
 
-They are planned and run like local leaves, but on separate threads, because the threads
-of this process's own queries may themselves be waiting for other processes.
+These leaves are planned and run like local leaves, but on separate threads, because the
+threads of this process's own queries may themselves be waiting for other processes.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -27,10 +27,11 @@ from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import PacksRequest
 
 SENT_SAMPLES = 50_000
-"""Samples that are batched into one send: a small batch costs as much to send."""
+"""The number of samples collected before they are sent; sending a small batch costs as
+much as sending a large batch."""
 
 SHARDS_MAX = 8
-"""Shards of other queriers' queries that are evaluated at once."""
+"""Maximum number of shards that are evaluated for other queriers at once."""
 
 
 class ServedLeaves:

@@ -22,10 +22,10 @@ from loki_py.wire.messages import PacksRequest
 
 @dataclass(frozen=True, slots=True)
 class QueryShards:
-    """The queriers of a cluster.
+    """Divides the scan of a leaf among the queriers of a cluster.
 
     Attributes:
-        own_id: our name among them.
+        own_id: the instance id of this querier.
         peers: returns the other available queriers; called on the event loop.
     """
 
@@ -35,7 +35,10 @@ class QueryShards:
     _suspects: Suspects = field(default_factory=Suspects)
 
     def scanner(self) -> Callable[[LeafRun, Planner], None]:
-        """Return a function that scans a leaf with the current peers; on the loop."""
+        """Return a function that scans a leaf together with the current peers.
+
+        Must be called on the event loop.
+        """
         suspects = self._suspects.at(self.clock.monotonic_ns())
         peers = {
             p.instance_id: p for p in self.peers() if p.instance_id not in suspects

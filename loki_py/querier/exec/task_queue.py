@@ -16,10 +16,11 @@ from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import ReadStats
 
 PACKS_AHEAD_MAX = 16
-"""Packs whose footers, filters and rollups are fetched at once."""
+"""Maximum number of packs whose footers, filters and rollups are fetched at once."""
 
 PACKS_AHEAD_FIRST = 2
-"""The same at the start of a scan that may stop early; it doubles with each pack."""
+"""The initial number of packs planned ahead in a scan that may stop early. The number
+doubles with each opened pack, up to PACKS_AHEAD_MAX."""
 
 GROUPS_AHEAD_MIN = 2
 """At least this many `UnopenedPacks` are planned at once, whatever their size."""
@@ -30,7 +31,7 @@ _BOUND = attrgetter("bound")
 
 @dataclass(slots=True)
 class _Unopened:
-    """Packs that are not replaced by their tasks yet.
+    """Queued packs that have not been turned into tasks yet.
 
     Attributes:
         stats: the cost of planning them; None until they are scheduled for planning.
@@ -47,7 +48,8 @@ class TaskQueue:
     """The tasks that have not started. Used only by the leaf's coordinator thread.
 
     Args:
-        pool_for: the threads that plan a pack ahead; None to plan it when it is due.
+        pool_for: returns the thread pool that plans a pack ahead of time, or None to
+            plan the pack when the scan reaches it.
         stats: accumulates the cost of planning.
     """
 
@@ -66,14 +68,14 @@ class TaskQueue:
         self._packs_ahead = PACKS_AHEAD_FIRST if leaf.stops_early else PACKS_AHEAD_MAX
 
     def add_tasks(self, tasks: Iterable[_Queued], *, are_recent: bool = False) -> None:
-        """Add tasks; at equal bounds, those of ingesters count as newer than packs."""
+        """Add tasks; on equal bounds, ingester tasks count as newer than pack tasks."""
         follows = are_recent and not self._leaf.scan.newest_first
         for task in tasks:
             bound = self._leaf.bound_of(task.fragment)
             heapq.heappush(self._tasks, (bound, follows, next(self._sequence), task))
 
     def add_packs(self, packs: Iterable[UnopenedPacks]) -> None:
-        """Add packs; no other packs may be queued."""
+        """Add packs; the queue must not contain any packs yet."""
         self._packs = deque(sorted(map(self._unopened, packs), key=_BOUND))
         if not self._leaf.stops_early:
             self.open_ahead()
@@ -87,7 +89,7 @@ class TaskQueue:
 
     @property
     def bound(self) -> int:
-        """No task that is still to come has a lower `LeafScan.bound_of`."""
+        """A lower bound on `LeafScan.bound_of` for all remaining tasks."""
         if self.is_at_pack:
             return self._packs[0].bound
         return self._tasks[0][0]

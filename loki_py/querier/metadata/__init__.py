@@ -1,4 +1,4 @@
-"""Requests about entries that are not queries: volumes, statistics, detected fields.
+"""Metadata requests: volumes, index statistics, and detected labels and fields.
 
 Reading order: `service`, `volume`, `detected_fields`.
 """

@@ -1,4 +1,4 @@
-"""Which fields a sample of lines has: structured metadata, JSON, logfmt.
+"""Detect the structured metadata, JSON and logfmt fields in a sample of lines.
 
 A line is treated as JSON if it parses as JSON, otherwise as logfmt. Pure.
 """
@@ -33,7 +33,7 @@ from loki_py.model.results import Categories, Labels, Streams
 EXTRACTED = "_extracted"
 DEPTH_MAX = 100
 BATCH_ROWS = 250
-"""Lines that are parsed in one batch."""
+"""The number of lines that are parsed in one batch."""
 
 
 _ERRORS = ["__error__", "__error_details__", "__preserve_error__"]
@@ -64,7 +64,10 @@ class DetectedField:
 
 
 def fields_of(sample: Streams, *, count_max: int) -> dict[str, DetectedField]:
-    """Return up to `count_max` fields of a sample whose labels are categorised."""
+    """Return up to `count_max` fields of a sample.
+
+    The sample must come from a query with `categorized=True`.
+    """
     found: dict[str, DetectedField] = {}
     is_json = pl.col("parser") == JSON
     for table in _tables_of(sample):
@@ -151,7 +154,7 @@ def _table_of(frame: Frame, categories: Categories) -> pl.DataFrame:
 def _fields_in(
     labels: Sequence[Labels], index: Rows, row: Rows, source: Source, parser: str = ""
 ) -> pl.DataFrame:
-    """Return the table of `labels[index[r]]` for each r in `row`."""
+    """Return a field table with the labels `labels[index[r]]` for each r in `row`."""
     pairs = map_of_labels(labels, index[row])
     names, values = pl.Series(pairs.keys), pl.Series(pairs.items)
     row = row.repeat(np.diff(pairs.offsets.to_numpy()))

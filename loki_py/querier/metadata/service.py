@@ -1,4 +1,4 @@
-"""Serve Grafana's other requests: volumes, statistics, detected labels and fields.
+"""Serve metadata requests: volumes, statistics, detected labels and fields.
 
 They read the same sources as queries do, and wait in the same queues.
 """
@@ -43,7 +43,8 @@ from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.scan.spec import Columns, Scan
 
 SPLIT_GAP_NS = 1_000_000
-"""The timestamp of an interval is this long before the next interval, as in Loki."""
+"""An interval's sample is timestamped this long before the next interval starts, as in
+Loki."""
 
 _BOOLEANS = frozenset("01")
 _HYPHENED = "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
@@ -54,7 +55,7 @@ _IN_PLACE = Columns(in_place=True)
 
 @dataclass(frozen=True, slots=True)
 class VolumeRequest:
-    """Volumes in [start_ns, end_ns).
+    """A request for the log volumes in [start_ns, end_ns).
 
     Attributes:
         targets: the labels to group by; if empty, those in the query.
@@ -74,10 +75,10 @@ class VolumeRequest:
 
 @dataclass(frozen=True, slots=True)
 class FieldsRequest:
-    """Which fields the newest lines of a query have.
+    """A request for the fields in the newest lines of a query.
 
     Attributes:
-        line_limit: lines that are searched for fields.
+        line_limit: the maximum number of lines that are searched for fields.
         limit: largest number of fields or values.
     """
 
@@ -99,10 +100,10 @@ class IndexStats:
 
 
 class IndexQuerier:
-    """Serves these requests; all methods may raise RequestRejected or Unavailable.
+    """Serves metadata requests; all methods may raise RequestRejected or Unavailable.
 
     Args:
-        querier: runs their scans.
+        querier: runs the scans that the requests need.
     """
 
     def __init__(
@@ -135,7 +136,7 @@ class IndexQuerier:
         return WithWarnings(totals, warnings)
 
     async def volume(self, tenant: str, request: VolumeRequest) -> QueryResponse:
-        """Return bytes by series, for the whole range or for each interval."""
+        """Return the bytes of each series, for the whole range or for each interval."""
         limits = self._overrides.limits_of(tenant)
         if not limits.volume_enabled:
             raise RequestRejected("not found", status=404)
@@ -235,7 +236,7 @@ class IndexQuerier:
         scan = Scan(tuple(matchers), span.start_ns, end_ns, _IN_PLACE)
 
         async def attempt(context: QueryContext) -> tuple[Volumes, list[LeafOutcome]]:
-            context.limits = None  # only the timeout limits what volumes read
+            context.limits = None  # exempt from the chunk and byte limits
             counter = VolumeCounter(edges_ns)
             outcome = await self._querier.scan(context, LeafScan(scan, counter))
             return await self._executor.call(counter.volumes), [outcome]

@@ -23,8 +23,8 @@ from loki_py.scan.fragments import Fragment
 from loki_py.scan.stream_numbers import StreamNumbers
 
 DENSE_MAX = 1 << 18
-"""Up to this many pairs of stream and interval, or with one interval, sums are stored
-in dense arrays."""
+"""The maximum number of (stream, interval) pairs whose sums are stored in dense arrays.
+With a single interval, the arrays are always dense."""
 
 _Ints: TypeAlias = npt.NDArray[np.int64]
 
@@ -34,7 +34,7 @@ class Volumes:
     """Bytes and entries, as columns of equal length.
 
     Attributes:
-        stream: position in `streams`, some of which may have no entries.
+        stream: each row's position in `streams`; not every stream has a row.
         bucket: number of the time interval.
     """
 
@@ -51,7 +51,7 @@ class Volumes:
 
 
 class VolumePartial(NamedTuple):
-    """Bytes and entries by cell, which is `stream * intervals + interval`."""
+    """Byte and entry counts per cell; a cell is `stream * intervals + interval`."""
 
     streams: Sequence[LabelSet]
     cell: _Ints
@@ -59,7 +59,7 @@ class VolumePartial(NamedTuple):
     entries: _Ints | int
 
     def folded(self) -> "VolumePartial":
-        """Return the same sums with each cell once."""
+        """Return a copy in which the rows of equal cells are summed."""
         cell, at = np.unique(self.cell, return_inverse=True)
         sums = VolumePartial.zeros(self.streams, cell)
         sums.add_at(at, self)
@@ -88,7 +88,7 @@ class VolumeCounter:
     def __init__(self, edges_ns: Timestamps) -> None:
         self.held_bytes = 0
         self._edges_ns = edges_ns
-        self._dense: dict[int, VolumePartial] = {}  # by identity of `streams`
+        self._dense: dict[int, VolumePartial] = {}  # keyed by id(streams)
         self._sparse: list[VolumePartial] = []
 
     @property
@@ -139,7 +139,7 @@ class VolumeCounter:
         return self._part(fragment.streams, runs.stream, runs.min_ns, sizes, 0)
 
     def volumes(self) -> Volumes:
-        """Return the sum of all parts; each pair of stream and interval occurs once."""
+        """Sum all partial results into one row per stream and interval."""
         parts = self._sparse.copy()
         for streams, _, sizes, entries in self._dense.values():
             used = np.flatnonzero(entries)
@@ -175,7 +175,7 @@ class VolumeCounter:
 
 
 def _joined(parts: Sequence[VolumePartial], spans: int) -> VolumePartial:
-    """Return the cells of all parts, with the same numbers for the same streams."""
+    """Concatenate partial results, giving equal streams the same stream number."""
     if not parts:
         return VolumePartial.zeros((), np.zeros(0, np.int64))
     streams, cells = parts[0].streams, [part.cell for part in parts]
@@ -228,7 +228,7 @@ def grouping_of(
 
 @dataclass(frozen=True, slots=True)
 class SeriesVolumes:
-    """Bytes by series, the largest series first.
+    """The bytes of each series, the largest series first.
 
     Attributes:
         size_bytes: int64[series, intervals].
@@ -241,7 +241,7 @@ class SeriesVolumes:
 def series_volumes(
     volumes: Volumes, grouping: VolumeGrouping, *, spans: int, series_max: int
 ) -> SeriesVolumes:
-    """Return the volumes by series; equal sums are sorted by labels.
+    """Return each series' volume, largest first; ties are sorted by labels.
 
     Raises: QueryLimitExceeded if there are more than `series_max`; 0 means no limit.
     """
@@ -268,7 +268,10 @@ def series_volumes(
 def _series_of(
     volumes: Volumes, grouping: VolumeGrouping
 ) -> Iterator[tuple[Sequence[Labels], _Ints | slice, _Ints]]:
-    """Yield some series, the rows that count for them, and the series of each row."""
+    """Yield batches of series as (labels, rows, series index of each row).
+
+    The rows are the rows of `volumes` that count towards the series in the batch.
+    """
     table, stream = StreamTable(volumes.streams), volumes.stream
     if grouping.names is None and not grouping.by_label:
         yield [labels.pairs for labels in volumes.streams], slice(None), stream

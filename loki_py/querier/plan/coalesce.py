@@ -11,10 +11,12 @@ LOCAL_ROWS = 50_000
 """Local tasks that read lines are joined up to about this many rows."""
 
 SEARCHED_ROWS = 200_000
-"""The same if the lines are searched, so that few of them become rows."""
+"""The row target for joined local tasks with a line search. It is higher than
+LOCAL_ROWS because few of the searched lines become rows."""
 
 REMOTE_ROWS = 1_500_000
-"""Rows that one call evaluates, limited so that a cancelled query stops soon."""
+"""The row target for one call to a peer, limited so that a cancelled query stops
+soon."""
 
 
 def coalesced(tasks: Sequence[ScanTask], *, stops_early: bool) -> list[ScanTask]:
@@ -45,7 +47,7 @@ def coalesced(tasks: Sequence[ScanTask], *, stops_early: bool) -> list[ScanTask]
 
 
 def _groups(tasks: Sequence[ScanTask], rows_max: int) -> Iterator[list[ScanTask]]:
-    """Yield neighbours in groups of about equal size."""
+    """Yield consecutive tasks in groups with about equal numbers of rows."""
     total = sum(task.fragment.rows_max for task in tasks)
     most = total / max(-(-total // rows_max), 1)
     group: list[ScanTask] = []

@@ -1,4 +1,4 @@
-"""Rows of packs between their fetch and their decoding."""
+"""Rows that were fetched from packs but are not decoded yet."""
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ from loki_py.scan.spec import Columns, ReadStats
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FetchedPack:
-    """What `Fragment.fetch` returns for a pack: a call decodes the rows.
+    """The result of `Fragment.fetch` for a pack; call it to decode the rows.
 
     Attributes:
         key: the object key of the pack.
@@ -48,7 +48,7 @@ class FetchedPack:
 def decoded_together(
     decoders: Sequence[Callable[[], EntryBatch]],
 ) -> Iterator[EntryBatch]:
-    """Yield the result of each call; neighbouring packs share the work of decoding.
+    """Yield the batch of each decoder; consecutive packs are decoded together.
 
     Raises: DataUnreadable, Unavailable.
     """

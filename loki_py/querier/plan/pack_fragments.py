@@ -33,14 +33,16 @@ from loki_py.scan.spec import Columns, ReadStats
 T = TypeVar("T")
 
 COLUMN_GAP_BYTES_MAX = 1 << 20
-"""Unneeded columns between adjacent row groups are fetched too, up to this size: a
-request costs about as much as these bytes."""
+"""The largest gap of unneeded columns between adjacent row groups that is fetched to
+save a request. A request costs about as much as this many bytes."""
 
 GAP_BYTES_MAX = 16 << 10
-"""The same for other gaps, such as pruned row groups; small, so that pruning pays."""
+"""The largest gap of any other kind, such as pruned row groups, that is fetched to save
+a request. It is small so that pruning pays off."""
 
 FILTER_READ_RATIO = 1.5
-"""The read of a row filter may grow by this factor to avoid a second read."""
+"""The read of a row filter's columns may grow by this factor to include the other
+columns, which saves a second read."""
 
 
 class PackReader(Protocol):
@@ -66,11 +68,11 @@ class PackReader(Protocol):
     def rollups(
         self, wanted: Sequence[tuple[PackRef, Sequence[RollupBlock]]], stats: ReadStats
     ) -> list[list[RollupTable]]:
-        """Return, for each pack, the rollups of its intact wanted blocks, in order."""
+        """Return each pack's wanted rollup blocks in order, skipping damaged blocks."""
         ...
 
     def fetch(self, ref: PackRef, read: PackRead[T], stats: ReadStats) -> T:
-        """Fetch the ranges of a read, a request each, and decode them."""
+        """Fetch the byte ranges of a read, one request per range, and decode them."""
         ...
 
 
@@ -90,7 +92,7 @@ class PackFragment(Fragment):
 
     Attributes:
         position: the index of the pack in `scan.chunks.packs`.
-        live: which of its matching chunks are left; None for all.
+        live: a mask of the matching chunks that were not dropped; None for all.
     """
 
     scan: PackScan
@@ -158,7 +160,7 @@ class PackFragment(Fragment):
         )
 
     def chunks_in(self, footer: PackFooter) -> PackChunks:
-        """Return its chunks, given the pack's footer.
+        """Return the fragment's chunks, given the pack's footer.
 
         Raises: DataUnreadable if the index lists rows that the pack does not have.
         """
@@ -184,10 +186,12 @@ class RowGroups(Fragment):
     """Rows of an open pack.
 
     Attributes:
-        row_filter: applied to its metadata columns before the others are fetched.
+        row_filter: applied to the metadata columns that it needs, before the remaining
+            columns are fetched.
         fields: promoted fields that may be read in place of lines.
-        split_from: in the remainder from `split_leading`, the rows before the split.
-            The leading rows are fetched again if that saves a request.
+        split_from: set on the remainder that `split_leading` returns, to the rows as
+            they were before the split. The leading rows are fetched again if that saves
+            a request.
     """
 
     reader: PackReader
@@ -242,12 +246,12 @@ class RowGroups(Fragment):
         return cache_key_of(self.origin.partition("/")[0], self.origin, self.rows.key)
 
     def run(self, read: PackRead[T], stats: ReadStats) -> T:
-        """Fetch and decode something that describes the rows, such as filters."""
+        """Fetch and decode auxiliary data about the rows, such as Bloom filters."""
         ranges = coalesce(read.ranges, gap_bytes_max=GAP_BYTES_MAX)
         return self.reader.fetch(self.ref, PackRead(ranges, read.decode), stats)
 
     def split(self, line_bytes: int) -> "list[RowGroups]":
-        """Return parts of adjacent row groups, each with about `line_bytes` bytes."""
+        """Split into pieces of adjacent row groups, of about `line_bytes` each."""
         parts = self.rows.split(line_bytes) if self.rows else ()
         return [replace(self, rows=part) for part in parts]
 
@@ -256,7 +260,8 @@ class RowGroups(Fragment):
     ) -> "tuple[RowGroups, RowGroups | None]":
         """Return the row groups with about the first `rows_count` rows, and the rest.
 
-        There is no rest if it would be the smaller part.
+        If the rest would have fewer line bytes than the leading rows, return all rows
+        and None.
         """
         leads = self.rows.leading(rows_count, newest_first=newest_first)
         leading, rest = self.rows.take(leads), self.rows.take(~leads)
@@ -268,7 +273,7 @@ class RowGroups(Fragment):
         )
 
     def first_read(self, columns: Columns) -> PackRead[Any]:
-        """Return the read of the row filter's columns, or else of the rows.
+        """Return the read of the row filter's columns; without a filter, `columns`.
 
         The filter's read includes the other columns if they add little to it, or are
         only timestamps and some metadata: a second request would cost more.
@@ -332,7 +337,7 @@ class RowGroups(Fragment):
 
 
 class _EitherFetched(NamedTuple):
-    """The bytes of two fetches; the first was of `ranges`."""
+    """The bytes of two fetches; `first` holds the byte ranges in `ranges`."""
 
     ranges: Sequence[ByteRange]
     first: Fetched

@@ -46,16 +46,18 @@ from loki_py.scan.scopes import END_NS, FIRST_NS, Scope
 from loki_py.scan.spec import ReadStats, Scan
 
 TASK_LINE_BYTES = 8 << 20
-"""Line bytes per task: enough to amortise a task's fixed cost. Doubled if the task only
-searches the lines or does not read them. Halved at the start of a log query, and in a
-scan that would otherwise have work for only one thread."""
+"""The target line bytes per task: enough to amortise a task's fixed cost. The target is
+doubled if the task only searches the lines or does not read them. It is halved at the
+start of a log query, and in a scan that would otherwise have work for only one
+thread."""
 
 LEADING_GROWTH = 8
 """If a pack's leading rows did not suffice, the next split grows by this factor."""
 
 COMPARED_PACKS_MAX = 1_024
 COMPARED_PACKS_EARLY_MAX = 64
-"""Packs whose digests a scan compares; fewer if it may stop early."""
+"""Maximum number of packs whose range digests a scan compares; the lower value applies
+if the scan may stop early."""
 
 
 class LeafCache(Protocol):
@@ -107,7 +109,8 @@ class Planner:
     """Plans one tenant's part of a leaf. Blocking; packs are planned on any thread.
 
     Args:
-        duplicates: shared with other scans of the same fragments, if there are any.
+        duplicates: the duplicate filter shared with other scans of the same fragments,
+            if there are any.
 
     Attributes:
         packs: the pack fragments that remain to be scanned, in the scan's order.
@@ -144,7 +147,7 @@ class Planner:
         return coalesced(self._cached(tasks, stats), stops_early=self._leaf.stops_early)
 
     def unopened(self, packs: Sequence[PackFragment]) -> list[UnopenedPacks]:
-        """Return sorted packs as items of the task queue; in groups for rollups."""
+        """Wrap sorted packs as task queue items; group them if rollups can be used."""
         if (evaluator := self._shortcuts.from_rollups) is None:
             return [UnopenedPacks(p, partial(self._pack_tasks, p)) for p in packs]
         plan = partial(self._rollup_tasks, evaluator)
@@ -214,7 +217,8 @@ class Planner:
         scan, task = self._leaf.scan, self._task_of(groups)
         # A delete predicate or a hash needs the lines, not fields derived from them.
         fields = None if task.has_filters else scan.fields
-        # The row filter would see a tenant's own labels, not those of the query.
+        # In a multi-tenant query, the row filter would see the stored labels, which
+        # lack `__tenant_id__`.
         row_filter = None if task.relabel else scan.prefilter.row_filter
         groups = replace(groups, row_filter=row_filter, fields=fields)
         return replace(task, fragment=groups)
@@ -251,7 +255,7 @@ class Planner:
         )
 
     def _around_overlaps(self, fragment: Fragment) -> list[Fragment]:
-        """Split a local fragment into its middle and the edges that overlap others.
+        """Split a local fragment into a middle without overlaps, and its edges.
 
         Late entries make neighbouring files overlap a little. The middle can still be
         cached, or counted without its lines.
@@ -273,7 +277,7 @@ class Planner:
         return [part for part in parts if part is not None]
 
     def _with_run_bytes(self, task: ScanTask) -> list[ScanTask]:
-        """Take line bytes from a fragment's metadata, if that is all a leaf needs."""
+        """Take line sizes from a fragment's metadata if the leaf needs only sizes."""
         map_runs = self._shortcuts.from_runs
         sums = map_runs(task.fragment) if map_runs and not task.has_filters else None
         if sums is None:
@@ -327,7 +331,7 @@ class Planner:
         ]
 
     def _fragment_key(self, task: ScanTask) -> str:
-        """Return a key for a task's live rows; "" if they depend on this query."""
+        """Return the cache key of a task's undeleted rows; "" if they vary by query."""
         live_from_ns, active = self._found.live_from_ns, self._tombstones.tombstones
         is_expiring = live_from_ns is not None and task.fragment.min_ns <= live_from_ns
         if task.duplicates or task.relabel or is_expiring:

@@ -1,9 +1,10 @@
 """The planning step that drops chunks of packs which another replica has flushed too.
 
 Range digests (`chunks/pack/digests.py`) are summed by writer, stream and time slice. If
-two writers have the same sum, they have the same entries there, however these are
-divided into packs. The first of these writers owns the slice. A chunk is read only if
-its writer owns one of its time slices; remaining duplicates are dropped row by row.
+two writers have the same sum, they have the same entries in that stream and slice, no
+matter how the entries are divided into packs. The writer whose name sorts first then
+owns the slice. A chunk is read only if its writer owns one of the chunk's time slices;
+remaining duplicates are dropped row by row.
 """
 
 from collections.abc import Sequence
@@ -62,7 +63,7 @@ def without_copies(
 def _of_scan(
     digests: PackDigests, pack: PackFragment, fingerprints: _Fingerprints
 ) -> PackDigests:
-    """Return the digests of the streams and time slices that are read of a pack."""
+    """Return a pack's digests for the streams and time slices that the scan reads."""
     slices = digests[1].view(np.int64)
     first, last = pack.min_ns >> SLICE_SHIFT, pack.max_ns >> SLICE_SHIFT
     is_selected = np.isin(digests[0], fingerprints[pack.runs.stream])
@@ -98,7 +99,11 @@ class _OwnedSlices:
     def copies_in(
         self, pack: PackFragment, fingerprints: _Fingerprints
     ) -> npt.NDArray[np.bool_]:
-        """Return per chunk whether its writer owns none of its slices in the scan."""
+        """Return a mask of the pack's chunks that are redundant copies.
+
+        A chunk is redundant if the pack's writer owns none of the time slices that the
+        scan reads from the chunk.
+        """
         runs, writer = pack.runs, self._writers.index(_writer_of(pack))
         fingerprints = fingerprints[runs.stream]
         stream = self._fingerprints.searchsorted(fingerprints).clip(

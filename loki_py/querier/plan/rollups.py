@@ -16,11 +16,12 @@ from loki_py.scan.fragments import FragmentGroup
 from loki_py.scan.spec import ReadStats
 
 PACKS_MAX, ROWS_MAX = 16, 1 << 20
-"""The limits of a group of packs. The row limit bounds the memory for rollups."""
+"""Maximum numbers of packs and rows that are aggregated together. The row limit bounds
+the memory for rollups."""
 
 
 def counted_together(packs: Sequence[PackFragment]) -> Iterator[list[PackFragment]]:
-    """Yield the packs in groups of neighbours."""
+    """Yield consecutive packs in groups, limited by PACKS_MAX and ROWS_MAX."""
     group: list[PackFragment] = []
     rows = 0
     for pack in packs:

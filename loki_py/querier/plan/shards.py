@@ -1,8 +1,8 @@
 """The planning step that divides a large metric query among queriers, by packs.
 
 Rendezvous hashing assigns a pack to a querier, so a repeated query finds its results in
-that querier's cache. Loads are bounded: with few packs, hashing alone would leave some
-queriers idle while the query waits for another.
+that querier's cache. Each querier's load is capped: with few packs, hashing alone would
+leave some queriers idle while the query waits for an overloaded querier.
 """
 
 from collections.abc import Sequence

@@ -22,7 +22,8 @@ class TenantFragments:
     Attributes:
         recent: the fragments of ingesters.
         tombstones: the delete requests and retention that concern the scan.
-        live_from_ns: where retention moved the start of the scan; None if it did not.
+        live_from_ns: the scan's start after clamping it to the retention period; None
+            if the start was not changed.
         relabel: returns the label sets as a query over several tenants shows them.
     """
 
@@ -55,7 +56,8 @@ class ScanTask:
     """A fragment, and how it becomes a partial result.
 
     Attributes:
-        columns: what is read; the filters below may need more than the scan.
+        columns: the columns to read; the filters below may need more columns than the
+            scan does.
         duplicates: drops the rows that other tasks have too.
         tombstones: drops the deleted and expired rows.
         relabel: see `TenantFragments`.
@@ -78,7 +80,7 @@ class ScanTask:
 
     @property
     def ranges(self) -> Sequence[ByteRange]:
-        """The byte ranges of a pack that are fetched first, a request each."""
+        """The byte ranges of a pack that are fetched first, one request per range."""
         if self.partial is None and isinstance(self.fragment, RowGroups):
             return self.fragment.first_read(self.columns).ranges
         return ()
@@ -115,7 +117,7 @@ class UnopenedPacks:
     """Rows of neighbouring packs, which are planned only when the scan gets near them.
 
     Attributes:
-        fragment: the first of them in the scan's order.
+        fragment: the first pack in the scan's order.
         tasks: fetches their footers, filters and rollups, and returns their tasks.
             Rows that need further requests are returned as `UnopenedPacks`. Blocking.
         count: the number of packs.

@@ -16,7 +16,8 @@ from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats
 
 CHECKED_LINE_BYTES = 4 << 20
-"""Line bytes of a pack that are read at a time to check if a stream has entries."""
+"""The line bytes read from a pack at a time to check whether a stream has entries
+left."""
 
 
 class TombstoneFilter:
@@ -37,7 +38,10 @@ class TombstoneFilter:
         return matched if matched.touched(fragment.runs).any() else None
 
     def live(self, fragment: Fragment, stats: ReadStats) -> Fragment | None:
-        """Return the fragment without fully deleted chunks, if it can drop them."""
+        """Return the fragment without fully deleted chunks; None if no chunk is left.
+
+        Only pack fragments can drop individual chunks.
+        """
         matched = self.touching(fragment)
         if matched is None:
             return fragment
@@ -56,7 +60,10 @@ class TombstoneFilter:
 
 
 def live_streams(found: TenantFragments) -> set[LabelSet]:
-    """Return the streams that still have entries. Reads rows only if in doubt."""
+    """Return the streams that have entries which no tombstone hides.
+
+    Rows are read only for streams whose time ranges do not settle the question.
+    """
     tombstones, stats = TombstoneFilter(found.tombstones), ReadStats()
     live: set[LabelSet] = set()
     doubtful: list[tuple[Fragment, StreamTombstones]] = []
@@ -77,7 +84,10 @@ def live_streams(found: TenantFragments) -> set[LabelSet]:
 def _parts_with_other_streams(
     fragment: Fragment, known: set[LabelSet], stats: ReadStats
 ) -> Iterator[Fragment]:
-    """Yield the parts with a stream not in `known`, which may grow meanwhile."""
+    """Yield the pieces of a fragment that contain a stream not in `known`.
+
+    The caller may add streams to `known` between pieces.
+    """
 
     def has_others(part: Fragment) -> bool:
         return not _labels_of(part.streams, part.runs.stream) <= known

@@ -28,7 +28,8 @@ LOSSES_MAX = 2
 """How often a read is retried because an instance or a pack was lost during it."""
 
 SERIES_READ_MAX = 2
-"""Concurrent label requests that must read entries because tombstones apply."""
+"""Maximum number of concurrent label requests that must read entries because tombstones
+apply."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,9 +63,9 @@ class Sources:
     """The sources of entries: some ingesters and one store.
 
     The index is searched after the ingesters have responded. So entries that are
-    flushed in the meantime are found in both places, and dropped as duplicates, instead
-    of in neither. The index files are listed while the ingesters respond: a listing
-    that is slightly older misses only entries that ingesters still hold.
+    flushed in the meantime cannot be missed: they are found in both places and
+    deduplicated. The index files are listed while waiting for the ingesters. That is
+    safe because a slightly older listing misses only entries that ingesters still hold.
 
     Attributes:
         ingesters: one ingester, or one source that represents a whole ring.
@@ -83,7 +84,8 @@ class Sources:
     async def retrying(self, read: Callable[[], Awaitable[T]]) -> T:
         """Return the result of `read`; retry if an instance or a pack was lost.
 
-        Other replicas replace an instance; merged packs replace a deleted pack.
+        A retry reads other replicas instead of a lost instance, and the merged pack
+        instead of a deleted pack.
 
         Raises: Unavailable after too many losses, and any error of `read`.
         """
@@ -149,7 +151,7 @@ class Sources:
         return live, replace(scan, start_ns=start_ns)
 
     async def _prepared(self, tenant: str, start_ns: int, responses: Awaitable[T]) -> T:
-        """Return the ingesters' responses, after the index was refreshed too.
+        """Await the ingesters' responses, refreshing the index concurrently if needed.
 
         Raises: Unavailable.
         """
@@ -210,7 +212,7 @@ class Sources:
         start_ns: int,
         end_ns: int,
     ) -> WithWarnings[list[str]]:
-        """Return the label names of such streams, or the values of one label.
+        """Return the label names of matching streams, or the values of one label.
 
         The result is sorted per source, and may contain duplicates across sources.
 
@@ -244,7 +246,7 @@ class Sources:
 
 
 async def _all_of(calls: Sequence[Awaitable[T]]) -> Sequence[T]:
-    """Return all responses; a single one is awaited without the cost of a task."""
+    """Await all calls; a single call is awaited directly, to avoid creating a task."""
     return [await calls[0]] if len(calls) == 1 else await asyncio.gather(*calls)
 
 

@@ -1,9 +1,9 @@
 """Query several tenants together; a label says which tenant a stream belongs to.
 
 A request names the tenants as `a|b`. Their streams get the label `__tenant_id__`; a
-stored label of that name becomes `original___tenant_id__`. Matchers on the first select
-tenants, matchers on the second the stored label. Each tenant is read separately: the
-modules below this one know only single tenants.
+stored label of that name becomes `original___tenant_id__`. Matchers on `__tenant_id__`
+select tenants, and matchers on `original___tenant_id__` apply to the stored label. Each
+tenant is read separately, because the lower layers handle only single tenants.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ def tenants_of(
 
 @dataclass(slots=True)
 class TenantLabels:
-    """The label sets of a tenant with the label `__tenant_id__`.
+    """Adds the label `__tenant_id__` to the label sets of one tenant.
 
     Each source has one list of label sets, which is converted once. Two threads that
     need it at the same time may both convert it.

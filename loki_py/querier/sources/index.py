@@ -1,8 +1,8 @@
 """The index of flushed data: a chunk table in memory for each tenant.
 
-Index files are listed again after `refresh_ns`; those that this process flushes are
-added at once. A file is stored under the day of its newest entry, so a read fetches
-only files from its start day on. A file is live unless a listed file replaces it.
+Index files are listed again after `refresh_ns`; files that this process flushes are
+added at once. A file is stored under the day of its newest entry, so a read skips the
+files of days before its time range. A file is live unless a listed file replaces it.
 """
 
 import asyncio
@@ -47,30 +47,32 @@ than this, so every entry is found in an ingester or in the index."""
 
 DAY_NS = 86_400_000_000_000
 AHEAD_NS = DAY_NS
-"""How far before its start a read fetches files, in addition to how far entries may be
-in the future. Earlier releases stored files under the day of writing."""
+"""A read also fetches the index files stored up to this long before its start, plus the
+time by which entries may be ahead of the clock. The margin is needed because earlier
+releases stored files under the day of writing."""
 
 LISTINGS_MAX = 3
 """Listing attempts per refresh, in case a compactor changes the index concurrently."""
 
 FILE_BYTES = 2_048
-"""Memory of an index file's keys and pack, however few chunks it names."""
+"""The estimated fixed memory per index file, for its keys and its pack reference."""
 
 INDEX_FILES_SPARE_MAX = 1_000
-"""Unused old index files in a tenant's table; if there are more, the table is built
-again without them."""
+"""Maximum number of old, unused index files in a tenant's table; beyond it, the table
+is rebuilt without them."""
 
 INDEX_IN_USE_NS = 3_600_000_000_000
-"""How long after a listing the index files from its first day on count as in use."""
+"""How long index files count as in use after a read has listed their days."""
 
 INDEX_BYTES_MAX = 512 * 1024 * 1024
-"""Memory for chunk tables; beyond it, the least recently used are dropped."""
+"""The memory limit for chunk tables; beyond it, the least recently used are dropped."""
 
 TENANTS_MAX = 10_000
-"""Tenants whose chunk tables are cached, however small they are."""
+"""Maximum number of tenants with a cached chunk table, however small the tables are."""
 
 LARGE_FILE_CHUNKS = 10_000
-"""After decoding a file with more chunks, its memory is returned to the system."""
+"""After decoding a file with more chunks than this, unused Arrow memory is returned to
+the operating system."""
 
 _FIRST_NS = -(1 << 63)
 
@@ -84,7 +86,8 @@ class TenantIndex:
     Attributes:
         table: the chunks of the live files.
         files: all files that were read, replaced ones too.
-        listed_ns: when files were listed, monotonic, by the first day listed.
+        listed_ns: the monotonic time of each listing, keyed by the first day that the
+            listing covered.
         changes: how often a compactor has reported a change.
         size_bytes: approximate memory of the table.
         missing: descriptions of data that cannot be read.
@@ -100,11 +103,12 @@ class TenantIndex:
     writing: threading.Lock = field(default_factory=threading.Lock)
 
     def add(self, key: str, data: bytes, *, is_replaced: bool = False) -> None:
-        """Add an index file; one is decoded at a time, since that takes much memory.
+        """Add an index file; files are decoded one at a time to limit memory use.
 
         Args:
-            is_replaced: whether a newer file replaces it. Only its links are then read,
-                so the files that it replaces stay hidden and its packs stay known.
+            is_replaced: whether a newer file replaces this file. If so, only its links
+                are read, so that the files it replaced stay hidden and its packs stay
+                known.
         """
         with self.writing:
             if is_replaced:
@@ -119,7 +123,7 @@ class TenantIndex:
                 pa.default_memory_pool().release_unused()
 
     def replaced_by(self, keys: Iterable[str]) -> set[str]:
-        """Return the files that the given files replace; unread ones are skipped."""
+        """Return the files that the given files replace; unread keys are ignored."""
         known = filter(None, map(self.files.get, keys))
         return {old for links in known for old in links.replaces}
 
@@ -135,7 +139,7 @@ class TenantIndex:
         self.size_bytes = self.table.nbytes + FILE_BYTES * len(self.files)
 
     def is_listed(self, first_day: int, *, since_ns: int) -> bool:
-        """Return whether all files from that day on were listed since `since_ns`."""
+        """Return whether all files from `first_day` on were listed since `since_ns`."""
         return any(
             day <= first_day and listed_ns >= since_ns
             for day, listed_ns in self.listed_ns.items()
@@ -182,7 +186,8 @@ class StoreIndex:
     def index_added(self, tenant: str, key: str, data: bytes) -> None:
         """Add an index file that this process has just written; any thread.
 
-        Has no effect for tenants that were not queried yet; their index is listed then.
+        Has no effect for a tenant that was not queried yet, because its first query
+        lists the index anyway.
         """
         index = self._tenants.get(tenant)
         if index is not None:
@@ -231,7 +236,7 @@ class StoreIndex:
         return index.is_listed(first_day, since_ns=since_ns)
 
     async def _refresh(self, tenant: str, index: TenantIndex, first_day: int) -> None:
-        """Bring the table up to date from that day on.
+        """Bring the table up to date with the index files from `first_day` on.
 
         Chunks are dropped only at the end, so reads meanwhile miss nothing.
         """
@@ -244,13 +249,13 @@ class StoreIndex:
             listed = {key for key in all_keys if key >= first_key}
             known |= listed
             replaced = index.replaced_by(listed)
-            # A replaced file is read once too, since it may hide others.
+            # A replaced file is read once too, since it may itself replace other files.
             wanted = sorted(
                 listed - index.table.keys - (replaced & index.files.copy().keys())
             )
             errors = await self._load(index, wanted, replaced)
-            # A listing is no snapshot. It may show the last file of a merge without the
-            # earlier ones, or a file that has been deleted since.
+            # A listing is not atomic. It may show the last file of a merge without the
+            # earlier files, or a file that has been deleted since.
             new = filter(None, map(index.files.get, wanted))
             is_whole = all_keys.issuperset(
                 key for links in new for key in links.siblings
@@ -265,7 +270,8 @@ class StoreIndex:
             if isinstance(error, CorruptData) and key not in replaced
         }
         if unreadable and first_day:
-            # Their packs can be identified only after reading all other index files.
+            # The packs of unreadable files can be identified only after reading all
+            # other index files.
             await self._refresh(tenant, index, 0)
         else:
             index.missing = await self._repair(tenant, index, unreadable)
@@ -273,12 +279,12 @@ class StoreIndex:
     async def _load(
         self, index: TenantIndex, keys: Sequence[str], replaced: set[str]
     ) -> dict[str, LokiError]:
-        """Add index files in descending order; return the errors by key.
+        """Add index files in descending key order; return the errors by key.
 
-        A merge's file then comes before those that it replaces.
+        In this order, a merged file comes before the files that it replaces.
 
         Args:
-            replaced: the files that are known to be replaced; more are added.
+            replaced: the files that are known to be replaced; updated in place.
         """
         errors: dict[str, LokiError] = {}
         requests = (self._call(partial(self._store.get, key)) for key in keys[::-1])
@@ -350,5 +356,5 @@ class StoreIndex:
 
 
 def _first_key(tenant: str, first_day: int) -> str:
-    """Return a bound below the keys of the index files from that day on."""
+    """Return a lower bound for the keys of the index files from `first_day` on."""
     return day_prefix(tenant, "index", first_day * DAY_NS)

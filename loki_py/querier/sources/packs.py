@@ -1,7 +1,7 @@
 """Flushed data: list packs through the index, and fetch from them.
 
-Owns the threads that make requests and caches of footers and rollups; `close` waits
-for running requests.
+Owns the request threads and the caches of footers and rollups; `close` waits for
+running requests.
 """
 
 import asyncio
@@ -35,20 +35,22 @@ from loki_py.storage.packs import open_pack
 T = TypeVar("T")
 
 FOOTERS_BYTES_MAX = 512 << 20
-"""Memory for parsed footers."""
+"""The memory limit for cached, parsed footers."""
 
 FOOTER_IDLE_S_MAX = 900
-"""Most packs are merged within minutes, after which their footers are not needed."""
+"""How long unused footers and rollups stay cached. Most packs are merged within
+minutes, after which their footers are not needed."""
 
 ROLLUPS_BYTES_MAX = 64 << 20
-"""Memory for decoded rollups: some four million of them."""
+"""The memory limit for decoded rollups, enough for about four million rollups."""
 
 OPEN_PACK_BYTES = 128 << 10
 """Memory that an open object may use in addition to its footer."""
 
 
 INLINE_CHUNKS_MAX = 10_000
-"""Up to this many chunks are searched on the event loop: a thread costs more."""
+"""A table with up to this many chunks is searched on the event loop, because handing
+the search to a thread would cost more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +60,7 @@ class StoreSelection:
     Attributes:
         chunks_matched, line_bytes, streams_matched: totals of the matching chunks.
         missing: descriptions of data that could not be read.
-        skipped: the other chunks.
+        skipped: the numbers of chunks that were left out, by reason.
     """
 
     fragments: Sequence[PackFragment]
@@ -143,7 +145,7 @@ class StoreReader:
         start_ns: int,
         end_ns: int,
     ) -> Sequence[str]:
-        """Return the label names of such streams, or the values of one label; sorted.
+        """Return the sorted label names of matching streams, or one label's values.
 
         Raises: DataUnreadable, Unavailable.
         """
@@ -205,7 +207,7 @@ class StoreReader:
         *,
         concurrently: bool,
     ) -> list[T]:
-        """Call a function for each pack; it must not use other threads to fetch."""
+        """Call `function` for each pack; `function` must not fetch on other threads."""
         if not concurrently:
             return [function(ref, stats) for ref in refs]
         costs = [ReadStats() for _ in refs]

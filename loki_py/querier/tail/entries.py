@@ -14,7 +14,8 @@ from loki_py.model.results import Categories, Indices, Labels, Streams
 
 FRAME_ENTRIES_MAX = 100
 FRAME_LINE_BYTES_MAX = 256 << 10
-"""Line bytes of a frame, unless one line is longer: clients accept 1 MiB."""
+"""Maximum line bytes per frame, unless a single line is longer. Clients accept frames
+of up to 1 MiB."""
 
 
 NOTHING = TailEntries(
@@ -34,7 +35,7 @@ def in_order(streams: Streams) -> TailEntries:
 
 
 def joined(batches: Sequence[EntryBatch]) -> list[EntryBatch]:
-    """Return the batches, with those of the same source concatenated."""
+    """Concatenate the batches that share a list of streams."""
     by_source: dict[int, list[EntryBatch]] = {}
     for batch in batches:
         by_source.setdefault(id(batch.streams), []).append(batch)
@@ -42,7 +43,7 @@ def joined(batches: Sequence[EntryBatch]) -> list[EntryBatch]:
 
 
 def merged(parts: Sequence[TailEntries]) -> TailEntries:
-    """Return the entries of all parts, oldest first; a single part is not sorted."""
+    """Merge several sets of entries, oldest first; a single set is returned as is."""
     if len(parts) == 1:
         return parts[0]
     categories = None
@@ -82,14 +83,14 @@ def frame_bounds(line_bytes: npt.NDArray[np.int64]) -> Iterator[tuple[int, int]]
 
 
 class BacklogOverlap:
-    """The stored entries of a tail, some of which arrive again as new ones."""
+    """Drops new entries that a tail already sent in its backlog of stored entries."""
 
     def __init__(self, backlog: TailEntries) -> None:
         self._timestamp_ns = np.unique(backlog.timestamp_ns)
         self._left = Counter(_keys(backlog))
 
     def without_known(self, entries: TailEntries) -> TailEntries:
-        """Return the entries without stored ones; each stored entry matches once."""
+        """Drop the entries that are in the backlog; each backlog entry matches once."""
         candidates = np.flatnonzero(np.isin(entries.timestamp_ns, self._timestamp_ns))
         if not len(candidates):
             return entries
@@ -115,7 +116,7 @@ def _keys(entries: TailEntries) -> Iterator[tuple[object, ...]]:
 
 
 DELAYED_BYTES_MAX = 16 << 20
-"""Line bytes of delayed entries; beyond it, all are sent at once."""
+"""Maximum line bytes of delayed entries; beyond it, all are sent immediately."""
 
 
 class DelayBuffer:

@@ -1,10 +1,10 @@
 """Follow all ingesters of a ring, and show each entry once.
 
 An `EntryFeed` over the ring. Follows every ingester that may accept pushes, including
-those that join later. A tail ends with an error if so many ingesters are not followed
-that they could be the only holders of an acknowledged entry.
+those that join later. A tail ends with an error if an acknowledged entry could exist
+only on ingesters that the tail does not follow.
 
-Owns a task for each instance and one that supervises them; `close` ends them.
+Owns a task for each instance, and a supervisor task; `close` cancels them all.
 """
 
 import asyncio
@@ -33,10 +33,11 @@ BEGIN_S_MAX = 5.0
 """How long a tail waits for its subscriptions to ingesters to start."""
 
 QUEUE_BYTES_MAX = 4 << 20
-"""Line bytes waiting to be read; beyond it, the queues of the ingesters fill."""
+"""Maximum line bytes waiting to be read. Beyond it, the tail stops receiving, and
+entries queue up in the ingesters."""
 
 RECENT_KEYS_MAX = 50_000
-"""Entries that are remembered, to recognise them when another replica sends them."""
+"""Maximum number of entry hashes kept to recognise duplicates from other replicas."""
 
 _log = logger_of("querier")
 _Keys = npt.NDArray[np.uint64]
@@ -56,7 +57,7 @@ class ReplicatedFeed:
 
 
 class _RecentEntries:
-    """Recent entries, with the instance that sent each first."""
+    """The hashes of recent entries, each with the instance that first sent it."""
 
     def __init__(self) -> None:
         self._keys: deque[tuple[str, _Keys]] = deque()
@@ -145,7 +146,7 @@ class _ReplicatedSubscription:
 
     def _tracker(self) -> ReadTracker:
         feed = self._feed
-        instances = replace(feed.ring.read_set(), lost=())  # they get no new entries
+        instances = replace(feed.ring.read_set(), lost=())  # these get no new entries
         tracker = ReadTracker(instances, feed.replication_factor, feed.zone_aware)
         for instance in tracker.instances.queried:
             name = instance.instance_id

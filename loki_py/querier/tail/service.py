@@ -1,8 +1,8 @@
 """Tails: the entries that a log query matches from now on, after the stored ones.
 
-Each tail belongs to the caller that opened it. It subscribes to new entries before it
-reads the stored ones, so that none is missed in between; entries that arrive both ways
-are shown once.
+Each tail belongs to the caller that opened it. A tail subscribes to new entries before
+it reads the stored entries (the backlog), so that no entry is missed in between.
+Entries that arrive both ways are shown once.
 """
 
 import asyncio
@@ -41,10 +41,12 @@ from loki_py.querier.tail.entries import (
 )
 
 GATHER_S = 0.05
-"""How long new entries are collected after a frame; the first one does not wait."""
+"""How long new entries are collected after a frame was sent. The first entry after a
+pause is sent without delay."""
 
 OVERLAP_NS = 30_000_000_000
-"""How long after the backlog was read its entries may arrive again as new ones."""
+"""For this long after the backlog was read, new entries are checked against the backlog
+for duplicates."""
 
 REACHED_DURATION = "reached tail max duration limit"
 ONLY_SELECTORS = "only log selector is supported"
@@ -62,7 +64,7 @@ class TailQuery:
         start_ns: stored entries since then are sent first.
         limit: the maximum number of stored entries; the newest are sent.
         delay_ns: how long new entries are delayed so that they can be sorted.
-        categorized: whether labels are grouped by where they come from.
+        categorized: return stream labels, metadata and parsed labels separately.
     """
 
     query: str
