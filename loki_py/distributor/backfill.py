@@ -1,8 +1,8 @@
 """Accept entries of any age and order, at low priority.
 
 A backfill takes the same path as a push: validation of labels and sizes, replication
-and WAL. It is not rate limited. Instead, one part is stored at a time, with a pause
-after each while live pushes arrive.
+and WAL. It is not rate limited. Instead, batches are split into parts that are stored
+one at a time. While live pushes arrive, there is a pause after each part.
 
 Owns a thread; nothing to start or stop.
 """
@@ -50,7 +50,7 @@ _VERBATIM: dict[str, object] = {
 
 @dataclass(frozen=True, slots=True)
 class BackfillSink:
-    """An ingester as an `EntrySink` without its limits on rate and order."""
+    """Adapts an ingester to an `EntrySink` that bypasses its rate and order limits."""
 
     ingester: ServedIngester
 

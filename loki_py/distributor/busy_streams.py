@@ -15,10 +15,16 @@ from loki_py.model.batch import EntryBatch
 from loki_py.ring.lookup import Tokens
 
 WINDOW_S = 2
-"""A stream is busy if it exceeded the rate in this window or the one before."""
+"""The length of the window over which a stream's rate is measured.
+
+A stream is busy if it exceeded the rate in the current or the previous window.
+"""
 
 COUNTERS = 1 << 16
-"""Streams share counters by token; at worst a quiet stream is spread too."""
+"""The number of byte counters; a stream's ring token selects its counter.
+
+If streams collide, at worst a quiet stream is spread over ingesters too.
+"""
 
 _STEP = 0x9E3779B9
 """2^32 divided by the golden ratio, so that its multiples cover the ring evenly."""
@@ -35,7 +41,7 @@ class BusyStreams:
         self._rotations = np.zeros(COUNTERS, np.uint32)
 
     def tokens_of(self, tenant: str, batch: EntryBatch, tokens: Tokens) -> Tokens:
-        """Return the tokens of a push's streams, rotating those of busy ones."""
+        """Return the streams' ring tokens; a busy stream gets a new one per push."""
         rate_bytes = self._overrides.limits_of(tenant).shard_streams.busy_rate_bytes
         if not rate_bytes:
             return tokens

@@ -61,8 +61,8 @@ class LevelDiscovery:
     ) -> Strings | None:
         """Return the levels known without reading the line; None if there are none.
 
-        The first source that has an entry's level wins: its `detected_level`, the
-        labels, the metadata, the severity number.
+        An entry's level comes from the first of these sources that has one:
+        `detected_level`, the labels, the metadata, the severity number.
         """
         metadata = batch.metadata
         sources = []

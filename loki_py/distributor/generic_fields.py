@@ -1,7 +1,7 @@
 """Copy the fields that a tenant configured into its entries' structured metadata.
 
-A field gets the value of the first source that the entry has. Labels are searched
-first, then metadata, then the line as JSON or logfmt.
+Each field has a list of source names, and gets the value of the first source that the
+entry has. Labels are searched first, then metadata, then the line as JSON or logfmt.
 """
 
 from collections.abc import Mapping, Sequence
@@ -27,13 +27,13 @@ Fields: TypeAlias = Mapping[str, Sequence[str]]
 
 
 class GenericFields:
-    """Finds fields; caches the parsers for each list of sources."""
+    """Extracts the configured fields; caches the parsers for each list of sources."""
 
     def __init__(self) -> None:
         self._parsers_of = lru_cache(maxsize=64)(_new_parsers)
 
     def with_fields(self, batch: EntryBatch, wanted: Fields) -> EntryBatch:
-        """Return the batch with the fields, if entries do not have them already.
+        """Add the wanted fields to the metadata of the entries that lack them.
 
         Args:
             wanted: maps each metadata name to its sources, in order of priority.
@@ -117,7 +117,7 @@ def _parsed(parser: Pipeline, batch: EntryBatch, count: int) -> list[Strings]:
 
 
 def _text_of(values: pl.Series) -> Strings:
-    """Return values as a column; empty ones become null."""
+    """Convert the values to an Arrow string column; empty strings become null."""
     column = values.to_arrow().cast(pa.large_string())
     if isinstance(column, pa.ChunkedArray):
         column = column.combine_chunks()
@@ -125,7 +125,7 @@ def _text_of(values: pl.Series) -> Strings:
 
 
 def _known(batch: EntryBatch, sources: Sequence[str]) -> list[Strings]:
-    """Return the values of the sources in labels, then those in metadata."""
+    """Return a column for each source found as a label, then for each in metadata."""
     stream = pa.array(batch.stream)
     found = []
     for source in sources:

@@ -1,8 +1,8 @@
 """Decode and prepare a group of pushes, in as few batches as their formats allow.
 
-Pushes are joined if they have the same format and the same rules, even across tenants.
-If a joined batch fails, each half is retried, so an error affects only the push that
-causes it.
+Pushes are joined if they have the same format and the same validation settings, even
+across tenants. If a joined batch fails, each half is retried, so an error affects only
+the push that causes it.
 
 Pure; runs on the thread of `groups`.
 """
@@ -24,11 +24,14 @@ from loki_py.model.joined_batch import JoinedBatch, NotJoinable, check_distinct_
 from loki_py.wire.bodies import Decoder, PlainBody
 
 FAILED_BODIES_MAX = 16
-"""A group ends after this many bodies fail to decompress; each may be expensive."""
+"""The maximum number of failed decompressions per group; each may be expensive."""
 
 JOINED_BYTES_MAX = 128 << 10
-"""A larger body is decoded alone. It gains little from joining, and would be decoded
-again if another body failed."""
+"""The maximum size of a body that is decoded together with other bodies.
+
+A larger body gains little from joining, and would be decoded again if another body
+failed.
+"""
 
 
 class RawBody(Protocol):
@@ -42,16 +45,18 @@ class RawBody(Protocol):
 
     @property
     def idle_s(self) -> float:
-        """How long its connection had been idle after a response; 0 if unknown."""
+        """How long the connection was idle before this request; 0 if unknown."""
 
     def plain(self) -> PlainBody | None:
-        """Return it decompressed; None if it is too large for a group. Any thread.
+        """Return the decompressed body; None if it is too large for a group.
+
+        Callable from any thread.
 
         Raises: RequestRejected.
         """
 
     def reserve(self, size_bytes: int) -> None:
-        """Add its decoded size to the bytes in flight.
+        """Add the body's decoded size to the bytes in flight.
 
         Raises: Overloaded.
         """
@@ -64,7 +69,7 @@ class RawBody(Protocol):
 
 
 class QueuedPush(NamedTuple):
-    """A push, or a part of a large one, with the limits and the time of its arrival."""
+    """A push or part of a large push, with its tenant's limits and its arrival time."""
 
     tenant: str
     source: RawBody | EntryBatch
@@ -76,8 +81,9 @@ class PushOutcome(NamedTuple):
     """The outcome of one push of a group.
 
     Attributes:
-        result: an `EntryBatch` if it has too many entries for a group; None if its body
-            is too large to be decoded in a group.
+        result: the prepared push or its error. It is an unprepared `EntryBatch` if the
+            push has too many entries for a group, and None if the body is too large to
+            be decoded in a group.
         body_bytes: the size of its body after decompression, if it was decoded.
     """
 
@@ -95,13 +101,13 @@ _Result: TypeAlias = Prepared | EntryBatch | Exception
 
 
 class GroupWork:
-    """Not thread-safe."""
+    """Decodes and prepares groups of pushes. Not thread-safe."""
 
     def __init__(self) -> None:
         self._preparation = Preparation()
 
     def run(self, pushes: Sequence[QueuedPush]) -> list[PushOutcome]:
-        """Return the outcomes of the first pushes, up to PART_BYTES_MAX in total."""
+        """Process pushes in order, up to PART_BYTES_MAX; return their outcomes."""
         outcomes: list[PushOutcome] = []
         joinable: dict[Hashable, list[_Opened]] = {}
         total_bytes = 0
@@ -120,7 +126,7 @@ class GroupWork:
                 outcomes.append(PushOutcome(error))
                 total_bytes += PART_BYTES_MAX // FAILED_BODIES_MAX
                 continue
-            if plain is None:  # it was decompressed up to the limit
+            if plain is None:  # too large; the attempt used up this group's budget
                 return self._completed(
                     [*outcomes, PushOutcome(None)], joinable.values()
                 )

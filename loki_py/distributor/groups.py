@@ -1,8 +1,8 @@
 """Collect the pushes of all tenants into groups, and prepare each group on a thread.
 
 The cost of a small push is mostly per-call overhead, which a group pays only once. A
-group waits if more pushes are likely to arrive, judged by the recent peak of concurrent
-pushes, so a single client never waits
+group waits if more pushes are likely to arrive. This is judged by the recent peak of
+concurrent pushes, so a single client never waits
 (docs/decisions/0006-small-pushes-go-together.md).
 
 Owns a thread. Used on one event loop.
@@ -22,14 +22,20 @@ from typing import Generic, TypeVar
 GROUP_PUSHES_MAX = 256
 
 WAIT_S_MAX = 0.02
-"""The longest that a busy client's push waits for others, if the thread is free."""
+"""The maximum time that a busy client's push is held back to fill its group."""
 
 ENOUGH_PUSHES, ENOUGH_BYTES = 12, 256 << 10
-"""A group of this size does not wait: its work outweighs the per-call overhead."""
+"""A group with this many pushes or bytes starts without waiting for more.
+
+Its work outweighs the per-call overhead.
+"""
 
 FEW_PUSHES, IDLE_SHARE = 4, 1 / 5
-"""A smaller group waits longer if all its clients were idle before their pushes, like
-agents that send on a timer. It waits for this fraction of the shortest idle time."""
+"""A group of fewer than FEW_PUSHES waits longer if all its clients had been idle.
+
+This is typical of agents that send on a timer. The group waits for IDLE_SHARE of the
+shortest idle time.
+"""
 
 PEAK_S = 1.0
 """The peak of concurrent pushes is remembered for one to two of these periods."""
@@ -71,9 +77,9 @@ class PushGroups(Generic[Push, Result]):
     push is removed from its queue.
 
     Args:
-        run: returns the outcomes of the first one or more pushes of a group. The
-            others stay queued.
-        wait_s_max: limits every wait for other pushes.
+        run: processes a non-empty prefix of a group and returns its outcomes. The
+            remaining pushes stay queued.
+        wait_s_max: the maximum time that a push waits for other pushes to arrive.
     """
 
     def __init__(
@@ -93,7 +99,7 @@ class PushGroups(Generic[Push, Result]):
 
     @contextmanager
     def in_progress(self) -> Iterator[None]:
-        """Count a push from its arrival to its response."""
+        """Count a push as in progress, from its arrival until its response."""
         self._concurrency.count += 1
         try:
             yield
@@ -103,7 +109,7 @@ class PushGroups(Generic[Push, Result]):
     def submit(
         self, tenant: str, push: Push, size_bytes: int, *, idle_s: float = 0
     ) -> "asyncio.Future[Result]":
-        """Queue a push whose client had sent nothing for `idle_s`."""
+        """Queue a push; `idle_s` is how long its client was idle before sending it."""
         loop = asyncio.get_running_loop()
         now_s = loop.time()
         due_s = now_s + min(idle_s * IDLE_SHARE, self._wait_s_max)
@@ -139,11 +145,12 @@ class PushGroups(Generic[Push, Result]):
             self._timer = loop.call_at(start_s, self._start, loop)
 
     def _start_s(self, peak: int) -> float:
-        """Return when the queued pushes become a group, unless more arrive."""
+        """Return the time at which the next group starts, unless more pushes arrive."""
         if self._count >= ENOUGH_PUSHES or self._bytes >= ENOUGH_BYTES:
             return -math.inf
         queued, start_s = [*chain.from_iterable(self._queues.values())], -math.inf
-        # With half of the clients per group, one is stored while the next fills.
+        # Aim for half of the clients per group, so that one group is stored while the
+        # next group fills.
         if len(queued) < peak / 2:
             oldest_s = min(each.arrived_s for each in queued)
             start_s = oldest_s + min(WAIT_S_MAX, self._wait_s_max)

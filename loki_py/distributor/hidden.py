@@ -1,8 +1,9 @@
 """Count and log stored entries that a delete request or retention hides at once.
 
-Such a push gets 204, so this is how an operator notices it. A push only compares its
-time range with the known tombstones. One background task lists delete requests and
-applies them; pushes are skipped if it falls behind.
+Such a push gets 204, so the metric and the log are an operator's only sign of it. A
+push only compares its time range with the known tombstones. One background task lists
+delete requests and checks pushes against them; if the task falls behind, some pushes
+are not checked.
 """
 
 import asyncio
@@ -26,19 +27,21 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.tombstones import Tombstone, Tombstones
 
 LATE_NS = 10 * NS_PER_S
-"""Only pushes with entries older than this trigger a listing of delete requests. No
-request ends in the future, so it can hide newer entries only right after its
-creation."""
+"""Only pushes with entries older than this trigger a listing of delete requests.
+
+A delete request's range never ends in the future, so the request can hide newer entries
+only right after it was created.
+"""
 
 RETRY_NS = MINUTE_NS
 """After a listing has failed, it is not retried for this long."""
 
 WAITING_BYTES_MAX = 32 << 20
 PUSH_BYTES_MIN = 4 << 10
-"""The memory limit for pushes that wait to be checked, and the minimum per push."""
+"""The memory limit for unchecked pushes, and the least that a push counts toward it."""
 
 LOG_NS = 5 * MINUTE_NS
-"""How often each cause is logged for a tenant."""
+"""The minimum time between warnings about one tenant's delete request or retention."""
 
 log = logger_of("distributor")
 
@@ -52,7 +55,7 @@ class _Stored:
 
 
 class HiddenEntries(TaskService):
-    """An `EntrySink` in front of another one; used on one event loop."""
+    """Wraps an `EntrySink` and counts hidden entries; used on one event loop."""
 
     def __init__(
         self,
@@ -151,7 +154,10 @@ class HiddenEntries(TaskService):
 def hidden_counts(
     batch: EntryBatch, tombstones: Tombstones
 ) -> list[tuple[Tombstone | None, int]]:
-    """Count the entries that each request, or retention (None), is first to hide."""
+    """Count the entries hidden by each delete request, and by retention (as None).
+
+    An entry is counted only for the first cause that hides it.
+    """
     causes: list[tuple[Tombstone | None, Tombstones]] = [
         *((request, Tombstones((request,))) for request in tombstones.requests),
         (None, replace(tombstones, requests=())),

@@ -1,4 +1,4 @@
-"""The levels a line can have, and the words that spell them."""
+"""The log levels, and the spellings that are recognized for each level."""
 
 import re
 
@@ -28,12 +28,12 @@ CODE_OF_WORD = {
 """The words searched for in a line that has no level field."""
 
 BEFORE_WORD = b" \t\n[({\"'=|"
-"""A word must follow one of these bytes, or start the line."""
+"""A level word counts only after one of these bytes, or at the start of the line."""
 AFTER_WORD = BEFORE_WORD + b"])}:,!"
-"""A word must be followed by one of these bytes, or end the line."""
+"""A level word counts only before one of these bytes, or at the end of the line."""
 
 _SEVERITIES = ("trace", "debug", "info", "warn", "error", "fatal")
-"""OpenTelemetry gives each of these levels four numbers, starting at 1."""
+"""OpenTelemetry gives each of these levels four severity numbers, starting at 1."""
 
 _INTEGER = re.compile(r"[+-]?[0-9]{1,18}")
 

@@ -19,13 +19,13 @@ from loki_py.distributor.level_words import (
 from loki_py.model.batch import bytes_of, offsets_of
 
 _WORD_BYTES_MAX = 255
-"""Longer field names are not searched for."""
+"""The maximum length of a level field's name; longer names are ignored."""
 _RANK_MAX = 254
 _DEPTH_MAX = 2**32 - 1
 
 
 class LevelDetector:
-    """Finds levels; one for each list of field names.
+    """Detects the log level of lines, for one configured list of level field names.
 
     Args:
         names: the fields that hold a level, the most important first.

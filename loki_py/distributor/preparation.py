@@ -1,4 +1,4 @@
-"""Turn entries as they were pushed into entries as they are stored."""
+"""Prepare pushed entries for storage: validate, normalize and enrich them."""
 
 import re
 from collections.abc import Sequence
@@ -57,14 +57,14 @@ _RULES = (
     "policy_enforced_labels", "policy_stream_mapping", "reject_old_samples",
     "sample_age_ns_max", "truncate_identifier", "truncate_lines",
 )  # fmt: skip
-"""The limits that a preparation reads."""
+"""The names of the limits that `Preparation` uses."""
 
 _rules_by_values: dict[str, Limits] = {}
 
 
 @lru_cache(RULES_CACHED_MAX)
 def rules_of(limits: Limits) -> Limits:
-    """Return a copy with only the limits that a preparation reads.
+    """Return a copy with only the limits that `Preparation` uses.
 
     Tenants that differ only in other limits, such as rates, get the same object.
     """
@@ -80,7 +80,10 @@ def _parts_count(batch: EntryBatch) -> int:
 
 
 def is_large_and_unsplit(batch: EntryBatch, limits: Limits) -> bool:
-    """Return whether a large push stays whole, to increment duplicate timestamps."""
+    """Return whether a push is large but must not be split.
+
+    Incrementing duplicate timestamps needs all entries of the push at once.
+    """
     return limits.increment_duplicate_timestamp and _parts_count(batch) > 1
 
 
@@ -114,9 +117,10 @@ class Prepared:
 
     Attributes:
         joined, position: the accepted entries of several pushes, and this push's index.
-        size_bytes: lines and metadata of its accepted entries, as they were pushed.
+        size_bytes: the line and metadata bytes of the accepted entries, before
+            enrichment.
         truncated_count: the number of lines that were truncated.
-        refusals: None if all its entries were accepted.
+        refusals: why entries were refused; None if all entries were accepted.
     """
 
     joined: JoinedBatch
@@ -207,7 +211,7 @@ class Preparation:
         )
 
     def _enriched(self, verdict: Verdict, limits: Limits) -> EntryBatch:
-        """Return the accepted entries as they are stored."""
+        """Return the accepted entries, normalized and with levels and fields added."""
         if not len(verdict.batch):
             return verdict.batch
         batch = with_plain_names(verdict.batch)
@@ -223,7 +227,7 @@ class Preparation:
 def _with_edges_after(
     pushes: JoinedBatch, pushed: EntryBatch, refused: Mask | None
 ) -> JoinedBatch:
-    """Return the pushes without refused rows and without label sets left empty."""
+    """Recompute where each push begins, without refused rows and unused label sets."""
     is_kept = np.ones(len(pushed), np.bool_) if refused is None else ~refused
     has_rows = np.bincount(pushed.stream[is_kept], minlength=len(pushed.streams)) > 0
     return JoinedBatch(
@@ -328,7 +332,7 @@ def _without_empty_metadata(batch: EntryBatch) -> EntryBatch:
 
 
 def _with_values(column: "pa.LargeStringArray") -> "pa.LargeStringArray":
-    """Return the column with null for empty strings; itself if it has none."""
+    """Replace empty strings with null; return the same column if there are none."""
     if not has_empty(column):
         return column
     is_empty = pa.array(np.diff(offsets_of(column)) == 0)
@@ -338,8 +342,8 @@ def _with_values(column: "pa.LargeStringArray") -> "pa.LargeStringArray":
 def with_plain_names(batch: EntryBatch) -> EntryBatch:
     """Return the batch with metadata names normalized to valid label names.
 
-    If two names normalize to the same name, the first that an entry has wins. An empty
-    value counts as missing.
+    If two names normalize to the same name, each entry keeps the value of the first
+    name that it has. An empty value counts as missing.
 
     Raises: ValidationFailed if a name is empty.
     """

@@ -11,17 +11,26 @@ from loki_py.config.units import NS_PER_S
 from loki_py.errors import IngestionRateExceeded
 
 TENANTS_MAX = 100_000
-"""Only this many most recent tenants keep a bucket; an idle bucket is full anyway."""
+"""The maximum number of token buckets; the least recently used one is dropped.
+
+An idle tenant's bucket would be full anyway.
+"""
 
 REFUSED_BODIES_MAX = 32
-"""Refused bodies remembered per tenant; retries of other bodies are decoded."""
+"""The maximum number of refused bodies that are remembered per tenant.
+
+A retry of a remembered body can be refused without decoding it.
+"""
 
 REMEMBERED_NS = 10 * NS_PER_S
-"""How long a body is remembered: after limits change, it may yield fewer entries."""
+"""How long a refused body is remembered.
+
+The time is limited because the same body may yield fewer entries after limits change.
+"""
 
 
 class BodyKey(NamedTuple):
-    """Recognizes a request body that is sent again."""
+    """The length and checksum of a request body, used to recognize a retry."""
 
     length: int
     crc: int
@@ -49,9 +58,10 @@ class _TokenBucket:
 class RateLimiter:
     """Token buckets that fill at the tenant's rate up to its burst.
 
-    A push is accepted or refused as a whole. A refusal affects no other push, because
-    the size of a body says nothing about the size of its lines. With the strategy
-    `global`, the rate is divided among the distributors, but the burst is not.
+    A push is accepted or refused as a whole. A refusal is not used to refuse other
+    bodies before decoding, because the size of a body says nothing about the size of
+    its lines. With the strategy `global`, the rate is divided among the distributors,
+    but the burst is not.
     """
 
     def __init__(self) -> None:

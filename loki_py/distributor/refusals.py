@@ -1,4 +1,4 @@
-"""Why entries of a push are refused: Loki's messages and reasons, counted."""
+"""Collect and count the refusals of a push, with Loki's messages and reason names."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -43,9 +43,9 @@ ENTRY_TEXTS = {
 """Loki's message for each reason that concerns single entries."""
 
 MESSAGES_MAX = 100
-"""Distinct messages in one response; the rest is only counted."""
+"""The maximum number of distinct messages per response; more are only counted."""
 SHOWN_CHARS_MAX = 16_384
-"""Characters of labels shown in a message."""
+"""The maximum number of label characters that an error message quotes."""
 
 _BLOCKED_STATUS_SILENT = 200
 
@@ -55,7 +55,8 @@ class Refusals:
     """The refused entries of one push.
 
     Attributes:
-        discards: what the metrics count, each with its stream's policy.
+        discards: the discard counts for the metrics, each with its streams' ingestion
+            policy.
         messages: how often each message for the client occurred.
         unshown: the number of errors that are reported to the client only as a count.
     """

@@ -1,7 +1,8 @@
 """Send a push to the replicas of its streams, and return at quorum.
 
-An `EntrySink` over all ingesters of a ring. A push returns as soon as the outcome of
-every stream is known; later responses are only counted. `stop` waits for running calls.
+`ReplicatedSink` is an `EntrySink` over all ingesters of a ring. A push returns as soon
+as the outcome of every stream is known; later responses are only counted. `stop` waits
+for running calls.
 """
 
 import asyncio
@@ -83,7 +84,7 @@ class TokenCache:
 
 
 class ReplicatedSink:
-    """All ingesters of a ring, for one event loop.
+    """Replicates pushes to the ingesters of a ring; used on one event loop.
 
     Args:
         client_of: returns the client for an instance.
@@ -190,8 +191,8 @@ class ReplicatedSink:
 def _response_of(
     refusals: Mapping[int, LokiError], discards: list[Discard]
 ) -> PushResult:
-    """Return the refusals of a quorum; a stream that a minority refused is stored."""
-    # Replicas report the same entries, so keep the largest count of each kind.
+    """Build the result of a push; refusals by a minority of replicas are ignored."""
+    # Replicas report the same entries, so keep the largest count per stream and reason.
     largest = {
         (each.stream, each.reason): each
         for each in sorted(discards, key=lambda each: each.entries_count)

@@ -1,6 +1,6 @@
 """Route the streams of a push to instances, and decide the quorum outcome.
 
-Pure: `replicated` sends the parts and passes the responses in.
+Pure: `replicated` sends each instance its rows and passes the responses in.
 """
 
 from collections.abc import Mapping, Sequence
@@ -27,7 +27,8 @@ class ReplicaBatch:
     Attributes:
         batch: rows of the push. It shares the push's `streams`, so positions in a
             response are positions in the push.
-        streams: bool by position in `streams`, whether the part has rows of it.
+        streams: a mask over the push's streams, true for each stream that has rows in
+            `batch`.
     """
 
     instance: InstanceDesc
@@ -37,11 +38,11 @@ class ReplicaBatch:
 
 @dataclass(frozen=True, slots=True)
 class Routes:
-    """The parts of a push, and how many replicas each stream has.
+    """A push divided among instances, and how many replicas each stream has.
 
     Attributes:
-        present: bool by position in `streams`, whether the stream has any rows.
-        chosen: int by position in `streams`, the size of its replica set.
+        present: a mask over the push's streams, true for each stream that has rows.
+        chosen: the size of the replica set of each of the push's streams.
     """
 
     parts: tuple[ReplicaBatch, ...]
@@ -50,7 +51,7 @@ class Routes:
 
 
 def route(batch: EntryBatch, tokens: Tokens, table: ReplicaTable) -> Routes:
-    """Divide a batch among its owners; `tokens` has one for each of its `streams`."""
+    """Divide a batch among the owners of its streams, given each stream's token."""
     assert len(tokens) == len(batch.streams)
     present = np.zeros(len(tokens), np.bool_)
     present[batch.stream] = True
@@ -89,7 +90,7 @@ class QuorumOutcome(Enum):
     REACHED = "reached"
     """Every stream is stored by a quorum."""
     REJECTED = "rejected"
-    """Every stream is decided, and at least one is refused by a rule."""
+    """Every stream is decided, and at least one is refused with a client error."""
     LOST = "lost"
     """A quorum can neither store nor reject some stream; the client should retry."""
 
@@ -97,12 +98,13 @@ class QuorumOutcome(Enum):
 class QuorumTracker:
     """Decide one replicated push from the responses seen so far, per stream.
 
-    Each part gets one response. A stream is stored when a quorum of its replicas stored
-    it. It is rejected when so many replicas refused it by a rule that no retry can
-    reach a quorum, and a quorum has its remaining entries. It is lost when neither
-    outcome is possible any more. Replicas that are missing from the ring count as
-    failed. `outcome` leaves PENDING at most once, as soon as every stream is decided or
-    one is lost.
+    Each `ReplicaBatch` gets one response. A stream is stored when a quorum of its
+    replicas stored it. A stream is rejected when two conditions hold: so many replicas
+    refused entries with a client error that no retry can reach a quorum, and a quorum
+    has stored the stream's other entries. A stream is lost when neither outcome is
+    possible any more. Replicas that are missing from the ring count as failed.
+    `outcome` leaves PENDING at most once, as soon as every stream is decided or one is
+    lost.
     """
 
     def __init__(self, routes: Routes, replication_factor: int) -> None:
@@ -119,7 +121,7 @@ class QuorumTracker:
 
     @property
     def refusals(self) -> Mapping[int, RequestRejected]:
-        """Why a stream is rejected, by its position in `streams`."""
+        """The error of each rejected stream, keyed by its position in the push."""
         refused = self._is_rejected(0)
         return {n: error for n, error in self._refusals.items() if refused[n]}
 

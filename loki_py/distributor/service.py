@@ -1,4 +1,4 @@
-"""Accept pushes: decode, validate, discover, limit, send to the ingester.
+"""Accept pushes: decode, validate, detect levels, rate limit, send to the ingester.
 
 Every push takes the same steps. It is decoded and prepared with the other pushes of its
 group (`groups`, `group_work`), rate limited on its own, and stored together with the
@@ -64,7 +64,7 @@ class Distributor:
 
         Args:
             tenant: a valid tenant id.
-            source: its body, or its entries if they are decoded already.
+            source: the request's body, or the entries if they are decoded already.
             push_format: the protocol, as metrics name it.
 
         Raises:
@@ -88,7 +88,7 @@ class Distributor:
                 self._take_from_rate(sender, limits, accepted, key)
             await self._store(sender, accepted, refused)
         latency_ns = limits.simulated_push_latency_ns
-        if latency_ns:  # stored at once, acknowledged late to test clients
+        if latency_ns:  # a testing aid: the entries are stored, only the reply waits
             took_ns = self._clock.monotonic_ns() - began_ns
             await asyncio.sleep(max(latency_ns - took_ns, 0) / NS_PER_S)
 
@@ -104,7 +104,7 @@ class Distributor:
     async def _prepared(
         self, tenant: str, source: RawBody | EntryBatch, limits: Limits
     ) -> list[Prepared]:
-        """Return the parts of a push; only a large one has several."""
+        """Decode and prepare a push; a large push is returned in several parts."""
 
         def in_group(
             part: RawBody | EntryBatch, size_bytes: int

@@ -22,9 +22,12 @@ SEVERITY_NUMBER = "severity_number"
 EVERY_POLICY = "*"
 
 STREAMS_MAX = 100_000
-"""Label sets in a generation of the cache; each set of limits has two generations."""
+"""The number of label sets per cache generation.
+
+Each set of limits has its own cache with two generations.
+"""
 TABLES_MAX = 64
-"""Distinct sets of limits for which label sets are cached."""
+"""The maximum number of distinct sets of limits that have a label set cache."""
 
 _CHARACTER_BYTES_MAX = 4
 """The maximum size of a UTF-8 character."""
@@ -58,7 +61,7 @@ class ResolvedStream:
 
 
 class StreamResolver:
-    """Resolves the streams of pushes; a label set seen before costs a look-up.
+    """Computes the `ResolvedStream` of each pushed label set, and caches it.
 
     Within one call of `resolve`, equal label sets resolve to the same object. The cache
     holds at most TABLES_MAX tables of two generations each.
@@ -74,7 +77,7 @@ class StreamResolver:
     def resolve(
         self, streams: Sequence[LabelSet], limits: Limits
     ) -> list[ResolvedStream]:
-        """Resolve each label set under the limits."""
+        """Return the `ResolvedStream` of each label set, given a tenant's limits."""
         table = self._tables.get(id(limits))
         if table is None:
             if len(self._tables) >= TABLES_MAX:
@@ -165,7 +168,7 @@ def _policies_of(limits: Limits) -> list[tuple[str, Sequence[Matcher]]]:
 
 
 def is_own_stream(labels: LabelSet) -> bool:
-    """Return whether the stream is one that the store itself writes."""
+    """Return whether the stream is internal: aggregated metrics or patterns."""
     return not _OWN_STREAM_LABELS.isdisjoint(dict(labels.pairs))
 
 
@@ -214,7 +217,7 @@ def fault_of(labels: LabelSet, limits: Limits) -> tuple[str, str] | None:
 
 
 def _is_plainly_short(labels: LabelSet, limits: Limits) -> bool:
-    """Return whether the text is so short that no name or value can be too long."""
+    """Return whether the labels are so few and short that no limit can be exceeded."""
     count, bytes_max = len(labels.pairs), len(labels.text) * _CHARACTER_BYTES_MAX
     return (
         0 < count <= limits.label_names_max

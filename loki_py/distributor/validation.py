@@ -30,7 +30,7 @@ class Verdict:
 
     Attributes:
         batch: the accepted entries, with the label sets as they are stored. A label set
-            that occurs several times in the push does so here too.
+            that occurs several times in the push is repeated here too.
         streams: the resolved form of each of the batch's label sets.
         refusals, refused: the reasons, and a mask of refused rows (None if none).
     """
@@ -190,7 +190,10 @@ class _Check:
     def _refuse_entries(
         self, reason: str, mask: Mask, values: Rows, limit: int | str = ""
     ) -> None:
-        """Refuse the rows of `mask`; rows of one stream and value share a message."""
+        """Refuse the rows of `mask`.
+
+        Rows with the same stream and the same offending value share one message.
+        """
         if self.refused is not None:
             mask = mask & ~self.refused
         rows = np.flatnonzero(mask)

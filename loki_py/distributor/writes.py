@@ -74,7 +74,7 @@ class GroupedWrites:
 def _refused_of(
     response: PushResult, pushes: Sequence[Prepared]
 ) -> list[IngesterRefusals]:
-    """Divide a response among the pushes, by the positions of their label sets."""
+    """Assign each error and discard of a response to the push that has its stream."""
     edges = pushes[0].joined.stream_edges
     starts = [edges[push.position] - edges[pushes[0].position] for push in pushes]
     results = [IngesterRefusals([], []) for _ in pushes]

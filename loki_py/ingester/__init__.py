@@ -1,9 +1,9 @@
-"""Hold recent entries: durable and readable at once, flushed later.
+"""The ingester makes entries durable and queryable at once, and flushes them later.
 
 Reading order: the logic is in `stream_table`, `head_rows`, `head`, `generation`,
 `admission`, `selection` and `flush_records`; I/O and tasks are in `blockstore`,
 `block_fragments`, `range_digests`, `tails`, `cutter`, `flusher`, `hot_tier`,
 `flush_scheduler`, `handover`, `damaged_files`, `eviction`, `recovery`, `metrics` and
-`service`. In a cluster, `disk_id`, `own_holder` and `repair` keep the ring's record of
-the disk accurate.
+`service`. In a cluster, `disk_id`, `own_holder` and `repair` keep the ring informed
+about which disk holds this ingester's unflushed entries.
 """

@@ -24,7 +24,7 @@ from loki_py.model.runs import run_starts
 from loki_py.ring.lookup import EVERYTHING, Ownership
 
 RETURNED_ERRORS_MAX = 10
-"""Refused entries listed in one response; the others are only counted."""
+"""The maximum number of refused entries that one stream's error message lists."""
 
 STREAM_LIMIT = "stream_limit"
 PER_STREAM_RATE_LIMIT = "per_stream_rate_limit"
@@ -39,16 +39,18 @@ class AdmissionRules:
     """The limits for one push.
 
     Attributes:
-        streams_max: active streams of the tenant in this ingester; 0 is unlimited.
+        streams_max: the limit on the tenant's active streams in this ingester; 0 is
+            unlimited.
         window_ns: how much older an entry may be than the newest entry of its stream; 0
             is unlimited.
         stream_idle_ns: after this long without appends, a stream is not active and its
             window is reset.
         limits: the tenant's limits, for the per-stream rate.
         is_backfill: if true, no limit applies and new streams do not count as active.
-        streams_global_max: active streams across all ingesters; this one gets a share.
+        streams_global_max: the limit on active streams across all ingesters; each
+            ingester enforces its share.
         ownership: returns the streams that the ring currently assigns to this ingester.
-            Only those count against the limit, even if it still holds others.
+            Only assigned streams count against the limit.
     """
 
     streams_max: int
@@ -61,11 +63,12 @@ class AdmissionRules:
 
 
 class Admission:
-    """The state of one push during admission, and the result.
+    """The progress and the result of the admission checks for one push.
 
     Attributes:
         keep: the rows that passed all checks so far; None if all did.
-        accepted: the accepted rows, `stream` holding refs; None if there are none.
+        accepted: the accepted rows, with refs in the `stream` column; None if no row
+            was accepted.
         new_refs: streams that this push created.
         rejected: the error for each stream, by its position in the push.
         discards: what was refused, by stream and reason.
@@ -86,7 +89,7 @@ class Admission:
     def refuse_rows(
         self, rows: Mask, reason: str, error_of: Callable[[int, Rows], LokiError]
     ) -> None:
-        """Drop rows for a reason; `error_of(stream, its rows)` makes the errors."""
+        """Refuse the masked rows; `error_of(stream, rows)` builds a stream's error."""
         self.keep = ~rows if self.keep is None else self.keep & ~rows
         refused = np.flatnonzero(rows)
         part = self.batch.take(refused)
@@ -100,7 +103,10 @@ class Admission:
     def refuse_entries(
         self, rows: Mask, reason: str, why: Callable[[int], str]
     ) -> None:
-        """Drop rows; each stream's error lists the first of them with `why(row)`."""
+        """Refuse the masked rows, and list them in the error of their stream.
+
+        An error lists up to RETURNED_ERRORS_MAX rows, each with the text of `why(row)`.
+        """
         batch, counts = self.batch, np.bincount(self.batch.stream)
         error = LimitExceeded if reason == PER_STREAM_RATE_LIMIT else ValidationFailed
 
@@ -119,7 +125,7 @@ class Admission:
 
 
 def _go_time_of(timestamp_ns: int) -> str:
-    """Return Go's `2026-11-20 21:45:53.696042101 +0000 UTC`."""
+    """Format a timestamp as Go does: `2026-11-20 21:45:53.696042101 +0000 UTC`."""
     text = print_time(timestamp_ns, fraction=True)
     return text.replace("T", " ").replace("Z", " +0000 UTC")
 
@@ -134,8 +140,8 @@ def admit(
 ) -> Admission:
     """Decide which rows of a push are accepted, and create the streams they need.
 
-    A label set may occur several times in the push. These are one stream, but each
-    occurrence gets its own error.
+    A label set may occur several times in the push. All occurrences are the same
+    stream, but each occurrence gets its own error.
     """
     push = Admission(tenant, batch, table)
     _resolve_streams(push, rules, now_ns=now_ns)
@@ -192,7 +198,10 @@ def _resolve_streams(push: Admission, rules: AdmissionRules, *, now_ns: int) -> 
 def _room_for_streams(
     push: Admission, rules: AdmissionRules, wanted: int, *, now_ns: int
 ) -> float:
-    """Return how many streams may be created; exact if that is less than `wanted`."""
+    """Return how many more streams the tenant may create.
+
+    A result of `wanted` or more may be an underestimate; a smaller result is exact.
+    """
     if rules.is_backfill or not (rules.streams_max or rules.streams_global_max):
         return math.inf
     ownership = rules.ownership()
@@ -210,7 +219,7 @@ def _room_for_streams(
 
 
 def _check_rates(push: Admission, limits: Limits, *, now_ns: int) -> None:
-    """Take each stream's bytes from its bucket; accept all of its entries or none."""
+    """Apply the per-stream rate limit; a stream's entries pass or fail together."""
     batch, table = push.batch, push.table
     sizes = batch.line_bytes() + batch.metadata_bytes()
     wanted: Tokens = np.bincount(
@@ -245,7 +254,10 @@ def _check_rates(push: Admission, limits: Limits, *, now_ns: int) -> None:
 
 
 def _spend(tokens: Tokens, refs: Refs, filled: Tokens, wanted: Tokens) -> Mask:
-    """Take bytes out of buckets that hold `filled`; return which requests succeeded."""
+    """Take the `wanted` bytes from the token buckets; return which requests fit.
+
+    `filled` has the current level of each request's bucket.
+    """
     order = np.argsort(refs, kind="stable")
     ordered = refs[order]
     starts = run_starts(ordered)
@@ -254,7 +266,7 @@ def _spend(tokens: Tokens, refs: Refs, filled: Tokens, wanted: Tokens) -> Mask:
     if after.min(initial=0) >= 0:
         tokens[distinct] = after
         return np.ones(len(refs), np.bool_)
-    # Some bucket runs out: grant each request if the ones before it left enough.
+    # At least one bucket runs out, so grant the requests one by one, in order.
     passes = np.zeros(len(refs), np.bool_)
     left = dict(zip(refs.tolist(), filled.tolist(), strict=True))
     for position, (ref, size) in enumerate(
@@ -268,7 +280,7 @@ def _spend(tokens: Tokens, refs: Refs, filled: Tokens, wanted: Tokens) -> Mask:
 
 
 def _check_window(push: Admission, window_ns: int) -> None:
-    """Refuse entries that are over `window_ns` older than their stream's newest."""
+    """Refuse entries that lag their stream's newest entry by more than `window_ns`."""
     batch = push.batch
     refs: Refs = push.ref_of_stream[batch.stream]
     newest_ns = push.table.window_end_ns[refs]
@@ -299,7 +311,7 @@ def _check_window(push: Admission, window_ns: int) -> None:
 def _newest_before(
     refs: Refs, timestamp_ns: Timestamps, newest_ns: Timestamps
 ) -> Timestamps:
-    """Return per row the newest timestamp of its stream, earlier rows included.
+    """Return for each row the running maximum of its stream's timestamps.
 
     A refused entry is never the newest of its stream, so including it changes nothing.
     The result is at least NEVER_NS + the widest window, so that the caller can subtract

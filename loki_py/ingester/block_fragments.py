@@ -21,13 +21,16 @@ from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 T = TypeVar("T")
 
 SIZE_FOR_LINES = PartSize("line_bytes", 16 << 20)
-"""The size of a fragment, unless a single block is larger."""
+"""The target fragment size for scans that read lines; one block may exceed it."""
 
 SIZE_FOR_SEARCH = PartSize("line_bytes", 40 << 20)
-"""The size if lines are searched, since few of them match: a typical whole file."""
+"""The fragment size for scans that search lines: about one whole block file.
+
+Fragments can be this large because few lines match.
+"""
 
 SIZE_FOR_TIMES = PartSize("rows", 200_000)
-"""The size if lines are not read, since their bytes are then irrelevant."""
+"""The fragment size for scans that read no lines; it counts rows, not line bytes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +38,7 @@ class FileScan:
     """The state that the fragments of one file share.
 
     Attributes:
-        numbers: by a stream's position in the file, its position in `streams`.
+        numbers: maps a stream's position in the file to its position in `streams`.
     """
 
     store: BlockStore
@@ -50,7 +53,7 @@ class BlockFragment(Fragment):
     """The part of some adjacent blocks of one file that matches a scan.
 
     Attributes:
-        span: the time range that it was restricted to, in addition to the scan's.
+        span: a time range that restricts the fragment beyond the scan's own range.
     """
 
     scan: FileScan

@@ -1,4 +1,4 @@
-"""The block files of an ingester on local disk, and which parts are flushed.
+"""Manage an ingester's block files on local disk, and track what is flushed.
 
 Owns one folder:
 
@@ -12,11 +12,12 @@ retained because reading it needs no decompression; *dropped*. Parts that were f
 together are dropped together, so a query reads them either all from packs or all from
 block files. A file is deleted when all of its parts are dropped.
 
-A part counts as flushed only if a record names the id in the file's header. Generations
-only order the files (docs/decisions/0017-local-files-are-deleted-by-identity.md).
+A part counts as flushed only if a flush record lists the file id from the block file's
+header. Generation numbers only order the files
+(docs/decisions/0017-local-files-are-deleted-by-identity.md).
 
-Methods that change anything are called on the event loop; those that say
-"Blocking" on worker threads. Reading is safe from every thread.
+Methods marked "Blocking" are called on worker threads; all other methods that change
+state are called on the event loop. Reading is safe from every thread.
 """
 
 import asyncio
@@ -55,11 +56,12 @@ class TenantPart:
     """One tenant's part of a block file.
 
     Attributes:
-        refs: uint32 by stream position in the file, the stream's ref.
+        refs: the ref of each stream, indexed by the stream's position in the file.
         line_bytes: bytes of its lines.
         min_ns, max_ns: bounds of its timestamps, both inclusive.
         chunks: the number of chunks; a chunk is one stream's part of a block.
-        flushed: the ulid of its flush, "" while it is unflushed.
+        flushed: the ULID of the flush that uploaded this part; "" while it is
+            unflushed.
     """
 
     refs: Refs
@@ -78,7 +80,7 @@ class LocalFile:
         generation: orders the files, and is unique in this process.
         file: the reader.
         created_ns: wall clock at which its generation was sealed.
-        parts: the parts that are not dropped, by tenant.
+        parts: each tenant's part of the file, unless that part has been dropped.
         is_damaged: whether a flush or a query could not read part of it; set on any
             thread. Such a file is soon flushed and dropped; queries then read packs.
     """
@@ -97,12 +99,12 @@ class LocalFile:
 
 
 class BlockStore:
-    """Block files by generation, and flush records by ulid.
+    """Holds an ingester's open block files and flush records.
 
     Attributes:
         files: open files by generation, ascending.
-        records: the flushes that still have hot parts, by ulid.
-        missing: block files that were quarantined, described for warnings.
+        records: the records of the flushes that are still in the hot tier, by ULID.
+        missing: a warning message for each block file that was quarantined.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -120,7 +122,7 @@ class BlockStore:
         Blocking. Leftovers of interrupted writes are removed. A file whose footer is
         damaged is renamed, not deleted, so that an operator can examine it.
 
-        Raises: UnknownVersion, naming a file of a newer release; it is not changed.
+        Raises: UnknownVersion if a newer release wrote a file; that file is left as is.
         """
         make_folder(self._folder)
         for leftover in self._folder.glob(f"*{TEMPORARY_SUFFIX}"):
@@ -132,7 +134,8 @@ class BlockStore:
             except CorruptData as error:
                 self._quarantine(path, error)
                 continue
-            # A restored file may have the number of another.
+            # A file restored from a backup may have the same generation number as
+            # another file.
             local.generation = last = max(local.generation, last + 1)
             self.files[last] = local
         damaged = sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}"))
@@ -164,7 +167,7 @@ class BlockStore:
         """Quarantine files that a flush could not read completely. Blocking.
 
         Args:
-            damage: what is wrong, by generation.
+            damage: a description of the damage for each file, keyed by generation.
         """
         for generation, reason in damage.items():
             local = self.files[generation]
@@ -189,7 +192,9 @@ class BlockStore:
         path.rename(path.with_name(path.name + DAMAGED_SUFFIX))
 
     def settle_records(self) -> list[tuple[str, TenantPart]]:
-        """Mark the hot parts, once all parts are known; return the dropped parts.
+        """Apply the flush records at startup; return the dropped tenant parts.
+
+        Call this after all tenant parts have been registered.
 
         If a file of a flush is missing, the flush was being dropped when the process
         ended, so its remaining parts are dropped too. Blocking.
@@ -199,7 +204,7 @@ class BlockStore:
             by_id.setdefault(local.file.id, []).append(local)
         dropped = []
         for record in list(self.records.values()):
-            # Parts that were flushed twice already belong to an earlier record.
+            # Skip parts that an earlier record has claimed; they were flushed twice.
             files = [
                 local
                 for file_id in dict.fromkeys(record.files)
@@ -213,7 +218,7 @@ class BlockStore:
         return dropped
 
     def next_generation(self) -> int:
-        """Return a number that sorts after all files, including quarantined ones."""
+        """Return a generation number that no file has reached, quarantined or not."""
         names = (path.name for path in self._folder.glob(f"*{BLOCKS_SUFFIX}*"))
         numbers = [name[:_GENERATION_DIGITS] for name in names]
         return max([0, *self.files, *map(int, filter(str.isdecimal, numbers))]) + 1
@@ -221,7 +226,8 @@ class BlockStore:
     def write(self, header: BlockFileHeader, buffers: Iterable[Buffer]) -> LocalFile:
         """Write, fsync, rename and open one block file. Blocking.
 
-        The file id in the name prevents a restored file from replacing it.
+        The name includes the file id, so that a file restored from a backup cannot
+        overwrite the new file.
 
         Raises: OSError; nothing is left behind then.
         """
@@ -236,14 +242,14 @@ class BlockStore:
         write_durably(path, [encode_record(record)])
 
     def add_record(self, record: FlushRecord, files: Sequence[LocalFile]) -> None:
-        """Note that the tenant's parts of the record's files are flushed."""
+        """Add a flush record, and mark its tenant's parts of `files` as flushed."""
         self.records[record.ulid] = record
         self._generations[record.ulid] = [local.generation for local in files]
         for local in files:
             local.parts[record.tenant].flushed = record.ulid
 
     def generations_of(self, record: FlushRecord) -> Sequence[int]:
-        """Return the keys in `files` of a flush that is hot."""
+        """Return the generations of the block files of a flush in the hot tier."""
         return self._generations[record.ulid]
 
     def unflushed(self, tenant: str) -> list[LocalFile]:
@@ -258,15 +264,15 @@ class BlockStore:
                 yield file, part
 
     def packs_covered(self, tenant: str) -> frozenset[str]:
-        """Return the packs all of whose entries are in hot parts."""
+        """Return the tenant's packs whose entries are all in the hot tier."""
         flushes = {part.flushed for _, part in self.parts_of(tenant) if part.flushed}
         return frozenset(pack for ulid in flushes for pack in self.records[ulid].packs)
 
     def origin_of(self, local: LocalFile, part: TenantPart) -> str:
         """Return the origin of the part's fragments; see `Fragment.origin`.
 
-        Files of a flush without duplicates are one origin: they do not need to be
-        compared again.
+        If a flush found no duplicates, all its files share one origin, so that queries
+        do not check them for duplicates again.
         """
         if part.flushed and not self.records[part.flushed].duplicates:
             return f"flush/{part.flushed}"
@@ -277,7 +283,10 @@ class BlockStore:
         return any(self.files[each].is_damaged for each in self.generations_of(record))
 
     def drop(self, record: FlushRecord) -> list[tuple[TenantPart, LocalFile]]:
-        """Forget the hot parts of a flush; return them. See `delete_unused`."""
+        """Remove a flush from the hot tier; return its tenant parts with their files.
+
+        The files stay on disk until `delete_unused` is called.
+        """
         del self.records[record.ulid]
         files = [self.files[each] for each in self.generations_of(record)]
         return [(local.parts.pop(record.tenant), local) for local in files]
@@ -288,7 +297,7 @@ class BlockStore:
         return bool(self._unused)
 
     async def delete_unused(self) -> None:
-        """Delete the files without parts; one call at a time.
+        """Delete the files whose tenant parts are all dropped. Calls must not overlap.
 
         Raises: OSError; the next call tries again.
         """
@@ -297,10 +306,11 @@ class BlockStore:
             await asyncio.to_thread(self._delete, ulids)
 
     def _forget_unused(self) -> list[str]:
-        """Forget the files without parts; return the dropped flushes without files.
+        """Mark fully dropped files for deletion; return the ULIDs of obsolete records.
 
-        If a record were deleted before its files, a restart would treat the remaining
-        parts as unflushed.
+        A flush record is obsolete once its flush is dropped and none of its files is in
+        use. If the record were deleted before its files, a restart would treat the
+        remaining parts as unflushed.
         """
         for file in [file for file in self.files.values() if not file.parts]:
             self._unused[file.generation] = self.files.pop(file.generation)
@@ -314,7 +324,7 @@ class BlockStore:
         return unused
 
     def _delete(self, ulids: Iterable[str]) -> None:
-        """Delete the unused files, then these records. Blocking.
+        """Delete the unused files, then the flush records with these ULIDs. Blocking.
 
         A crash in between leaves a record without its files. That only means that the
         remaining parts of that flush must not be used.

@@ -48,7 +48,7 @@ class HeadSnapshot:
 
 @dataclass(slots=True)
 class CutResult:
-    """The counts of a cut.
+    """How many entries a cut wrote, and how many it dropped.
 
     Attributes:
         duplicates: entries dropped as duplicates.
@@ -99,7 +99,7 @@ def encode_generation(
 
 
 def _all_rows_as_views(snapshot: HeadSnapshot) -> EntryBatch:
-    """Return all rows of a head; lines are views, so sorting them copies none."""
+    """Return a head's rows with lines as string views, so sorting copies no text."""
     batches = snapshot.held.after(0)
     whole = concat([replace(each, line=as_views(each.line)) for each in batches])
     stream = snapshot.wanted.local_of_ref.view(np.uint32).take(whole.stream)
@@ -140,12 +140,15 @@ class Cutter:
         self.last_error = ""
 
     def start(self) -> None:
-        """Begin to cut sealed generations, including those of a replay."""
+        """Start cutting sealed generations, including any from the WAL replay."""
         self._sealed.set()
         self._task = asyncio.create_task(self._run(), name="ingester-cutter")
 
     async def stop(self) -> None:
-        """Try once more to cut sealed generations, then end; the WAL keeps the rest."""
+        """Try once more to cut sealed generations, then stop.
+
+        Entries that could not be cut stay in the WAL.
+        """
         assert self._task is not None
         self._stopping = True
         self._sealed.set()
@@ -154,7 +157,10 @@ class Cutter:
             log.warning("entries stay in the WAL", reason=self.last_error)
 
     def seal(self) -> int:
-        """Seal the open generation, unless it is empty; return the next number."""
+        """Seal the open generation, unless it is empty.
+
+        Returns the number of the generation that is open afterwards.
+        """
         generation = self._state.open
         if generation.created_ns:
             generation.segments += self._wal.rotate()
@@ -231,16 +237,17 @@ class Cutter:
         await self.delete_cut_segments()
 
     def open_replayed(self, generation: Generation) -> None:
-        """Open the last generation of a replay.
+        """Make the last generation of the WAL replay the open generation.
 
-        An empty generation may never be cut, so its segments do not wait for a cut.
+        An empty generation might never be cut. Its WAL segments are therefore released
+        now, or together with the last sealed generation.
         """
         self._state.open = generation
         if generation.created_ns:
             return
         self._state.open = Generation(generation.number)
         segments = [*generation.segments, *generation.partial_segments]
-        if self._state.sealed:  # one of the segments may have begun there
+        if self._state.sealed:  # a segment may have begun in a sealed generation
             self._state.sealed[-1].partial_segments += segments
         else:
             self._wal.release(segments)
@@ -295,8 +302,8 @@ def register(
     """Add an open block file to the store and its streams to the tables.
 
     Args:
-        is_recovered: whether an earlier process wrote it. Otherwise its heads have
-            already recorded its time bounds.
+        is_recovered: whether an earlier process wrote the file. If not, the stream
+            tables already have the time bounds of the file's entries.
     """
     for tenant in local.file.tenants:
         table = state.table_of(tenant)
@@ -324,9 +331,10 @@ def register(
 def _refs_of(
     local: LocalFile, tenant: str, blocks: BlockStore, table: TenantStreams
 ) -> Refs:
-    """Return the refs of a file's streams, and make it reuse existing label sets.
+    """Return the refs of a file's streams; make the file reuse existing label sets.
 
-    A file usually has the same streams as the previous one, and then shares its refs.
+    A file usually has the same streams as the previous file; the two files then share
+    one array of refs.
     """
     newest_first = reversed(blocks.files.values())
     previous = next((each for each in newest_first if tenant in each.parts), None)

@@ -1,10 +1,10 @@
-"""Empty damaged files that may hold deleted lines, after a delay.
+"""Erase the contents of damaged files that may hold deleted lines, after a delay.
 
 Damaged block files and quarantined WAL bytes are never read again, but they stay for
-the operator to examine. If a delete request may cover lines in such a file, it gets a
-marker, `<name>.erase`. It is emptied once the delay has passed since this process
-created or found the marker. The empty file stays, so that queries still warn of the
-missing entries.
+the operator to examine. If a delete request may cover lines in such a file, a marker
+`<name>.erase` is created beside the file. The file is emptied once the delay has passed
+since this process created or found the marker. The empty file stays, so that queries
+still warn of the missing entries.
 
 Blocking; called on worker threads.
 """
@@ -47,17 +47,17 @@ class DamagedFiles:
         return bool(self._marked_ns)
 
     def start(self) -> None:
-        """Find the markers of an earlier process."""
+        """Load the `.erase` markers of an earlier process; their delays start anew."""
         now_ns = self._clock.monotonic_ns()
         for folder in (self._block_folder, self._quarantine):
             for marker in folder.glob(f"*{MARKER_SUFFIX}"):
                 self._marked_ns[marker.with_suffix("")] = now_ns
 
     def mark(self, tenant: str, *, start_ns: int, end_ns: int) -> bool:
-        """Mark files that may hold entries in the range; return False if one must stay.
+        """Schedule the erasure of damaged files that may hold entries in the range.
 
-        A file must stay if its entries can be recovered: it is intact after all, or a
-        newer release can read it.
+        Returns False if a file must be kept because its entries can be recovered: the
+        file is intact after all, or a newer release can read it.
 
         Raises: OSError.
         """
@@ -87,7 +87,7 @@ class DamagedFiles:
         return all_marked
 
     def erase_due(self) -> None:
-        """Empty the files whose delay is over. Raises: OSError."""
+        """Erase the contents of the files whose delay is over. Raises: OSError."""
         with self._lock:
             for path, marked_ns in list(self._marked_ns.items()):
                 if self._clock.monotonic_ns() - marked_ns < self._delay_ns:

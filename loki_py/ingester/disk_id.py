@@ -1,8 +1,9 @@
 """The identity of an ingester's disk: a small file beside its WAL and its block files.
 
-The file holds `<ULID> <serial>`. The two folders may be on different volumes, so the
-disk counts as the same only if both have the id. The serial is incremented while the
-ingester runs, so that a disk restored from a backup can be detected. Blocking.
+The file holds `<ULID> <serial>`. The WAL folder and the block folder may be on
+different volumes, so the disk counts as unchanged only if both folders hold the same
+id. The serial is incremented while the ingester runs, so that a disk restored from a
+backup can be detected. Blocking.
 """
 
 import re
@@ -40,7 +41,7 @@ class DiskId:
         return self.serial > 0
 
     def open(self, new_id: str) -> None:
-        """Read the id, or store the new one.
+        """Read the stored id; store `new_id` unless all folders have the same id.
 
         Raises: OSError if a file exists and cannot be read.
         """

@@ -1,7 +1,8 @@
 """Remove entries from an ingester's memory and disk, so that only packs have them.
 
-Nothing is filtered here. Heads are cut, the block files that hold the entries are
-flushed for all their tenants, and then deleted; the compactor rewrites the packs.
+Eviction does not filter out single entries. Heads are cut, the block files that hold
+the entries are flushed for all their tenants, and then deleted; the compactor rewrites
+the packs.
 """
 
 import asyncio
@@ -19,14 +20,17 @@ from loki_py.ingester.hot_tier import HotTier
 from loki_py.model.tombstones import FIRST_NS
 
 FENCES_MAX = 10_000
-"""Eviction tokens remembered. A forgotten eviction restarts, which only costs time."""
+"""The maximum number of evictions whose progress is remembered.
+
+A forgotten eviction starts over, which only costs time.
+"""
 
 log = logger_of("ingester")
 
 
 @dataclass(slots=True)
 class _Fence:
-    """The progress of the eviction with one token.
+    """The progress of one eviction, which repeated calls identify by its token.
 
     Attributes:
         generation: the first generation that began after the token's first call.
@@ -38,7 +42,7 @@ class _Fence:
 
 @dataclass(frozen=True, slots=True)
 class Eviction:
-    """The `LocalCopies` of one ingester; used on its event loop."""
+    """Implements `LocalCopies` for one ingester; used on the ingester's event loop."""
 
     cutter: Cutter
     blocks: BlockStore

@@ -4,7 +4,7 @@ Format (docs/formats/flushed.md, version 2):
 
     file := crc:hex[8] " " JSON newline
 
-Pure; `blockstore` has the files.
+Pure; `blockstore` reads and writes the files.
 """
 
 import msgspec
@@ -15,17 +15,17 @@ from loki_py.errors import BadChecksum, Undecodable, UnknownVersion
 
 VERSION = 2
 OBSOLETE_VERSION = 1
-"""Version 1 records name block files by number, and numbers may have been reused."""
+"""Records of this version are ignored: they name block files by reusable numbers."""
 
 
 class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
     """A flush that is durable in the object store.
 
     Attributes:
-        ulid: identity, ordered by time.
+        ulid: the id of the flush; ids sort by time.
         tenant: the tenant whose entries were flushed.
-        files: the ids of the block files whose entries of the tenant were flushed.
-        packs: object keys of the packs that hold them.
+        files: the ids of the block files from which the tenant's entries were flushed.
+        packs: object keys of the packs that hold the flushed entries.
         flushed_ns: wall clock at which pack and index were durable.
         duplicates: the number of entries that occurred in more than one file.
     """

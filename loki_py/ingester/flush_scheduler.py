@@ -79,7 +79,7 @@ class FlushScheduler:
         self._task = asyncio.create_task(self._run(), name="ingester-flushes")
 
     async def stop(self) -> None:
-        """End after the current flush."""
+        """Wait for the current flush to finish, then stop the task."""
         async with self._one_at_a_time:
             await end_task(self._task)
 
@@ -87,7 +87,8 @@ class FlushScheduler:
         """Flush every tenant's block files; durable on return.
 
         Args:
-            successors: receive the small chunks; chunks that they refuse are uploaded.
+            successors: the ingesters that take over small chunks when this ingester
+                leaves; refused chunks are uploaded.
 
         Raises: Unavailable if the object store refuses.
         """
@@ -182,8 +183,9 @@ class FlushScheduler:
         """Remember a flush, and write its record to disk if that is possible.
 
         Without the record, the next start flushes the same files again and queries drop
-        the duplicates. That is better than keeping files on a full disk. A damaged file
-        gets no record, or its copy from a backup would count as flushed.
+        the duplicates. That is better than keeping files on a full disk. No record is
+        written if a file is damaged, because an intact copy restored from a backup
+        would then count as flushed.
         """
         try:
             if not any(local.is_damaged for local in files):

@@ -3,11 +3,12 @@
 Blocking; runs on a worker thread. Owns only one temporary file per pack. It writes the
 pack, then the index, then the local flush record: after a crash in between, entries
 exist twice at worst, and reading drops duplicates. Packs and index file are stored
-under the day of the flush's newest entry, so finding them does not depend on our clock.
+under the day of the flush's newest entry, so finding them does not depend on the
+ingester's clock.
 
-The rows of a pack are sorted by stream (service, fingerprint) and time. It is made one
-slice at a time, small enough to sort in memory: some adjacent streams in that order, or
-a time span of one large stream.
+The rows of a pack are sorted by stream (service, fingerprint) and time. A pack is
+written in slices that are small enough to sort in memory. A slice is either several
+adjacent streams or a time span of one large stream.
 """
 
 import errno
@@ -60,10 +61,11 @@ def slices_of(
     *,
     slice_bytes: int = SLICE_BYTES,
 ) -> Iterator[FlushSlice]:
-    """Yield the slices in file order.
+    """Split a flush into slices, and yield them in the order of the pack's rows.
 
     Args:
-        numbers, sizes: the streams in file order, and the bytes of each.
+        numbers, sizes: the stream numbers in pack order, and each stream's size in
+            bytes.
         timestamps_of: reads the timestamps of a stream that needs several slices.
     """
     ends = np.cumsum(sizes)
@@ -75,7 +77,7 @@ def slices_of(
         else:
             end = at + 1
             times = np.sort(timestamps_of(FlushSlice(numbers[at:end])))
-            if len(times):  # else all of its blocks are damaged
+            if len(times):  # empty if all blocks of the stream are damaged
                 count = -(-int(sizes[at]) // slice_bytes)
                 cuts = np.linspace(0, len(times), count, endpoint=False, dtype=int)[1:]
                 edges = [FIRST_NS, *np.unique(times[cuts]).tolist(), LAST_NS]
@@ -107,8 +109,9 @@ class FlushOutcome:
         record: to be stored beside the block files.
         index_key: the index file's key.
         index: the index file's bytes.
-        chunks_count: chunks in it.
-        damage: by generation, why some of its blocks are not in the packs.
+        chunks_count: the number of chunks that the index file lists.
+        damage: for each damaged block file, keyed by generation, why some of its blocks
+            were left out of the packs.
     """
 
     record: FlushRecord
@@ -121,7 +124,10 @@ class FlushOutcome:
 def _numbered(
     tenant: str, files: Sequence[LocalFile]
 ) -> tuple[Sequence[LabelSet], list[StreamIndex]]:
-    """Return the streams of all files, and for each file the numbers of its streams."""
+    """Return a list of the distinct streams in the files, and a mapping per file.
+
+    Each mapping gives the positions of that file's streams in the list.
+    """
     streams: list[LabelSet] = []
     known: dict[str, int] = {}  # by canonical text
     numbers: list[StreamIndex] = []
@@ -147,9 +153,10 @@ class _BlockMerge:
     files would fill the disk in the meantime.
 
     Attributes:
-        position, ahead: the next slice that has rows, and those rows; None at the end.
-        duplicates: entries that were dropped before `position`.
-        damage: by generation, what is wrong with its first damaged block.
+        position, ahead: the index of the next non-empty slice, and that slice's rows;
+            `ahead` is None after the last slice.
+        duplicates: the number of duplicates dropped from the slices before `position`.
+        damage: the first error found in each damaged block file, keyed by generation.
         is_disk_full: whether a pack did not fit on the local disk.
     """
 
@@ -178,7 +185,7 @@ class _BlockMerge:
                 return
 
     def write(self, sink: ByteSink, instance_id: str, bytes_max: int) -> PackSummary:
-        """Write the next slices as one pack, until they have this many bytes."""
+        """Write the next slices as one pack, until the pack reaches `bytes_max`."""
         writer = PackWriter(
             sink,
             tenant=self.tenant,
@@ -215,7 +222,7 @@ class _BlockMerge:
         return np.concatenate([np.zeros(0, np.int64), *found])
 
     def _read(self, part: FlushSlice, columns: Columns) -> Iterator[EntryBatch]:
-        """Yield the slice's rows of each block, with the flush's stream numbers."""
+        """Yield the slice's rows block by block; `stream` indexes `self._streams`."""
         is_in_slice = np.zeros(len(self._streams), np.bool_)
         is_in_slice[part.numbers] = True
         for local, numbers in zip(self._files, self._numbers, strict=True):
@@ -244,7 +251,7 @@ class _BlockMerge:
 
 
 def pack_bytes_max(free_bytes: int) -> int:
-    """Return how much a pack may hold, given the free space of the disk.
+    """Return how many uncompressed bytes a pack may hold, given the free disk space.
 
     Half of the free space is safe even if the lines do not compress. So a disk that
     filled up during an outage of the object store can still be flushed.

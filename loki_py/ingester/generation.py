@@ -15,21 +15,21 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.segment_refs import SegmentRef
 
 SEALED_MAX = 2
-"""Sealed generations that may wait for their cut; beyond it, pushes wait."""
+"""When this many sealed generations are waiting to be cut, pushes have to wait."""
 
 
 @dataclass(slots=True)
 class Generation:
-    """The heads since the last seal.
+    """The heads of all tenants between two seals, with their WAL segments.
 
     Attributes:
-        number: counts generations over all runs of the process.
-        segments: the WAL segments whose entries are all in it.
-        partial_segments: replayed segments that end in it, and were damaged or began in
-            an earlier generation. They are deleted after its cut, but its block file
-            does not list them.
+        number: a sequence number that keeps increasing across restarts.
+        segments: the WAL segments whose entries are all in this generation.
+        partial_segments: replayed segments that end in this generation, but were
+            damaged or began in an earlier generation. They are deleted after the cut,
+            but are not listed in the block file.
         created_ns: wall clock at its first append; 0 while it is empty.
-        heads: by tenant.
+        heads: the head of each tenant.
         bytes: the total size of the heads.
     """
 
@@ -49,7 +49,7 @@ class Generation:
         *,
         now_ns: int,
     ) -> None:
-        """Add a push's accepted rows, `stream` holding refs of `table`."""
+        """Add a push's accepted rows; their `stream` column holds refs of `table`."""
         head = self.heads.get(tenant)
         if head is None:
             head = self.heads[tenant] = Head()
@@ -60,7 +60,7 @@ class Generation:
         self.bytes += head.bytes - before
 
     def is_due(self, *, bytes_max: int, age_ns_max: int, now_ns: int) -> bool:
-        """Return whether it is large or old enough to be sealed."""
+        """Return whether the generation is large or old enough to be sealed."""
         if not self.created_ns:
             return False
         age_ns = abs(now_ns - self.created_ns)  # the clock may have been set back
@@ -69,7 +69,7 @@ class Generation:
 
 @dataclass(slots=True)
 class IngesterState:
-    """Streams by tenant, and the generations that are not in block files yet.
+    """An ingester's in-memory state: its stream tables and uncut generations.
 
     Attributes:
         tables: the streams of each tenant.
@@ -93,7 +93,8 @@ class IngesterState:
     def forget_idle_tenants(self) -> list[str]:
         """Forget the tenants without streams, and return them.
 
-        Tenants may come and go for years, and each costs time at every check.
+        Tenants may come and go for years, and each remembered tenant slows down the
+        periodic checks.
         """
         idle = [tenant for tenant, table in self.tables.items() if not len(table)]
         for tenant in idle:

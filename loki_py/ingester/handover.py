@@ -26,7 +26,10 @@ from loki_py.model.labels import LabelSet
 from loki_py.scan.spec import Columns
 
 DUPLICATES_UNCOUNTED = 1
-"""Not 0, because the files were not compared and may contain duplicates."""
+"""The `duplicates` value in the flush record of a handover.
+
+It is not 0, because the files were not compared and may contain duplicates.
+"""
 
 _log = logger_of("ingester")
 
@@ -47,7 +50,7 @@ class Successors:
 
 @dataclass(frozen=True, slots=True)
 class NextOwner:
-    """An ingester as a sink for chunks that another one accepted."""
+    """Adapts an ingester to an `EntrySink` that takes over a leaving peer's chunks."""
 
     ingester: ServedIngester
 
@@ -58,7 +61,7 @@ class NextOwner:
 async def handed_over(
     tenant: str, files: Sequence[LocalFile], successors: Successors
 ) -> frozenset[LabelSet]:
-    """Return the streams whose entries were all handed over."""
+    """Push small chunks to their next owners; return the streams fully handed over."""
     wanted = small_chunks(tenant, files, bytes_max=successors.chunk_bytes_max)
     left = set(wanted)
     batches = batches_of(tenant, files, wanted)
@@ -83,7 +86,7 @@ async def handed_over(
 def small_chunks(
     tenant: str, files: Sequence[LocalFile], *, bytes_max: int
 ) -> frozenset[LabelSet]:
-    """Return the streams with at most about this many line bytes in all files."""
+    """Return the streams whose lines total at most about `bytes_max` over all files."""
     sizes: dict[LabelSet, float] = {}
     for local in files:
         found = local.file.stream_bytes(tenant, with_metadata=False).tolist()

@@ -2,8 +2,8 @@
 
 A head stores whole pushes as batches and never processes single rows in Python. Short
 batches are merged, so that a query touches few arrays. It records which streams may
-have duplicates; a push that is newer than everything before it, which is the usual
-case, is never compared. Pure.
+have duplicates; in the usual case, a push is newer than all earlier entries and needs
+no duplicate check. Pure.
 """
 
 from collections.abc import Sequence
@@ -18,7 +18,10 @@ from loki_py.model.batch import EntryBatch, Timestamps, concat
 from loki_py.model.runs import run_starts
 
 SECTION_BYTES = 2 << 20
-"""A section is closed at this size. A refreshed panel rereads only the open section."""
+"""The size at which a head section is closed.
+
+A dashboard refresh rereads only the open section.
+"""
 
 LONG_BYTES = 512 << 10
 """Batches are merged until they have this size; pushes wait during a merge."""
@@ -27,7 +30,7 @@ UNMERGED_MAX = 64
 """Batches are merged when this many have arrived, and when a query reads them."""
 
 ROW_OVERHEAD_BYTES = 24
-"""Bytes per row besides line and metadata: ref, timestamp, offset."""
+"""The bytes that a row needs for its ref, timestamp and line offset."""
 
 _NO_REFS = np.zeros(0, np.uint32)
 
@@ -37,9 +40,9 @@ class PushRuns:
     """A summary of each stream of a push, as columns of equal length.
 
     Attributes:
-        ref: uint32, the stream; no two are equal.
-        oldest_ns, newest_ns: int64, bounds of its timestamps.
-        ascending: bool, whether its timestamps are strictly increasing.
+        ref: uint32, the ref of each stream; every ref occurs once.
+        oldest_ns, newest_ns: int64, each stream's oldest and newest timestamp.
+        ascending: bool, whether each stream's timestamps are strictly increasing.
     """
 
     ref: Refs
@@ -49,7 +52,7 @@ class PushRuns:
 
 
 def runs_of(refs: Refs, timestamp_ns: Timestamps) -> PushRuns:
-    """Return the runs of rows with equal ref; needs one row or more."""
+    """Summarize the timestamps of each stream in a push, which must not be empty."""
     assert len(refs) > 0
     starts = run_starts(refs)
     ref = refs[starts]
@@ -76,11 +79,11 @@ def runs_of(refs: Refs, timestamp_ns: Timestamps) -> PushRuns:
 class Head:
     """Batches of one tenant since the last cut, and their time bounds by stream.
 
-    Batches carry refs in `stream`; their `streams` is unused and empty.
+    The `stream` column of each batch holds refs; the `streams` list stays empty.
 
     Attributes:
         bytes: the size of the batches: lines, metadata and overhead.
-        rows: entries.
+        rows: the number of entries.
     """
 
     def __init__(self) -> None:
@@ -110,7 +113,10 @@ class Head:
         return np.flatnonzero(self._newest_ns != NEVER_NS).astype(np.uint32)
 
     def bounds(self, refs: Refs) -> tuple[Timestamps, Timestamps]:
-        """Return (oldest_ns, newest_ns) by given ref; newest is NEVER_NS if none."""
+        """Return the oldest and the newest timestamp of each given stream.
+
+        The newest timestamp is NEVER_NS for a stream without rows in this head.
+        """
         if not len(self._newest_ns):
             return np.zeros(len(refs), np.int64), np.full(len(refs), NEVER_NS)
         rows = refs.astype(np.intp)

@@ -19,18 +19,19 @@ from loki_py.scan.fragments import projected
 from loki_py.scan.spec import Columns
 
 LocalOfRef = npt.NDArray[np.int32]
-"""By ref, the stream's number within a scan; -1 if the scan does not select it."""
+"""Maps each stream ref to the stream's number in a scan, or to -1 if not selected."""
 
 _NO_ROWS = np.zeros(0, np.int64)
 
 
 class HeadSection:
-    """Consecutive rows of a head, one or more; `stream` holds refs.
+    """A non-empty range of consecutive head rows; the `stream` column holds refs.
 
     Args:
-        unordered: the streams that have a row here that is not newer than all their
-            earlier rows. Only such a row can be a duplicate.
-        earlier: the sections before it.
+        unordered: the streams with an out-of-order row in this section, that is, a row
+            that is not newer than all earlier rows of its stream. Only such a row can
+            be a duplicate.
+        earlier: the head's preceding sections.
     """
 
     def __init__(
@@ -60,9 +61,10 @@ class HeadSection:
     def find(
         self, local_of_ref: LocalOfRef, *, start_ns: int, end_ns: int
     ) -> tuple[Rows, int]:
-        """Return the rows of some streams in [start, end), ascending.
+        """Return the ascending row positions of the selected streams in [start, end).
 
-        Rows that repeat an earlier entry of the head are left out, and counted.
+        Duplicates of earlier entries of the head are left out; the second result is
+        their count.
         """
         refs = joined_arrays([batch.stream for batch in self.batches])
         rows = (local_of_ref.take(refs) >= 0).nonzero()[0]
@@ -80,11 +82,11 @@ class HeadSection:
         return joined_arrays([batch.timestamp_ns for batch in self.batches]).take(rows)
 
     def take(self, rows: Rows, columns: Columns) -> list[EntryBatch]:
-        """Return the given rows (ascending), one result per batch that has any."""
+        """Return the rows at these ascending positions, split by source batch."""
         return _take_rows(self.batches, rows, columns)
 
     def _find_repeats(self) -> Rows:
-        """Return the rows that equal an earlier one, here or in another section."""
+        """Return the positions of this section's rows that duplicate an earlier row."""
         batches = [
             batch
             for section in (*self._earlier, self)
@@ -114,7 +116,7 @@ class HeadRows:
         return sum(map(len, self.sections))
 
     def after(self, rows: int) -> Iterator[EntryBatch]:
-        """Yield all rows except the first `rows` that arrived, duplicates too."""
+        """Skip the `rows` earliest arrivals; yield the other rows, duplicates too."""
         for section in self.sections:
             for batch in section.batches:
                 if rows < len(batch):

@@ -17,19 +17,24 @@ from loki_py.ingester.flush_records import FlushRecord
 from loki_py.ingester.generation import IngesterState
 
 HOT_FILE_BYTES = 16 << 20
-"""The limit on the number of hot files: the size of the hot tier divided by this."""
+"""The hot tier's size limit divided by this value is its maximum number of files."""
 
 HOT_FILES_MIN = 128
-"""This many hot files are allowed however small the hot tier is, since a quiet store
-cuts a file every five minutes. Each adds a few µs to every query, and 1 ms to
-startup."""
+"""The number of hot files that is allowed however small the hot tier is.
+
+A quiet ingester cuts a file every five minutes. Each file adds a few µs to every query,
+and 1 ms to startup.
+"""
 
 HOT_AGE_NS_MAX = DAY_NS
-"""Older flushes are dropped, or an idle store would keep expired lines for ever."""
+"""The maximum age of a flush in the hot tier.
+
+Without this limit, an idle ingester would keep expired lines forever.
+"""
 
 
 class HotTier:
-    """Drops flushed parts of block files, and deletes files that have no other parts.
+    """Drops flushed tenant parts of block files, and deletes files with none left.
 
     Args:
         index_lag_ns: how long queriers may take to notice a flush.
@@ -59,7 +64,10 @@ class HotTier:
         return sum(local.file.file_bytes for local in self._blocks.hot_files())
 
     def mark_replaced(self, tenant: str, packs: Collection[str]) -> None:
-        """Mark flushes of merged packs for `trim`, or queries would read both."""
+        """Have `trim` drop the flushes whose packs were replaced by compaction.
+
+        Otherwise queries would read both the block files and the merged pack.
+        """
         self._replaced.update(
             record.ulid
             for record in self._blocks.records.values()
@@ -71,14 +79,17 @@ class HotTier:
         self._evicted.update(local.generation for local in files)
 
     def note_flush(self, record: FlushRecord) -> None:
-        """Start the minimum retention time of a flush."""
+        """Record the time at which a flush enters the hot tier."""
         self._seen_ns[record.ulid] = self._clock.monotonic_ns()
 
     async def trim(self, bytes_max: int | None = None) -> None:
-        """Drop marked, damaged and old flushes, and the oldest ones over the limits.
+        """Drop flushes that are replaced, evicted, damaged or too old.
+
+        While the hot tier exceeds its limits, the oldest flushes are dropped too.
 
         Args:
-            bytes_max: replaces the configured size and `chunk_retain_period`.
+            bytes_max: overrides the configured size; if given, `chunk_retain_period` is
+                ignored.
 
         Raises: OSError if a file cannot be deleted; the next call tries again.
         """
@@ -122,7 +133,7 @@ class HotTier:
         )
 
     def _drop(self, record: FlushRecord) -> list[LocalFile]:
-        """Forget the hot parts of a flush; return the files that hold nothing else."""
+        """Remove a flush from the hot tier; return the files that are now unused."""
         dropped = self._blocks.drop(record)
         for part, _ in dropped:
             self._state.tables[record.tenant].holders[part.refs] -= 1

@@ -1,7 +1,8 @@
-"""Keep this ingester's holder key accurate; see `ring.holders`.
+"""Maintain the etcd key that marks this ingester as a holder; see `ring.holders`.
 
-Invariant: a push is accepted only after the key names this disk and a placement that is
-no stronger than the push's. Used on the event loop.
+A placement is the replication factor and zone awareness with which entries were
+written. Invariant: a push is accepted only after the key names this disk, and claims no
+stronger placement than the push has. Used on the event loop.
 """
 
 import asyncio
@@ -23,21 +24,29 @@ from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.views import NOTICE_S
 
 REFRESH_NS = 10_000_000_000
-"""How often the disk's serial is incremented while there are unflushed entries. A
-backup that is younger than this at the time of a crash is mistaken for the disk
-itself."""
+"""How often the disk's serial is incremented while there are unflushed entries.
+
+A backup taken less than this long before a crash cannot be told apart from the original
+disk.
+"""
 
 RELEASE_ATTEMPTS_MAX = 20
-"""Attempts to delete the key, over about half a minute; no other process deletes it."""
+"""The maximum number of attempts to delete the holder key, over about half a minute.
+
+No other process deletes the key.
+"""
 
 UNREPLICATED = Placement(1)
-"""Assumed for entries that no key describes, such as those of a single process."""
+"""The placement assumed for entries that no holder key describes.
+
+An example is entries that were written in single-process mode.
+"""
 
 log = logger_of("ring")
 
 
 class OwnHolder:
-    """The holder key of this process.
+    """Writes, refreshes and deletes the holder key of this process.
 
     Attributes:
         was_member: whether the disk has been in a ring before; set before `update`.
@@ -75,8 +84,9 @@ class OwnHolder:
     def doubts(self) -> int:
         """Counts the events after which entries may have too few replicas.
 
-        These are pushes with a weaker placement or (from earlier releases) an unknown
-        one, and rollbacks of the key-value store, which may have lost a repair marker.
+        One such event is a push whose placement is weaker than configured, or unknown
+        because an earlier release sent it. The other is a rollback of the key-value
+        store, which may have lost a repair marker.
         """
         return self._doubts + self._ring.all_rollbacks
 
@@ -110,7 +120,7 @@ class OwnHolder:
         if self._holding is None and (
             self._ring.is_unreachable or self._ring.is_settling
         ):
-            return  # the store may still restore the key of our former disk
+            return  # the key of our previous disk may still reappear in etcd
         async with self._writing:
             if self._holding is None:
                 is_new = self._lifecycler.desc.instance_id not in self._ring.keys
@@ -128,7 +138,7 @@ class OwnHolder:
                 await self._write(partial(self._next_key, holding))
 
     async def admit(self) -> None:
-        """Return when calls may be served.
+        """Check that the holder key is written, so that calls may be served.
 
         Raises: NotReady.
         """
@@ -139,7 +149,9 @@ class OwnHolder:
                     raise NotReady("it has not registered its disk in the ring yet")
 
     async def admit_push(self, placement: Placement | None) -> None:
-        """Return when an admitted push may be stored; None is an unknown placement.
+        """Before a push is stored, weaken the key's placement to the push's if needed.
+
+        `placement` is None if the push's placement is unknown.
 
         Raises: Unavailable, CorruptData.
         """
@@ -157,15 +169,17 @@ class OwnHolder:
                 self._log_if_weak()
 
     async def note_flush(self, doubts: int) -> None:
-        """Record a flush that queriers have seen; `doubts` is the count at its start.
+        """Record a flush that queriers have seen.
+
+        `doubts` is the value that `self.doubts` had when the flush started.
 
         Raises: Unavailable, CorruptData; `update` then writes the key.
         """
         async with self._writing:
             self._doubts_flushed = doubts
             if self._holding and self._is_weak and doubts == self.doubts:
-                # Update memory first, so that the next weak push waits for its own
-                # write.
+                # Update memory first, so that the next push with a weaker placement has
+                # to write the key again before it is stored.
                 self._holding = _with_placement(self._holding, self._configured)
                 await self._write(partial(self._next_key, self._holding))
                 log.info("entries with fewer replicas are flushed")
@@ -203,7 +217,7 @@ class OwnHolder:
     def _first_key(
         self, former: InstanceDesc | None
     ) -> tuple[InstanceDesc, str | None]:
-        """Return our key at the start; a `holder_keys.Claim`."""
+        """Build the holder key to write at startup; implements `holder_keys.Claim`."""
         serial, cause = self._disk.serial, None
         holding = Holding(self._configured, self._clock.now_ns(), serial)
         own = self._key_of(holding)
@@ -223,10 +237,10 @@ class OwnHolder:
     def _next_key(
         self, holding: Holding, stored: InstanceDesc | None
     ) -> tuple[InstanceDesc, str | None]:
-        """Return our key while we run; a `holder_keys.Claim`."""
+        """Build the holder key for a later update; implements `holder_keys.Claim`."""
         own = self._key_of(holding)
-        # A key from an earlier start comes from a snapshot of the store. A key from a
-        # later start means that another process accepted entries under our id.
+        # A stored key with an earlier start time comes from a restored etcd snapshot. A
+        # later start time means that another process accepted entries under our id.
         if stored is not None and stored.started_ns > own.started_ns:
             return own, repairs.NEW_DISK
         return own, None

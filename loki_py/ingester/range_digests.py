@@ -1,7 +1,7 @@
 """Compute and cache the range digests of heads and block files.
 
-Queries compare replicas by them (`scan/range_digests.py`). They are computed on first
-use: once for a file, and for a head whenever it has new entries.
+Queries use range digests to compare replicas (`scan/range_digests.py`). Digests are
+computed on first use: once for a file, and for a head whenever it has new entries.
 
 Blocking, for several worker threads at once. The cache is bounded.
 """
@@ -30,19 +30,25 @@ from loki_py.scan.range_digests import (
 from loki_py.scan.spec import Columns
 
 CACHED_DIGESTS_MAX = 2_000_000
-"""Digests in the cache, 28 bytes each."""
+"""The maximum number of digests in the cache; each takes 28 bytes."""
 
 SELECTED_DIGESTS_MAX = 200_000
-"""The limit for cached selections, which dashboards and paging request repeatedly."""
+"""The maximum number of digests that are cached for particular sets of streams.
+
+Dashboards and paged queries select the same streams repeatedly.
+"""
 
 ENTRY_DIGESTS = 40
 """The overhead of each cached head or file, counted as this many digests."""
 
 ROWS_PER_DIGEST = 16
-"""If a file's digests have fewer entries on average, longer time slices are used."""
+"""The minimum average number of entries per digest of a block file.
+
+Time slices are lengthened to reach it.
+"""
 
 BATCH_ROWS_MIN = 4_096
-"""Smaller batches of a head are joined before their digests are computed."""
+"""A head's batches are joined up to this many rows before digests are computed."""
 
 INLINE_DIGESTS_MAX = 100_000
 """Up to this many digests are searched on the event loop: a thread costs more."""
@@ -79,11 +85,12 @@ class DigestCache:
     def range_digests_of(
         self, snapshot: Snapshot, count_max: int
     ) -> RangeDigests | None:
-        """Return the digests of a snapshot; streams are positions in `wanted`.
+        """Return a snapshot's digests; `stream` holds positions in `snapshot.wanted`.
 
-        Slices at the edges of the scan are counted whole. Slices are made longer until
-        there are at most `count_max` digests, if possible. Returns None if a block is
-        damaged; the query reports that when it reads the block.
+        Time slices that only partly overlap the scan's range are included in full.
+        Slices are made longer until there are at most `count_max` digests, if possible.
+        Returns None if a block is damaged; the query reports that when it reads the
+        block.
         """
         try:
             found = [self._of_files(snapshot)]
@@ -117,7 +124,10 @@ class DigestCache:
         return digests_count <= INLINE_DIGESTS_MAX
 
     def _of_files(self, snapshot: Snapshot) -> RangeDigests:
-        """Return the combined digests of all files, by ref; the latest is cached."""
+        """Return the combined digests of all files; their `stream` column holds refs.
+
+        Only the latest result is cached for each tenant.
+        """
         key = _files_key(snapshot)
         cached = self._cached.get(key)
         if cached is not None:
@@ -133,7 +143,7 @@ class DigestCache:
         return digests
 
     def _of_file(self, tenant: str, local: LocalFile) -> RangeDigests:
-        """Return the digests of a tenant's part of a file, by position in the file."""
+        """Return a tenant's digests of one file, with the file's stream numbers."""
         key = ("file", tenant, local.generation)
         cached = self._cached.get(key)
         if cached is not None:
@@ -149,7 +159,7 @@ class DigestCache:
         return digests
 
     def _of_head(self, key: _Key, head: HeadRows) -> RangeDigests:
-        """Return the digests of a head's first rows, by ref.
+        """Return the digests of a head snapshot; their `stream` column holds refs.
 
         A head only grows at its end, so its cached digests stay valid.
         """
@@ -181,7 +191,7 @@ def _files_key(snapshot: Snapshot) -> _Key:
 def _shift_of(
     found: Sequence[RangeDigests], wanted: SelectedStreams, count_max: int
 ) -> int:
-    """Return the slice length, as a shift, that keeps the number of digests low."""
+    """Return log2 of the time slice length that yields about `count_max` digests."""
     non_empty = [digests for digests in found if len(digests)]
     if not non_empty:
         return SHIFT_MIN
@@ -197,11 +207,11 @@ def _shift_of(
 def _of_streams(
     digests: RangeDigests, wanted: SelectedStreams, shift: int
 ) -> RangeDigests:
-    """Return the digests of wanted streams, by position in `wanted`.
+    """Return the digests of the selected streams, renumbered as in `wanted`.
 
     Args:
-        digests: with refs as streams, sorted by ref.
-        shift: slices are at least this long.
+        digests: sorted by their `stream` column, which holds refs.
+        shift: the resulting time slices are at least 2^shift ns long.
     """
     if len(wanted.refs) <= FEW_STREAMS_MAX:
         rows = _rows_of(wanted.refs, digests)
@@ -240,7 +250,7 @@ def _rows_of(refs: Refs, digests: RangeDigests) -> npt.NDArray[np.intp]:
 
 
 def _after(head: HeadRows, rows: int) -> list[EntryBatch]:
-    """Return the rows after the first `rows`, in few batches."""
+    """Skip a head's first `rows` rows; return the rest, joined into larger batches."""
     found: list[EntryBatch] = []
     group: list[EntryBatch] = []
     for batch in head.after(rows):

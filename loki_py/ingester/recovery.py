@@ -21,14 +21,16 @@ from loki_py.ingester.wal.segment_file import delete_covered, is_covered
 from loki_py.model.batch import EntryBatch
 
 UNCUT_HEADS_MAX = 2
-"""A segment that fills more heads than this was written with other settings; it is
-split across generations."""
+"""Replay splits a WAL segment across generations at this multiple of the head limit.
+
+A segment that large was written with different settings.
+"""
 
 _UNKNOWN = np.iinfo(np.uint32).max
 
 
 def delete_cut_segments(wal_folder: Path, files: Iterable[LocalFile]) -> None:
-    """Delete the segments that an intact block file names; all others are replayed.
+    """Delete the WAL segments that an intact block file lists, to skip their replay.
 
     Such segments exist only after a crash right after a cut, or in a backup.
     Raises: OSError.
@@ -43,12 +45,12 @@ def delete_cut_segments(wal_folder: Path, files: Iterable[LocalFile]) -> None:
 
 @dataclass(slots=True)
 class Replay:
-    """Puts records back into heads.
+    """Rebuilds the heads from WAL records.
 
     Attributes:
-        generation: the open generation; the caller's `full` may replace it.
+        generation: the open generation; it is replaced by the result of `full`.
         full: seals a full generation and returns the next one. Generations normally end
-            with a segment, so that the segment need not be replayed again.
+            at a segment boundary, so that the segment need not be replayed again.
         entries: entries replayed.
         orphans: entries that were dropped because their series record was damaged.
     """
@@ -82,7 +84,7 @@ class Replay:
         return self.generation
 
     def _add_series(self, record: SeriesRecord, refs: dict[str, Refs]) -> None:
-        """Record the stream of each ref in the segment."""
+        """Map the WAL segment's refs to refs in the tenant's stream table."""
         table = self.tables.setdefault(record.tenant, TenantStreams())
         known = refs.get(record.tenant, np.zeros(0, np.uint32))
         highest = int(record.ref.max(initial=0))

@@ -1,8 +1,11 @@
-"""This process's role in repairs: flush, wait for queriers to see it, and sign.
+"""Take part in the repair that follows the loss of another ingester's disk.
 
-An ingester flushes if a repair marker waits for it (`ring.repairs`), or if its entries
-may have fewer replicas than is configured now. Every process also does this on behalf
-of ingesters of older releases without repair support. Owns one task.
+To take part, an ingester flushes, waits until queriers can see the flush, and confirms
+this by signing the repair marker (`ring.repairs`).
+
+An ingester flushes if a repair marker lacks its signature, or if its entries may have
+fewer replicas than is configured now. Every process also does this on behalf of
+ingesters of older releases without repair support. Owns one task.
 """
 
 import asyncio
@@ -25,7 +28,7 @@ log = logger_of("ring")
 
 @dataclass
 class Repairer(TaskService):
-    """Does the repairs that wait for this process.
+    """Flushes ingesters and signs the repair markers that this process is in charge of.
 
     Attributes:
         holder: the holder key of this process's ingester; None if it has no ingester.
@@ -52,7 +55,7 @@ class Repairer(TaskService):
                 log.exception("repair failed unexpectedly")
 
     async def repair(self) -> None:
-        """Do our part of the repairs that run now.
+        """Flush and sign for the repairs that are currently in progress.
 
         Raises: Unavailable, CorruptData.
         """
@@ -67,7 +70,7 @@ class Repairer(TaskService):
         if doubts is None and not self._instances_to_sign_for(waiting):
             return
         await asyncio.sleep(self.push_s)
-        if holder and doubts == holder.doubts:  # otherwise weak pushes still arrive
+        if holder and doubts == holder.doubts:  # no new under-replicated push came
             waiting.add(self.own_id)
         due = self._instances_to_sign_for(waiting)
         outcomes = await asyncio.gather(*map(self._try_flush, due))
@@ -81,7 +84,7 @@ class Repairer(TaskService):
             await holder.note_flush(doubts)
 
     def _instances_to_sign_for(self, names: set[str]) -> Sequence[InstanceDesc]:
-        """Return the instances we sign for: ourselves, and those of older releases."""
+        """Return the named instances that are our ingester or run an older release."""
         own_id = self.own_id if self.holder else None
         return [
             each

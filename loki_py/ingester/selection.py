@@ -33,9 +33,11 @@ class SelectedStreams:
     """The streams of one tenant that a scan selects, numbered for the scan.
 
     Attributes:
-        streams: their label sets, in the order that fragments index.
+        streams: their label sets; the `stream` column of a fragment's rows indexes this
+            list.
         refs: uint32, their refs.
-        local_of_ref: int32 by ref, position in `streams`, -1 if not wanted.
+        local_of_ref: maps each ref to its position in `streams`, or to -1 if the stream
+            is not selected.
         start_ns, end_ns: the half-open interval of the scan.
     """
 
@@ -60,7 +62,7 @@ class HeadFragment(Fragment):
         runs: the stream runs of the whole head.
         min_ns, max_ns: bounds of the wanted rows' timestamps.
         name: identifies the section within this process.
-        span: the time range that it was restricted to, in addition to the scan's.
+        span: a time range that restricts the fragment beyond the scan's own range.
     """
 
     wanted: SelectedStreams
@@ -148,9 +150,10 @@ def select_head(
 ) -> HeadSelection:
     """Select the fragments of one head that match a scan.
 
-    A scan sorts fragments by their first or last timestamp. These bounds are widened
-    where late rows would make that order differ from the arrival order, which breaks
-    ties between entries with equal timestamps.
+    A scan sorts fragments by their first or last timestamp. Late rows could make that
+    order differ from the arrival order, so the fragments' time bounds are widened to
+    prevent it. The arrival order matters because it decides between entries with equal
+    timestamps.
     """
     times = {"start_ns": wanted.start_ns, "end_ns": wanted.end_ns}
     oldest_ns, newest_ns = head.bounds(wanted.refs)

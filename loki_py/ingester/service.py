@@ -1,7 +1,7 @@
 """The ingester: accepts pushes and serves scans, also after a restart.
 
-Owns the WAL, the block files and three tasks (cut, flush, age). Start order:
-block files, WAL replay, WAL, tasks; stop order is the reverse, with a last cut,
+Owns the WAL, the block files and three tasks (cuts, flushes and periodic checks). Start
+order: block files, WAL replay, WAL, tasks; stop order is the reverse, with a last cut,
 so that the next start finds nothing to replay.
 
 The event loop makes all changes to data in memory; worker threads read only immutable
@@ -67,7 +67,10 @@ from loki_py.scan.spec import Scan, Skipped
 from loki_py.storage.abc import ObjectStore
 
 BACKFILL_STREAMS_MAX = 500_000
-"""Bounds a tenant's idle streams in memory; its own limit counts only active ones."""
+"""The maximum number of a tenant's idle or backfilled streams in memory.
+
+The tenant's stream limit does not bound these: it counts only active streams.
+"""
 
 WAL_WARNINGS_MAX = 10
 """The maximum number of quarantined WAL files that a response lists."""
@@ -85,7 +88,7 @@ class IngesterSettings:
     Attributes:
         instance_id: part of object keys and file headers.
         config: the `ingester` section.
-        wal_folder, block_folder, flush_folder: folders of its own.
+        wal_folder, block_folder, flush_folder: folders that only this ingester uses.
         index_lag_ns: how long queriers may take to notice a flush.
         erase_delay_ns: how long a damaged file stays if it may hold deleted lines.
     """
@@ -100,11 +103,12 @@ class IngesterSettings:
 
 
 class Ingester:
-    """One ingester; implements `cluster.protocols.IngesterClient` in its process.
+    """One ingester; implements `cluster.protocols.IngesterClient` for local callers.
 
     Args:
         disk: the WAL's system calls; tests pass ones that fail.
-        patterns: counts the patterns of stored lines; None if they are turned off.
+        patterns: counts the patterns of stored lines; None if pattern detection is
+            turned off.
     """
 
     def __init__(
@@ -149,11 +153,11 @@ class Ingester:
         self._ticks: asyncio.Task[None] | None = None
         self._serving = self._is_running = False
         self.flush_on_stop = config.flush_on_shutdown
-        self.ownership: Callable[[], Ownership] = lambda: EVERYTHING  # or the ring's
+        self.ownership: Callable[[], Ownership] = lambda: EVERYTHING  # set in a cluster
         self._started_ns = 0
 
     def _connect_flushes(self) -> None:
-        """Construct the parts that flush block files and delete them."""
+        """Construct the components that flush block files and delete them."""
         settings, clock = self._settings, self._clock
         state, blocks, config = self._state, self._blocks, self._config
         self._hot_tier = hot_tier = HotTier(
@@ -270,7 +274,7 @@ class Ingester:
         return await self._ingest(tenant, batch, rules, notifies_tails=False)
 
     def _idle_streams_count(self, tenant: str) -> int:
-        """Count the streams that do not count against the tenant's own limit."""
+        """Count the idle and backfilled streams, which the stream limit ignores."""
         table = self._state.tables.get(tenant)
         if table is None:
             return 0
@@ -278,9 +282,10 @@ class Ingester:
         return len(table) - int(table.active(appended_since_ns=since_ns).sum())
 
     async def _release_streams(self, tenant: str) -> None:
-        """Flush a tenant and drop its hot parts, so that idle streams are forgotten.
+        """Flush a tenant and drop it from the hot tier, so that idle streams are freed.
 
-        A retry that only waits for the hot parts to be dropped does not flush again.
+        The flush is skipped if few streams are unflushed, as on a retry that only waits
+        for the hot tier.
         """
         unflushed = [head.refs() for _, head in self._state.heads_of(tenant)]
         unflushed += [f.parts[tenant].refs for f in self._blocks.unflushed(tenant)]
@@ -294,7 +299,7 @@ class Ingester:
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store another ingester's chunks; see `ServedIngester.take_over`.
 
-        The limit on streams applies.
+        The stream limit applies; the rate limit and the out-of-order window do not.
         """
         rules = self._rules(tenant)
         limits = rules.limits.model_copy(update={"stream_rate_bytes": 0})
@@ -315,7 +320,7 @@ class Ingester:
         if self._disk_error:
             raise Overloaded(self._disk_error)
         await self._cutter.room()
-        if not self._serving:  # after the wait: a last flush may have begun meanwhile
+        if not self._serving:  # the final flush may have begun during the wait
             raise NotReady("Ingester is shutting down")
         self._wal.check()
         now_ns = self._clock.now_ns()
@@ -384,7 +389,7 @@ class Ingester:
         return self._tails.follow(tenant, matchers, self._state.tables.get(tenant))
 
     async def flush(self, successors: Successors | None = None) -> None:
-        """Write everything to the object store, or give it to `successors`."""
+        """Flush all entries to the object store; `successors` get the small chunks."""
         self._cutter.seal()
         await self._cutter.drained()
         await self._flushes.flush_all(successors)
@@ -411,11 +416,11 @@ class Ingester:
             await self._eviction.drop_replaced(tenant, packs)
 
     def hot_tier_bytes(self) -> int:
-        """Return the size of the block files that are only copies; any thread."""
+        """Return the total size of the fully flushed block files. Thread-safe."""
         return self._hot_tier.size_bytes()
 
     async def shrink_hot_tier(self, bytes_max: int) -> int:
-        """Delete the oldest copies beyond this size; return the bytes freed.
+        """Shrink the hot tier to `bytes_max`, oldest first; return the bytes freed.
 
         Raises: OSError.
         """
@@ -445,8 +450,8 @@ class Ingester:
     ) -> Refs:
         """Append to WAL and head in one step, wait for the disk; return the refs.
 
-        Both happen before the first await, so that a generation holds exactly the
-        entries of its WAL segments. If the disk fails, the entries stay in memory
+        Both appends happen before the first await, so that a generation holds exactly
+        the entries of its WAL segments. If the disk fails, the entries stay in memory
         unacknowledged; a retry by the client creates duplicates, which are dropped.
         """
         runs = runs_of(batch.stream, batch.timestamp_ns)
@@ -472,7 +477,10 @@ class Ingester:
     def _refs_known_to(
         self, tenant: str, table: TenantStreams, segment: int
     ) -> npt.NDArray[np.bool_]:
-        """Return bool by ref, whether the WAL segment has the stream's labels."""
+        """Return a mask of the streams whose labels are in the WAL segment.
+
+        The mask is indexed by stream ref.
+        """
         if segment != self._known_segment:
             self._known_refs.clear()
             self._known_segment = segment
@@ -533,7 +541,9 @@ class Ingester:
             listener(tenant, key, data)
 
     def _recover(self) -> int:
-        """Open block files and replay the WAL; return their highest `segment_max`.
+        """Open the block files and replay the WAL.
+
+        Returns the highest WAL segment number that a block file covers.
 
         Blocking; nothing else runs yet, so the state may be changed here.
         """

@@ -32,19 +32,22 @@ def grown(column: npt.NDArray[Any], size: int, fill: int = 0) -> npt.NDArray[Any
 
 
 class TenantStreams:
-    """Label sets by ref, the inverted index over them, and per-stream counters.
+    """A tenant's label sets, the inverted index over them, and per-stream state.
+
+    The per-stream attributes are arrays indexed by stream ref.
 
     Attributes:
-        newest_ns: int64 by ref, the newest timestamp ever appended.
-        oldest_ns: int64 by ref, the oldest one.
-        window_end_ns: int64 by ref, the newest one since the stream was last idle.
-        appended_ns: int64 by ref, the wall clock at the last append.
-        recovered_ns: the wall clock after the streams on disk were added.
-        tokens: float64 by ref, bytes left in the stream's rate bucket.
-        refilled_ns: int64 by ref, the wall clock at the bucket's last refill.
-        holders: int32 by ref, how many heads and block files hold entries.
-        fingerprints: uint64 by ref, the fingerprint of the label set.
-        ring_tokens: int64 by ref, the stream's ring token; -1 until needed.
+        newest_ns: the newest timestamp ever appended to each stream.
+        oldest_ns: the oldest timestamp ever appended to each stream.
+        window_end_ns: each stream's newest timestamp since the stream was last idle.
+        appended_ns: the wall-clock time of each stream's last append.
+        recovered_ns: the wall-clock time at which startup finished loading the streams
+            on disk.
+        tokens: the bytes left in each stream's token bucket for rate limiting.
+        refilled_ns: the wall-clock time of each token bucket's last refill.
+        holders: how many heads and block files hold entries of each stream.
+        fingerprints: the fingerprint of each stream's label set.
+        ring_tokens: each stream's ring token; -1 until it is first needed.
         removals: how many streams were removed so far; each removal frees a ref for
             reuse.
     """
@@ -137,10 +140,11 @@ class TenantStreams:
         return removed
 
     def active(self, *, appended_since_ns: int) -> npt.NDArray[np.bool_]:
-        """Return bool by ref: whether it had an append since then, backfills excluded.
+        """Return a mask of the streams that had an append since `appended_since_ns`.
 
-        Files do not record which entries were backfilled, so a recovered stream also
-        needs an entry with a timestamp since then.
+        The mask is indexed by ref. Backfills do not count as appends. Files do not
+        record which entries were backfilled, so a stream recovered from disk is active
+        only if its newest timestamp is recent too.
         """
         appended_ns = self.appended_ns[: self.capacity]
         active = appended_ns >= appended_since_ns
@@ -154,7 +158,7 @@ class TenantStreams:
     def ring_tokens_of(
         self, tenant: str, refs: npt.NDArray[np.intp]
     ) -> npt.NDArray[np.uint32]:
-        """Return the ring tokens of refs in use; each is computed once."""
+        """Return the ring tokens of these existing streams; each is computed once."""
         new = refs[self.ring_tokens[refs] < 0]
         labels = cast("list[LabelSet]", self.labels)
         self.ring_tokens[new] = [token_of(tenant, labels[ref]) for ref in new.tolist()]
@@ -174,16 +178,17 @@ class TenantStreams:
     ) -> Refs:
         """Like `select`, without streams whose entries have all left the ingester.
 
-        Only the object store knows whether those still exist.
+        Only the object store knows whether such streams still exist.
         """
         refs = self.select(matchers, start_ns=start_ns, end_ns=end_ns)
         is_held = self.holders[refs] > 0
         return refs if is_held.all() else refs[is_held]
 
     def labels_of(self, refs: Refs) -> Sequence[LabelSet]:
-        """Return the label sets of refs in use, in order.
+        """Return the label sets of these existing streams, in the order of `refs`.
 
-        The last long list is cached, with the label columns that queries built from it.
+        The latest result with at least LISTED_MIN streams is cached, together with the
+        label columns that queries built from it.
         """
         labels = cast("list[LabelSet]", self.labels)
         if len(refs) < LISTED_MIN:
@@ -203,5 +208,5 @@ class TenantStreams:
         np.maximum.at(self.window_end_ns, refs, newest_ns)
 
     def reset_idle(self, refs: Refs, *, before_ns: int) -> None:
-        """Reset the out-of-order window of streams without an append since then."""
+        """Reset the out-of-order window of streams idle since before `before_ns`."""
         self.window_end_ns[refs[self.appended_ns[refs] < before_ns]] = NEVER_NS

@@ -20,13 +20,13 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType, selects
 
 QUEUE_BYTES_MAX = 8 << 20
-"""Bytes waiting for one tail."""
+"""The maximum number of bytes queued for one tail."""
 
 QUEUES_BYTES_MAX = 256 << 20
-"""Bytes waiting for all tails together."""
+"""The maximum number of bytes queued for all tails together."""
 
 DROPPED_ROWS_MAX = 1_000
-"""Dropped entries of a tail that are listed; the others are only counted."""
+"""The maximum number of dropped entries listed in one update; more are only counted."""
 
 _ROW_OVERHEAD_BYTES = 24
 _UNFOLLOWED, _FOLLOWED, _UNKNOWN = 0, 1, 2
@@ -34,7 +34,7 @@ _UNFOLLOWED, _FOLLOWED, _UNKNOWN = 0, 1, 2
 
 @dataclass(slots=True)
 class _QueueBudget:
-    """Bytes in all queues together."""
+    """Counts the bytes in the queues of all tails."""
 
     used_bytes: int = 0
 
@@ -73,7 +73,10 @@ class TailQueue:
             self._group.remove(self)
 
     def offer(self, batch: EntryBatch, size_bytes: int) -> None:
-        """Queue a batch, or drop it if full; an empty queue accepts any batch."""
+        """Queue a batch, or drop it if there is no room.
+
+        An empty queue accepts a batch of any size.
+        """
         has_room = (
             self._bytes + size_bytes <= QUEUE_BYTES_MAX
             and self._room.used_bytes + size_bytes <= QUEUES_BYTES_MAX
@@ -102,7 +105,8 @@ class _Group:
 
     Attributes:
         streams: label sets of matching streams that had entries; only grows.
-        local_of_ref: int32 by ref, position in `streams`, -1 if not followed.
+        local_of_ref: maps each ref to its position in `streams`, or to -1 if the stream
+            is not followed.
     """
 
     def __init__(self, tenant: "_TenantTails", matchers: Sequence[Matcher]) -> None:
@@ -112,7 +116,7 @@ class _Group:
         self.forget_streams()
 
     def forget_streams(self) -> None:
-        """Clear the state by ref, because refs may now belong to other streams."""
+        """Forget the followed streams, because their refs may have been reused."""
         self.streams: list[LabelSet] = []
         self.local_of_ref = np.full(0, -1, np.int32)
 
@@ -156,10 +160,10 @@ class _TenantTails:
     """The tails of one tenant.
 
     Attributes:
-        state: uint8 by ref, whether a tail follows the stream, if known.
+        state: _FOLLOWED, _UNFOLLOWED or _UNKNOWN for each stream, indexed by ref.
         groups_of: the groups that follow a stream, by ref.
-        groups_by_pair: the groups by a label pair that their matchers require; those
-            that require none are under None.
+        groups_by_pair: the groups, keyed by a label pair that their matchers require;
+            the key is None for groups that require no pair.
         table, removals: the tenant's streams, and how many were removed; if either
             changes, refs may belong to other streams.
     """
@@ -286,7 +290,7 @@ class Tails:
     def publish(
         self, tenant: str, table: TenantStreams, entries: EntryBatch, refs: Refs
     ) -> None:
-        """Publish a batch that has become durable, `stream` holding refs.
+        """Publish a batch that has become durable; its `stream` column holds refs.
 
         Args:
             refs: the refs in the entries; they may repeat.

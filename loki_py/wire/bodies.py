@@ -29,7 +29,7 @@ class DecodedPush:
     """A push as columns, not yet validated.
 
     Attributes:
-        batch: the entries; label sets may repeat, and may repeat a name.
+        batch: the entries; a label set may occur twice, or contain a label name twice.
         body_bytes: size of the body after decompression.
     """
 
@@ -38,7 +38,10 @@ class DecodedPush:
 
 
 class Decoder(ABC):
-    """Turns bodies into columns. Made without arguments; not thread-safe."""
+    """Decodes push bodies into columns. Not thread-safe.
+
+    Subclasses must be constructible without arguments.
+    """
 
     @abstractmethod
     def plain(
@@ -61,7 +64,7 @@ class Decoder(ABC):
 
     @abstractmethod
     def decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
-        """Return the entries of one or more bodies of equal form.
+        """Return the entries of one or more bodies that have the same `form`.
 
         Raises: ValidationFailed or BodyTooLarge if any body is invalid; NotJoinable.
         """

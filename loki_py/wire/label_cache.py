@@ -7,11 +7,11 @@ from loki_py.base.runtime.generations import GenerationCache
 from loki_py.model.labels import LabelSet
 
 KEYS_MAX = 100_000
-"""Keys per generation; the cache has two generations."""
+"""The maximum number of keys per cache generation; the cache has two generations."""
 PAIRS_MAX = 20_000
-"""Label pairs that are cached so that label sets can share them."""
+"""The maximum number of label pairs that are interned for label sets to share."""
 KEY_BYTES_MAX = 4096
-"""Longer keys are not cached, so they are parsed each time."""
+"""The maximum size of a cached key; longer keys are parsed each time."""
 
 
 class LabelCache:
@@ -32,7 +32,7 @@ class LabelCache:
     def get_all(
         self, keys: Sequence[bytes], parse: Callable[[bytes], LabelSet]
     ) -> list[LabelSet]:
-        """Return the label set of each key; those not stored are parsed and stored.
+        """Return the label set of each key, parsing and caching it on a miss.
 
         Raises: whatever `parse` does.
         """

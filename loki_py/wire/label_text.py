@@ -12,7 +12,7 @@ from loki_py.errors import BodyTooLarge, ValidationFailed
 from loki_py.model.labels import LabelSet, quote
 
 LABELS_BYTES_MAX = 16 * 1024 * 1024
-"""A longer label string is refused without parsing, as in Loki."""
+"""The maximum size of a label string; a longer one is refused unparsed, as in Loki."""
 
 _TOKEN = re.compile(
     r"""[ \t\r\n]*(?:(?P<identifier>[a-zA-Z_][a-zA-Z0-9_]*)|(?P<operator>!=|!~|=~)"""
@@ -33,7 +33,7 @@ _BYTE_ESCAPE = re.compile(r"\\x(..)|\\(...)")
 def parse_labels(text: str) -> LabelSet:
     """Return the label set of a label text; empty values mean "no label".
 
-    A name that is given twice stays twice: the distributor refuses it.
+    Duplicate label names are kept, so that the distributor can refuse the stream.
 
     Raises: ValidationFailed with Loki's message; BodyTooLarge.
     """
@@ -66,7 +66,7 @@ def check_count(count: int, *, what: str, count_max: int) -> None:
 
 
 class _Parser:
-    """One pass over a label text."""
+    """A single-pass parser for one label string."""
 
     def __init__(self, text: str) -> None:
         self._text = text

@@ -37,11 +37,11 @@ Header = TypeVar("Header", bound=msgspec.Struct)
 
 
 class BatchShape(msgspec.Struct):
-    """How the columns after a header are to be read.
+    """Describes the columns of the batch in a message's payload.
 
     Attributes:
-        rows: entries.
-        names: of the metadata columns, in order.
+        rows: the number of entries.
+        names: the names of the metadata columns, in order.
         has_line: whether there is a line column.
         has_rest: whether a map column holds further metadata.
     """
@@ -82,7 +82,8 @@ class PushResponse(msgspec.Struct):
     """An ingester's result for a push; no payload.
 
     Attributes:
-        error: only within a `PushManyResponse`: the error that a `Push` would raise.
+        error: set only within a `PushManyResponse`, to the error that a single `Push`
+            call would have raised.
     """
 
     rejected: list[Rejection] = []
@@ -91,7 +92,7 @@ class PushResponse(msgspec.Struct):
 
 
 class PushManyRequest(msgspec.Struct):
-    """Several pushes. Payload: the whole request of each, with these sizes."""
+    """Several pushes. Payload: their complete messages, whose lengths are `sizes`."""
 
     sizes: list[Annotated[int, msgspec.Meta(ge=0)]]
 
@@ -103,7 +104,7 @@ class PushManyResponse(msgspec.Struct):
 
 
 class ColumnsDesc(msgspec.Struct):
-    """Which columns are wanted; metadata null means every name."""
+    """The columns to read; if `metadata` is null, all metadata names are read."""
 
     line: bool
     metadata: list[str] | None
@@ -135,7 +136,7 @@ class LeafDesc(msgspec.Struct):
 
 
 class SelectRequest(msgspec.Struct):
-    """A scan; with `cells`, the response includes range digests."""
+    """Request the fragments that match a scan, and range digests if `cells` is true."""
 
     tenant: str
     matchers: tuple[Matcher, ...]
@@ -175,17 +176,18 @@ class FragmentDesc(msgspec.Struct):
 
 
 class SelectResponse(msgspec.Struct):
-    """A selection, to be read fragment by fragment while the session lasts.
+    """The fragments that match a scan; they can be read while the session lasts.
 
     Attributes:
         session: the session id for later reads; "" if there is nothing to read.
         digests: how digests are computed, see `digests.KIND`.
-        tables: bytes of the label strings of each table.
+        tables: the size in the payload of each stream table, a list of label strings.
         evaluates: which plans the peer can evaluate, see `PLANS`.
-        cells: the number of range digests; -1 if none are sent. They refer to table 0.
-        shift: their time slices are 2^shift ns long.
+        cells: the number of range digests; -1 if none are sent. Their stream numbers
+            refer to stream table 0.
+        shift: the time slices of the range digests are 2^shift ns long.
         missing: warnings about data that the ingester can no longer read.
-        skipped: chunks that were skipped, by the names of `Skipped`.
+        skipped: the counts of skipped chunks, keyed by the field names of `Skipped`.
     """
 
     session: str
@@ -202,17 +204,17 @@ class SelectResponse(msgspec.Struct):
 
 
 class ScopeDesc(msgspec.Struct):
-    """A `Scope` of a session's rows.
+    """A `Scope`: restricts a request to some streams and time ranges of a session.
 
-    Its streams are the payload of the message: a bit for each label set of table 0,
-    the first in the highest bit of the first byte.
+    The message's payload is a bitmap of the streams, with one bit for each label set of
+    stream table 0. The first label set is the highest bit of the first byte.
     """
 
     spans: Spans
 
 
 class ReadRequest(msgspec.Struct):
-    """Request the rows of one fragment of a session: those in `share`, or all."""
+    """Request the rows of one fragment of a session, limited to `share` if set."""
 
     tenant: str
     session: str
@@ -238,7 +240,7 @@ class DigestsRequest(msgspec.Struct):
 
 
 class DigestsResponse(msgspec.Struct):
-    """Payload: keys u64[rows], times i64[rows]."""
+    """The digests of a fragment's entries. Payload: keys u64[rows], times i64[rows]."""
 
     rows: int
 
@@ -284,7 +286,7 @@ class RowsHeader(msgspec.Struct, tag="rows"):
 
 
 class SamplesHeader(msgspec.Struct, tag="samples"):
-    """Samples or states of a range aggregation.
+    """The samples or intermediate states of a range aggregation.
 
     Attributes:
         labels: the labels of each series.
@@ -301,7 +303,10 @@ class SamplesHeader(msgspec.Struct, tag="samples"):
 
 
 class MapResponse(msgspec.Struct):
-    """Partial results, in order. Payload: their columns. The last one has `stats`."""
+    """Partial results, in order. Payload: their columns.
+
+    Only the last message of a response has `stats`.
+    """
 
     partials: list[RowsHeader | SamplesHeader]
     stats: dict[str, int] = {}
@@ -324,7 +329,7 @@ class SeriesRequest(msgspec.Struct):
 
 
 class SeriesResponse(msgspec.Struct):
-    """Payload: label strings.
+    """The label sets that match a `SeriesRequest`. Payload: label strings.
 
     Attributes:
         missing: warnings about data that the ingester can no longer read.
@@ -424,7 +429,10 @@ def decode_message(data: bytes, kind: type[Header]) -> tuple[Header, memoryview]
 
 
 class TransferRequest(PushRequest):
-    """Chunks of a leaving ingester, as a push; older receivers need `sender`."""
+    """A push that hands over a leaving ingester's chunks.
+
+    Receivers that run an older release require `sender`.
+    """
 
     sender: str = ""
 

@@ -9,7 +9,10 @@ import pyarrow.compute as pc
 from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, Rows
 
 _CELLS_MAX = 1 << 16
-"""Short columns share one `take`, up to this many values: each call is expensive."""
+"""The maximum number of values for which several columns share one `take` call.
+
+Short columns are batched because each call is expensive.
+"""
 
 
 def metadata_columns(
@@ -57,7 +60,7 @@ def metadata_columns(
 
 
 def _taken(values: "pa.LargeStringArray", pair_of: Rows) -> "list[pa.LargeStringArray]":
-    """Return a column for each row of positions in `values`; -1 becomes null."""
+    """Build one column per row of `pair_of`, which indexes `values`; -1 gives null."""
     validity = pa.py_buffer(np.packbits(pair_of >= 0, bitorder="little"))
     buffers = [validity, pa.py_buffer(pair_of)]
     index = pa.Array.from_buffers(pa.int64(), pair_of.size, buffers)

@@ -18,7 +18,10 @@ if TYPE_CHECKING:
 
 FORMAT = "otlp"
 ENCODINGS = ("", "gzip", "zstd", "lz4", "deflate")
-"""Loki does not accept `deflate`, but OpenTelemetry's exporters offer it."""
+"""The accepted content encodings.
+
+Loki does not accept `deflate`, but OpenTelemetry's exporters offer it.
+"""
 
 JSON_TYPE, PROTO_TYPE = "application/json", "application/x-protobuf"
 

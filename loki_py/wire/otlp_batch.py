@@ -1,7 +1,7 @@
 """Turn columns of OpenTelemetry log records into entries.
 
-If a metadata name occurs several times, the scope's value wins, then the resource's,
-then the record's field, then its last attribute.
+If a metadata name occurs several times, the order of precedence is: the scope, the
+resource, the record's own field, the record's last attribute of that name.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -47,7 +47,8 @@ class Attributes:
     """Attributes of records; three columns of equal length, in record order.
 
     Attributes:
-        maps: the values that are maps, by position; `values` has no string for them.
+        maps: the map-valued attributes, keyed by their position in the columns;
+            `values` has no string at those positions.
     """
 
     rows: Rows
@@ -100,7 +101,8 @@ class Records:
         time_ns, observed_ns: int64[n]; 0 if not set.
         numbers: numeric fields by the name they are stored under; 0 if not set.
         texts: the other fields; null if not set, None if no record has the field.
-        row_edges, resource_edges: where each request begins, and the last one ends.
+        row_edges, resource_edges: the offset at which each request's rows or resources
+            begin, followed by the total count.
     """
 
     resources: Sequence[OtlpResource]
@@ -160,13 +162,14 @@ def pushes_of(
     own = {name: values for name, values in fields.items() if values is not None}
     if rules.severity_text_as_label and SEVERITY_TEXT in own:
         field = own.pop(SEVERITY_TEXT)
-        if SEVERITY_TEXT in labels:  # per row: other requests may have the field
+        if SEVERITY_TEXT in labels:  # in rows without the field, use the attribute
             field = pc.coalesce(field, labels[SEVERITY_TEXT])
         labels = {**labels, SEVERITY_TEXT: field}
     scopes = records.scopes
     if len(now_ns) > 1:
         check_distinct_names(labels)
-        # Check before one request's names become columns over all requests' rows.
+        # Check the names now, because each name becomes a column that spans the rows of
+        # all joined requests.
         groups: list[OtlpResource | OtlpScope] = [*records.resources, *scopes]
         check_distinct_names({name for each in groups for name, _ in each.metadata})
     scope = np.repeat(np.arange(len(scopes)), [len(each.records) for each in scopes])
@@ -222,9 +225,10 @@ def _shared_columns(
 def _streams(
     records: Records, resource: Rows, labels: Mapping[str, Strings]
 ) -> tuple[Sequence[LabelSet], StreamIndex, Sequence[int]]:
-    """Return the label sets (resource plus record labels), and each row's index.
+    """Return the label sets (resource plus record labels), and each row's set index.
 
-    Also returns where the label sets of each request begin, and where the last ends.
+    The third result has the offset of each request's first label set, followed by the
+    total count.
     """
     if not labels:
         given = [each.labels for each in records.resources]

@@ -1,12 +1,14 @@
 """The messages of OTLP JSON, in every form that protobuf's JSON mapping allows.
 
 Exporters write names in lowerCamelCase and plain numbers, which msgspec decodes
-directly. Other bodies are read value by value, by the readers in the annotations of the
-same messages. That covers the names of the .proto files, numbers as strings or with
-exponents, names of enum values, base64 of both alphabets, and null.
+directly. Other bodies are read value by value, by reader functions in the type
+annotations of the message classes. The readers accept snake_case field names, numbers
+as strings or with exponents, names of enum values, standard and URL-safe base64, and
+null.
 
-Unknown members are ignored, as OTLP demands. But we refuse a record, its body or an
-object around it if all its members are unknown, because lines would be lost silently.
+Unknown members are ignored, as OTLP demands. The exception is a log record, a record's
+body or an enclosing object that has only unknown members. Such a request is refused,
+because lines would be lost silently.
 
 Pure.
 """
@@ -29,7 +31,7 @@ Reader: TypeAlias = Callable[[Any], Any]
 OBJECTS_MAX = 1_000_000
 """The maximum number of objects to read value by value; braces in strings count too."""
 NUMBER_CHARS_MAX = 1_000
-"""Longer numbers are refused."""
+"""The maximum length of a number that is written as a string."""
 SHOWN_CHARS_MAX = 40
 """Errors quote at most this many characters of an invalid value."""
 
@@ -65,7 +67,7 @@ def _checked(value: Any, wanted: type, name: str) -> Any:
 
 
 def _number_of(value: Any, wanted: str) -> int | Decimal:
-    """Return a number, which may be a string."""
+    """Parse a number that is given as a JSON number or as a string."""
     if type(value) is int or type(value) is Decimal:
         return value
     if len(_checked(value, str, wanted)) <= NUMBER_CHARS_MAX:  # noqa: SIM102
@@ -142,7 +144,7 @@ _Severity = Annotated[int, msgspec.Meta(ge=-(2**31), lt=2**31), _severity]
 
 
 class _Message(msgspec.Struct, gc=False, forbid_unknown_fields=True, rename="camel"):
-    """Fields have the names of the .proto files."""
+    """The base class of OTLP messages; fields are named as in the .proto files."""
 
 
 class Value(_Message):
@@ -232,7 +234,8 @@ _ORIGINAL_NAME = re.compile(rb'(?<!\\)"(' + b"|".join(_USUAL_NAMES) + rb')"[ \t\
 def with_usual_names(body: bytes) -> bytes:
     """Convert the snake_case names of the .proto files to lowerCamelCase.
 
-    Most unusual bodies differ only in this, and need not be read value by value.
+    Most unusual bodies differ only in their field names, so after this conversion they
+    need not be read value by value.
     """
     return _ORIGINAL_NAME.sub(lambda found: _USUAL_NAMES[found[1]], body)
 
@@ -281,7 +284,7 @@ def _read_list(read: Reader, value: Any) -> list[Any]:
 
 @cache
 def _fields_of(kind: type) -> Mapping[str, tuple[str, Reader]]:
-    """Return attribute and reader of each field, under both of its names."""
+    """Map each field's snake_case and camelCase names to its attribute and reader."""
     return {
         given: (field.name, _reader_of(field.type))
         for field in msgspec.structs.fields(kind)

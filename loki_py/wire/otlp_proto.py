@@ -42,16 +42,25 @@ COUNTS_MAX = {
     "records": 2_000_000,
     "attributes": 5_000_000,
 }
-"""Limits per body: an empty item takes two bytes there, but far more in memory."""
+"""The maximum number of items of each kind in one body.
+
+An empty item takes two bytes in the body, but far more in memory.
+"""
 RECORD_FIELDS_MAX = 2_000
 BODY_BYTES_MAX = 600 << 20
-"""A kernel's memory of 4 GiB must hold five times the body, and the other columns."""
+"""The maximum size of a body.
+
+The kernel's 4 GiB of memory must hold five times the body, plus the other columns.
+"""
 RESOURCES_CACHED_MAX = 10_000
 
 _ITEM_BYTES = (256, 256, 48, 16)
-"""The first attempt reserves one item of each kind above per this many bytes."""
+"""The estimated body bytes per item, for each kind in COUNTS_MAX.
+
+The estimates size the output buffers of the first decoding attempt.
+"""
 _GROWTH_BYTES = 24
-"""By how many bytes a number, or the ids of a record, can grow as strings."""
+"""The most extra bytes that a number, or a record's ids, need as strings."""
 
 _MALFORMED, _WRONG_WIRE_TYPE, _NOT_A_RECORD, _WRONG_ID_SIZE, _TOO_MANY = 1, 3, 4, 5, 6
 _NUMBERS = ("severity_number", "dropped_attributes_count", "flags")
@@ -268,7 +277,10 @@ def _split(strings: Strings) -> Iterator[Strings | None]:
 def _with_remaining_values(
     texts: Strings, others: _Spans, body: bytes
 ) -> tuple[Strings, dict[int, Any]]:
-    """Fill in the values that the kernel left empty; return maps by their position."""
+    """Decode the values that the kernel left empty, and insert them into `texts`.
+
+    Values that are maps are returned separately, keyed by their position.
+    """
     if not len(others):
         return texts, {}
     position, start, end = others.T
@@ -287,7 +299,10 @@ def _with_remaining_values(
 
 
 def _texts_of_doubles(doubles: npt.NDArray[np.float64]) -> Strings:
-    """Return `text_of` each double; Arrow's cast matches it unless it has letters."""
+    """Format each double as `text_of` does.
+
+    Arrow's cast gives the same text, except for results that contain letters.
+    """
     texts = pa.array(doubles).cast(_TEXT)
     if bytes_of(texts).max() <= ord("9"):
         return texts

@@ -1,4 +1,4 @@
-"""Responses to OTLP exports, in protobuf: google.rpc.Status, partial success.
+"""Encode protobuf responses to OTLP exports: google.rpc.Status and partial success.
 
 Written by hand, because importing the message classes would slow down every start.
 

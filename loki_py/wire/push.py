@@ -36,7 +36,8 @@ class PushDecoder(Decoder):
         """Decompress the body; anything but JSON is snappy protobuf, as in Loki.
 
         Args:
-            content_encoding: replaces snappy for protobuf.
+            content_encoding: if given for a protobuf body, it is used instead of
+                snappy.
             options: `legacy` if the request is for `/api/prom/push`.
         """
         media_type = (content_type or "").partition(";")[0].strip().lower()

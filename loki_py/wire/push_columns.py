@@ -19,14 +19,22 @@ from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.text import texts_of
 
 COUNTS_MAX = {"streams": 2_000_000, "entries": 2_000_000, "fields": 10_000_000}
-"""Limits per body: an item may take only two bytes there, but far more in memory.
-"fields" are those of structured metadata."""
+"""The maximum number of streams, entries and structured metadata fields per body.
+
+An item may take only two bytes in the body, but far more in memory.
+"""
 
 BODY_BYTES_MAX = 900 << 20
-"""A kernel's memory of 4 GiB must hold four times the body, and the offsets."""
+"""The maximum size of a body.
+
+The kernel's 4 GiB of memory must hold four times the body, plus the offsets.
+"""
 
 _ITEM_BYTES = 32
-"""The first attempt reserves a stream, an entry and a field per this many bytes."""
+"""The estimated body bytes per stream, per entry and per metadata field.
+
+The estimate sizes the output buffers of the first decoding attempt.
+"""
 
 _MALFORMED, _TIME_OUT_OF_RANGE = 1, 2
 _NO_TEXTS = pa.array([], pa.large_string())
@@ -66,7 +74,9 @@ def columns_of(
     form: Literal["json", "proto"],
     capacity: Sequence[int] = (),
 ) -> PushColumns | None:
-    """Return the entries of all bodies; None if one is malformed, or unusual JSON.
+    """Decode all bodies into columns.
+
+    Returns None if a body is malformed, or is JSON in an undocumented form.
 
     Args:
         capacity: the numbers of streams, entries and fields, if known.

@@ -35,10 +35,10 @@ from loki_py.wire.text import decode_json
 from loki_py.wire.timestamps import NotTimestamp, parse_timestamps
 
 BRACKETS_MAX = 2_000_000
-"""The maximum number of arrays, and of objects, in a body; brackets in strings count.
+"""The maximum number of `[`, and of `{`, in a body, including those in strings.
 
-A body of nothing but tiny values would take thirty times its size in memory.
-No realistic body under 100 MB has that many.
+A body of nothing but tiny values would take thirty times its size in memory. No
+realistic body under 100 MB has that many brackets.
 """
 
 PREFIX = "loghttp.PushRequest.Streams: []loghttp.LogProtoStream: unmarshalerDecoder: "
@@ -100,7 +100,7 @@ class JsonDecoder:
         return _guarded(self._decode, body)
 
     def decode_all(self, bodies: Sequence[bytes]) -> JoinedBatch:
-        """Return `decode` of each body; only unusual ones are decoded alone.
+        """Decode v1 bodies together; a body in an undocumented form is decoded alone.
 
         Raises: ValidationFailed, BodyTooLarge, NotJoinable.
         """

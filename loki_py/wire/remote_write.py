@@ -44,7 +44,7 @@ def encode_samples(
 
 
 def compressed(request: bytes) -> bytes:
-    """Return the body of a request."""
+    """Compress an encoded request with snappy, to be sent as the HTTP body."""
     return bytes(cramjam.snappy.compress_raw(request))
 
 

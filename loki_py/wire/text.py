@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 _FIRST_HALF, _SECOND_HALF = 1, 2
 _HALVES = np.zeros(256, np.uint8)
-"""Which surrogate half an escape `\\ud…` is, by the digit after the `d`."""
+"""Maps the digit after `\\ud` to the half of a surrogate pair that the escape is."""
 _HALVES[list(b"89abAB")] = _FIRST_HALF
 _HALVES[list(b"cdefCDEF")] = _SECOND_HALF
 _IS_HEX = np.isin(np.arange(256), list(b"0123456789abcdefABCDEF"))
@@ -85,8 +85,8 @@ def texts_of_spans(data: bytes, start: Rows, end: Rows) -> "pa.LargeStringArray"
     """
     if not len(start):
         return pa.array([], pa.large_string())
-    # Every second value of the array over all edges is a span, the others are
-    # the gaps between spans.
+    # Use all starts and ends as the offsets of one array. Its even elements are then
+    # the spans, and its odd elements are the gaps between spans.
     edges = np.empty(2 * len(start), np.int64)
     edges[::2] = start
     edges[1::2] = end

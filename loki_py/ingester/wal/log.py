@@ -8,9 +8,9 @@ Guarantees:
 - An append that returned is on disk, fsynced (with sync "always").
 - Appends are in the file in the order of their calls.
 - A failed write or sync is never retried. The segment is abandoned: all unacknowledged
-  appends fail with DurabilityFailed, and `segment` advances. Callers rely on this
-  invariant: *after an append to segment n failed, nothing is ever appended to n again*,
-  so no entry depends on a series record that may be lost.
+  appends fail with DurabilityFailed, and the log moves on to the next segment. Callers
+  rely on this invariant: *after an append to segment n failed, nothing is ever appended
+  to n again*, so no entry depends on a series record that may be lost.
 
 Start: `start()`, then appends on the event loop. Stop: `await stop()`.
 """
@@ -54,10 +54,11 @@ RETRY_NS_MAX = 5_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class LogSettings:
-    """How a log writes.
+    """The settings of a write-ahead log.
 
     Attributes:
-        ingester: written to every segment's header, for information only.
+        ingester: the instance id, written to every segment's header, for information
+            only.
         sync: when written bytes are synced: `always` before an append returns,
             `interval` at least every `sync_interval_ns`, `never` only by the OS.
         queue_bytes_max: `check` refuses appends while this many bytes are queued.
@@ -81,10 +82,11 @@ class LogStats:
 
 
 class SegmentWriter:
-    """The one file of a log that is open for writing, if any.
+    """Writes and syncs a WAL's segment files, with at most one file open at a time.
 
     Attributes:
-        stats: counters; the caller counts records, this class the rest.
+        stats: counters; the caller updates `records` and `bytes`, this class the
+            others.
         unavailable: why the last write failed; "" if it succeeded.
         retry_at_ns: the end of the back-off, on the monotonic clock.
     """
@@ -145,7 +147,7 @@ class SegmentWriter:
         return self._file.bytes
 
     def seconds_to_sync(self) -> float | None:
-        """Return how long the next sync may wait; None if none is due."""
+        """Return the seconds until the next periodic sync; None if none is needed."""
         if not self._unsynced:
             return None
         due_ns = self._synced_ns + self._sync_interval_ns
@@ -165,7 +167,7 @@ class SegmentWriter:
         self._unsynced = False
 
     def close(self) -> None:
-        """Close the file, synced as the setting requires.
+        """Close the file; sync it first if the sync mode requires that.
 
         Raises: DurabilityFailed; it is closed nevertheless.
         """
@@ -199,7 +201,7 @@ class _Append(NamedTuple):
 
 
 class Log:
-    """Segment files of one folder, appended to by one thread.
+    """A write-ahead log: one folder of segment files, written by a single thread.
 
     `check`, `append` and `rotate` are called on the event loop only, and take effect in
     the order of the calls.
@@ -231,7 +233,7 @@ class Log:
         self._stopping = False
 
     def start(self, *, segment_min: int = 1) -> None:
-        """Start after the existing segments; call on the event loop.
+        """Start the writer thread with a new segment number; call on the event loop.
 
         Makes the folder, writes nothing yet: a full disk does not prevent a
         start. Existing segments are never appended to.
@@ -300,8 +302,8 @@ class Log:
 
         Args:
             records: written next to each other, in order.
-            segment: `Log.segment` when the records' refs were chosen. If the segment
-                has changed since, the append fails.
+            segment: the value of `Log.segment` at the time the records' refs were
+                chosen. If the segment has changed since, the append fails.
         """
         assert self._loop is not None
         assert records
@@ -321,7 +323,8 @@ class Log:
                 done.set_exception(NotReady("the write-ahead log is stopping"))
             else:
                 if not self._queue:
-                    # Appends that are ready now, of other tenants, share the sync.
+                    # Wake the writer only in the next loop iteration, so that other
+                    # tenants' pending appends share the sync.
                     self._loop.call_soon(self._wake)
                 self._queue.append(item)
                 self._queued_bytes += item.bytes
@@ -339,7 +342,8 @@ class Log:
     def rotate(self) -> list[SegmentRef]:
         """Begin a new segment; return the segments appended to since the last call.
 
-        There are several if a write failed. Cheap: the thread does the work.
+        Several segments are returned if a write failed. The call is cheap, because the
+        writer thread does the I/O.
         """
         with self._changed:
             self._header = self._new_header(self._header.number + 1)
@@ -348,7 +352,10 @@ class Log:
         return list(appended.values())
 
     def release(self, refs: Iterable[SegmentRef]) -> None:
-        """Note segments whose entries are durable elsewhere; any thread."""
+        """Mark segments for deletion because their entries are durable elsewhere.
+
+        Callable from any thread.
+        """
         with self._changed:
             self._released.update(refs)
 
@@ -359,7 +366,7 @@ class Log:
         """
         with self._changed:
             refs = sorted(self._released)
-            # The writer thread may not even have created these yet.
+            # The writer thread may not have created the files of these segments yet.
             pending = {item.header.number for item in (*self._in_flight, *self._queue)}
         delete_covered(self._folder, refs)
         with self._changed:
@@ -380,7 +387,7 @@ class Log:
         seed = int.from_bytes(os.urandom(4), "little")
         return SegmentHeader(number, seed, self._settings.ingester)
 
-    # The writer thread, from here to the end of the class.
+    # The remaining methods of this class run on the writer thread.
 
     def _run(self) -> None:
         try:

@@ -14,7 +14,7 @@ The columns of a series record are `ref` u32 and `labels` large_string, the cano
 text. Old series records are only read; they have strings in label order: name, value,
 name, value, … The columns of an entries record are `ref` u32, `timestamp` i64 (ns),
 `line` large_string, one large_string `md:<name>` per name of the header, and
-`metadata_rest` map<large_string, large_string> if flag 1 is set.
+`metadata_rest` map<large_string, large_string> if the lowest bit of `flags` is set.
 
 A ref identifies a stream of the tenant within one segment: a series record
 comes before the first entry with its ref, in the same segment, so that every
@@ -130,7 +130,7 @@ def decode_series(payload: Buffer) -> SeriesRecord:
 
 
 def decode_old_series(payload: Buffer) -> SeriesRecord:
-    """Return the series of a record as earlier versions wrote it.
+    """Decode a series record in the format that earlier versions wrote.
 
     Raises: CorruptData if the payload is not of the format.
     """
@@ -158,7 +158,7 @@ def _one_series(buf: Decbuf) -> tuple[int, LabelSet]:
 
 
 def encode_entries(tenant: str, refs: Refs, batch: EntryBatch) -> WalRecord:
-    """Return the record of the batch's rows.
+    """Encode the batch's rows as an entries record.
 
     Args:
         refs: u32[n], the ref of each row's stream.

@@ -1,7 +1,7 @@
 """Read a WAL folder back after a stop or a crash; quarantine damage.
 
-Does I/O: maps one segment at a time. Whether bytes are records is decided by
-`ingester.wal.segment`.
+Does I/O: maps one segment at a time. `ingester.wal.segment` tells valid records from
+damaged bytes.
 
 Guarantees:
 - Every record that was acknowledged and is not corrupted is replayed, in the order in
@@ -41,12 +41,11 @@ class ReplayStats:
 
     Attributes:
         bytes: length of the segments read.
-        torn_bytes: at the ends of segments, from writes that were cut off and
-            never acknowledged.
-        quarantined: spans of bytes that are damaged or cannot be decoded.
-        quarantined_bytes: their length.
-        reasons: what is wrong with the first REASONS_MAX of them, with file
-            and byte.
+        torn_bytes: the bytes of incomplete, unacknowledged writes at the ends of
+            segments.
+        quarantined: the number of byte ranges that are damaged or cannot be decoded.
+        quarantined_bytes: the total length of these ranges.
+        reasons: the problem, file and offset of each of the first REASONS_MAX ranges.
     """
 
     segments: int = 0
@@ -59,18 +58,18 @@ class ReplayStats:
 
 
 Replayed: TypeAlias = SeriesRecord | EntriesRecord | SegmentRef
-"""A `SegmentRef` follows the last record of its segment."""
+"""An item that `replay` yields: a record, or a `SegmentRef` that ends a segment."""
 
 
 def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
-    """Yield the records and the end of each segment, in the order of their numbers.
+    """Yield each segment's records and then its `SegmentRef`, oldest segment first.
 
-    Columns of a record point into the mapped segment, which stays mapped as long as one
-    of them is in use, even after the file was deleted.
+    Columns of a record point into the mapped segment, which stays mapped as long as any
+    such column is in use, even after the file was deleted.
 
     Raises:
-        UnknownVersion: a segment of another version, or a record of a kind that
-            this version does not know. Nothing of it was changed.
+        UnknownVersion: a segment of another version, or a record of a kind that this
+            version does not know. That segment is left unchanged.
         CorruptData: the disk cannot read a segment.
         OSError: a file cannot be opened, or damage cannot be quarantined.
     """
@@ -150,7 +149,8 @@ def _quarantine(
         stats.reasons.append(f"{path}: {damage.reason}")
     folder = path.parent / QUARANTINE_FOLDER
     make_folder(folder)
-    # Replaying again makes no second copy, and other damage never overwrites this one.
+    # The name includes the offset and checksum, so a repeated replay makes no second
+    # copy, and different damage never overwrites this copy.
     damaged = segment.slice(damage.offset, length)
     copy = folder / f"{path.stem}-{damage.offset}-{crc32c(damaged):08x}.bytes"
     with copy.open("wb") as file:

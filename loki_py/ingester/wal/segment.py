@@ -9,7 +9,8 @@ Format (docs/formats/wal.md, version 1), integers little-endian:
 `crc` is the CRC-32C of the 124 bytes before it. The header is written twice, since
 without its `seed` no frame can be checked. Frames are those of `base.encoding.framing`
 with that seed; a frame's kind is a `RecordKind`. A series record is written as two
-equal frames, one after the other: without it no entry of its streams can be attributed.
+equal frames, one after the other: without that record, the labels of its streams'
+entries would be unknown.
 
 Pure: bytes in, bytes out. Files, fsync and rotation are the job of `ingester.wal.log`.
 
@@ -74,7 +75,7 @@ class SegmentHeader:
 
     Attributes:
         number: segments are replayed in the order of their numbers.
-        seed: random per segment; checksums of frame headers continue from it.
+        seed: a random number per segment; the initial value of frame header checksums.
         ingester: the writer, for information only; truncated to INGESTER_BYTES_MAX.
     """
 
@@ -129,7 +130,7 @@ def iter_records_or_damage(buffer: Buffer) -> Iterator[ValidFrame | DamagedRange
     A segment that ends inside its header is one torn span: it never had a record. A
     segment with both header copies corrupted is one damaged span.
 
-    Raises: UnknownVersion: versions are never guessed.
+    Raises: UnknownVersion if the segment has an unsupported version.
     """
     buffer = pa.py_buffer(buffer)
     try:

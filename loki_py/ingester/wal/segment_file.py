@@ -1,4 +1,4 @@
-"""One segment file that is being written, and the folder it is in.
+"""Write, list and delete WAL segment files.
 
 Does blocking I/O. `ingester.wal.log` decides which segment a record goes to, and
 handles failed writes.
@@ -25,12 +25,15 @@ from loki_py.model.segment_refs import SegmentRef
 SEGMENT_SUFFIX = ".wal"
 
 CACHED_BYTES_MAX = 1 << 20
-"""Synced bytes are dropped from the page cache in steps of this size. Only a replay
-reads them, and the next write can reuse pages that are still in the CPU's cache."""
+"""Synced bytes are dropped from the page cache in steps of this size.
+
+Only a replay reads those bytes again, and the next write can reuse pages that are still
+in the CPU's cache.
+"""
 
 _NUMBER_DIGITS = 10
 _WRITEV_BUFFERS_MAX = 1024
-"""More buffers in one call are refused by the kernel (IOV_MAX)."""
+"""The maximum number of buffers that the OS accepts in one `writev` (IOV_MAX)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +62,11 @@ def segment_numbers(folder: Path) -> list[int]:
 
 
 def is_covered(folder: Path, ref: SegmentRef) -> bool:
-    """Return whether the file with the ref's number is that segment, and not longer."""
+    """Return whether the segment file on disk holds only data that `ref` describes.
+
+    The file must match the ref's checksum or, if the ref has none, have the same seed
+    and be no longer.
+    """
     try:
         with segment_path(folder, ref.number).open("rb") as file:
             header = decode_header(file.read(SEGMENT_HEADER_BYTES))
@@ -73,7 +80,7 @@ def is_covered(folder: Path, ref: SegmentRef) -> bool:
 
 
 def delete_covered(folder: Path, refs: Iterable[SegmentRef]) -> None:
-    """Durably delete the segments that are `is_covered`; other files stay.
+    """Durably delete the segments for which `is_covered` is true; other files stay.
 
     Raises: OSError.
     """
@@ -92,7 +99,7 @@ class SegmentFile:
 
     Attributes:
         number: the segment's number.
-        bytes: its length up to the last `keep`.
+        bytes: the acknowledged length of the file, as of the last call of `keep`.
     """
 
     __slots__ = (
