@@ -2,7 +2,7 @@
 
 A row whose keys differ from the previous row's starts a new table. Footers and
 directories are read, log data is not decoded; with `check`, its checksums are verified.
-Times are ns, inclusive. Pure.
+Times are in nanoseconds, and ranges are inclusive. Pure.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,9 +26,9 @@ NOT_CHECKED = "not checked"
 
 
 def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
-    """Yield the pack itself, its sections, its row groups, then its chunks.
+    """Yield rows that describe the pack, its sections, row groups and chunks.
 
-    Raises: CorruptData if header or footer are not a pack's.
+    Raises: CorruptData if the buffer has no valid pack footer.
     """
     footer = PackFooter.decode(buffer, object_bytes=len(buffer))
     chunks = footer.chunks
@@ -59,9 +59,9 @@ def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
 
 
 def block_file_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
-    """Yield the file itself, its tenants, its blocks, then its streams.
+    """Yield rows that describe the file, its tenants, blocks and streams.
 
-    Raises: CorruptData if header, footer or trailer are not a block file's.
+    Raises: CorruptData if the header, footer or trailer is invalid.
     """
     file = BlockFile(buffer)
     yield {

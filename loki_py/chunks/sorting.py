@@ -42,7 +42,8 @@ def sort_and_deduplicate(
     batch that is already in order is returned as it is.
 
     Args:
-        ranks: by position in `streams`; `stream_ranks` if None.
+        ranks: the sort rank of each stream in `batch.streams`; None to use
+            `stream_ranks`.
     """
     if len(batch) == 0:
         return batch, 0
@@ -57,7 +58,7 @@ def sort_and_deduplicate(
     repeated = _later_equals(batch, order, same) if same.any() else _NO_ROWS
     if order is None and len(repeated) == 0:
         return batch, 0
-    # One copy of the columns, whatever was found.
+    # Sort and drop duplicates in one step, so the columns are copied only once.
     rows = np.arange(len(batch)) if order is None else order
     return batch.take(np.delete(rows, repeated)), len(repeated)
 
@@ -73,7 +74,10 @@ def rows_of_equal_times(stream: StreamIndex, timestamp_ns: Timestamps) -> Rows:
 
 
 def repeated_rows(batch: EntryBatch) -> Rows:
-    """Return the rows that equal an earlier one, ascending; needs one row or more."""
+    """Return the rows that duplicate an earlier row, ascending.
+
+    The batch must not be empty.
+    """
     order = np.lexsort((batch.timestamp_ns, batch.stream))
     stream, timestamp_ns = batch.stream[order], batch.timestamp_ns[order]
     same = (stream[1:] == stream[:-1]) & (timestamp_ns[1:] == timestamp_ns[:-1])
@@ -109,7 +113,7 @@ def duplicate_rows(batches: Sequence[EntryBatch]) -> list[Rows]:
 
 
 def stream_ranks(streams: Sequence[LabelSet], stream: StreamIndex) -> StreamIndex:
-    """Return, by position in `streams`, where the stream comes in file order.
+    """Return each stream's rank in file order, indexed by position in `streams`.
 
     Equal label sets get equal ranks. Only streams that occur in `stream` are
     ranked; the ranks of the others are undefined.
@@ -122,7 +126,7 @@ def stream_ranks(streams: Sequence[LabelSet], stream: StreamIndex) -> StreamInde
     if distinct is not None:
         ranks[used] = distinct
         return ranks
-    # The same stream twice, or two whose fingerprints are equal.
+    # A stream is listed twice, or two fingerprints collide: sort by text as well.
     listed = sorted(range(len(used)), key=lambda at: file_order_of(found[at]))
     texts = [found[at].text for at in listed]
     steps = [before != after for before, after in pairwise(texts)]
@@ -210,7 +214,7 @@ def _in_several_batches(
 
 
 def _entry_ids(batch: EntryBatch, keys: Sequence[npt.NDArray[np.integer]]) -> _Ints:
-    """Return int64[n], equal exactly for rows with equal keys and equal content."""
+    """Return an id per row; ids are equal exactly if keys, line and metadata match."""
     batch = with_names_as_columns(batch, batch.metadata)
     columns = [*keys, _text_ids(batch.line)]
     columns += [_text_ids(values) for values in batch.metadata.values()]
@@ -226,8 +230,8 @@ def _text_ids(values: "pa.Array") -> _Ints:
 
 
 def _rest_ids(rest: "pa.MapArray") -> _Ints:
-    # Python per row is fine here: only rows that agree in everything else, of
-    # tenants with more names than columns, come this far.
+    # A Python loop is fine here. It sees only suspected duplicates, and only for
+    # tenants with more metadata names than columns.
     seen: dict[object, int] = {}
     pairs = rest.to_pylist()
     return np.array(
@@ -240,12 +244,12 @@ def _rest_ids(rest: "pa.MapArray") -> _Ints:
 
 
 def _group_ids(columns: Sequence[npt.NDArray[np.integer]]) -> _Ints:
-    """Return int64[n] below n, equal exactly for rows that agree in every column."""
+    """Return an id below n for each of n rows; rows share an id if they are equal."""
     return _dense_ids(_packed(columns))
 
 
 def _packed(columns: Sequence[npt.NDArray[np.integer]]) -> npt.NDArray[np.uint64]:
-    """Return uint64[n], equal exactly for rows that agree in every column.
+    """Return a uint64 key per row; keys are equal exactly if all columns are equal.
 
     Columns are packed into the bits of one number. If the next column does not fit,
     the values are first replaced by dense ids.

@@ -1,4 +1,4 @@
-"""Small tables: as text, for the metadata of Parquet files, and as columns."""
+"""Encode small tables as text for Parquet metadata, and convert their columns."""
 
 import base64
 import binascii
@@ -24,7 +24,7 @@ def text_of_table(table: pl.DataFrame) -> str:
 
 
 def table_of_text(text: str, columns: dict[str, type[pl.DataType]]) -> pl.DataFrame:
-    """Return the table that was written, which must have these columns.
+    """Decode the output of `text_of_table`; the table must have these columns.
 
     Raises: Undecodable.
     """
@@ -53,10 +53,10 @@ def numbers_of(
 
 
 def starts_of(number: "pa.Array", count: int) -> npt.NDArray[np.int64]:
-    """Return the first row of each number below `count`, followed by the end.
+    """Return the row at which each value in range(count) starts, then the end row.
 
     Args:
-        number: ascending.
+        number: a column sorted in ascending order.
     """
     starts: npt.NDArray[np.int64] = np.searchsorted(
         number.to_numpy(), np.arange(count + 1)

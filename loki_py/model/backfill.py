@@ -10,7 +10,7 @@ VERBATIM = "verbatim=true"
 """The query parameter for storing entries unchanged."""
 
 RETENTION = "retention"
-"""The key of `BackfillResult.hidden` that is not the id of a delete request."""
+"""The key in `BackfillResult.hidden` for entries hidden by retention."""
 
 ERRORS_MAX = 10
 """Maximum number of error messages in a result; the counts are not capped."""
@@ -22,7 +22,8 @@ class BackfillResult(msgspec.Struct):
     Attributes:
         stored: entries that are durable, hidden ones included.
         refused: entries that were rejected; a retry would be rejected too.
-        hidden: stored entries that are hidden by retention or by each delete request.
+        hidden: the number of stored entries that are hidden, keyed by the id of the
+            delete request or by RETENTION.
         errors: why entries were rejected.
         tenant: the tenant that the entries were stored for.
     """

@@ -21,7 +21,7 @@ METADATA_COLUMNS_MAX = 100
 """How many structured-metadata names get a column; further names share a map."""
 
 LEVEL_NAMES = ("detected_level", "level")
-"""These names have priority for a column."""
+"""The metadata names of the log level; they are the first to get their own columns."""
 
 VIEW_BYTES = 16
 """The size of a string view, which points to a line that is read in place."""
@@ -30,7 +30,10 @@ REST_TYPE = pa.map_(pa.large_string(), pa.large_string())
 
 _OFFSET = struct.Struct("=q")
 _CELLS_MAX = 1 << 13
-"""Short columns are measured together, up to this many values: calls are expensive."""
+"""The maximum number of values whose sizes are computed in one call.
+
+Short metadata columns are combined up to this limit, because each call is expensive.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,15 +45,15 @@ class EntryBatch:
 
     Attributes:
         streams: the label sets that the rows refer to; rows need not cover all.
-        stream: uint32[n], row to position in `streams`.
+        stream: uint32[n], the position of each row's stream in `streams`.
         timestamp_ns: int64[n].
         line: large_string[n], or string_view[n] if lines were requested in place;
             None if lines were not loaded.
-        metadata: name to nullable large_string[n]; null means the entry has no
-            such name, and so does "", which entries of earlier versions may have.
-            At most METADATA_COLUMNS_MAX names.
+        metadata: maps up to METADATA_COLUMNS_MAX names to nullable large_string[n].
+            Null means that the entry lacks the name. So does "", which entries written
+            by earlier versions may have.
         metadata_rest: map<large_string, large_string>[n] with the names beyond
-            METADATA_COLUMNS_MAX; None where there are none, as almost always.
+            METADATA_COLUMNS_MAX; None if there are no such names, as is usual.
         fields: the parsed fields of the lines, by name, if they were requested.
             The query then does not need the lines themselves.
         found: a string that a search has found in each of the lines, or "".
@@ -70,7 +73,7 @@ class EntryBatch:
 
     @property
     def held_bytes(self) -> int:
-        """The columns' size in memory; lines read in place are in a file."""
+        """The columns' size in memory, excluding line text that stays in a file."""
         line = self.line
         if isinstance(line, pa.StringViewArray):
             size = VIEW_BYTES * len(line)
@@ -87,7 +90,7 @@ class EntryBatch:
         return value_bytes_of(self.line)
 
     def metadata_bytes(self) -> npt.NDArray[np.int64]:
-        """Return per entry the bytes of metadata names and values, int64[n]."""
+        """Return the size of each entry's metadata names and values, int64[n]."""
         columns, count = self.metadata, len(self)
         total = np.zeros(count, dtype=np.int64)
         step = max(_CELLS_MAX // max(count, 1), 1)
@@ -162,7 +165,7 @@ class EntryBatch:
 
 
 def _span_bytes(values: "pa.LargeStringArray") -> int:
-    """Return the bytes from the first value to the last; nulls rarely have any."""
+    """Return the total size of the values, including any bytes stored under nulls."""
     if not len(values):
         return 0
     offsets, first = values.buffers()[1], _OFFSET.size * values.offset
@@ -172,14 +175,14 @@ def _span_bytes(values: "pa.LargeStringArray") -> int:
 
 
 def _held_bytes_of(values: "pa.LargeStringArray") -> int:
-    """Return about `values.nbytes`, which takes several times as long."""
+    """Estimate `values.nbytes`; calling that property is several times slower."""
     return _span_bytes(values) + _OFFSET.size * len(values)
 
 
 def _pair_bytes(
     names: Sequence[str], columns: "Sequence[pa.LargeStringArray]"
 ) -> npt.NDArray[np.int64]:
-    """Return per row the bytes of the names and values that are not null."""
+    """Return each row's total size of names and values, skipping null values."""
     joined = columns[0] if len(columns) == 1 else pa.concat_arrays(columns)
     offsets, shape = offsets_of(joined), (len(columns), -1)
     sizes = (offsets[1:] - offsets[:-1]).reshape(shape)
@@ -318,7 +321,7 @@ def joined(batches: Sequence[EntryBatch]) -> EntryBatch:
 
 
 def within_columns_max(batch: EntryBatch) -> EntryBatch:
-    """Return the batch with the names beyond METADATA_COLUMNS_MAX moved to the map."""
+    """Move the metadata columns beyond METADATA_COLUMNS_MAX into `metadata_rest`."""
     if len(batch.metadata) <= METADATA_COLUMNS_MAX:
         return batch
     return with_names_in_rest(batch, keep=_names_with_columns(batch.metadata))
@@ -330,9 +333,9 @@ def _names_with_columns(names: Iterable[str]) -> list[str]:
 
 
 def with_names_as_columns(batch: EntryBatch, names: Iterable[str]) -> EntryBatch:
-    """Return the batch with these names moved from the map to columns.
+    """Return the batch with these names moved from `metadata_rest` to columns.
 
-    It may then have more than METADATA_COLUMNS_MAX.
+    The result may have more than METADATA_COLUMNS_MAX metadata columns.
     """
     rest = batch.metadata_rest
     if rest is None:
@@ -361,7 +364,7 @@ def with_pairs(
 
 
 def with_names_in_rest(batch: EntryBatch, *, keep: Sequence[str]) -> EntryBatch:
-    """Return the batch with every metadata column outside `keep` moved to the map."""
+    """Move every metadata column that is not in `keep` into `metadata_rest`."""
     moved = {n: v for n, v in batch.metadata.items() if n not in set(keep)}
     if not moved:
         return batch

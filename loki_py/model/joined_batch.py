@@ -17,7 +17,7 @@ from loki_py.model.labels import normalized_name
 
 
 class NotJoinable(Exception):
-    """These pushes would affect each other; fewer of them may be joined."""
+    """The pushes would affect each other if joined; a smaller group may still work."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,14 +34,14 @@ class JoinedBatch:
 
     @classmethod
     def of(cls, batch: EntryBatch) -> "JoinedBatch":
-        """Return a single push."""
+        """Wrap the batch of a single push."""
         return cls(batch, (0, len(batch)), (0, len(batch.streams)))
 
     @classmethod
     def concat(cls, parts: "Sequence[JoinedBatch]") -> "JoinedBatch":
-        """Return the pushes of all parts.
+        """Concatenate several joined batches into one.
 
-        Raises: NotJoinable if some metadata would lose its column.
+        Raises: NotJoinable if they have more than METADATA_COLUMNS_MAX metadata names.
         """
         if len(parts) == 1:
             return parts[0]
@@ -57,7 +57,7 @@ class JoinedBatch:
         return len(self.row_edges) - 1
 
     def sums_of(self, by_row: npt.NDArray[np.int64 | np.bool_]) -> list[int]:
-        """Return the sum of each push's values."""
+        """Sum an array with one value per row separately for each push."""
         if len(self) == 1:
             return [int(by_row.sum())]
         totals = np.append(0, by_row.cumsum()).take(self.row_edges)
@@ -102,8 +102,10 @@ class JoinedBatch:
 def check_distinct_names(names: Collection[str]) -> None:
     """Check names that will become label names, in a batch of several pushes.
 
-    Raises: NotJoinable if the batch may have more names, or if two normalize to the
-        same name. Their order decides which wins, and another push may have set it.
+    Raises: NotJoinable if the names reach METADATA_COLUMNS_MAX, so that the batch may
+        have further names; or if two names normalize to the same label name. Column
+        order decides which of the two wins, and another push may have determined that
+        order.
     """
     is_full = len(names) >= METADATA_COLUMNS_MAX
     if is_full or len(set(map(normalized_name, names))) < len(names):

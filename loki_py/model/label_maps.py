@@ -23,7 +23,7 @@ class Pairs(NamedTuple):
 
 
 def pairs_of_columns(columns: "Mapping[str, pa.LargeStringArray]") -> list[Pairs]:
-    """Return the values that are not null."""
+    """Return each column's non-null values as `Pairs`, named after the column."""
     found = []
     for name, values in columns.items():
         rows = np.flatnonzero(~null_mask_of(values))
@@ -46,7 +46,7 @@ def map_of_pairs(parts: Iterable[Pairs], rows_count: int) -> "pa.MapArray":
 
 
 def map_of_labels(labels: Sequence[Labels], index: Rows) -> "pa.MapArray":
-    """Return `labels[i] for i in index`."""
+    """Return a map column with one row, `labels[i]`, for each i in `index`."""
     used, place = np.unique(index, return_inverse=True)
     chosen = [labels[i] for i in used.tolist()]
     names, values = (

@@ -48,8 +48,8 @@ class LabelSet:
     Two streams are the same stream if and only if their tenant and their
     label sets are equal; input order and spacing never matter.
 
-    There may be a million of them. So each attribute is computed from the others on
-    first access, and is a plain slot from then on.
+    A process may hold a million label sets. So each attribute is computed from the
+    others on first access, and is a plain slot from then on.
 
     Attributes:
         pairs: (name, value), sorted by name, names unique, values not empty.
@@ -132,7 +132,7 @@ def pairs_of_canonical(text: str) -> tuple[tuple[str, str], ...]:
     """Parse canonical text into pairs, without validating it."""
     if "\\" in text:
         return tuple([(m[1], _unescaped(m[2])) for m in _PAIR.finditer(text)])
-    # {a= 1 , b= 2 }: names before values, and one token more at the end.
+    # Splitting {a="1", b="2"} at quotes gives names and values in turn, then a `}`.
     parts = text.split('"')
     names = [name[2:-1] for name in parts[2:-1:2]]
     return tuple(zip([parts[0][1:-1], *names], parts[1::2], strict=False))

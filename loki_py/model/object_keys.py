@@ -70,7 +70,7 @@ def pattern_day_prefix(tenant: str, *, about_ns: int) -> str:
 
 
 def day_prefix(tenant: str, kind: ObjectKind, timestamp_ns: int) -> str:
-    """Return the key prefix of a kind and day; later days sort after it."""
+    """Return the key prefix for an object kind and day; later days sort higher."""
     return f"{prefix_of(tenant, kind)}{day_of(timestamp_ns)}/"
 
 

@@ -1,8 +1,8 @@
 """Rows of patterns: how many lines of a stream had which pattern, and when.
 
 A row counts the lines of one stream and level that had one pattern in one span
-of time. The same row may occur twice; the code that merges rows defines what that
-means.
+of time. The same stream, level, pattern and span may occur in several rows; the code
+that merges rows decides how to combine them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,7 +19,7 @@ from loki_py.model.runs import StreamRuns
 from loki_py.model.tombstones import StreamTombstones, Tombstones
 
 SPAN_NS = 10_000_000_000
-"""Times are starts of spans of this length, counted from 1970."""
+"""The length of a row's time span; a row's `time` is a multiple of this length."""
 
 PatternRows: TypeAlias = "pa.Table"
 
@@ -125,7 +125,7 @@ def live_rows(rows: PatternRows, tombstones: Tombstones) -> PatternRows:
 def untouched_rows(rows: PatternRows, tombstones: Tombstones) -> PatternRows:
     """Return the rows that cannot include a deleted or expired line.
 
-    Their dictionaries retain no strings of the other rows.
+    Strings used only by dropped rows are removed from the dictionaries too.
     """
     if not len(rows):
         return rows

@@ -26,10 +26,10 @@ class Categories:
     """The labels of a log result's rows that are not stream labels.
 
     Attributes:
-        structured_metadata: the distinct combinations that occur.
-        structured_metadata_index: int64[n], row to position in those.
+        structured_metadata: the distinct combinations of structured metadata.
+        structured_metadata_index: int64[n], each row's index in `structured_metadata`.
         parsed: the distinct combinations of parsed labels.
-        parsed_index: int64[n], row to position in those.
+        parsed_index: int64[n], each row's index in `parsed`.
     """
 
     structured_metadata: Sequence[Labels]
@@ -71,8 +71,8 @@ class Matrix:
         timestamp_ns: int64[p], the time of each step.
         offsets: int64[s + 1]; points [offsets[i], offsets[i + 1]) are those of series
             i, at least one, oldest first.
-        step: int64[n], of each point.
-        value: float64[n]; NaN and infinities are values.
+        step: int64[n], each point's index in `timestamp_ns`.
+        value: float64[n]; NaN and infinities are valid values, not gaps.
     """
 
     labels: Sequence[Labels]

@@ -11,7 +11,7 @@ import pyarrow as pa
 from loki_py.model.batch import LEVEL_NAMES, Rows, StreamIndex, Timestamps
 
 ROLLUP_NAMES = LEVEL_NAMES
-"""The metadata by which rollups are split: what Grafana's histogram groups by."""
+"""The metadata names that rollups are split by; Grafana's histogram groups by them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,8 +21,8 @@ class Rollups:
     Attributes:
         stream: position in the scan's streams.
         min_ns: a timestamp that is in the same query bucket as all the group's entries.
-        kind: position in the columns of `kinds`.
-        kinds: by metadata name, its value in each combination that occurs.
+        kind: the group's combination of metadata values, as a row index into `kinds`.
+        kinds: a table of the combinations that occur, with a column per metadata name.
         entries, line_bytes, metadata_bytes: the sums.
     """
 
@@ -43,7 +43,7 @@ class RollupQuery(Protocol):
 
     @property
     def rollup_metadata(self) -> frozenset[str] | None:
-        """The metadata names whose values it reads; None for all."""
+        """The metadata names whose values the query reads; None for all."""
         ...
 
     def are_in_one_bucket(self, min_ns: Rows, max_ns: Rows) -> npt.NDArray[np.bool_]:

@@ -27,7 +27,7 @@ class StreamRuns:
 
     @classmethod
     def of(cls, stream: StreamIndex, timestamp_ns: Timestamps) -> "StreamRuns":
-        """Return the exact runs of rows, fastest if a stream's rows are adjacent."""
+        """Compute exact runs from rows; fastest if each stream's rows are adjacent."""
         if len(stream) == 0:
             return cls(stream, timestamp_ns, timestamp_ns)
         starts = run_starts(stream)
@@ -59,7 +59,7 @@ class StreamRuns:
 
 
 def run_starts(keys: "np.typing.NDArray[np.integer]") -> Rows:
-    """Return the first row of each run of equal neighbours."""
+    """Return the start index of each run of consecutive equal keys."""
     is_start = np.empty(len(keys), np.bool_)
     is_start[:1] = True
     np.not_equal(keys[1:], keys[:-1], out=is_start[1:])
@@ -76,7 +76,8 @@ class TimeRuns:
         numbers: maps the source's stream number to a position in `streams`.
         stream: uint32[k], the source's number of each run's stream.
         rows: int64[k], how many rows each run has, possibly none.
-        timestamp_ns: run after run, in several arrays; ascending within a run.
+        timestamp_ns: the timestamps of all runs in order, split over several arrays;
+            ascending within a run.
     """
 
     streams: Sequence[LabelSet]

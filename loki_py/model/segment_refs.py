@@ -11,8 +11,8 @@ class SegmentRef(NamedTuple):
     beginning of a segment.
 
     Attributes:
-        crc: of all bytes of a damaged segment, to tell it from an intact copy. Block
-            files never refer to a damaged segment.
+        crc: set only for a damaged segment: the checksum of all its bytes, to tell it
+            from an intact copy. Block files never refer to a damaged segment.
     """
 
     number: int

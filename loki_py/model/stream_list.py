@@ -1,7 +1,7 @@
 """Label sets of many streams, with columns of their labels.
 
-Most queries need one label of all streams. Building a dict per stream takes ten times
-as long as building a column, and more memory.
+Most queries need one label's value for each stream. Building a dict per stream takes
+ten times as long as building a column, and uses more memory.
 """
 
 from abc import abstractmethod
@@ -18,10 +18,13 @@ import pyarrow.compute as pc
 from loki_py.model.labels import LabelSet
 
 LISTED_MIN = 10_000
-"""Sources return this many streams or more as a `StreamList`, without their dicts."""
+"""With at least this many streams, sources return a `StreamList` without dicts."""
 
 SEARCHED_MIN = 256
-"""For fewer streams, making their dicts costs less than compiling a search."""
+"""With at least this many streams, a regex extracts a label from the label texts.
+
+For fewer streams, building their dicts costs less than compiling the regex.
+"""
 
 MISSING = -1
 """The code of a label that a stream does not have."""
@@ -34,8 +37,8 @@ class LabelColumn(NamedTuple):
     """One label of many streams, dictionary-encoded.
 
     Attributes:
-        codes: by stream, the position of its value in `values`, or MISSING.
-        values: distinct; some may be unused.
+        codes: for each stream, the position of its value in `values`, or MISSING.
+        values: the label's distinct values; some may be unused.
     """
 
     codes: npt.NDArray[np.int64]
@@ -52,15 +55,15 @@ class StreamList(Sequence[LabelSet]):
 
     @abstractmethod
     def coded(self, name: str) -> LabelColumn:
-        """Return a label of all streams."""
+        """Return one label's value for each stream, dictionary-encoded."""
 
     @staticmethod
     def of(streams: Sequence[LabelSet], *, is_reused: bool = False) -> "StreamList":
-        """Return a snapshot of the sequence.
+        """Return a snapshot of the label sets as a `StreamList`.
 
         Args:
-            is_reused: whether later queries get the same objects. Their dicts are then
-                worth making, because each object caches its own.
+            is_reused: whether later queries get the same `LabelSet` objects. Building
+                label dicts then pays off, because each `LabelSet` caches its dict.
         """
         if isinstance(streams, StreamList):
             return streams
@@ -69,7 +72,7 @@ class StreamList(Sequence[LabelSet]):
 
 
 class _ListOfObjects(StreamList):
-    """Label sets that are objects already; a column is made on first use."""
+    """A `StreamList` of existing `LabelSet` objects; columns are built on first use."""
 
     def __init__(self, streams: Sequence[LabelSet], *, is_searched: bool) -> None:
         self._streams = streams

@@ -1,8 +1,8 @@
 """Tombstones: which entries are deleted or expired, wherever they are stored.
 
 A delete request has a selector, a time range and an optional filter; retention sets a
-maximum age per stream. Queries skip these entries, and the compactor does not rewrite
-them; both use `Tombstones.over(streams)`.
+maximum age per stream. Queries skip these entries, and the compactor drops them when
+it rewrites packs; both use `Tombstones.over(streams)`.
 
 Pure: the caller supplies the current time.
 """
@@ -21,7 +21,7 @@ from loki_py.model.runs import StreamRuns
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 RowTest: TypeAlias = Callable[[EntryBatch], Mask]
-"""Returns which entries of a batch, with all its columns, pass a filter."""
+"""A function that takes a batch with all columns and marks the entries that pass."""
 
 FIRST_NS = int(np.iinfo(np.int64).min)
 
@@ -33,10 +33,10 @@ class Tombstone:
     Attributes:
         matchers: a stream must match all of them.
         start_ns, end_ns: the half-open interval [start_ns, end_ns).
-        filter: the filter that entries must also pass, as text; "" if none. It is
-            compared in place of `passes`.
-        passes: returns which entries pass it; None if all do.
-        id: of the delete request.
+        filter: the filter that entries must also pass, as text; "" if none. Equality
+            checks compare this text instead of `passes`.
+        passes: the filter as a function; None if there is no filter.
+        id: the id of the delete request.
     """
 
     matchers: tuple[Matcher, ...]
@@ -70,7 +70,7 @@ class Retention:
 
     Attributes:
         period_ns: for streams that none of `streams` matches; 0 means for ever.
-        streams: periods of some streams.
+        streams: rules that override the period for matching streams.
     """
 
     period_ns: int = 0
@@ -147,7 +147,7 @@ NO_TOMBSTONES = Tombstones()
 
 
 class StreamTombstones:
-    """Tombstones matched against the streams that `stream` columns index.
+    """Tombstones bound to a list of streams, which the `stream` columns refer to.
 
     Each stream is matched once, at its first use. Thread-safe.
     """
@@ -160,7 +160,7 @@ class StreamTombstones:
         self._retained_from_ns = np.full(len(streams), FIRST_NS)
 
     def touched(self, runs: StreamRuns) -> Mask:
-        """Return bool by run, whether any entry in it may be removed."""
+        """Return a mask of the runs that may contain a deleted or expired entry."""
         found: Mask = runs.min_ns < self.tombstones.expiry_ns
         for request in self.tombstones.requests:
             found |= (runs.min_ns < request.end_ns) & (runs.max_ns >= request.start_ns)
@@ -177,7 +177,7 @@ class StreamTombstones:
         return found
 
     def gone(self, runs: StreamRuns) -> Mask:
-        """Return bool by run, whether every entry in it is sure to be removed.
+        """Return a mask of the runs whose entries are certainly all deleted or expired.
 
         Several deletions may cover a run together.
         """
@@ -195,11 +195,11 @@ class StreamTombstones:
         return found
 
     def live(self, batch: EntryBatch) -> Mask:
-        """Return bool by row, whether the entry is neither deleted nor expired.
+        """Return a mask of the rows that are neither deleted nor expired.
 
         Args:
-            batch: with all columns if a deletion has a filter; `stream` refers to
-                the streams that this object was made for.
+            batch: must have all columns if any delete request has a filter. Its
+                `stream` column must refer to the streams that this object was made for.
         """
         stream, timestamp_ns = batch.stream, batch.timestamp_ns
         self._match(stream)
@@ -215,7 +215,7 @@ class StreamTombstones:
         return is_live
 
     def _match(self, stream: StreamIndex) -> None:
-        """Match the rules with streams that were not matched before."""
+        """Evaluate the delete and retention selectors for streams not seen before."""
         now_ns, retention = self.tombstones.now_ns, self.tombstones.retention
         for position in np.unique(stream[~self._is_known[stream]]).tolist():
             labels = self._streams[position]

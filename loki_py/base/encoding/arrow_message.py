@@ -6,7 +6,7 @@ from loki_py.base.encoding.checksum import Buffer
 from loki_py.base.encoding.writer_options import ipc_options
 
 COPIED_BYTES_MAX = 256 << 10
-"""Smaller batches are copied into one buffer, which is faster for them."""
+"""Batches up to this size are copied into one buffer, which is faster."""
 
 _OPTIONS = ipc_options()
 
@@ -23,7 +23,7 @@ def message_of(rows: "pa.RecordBatch") -> list[Buffer]:
 
 
 def buffers_of(rows: "pa.RecordBatch") -> list[Buffer]:
-    """Return the same bytes; the values of each column are a buffer, not a copy."""
+    """Return the bytes of `rows.serialize()` as buffers, without copying columns."""
     sink = _Sink()
     with pa.ipc.new_stream(sink, rows.schema, options=_OPTIONS) as writer:
         writer.write_batch(rows)

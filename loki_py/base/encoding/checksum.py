@@ -13,8 +13,8 @@ Buffer: TypeAlias = Any
 def crc32c(buffer: Buffer, *, seed: int = 0) -> int:
     """Return the CRC-32C of a buffer, continuing from the CRC `seed`."""
     if not isinstance(buffer, bytes | pa.Buffer):
-        # The C function takes only read-only buffers; a pyarrow Buffer wraps any other
-        # without a copy.
+        # The C function takes only read-only buffers; wrapping a writable buffer in a
+        # pyarrow Buffer avoids a copy.
         buffer = pa.py_buffer(buffer)
     crc: int = _extended(buffer, seed)
     return crc

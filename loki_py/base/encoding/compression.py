@@ -17,10 +17,13 @@ from loki_py.errors import BodyTooLarge, ValidationFailed
 
 CHUNK_BYTES = 1 << 20
 SNAPPY_RATIO_MAX = 32
-"""A snappy element expands 3 bytes to at most 64; a higher ratio means a bad header."""
+"""The highest plausible snappy ratio; a header that claims more is corrupt.
+
+A snappy element expands 3 bytes to at most 64.
+"""
 
 ZSTD_WINDOW_BYTES_MAX = 128 << 20
-"""The largest window that a zstd frame may need: that of compression level 22."""
+"""The largest zstd window that we accept, as used by compression level 22."""
 
 _ZSTD_END = b"\xff" * 64
 _ZSTD_END_FRAME = bytes.fromhex("28b52ffd 2040 030200 ff")

@@ -34,7 +34,7 @@ from loki_py.errors import BadChecksum, CorruptData, TruncatedData
 FRAME_ALIGNMENT = 8
 FRAME_HEADER_BYTES = 16
 FRAME_PAYLOAD_BYTES_MAX = 256 << 20
-"""A larger length in a header is rejected before it is used."""
+"""The maximum payload size; a header that claims more is rejected as corrupt."""
 
 FRAME_KIND_MIN = 1
 """Kind 0 is never used, so that zeros cannot pass as a frame."""
@@ -48,12 +48,12 @@ _SEARCH_STEP_BYTES = 1 << 20
 
 
 class ValidFrame(NamedTuple):
-    """One good frame.
+    """A frame that was decoded successfully.
 
     Attributes:
         offset: where its header starts.
         kind: the type of its payload; defined by the format that uses frames.
-        payload: a pyarrow Buffer on the reader's bytes, not a copy.
+        payload: a slice of the input buffer (a pyarrow Buffer), not a copy.
         end: where the next frame starts.
     """
 
@@ -64,14 +64,14 @@ class ValidFrame(NamedTuple):
 
 
 class DamagedRange(NamedTuple):
-    """Bytes that are not a valid frame, between valid ones or at the end.
+    """A range of invalid bytes, between valid frames or at the end of the input.
 
     Attributes:
-        offset: where they start.
-        end: where the next good frame, or the end of the bytes, is.
+        offset: where the range starts.
+        end: the offset of the next frame, or the end of the input.
         reason: the error message.
-        torn: the bytes end inside the frame or are all zeros, as after an interrupted
-            write; no frame follows.
+        torn: whether the input ends inside the frame or has only zeros left, as after
+            an interrupted write. No frame follows a torn range.
     """
 
     offset: int
@@ -85,7 +85,7 @@ def frame_bytes(payload_bytes: int) -> int:
 
 
 def encode_frame(kind: int, payload: Sequence[Buffer], *, seed: int) -> list[Buffer]:
-    """Return the buffers of one frame; the payload's are passed on, not copied."""
+    """Return the buffers of one frame; the payload's buffers are not copied."""
     assert FRAME_KIND_MIN <= kind <= FRAME_KIND_MAX
     length = sum(map(len, payload))
     assert length <= FRAME_PAYLOAD_BYTES_MAX
@@ -154,8 +154,8 @@ def iter_frames_or_damage(
 def find_frame(buffer: Buffer, offset: int, *, seed: int) -> int | None:
     """Return where the first good frame at or after `offset` starts.
 
-    `offset` is a multiple of FRAME_ALIGNMENT away from a frame's start. Cost is
-    a few vectorised passes over the bytes, not a step per byte.
+    `offset` must be aligned like a frame (FRAME_ALIGNMENT). The search makes a few
+    vectorised passes over the bytes instead of looping over them in Python.
     """
     buffer = pa.py_buffer(buffer)
     while len(buffer) - offset >= FRAME_HEADER_BYTES:

@@ -22,17 +22,20 @@ PARQUET_MAGIC = b"PAR1"
 """What a Parquet file begins and ends with."""
 
 KEY_TENANT = b"loki_py.tenant"
-"""The tenant whose data the file holds."""
+"""The metadata key for the tenant whose data the file holds."""
 
 KEY_WRITER = b"loki_py.writer"
-"""The instance that wrote it."""
+"""The metadata key for the instance that wrote the file."""
 
 _CHECK = struct.Struct("<I8s")
 _FOOTER_END = struct.Struct("<I4s")
 
 
 def with_check(parquet: "pa.Buffer", *, magic: bytes, what: str) -> bytes:
-    """Insert the check; `magic` marks the kind of file, `what` names it in errors."""
+    """Return the Parquet file with a checksum inserted before its footer.
+
+    `magic` marks the kind of file; `what` names the file in error messages.
+    """
     start = _footer_start(parquet, what)
     head, footer = parquet.slice(0, start), parquet.slice(start)
     crc = crc32c(footer, seed=crc32c(head))

@@ -7,7 +7,7 @@ _DECIMAL_UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 
 
 def size_text(size_bytes: int) -> str:
-    """Return a size in powers of 1,024, one decimal below ten: `1.5 GiB`.
+    """Format a size in binary units, with one decimal if below 10: `1.5 GiB`.
 
     Source: humanize.IBytes.
     """
@@ -15,7 +15,7 @@ def size_text(size_bytes: int) -> str:
 
 
 def decimal_size_text(size_bytes: int) -> str:
-    """Return a size in powers of 1,000, without a space: `1.5GB`.
+    """Format a size in decimal units, without a space: `1.5GB`.
 
     Source: humanize.Bytes.
     """

@@ -16,7 +16,7 @@ from loki_py.base.encoding.words import MASKS, words_of
 
 INLINE_BYTES = 12
 ROOT_BYTES_MAX = 2**31 - 1
-"""A position in a buffer has 31 bits."""
+"""The largest buffer that views can point into, since an offset has 31 bits."""
 
 Views: TypeAlias = npt.NDArray[np.uint32]
 Rows: TypeAlias = npt.NDArray[np.int64]
@@ -46,12 +46,12 @@ def lengths_of(values: "pa.StringViewArray") -> Rows:
 
 
 def viewed(views: Views, root: "pa.Buffer") -> "pa.StringViewArray":
-    """Return the column of views into one buffer."""
+    """Build a string column from views that all point into the buffer `root`."""
     return pa.Array.from_buffers(_VIEWS, len(views), [None, pa.py_buffer(views), root])
 
 
 def root_of(values: "pa.StringViewArray") -> "pa.Buffer | None":
-    """Return the only data buffer; None unless there is exactly one and no nulls."""
+    """Return the column's data buffer; None if it has nulls, or not exactly one."""
     buffers = values.buffers()
     return (
         buffers[-1] if len(buffers) == _ONE_BUFFER and not values.null_count else None
@@ -87,7 +87,7 @@ def viewed_in(root: "pa.Buffer", start: Rows, length: Rows) -> "pa.StringViewArr
 
 
 def taken(values: "pa.StringViewArray", rows: Rows) -> "pa.StringViewArray":
-    """Return the given rows of a column without nulls; its bytes are shared."""
+    """Return the given rows of a column without nulls; strings are not copied."""
     views = views_of(values).take(rows, axis=0)
     return pa.Array.from_buffers(
         _VIEWS,

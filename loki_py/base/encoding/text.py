@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8-sig"),
-    # Before UTF-16, whose mark it begins with.
+    # Must precede UTF-16: the UTF-32 LE mark starts with the UTF-16 LE mark.
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
@@ -33,7 +33,7 @@ codecs.register_error(_INVALID, _invalid)
 
 
 def encoding_of(start: bytes) -> str:
-    """Return the codec for a text with this start; it drops the byte order mark."""
+    """Detect a text's codec from its first bytes; the codec strips any BOM."""
     for mark, encoding in _MARKS:
         if start.startswith(mark):
             return encoding
@@ -52,7 +52,7 @@ def in_utf8(chunks: Iterable[bytes], encoding: str = "") -> Iterator[bytes]:
     Bytes that are invalid in the encoding come out as invalid UTF-8.
 
     Args:
-        encoding: "" to detect it.
+        encoding: the encoding of the chunks; "" to detect it automatically.
     """
     rest = iter(chunks)
     start = b""
@@ -74,7 +74,7 @@ def in_utf8(chunks: Iterable[bytes], encoding: str = "") -> Iterator[bytes]:
 def text_of(data: bytes) -> str:
     """Return the text of a file, with Unix line endings.
 
-    Raises: ValueError, which names the line but does not quote it.
+    Raises: ValueError, with the number of the undecodable line but not its content.
     """
     encoding = encoding_of(data[:START_BYTES])
     try:

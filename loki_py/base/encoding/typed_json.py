@@ -15,7 +15,7 @@ _decoders: "dict[type, msgspec.json.Decoder[Any]]" = {}
 
 
 def decoder_of(kind: type[_Kind]) -> "msgspec.json.Decoder[_Kind]":
-    """Return the decoder of a type, which any thread may use."""
+    """Return a JSON decoder for the type; any thread may use the decoder."""
     with _lock:
         decoder = _decoders.get(kind)
         if decoder is None:

@@ -1,4 +1,4 @@
-"""Bytes read eight at a time, from any position."""
+"""Read a byte buffer as 64-bit words, at any byte offset."""
 
 from typing import TypeAlias
 

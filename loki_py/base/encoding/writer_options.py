@@ -1,14 +1,14 @@
-"""Options of pyarrow's writers that decide the bytes of our formats.
+"""Options of pyarrow's writers that determine the exact bytes of our files.
 
-They are spelled out because the defaults change between releases of pyarrow, and those
-of IPC streams with environment variables too.
+They are set explicitly because the defaults change between releases of pyarrow. The
+defaults for IPC streams also depend on environment variables.
 """
 
 import pyarrow as pa
 
 PARQUET_OPTIONS = {
     "version": "2.6",  # has timestamps in ns and unsigned integers
-    "data_page_version": "1.0",  # `chunks.pack.page_search` reads only these
+    "data_page_version": "1.0",  # `chunks.pack.page_search` supports no other
     "compression": "zstd",
     "use_byte_stream_split": False,
     "use_compliant_nested_type": True,

@@ -1,7 +1,7 @@
 /* Count timestamps by series and bucket (logql/exec/time_counts.py).
  *
- * A pair of series and bucket usually gets one cell. It gets another one if a different
- * pair has used its slot in between; the caller adds those up. */
+ * Each (series, bucket) pair usually gets one output cell. If another pair evicts it from the hash
+ * table (`slots`), it gets a further cell later; the caller sums the cells of a pair. */
 #include "bytes.h"
 
 enum { SLOTS = 1 << 14, STRIDE = 8, GATHERED_MAX = 1024 };
@@ -11,15 +11,15 @@ struct cell { u32 series, bucket, count; };
 struct counts {
     const i64 *time;
     u32 runs;
-    const i64 *rows;             /* by run; its times ascend */
-    const u32 *stream;           /* by run */
+    const i64 *rows;             /* the row count of each run; a run is sorted by time */
+    const u32 *stream;           /* the stream of each run */
     const u32 *number, *series;  /* a run's series is series[number[stream]] */
-    const struct grid { u64 start, step, width; } *grid; /* width: odd, beyond all buckets */
+    const struct grid { u64 start, step, width; } *grid; /* width: odd, above any bucket number */
     struct cell *cell;
     u32 *cells;
 };
 
-/* A pair of series and bucket that is being counted. All are 0 between calls. */
+/* A hash table of the (series, bucket) pairs being counted. All keys are 0 between calls. */
 static struct slot { u64 key; u32 count, cell; } slots[SLOTS];
 
 static inline u64 key_of(u64 series, u64 bucket, u64 width) { return series * width + bucket + 1; }
@@ -55,7 +55,7 @@ static void add_long_run(const struct counts *counts, u32 series, const i64 *tim
     }
 }
 
-/* Not inlined, so that its values stay in registers. */
+/* Not inlined, so that the loop's variables stay in registers. */
 __attribute__((noinline))
 static void add_rows(const struct counts *counts, const u32 *series, const i64 *time, u32 rows) {
     struct grid grid = *counts->grid;

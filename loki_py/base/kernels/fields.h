@@ -28,13 +28,13 @@ enum error {
 /* A step of a JSON path or of a pattern: a string, a number, or the end of the list. */
 struct step {
     enum { END, STRING, NUMBER } kind;
-    u32 number; /* of a string: where it starts in `step_text` */
+    u32 number; /* for a STRING step, the string's offset in `step_text` */
     u32 size;
 };
 
 struct name {
     u32 start, size; /* in `name_text` */
-    u32 cell;        /* its newest cell, or NONE */
+    u32 cell;        /* the index of the last cell with this name, or NONE */
 };
 
 struct totals { u32 cells, value_bytes, names, name_bytes, is_full; };
@@ -43,19 +43,19 @@ struct totals { u32 cells, value_bytes, names, name_bytes, is_full; };
 struct extraction {
     const struct view *line;
     u32 rows, first_row;
-    const u8 *text; /* what the views refer to */
-    const u8 *given_names; /* each ends with a zero byte */
+    const u8 *text; /* the buffer that the views in `line` point into */
+    const u8 *given_names; /* the requested names, each ending with a zero byte */
     u32 given_count;
     const struct step *steps;
     const u8 *step_text;
 
     u32 adds_names;  /* also extract names that were not given */
-    u32 stops_early; /* leave a line as soon as it has all given names */
-    u32 last_wins;   /* if a name occurs twice in a line; else the first wins */
+    u32 stops_early; /* stop parsing a line once all given names were found */
+    u32 last_wins;   /* if a name repeats in a line, keep its last value, not its first */
     u32 is_strict, keeps_empty;
 
     u32 names_max, name_bytes_max, hash_seed; /* `names_max` is a power of two */
-    u32 buffer;                               /* the number of `value_text` in views */
+    u32 buffer;                               /* the buffer index of `value_text` in views */
     u32 *slot;                                /* a hash table of 2 * names_max slots */
     struct name *name;
     u8 *path; /* the name that is being built; as long as a line */
@@ -71,10 +71,10 @@ struct extraction {
 
 enum { NONE = -1u, REPLACEMENT_START = 0xEF };
 
-/* The state of a call. It is static, so that no register has to point to it. */
+/* The state of the current kernel call; static, so that no register is needed to point to it. */
 static struct extraction job;
 static struct totals total;
-static u64 name_sizes;      /* a bit for each size that a name may have, modulo 64 */
+static u64 name_sizes;      /* bit (n % 64) is set if a wanted name may have n bytes */
 static u32 row, first_cell; /* the current row, and its first cell */
 
 /* ---- Searching within a line. Nothing at or after `end` is ever a result. */
@@ -85,7 +85,7 @@ static inline u32 bits_of(v128_t matches) { return wasm_i8x16_bitmask(matches); 
 
 static inline const u8 *earlier(const u8 *a, const u8 *b) { return a < b ? a : b; }
 
-/* The first byte that is `a` or `b`, or `end`. */
+/* Find the first byte that equals `a` or `b`; return `end` if there is none. */
 static inline const u8 *find_either(const u8 *at, const u8 *end, u8 a, u8 b) {
     for (; at < end; at += STEP) {
         u32 found = bits_of(equal(at, all(a)) | equal(at, all(b)));
@@ -113,7 +113,7 @@ static inline bool same_bytes(const u8 *a, const u8 *b, u32 size) {
     return true;
 }
 
-/* Whether U+FFFD is here, the replacement for invalid UTF-8. */
+/* Whether U+FFFD, the replacement character for invalid UTF-8, starts at `at`. */
 static inline bool is_replacement(const u8 *at) {
     return at[0] == REPLACEMENT_START && at[1] == 0xBF && at[2] == 0xBD;
 }
@@ -126,7 +126,7 @@ static inline const u8 *find_replacement(const u8 *at, const u8 *end) {
     }
 }
 
-/* ---- Keys become label names. */
+/* ---- Converting keys to label names. */
 
 static inline bool is_digit(u8 byte) { return byte >= '0' && byte <= '9'; }
 
@@ -143,7 +143,7 @@ static inline bool is_white_space(const u8 *at) {
         || code == 0x2029 || code == 0x202F || code == 0x205F || code == 0x3000;
 }
 
-/* Copy a key without the white space around it, and only the first byte of each character. */
+/* Copy a key, trimming white space and keeping only the first byte of each UTF-8 character. */
 static inline struct span narrowed(u8 *to, struct span key) {
     struct span narrow = {to, to};
     for (const u8 *at = key.at; at < key.end; at++) {
@@ -157,8 +157,8 @@ static inline struct span narrowed(u8 *to, struct span key) {
     return narrow;
 }
 
-/* Nearly all keys are plain: printable ASCII without space, `"` and `extra`. Return the
- * first other byte, or `end`. */
+/* Return the first byte that is not plain, or `end`. Plain means printable ASCII other than space,
+ * `"` and `extra`. Nearly all keys consist of plain bytes only. */
 static inline const u8 *plain_end(const u8 *at, const u8 *end, u8 extra) {
     for (; at < end; at += STEP) {
         v128_t low_or_high = wasm_i8x16_lt(wasm_v128_load(at), all('!'));
@@ -169,10 +169,10 @@ static inline const u8 *plain_end(const u8 *at, const u8 *end, u8 extra) {
     return end;
 }
 
-/* Where a key that is not plain is decoded: after `path_end` and room for a separator. */
+/* Scratch space for decoding a non-plain key: after `path_end`, leaving room for a separator. */
 static inline u8 *key_scratch(u8 *path_end) { return path_end + 2 * STEP; }
 
-/* Keys are joined by `_`, which also precedes a name's first digit. */
+/* A `_` separates nested keys, and is prepended to a name that would start with a digit. */
 static inline bool needs_underscore(const u8 *path_end, struct span key) {
     return size_of(key) && (path_end != job.path || is_digit(*key.at));
 }
@@ -205,7 +205,7 @@ static inline u32 hash_of(const u8 *text, u32 size) {
     return (hash ^ hash >> 32) * 0x9E3779B97F4A7C15u >> 32;
 }
 
-/* The slot with the name's number, or else the empty slot (NONE) to insert it into. */
+/* Return the name's hash table slot; for an unknown name, the empty slot (NONE) to fill. */
 static inline u32 *slot_of(const u8 *text, u32 size) {
     for (u32 i = hash_of(text, size);; i++) {
         u32 *slot = &job.slot[i & (2 * job.names_max - 1)];
@@ -217,7 +217,7 @@ static inline u32 *slot_of(const u8 *text, u32 size) {
     }
 }
 
-/* If there is no room for it, the caller repeats the call with a larger table. */
+/* If the table is full, set `is_full`; the caller then reruns the kernel with a larger table. */
 static void add_name(u32 *slot, const u8 *text, u32 size) {
     if (total.names == job.names_max || total.name_bytes + size >= job.name_bytes_max) {
         total.is_full = true;
@@ -234,8 +234,8 @@ static inline bool is_in_row(u32 name) {
     return job.name[name].cell - first_cell < total.cells - first_cell;
 }
 
-/* The number of the label name for a key of the object whose path is `job.path` up to
- * `path_end`; NONE if the current row needs no value for it. */
+/* Return the index of the label name for `key`, whose parent object's path is `job.path` up to
+ * `path_end`. Return NONE if the current row needs no value for that label. */
 __attribute__((always_inline)) static inline u32 wanted_name(u8 *path_end, struct span key) {
     u32 size = path_end - job.path + needs_underscore(path_end, key) + size_of(key);
     if (!(name_sizes >> size % 64 & 1) || !size)
@@ -280,7 +280,7 @@ static inline void add_cell(u32 name, const u8 *end) {
     total.cells++;
 }
 
-/* The same for a name of the table, which a row has at most once. */
+/* Like `add_cell`, but if the row already has a cell with this name, overwrite its value. */
 static inline void add_named_cell(u32 name, const u8 *end) {
     bool is_repeated = is_in_row(name);
     add_cell(name, end);

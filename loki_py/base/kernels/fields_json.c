@@ -1,8 +1,8 @@
 /* `| json` and `| unpack` (logql/stages/fields.py).
  *
- * JSON is read as leniently as Loki reads it: numbers are taken as they are written, what
- * follows the closing brace is ignored, and the fields before an error remain. The end of
- * a nested object or array is found first, by counting brackets of its own kind. */
+ * JSON is read as leniently as in Loki: numbers are copied as written, text after the closing brace
+ * is ignored, and fields found before an error are kept. Before a nested object or array is parsed,
+ * its end is found by counting only `{}` or only `[]`, respectively. */
 #include "fields.h"
 
 enum { DEPTH_MAX = 100 }; /* objects that are nested deeper are skipped */
@@ -29,7 +29,7 @@ static inline bool accept(struct span *rest, u8 symbol) {
     return true;
 }
 
-/* A bit for each of the next 32 bytes that is `byte`. */
+/* Return a bitmask of the positions, among the next 32 bytes, that equal `byte`. */
 static inline u32 bits_at(const u8 *at, u8 byte) {
     return bits_of(equal(at, all(byte))) | bits_of(equal(at + STEP, all(byte))) << STEP;
 }
@@ -44,7 +44,7 @@ static inline u32 between(u32 quotes) {
 /* The end of the object or array that starts at `at`; NULL if it is not closed. */
 static const u8 *block_end(const u8 *at, const u8 *end) {
     u8 open = *at, close = open + 2; /* in ASCII, '[' + 2 is ']' and '{' + 2 is '}' */
-    u32 level = 0, in_string = 0;    /* no bits, or all */
+    u32 level = 0, in_string = 0;    /* in_string is a mask: all zeros or all ones */
     while (at < end) {
         u32 quoted = between(bits_at(at, '"')) ^ in_string;
         u32 escapes = bits_at(at, '\\') & quoted;
@@ -88,7 +88,7 @@ static inline bool is_word(struct span token, const char *word, u32 size) {
     return is_same;
 }
 
-/* Read the next value. An unknown one is consumed too, so that a caller may skip it. */
+/* Read the next value. An unknown token is consumed too, so that callers can skip it. */
 __attribute__((always_inline)) static inline enum error
 read_value(struct span *rest, value *found) {
     if (!has_more(rest))
@@ -129,7 +129,7 @@ static inline struct span content_of(value string) {
     return (struct span){string.at + 1, string.end - 1};
 }
 
-/* Write the next value without escapes. With a bad escape it is empty. */
+/* Write the unescaped text as the next value; if an escape is invalid, the value is empty. */
 static inline u8 *write_unescaped(struct span text) {
     u8 *end = unescape(value_start(), text);
     return end ? without_replacements(end) : value_start();
@@ -140,7 +140,7 @@ struct key {
     bool is_plain;
 };
 
-/* Read a key. Unless it is plain, it is decoded at `scratch`. */
+/* Read a key. A key that is not plain (see `plain_end`) is unescaped into `scratch`. */
 __attribute__((always_inline)) static inline enum error
 read_key(struct span *rest, u8 *scratch, struct key *key) {
     if (!accept(rest, '"'))
@@ -159,12 +159,12 @@ read_key(struct span *rest, u8 *scratch, struct key *key) {
 /* ---- The members of an object. */
 
 struct member {
-    u8 *path_end; /* `job.path` names the member's object up to here */
+    u8 *path_end; /* the end of the parent object's path in `job.path` */
     struct key key;
     value value;
 };
 
-/* The key as a part of a name. This overwrites a decoded key. */
+/* Return the key, ready for `append_key`. A non-plain key is modified in its scratch space. */
 static inline struct span name_part(const struct member *member) {
     struct key key = member->key;
     return key.is_plain ? key.text : narrowed(key_scratch(member->path_end), key.text);
@@ -198,9 +198,9 @@ for_each_member(struct span rest, u8 *path_end, u32 depth,
     return OK;
 }
 
-/* ---- `| json`: every scalar, under the keys that lead to it. */
+/* ---- `| json`: extract every scalar, named by the path of keys that leads to it. */
 
-/* If there are steps, only objects whose name is a prefix of a step are read. */
+/* If `job.steps` is not empty, read only objects whose path is a prefix of a step's text. */
 static bool is_worth_reading(const u8 *path_end) {
     u32 size = path_end - job.path;
     for (const struct step *step = job.steps; step->kind != END; step++)
@@ -238,9 +238,9 @@ KERNEL(json_fields, struct extraction)(struct extraction *given) {
     for_each_line(given, flatten_line);
 }
 
-/* ---- `| unpack`: the strings of an object that has the line as `_entry`. */
+/* ---- `| unpack`: extract the string members of an object whose `_entry` is the original line. */
 
-enum { ENTRY }; /* the number of the name under which the line is returned */
+enum { ENTRY }; /* the index of the name under which the original line is returned */
 
 static inline enum error unpack_member(const struct member *member, u32 depth) {
     (void)depth;
@@ -322,7 +322,7 @@ static u8 *write_any(value found) {
     }
 }
 
-enum { SHARED_MAX = 8 }; /* steps that a path can share with the previous path */
+enum { SHARED_MAX = 8 }; /* the most leading steps that are reused from the previous path */
 
 /* `job.steps` holds `given_count` paths. Each begins with the NUMBER of leading steps that
  * it shares with the previous path, and ends with END. */
@@ -333,7 +333,7 @@ static enum error read_paths(struct span line) {
         return NOT_JSON;
     enum error first_error = OK;
     const struct step *step = job.steps;
-    struct span after[1 + SHARED_MAX]; /* the input after n steps; `at` is NULL if one failed */
+    struct span after[1 + SHARED_MAX]; /* the input left after n steps; NULL if a step failed */
     after[0] = line;
     for (u32 path = 0; path < job.given_count; path++, step++) {
         u32 depth = least(step->number, SHARED_MAX);

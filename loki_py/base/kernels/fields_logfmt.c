@@ -11,7 +11,7 @@ struct pair {
     bool is_decoded; /* whether the value is at `value_start()`, not in the line */
 };
 
-/* The first space, or `=` or `"` unless `only_space`; or `end`. */
+/* Find the first space or, unless `only_space`, the first `=` or `"`; `end` if none. */
 static inline const u8 *word_end(const u8 *at, const u8 *end, bool only_space) {
     for (; at < end; at += STEP) {
         v128_t stops = wasm_u8x16_le(wasm_v128_load(at), all(' '));
@@ -36,7 +36,7 @@ static const u8 *copy_logfmt_escape(const u8 *at, u8 **to) {
     return at + 6;
 }
 
-/* Write the value without its escapes; return whether they are valid. */
+/* Write the unescaped value; return whether all its escapes are valid. */
 static bool decode(struct pair *pair) {
     u8 *to = value_start();
     for (const u8 *at = pair->value.at; at;) {
@@ -90,7 +90,7 @@ static inline enum error read_pair(struct span *rest, struct pair *pair) {
     return rest->at == rest->end || *rest->at <= ' ' ? OK : unexpected(*rest->at);
 }
 
-/* With named keys (`last_wins`), Loki empties a value that has U+FFFD. */
+/* If the query lists keys (`last_wins`), a value containing U+FFFD becomes empty, as in Loki. */
 static inline void add_pair(const struct pair *pair) {
     if (!size_of(pair->value) && !job.keeps_empty)
         return;

@@ -1,8 +1,9 @@
-/* `| pattern` and the line filter `|>` (logql/stages/fields.py). The steps are literals,
- * and captures with the number of their name or NONE. No two captures are adjacent. */
+/* `| pattern` and the line filter `|>` (logql/stages/fields.py). Each step is a literal or a
+ * capture. A capture holds the index of its name, or NONE if it is unnamed. No two captures are
+ * adjacent. */
 #include "fields.h"
 
-/* Longer literals could almost match everywhere, which would take quadratic time. */
+/* Longer literals use a rolling hash: direct comparison of near-matches takes quadratic time. */
 enum { COMPARED_BYTES_MAX = 4 * STEP };
 
 /* `find_literal` with a rolling hash (Rabin and Karp). */
@@ -41,9 +42,9 @@ static inline const u8 *find_literal(struct span rest, const struct step *step) 
     return rest.end;
 }
 
-/* A first literal must begin the line. A capture extends to the literal after it; if that
- * is missing, it takes the rest and is the last one. The pattern matches the line if all
- * literals are found, no capture is empty and nothing is left. */
+/* If the pattern starts with a literal, so must the line. A capture extends to the next literal; if
+ * that literal is not found, the capture takes the rest of the line and parsing ends. The pattern
+ * matches if all literals are found, no capture is empty and no text is left over. */
 static enum error read_captures(struct span rest) {
     const struct step *step = job.steps;
     if (!size_of(rest))

@@ -1,4 +1,4 @@
-/* The Bloom filters of packs: keys of n-grams and of metadata values, and their bits.
+/* Build the Bloom filters of packs: hash n-grams and metadata values to keys, and set bits.
  * See chunks/pack/bloom_filters.py. Stored filters depend on every constant here.
  *
  * A key is skipped if it was written recently; other duplicates are harmless. */
@@ -11,7 +11,7 @@ typedef uint16_t u16;
 
 struct keys {
     const u8 *text;
-    int text_bytes, width; /* of a window: 4 to 12 grams */
+    int text_bytes, width; /* width: the n-grams per window, 4 to 12 */
     u32 *key, *count;
 };
 
@@ -39,7 +39,7 @@ static inline v128_t lower(const u8 *at) { return wasm_u16x8_load8x8(at) | wasm_
 
 static inline v128_t pairs(const u8 *at) { return times(lower(at), 0x1F35) ^ lower(at + 1); }
 
-/* Replace each value by the lowest, or highest, of the `width` values from it on. */
+/* Replace each value by the lowest, or highest, of the `width` values that start at it. */
 #define OVER_WINDOWS(choose, end) \
     for (int i = 0; i < (end); i += LANES) \
         wasm_v128_store(window + i, choose(choose(AT(0), AT(1)), choose(AT(2), AT(3)))); \
@@ -47,7 +47,8 @@ static inline v128_t pairs(const u8 *at) { return times(lower(at), 0x1F35) ^ low
         wasm_v128_store(window + i, choose(choose(AT(0), AT(middle)), AT(width - 4)));
 #define AT(ahead) wasm_v128_load(window + i + (ahead))
 
-/* Bits for the grams from `i` on that have a low rank, or the lowest of some window. */
+/* Return a bitmask of the n-grams to index, starting at `i`: those whose rank is below RANK_LOW or
+ * is the lowest in some window. */
 static inline u64 noted_from(int i, int width) {
     v128_t own = wasm_v128_load(rank + i);
     return wasm_i16x8_bitmask(wasm_i16x8_eq(own, AT(1 - width))
@@ -59,7 +60,7 @@ static inline u32 nibble_of(u8 c) {
     return digit < 10 ? digit : letter < 6 ? letter + 10 : 256;
 }
 
-/* Whether the text spells a letter, a digit or one of "-._:" as an escape. */
+/* Whether the text has a \u00XX escape for a letter, a digit or one of "-._:". */
 static bool has_plain_escape(const u8 *text, int size) {
     for (int start = 0; start < size; start += STEP) {
         v128_t is_escape = equal(text + start, all('\\')) & equal(text + start + 2, all('0'))
@@ -88,7 +89,7 @@ KERNEL(ngram_keys, struct keys)(struct keys *keys) {
             wasm_v128_store(rank + i, times(sum, 0x6F4D));
             wasm_v128_store(window + i, times(sum, 0x6F4D));
         }
-        /* A window that reaches beyond the text gets rank 0, and so chooses nothing. */
+        /* Force the minimum of windows that reach beyond the text to 0, so they select nothing. */
         if (start == 0)
             window[MARGIN - 1] = 0;
         if (grams - start < BLOCK + MARGIN)

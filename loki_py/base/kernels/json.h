@@ -1,6 +1,6 @@
-/* Read JSON from input that is padded with quotes, so every string ends in the padding at
- * the latest, and no other token can continue there. Functions return the position after
- * what they read, or NULL on a mismatch. They pass a NULL position on, so calls can be chained. */
+/* Read JSON. The input is padded with quotes, which terminate any unclosed string or other token.
+ * Functions return the position after what they read, or NULL on a mismatch. Given a NULL position
+ * they return NULL, so calls can be chained. */
 #ifndef JSON_H
 #define JSON_H
 
@@ -38,7 +38,7 @@ static inline const u8 *next(const u8 *at, u8 close, bool *more) {
     return *more || *at == close ? at + 1 : NULL;
 }
 
-/* `"name":` */
+/* Read `"name":`. */
 static inline const u8 *expect_key(const u8 *at, const char *name) {
     at = expect(at, '"');
     if (!at)
@@ -87,7 +87,7 @@ static inline u8 *write_utf8(u8 *to, u32 code) {
     return to;
 }
 
-/* `\uXXXX`, or two of them for a character beyond 16 bits; a lone surrogate is invalid. */
+/* Decode `\uXXXX`, or a surrogate pair of two such escapes; a lone surrogate is invalid. */
 static inline const u8 *copy_unicode(const u8 *at, u8 **to) {
     int code = hex_number(at + 2);
     at += 6;
@@ -120,7 +120,7 @@ static inline const u8 *copy_escape(const u8 *at, u8 **to) {
     return at + 2;
 }
 
-/* A bit for each of the next bytes that is a quote, a backslash or a control character. */
+/* Return a bitmask of the quotes, backslashes and control characters in the next STEP bytes. */
 static inline u32 string_stops(const u8 *at) {
     v128_t control = wasm_u8x16_lt(wasm_v128_load(at), all(' '));
     return wasm_i8x16_bitmask(equal(at, all('"')) | equal(at, all('\\')) | control);
@@ -135,7 +135,7 @@ static inline const u8 *copy_text(const u8 *at, u8 **to) {
     for (;;) {
         u32 found = string_stops(at);
         wasm_v128_store(out, wasm_v128_load(at));
-        if (!found) { /* a branch, so that the next load need not wait for this one */
+        if (!found) { /* branching lets the CPU start the next load without waiting for `found` */
             at += STEP, out += STEP;
             continue;
         }

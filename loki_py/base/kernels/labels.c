@@ -1,4 +1,4 @@
-/* The labels of rows as hashes or as keys; see logql/exec/label_keys.py. */
+/* Turn each row's labels into a hash or into a byte-string key; see logql/exec/label_keys.py. */
 #include "bytes.h"
 
 /* XXH64, as its specification defines it. */
@@ -75,8 +75,8 @@ struct cells {
 
 struct row_hashes {
     struct cells cells;
-    const u64 *seed; /* by name */
-    u64 *hash;       /* by row: the sum of the hashes of its cells */
+    const u64 *seed; /* the hash seed of each label name */
+    u64 *hash;       /* for each row, the sum of the hashes of its cells */
 };
 
 KERNEL(hash_cells, struct row_hashes)(struct row_hashes *given) {
@@ -91,7 +91,7 @@ KERNEL(hash_cells, struct row_hashes)(struct row_hashes *given) {
 struct row_keys {
     struct cells cells;
     struct strings names;
-    const u32 *by_name; /* the cells in the order of their names */
+    const u32 *by_name; /* cell indices, sorted by label name */
     u32 *by_row, *next; /* scratch: `count` and `rows` + 1 elements */
     u8 *out;            /* the key of each row, followed by 0xff */
 };

@@ -13,8 +13,8 @@ struct levels {
     const i64 *line; /* count + 1 offsets; `text` begins at the first of them */
     u32 count, json_depth_max;
     words json_names, names, values, texts;
-    const u8 *before, *behind; /* by byte value: whether it may precede or follow a word */
-    u8 *key; /* as long as `text` */
+    const u8 *before, *behind; /* lookup tables: may a byte precede, or follow, a level word? */
+    u8 *key; /* scratch space of the same size as `text` */
     u8 *code;
 };
 
@@ -42,7 +42,7 @@ static u8 level_of_value(const struct levels *levels, const u8 *at, const u8 *en
     return found ? found[1] : UNKNOWN;
 }
 
-static u64 json_name_sizes; /* a bit for each size, modulo 64 */
+static u64 json_name_sizes; /* bit (n % 64) is set if a level key has n bytes */
 
 static bool is_level_key(const struct levels *levels, const u8 *at, const u8 *end) {
     u8 *to = levels->key;
@@ -115,7 +115,7 @@ static u8 level_in_fields(const struct levels *levels, const u8 *first, const u8
     return level_of_value(levels, found, value);
 }
 
-/* Few pairs of letters begin a level word, so few positions are compared with the words. */
+/* Marks the letter pairs that begin a level word, so most positions need no full comparison. */
 static bool begins_word[32 * 32];
 
 static inline u32 pair_at(const u8 *at) { return at[0] % 32 * 32 + at[1] % 32; }

@@ -16,7 +16,7 @@ struct chunk {
     struct { u32 row, name, value; } *pair; /* capacity: one per two input bytes */
 };
 
-/* These functions consume a value from the input, which is empty after any error. */
+/* The `take_*` functions consume one value. After any error, they leave the input empty. */
 static u64 take_number(struct span *input, bool *is_valid) {
     u64 number;
     input->at = read_varint(input->at, &number, is_valid);

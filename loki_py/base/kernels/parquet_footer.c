@@ -10,11 +10,11 @@ enum { GROUP_COLUMNS = 1, GROUP_ROWS = 3 };
 enum { CHUNK_METADATA = 3 };
 enum { PLAIN_BYTES = 6, COMPRESSED_BYTES = 7, DATA_OFFSET = 9, DICTIONARY_OFFSET = 11 };
 
-/* A top-level column: where its schema elements are, and how many it has. */
+/* A top-level column: the byte range of its schema elements, and its element and leaf counts. */
 struct column { u32 start, end, elements, leaves; };
 
-/* A column chunk: its bytes in the file, its fields up to COMPRESSED_BYTES, and its size
- * without compression. */
+/* A column chunk. `offset` and `length` locate its data in the file. `start` and `end` locate its
+ * footer entry, up to and including COMPRESSED_BYTES. `plain_bytes` is its uncompressed size. */
 struct chunk { i64 offset, length, start, end, plain_bytes; };
 
 struct footer {
@@ -22,7 +22,7 @@ struct footer {
     u32 size, room; /* room: the capacity of each of the next three arrays */
     struct column *columns;
     struct chunk *chunks;
-    i64 *rows; /* by row group */
+    i64 *rows; /* the row count of each row group */
     struct found { u32 is_valid, columns, chunks, groups, groups_start, groups_end; } *found;
 };
 

@@ -1,7 +1,7 @@
 /* List the pages of Parquet column chunks (chunks/pack/page_search.py). */
 #include "thrift.h"
 
-/* Field ids of PageHeader, and of the header of a version 1 data page in it. */
+/* Field ids of PageHeader, and of the DataPageHeader (version 1) nested in PageHeader. */
 enum { PAGE_BYTES = 2, PAGE_COMPRESSED_BYTES = 3, PAGE_DATA = 5 };
 enum { HEADER_VALUES = 1, HEADER_ENCODING = 2 };
 enum { PLAIN = 0 };
@@ -58,7 +58,7 @@ static struct cursor next_page(struct cursor *in, struct page *page) {
     return part(in, size);
 }
 
-/* List the pages, and join their zstd frames. Only plain data pages are valid. */
+/* List the pages, and join their zstd frames. Only PLAIN-encoded data pages are accepted. */
 KERNEL(page_frames, struct frames)(struct frames *given) {
     struct found *found = given->found;
     *found = (struct found){0};

@@ -1,7 +1,7 @@
 /* The output columns of the push decoders (wire/push_columns.py).
  *
- * Streams, rows and pairs beyond the capacity (`room`) are counted, and all written to one
- * spare slot; the caller then retries with larger buffers. */
+ * Streams, rows and metadata pairs beyond the capacity (`room`) are still counted, but overwrite a
+ * single spare slot. The caller then retries with larger buffers. */
 #ifndef PUSH_H
 #define PUSH_H
 
@@ -29,15 +29,15 @@ struct counts { u32 streams, rows, pairs; };
 struct push {
     const u8 *body;
     const u32 *body_end; /* `body` holds several concatenated bodies */
-    u32 bodies, metadata_bytes_max; /* the limit is per entry, in JSON */
-    struct counts room, *count, *count_after; /* `count_after`: running totals by body */
+    u32 bodies, metadata_bytes_max; /* the limit applies per entry, to JSON bodies only */
+    struct counts room, *count, *count_after; /* `count_after`: the totals after each body */
     enum outcome *outcome;
     struct stream { u32 labels_start, labels_end, rows; } *stream;
     i64 *time, *pair_row;
     struct texts line, name, value;
 };
 
-/* Read each body within its own bounds, up to the first that is not DECODED. */
+/* Decode the bodies one by one, and stop at the first that fails. */
 static inline void read_bodies(struct push *push, void read(struct push *, struct span)) {
     *push->count = (struct counts){0};
     *push->outcome = DECODED;

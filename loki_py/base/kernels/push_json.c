@@ -2,8 +2,8 @@
  *
  *     {"streams": [{"stream": {name: text}, "values": [[ns, line], …]}, …]}
  *
- * An entry may have an object of strings after its line, its structured metadata. A body
- * of any other form, valid or not, is left to the caller. */
+ * An entry may have a third element, an object of strings with its structured metadata. A body of
+ * any other form, valid or not, is reported as MALFORMED and left to the caller to decode. */
 #include "json.h"
 #include "push.h"
 
@@ -97,7 +97,7 @@ static const u8 *read_stream(const u8 *at, struct push *push) {
     return labels.at ? at : NULL;
 }
 
-/* Parsing a truncated body runs into the next one; the check of the end position detects it. */
+/* Parsing a truncated body runs into the next body; the final position check detects that. */
 static void read_request(struct push *push, struct span body) {
     bool more;
     const u8 *at = begin(expect_key(expect(body.at, '{'), "streams"), '[', &more);

@@ -19,7 +19,7 @@ static const u8 WIRE_TYPES[FIELDS_END] = {
 };
 enum { TRACE_ID_BYTES = 16, SPAN_ID_BYTES = 8, STRINGS_PER_ROW = 4 };
 
-struct range { u32 start, end; }; /* in the body */
+struct range { u32 start, end; }; /* byte offsets in `body` */
 
 /* An AnyValue that is not a string, an integer or a bool. Its text is left empty. */
 struct other {
@@ -33,7 +33,7 @@ struct otlp {
     const u8 *body;
     const u32 *body_end; /* `body` holds several concatenated requests */
     u32 bodies, record_fields_max;
-    struct items room, *count_after; /* `count_after`: running totals by request */
+    struct items room, *count_after; /* `count_after`: the totals after each request */
     struct {
         enum outcome outcome;
         u32 tag, wire_type; /* after an error in a record: the field and its expected type */
@@ -46,7 +46,7 @@ struct otlp {
     i64 *pair_row;
     struct other *other_body, *other_value;
     struct texts line;
-    struct texts strings; /* of each row: severity text, trace id, span id, event name */
+    struct texts strings; /* four per row: severity text, trace id, span id, event name */
     struct texts name, value;
 };
 
@@ -78,7 +78,7 @@ static u8 *write_id(u8 *to, struct span id) {
     return bits ? end : to;
 }
 
-/* Add the text of an AnyValue; return false if the caller has to supply it. */
+/* Append an AnyValue as text; return false for types that the caller must convert itself. */
 static inline bool
 add_value(struct otlp *otlp, struct texts *texts, u32 position, struct span value) {
     static const u8 BOOLS[2][STEP] = {"false", "true"};
@@ -145,7 +145,8 @@ static void add_record(struct otlp *otlp, const struct field field[FIELDS_END]) 
     add_text(strings, string++, copy_to(strings, field[EVENT_NAME].bytes));
 }
 
-/* Trace and metric requests have the same outer structure, so check a record's known fields. */
+/* Validate a known field of a log record. This catches trace and metric requests, which have the
+ * same outer structure as log requests. */
 static inline enum outcome checked(const struct field *field) {
     u32 number = field->tag >> 3, size = field->bytes.end - field->bytes.at;
     if ((field->tag & 7) != WIRE_TYPES[number])

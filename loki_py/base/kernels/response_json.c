@@ -3,7 +3,7 @@
  *     ,["<nanoseconds>","<line>"<extra>]
  *     ,[<seconds>,"<value>"]
  *
- * Strings are escaped as by `encode_json`, which includes < > & U+2028 and U+2029. */
+ * Strings are escaped as in `encode_json`, including the characters < > & U+2028 and U+2029. */
 #include "bytes.h"
 
 struct entries {
@@ -17,7 +17,8 @@ struct entries {
     u32 *out_start; /* count + 1 offsets */
 };
 
-/* Split a number below 10^8 in halves, three times, with all parts in one word. */
+/* Convert a number below 10^8 to eight ASCII digits in one word, by splitting it into groups of 4,
+ * then 2, then 1 digit. */
 static inline u64 eight_digits(u32 number) {
     u64 parts = number / 10000 | (u64)(number % 10000) << 32;
     u64 high = (parts * 5243 >> 19) & 0x0000007F0000007F;
@@ -99,15 +100,15 @@ KERNEL(print_entries, struct entries)(struct entries *given) {
 
 struct points {
     u32 series;
-    const i64 *count; /* the points of each series */
+    const i64 *count; /* the number of points in each series */
     const u8 *time;   /* the JSON of each step's time, and a comma */
     const u32 *time_start;
-    const u32 *step;  /* of each point */
-    const i64 *value; /* of each point: the value, or if negative ~index into `text_start` */
+    const u32 *step;  /* the step index of each point */
+    const i64 *value; /* per point: its value; if negative, ~value indexes `text_start` */
     const u8 *text;
     const i64 *text_start;
     u8 *out;
-    u32 *out_end; /* of each series */
+    u32 *out_end; /* where each series ends in `out` */
 };
 
 KERNEL(print_points, struct points)(struct points *given) {

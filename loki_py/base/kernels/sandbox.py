@@ -1,7 +1,7 @@
 """Run the kernels: the C files beside this one, compiled to WebAssembly.
 
-`scripts/kernels` compiles them to `kernels.wasm`, which runs on every machine, in a
-memory of its own. If a mistake in C reads or writes outside that memory, the call
+`scripts/kernels` compiles them to `kernels.wasm`, which is portable and runs in an
+isolated WebAssembly memory. If a bug in C reads or writes outside that memory, the call
 raises an exception; it cannot touch the server's data.
 """
 
@@ -20,16 +20,16 @@ import numpy.typing as npt
 import wasmtime
 
 PADDING = 128
-"""Bytes after each input and output that a kernel may read or write."""
+"""The number of spare bytes after each input and output; kernels may access them."""
 
 RETAINED_BYTES_MAX = 32 << 20
-"""A memory that grew beyond this size is released after the call."""
+"""A WebAssembly memory that grew beyond this size is released after the call."""
 
 _LOCKED_BYTES_MAX = 128 << 10
-"""Shorter inputs are copied without releasing the GIL, which would take longer."""
+"""Inputs up to this size are copied while holding the GIL; releasing it costs more."""
 
 _QUOTES = b'"' * PADDING
-"""Follows each input, so that a JSON string ends there at the latest."""
+"""The padding after each input: quotes, which terminate any unclosed JSON string."""
 
 _NO_VALUES = SimpleNamespace(params=(), results=())
 _WHOLE_MEMORY = ctypes.c_ubyte * (1 << 32)
@@ -45,14 +45,14 @@ class Output(NamedTuple):
 
 
 class DirectInput(NamedTuple):
-    """An input that `fill` writes straight into the memory, which saves a copy."""
+    """An input that `fill` writes directly into WebAssembly memory, saving a copy."""
 
     size_bytes: int
     fill: Callable[[memoryview], object]
 
 
 class Sandbox:
-    """One memory, and the kernels that work in it. Not thread-safe."""
+    """An instance of the kernels with its own WebAssembly memory. Not thread-safe."""
 
     def __init__(self, size_bytes: int = 0) -> None:
         engine, module = compiled()
@@ -65,7 +65,7 @@ class Sandbox:
         self._bytes = memoryview(b"")
         for each in self._exports.values():
             if isinstance(each, wasmtime.Func):
-                # Each call would look this up, and release the GIL six times for it.
+                # Skip the type lookup on each call; it releases the GIL six times.
                 vars(each)["type"] = lambda _: _NO_VALUES
         if size_bytes:
             self._grow(size_bytes)
@@ -88,7 +88,7 @@ class Sandbox:
         return total
 
     def run(self, kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
-        """See `run`."""
+        """Call a kernel; see the module-level function `run`."""
         numbers, outputs = [], []
         end = self._first
         for each in arguments:
@@ -157,19 +157,19 @@ def run(kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
     thread = threading.get_ident()
     sandbox = _of_thread.pop(thread, None) or Sandbox()
     if _is_address_space_limited():
-        # Its memory moves when it grows, and earlier outputs may still point into it.
+        # Growing would move the memory, which earlier outputs may still point into.
         size_bytes = sandbox.bytes_for(arguments)
         if size_bytes > sandbox.size_bytes:
             sandbox = Sandbox(size_bytes + size_bytes // 4)
     outputs = sandbox.run(kernel, *arguments)
-    # After an exception it is dropped too, as the kernel's stack is not unwound.
+    # A sandbox that raised is never reused, because the kernel's stack is not unwound.
     if sandbox.size_bytes <= RETAINED_BYTES_MAX:
         _of_thread[thread] = sandbox
     return outputs
 
 
 def release_memories() -> None:
-    """Release the memories of all threads; creating a new one takes 0.2 ms.
+    """Release every thread's WebAssembly memory; creating a new one takes 0.2 ms.
 
     Outputs that are in use stay valid.
     """
@@ -184,9 +184,9 @@ def _is_address_space_limited() -> bool:
 
 @cache
 def compiled() -> tuple[wasmtime.Engine, wasmtime.Module]:
-    """Compile the kernels for this machine, once a process."""
+    """Compile the kernels for this machine, once per process."""
     config = wasmtime.Config()
-    config.parallel_compilation = False  # its threads would stay, each with a heap
+    config.parallel_compilation = False  # would leave threads, each with a heap
     if _is_address_space_limited():
         # By default a memory reserves 4 GiB of addresses, which saves bounds checks.
         config.memory_reservation = 0

@@ -5,7 +5,7 @@
 struct terms {
     const u8 *needles; /* each preceded by a size byte */
     u32 needles_bytes;
-    u32 case_bit;     /* set in each byte before it is compared, as in the needles; or 0 */
+    u32 case_bit;     /* ORed into each byte to ignore case (the needles have it set); or 0 */
     u32 with_escapes; /* also find lines with a backslash or U+FFFD */
 };
 
@@ -18,11 +18,11 @@ struct lines {
 struct search {
     const u8 *text;    /* the lines of all spans */
     const i64 *offset; /* rows + 1 offsets for each span */
-    const struct { i64 rows, start; } *span; /* `start` is the buffer position of its offset 0 */
+    const struct { i64 rows, start; } *span; /* `start`: what the span's offsets are relative to */
     u32 spans, first_row;
     struct terms terms;
-    u8 *is_hit;       /* scratch: one for each line of a span */
-    i64 *row;         /* numbered across all spans, from `first_row` on */
+    u8 *is_hit;       /* scratch: one flag for each line of a span */
+    i64 *row;         /* the matching rows, numbered across all spans from `first_row` on */
     struct view *view;
     u32 *count;
 };
@@ -86,7 +86,7 @@ static struct view view_of(const u8 *line, u32 size, u32 start) {
     return view;
 }
 
-/* Mark the lines that contain the needle. Each begins `gap` bytes after its offset. */
+/* Mark the lines that contain the needle. Each line begins `gap` bytes after its offset. */
 static void mark_lines(struct lines lines, struct needle needle, bool with_escapes, u8 *is_hit) {
     const i64 *offset = lines.offset;
     const u8 *at = lines.text, *end = at + (offset[lines.rows] - offset[0]);
@@ -101,7 +101,7 @@ static void mark_lines(struct lines lines, struct needle needle, bool with_escap
         if (hit < at)
             continue;
         at = lines.text + (offset[row + 1] - offset[0]);
-        /* If it ends in the next line, later hits of this line would too. */
+        /* A hit that crosses the line's end does not count; later hits would cross it too. */
         is_hit[row] |= hit + (with_escapes ? 1 : needle.size) <= at;
     }
 }
@@ -137,8 +137,8 @@ struct page_search {
     const struct { u32 values, size; } *page;
     u32 pages, is_nullable;
     struct terms terms;
-    const bool *is_wanted; /* by line, like `is_hit` and `size` */
-    i64 *offset;           /* scratch: the lines of a page + 1 */
+    const bool *is_wanted; /* one element per line, as in `is_hit` and `size` */
+    i64 *offset;           /* scratch: one element per line of a page, plus one */
     u8 *is_hit;
     u32 *size;
     u8 *hits; /* the wanted lines with a hit, one after another */

@@ -7,7 +7,7 @@ struct scaled {
     u32 count;
     const struct view *view;
     u32 units;
-    const u64 *unit; /* its bytes, followed by zeros */
+    const u64 *unit; /* the text of each unit, padded with zeros to 8 bytes */
     const double *scale;
     double *value; /* NaN unless the string is digits, an optional fraction and a unit */
 };

@@ -12,11 +12,11 @@ class Preemptible(Protocol):
 
     @property
     def tenant(self) -> str:
-        """Whose job it is; "" for none."""
+        """The tenant that the job belongs to; "" if it has none."""
         ...
 
     def checkpoint(self) -> None:
-        """Wait while other jobs have priority; raise if this one was cancelled."""
+        """Wait while other jobs have priority; raise if this job was cancelled."""
         ...
 
 

@@ -44,7 +44,11 @@ class ManualClock:
 
 
 def new_ulid(now_ns: int, *, after: str = "") -> str:
-    """Return a ULID that sorts after the one in key `after`, despite clock jumps."""
+    """Return a new ULID for the time `now_ns`.
+
+    If `after` is an object key, the result sorts after the ULID in that key, even if
+    the clock has jumped back.
+    """
     if after:
         now_ns = max(now_ns, created_ns_of(after.rpartition("/")[2]) + 1_000_000)
     return ulid_of(now_ns, os.urandom(ULID_RANDOM_BYTES))

@@ -8,12 +8,14 @@ K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 
 GENERATION_S = 300
-"""How long a generation lasts at most, because streams come and go all day."""
+"""The maximum age of a cache generation, so that entries of ended streams expire."""
 
 
 class GenerationCache(Generic[K, V]):
-    """Two dictionaries, a young and an old one. A hit in the young one costs no more
-    than the lookup. A value that is unused for two generations is dropped.
+    """A cache made of two dictionaries: a young generation and an old one.
+
+    A hit in the young generation costs a single dictionary lookup. A value that is
+    unused for two generations is dropped.
 
     Args:
         keys_max: `rotate_if_due` ends a generation that has this many keys.
@@ -30,7 +32,7 @@ class GenerationCache(Generic[K, V]):
         self._old: dict[K, V] = {}
 
     def find_young(self, keys: Iterable[K]) -> list[V | None]:
-        """Return the values that the young generation has; `find` may have more."""
+        """Look up keys in the young generation only; try `find` for the misses."""
         return list(map(self._young.get, keys))
 
     def find(self, key: K) -> V | None:
@@ -44,7 +46,10 @@ class GenerationCache(Generic[K, V]):
         self._young[key] = value
 
     def rotate_if_due(self) -> bool:
-        """Start a generation if the young one is full or old; call it before `put`."""
+        """Start a new generation if the young one is full or expired.
+
+        Call this before `put`. Returns whether a new generation was started.
+        """
         now_s = self._clock()
         if len(self._young) < self._keys_max and now_s - self._since_s <= GENERATION_S:
             return False

@@ -11,7 +11,7 @@ from loki_py.base.runtime.logs import logger_of
 _log = logger_of("lifecycle")
 
 ReadinessCheck = Callable[[], str | None]
-"""Returns why the process can not serve, None if it can."""
+"""A function that returns why the process is not ready, or None if it is ready."""
 
 
 class Service(Protocol):
@@ -54,8 +54,8 @@ class Lifecycle:
     """The services of one process, in the order in which they start.
 
     Attributes:
-        services: name to service; a service may use those before it.
-        checks: further reasons not to be ready.
+        services: the services by name; each may depend on earlier services.
+        checks: additional readiness checks.
         draining: set once shutdown begins; the process finishes its current work and
             reports that it is not ready.
     """
@@ -78,7 +78,7 @@ class Lifecycle:
     async def start(self) -> None:
         """Start every service in order; stop at the first failure.
 
-        Raises: that service's error; the services before it keep running.
+        Raises: the failed service's error; services already started keep running.
         """
         for name, service in self.services.items():
             self.states[name] = ServiceState.STARTING

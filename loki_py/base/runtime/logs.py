@@ -1,4 +1,4 @@
-"""Our own logs: one event a line, logfmt or JSON, to standard error."""
+"""The process's own logs: one event per line on standard error, as logfmt or JSON."""
 
 import logging
 import sys
@@ -105,7 +105,10 @@ class Throttle:
     _dropped: int = 0
 
     def take(self, now_ns: int) -> int | None:
-        """Return the number dropped since the last allowed event; None to drop it."""
+        """Return None if this event must be dropped.
+
+        Otherwise return how many events were dropped since the last allowed event.
+        """
         if now_ns < self._next_ns:
             self._dropped += 1
             return None
@@ -124,7 +127,7 @@ class _LibraryEvents(logging.Handler):
 
 
 def _on_one_row(_logger: Any, _method: str, line: Any) -> str:
-    """Escape newlines and control characters: events quote what clients sent."""
+    """Escape newlines and control characters: events may contain client input."""
     return "".join(
         char if char.isprintable() else char.encode("unicode_escape").decode()
         for char in line

@@ -1,4 +1,4 @@
-"""Measure how late the event loop is; every request of the process waits that long."""
+"""Measure the event loop's lag, which delays every request of the process."""
 
 import asyncio
 
@@ -16,7 +16,7 @@ class LoopLag:
         )
 
     async def run(self) -> None:
-        """Measure until it is cancelled."""
+        """Sample the lag periodically until cancelled."""
         clock = asyncio.get_running_loop().time
         while True:
             due_s = clock() + PERIOD_S

@@ -10,11 +10,11 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 IDLE_S_MAX = 180
-"""For values that a refreshing dashboard reuses, and that are cheap to load again."""
+"""An idle timeout for values that dashboard refreshes reuse and that reload cheaply."""
 
 
 class Lru(Generic[T]):
-    """Values by key, each with a size in the unit of `size_max`. Thread-safe.
+    """A thread-safe LRU cache; each value has a size, in the unit of `size_max`.
 
     Args:
         idle_s_max: each `put` also evicts the values that were unused for this long.
@@ -50,7 +50,7 @@ class Lru(Generic[T]):
             return found[0]
 
     def put(self, key: Hashable, value: T, size: int = 1) -> None:
-        """Replace the key's value; one larger than the whole cache is not stored."""
+        """Set the key's value; a value larger than the whole cache is not stored."""
         with self._lock:
             self.drop(key)
             if size <= self._size_max:
@@ -76,7 +76,7 @@ class Lru(Generic[T]):
             return found[0]
 
     def values(self) -> list[T]:
-        """Return all values, least recently used first, without marking them."""
+        """Return all values, least recently used first; this does not count as use."""
         with self._lock:
             return [value for value, _, _ in self._entries.values()]
 

@@ -46,7 +46,7 @@ class Metrics:
 
 
 _Series = dict[tuple[Counter, tuple[str, ...]], Counter]
-"""The series of one tenant, by counter and labels."""
+"""One tenant's metric series, keyed by counter and label values."""
 
 
 class TenantSeries:
@@ -56,7 +56,7 @@ class TenantSeries:
         self._series = Lru[_Series](TENANTS_MAX, on_evict=_unregister)
 
     def of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
-        """Return a series of the tenant, which becomes the most recently used one."""
+        """Return the counter's series, and mark the tenant as recently used."""
         own = self._series.get(tenant)
         if own is None:
             self._series.put(tenant, own := {})
@@ -83,7 +83,7 @@ def new_registry(version: str) -> CollectorRegistry:
 
 
 def log_events_counter(registry: CollectorRegistry) -> Callable[[str], None]:
-    """Return a function that counts an event of our own log, by its level."""
+    """Return a function that counts an event in the process's own log, by level."""
     events = Metrics(registry, "loki_").counter(
         "internal_log_messages", "Lines of this process's own log.", "level"
     )
@@ -92,9 +92,9 @@ def log_events_counter(registry: CollectorRegistry) -> Callable[[str], None]:
 
 
 class RequestMetrics:
-    """How many requests there are, and how long they took.
+    """Metrics for the number of requests in flight, and for request durations.
 
-    Both are cheap enough for every push: label sets are looked up once.
+    Both are cheap enough for every push: the series for each label set is cached.
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:
@@ -119,7 +119,7 @@ class RequestMetrics:
         self._in_flight_of = cache(in_flight.labels)
 
     def in_flight(self, method: str, route: str) -> AbstractContextManager[object]:
-        """Count a request for as long as the context lasts; `route` as in `observe`."""
+        """Count a request as in flight inside the context; see `observe` on `route`."""
         return self._in_flight_of(method, route).track_inprogress()
 
     def observe(

@@ -27,9 +27,9 @@ def failure_text(error: Exception) -> str:
 
 
 class Reloader(TaskService):
-    """Calls each `load` at the start and then every period.
+    """Calls each function in `loads` at startup and then once per period.
 
-    If a `load` raises at the start, the start fails. Later it is logged and counted.
+    A failure at startup aborts the startup. Later failures are logged and counted.
     """
 
     def __init__(

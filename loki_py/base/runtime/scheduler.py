@@ -6,9 +6,10 @@ quarters, and some capacity always remains for the next one. `FairSemaphore` and
 `FairThreadPool` queue work that exceeds the quota, round robin over the tenants.
 
 The CPU cannot be divided that way, because threads share the GIL: beside two busy
-threads a small request takes ten times as long as alone. So long work pauses at its
-checkpoints (`base/runtime/checkpoints.py`) while a tenant that has used less CPU has a
-*young* request, one that started less than PRIORITY_S ago (`Scheduler`).
+threads a small request takes ten times as long as alone. Instead, long-running work
+pauses at its checkpoints (`base/runtime/checkpoints.py`) while a tenant that has used
+less CPU has a *young* request: a request that started less than PRIORITY_S ago. See
+`Scheduler`.
 """
 
 import asyncio
@@ -32,19 +33,22 @@ T = TypeVar("T")
 HELD_PER_FREE = 3
 
 TENANTS_AT_ONCE = 8
-"""Pools are sized for this many busy tenants; more share what is left."""
+"""The number of busy tenants that pools are sized for; further ones share the rest."""
 
 WORKER_NICENESS = 5
-"""If all cores are busy, the event loop and the WAL come before queries and flushes."""
+"""The niceness added to worker threads.
+
+If all cores are busy, the event loop and the WAL thus run before queries and flushes.
+"""
 
 PRIORITY_S = 0.25
-"""A request has priority for this long. One that takes longer is long work itself."""
+"""How long a new request is *young* and has priority over long-running work."""
 
 PAUSE_S_MAX = 0.05
 """The longest pause at one checkpoint, so that long work always makes progress."""
 
 USAGE_RATIO = 2
-"""Work pauses for tenants that have used this many times less CPU than its tenant."""
+"""A tenant yields to another if it has used over this many times as much CPU."""
 
 USAGE_HALF_LIFE_S = 1.0
 
@@ -98,7 +102,7 @@ class FairQueue(Generic[T]):
         self._waiting: dict[str, deque[T]] = {}
 
     def push(self, tenant: str, item: T) -> None:
-        """Raise LimitExceeded if `outstanding_max` items of the tenant wait."""
+        """Queue an item; raise LimitExceeded if the tenant's queue is full."""
         if 0 < self._outstanding_max <= len(self._waiting.get(tenant, ())):
             raise LimitExceeded("too many outstanding requests")
         self._waiting.setdefault(tenant, deque()).append(item)
@@ -126,12 +130,12 @@ class FairQueue(Generic[T]):
 
 
 class FairSemaphore:
-    """Admits requests on one event loop.
+    """A semaphore that shares its slots fairly among tenants, on one event loop.
 
     Args:
-        count: slots of all tenants.
-        each_max: slots of one tenant; 0 for as many as its quota allows.
-        outstanding_max: requests of one tenant that may wait; 0 for any number.
+        count: the total number of slots.
+        each_max: the maximum slots per tenant; 0 for as many as its quota allows.
+        outstanding_max: the maximum waiting requests per tenant; 0 for no limit.
     """
 
     def __init__(
@@ -178,7 +182,9 @@ class FairSemaphore:
 
 
 class Scheduler:
-    """Pauses long work for young requests of tenants that used less CPU. Thread-safe.
+    """Pauses long-running work in favour of new requests from lighter tenants.
+
+    A tenant is lighter if it has recently used less CPU. Thread-safe.
 
     Args:
         now_s: a monotonic clock.
@@ -224,7 +230,7 @@ class Scheduler:
             self._usage_s[tenant] = self._usage_s.get(tenant, 0) + used_s
 
     def yield_to_lighter(self, tenant: str) -> None:
-        """Pause this thread for the young requests of tenants that used less CPU."""
+        """Pause this thread while a tenant that used less CPU has a new request."""
         if all(job.tenant == tenant for job in tuple(self._priority_until_s)):
             return
         with suppress(RuntimeError):
@@ -252,7 +258,7 @@ class Scheduler:
 
 
 SCHEDULER = Scheduler()
-"""One for the process, as there is one GIL."""
+"""The process-wide scheduler; all threads compete for the same GIL."""
 
 
 @dataclass(slots=True, eq=False)
@@ -260,7 +266,7 @@ class Job:
     """A request; all work started in its `with` block is done on its behalf.
 
     Attributes:
-        tenant: the request has priority once this is known.
+        tenant: the request's tenant; the request gets priority once the tenant is set.
         is_over: set at the end of the block; threads stop at their next checkpoint.
     """
 
@@ -293,7 +299,7 @@ class Job:
 
 
 class BackgroundJob:
-    """Background work. It pauses for any young request, up to half of the time.
+    """Background work that pauses for any new request, for up to half of its time.
 
     Args:
         is_urgent: returns whether the work must not pause any more; thread-safe.
@@ -345,7 +351,7 @@ class FairThreadPool:
         return _TenantExecutor(self, tenant or (job.tenant if job else ""))
 
     def start(self, tenant: str, work: Callable[[], None]) -> None:
-        """Raise NotReady once the pool is closed."""
+        """Queue work for the tenant; raise NotReady if the pool is closed."""
         with self._lock:
             if self._is_closed:
                 raise NotReady("the process is stopping")
@@ -355,7 +361,7 @@ class FairThreadPool:
             self._pool.submit(self._run, taken)
 
     def close(self) -> None:
-        """Wait for the work that was submitted."""
+        """Reject new work, and wait until the submitted work has finished."""
         self._is_closed = True
         self._pool.shutdown(wait=True)
 
@@ -386,7 +392,7 @@ class _TenantExecutor(Executor):
                 return
             try:
                 result = context.run(fn, *args, **kwargs)
-            except BaseException as error:  # noqa: BLE001  the waiter gets it
+            except BaseException as error:  # noqa: BLE001  raised by the future
                 future.set_exception(error)
             else:
                 future.set_result(result)
@@ -396,7 +402,7 @@ class _TenantExecutor(Executor):
 
 
 class LoopExecutor(ThreadPoolExecutor):
-    """An event loop's default executor: work for a tenant runs on its threads."""
+    """An event loop's default executor; it sends tenants' work to the fair pool."""
 
     def __init__(self, pool: FairThreadPool) -> None:
         super().__init__(None, "loop", lower_thread_priority, (WORKER_NICENESS,))

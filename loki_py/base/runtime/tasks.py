@@ -50,7 +50,7 @@ def settle(future: "asyncio.Future[T]", outcome: T | BaseException) -> None:
 
 
 class Tasks(set[asyncio.Task[None]]):
-    """Running tasks that nobody awaits; the loop itself refers to them only weakly."""
+    """Keeps fire-and-forget tasks alive; the event loop holds only weak references."""
 
     def start(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)

@@ -1,8 +1,8 @@
 """Linux-specific system calls, each with a fallback for other systems.
 
 No other module makes these calls. Each function checks at call time whether its system
-call exists, so tests can remove it. The fallbacks are meant for macOS, and are tested
-on Linux only.
+call exists, so tests can simulate its absence. The fallbacks are meant for macOS, and
+are tested on Linux only.
 """
 
 import ctypes
@@ -18,13 +18,13 @@ from pathlib import Path, PurePosixPath
 IS_LINUX = sys.platform == "linux"
 
 _MADV_POPULATE_READ = 22
-"""Since Linux 5.14; older kernels return EINVAL."""
+"""The `madvise` flag that pages in a mapping (EINVAL before Linux 5.14)."""
 
 _EHWPOISON = 133
 _UNSUPPORTED = frozenset({errno.ENOTSUP, errno.ENOTTY, errno.EINVAL})
 
 _CGROUP_LIMITS = {
-    # controllers of a line in /proc/self/cgroup: folder and file of the limit
+    # Maps a controller list in /proc/self/cgroup to the memory limit's folder and file.
     "": ("sys/fs/cgroup", "memory.max"),
     "memory": ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
 }
@@ -128,7 +128,7 @@ def filesystem_of(folder: Path, root: Path) -> str:
 
 
 def _lines(path: Path) -> list[str]:
-    """Return the lines of a system file; none if it cannot be read."""
+    """Return the lines of a system file; an empty list if it cannot be read."""
     try:
         return path.read_text().splitlines()
     except OSError:

@@ -1,8 +1,8 @@
 """Read-only memory-mapped files that keep no descriptor open and report damage.
 
 Touching a mapped page that was truncated away, or that the disk cannot read, kills the
-process with SIGBUS. `check` probes the pages first, which leaves only the window
-between the check and the use.
+process with SIGBUS. `check` probes the pages first, so only damage that occurs between
+the check and the use can still cause SIGBUS.
 """
 
 import ctypes
@@ -21,7 +21,7 @@ _VISITED_BYTES_MAX = 192 << 10
 """Up to this many bytes, touching the pages is faster than calling mincore."""
 
 TRUSTED_S = 60
-"""Checked bytes are trusted for this long, unless the file was written to."""
+"""How long verified checksums stay valid, unless the file is modified."""
 
 _FAILED = ctypes.c_void_p(-1).value
 
@@ -46,7 +46,7 @@ class MappedFile:
 
     Attributes:
         size_bytes: length of the file when it was opened.
-        modified_ns: wall clock at its last change.
+        modified_ns: the file's modification time.
     """
 
     def __init__(self, path: Path) -> None:
@@ -70,7 +70,7 @@ class MappedFile:
         unmap.atexit = False  # threads may still read
 
     def buffer(self) -> "pa.Buffer":
-        """Return all bytes; not cached, since the buffer holds a reference to us."""
+        """Return the whole file as a buffer; caching it would create a cycle."""
         return pa.foreign_buffer(self._address, self.size_bytes, self)
 
     def check(self, offset: int, length: int) -> None:
@@ -89,7 +89,7 @@ class MappedFile:
             return
         left = self._path.stat().st_size if self._path.exists() else self.size_bytes
         if is_readable is None and end <= left:
-            return  # the system cannot check pages, and the file still has these
+            return  # the system cannot probe pages, but the file is long enough
         if left < self.size_bytes:
             raise TruncatedData(
                 f"{self._path.name} was truncated from {self.size_bytes} "
@@ -118,8 +118,8 @@ class MappedFile:
     def _is_cached(self, start: int, length: int) -> bool:
         """Return whether the system has all these pages in memory.
 
-        This takes a thirtieth of the time of `madvise`, which visits each page. It
-        can miss a truncation, so the last page is always visited.
+        This takes a thirtieth of the time of `madvise`, which visits each page. But
+        `mincore` can miss a truncation, so `check` always visits the last page.
         """
         cached = bytearray(max(-(-length // mmap.PAGESIZE), 1))
         failed: int = _mincore(self._address + start, length, _BYTE.from_buffer(cached))

@@ -4,7 +4,7 @@ Arrays and buffers are sent out of band, so neither side copies them under the G
 
     message := count:u64le  size:u64le[count]  pickle  buffer*
 
-A worker ends when its standard input does, so it never outlives its parent for long.
+A worker exits when its standard input closes, so it never outlives its parent for long.
 """
 
 import os
@@ -27,11 +27,11 @@ class WorkerLost(Unavailable):
 
 
 class Worker:
-    """The parent's side. The process starts at the first call.
+    """The parent's handle on a worker process, which starts at the first call.
 
     Args:
-        module: is run as the child's main module, and calls `serve`.
-        settings: are sent to each new process before its first request.
+        module: the module that the child runs as its main module; it must call `serve`.
+        settings: an object that is sent to each new process before its first request.
     """
 
     def __init__(self, module: str, settings: object = None) -> None:
@@ -43,7 +43,7 @@ class Worker:
         self._lock = threading.Lock()
 
     def call(self, request: object) -> object:
-        """Return the response. Blocking; for one thread at a time.
+        """Send a request and return the response. Blocking; one thread at a time.
 
         Raises: what the handler raised; WorkerLost; NotReady after `close`.
         """
@@ -55,7 +55,7 @@ class Worker:
                 _write(process.stdin, self._settings)
             _write(process.stdin, request)
             response = _read(process.stdout)
-        except (OSError, EOFError, ValueError):  # the last if `stop` closed the pipes
+        except (OSError, EOFError, ValueError):  # ValueError: pipes closed by `stop`
             self.stop()
             raise WorkerLost(f"the process {self._command[-1]} ended") from None
         if isinstance(response, Exception):

@@ -14,21 +14,21 @@ Format (docs/formats/blocks.md, version 4; 2 and 3 are read too), numbers little
     trailer  := footer_offset:u64le file_bytes:u64le crc:u32le magic:u32le
 
 Frames are those of `base.encoding.framing`. `seed` is the CRC-32C of the header's
-payload. The crc of preamble and trailer covers the bytes before it in them. A
-section and each part of the footer is one Arrow record batch message without
-its schema, which is fixed or, for METADATA, named in `blocks`.
+payload. In the preamble and in the trailer, `crc` covers the preceding fields. Each
+section, and each table of the footer, is one Arrow record batch message without its
+schema. Schemas are fixed, except that the `blocks` table names the METADATA columns.
 
-A block is the rows of one tenant, about BLOCK_BYTES of lines and metadata, in
-file order (`sorting`), as up to three sections, so that a reader touches only
-what it needs. Only `runs` records which rows belong to which stream.
+A block holds about BLOCK_BYTES of one tenant's lines and metadata, in file order (see
+`sorting`). It is stored as up to three sections, so that a reader touches only what it
+needs. Only the `runs` table records which rows belong to which stream.
 
 Pure: the caller writes to a temporary name, fsyncs, renames and maps the file.
 
 Invariants:
 - The trailer is written last: a file without a valid trailer is incomplete.
-- Every byte is covered by a checksum that is verified before the byte is used:
-  that of its section; or, for lines, those of the section's head and of the runs
-  that are read.
+- Every byte is covered by a checksum that is verified before the byte is used.
+  Usually that is its section's checksum. Lines can instead be verified by the checksums
+  of the section's head (the bytes before the lines) and of the runs that are read.
 """
 
 import struct
@@ -48,22 +48,22 @@ from loki_py.model.segment_refs import SegmentRef
 MAGIC = b"LOKIBLK\n"
 VERSION = 4
 VERSION_OF_PAIRS = 2
-"""The oldest version that is read; its series are lists of names and values."""
+"""The oldest supported version; it stores label sets as lists of names and values."""
 VERSION_OF_IDS = 4
-"""The first version whose header has an id and names its segments."""
+"""The first version whose header has a file id and lists the WAL segments covered."""
 TRAILER_MAGIC = 0x4B4C425A
 
 BLOCK_BYTES = 1 << 20
 """A block ends with the row at which its lines and metadata reach this size."""
 
 BLOCK_ROWS_MAX = 1 << 16
-"""Rows of a block, however short its lines are."""
+"""The maximum number of rows in a block, however short its lines are."""
 
 SCHEMAS_CACHED_MAX = 64
-"""Schemas of METADATA sections that are cached; most blocks share one."""
+"""The maximum number of cached METADATA schemas; most blocks share one schema."""
 
 RUN_CHECKED_BYTES = 4 << 10
-"""Runs of a block have checksums if their lines have this many bytes on average."""
+"""A block gets per-run checksums if its runs average at least this many line bytes."""
 
 FRAMES_SEED_OF_HEADER = 0
 
@@ -147,8 +147,8 @@ class BlockFileHeader:
     Attributes:
         ingester_id: the instance that wrote it.
         generation: the generation that was sealed.
-        segment_max: new WAL segments get higher numbers. It proves nothing about the
-            segments that exist.
+        segment_max: a lower bound for numbering: new WAL segments get higher numbers.
+            It does not tell which segments exist or which this file covers.
         file_id: a ULID; empty in older versions, see `BlockFile.id`.
         segments: the WAL segments whose entries are all in this file.
     """
@@ -162,7 +162,7 @@ class BlockFileHeader:
 
 @lru_cache(maxsize=SCHEMAS_CACHED_MAX)
 def metadata_schema(names: tuple[str, ...], *, has_rest: bool) -> "pa.Schema":
-    """Return the schema of a METADATA section with these names."""
+    """Return the schema of a METADATA section that has these metadata names."""
     fields = [pa.field(METADATA_PREFIX + name, pa.large_string()) for name in names]
     return pa.schema([*fields, REST_FIELD] if has_rest else fields)
 
@@ -262,7 +262,7 @@ def encode_footer(tables: "list[pa.RecordBatch]") -> list[Buffer]:
 def decode_footer(
     payload: "pa.Buffer", *, version: int = VERSION
 ) -> "list[pa.RecordBatch]":
-    """Return tenants, series, blocks and runs, not copied.
+    """Return the footer's tables (tenants, series, blocks, runs) without copying.
 
     Raises:
         TruncatedData: the payload, whose checksum was good, is too short.

@@ -26,7 +26,7 @@ class LineChecks:
     Attributes:
         head_bytes: the bytes of the section's payload before the lines; 0 if
             the runs have no checksums.
-        head_crc: their CRC-32C.
+        head_crc: the CRC-32C of those `head_bytes` bytes.
         runs: uint32, the CRC-32C of the lines of each run; 0 if there is none.
     """
 
@@ -45,8 +45,8 @@ class LineChecks:
         """Return the checksums of a section; small runs get none.
 
         Args:
-            payload: of the section, as `buffers_of` returns it for `lines`.
-            row_first, rows: the runs of the block.
+            payload: the section's payload, as `buffers_of` returns it for `lines`.
+            row_first, rows: the first row and the row count of each run in the block.
         """
         if total_bytes_of(lines) < blocks.RUN_CHECKED_BYTES * len(rows):
             return cls(0, 0, np.zeros(len(rows), np.uint32))
@@ -69,7 +69,7 @@ class LineChecks:
     def lines_of(
         self, payload: "pa.Buffer", row_first: _Ints, rows: _Ints
     ) -> "pa.LargeStringArray":
-        """Return all lines of a block; only these runs are verified and safe to use.
+        """Return all lines of a block; only the given runs are verified and safe.
 
         Raises: BadChecksum.
         """

@@ -1,6 +1,7 @@
 """The parts of a block file that a scan needs: selected runs, grouped by block.
 
-A run is the rows of one stream in one block; they are sorted by time.
+A run is the rows of one stream in one block, sorted by time. A *part* is the selected
+runs of some adjacent blocks, which are read together.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -20,7 +21,7 @@ Runs: TypeAlias = Mapping[str, npt.NDArray[Any]]
 
 
 class PartSize(NamedTuple):
-    """Adjacent blocks form one part while `column` sums to at most `sum_max`."""
+    """A part's size limit: blocks are added while `column` sums to <= `sum_max`."""
 
     column: Literal["rows", "line_bytes"]
     sum_max: int
@@ -29,11 +30,14 @@ class PartSize(NamedTuple):
 BY_BLOCK = PartSize("rows", 0)
 
 SPAN_ROWS_MIN = 12
-"""If spans of adjacent rows are shorter on average, rows are gathered individually and
-not searched: a call for each span would cost more."""
+"""The minimum average length at which spans of adjacent rows are read as slices.
+
+With shorter spans, a call for each span would cost too much, so the rows are gathered
+individually and their lines are not searched.
+"""
 
 Spans: TypeAlias = list[tuple[int, slice]]
-"""Slices of adjacent rows in file order, each with its block."""
+"""Slices of adjacent rows in file order, each with its block number."""
 
 
 @dataclass(frozen=True)
@@ -41,11 +45,11 @@ class BlockPart:
     """The rows of some neighbouring blocks that belong to wanted streams and times.
 
     Attributes:
-        runs: the wanted runs, in file order; streams by position in
+        runs: the wanted runs, in file order; their `stream` column indexes
             `BlockFile.streams`.
-        blocks: by block number, the block's slice of `runs`.
+        blocks: maps each block number to that block's slice of `runs`.
         min_ns, max_ns: the wanted time range, clipped to the runs; both inclusive.
-        rows_max, line_bytes: the size of the whole runs.
+        rows_max, line_bytes: the runs' totals, including rows outside the time range.
         is_cut: whether some rows of the runs may be outside the wanted times.
     """
 
@@ -65,7 +69,7 @@ class BlockPart:
 
     @cached_property
     def spans(self) -> Spans | None:
-        """The rows of the whole runs; None if the spans would be too short."""
+        """All rows of the runs, as slices; None if the slices would be too short."""
         return self.spans_of(self.runs["row_first"], self.runs["rows"], self.rows_max)
 
     def spans_of(self, first: Rows, rows: Rows, count: int) -> Spans | None:
@@ -85,7 +89,10 @@ class BlockPart:
         return parts_of(self.tenant, self.runs, None, BY_BLOCK, **times)
 
     def of_streams(self, wanted: npt.NDArray[np.bool_]) -> "BlockPart | None":
-        """Return the runs of some streams, with the same bounds; None for no run."""
+        """Return this part with only the wanted streams; None if no run remains.
+
+        The time bounds stay the same.
+        """
         rows = wanted.take(self.runs["stream"]).nonzero()[0]
         if len(rows) in {0, len(self.runs["stream"])}:
             return self if len(rows) else None
@@ -126,10 +133,10 @@ def parts_of(
     start_ns: int,
     end_ns: int,
 ) -> Sequence[BlockPart]:
-    """Return the parts that the wanted runs make up.
+    """Select the runs of wanted streams in [start, end), and group them into parts.
 
     Args:
-        wanted: bool by stream; None for all.
+        wanted: a mask indexed by stream number; None for all streams.
     """
     hit = (runs["max_ns"] >= start_ns) & (runs["min_ns"] < end_ns)
     if wanted is not None:
@@ -164,7 +171,7 @@ def some_of(runs: Runs, rows: Rows | slice) -> Runs:
 
 
 def _grouped(runs: Runs, size: PartSize) -> Iterator[list[int]]:
-    """Yield for each part where the runs of its blocks begin, and where they end."""
+    """Yield, for each part, the index of each block's first run, then the end index."""
     block = runs["block"]
     ends = [*((block[1:] != block[:-1]).nonzero()[0] + 1).tolist(), len(block)]
     sums = np.add.reduceat(runs[size.column], [0, *ends[:-1]]).tolist()

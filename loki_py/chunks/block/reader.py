@@ -1,4 +1,4 @@
-"""Read a block file: a directory from its footer, then parts of blocks.
+"""Read a block file: parse its footer, then read selected rows of its blocks.
 
 Pure: bytes come from a buffer, usually a memory map; nothing is opened here.
 """
@@ -41,10 +41,13 @@ from loki_py.model.runs import StreamRuns
 from loki_py.scan.spec import Columns, ReadStats
 
 SELECTIONS_CACHED_MAX = 8
-"""Selections of a file that are cached, since queries often repeat their streams."""
+"""The number of `select` results cached per file; queries often repeat them."""
 
 CACHED_RUNS_MAX = 16_384
-"""A selection with more runs is cached only if it has all runs, which needs no copy."""
+"""The maximum number of runs in a cached `select` result.
+
+A result with all of a tenant's runs is exempt, because it needs no copy of the runs.
+"""
 
 _IN_MEMORY = InMemory()
 
@@ -54,8 +57,8 @@ class BlockFile:
 
     Attributes:
         header: where the entries came from.
-        id: equal for copies of this file, and for no other. Older versions have none
-            in the header, so theirs is a hash of header and footer.
+        id: identifies this file and its copies. Older versions have no id in the
+            header, so their id is a hash of header and footer.
         tenants: the tenants with entries in the file, sorted.
         file_bytes: size of the file.
     """
@@ -69,7 +72,7 @@ class BlockFile:
         self.file_bytes = len(buffer)
         medium.check(0, min(blocks.PREAMBLE_BYTES, len(buffer)))
         medium.check(max(len(buffer) - blocks.TRAILER_BYTES, 0), blocks.TRAILER_BYTES)
-        self.header, seed = blocks.decode_header(buffer)  # first: it has the version
+        self.header, seed = blocks.decode_header(buffer)  # checks the version first
         end = self._footer_offset = blocks.decode_trailer(buffer)
         medium.check(end, len(buffer) - end)
         tenants, series, directory, runs = blocks.decode_footer(
@@ -91,9 +94,10 @@ class BlockFile:
         self._selections: dict[Hashable, tuple[Sequence[BlockPart], bool]] = {}
 
     def streams(self, tenant: str) -> Sequence[LabelSet]:
-        """Return the tenant's label sets by stream number; the same object always.
+        """Return the tenant's label sets, indexed by stream number.
 
-        Sorted by (fingerprint, text). Empty if the tenant has no entries.
+        They are in file order; every call returns the same object. Empty if the tenant
+        has no entries.
         """
         found = self._streams.get(tenant)
         if found is None:
@@ -103,17 +107,17 @@ class BlockFile:
         return found
 
     def share_streams(self, tenant: str, streams: Sequence[LabelSet]) -> None:
-        """Make `streams` return these equal label sets, which are already in memory."""
+        """Reuse equal label sets that are already in memory as the tenant's streams."""
         assert len(streams) == self.streams_count(tenant)
         self._streams[tenant] = streams
 
     def series(self, tenant: str) -> "pa.RecordBatch":
-        """Return the tenant's part of the table `series`, without the tenant."""
+        """Return the tenant's rows of the `series` table, without the tenant column."""
         mine = self._series[self._series_of(tenant)]
         return mine.select(mine.schema.names[1:])
 
     def labels(self, tenant: str) -> list[str]:
-        """Return the canonical texts of the tenant's label sets, by stream number."""
+        """Return the canonical label text of each of the tenant's streams, in order."""
         series = self.series(tenant)
         if "labels" in series.schema.names:
             texts: list[str] = series["labels"].to_pylist()
@@ -125,7 +129,7 @@ class BlockFile:
         ]
 
     def has_streams_of(self, other: "BlockFile", tenant: str) -> bool:
-        """Return whether both files have the same streams of a tenant, by number.
+        """Return whether both files list the same streams of a tenant, in order.
 
         Raises: CorruptData if one of the footers cannot be read any more.
         """
@@ -140,7 +144,7 @@ class BlockFile:
         return int(mine.stop - mine.start)
 
     def extent(self, tenant: str) -> TenantExtent:
-        """Return how much of the file belongs to a tenant of `tenants`."""
+        """Return how much of the file belongs to a tenant listed in `tenants`."""
         return self._extents[tenant]
 
     def _extent_of(self, tenant: str) -> TenantExtent:
@@ -156,7 +160,7 @@ class BlockFile:
         )
 
     def stream_bytes(self, tenant: str, *, with_metadata: bool) -> Floats:
-        """Return the bytes of each stream's lines; those of metadata are estimated.
+        """Return each stream's line bytes, optionally plus estimated metadata bytes.
 
         Raises: CorruptData if the footer cannot be read any more.
         """
@@ -169,7 +173,7 @@ class BlockFile:
         return np.bincount(runs["stream"], sizes).astype(np.float64)
 
     def stream_runs(self, tenant: str) -> StreamRuns:
-        """Return when each of the tenant's streams has entries.
+        """Return the time ranges in which each of the tenant's streams has entries.
 
         Raises: CorruptData if the footer cannot be read any more.
         """
@@ -227,7 +231,7 @@ class BlockFile:
         """Return the parts that have rows of wanted streams in [start, end).
 
         Args:
-            wanted: bool by position in `streams`; None for all streams.
+            wanted: a mask indexed by position in `streams`; None for all streams.
 
         Raises: CorruptData if the footer cannot be read any more.
         """
@@ -255,7 +259,7 @@ class BlockFile:
         return parts
 
     def read(self, part: BlockPart, columns: Columns) -> EntryBatch:
-        """Return the part's rows in file order, of `self.streams(part.tenant)`.
+        """Return the part's rows in file order, with the tenant's streams as labels.
 
         Reads only the sections that `columns` asks for.
 
@@ -272,7 +276,7 @@ class BlockFile:
         """Return a reader of the part for a caller that numbers streams differently.
 
         Args:
-            numbers: by a stream's position in the file, its position in `streams`.
+            numbers: maps a stream's number in the file to its position in `streams`.
 
         Raises: CorruptData.
         """

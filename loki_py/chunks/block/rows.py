@@ -1,4 +1,4 @@
-"""Take the rows of a part out of the sections of its blocks."""
+"""Extract the rows of a `BlockPart` from the sections of its blocks."""
 
 from collections.abc import Callable, Sequence
 from itertools import pairwise
@@ -22,15 +22,15 @@ BISECTED_RUNS_MAX = 48
 """Up to this many runs are bisected one by one; more use a vectorised binary search."""
 
 _Portions: TypeAlias = list[tuple[int, Any]]
-"""Rows in file order: a block with a slice, or with an array of rows in it."""
+"""Rows in file order, as pairs of a block number and a slice or array of its rows."""
 
 
 class BlockRows:
-    """A single read of a part; methods raise CorruptData.
+    """Reads one `BlockPart` once; methods may raise CorruptData.
 
     Args:
         streams: the label sets that results refer to.
-        numbers: by a stream's position in the file, its position in `streams`.
+        numbers: maps a stream's number in the file to its position in `streams`.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class BlockRows:
         self._sections, self._part = sections, part
         self._streams, self._numbers = streams, numbers
         self._state = sections.medium.state()
-        self._times: dict[int, Timestamps] = {}  # by block, once they are needed
+        self._times: dict[int, Timestamps] = {}  # keyed by block; filled on demand
         self._first: Rows = part.runs["row_first"]
         self._rows: Rows = part.runs["rows"]
         self._count = part.rows_max
@@ -51,7 +51,7 @@ class BlockRows:
             self._cut_to_time()
 
     def times(self, columns: Columns, stats: ReadStats) -> TimeRuns | None:
-        """Return the times by run; None if the blocks have metadata that is wanted."""
+        """Return each run's timestamps; None if wanted metadata must be read too."""
         if any(self._metadata_wanted(columns)):
             return None
         stats.block_rows += self._count
@@ -73,7 +73,7 @@ class BlockRows:
         self._rows, self._count = rows, len(first)
 
     def batch(self, columns: Columns, stats: ReadStats) -> EntryBatch:
-        """Return the rows in file order; lines that were searched count as read."""
+        """Return the rows in file order; `stats` also counts rows a search drops."""
         stats.block_rows += self._count
         portions, lines, hits = self._portions(), {}, None
         names, has_rest = self._metadata_wanted(columns)
@@ -119,7 +119,7 @@ class BlockRows:
         return [self._times[block][rows] for block, rows in portions]
 
     def _cut_to_time(self) -> None:
-        """Narrow each run to the part's times; some may become empty."""
+        """Narrow each run to the part's time range; some runs may become empty."""
         part = self._part
         times, last = (
             joined_arrays(self._times_of(self._portions())),
@@ -191,7 +191,7 @@ class BlockRows:
         return viewed_in(buffer, start + moved.repeat([*map(len, starts)]), end - start)
 
     def _metadata_wanted(self, columns: Columns) -> tuple[list[str], bool]:
-        """Return the wanted names that have a column, and whether to read the map."""
+        """Return the wanted metadata columns' names, and whether to read the map."""
         wanted = columns.metadata
         if wanted == frozenset():
             return [], False
@@ -227,7 +227,7 @@ class BlockRows:
 
 
 def _taken(portions: _Portions, column_of: Callable[[int], "pa.Array"]) -> "pa.Array":
-    """Return the portions of a column as one; a single span is not copied."""
+    """Concatenate the given rows of a column; a single slice is not copied."""
     parts = [
         column_of(block)[rows]
         if isinstance(rows, slice)
@@ -238,7 +238,10 @@ def _taken(portions: _Portions, column_of: Callable[[int], "pa.Array"]) -> "pa.A
 
 
 def _rows_after(times: Timestamps, first: Rows, last: Rows, time_ns: int) -> Rows:
-    """Return the first row after a time in each run [first, last), or its end."""
+    """Return each run's first row newer than `time_ns`, or the run's end if none.
+
+    Run i consists of the rows [first[i], last[i]).
+    """
     if len(first) <= BISECTED_RUNS_MAX:
         spans = zip(first.tolist(), last.tolist(), strict=True)
         return np.array(

@@ -21,7 +21,7 @@ from loki_py.errors import BadMagic, CorruptData
 from loki_py.model.batch import Rows, Timestamps, offsets_of
 
 DECODED_MAX = 128
-"""Sections of a file that stay decoded; their columns point into the file."""
+"""The maximum number of decoded sections cached per file; they point into the file."""
 
 OFFSET_COLUMNS = {
     FrameKind.TIMESTAMPS: "timestamps_offset",
@@ -42,7 +42,7 @@ class Medium(Protocol):
         ...
 
     def check_again(self, offset: int, length: int) -> None:
-        """Do the same, faster, for bytes that passed `check` in the present state."""
+        """A faster `check`, for bytes already checked since `state` last changed."""
         ...
 
 
@@ -79,8 +79,8 @@ class Lines(NamedTuple):
     """The lines of a block.
 
     Attributes:
-        offsets: of the column's values.
-        start: the file position of offset 0.
+        offsets: the column's Arrow offsets: where each line starts, then the end.
+        start: the position in the file that `offsets` are relative to.
     """
 
     column: "pa.LargeStringArray"
@@ -91,7 +91,8 @@ class Lines(NamedTuple):
 class Sections:
     """Reads sections. Needs no lock, because racing threads cache equal values.
 
-    Methods take the medium's `state`, which costs a system call, and raise CorruptData.
+    Callers pass in the medium's `state`, because getting it costs a system call.
+    Methods may raise CorruptData.
     """
 
     def __init__(
@@ -115,7 +116,7 @@ class Sections:
         return times
 
     def metadata(self, block: int, state: Hashable) -> "dict[str, pa.Array]":
-        """Return the columns of structured metadata by their names in the file."""
+        """Return the structured metadata columns, keyed by stored column name."""
         columns: dict[str, pa.Array] = self.section(FrameKind.METADATA, block, state)
         return columns
 
@@ -207,7 +208,7 @@ class Sections:
 
 
 def payload_of(frame: ValidFrame, kind: FrameKind) -> "pa.Buffer":
-    """Raises: BadMagic if the frame is of another kind."""
+    """Return the frame's payload; raise BadMagic if the frame is of another kind."""
     if frame.kind != kind:
         raise BadMagic(
             f"frame at byte {frame.offset} has kind {frame.kind}, not {kind}"

@@ -36,7 +36,7 @@ def encode_block_file(
             order, each batch as `sort_and_deduplicate` returns it; batches
             without rows are skipped. Taken one by one, so that a generator
             keeps only one tenant's batch alive.
-        block_bytes: where to cut; smaller in tests.
+        block_bytes: the target size of a block; smaller in tests.
     """
     assert block_bytes > 0
     first, seed = blocks.encode_header(header)
@@ -189,8 +189,8 @@ def _block_starts(batch: EntryBatch, block_bytes: int) -> list[int]:
 def _runs_of(
     batch: EntryBatch, stream_starts: _Ints, block_starts: _Ints, *, block_first: int
 ) -> "pa.RecordBatch":
-    """Return the runs table: one row per stream and block that share rows."""
-    # Both are ascending: merging them is quicker than `np.union1d`.
+    """Return the runs table: one row for each stream in each block."""
+    # Both arrays are sorted, so merging them is quicker than `np.union1d`.
     starts = np.sort(np.concatenate((stream_starts, block_starts)), kind="stable")
     starts = starts[np.append(True, starts[1:] != starts[:-1])]
     rows = np.diff(np.append(starts, len(batch)))

@@ -1,17 +1,18 @@
 """Bloom filters: the n-grams of lines and the metadata values that a row group holds.
 
-N-grams have `GRAM_BYTES` bytes and ignore case. Only some are indexed. Which ones
-depends on the surrounding bytes alone, so they are the same in a needle and in every
-line that contains it:
+N-grams have `GRAM_BYTES` bytes and ignore case. Only some are indexed. The choice
+depends only on the surrounding bytes, so the same n-grams are chosen in a search string
+(a *needle*) and in every line that contains the needle:
 
 - each n-gram has a rank, a number made of its first four bytes;
-- indexed are those with a rank below 4,096, and the lowest of any 7 neighbours.
+- an n-gram is indexed if its rank is below 4,096, or the lowest of 7 consecutive ones.
 
 So every needle of 12 bytes has an indexed n-gram, as do many shorter ones. The lines of
 a row group are treated as one string; n-grams that span two lines are harmless.
 
-A key's highest bits choose one of `PARTITIONS`. A pack stores each partition of all its
-row groups together, so a search reads one byte range per key.
+A *key* is a 32-bit hash of an n-gram or metadata value. Its highest bits choose one of
+`PARTITIONS`. A pack stores each partition of all its row groups together, so a search
+reads one byte range per key.
 
 Pure. The loops are in `base/kernels/filter_keys.c`; docs/formats/pack.md has the
 hashes.
@@ -42,22 +43,31 @@ GRAM_BYTES = 6
 PARTITIONS = 64
 
 WINDOW = 7
-"""At least one of this many consecutive n-grams is indexed. A wider window chooses a
-subset of these, so earlier releases, which assume 11, still find every line."""
+"""At least one of this many consecutive n-grams is indexed.
+
+A wider window chooses a subset of the same n-grams, so earlier releases, which assume a
+window of 11, still find every line.
+"""
 
 KEYS_PER_VALUE = 3
-"""At 4 bits per key, the false positive rate is 1 in 7 row groups. So a metadata value
-has several keys, all in one partition, which lowers the rate to 1 in 270."""
+"""The number of keys for each metadata value, all in one partition.
+
+At 4 bits per key, a single key has a false positive rate of 1 in 7 row groups. Three
+keys lower the rate to 1 in 270.
+"""
 
 NEEDLE_BYTES_MAX = 256
-"""The rest of a longer needle would hardly exclude more row groups."""
+"""Search strings are truncated to this length; more would exclude few row groups."""
 
 ESCAPED = (1 << 32) - 1
-"""The key of row groups in which a line spells a plain character as an escape, such as
-`\\u0061`: a parser may find a value there that the line does not contain."""
+"""A special key for row groups in which a line escapes a plain character.
+
+With an escape such as `\\u0061`, a parser may find a value that the line does not
+contain literally.
+"""
 
 _PLAIN = re.compile(r"[-.:\w]+", re.ASCII)
-"""Values that appear in a line either literally or with such escapes."""
+"""Matches values that appear in a line literally, unless `ESCAPED` applies."""
 
 _GRID_BYTES = 8
 _PARTITION_SHIFT = 26
@@ -113,7 +123,10 @@ def _name_column(name: str) -> "pa.LargeStringArray":
 
 
 def _value_keys(names: "pa.LargeStringArray", values: "pa.LargeStringArray") -> Keys:
-    """Return the keys of the non-empty values; a single name applies to all of them."""
+    """Return the keys of the non-empty metadata values.
+
+    `names` has either one name per value, or a single name for all values.
+    """
     keys, count = run(
         "value_keys",
         *(bytes_of(names), offsets_of(names), len(names)),
@@ -125,10 +138,10 @@ def _value_keys(names: "pa.LargeStringArray", values: "pa.LargeStringArray") -> 
 
 @dataclass(frozen=True, slots=True)
 class _StringKeys:
-    """The keys of a string in lines, for each way in which n-grams were chosen.
+    """A search string's keys, for each method by which packs have chosen n-grams.
 
     Attributes:
-        ranked: by window.
+        ranked: the keys of n-grams chosen by rank, for each window size.
     """
 
     ranked: Mapping[int, _AllOf]
@@ -163,8 +176,8 @@ class _LabelKeys:
     """The keys of a `LabelNeedle`.
 
     Attributes:
-        in_streams: by stream, whether it is a stream label.
-        in_lines: None if no parser can have set it.
+        in_streams: a mask of the streams that have this label and value.
+        in_lines: the value's keys in lines; None if no parser can have set the label.
     """
 
     name: str
@@ -193,7 +206,7 @@ class _LabelKeys:
 
 @dataclass(frozen=True, slots=True)
 class BloomQuery:
-    """The needles of a scan as keys; each tuple is a set of alternatives."""
+    """A scan's prefilter as Bloom filter keys; in each tuple, one item must match."""
 
     lines: Sequence[tuple[_StringKeys, ...]]
     labels: Sequence[tuple[_LabelKeys, ...]]
@@ -217,7 +230,11 @@ class BloomQuery:
         return cls(lines, labels) if lines or labels else None
 
     def clauses(self, selection: PackSelection) -> Iterator[tuple[list[_AllOf], Mask]]:
-        """Yield each clause's alternatives (one must match) and the exempt runs."""
+        """Yield each clause's alternative key sets, and a mask of exempt runs.
+
+        A row group must match one of the key sets. A run is exempt if its stream labels
+        already satisfy the clause.
+        """
         footer, none = selection.footer, np.zeros(len(selection.stream), np.bool_)
         for texts in self.lines:
             yield [keys for text in texts for keys in text.alternatives(footer)], none
@@ -228,7 +245,7 @@ class BloomQuery:
 
 
 def bloom_read(selection: PackSelection, query: BloomQuery) -> PackRead[PackSelection]:
-    """Return the read that drops the row groups without the query's needles.
+    """Return a `PackRead` that drops the row groups that cannot match the query.
 
     If the filters are damaged, nothing is dropped.
     """
@@ -266,10 +283,10 @@ def bloom_read(selection: PackSelection, query: BloomQuery) -> PackRead[PackSele
 def _groups_with(
     keys: _AllOf, sizes: npt.NDArray[np.int64], partitions: dict[int, Bytes]
 ) -> Mask:
-    """Return by row group whether it may have all keys.
+    """Return a mask of the row groups whose filters may contain all the keys.
 
     Args:
-        sizes: by row group, its number of bytes in each partition.
+        sizes: for each row group, its number of bytes per partition.
     """
     first = np.where(sizes > 0, np.cumsum(sizes) - sizes, 0)
     probes = np.array([[key * p & 0xFFFFFFFF for p in _PROBES] for key in keys])

@@ -1,4 +1,4 @@
-"""Reads without I/O: the byte ranges that are needed, and how to decode them. Pure."""
+"""Describe a read without doing I/O: its byte ranges and how to decode them. Pure."""
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
@@ -15,7 +15,7 @@ ByteRange: TypeAlias = tuple[int, int]
 """(offset, length) in an object."""
 
 GAP_BYTES_MAX = 256 << 10
-"""Ranges this close are one request: skipping the gap would cost more than it saves."""
+"""Ranges at most this far apart are fetched in one request, which is cheaper."""
 
 REQUEST_BYTES_MAX = 8 << 20
 """Ranges are not coalesced beyond this size, so that large reads are concurrent too."""
@@ -24,7 +24,7 @@ REQUEST_BYTES_MAX = 8 << 20
 def coalesce(
     ranges: Iterable[ByteRange], *, gap_bytes_max: int = GAP_BYTES_MAX
 ) -> list[ByteRange]:
-    """Return few ascending ranges; each given range lies within one of them."""
+    """Merge overlapping and nearby ranges; return the result in ascending order."""
     requests: list[ByteRange] = []
     for offset, length in sorted(ranges):
         if requests:
@@ -76,7 +76,7 @@ class SparseFile:
     def slice(self, offset: int, length: int, /) -> pa.Buffer:
         """Return bytes of one range without copying them.
 
-        Raises: Undecodable if no range has them all.
+        Raises: Undecodable if no single fetched range contains all these bytes.
         """
         number = bisect_right(self._offsets, offset) - 1
         if number >= 0:

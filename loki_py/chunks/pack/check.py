@@ -18,10 +18,10 @@ from loki_py.scan.line_search import Terms
 from loki_py.scan.spec import Columns
 
 PART_BYTES = 4 << 20
-"""Bytes of lines that are decoded at once."""
+"""The approximate number of line bytes that are decoded at once."""
 
 _SPACE: Terms = (b"\x01 ", 2, 0, False)
-"""The search for a space, which most lines have."""
+"""Search terms that match a space character, which most lines contain."""
 
 
 def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:

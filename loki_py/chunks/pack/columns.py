@@ -1,4 +1,4 @@
-"""From batches to the Parquet columns of one pack, and how those are encoded. Pure."""
+"""Convert batches to a pack's Parquet columns, and choose their encodings. Pure."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -28,10 +28,14 @@ from loki_py.model.rollups import ROLLUP_NAMES
 from loki_py.model.runs import run_starts
 
 ZSTD_LEVEL = 1
-"""Measured on logfmt lines: level 3 takes twice the time and saves nothing."""
+"""The compression level; on logfmt lines, level 3 is twice as slow and no smaller."""
 
 DICTIONARY_BYTES_MAX = 32 << 10
-"""If a column chunk has more distinct values, such as ids, the rest of it is PLAIN."""
+"""The maximum size of a column chunk's dictionary.
+
+Once the dictionary is full, as happens with ids, the remaining values are stored
+PLAIN.
+"""
 
 _DATA_PAGE_BYTES = 8 << 20  # one page per column chunk, except for huge rows
 _WRITE_BATCH_ROWS = 1024  # how often the size of a dictionary is checked
@@ -46,7 +50,7 @@ class PackColumns:
     """The columns of one pack.
 
     Attributes:
-        metadata: the column of each metadata name that has one.
+        metadata: maps each metadata name that has its own column to the column's name.
     """
 
     def __init__(
@@ -96,7 +100,7 @@ class PackColumns:
     def table_of(
         self, parts: Sequence[EntryBatch], fields: Mapping[str, "pa.Array"]
     ) -> "pa.Table":
-        """Return a row group: normalized batches, and promoted fields by column."""
+        """Build a row group's table from normalized batches and promoted fields."""
         streams, counts = _runs_of(parts)
         run = np.repeat(np.arange(len(streams)), counts)
         fingerprints = np.array([labels.fingerprint for labels in streams], np.uint64)
@@ -127,7 +131,7 @@ class PackColumns:
 
 
 def _runs_of(parts: Sequence[EntryBatch]) -> tuple[list[LabelSet], Rows]:
-    """Return the stream of each run of rows of one stream, and its length."""
+    """Return each run's label set and each run's length, across all batches."""
     streams: list[LabelSet] = []
     counts: list[Rows] = []
     for part in parts:

@@ -1,8 +1,8 @@
 """Decode columns of the selected row groups of packs. Pure.
 
 Only the wanted column chunks are touched, and each is verified before it is decoded.
-Row groups of several packs can be decoded as one table, because a table has a fixed
-cost that exceeds the cost of decoding a small service's rows in one pack.
+Row groups of several packs can be decoded as one table. This helps because the fixed
+cost per table exceeds the cost of decoding a small service's rows in one pack.
 """
 
 from collections.abc import Collection, Hashable, Mapping, Sequence
@@ -75,8 +75,8 @@ class Decoded:
     """Decoded columns of the row groups of some selections, and the selected rows.
 
     Attributes:
-        table: columns with all rows.
-        ends: by selection, the table row at which its row groups end (exclusive).
+        table: the decoded columns, including rows that are not selected.
+        ends: for each selection, the table row at which its row groups end (exclusive).
     """
 
     selections: Sequence[PackSelection]
@@ -99,7 +99,7 @@ class Decoded:
         else:
             times = _whole(table["timestamp"]).view(pa.int64()).to_numpy()
         if "nanos" in table.column_names:  # version 1 has ns in `timestamp`
-            # The product may be beyond int64 where the sum is not: both wrap.
+            # The product may overflow int64, but the sum then wraps back into range.
             times = times * NANOS_PER_TICK
             times += _whole(table["nanos"]).to_numpy()
         rows = select_rows(
@@ -114,11 +114,14 @@ class Decoded:
 
     @property
     def edges(self) -> Rows:
-        """Where the wanted rows of each selection begin, and the end."""
+        """Each selection's start index among the wanted rows, then the total count."""
         return self.rows.numbers.searchsorted([0, *self.ends])
 
     def selections_of(self, rows: Rows) -> list[PackSelection]:
-        """Return selections of some wanted rows (ascending), to read other columns."""
+        """Narrow each selection to `rows`, so that other columns can be read for them.
+
+        `rows` are ascending indices into the wanted rows.
+        """
         in_pack = joined_arrays([*map(_decoded_rows_of, self.selections)])
         numbers = self.rows.of_numbers(in_pack)[rows]
         spans = pairwise(rows.searchsorted(self.edges).tolist())
@@ -128,7 +131,7 @@ class Decoded:
         ]
 
     def column(self, name: str | None, kind: "pa.DataType" = _TEXT_TYPE) -> "pa.Array":
-        """Return the wanted rows of a column; nulls for None."""
+        """Return the wanted rows of a column; all nulls if `name` is None."""
         if name is None:
             return pa.nulls(len(self.rows.stream), kind)
         values = self.rows.of_column(_whole(self.table[name]))
@@ -181,7 +184,7 @@ def _with_rows(selection: PackSelection, numbers: Rows) -> PackSelection:
 def decoded_read(
     selection: PackSelection, names: Collection[str], *, coded: Sequence[str] = ()
 ) -> PackRead[Decoded]:
-    """Return the read of some columns of one pack; see `decoded`."""
+    """Return a `PackRead` for some columns of one pack; see `decoded`."""
     return PackRead(
         selection.footer.checksums.covering(_excerpt_of(selection, names).ranges()),
         lambda fetched: decoded([FetchedRows(selection, fetched)], names, coded=coded),
@@ -194,10 +197,10 @@ def decoded(
     *,
     coded: Sequence[str] = (),
 ) -> Decoded:
-    """Return some columns of the files.
+    """Verify and decode the named columns of one or more packs as one table.
 
     Args:
-        parts: with equal `layout_of`, and none without rows.
+        parts: non-empty selections that all have the same `layout_of`.
         coded: the columns that stay dictionary-encoded.
 
     Raises: CorruptData.
@@ -215,7 +218,7 @@ def _excerpt_of(selection: PackSelection, names: Collection[str]) -> Excerpt:
 def verified(
     parts: Sequence[FetchedRows], names: Collection[str]
 ) -> "tuple[Excerpt, list[pa.Buffer]]":
-    """Return the excerpt with these columns of all parts, and its bytes."""
+    """Return one excerpt with these columns of all `parts`, and its verified bytes."""
     excerpts, data = [], []
     for selection, fetched in parts:
         excerpts.append(_excerpt_of(selection, names))

@@ -23,11 +23,14 @@ SLICE_SHIFT = 40
 """A time slice is 2^40 ns, about 18 minutes, and starts at a multiple of that."""
 
 PackDigests = npt.NDArray[np.uint64]
-"""u64[3, n]: the stream's fingerprint, the time slice (signed), the sum."""
+"""u64[3, n]: the stream fingerprint, time slice (signed) and hash sum of n digests."""
 
 
 def pack_digests_of(batch: EntryBatch) -> PackDigests:
-    """Return a digest per run of equal stream and time slice; needs whole entries."""
+    """Return a digest for each run of rows with the same stream and time slice.
+
+    The batch must have its lines and all its metadata.
+    """
     stream, slices = batch.stream, batch.timestamp_ns >> SLICE_SHIFT
     is_start = np.ones(len(batch), np.bool_)
     is_start[1:] = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
@@ -48,7 +51,7 @@ def encode_pack_digests(parts: Sequence[PackDigests]) -> str:
 
 
 def decode_pack_digests(value: bytes) -> PackDigests | None:
-    """Return the digests in a verified footer value; None for another kind."""
+    """Return the digests in a verified footer value; None unless its kind is KIND."""
     kind, _, rest = value.partition(b":")
     if kind != KIND.encode():
         return None

@@ -36,9 +36,9 @@ class FilterLayout:
     Attributes:
         start: offset of the first partition.
         partition_bytes: each row group's share of a partition; empty without filters.
-        window: one of this many consecutive n-grams was chosen by its rank.
-        in_grid: whether n-grams were chosen by position, as flushes of version 2 did.
-        has_metadata: whether they cover metadata values.
+        window: at least one of this many consecutive n-grams is indexed.
+        in_grid: whether n-grams were chosen by position, as in flushed version 2 packs.
+        has_metadata: whether the filters cover metadata values.
     """
 
     start: int
@@ -52,7 +52,8 @@ class RollupBlock(NamedTuple):
     """The rollups of some consecutive rows, and their location in the pack.
 
     Attributes:
-        interval_ns: their resolution; 0 in version 2, where it differs by stream.
+        interval_ns: the rollups' time resolution; 0 in version 2, in which each stream
+            has its own resolution.
     """
 
     interval_ns: int
@@ -68,11 +69,12 @@ class PromotedColumns:
     """The promoted fields of a row group.
 
     Attributes:
-        parser: the parser that finds them.
-        columns: the column of each field.
-        others: all other fields that it may find in these lines; None if unknown.
-        foreign: the fields that the other parser may find in them; None if unknown.
-        unparsed: the column with the lines that the fields do not describe, if any.
+        parser: the parser that extracted the fields: `json` or `logfmt`.
+        columns: maps each promoted field to its column's name.
+        others: the unpromoted fields that `parser` may find; None if unknown.
+        foreign: the fields that `logfmt` may find if `parser` is `json`, and vice
+            versa; None if unknown.
+        unparsed: the column with the lines that `parser` rejected, if there is one.
     """
 
     parser: str
@@ -82,7 +84,10 @@ class PromotedColumns:
     unparsed: str | None = None
 
     def serves(self, query: WantedFields, names: Collection[str]) -> bool:
-        """Return whether each of the fields has a column, or is in no line."""
+        """Return whether the query can read these columns instead of the lines.
+
+        Each field in `names` must either have a column or occur in no line.
+        """
         is_alone = self.foreign is not None and self.foreign.isdisjoint(names)
         if self.parser not in query.parsers or (query.runs_both and not is_alone):
             return False
@@ -96,15 +101,15 @@ class PackFooter:
     """Everything about a pack but its rows; immutable, meant to be cached.
 
     Attributes:
-        version, tenant, writer: as written.
-        is_merged: whether the compactor wrote it.
+        version, tenant, writer: the format version, tenant and writing instance.
+        is_merged: whether the compactor wrote the pack.
         object_bytes, rows: size of the object, and number of entries.
-        parquet: its columns, and the locations of the column chunks.
+        parquet: the Parquet footer, with the columns and column chunk locations.
         row_groups: one row per row group, `pack_format.ROW_GROUP_COLUMNS`.
-        row_starts, row_ends, line_bytes, min_ns, max_ns: by row group.
-        metadata_columns: the column of each metadata name that has one.
-        has_rest: whether there is a map column for other names.
-        promoted: by row group, its promoted fields if it has any.
+        row_starts, row_ends, line_bytes, min_ns, max_ns: arrays indexed by row group.
+        metadata_columns: maps metadata names to the names of their own columns.
+        has_rest: whether there is a map column for the remaining metadata names.
+        promoted: for each row group, its promoted fields, or None.
     """
 
     def __init__(self, summary: pack_format.PackTrailer, *, object_bytes: int) -> None:
@@ -210,7 +215,7 @@ class PackFooter:
 
     @cached_property
     def digests(self) -> PackDigests | None:
-        """The range digests, which only replicated flushes of version 3 have."""
+        """The range digests; only replicated, flushed version 3 packs have them."""
         return decode_pack_digests(self._digests.encode())
 
     @cached_property
@@ -219,7 +224,7 @@ class PackFooter:
         return frozenset(self.metadata_columns)
 
     def metadata_columns_in(self, row_groups: Iterable[int]) -> Mapping[str, str]:
-        """Return `metadata_columns` without those known to be null in these groups."""
+        """Return `metadata_columns`, without columns known to be null in the groups."""
         if not self._metadata_used:
             return self.metadata_columns
         bits = reduce(or_, map(self._metadata_used.__getitem__, row_groups), 0)

@@ -7,12 +7,14 @@ Format (docs/formats/pack.md, version 3), numbers little-endian:
     extension := zstd(summary) packed_bytes:u32 summary_bytes:u32 crc:u32 magic:u8[8]
     summary   := properties_bytes:u32 ranges:u32 properties length:u32* crc:u32* copy
 
-The ranges cover the file from byte 0 to `extension` without gaps; a row group, a Bloom
-filter partition and a block of rollups begin and end where a range does. So do column
-chunks, except in some packs with data pages of version 2.
+The summary lists checksummed byte ranges, which cover the file from byte 0 to
+`extension` without gaps. Row groups, Bloom filter partitions and blocks of rollups
+begin and end at range boundaries. So do column chunks, except in some packs with
+version 2 data pages.
+
 Parquet's own page checksums (written too, for other readers) cover neither page headers
-nor the footer. `copy` is the end of the same Parquet file without the extension, so
-readers fetch the footer compressed.
+nor the footer. `copy` is the Parquet footer without the extension; it is repeated in
+the summary so that readers can fetch the footer compressed.
 
 Versions 1 and 2 end with `(length:u32 crc:u32)* ranges:u32 crc:u32 magic:u8[8]` and a
 plain footer, which has the properties as key-value metadata. Pure.
@@ -73,14 +75,14 @@ class Checksums:
 
     Attributes:
         ends: int64, where each range ends, ascending.
-        crcs: uint32, CRC-32C of each.
+        crcs: uint32, the CRC-32C of each range.
     """
 
     ends: npt.NDArray[np.int64]
     crcs: npt.NDArray[np.uint32]
 
     def covering(self, ranges: Sequence[ByteRange]) -> list[ByteRange]:
-        """Return the bytes that `checked` needs for these ranges, which ascend.
+        """Widen ascending ranges to checksum boundaries, as `checked` requires.
 
         Raises: Undecodable.
         """
@@ -116,7 +118,7 @@ class Checksums:
         return found
 
     def _numbers_of(self, ranges: Sequence[ByteRange]) -> Iterator[tuple[int, int]]:
-        """Yield for each range the checksums [first, last) that cover it."""
+        """Yield, for each range, the indices [first, last) of the checksums over it."""
         bounds = [at for start, size in ranges for at in (start, start + size - 1)]
         numbers = self.ends.searchsorted(bounds, side="right").tolist()
         for first, last in zip(numbers[::2], numbers[1::2], strict=True):
@@ -130,7 +132,7 @@ class PackTrailer(NamedTuple):
 
     Attributes:
         footer: Parquet's footer with its length and magic.
-        properties: in addition to the footer's key-value metadata.
+        properties: key-value pairs that supplement the footer's key-value metadata.
     """
 
     checksums: Checksums
@@ -148,7 +150,7 @@ def encode_end(
 
     Args:
         footer: the standard Parquet footer, with its length and magic.
-        lengths, crcs: of the byte ranges before it.
+        lengths, crcs: the length and checksum of each byte range before the footer.
     """
     assert len(_footer_of(pa.py_buffer(footer))) == len(footer)
     fields = footer[: -len(_STOP) - _FOOTER_END.size] + _EXTENSION_FIELD
@@ -204,7 +206,7 @@ def _extension_of(tail: "pa.Buffer") -> tuple[PackTrailer, int]:
 
 
 def _checks_of(tail: "pa.Buffer") -> tuple[PackTrailer, int]:
-    """Return the same for versions 1 and 2."""
+    """Return the trailer of a version 1 or 2 pack, and where it begins in the tail."""
     footer = _footer_of(tail)
     end = len(tail) - len(footer) - _CHECKS_END.size
     if end < 0:

@@ -1,9 +1,9 @@
 """The order of rows in packs, and where row groups end.
 
-Streams are sorted by service, in block files too. In a merged pack, each service is
-also cut into time slices, so the order is (service, slice, stream, time). The rows of
-one service and slice are a *segment*. Row groups end at segment boundaries, so that a
-query for one service or one hour reads little else. Pure.
+Streams are sorted by service, both in packs and in block files. In a merged pack, each
+service is also cut into time slices, so the order is (service, slice, stream, time).
+The rows of one service and slice are a *segment*. Row groups end at segment boundaries,
+so that a query for one service or one hour reads little else. Pure.
 """
 
 from collections.abc import Sequence
@@ -20,30 +20,33 @@ from loki_py.model.runs import run_starts
 from loki_py.model.stream_list import StreamList
 
 ROW_GROUP_BYTES = 1 << 20
-"""Approximate size of a row group: its lines, and a part of its metadata."""
+"""The target size of a row group, counting its lines and a fraction of its metadata."""
 
 MERGED_ROW_GROUP_BYTES = 1_280 << 10
-"""The same in merged packs, where this size compresses real logs 1 % better."""
+"""The target size of a row group in merged packs; real logs compress 1 % better."""
 
 ROW_GROUP_ROWS_MAX = 1 << 16
-"""Rows of a row group, however short its lines are."""
+"""The maximum number of rows in a row group, however short its lines are."""
 
 SLACK_RATIO = 4
-"""A row group may differ from its target size by 1/this, to end at a stream's end."""
+"""A row group may miss its target size by 1/SLACK_RATIO to end at a stream boundary."""
 
 COLUMN_SHARE = 1 / 400
-"""Segments share a row group if they are smaller than this fraction of its size per
-column, because even an empty column chunk takes some 150 bytes."""
+"""Decides which segments are too small for a row group of their own.
+
+Segments share a row group if they are smaller than COLUMN_SHARE * number of columns *
+target size, because even an empty column chunk takes some 150 bytes.
+"""
 
 
 def pack_order_of(
     streams: Sequence[LabelSet], fingerprints: npt.NDArray[np.uint64] | None = None
 ) -> tuple[StreamIndex, StreamIndex]:
-    """Return by stream its rank in packs, and the rank of its service.
+    """Return each stream's rank in the sort order of packs, and its service's rank.
 
     Args:
         streams: distinct label sets.
-        fingerprints: theirs, if they are known.
+        fingerprints: the streams' fingerprints, if already known.
     """
     codes, names = StreamList.of(streams).coded(SERVICE)
     by_name = np.argsort(np.array(names.to_pylist(), object))
@@ -60,8 +63,8 @@ class RowGroupCutter:
     """Decides where row groups end as batches are appended.
 
     Attributes:
-        size_bytes: the size to aim at.
-        columns_count: the columns of the pack.
+        size_bytes: the target size of a row group.
+        columns_count: the number of columns in the pack.
     """
 
     size_bytes: int
@@ -70,7 +73,7 @@ class RowGroupCutter:
     _open_rows: int = 0
 
     def cuts(self, weights: Rows, stream: StreamIndex, segments: Rows) -> list[int]:
-        """Return the rows of the next batch before which a row group ends.
+        """Return the rows of the next batch at which a new row group starts.
 
         Args:
             weights: the bytes of each row.
@@ -90,11 +93,12 @@ class RowGroupCutter:
 
 
 class _Walk:
-    """The cuts of one batch.
+    """Walks through one batch and collects the rows at which new row groups start.
 
     Args:
-        offsets: by row and for the end, the bytes since the open row group began.
-        first_row: where that row group began; not positive.
+        offsets: the byte offset of each row, and of the batch's end, from the start of
+            the open row group.
+        first_row: the open row group's first row, relative to the batch; 0 or less.
     """
 
     def __init__(
@@ -113,7 +117,7 @@ class _Walk:
             self._cut(start)
 
     def fill(self, start: int, end: int) -> None:
-        """Divide the open row group and the rows up to `end` into equal parts."""
+        """Split the open row group plus the rows up to `end` into equal row groups."""
         slack = self._size_bytes // SLACK_RATIO
         while True:
             left = self._offsets.item(end) - self.first_byte
@@ -127,7 +131,7 @@ class _Walk:
             self._cut(row)
 
     def _row_near(self, byte: int, slack: int) -> int:
-        """Return the row at this offset, or the start of a stream that is near it."""
+        """Return the row at this byte offset, preferring a nearby start of a stream."""
         row = int(self._offsets.searchsorted(byte))
         near = int(self._stream_starts.searchsorted(row))
         for start in self._stream_starts[max(near - 1, 0) : near + 1].tolist():

@@ -1,7 +1,7 @@
 """Search the lines of packs in their Parquet pages, and copy only the hits. Pure.
 
 Copying lines costs as much as decompressing them. So pages are decompressed straight
-into the kernel's memory, a few at a time, and searched while the CPU has them cached.
+into WebAssembly memory, a few at a time, and searched while the CPU has them cached.
 
 The kernels support only the pages that we write: version 1, zstd, plain, without nulls.
 pyarrow decodes all others.
@@ -48,9 +48,9 @@ def searched_pages(
     """Return which of the rows may match; None if the page format is not supported.
 
     Args:
-        excerpt: of one string column.
-        data: the bytes of its ranges.
-        rows: ascending, numbered across its row groups.
+        excerpt: an excerpt with a single string column.
+        data: the bytes of the excerpt's ranges.
+        rows: the rows to search, ascending, numbered across the excerpt's row groups.
     """
     if (found := _pages_of(excerpt, data)) is None:
         return None
@@ -95,7 +95,7 @@ def _pages_of(
 
 
 class _UnsupportedPages(Exception):
-    """Pages have nulls, or other sizes than their headers say."""
+    """The pages contain nulls, or their sizes differ from those in their headers."""
 
 
 def _searched(
@@ -105,7 +105,7 @@ def _searched(
     terms: Terms,
     excerpt: Excerpt,
 ) -> Iterator[tuple[npt.NDArray[Any], ...]]:
-    """Yield for some pages at a time: which lines hit, all sizes, the hits' bytes."""
+    """Search a few pages at a time; yield a hit mask, line sizes and matching text."""
     reader = zstandard.ZstdDecompressor().stream_reader(
         frames, read_size=len(frames), read_across_frames=True
     )

@@ -1,9 +1,9 @@
 """Parquet's footer as a table of column chunks, and excerpts of the file. Pure.
 
-pyarrow parses a footer as a whole, into a kilobyte for each column chunk, and a merged
-pack has up to 50,000. So a kernel only records their offsets. A read gives pyarrow an
-*excerpt*: a Parquet file in memory with just the column chunks that it wants, which is
-decoded without calls back into Python.
+pyarrow parses a footer as a whole, using a kilobyte of memory for each column chunk,
+and a merged pack has up to 50,000 column chunks. So a kernel only records their
+offsets. A read gives pyarrow an *excerpt*: a Parquet file in memory with just the
+wanted column chunks. pyarrow decodes an excerpt without calling back into Python.
 
 Footers are in Thrift's compact protocol. A field begins with a byte that has the
 difference to the previous id in its high half, and the type in its low half.
@@ -28,20 +28,29 @@ _CHUNK_BYTES_MIN = 16
 """The minimum size of a column chunk's entry in a footer."""
 
 _I32, _I64, _LIST, _STOP = b"\x15", b"\x16", b"\x19", b"\x00"
-"""Headers of a field with the next id, by type, and the end marker of a structure."""
+"""Thrift's one-byte headers of an i32, i64 and list field, and its stop marker.
+
+Each header means that the field's id is the previous field's id plus one.
+"""
 
 _NO_NAME = b"\x48\x00"
-"""Field 4 of a schema element, empty."""
+"""An empty name (field 4) of a Parquet schema element, in Thrift encoding."""
 
 _DATA_OFFSET = b"\x26"
-"""Begins field 9 of a column chunk's metadata, after field 7. As in the files of early
-writers, it points at the dictionary page if there is one."""
+"""The Thrift header of a column chunk's data offset (field 9, following field 7).
+
+As in the files of early Parquet writers, the offset that we write points at the
+dictionary page if there is one.
+"""
 
 _END_BYTES = 4 + len(PARQUET_MAGIC)
 
 _Chunk: TypeAlias = tuple[int, int, int, int, int]
-"""A column chunk: its offset and length in the file; in the footer, its start and the
-end of field 7 of its metadata; and its size without compression."""
+"""A column chunk as (offset, length, start, end, uncompressed size).
+
+`offset` and `length` locate its data in the file. `start` and `end` locate its entry in
+the footer, up to and including field 7 of its metadata.
+"""
 
 
 def _number(number: int) -> bytes:
@@ -67,11 +76,11 @@ class ParquetFooter:
     """The footer of a Parquet file; immutable.
 
     Args:
-        footer: with its length and magic.
+        footer: the footer's bytes, including the trailing length and magic.
 
     Attributes:
         values: the key-value metadata.
-        rows: by row group.
+        rows: the row count of each row group.
         column_names: the top-level columns, in order.
 
     Raises: Undecodable if it is not a valid footer.
@@ -131,7 +140,8 @@ class Excerpt(NamedTuple):
     """Some column chunks of a file; see `ParquetFooter.excerpt`.
 
     Attributes:
-        footers, rows, chunks: by row group.
+        footers, rows, chunks: for each row group, its file's footer, its row count and
+            its column chunks.
     """
 
     columns: Sequence[_SchemaColumn]
@@ -141,7 +151,7 @@ class Excerpt(NamedTuple):
 
     @classmethod
     def joined(cls, excerpts: Sequence["Excerpt"]) -> "Excerpt":
-        """Return the row groups of several files that store these columns alike."""
+        """Concatenate excerpts of several files; all must have the same columns."""
         assert len({tuple(c.name for c in each.columns) for each in excerpts}) == 1
         return cls(
             excerpts[0].columns,
@@ -152,7 +162,7 @@ class Excerpt(NamedTuple):
 
     @property
     def plain_bytes(self) -> int:
-        """Their size without compression."""
+        """The total uncompressed size of the column chunks."""
         return sum(chunk[-1] for chunks in self.chunks for chunk in chunks)
 
     def __str__(self) -> str:
@@ -179,7 +189,7 @@ class Excerpt(NamedTuple):
         footer = [
             *(_I32, _number(2)),  # version
             *(_LIST, _structs(1 + elements_count)),  # schema
-            *(_NO_NAME, _I32, _number(len(self.columns)), _STOP),  # its root
+            *(_NO_NAME, _I32, _number(len(self.columns)), _STOP),  # schema root
             *(column.schema for column in self.columns),
             *(_I64, _number(sum(self.rows))),
             *(_LIST, _structs(len(self.rows)), *self._row_groups(), _STOP),

@@ -1,8 +1,8 @@
 """Promoted fields: the fields of a service's lines that a pack also stores as columns.
 
-Only cheap ones are chosen: those with few distinct values. Lines that the parser
-rejects are copied into one more column, so they do not keep a query from using the
-others. Pure.
+Only fields that are cheap to store are chosen: those with few distinct values. Lines
+that the parser rejects are copied into an extra column, so that a query can still use
+the promoted fields for all other lines. Pure.
 """
 
 import json
@@ -22,16 +22,19 @@ FIELDS_SHARE = 0.05
 """Size budget of promoted fields (by entropy), as a share of the compressed lines."""
 
 UNPARSED_SHARE = 0.1
-"""A row group gets no fields if more of its bytes would have to be stored twice."""
+"""The maximum share of unparsable line bytes in a row group with promoted fields.
+
+Unparsable lines have to be stored twice.
+"""
 
 LINES_SHARE_MIN = 0.2
-"""The share of lines that must have a field."""
+"""A field is promoted only if at least this share of the lines has it."""
 
 ROWS_MIN = 64
-"""Fewer lines are too small a sample for choosing fields."""
+"""The minimum number of lines from which the fields to promote are chosen."""
 
 NAMES_MAX = 256
-"""Field names of a service that are considered, and listed in the footer."""
+"""The maximum number of a service's field names to consider, or list in the footer."""
 
 _SAMPLE_BYTES = 64 << 10
 
@@ -41,8 +44,9 @@ class _Layout:
     """The fields chosen for a service.
 
     Attributes:
-        seen, foreign: the field names that its parser finds, and those that the other
-            parser finds; None if there are too many.
+        seen: the field names that `parser` finds; None if there are too many.
+        foreign: the field names that `logfmt` finds if `parser` is `json`, and vice
+            versa; None if they are unknown or too many.
     """
 
     number: int
@@ -65,7 +69,7 @@ class FieldPromoter:
         self._row_groups: list[int | None] = []
 
     def columns_of(self, parts: Sequence[EntryBatch]) -> dict[str, "pa.Array"]:
-        """Return the columns of the next row group, by their names in the pack."""
+        """Return the next row group's promoted columns, keyed by column name."""
         self._row_groups.append(None)
         if self._parser is None:
             return {}
@@ -92,7 +96,7 @@ class FieldPromoter:
         return columns | {UNPARSED: lines.take(rows)}
 
     def encode(self) -> str:
-        """Return the footer's property, from which `PromotedColumns` are made."""
+        """Return the JSON footer property that readers parse into `PromotedColumns`."""
         layouts = [
             {
                 "parser": each.parser,
@@ -112,7 +116,7 @@ def _listed(names: frozenset[str] | None) -> list[str] | None:
 def _union(
     names: frozenset[str] | None, more: Iterable[str] | None
 ) -> frozenset[str] | None:
-    """Return all the names; None if some are unknown, or if there are too many."""
+    """Return the union; None if either input is None or it exceeds NAMES_MAX."""
     if names is None or more is None:
         return None
     names = names.union(more)
@@ -122,7 +126,7 @@ def _union(
 def _chosen_fields(lines: "pa.LargeStringArray", parsed: ParsedLines) -> list[str]:
     """Return the fields that are worth a column, the cheapest first.
 
-    Nobody groups or filters by a field that always has the same value.
+    A field with a single value is skipped, because nobody groups or filters by it.
     """
     common = [
         name
@@ -147,7 +151,7 @@ def _chosen_fields(lines: "pa.LargeStringArray", parsed: ParsedLines) -> list[st
 
 
 def _stored_bytes_of(values: "pa.LargeStringArray") -> float:
-    """Return the entropy of a column plus its dictionary; 0 if it has one value."""
+    """Estimate a column's stored size as entropy plus dictionary; 0 if constant."""
     found = pc.value_counts(values)
     distinct, counts = found.field("values"), found.field("counts").to_numpy()
     if len(distinct) - distinct.null_count == 1:

@@ -72,9 +72,9 @@ class Pack:
 def filter_read(
     selection: PackSelection, row_filter: RowFilter | None
 ) -> PackRead[PackSelection] | None:
-    """Return the read of the rows that pass a filter on metadata; None without one.
+    """Return a `PackRead` that keeps only the rows that pass a metadata filter.
 
-    It reads neither lines nor timestamps.
+    It reads neither lines nor timestamps. Returns None if there is no filter or no row.
     """
     if row_filter is None or not selection:
         return None
@@ -91,12 +91,12 @@ def filter_read(
 def row_read(
     selection: PackSelection, columns: Columns, *, fields: WantedFields | None = None
 ) -> PackRead[EntryBatch]:
-    """Return the read of the selected rows, in file order.
+    """Return a `PackRead` that decodes the selected rows, in file order.
 
     Args:
-        fields: the fields that can be read instead of lines. If some row groups have
-            them, the batch has dictionary-encoded `fields`, and its `line` is null in
-            the rows that they describe.
+        fields: the fields that the query can use instead of lines. If some row groups
+            have promoted them, the batch has dictionary-encoded `fields`, and `line` is
+            null in each row whose fields were read instead.
     """
     if not selection:
         lines = pa.nulls(0, _TEXT_TYPE) if columns.line else None
@@ -109,11 +109,12 @@ def row_read(
 
 
 class FieldColumns(NamedTuple):
-    """The columns that a row group has in place of its lines, for some fields.
+    """The columns to read from a row group in order to get some fields of its lines.
 
     Attributes:
-        fields: each field with its column, in the file's order; None if no line has it.
-        line: the column with the lines that they do not describe, if there is one.
+        fields: (field name, column name) pairs in file order; the column is None if the
+            field has no column in this row group.
+        line: the column with the lines that must still be parsed, if there is one.
     """
 
     fields: tuple[tuple[str, str | None], ...]
@@ -128,7 +129,7 @@ class FieldColumns(NamedTuple):
         return [column for _, column in self.fields if column]
 
     def names(self, selections: Sequence[PackSelection], columns: Columns) -> list[str]:
-        """Return all columns of the files that `batch` needs."""
+        """Return the names of the Parquet columns that the `batch` method needs."""
         shared = column_names_of(selections, replace(columns, line=False))
         return [*shared, *self.coded, *([self.line] if self.line else [])]
 
@@ -147,7 +148,10 @@ def promoted_share(selection: PackSelection, fields: WantedFields | None) -> flo
 def field_columns_of(
     selection: PackSelection, fields: WantedFields | None
 ) -> list[FieldColumns]:
-    """Return the columns of each selected row group; nothing if all need lines."""
+    """Return the columns to read for `fields` in each selected row group.
+
+    The list is empty if no row group can use its promoted fields.
+    """
     if fields is None or not selection:
         return []
     names = fields.needed_of(selection.streams, selection.stream)
@@ -155,7 +159,7 @@ def field_columns_of(
     place = {name: at for at, name in enumerate(selection.footer.parquet.column_names)}
 
     def columns_of(layout: PromotedColumns) -> FieldColumns:
-        # Packs of version 2 differ in the order, and are then not decoded as one table.
+        # Version 2 packs can differ in column order; such packs are decoded separately.
         pairs = [(name, layout.columns.get(name)) for name in sorted(names)]
         pairs.sort(key=lambda pair: place.get(pair[1] or "", -1))
         return FieldColumns(tuple(pairs), layout.unparsed)
@@ -172,7 +176,7 @@ def field_columns_of(
 def _promoted_read(
     selection: PackSelection, columns: Columns, layouts: Sequence[FieldColumns]
 ) -> PackRead[EntryBatch]:
-    """Return the read of fields, and of lines in the row groups without them."""
+    """Return a `PackRead` of promoted fields, and of lines where there are none."""
     edges = [*run_starts(selection.row_group).tolist(), len(selection.rows)]
     parts = []
     at = 0

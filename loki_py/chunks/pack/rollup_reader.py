@@ -1,4 +1,4 @@
-"""Count chunks by their rollups, and find the rows that are left to read. Pure.
+"""Count entries from rollups, and find the rows that must still be read. Pure.
 
 The functions take many packs at once, because a numpy operation on the few thousand
 rollups of one pack costs less than its call overhead.
@@ -28,20 +28,20 @@ from loki_py.model.rollups import ROLLUP_NAMES, RollupQuery, Rollups
 from loki_py.model.runs import StreamRuns
 
 SAMPLED_SLOTS = 128
-"""Slots that are compared with a query's steps to choose the resolution."""
+"""How many time slots are tested against a query's steps to choose the resolution."""
 
 _PACK_SHIFT = 40
-"""Rows of several packs are told apart by the pack's number in the higher bits."""
+"""The bit position at which a pack's number is added to make row numbers unique."""
 
 _Mask: TypeAlias = npt.NDArray[np.bool_]
 Excluded: TypeAlias = Callable[[StreamRuns], _Mask]
 
 
 class PackRollups(NamedTuple):
-    """Chunks, and the decoded tables of their intact rollup blocks (`blocks_for`).
+    """A pack's chunks, and the decoded intact rollup blocks chosen by `blocks_for`.
 
     Attributes:
-        exclude: marks the spans that must be read anyway.
+        exclude: a function that marks the rollups whose rows must be read, not counted.
     """
 
     chunks: PackChunks
@@ -71,7 +71,7 @@ def blocks_for(
 
 
 def _have_metadata(chunks: PackChunks, wanted: frozenset[str] | None) -> bool:
-    """Return whether rollups are split by all metadata that may be a wanted label."""
+    """Return whether the rollups distinguish all the metadata that the query reads."""
     footer = chunks.footer
     split_by: Sequence[str] = ROLLUP_NAMES
     if footer.version == 2:
@@ -93,7 +93,11 @@ def _have_metadata(chunks: PackChunks, wanted: frozenset[str] | None) -> bool:
 
 
 def _intervals_for(packs: Sequence[PackChunks], query: RollupQuery) -> list[int | None]:
-    """Choose each pack's resolution: hours if all fit the query, minutes if most do."""
+    """Choose each pack's rollup resolution; None if neither resolution suits.
+
+    An interval fits if it lies within one bucket of the query. Hours are chosen if all
+    sampled hours fit; otherwise minutes, if at least half of the sampled minutes fit.
+    """
     low, high = _bounds_by_pack(packs)
     scanned = np.stack([low, high]).clip(packs[0].start_ns, packs[0].end_ns - 1)
     found: list[int | None] = [None] * len(packs)
@@ -120,10 +124,10 @@ def _fit(min_ns: Rows, max_ns: Rows, scan: PackChunks, query: RollupQuery) -> _M
 
 
 class _Joined(NamedTuple):
-    """The tables of several packs as one, with times clipped to those of the chunks.
+    """The rollups of several packs, concatenated; times are clipped to the chunks.
 
     Attributes:
-        edges: where the rollups of each pack begin, and the end.
+        edges: the index of each pack's first rollup, followed by the total count.
     """
 
     columns: RollupColumns
@@ -160,7 +164,7 @@ class _Joined(NamedTuple):
 
 
 def _near(table: RollupTable, chunks: PackChunks) -> RollupColumns:
-    """Return the rollups from the first row of the chunks to the last."""
+    """Return the rollups that start between the chunks' first and last row."""
     rows = chunks.row_first[0], chunks.row_first[-1] + chunks.rows[-1]
     near = slice(*table.columns.row.searchsorted(rows).tolist())
     return RollupColumns(*(column[near] for column in table.columns))
@@ -172,7 +176,7 @@ def counted(
     """Return the rollups that fit the query, and each pack's rows left to read.
 
     Args:
-        packs: of one scan; each has a table.
+        packs: the packs of one scan; each must have at least one rollup table.
     """
     scan, joined = packs[0].chunks, _Joined.of(packs)
     columns, time = joined.columns, joined.columns.time
@@ -205,7 +209,7 @@ def counted(
 def _streams_of(
     columns: RollupColumns, packs: Sequence[PackChunks]
 ) -> tuple[npt.NDArray[np.uint32], _Mask]:
-    """Return the stream of each rollup, and whether its span lies within the chunks."""
+    """Return the stream of each rollup, and whether its rows lie within the chunks."""
     starts = np.concatenate(
         [each.row_first + (at << _PACK_SHIFT) for at, each in enumerate(packs)]
     )
@@ -219,7 +223,7 @@ def _streams_of(
 
 
 def _without(chunks: PackChunks, starts: Rows, ends: Rows) -> PackSelection | None:
-    """Return the rows outside some spans, which ascend and may repeat."""
+    """Return the chunks' rows outside some row ranges, which ascend and may repeat."""
     is_gap = np.flatnonzero(starts[1:] > ends[:-1])
     starts = np.append(starts[:1], starts[is_gap + 1])
     return chunks.selection.without(starts, np.append(ends[is_gap], ends[-1:])) or None

@@ -24,17 +24,20 @@ from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.rollups import ROLLUP_NAMES
 
 BLOCK_ROLLUPS = 8_192
-"""A block is closed once it has this many. A query reads the blocks of its streams."""
+"""The number of rollups at which a block is closed.
+
+A query reads only the blocks that cover its streams.
+"""
 
 _Mask: TypeAlias = npt.NDArray[np.bool_]
 
 
 class _Groups(NamedTuple):
-    """Entries or rollups in file order.
+    """Rollups in file order, as columns.
 
     Attributes:
-        is_first: whether it begins a span.
-        sums: by the names in SUMS.
+        is_first: for each rollup, whether it is the first of its stream and time slot.
+        sums: one column for each name in SUMS.
     """
 
     is_first: _Mask
@@ -46,7 +49,7 @@ class _Groups(NamedTuple):
 def _summed(
     starts_run: _Mask, slot: Rows, kind: Rows, sums: Sequence[Rows]
 ) -> tuple[_Groups, _Mask]:
-    """Return the sums by run, slot and kind, and which of them begin a run."""
+    """Sum by run, slot and kind; also return a mask of the sums that begin a run."""
     is_first = starts_run.copy()
     is_first[1:] |= slot[1:] != slot[:-1]
     kinds = int(kind.max()) + 1
@@ -72,7 +75,7 @@ class _OpenBlock:
         self.groups.append(groups._replace(kind=np.array(numbers)[groups.kind]))
 
     def encode(self) -> tuple[RollupBlock, bytes]:
-        """Return the block, without its offset, and begin the next one."""
+        """Encode the block and start a new one; the result's offset is not set."""
         is_first, slot, kind, sums = (
             np.concatenate(column, axis=-1) for column in zip(*self.groups, strict=True)
         )
@@ -117,13 +120,13 @@ class RollupWriter:
                 self._blocks.append(block.encode())
 
     def close(self) -> list[tuple[RollupBlock, bytes]]:
-        """Return all blocks by resolution and row; their offsets are not set."""
+        """Return all blocks, sorted by resolution and row; offsets are not set yet."""
         self._blocks += [block.encode() for block in self._open if block.groups]
         return sorted(self._blocks)
 
 
 def _kinds_of(batch: EntryBatch) -> tuple[list[tuple[str | None, ...]], Rows]:
-    """Return the combinations of values that occur, and which one each row has."""
+    """Return the distinct value combinations of ROLLUP_NAMES, and each row's index."""
     kinds: list[tuple[str | None, ...]] = [()]
     kind = np.zeros(len(batch), np.int64)
     for name in ROLLUP_NAMES:

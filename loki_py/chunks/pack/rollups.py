@@ -1,9 +1,9 @@
-"""Rollups of a pack: counts by stream, interval and level, so that no row is read.
+"""Rollups of a pack: precomputed entry counts by stream, interval and level.
 
-Every entry is counted twice: by the minute and by the hour. Entries at the very start
-of an interval have a *slot* of their own, because an hour is [10:00, 11:00) in one
-query and (10:00, 11:00] in another. The rows of one stream and slot are adjacent; they
-are a *span*.
+Every entry is counted twice: by the minute and by the hour. Each interval has two time
+*slots*, one for its first nanosecond and one for the rest, because an hour is
+[10:00, 11:00) in one query and (10:00, 11:00] in another. The rows of one stream and
+slot are adjacent; they are a *span*.
 
 A block holds the rollups of some consecutive rows as a zstd-compressed Arrow IPC stream
 (docs/formats/pack.md). Pure.
@@ -42,8 +42,8 @@ class RollupColumns(NamedTuple):
     """Rollups in file order, in integers of any width.
 
     Attributes:
-        row, rows: the first row of its span, and the span's rows.
-        time, kind: positions in a table's times and kinds.
+        row, rows: the first row and the row count of each rollup's stream and slot.
+        time, kind: indices into a `RollupTable`'s `min_ns` and `max_ns`, and `kinds`.
     """
 
     row: _Numbers
@@ -109,7 +109,7 @@ def _table_of(stored: "pa.RecordBatch", block: RollupBlock) -> RollupTable:
 
 
 def _of_v2(stored: "pa.RecordBatch") -> RollupTable:
-    """In version 2 each rollup has its own times, and `level` is not counted."""
+    """Decode version 2 rollups, which store their own times and ignore `level`."""
     names = "row", "rows", "min_ns", "max_ns", *SUMS
     row, rows, min_ns, max_ns, *sums = (
         stored[name].to_numpy().astype(np.int64) for name in names
@@ -122,17 +122,17 @@ def _of_v2(stored: "pa.RecordBatch") -> RollupTable:
 
 
 def slots_of(times: Rows, interval: int) -> Rows:
-    """Return 2 * n for the start of interval n, and 2 * n + 1 for the rest of it."""
+    """Map times to slots: 2n at the exact start of interval n, else 2n + 1."""
     number = times // interval
     slots: Rows = 2 * number + (times != number * interval)
     return slots
 
 
 def bounds_of(slots: Rows, interval_ns: int) -> tuple[Rows, Rows]:
-    """Return the first and the last time of slots."""
+    """Return the first and the last timestamp of each slot."""
     number, is_rest = slots >> 1, slots & 1
     first, last = number * interval_ns + is_rest, (number + is_rest) * interval_ns
-    # The intervals at the two ends of int64 are cut off.
+    # Clamp the intervals that extend beyond the range of int64.
     first[number < -(-_FIRST_NS // interval_ns)] = _FIRST_NS
     last -= is_rest
     last[number + is_rest > _LAST_NS // interval_ns] = _LAST_NS
@@ -140,7 +140,7 @@ def bounds_of(slots: Rows, interval_ns: int) -> tuple[Rows, Rows]:
 
 
 def dense_ids(keys: Rows) -> tuple[Rows, Rows]:
-    """Return the distinct keys (none is negative), and the position of each key."""
+    """Return the distinct keys, and each key's index among them; keys must be >= 0."""
     if keys.max(initial=0) > 8 * len(keys):
         return np.unique(keys, return_inverse=True)
     is_used = np.bincount(keys) > 0

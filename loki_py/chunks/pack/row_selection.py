@@ -1,4 +1,4 @@
-"""Which rows of a table are wanted, and taking them from its columns."""
+"""Select the wanted rows of a table, and extract them from its columns."""
 
 from dataclasses import dataclass
 
@@ -13,7 +13,7 @@ _Ints = npt.NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class RowSelection:
-    """Rows of a table: a span, taken without copying, or single rows.
+    """Selected rows of a table: a contiguous range (zero-copy), or a list of rows.
 
     Attributes:
         stream: uint32, the stream of each selected row.
@@ -51,15 +51,16 @@ def select_rows(
     """Return the rows of these runs whose time is in [start_ns, end_ns).
 
     Args:
-        stream, row_first, rows: the runs, ascending, one row or more each.
-        timestamp_ns: of all rows of the table, ascending within a run.
+        stream, row_first, rows: each run's stream, first row and row count; runs are
+            ascending and not empty.
+        timestamp_ns: the timestamps of all rows of the table, ascending within a run.
     """
     row_end = row_first + rows
     adjoin = bool((row_first[1:] == row_end[:-1]).all())
     if len(stream) == 1:
         first, last = int(row_first[0]), int(row_end[0])
         times = timestamp_ns[first:last]
-        # The last wanted time, not end_ns, which may be beyond int64.
+        # Search for end_ns - 1, because end_ns itself may overflow int64.
         start = first + int(np.searchsorted(times, start_ns, side="left"))
         end = first + int(np.searchsorted(times, end_ns - 1, side="right"))
         return RowSelection(np.repeat(stream, end - start), start, end)

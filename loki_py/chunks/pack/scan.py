@@ -44,7 +44,7 @@ def scanned(
     *,
     fields: WantedFields | None = None,
 ) -> Iterator[Scanned]:
-    """Yield `row_read` of each part, without the rows that the search rules out.
+    """Decode each part as `row_read` does, minus rows that the search rules out.
 
     Adjacent parts with the same column layout are decoded and searched together.
 

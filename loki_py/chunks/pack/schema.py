@@ -1,7 +1,7 @@
 """The columns of packs: names, types and Iceberg field ids (docs/formats/pack.md).
 
-A field id has the same meaning in every pack, so that one table can be made of all of
-them. Pure.
+A field id has the same meaning in every pack, so that all packs can form one Iceberg
+table. Pure.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,14 +19,14 @@ REST = "metadata"
 """The map column for the metadata names that have no column of their own."""
 
 FIELD_COLUMNS = tuple(f"_loki_field_{number}" for number in range(8))
-"""Hold promoted fields; the footer says which, for each row group."""
+"""The columns for promoted fields; the footer maps them to fields per row group."""
 
 UNPARSED = "_loki_unparsed"
-"""Holds a copy of each line that the promoted fields do not describe."""
+"""The column with a copy of each line that the field parser rejected."""
 
 TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 NANOS_PER_TICK = 1_000
-"""`timestamp` has µs, `nanos` the remainder."""
+"""Nanoseconds per unit (µs) of the `timestamp` column; `nanos` has the remainder."""
 
 METADATA_IDS = range(1_000, 2_000_000_000)
 """Field ids of metadata columns; lower ones belong to the fixed columns."""
@@ -36,15 +36,16 @@ _FIXED = ("stream", "timestamp", "nanos", SERVICE, "labels", "line", REST)
 
 
 def metadata_id_of(name: str) -> int:
-    """Return the field id of a metadata name; a hash needs no coordination."""
+    """Return a metadata name's field id: a hash, so writers need not coordinate."""
     return METADATA_IDS[crc32c(name.encode()) % len(METADATA_IDS)]
 
 
 def metadata_columns_of(names: Iterable[str]) -> dict[str, str]:
-    """Return the column of each metadata name that gets one.
+    """Map each metadata name that gets its own column to that column's name.
 
-    A column has the same name, with `_` appended while that is taken. Case is ignored,
-    because some query engines ignore it. A name whose field id is taken gets no column.
+    A column is named after its metadata name, with `_` appended until the name is
+    unique. Names are compared ignoring case, as some query engines do. A name whose
+    field id is already taken gets no column.
     """
     taken = {"", *_FIXED, *FIELD_COLUMNS, UNPARSED}
     ids = set()
@@ -70,7 +71,7 @@ def pack_schema(
     Labels are dictionary-encoded already, which saves hashing them for each row.
 
     Args:
-        metadata: the column of each metadata name.
+        metadata: maps each metadata name to its column's name.
     """
     text, repeated = pa.large_string(), pa.dictionary(pa.int32(), pa.string())
     columns = [

@@ -16,7 +16,7 @@ from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.runs import StreamRuns, run_starts
 
 PART_ROW_GROUPS_MAX = 32
-"""Row groups in one part of a selection that is split."""
+"""The maximum number of row groups in each result of `PackSelection.split`."""
 
 _FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
 
@@ -30,7 +30,7 @@ class PackSelection:
 
     Attributes:
         streams: the label sets that `stream` refers to.
-        stream, row_group: by run.
+        stream, row_group: each run's stream and row group.
         row_first, rows: each run's first row number in the pack, and its length.
         from_ns, through_ns: inclusive bounds of each run's timestamps.
     """
@@ -60,8 +60,9 @@ class PackSelection:
         """Return the rows of some chunks, given in file order.
 
         Args:
-            stream: by chunk, its position in `streams`.
-            numbers: begins with the columns `from`, `through`, `row_first` and `rows`.
+            stream: for each chunk, the position of its stream in `streams`.
+            numbers: columns of the chunk table; the first four must be `from`,
+                `through`, `row_first` and `rows`.
 
         Raises: Undecodable if a chunk ends after the pack's last row.
         """
@@ -74,8 +75,9 @@ class PackSelection:
         )
         from_ns = np.maximum(oldest[chunk], footer.min_ns[group])
         through_ns = np.minimum(newest[chunk], footer.max_ns[group])
-        # A row group with the end of one stream and the start of the next has wide
-        # bounds. Chunks are sorted, so adjacent single-stream row groups narrow them.
+        # A row group with the end of one stream and the start of the next has wide time
+        # bounds. A chunk is sorted by time, so a run's bounds can be narrowed using an
+        # adjacent row group that holds only the same chunk.
         is_whole = rows == (footer.row_ends - footer.row_starts)[group]
         continues = chunk[1:] == chunk[:-1]
         before = np.flatnonzero(continues & is_whole[:-1])
@@ -88,7 +90,7 @@ class PackSelection:
 
     @classmethod
     def whole(cls, footer: PackFooter) -> "PackSelection":
-        """Return all rows, by the pack's own table of chunks.
+        """Select all rows, using the chunk table in the pack's footer.
 
         Raises: CorruptData.
         """
@@ -108,7 +110,7 @@ class PackSelection:
 
     @cached_property
     def metadata_columns(self) -> Mapping[str, str]:
-        """The column of each metadata name that those row groups may have."""
+        """Maps the metadata names that may occur in the row groups to their columns."""
         return self.footer.metadata_columns_in(self.row_groups.tolist())
 
     @cached_property
@@ -117,22 +119,22 @@ class PackSelection:
 
     @cached_property
     def rows_stored(self) -> int:
-        """The rows of those row groups, selected or not."""
+        """The total row count of the selected row groups, including unselected rows."""
         return int(self.footer.parquet.rows[self.row_groups].sum())
 
     @property
     def line_bytes_max(self) -> int:
-        """The line bytes of those row groups, which are decoded as a whole."""
+        """The line bytes of the selected row groups, which are decoded in full."""
         return int(self.footer.line_bytes[self.row_groups].sum())
 
     @property
     def min_ns(self) -> int:
-        """No selected row is older."""
+        """A lower bound on the timestamps of the selected rows."""
         return max(int(self.from_ns.min(initial=_LAST_NS)), self.start_ns)
 
     @property
     def max_ns(self) -> int:
-        """No selected row is newer."""
+        """An upper bound on the timestamps of the selected rows."""
         return min(int(self.through_ns.max(initial=_FIRST_NS)), self.end_ns - 1)
 
     @property
@@ -173,7 +175,7 @@ class PackSelection:
         return replace(self.take(run), row_first=first, rows=rows)
 
     def without(self, starts: Rows, ends: Rows) -> "PackSelection":
-        """Return the rows outside such intervals."""
+        """Return the rows outside some row intervals (ascending and disjoint)."""
         starts, ends = np.append(0, ends), np.append(starts, self.footer.rows)
         return self.within(starts[starts < ends], ends[starts < ends])
 
@@ -200,7 +202,7 @@ class PackSelection:
         return leads.repeat(np.diff(starts, append=len(self.rows)))
 
     def split(self, line_bytes_max: int) -> "list[PackSelection]":
-        """Return parts of whole row groups, each with about this many line bytes."""
+        """Split into selections of whole row groups, of about this many line bytes."""
         # Row groups with short lines may be large because of their metadata.
         least = -(-line_bytes_max // PART_ROW_GROUPS_MAX)
         sizes = np.maximum(self.footer.line_bytes[self.row_groups], least)
@@ -213,12 +215,12 @@ class PackSelection:
 
 @dataclass(frozen=True, eq=False)
 class PackChunks:
-    """Some chunks of a pack in file order, as the index has them; at least one.
+    """One or more chunks of a pack, in file order, as listed in the index.
 
     It selects their rows whose time is in [start_ns, end_ns). The attributes are
     like those of `PackSelection`.
 
-    Raises: Undecodable if they end after the pack's last row.
+    Raises: Undecodable if the chunks end after the pack's last row.
     """
 
     footer: PackFooter
@@ -237,12 +239,12 @@ class PackChunks:
 
     @cached_property
     def bounds_ns(self) -> tuple[int, int]:
-        """The times of their oldest and their newest row."""
+        """The timestamps of the oldest and the newest row of all the chunks."""
         return int(self.from_ns.min()), int(self.through_ns.max())
 
     @cached_property
     def selection(self) -> PackSelection:
-        """The same rows by row group."""
+        """The chunks' rows as a `PackSelection`, split at row group boundaries."""
         numbers = self.from_ns, self.through_ns, self.row_first, self.rows
         times = {"start_ns": self.start_ns, "end_ns": self.end_ns}
         return PackSelection.of(
@@ -255,7 +257,8 @@ def _overlaps(
 ) -> tuple[Rows, Rows, Rows, Rows]:
     """Intersect two lists of ascending, disjoint intervals.
 
-    Returns for each overlap its interval in each list, its start and its length.
+    Returns four arrays with one element per overlap: the interval's index in the first
+    list, its index in the second list, the overlap's start, and the overlap's length.
     """
     first = other_ends.searchsorted(starts, side="right")
     counts = other_starts.searchsorted(ends) - first

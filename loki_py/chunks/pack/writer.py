@@ -38,9 +38,12 @@ from loki_py.model.runs import run_starts
 from loki_py.scan.line_fields import LineParser
 
 METADATA_WEIGHT_RATIO = 4
-"""This many bytes of metadata count as one byte of lines: few queries read metadata."""
+"""When sizing row groups, this many bytes of metadata count as one byte of lines.
 
-# How Parquet's page headers begin. Their pages begin with the magic number of zstd.
+Metadata counts less because few queries read it.
+"""
+
+# The first bytes of Parquet page headers. Page bodies start with zstd's magic instead.
 _DATA_HEADER, _DICTIONARY_HEADER = b"\x15\x00", b"\x15\x04"
 
 
@@ -59,7 +62,7 @@ class PackSummary:
             `model.chunk_refs.CHUNK_COLUMNS`.
         object_bytes: size of the object.
         sha256: hex digest of the whole object.
-        footer_bytes: bytes from the end that hold the summary.
+        footer_bytes: how many bytes at the object's end a reader needs for the footer.
         rows: entries written.
         line_bytes: bytes of their lines.
     """
@@ -80,10 +83,10 @@ class PackWriter:
         writer: the instance that writes, recorded for debugging.
         metadata_names: every metadata name that will occur as a column.
         has_rest: whether any batch has `metadata_rest`.
-        is_merged: whether the compactor writes it.
+        is_merged: whether the compactor writes the pack.
         has_digests: whether to store range digests, by which replicas are compared.
         parser: finds fields to promote; None to promote nothing.
-        row_group_bytes: where to cut; smaller in tests.
+        row_group_bytes: the target size of a row group; smaller in tests.
     """
 
     def __init__(
@@ -127,7 +130,7 @@ class PackWriter:
         """Write rows that follow all earlier ones in the order of `pack_order_of`.
 
         Args:
-            slices: by row, a number for its time slice; None if there is only one.
+            slices: each row's time slice number; None if there is only one slice.
         """
         if len(batch) == 0:
             return
@@ -184,7 +187,7 @@ class PackWriter:
         )
 
     def _segment_starts(self, batch: EntryBatch, slices: Rows | None) -> Rows:
-        """Return the rows that have another service or slice than the row before."""
+        """Return the rows whose service or time slice differs from the previous row."""
         if slices is None:
             slices = np.zeros(len(batch), np.int64)
         rows = np.union1d(run_starts(batch.stream), run_starts(slices))
@@ -219,14 +222,14 @@ class PackWriter:
         )
 
     def _write_filters(self) -> str:
-        """Write the Bloom filters; return where they are."""
+        """Write the Bloom filters; return their location as JSON for the footer."""
         start = self._sink.written
         self._sink.write_ranges(partitions_of(self._filters))
         sizes = [each.shape[1] for each in self._filters]
         return json.dumps({"start": start, "partition_bytes": sizes, "window": WINDOW})
 
     def _write_rollups(self) -> str:
-        """Write the rollups; return where they are."""
+        """Write the rollups; return their location as JSON for the footer."""
         blocks = []
         for block, data in self._rollups.close():
             blocks.append(block._replace(offset=self._sink.written))
