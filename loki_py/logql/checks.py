@@ -93,13 +93,14 @@ def vector_parameter(
         return None
     if text is None:
         raise TextInvalid(f"parameter required for operation {name}")
-    if not text.isascii() or not text.isdigit() or int(text[:20]) >= 2**63:
+    digits = text.lstrip("0") or "0"
+    if not text.isascii() or not text.isdigit() or int(digits[:20]) >= 2**63:
         raise TextInvalid(f"invalid parameter {name}({text},")
-    if int(text) <= 0:
+    if digits == "0":
         raise TextInvalid(f"invalid parameter (must be greater than 0) {name}({text}")
     if function is VectorFunction.APPROX_TOPK and grouping is not None:
         raise TextInvalid(f"grouping not allowed for {name} aggregation")
-    return int(text)
+    return int(digits)
 
 
 TEMPLATE_CHARS_MAX = 16_384

@@ -167,6 +167,13 @@ def test_match_all_selector_is_accepted_only_with_allows_any():
     assert parse_selector("{}", allows_any=True) == ()
 
 
+def test_topk_accepts_thousands_of_leading_zeros_but_not_a_huge_count():
+    zeros = "0" * 5_000
+
+    assert parse(f"topk({zeros}1, vector(1))") == parse("topk(1, vector(1))")
+    assert "invalid parameter" in error_of(f"topk({zeros}{'7' * 30}, vector(1))")
+
+
 def test_json_index_with_thousands_of_digits_is_out_of_range():
     query = '{a="b"} | json x="y[' + "9" * 5_000 + ']"'
 

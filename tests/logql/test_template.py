@@ -131,5 +131,8 @@ def test_extreme_arithmetic_causes_no_internal_error():
         render_template("{{round 2.5 0 0.6 0.1}} {{divf 1e300 1e-300}}", {}, "", 0)
         == "2 +Inf"
     )
+    assert render_template("{{divf 1e308 1e-308 1e-308}}", {}, "", 0) == "+Inf"
+    with pytest.raises(TemplateError, match="decimal division overflows"):
+        render_template("{{divf 1" + " 1e-308" * 3300 + "}}", {}, "", 0)
     with pytest.raises(TemplateInvalid, match="illegal number syntax"):
         render_template("{{" + "9" * 400 + "}}", {}, "", 0)

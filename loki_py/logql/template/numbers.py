@@ -108,7 +108,12 @@ def decimal_multiply(left: Decimal, right: Decimal) -> Decimal:
 def decimal_divide(left: Decimal, right: Decimal) -> Decimal:
     if right == 0:
         raise CallFailed("decimal division by 0")
-    quotient = DECIMAL.divide(left, right)
+    try:
+        quotient = DECIMAL.divide(left, right)
+    except Overflow:
+        raise CallFailed("decimal division overflows") from None
+    if quotient.adjusted() - _QUOTIENT_STEP.adjusted() >= DECIMAL.prec:
+        return quotient  # so large that it has no digits to round
     return DECIMAL.quantize(quotient, _QUOTIENT_STEP)
 
 
