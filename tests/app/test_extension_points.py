@@ -1,6 +1,10 @@
 """A new object store or listener needs only code, settings and one registration."""
 
+import re
 import sys
+from pathlib import Path
+from textwrap import dedent
+from time import time_ns
 from types import SimpleNamespace
 
 import pytest
@@ -17,6 +21,7 @@ from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.key_paths import find
 from loki_py.config.loader import parse_config
 from loki_py.config.storage_schema import BucketConfig, StorageConfig
+from loki_py.querier.requests import RangeRequest
 from loki_py.storage.buckets import BUCKETS
 
 
@@ -63,7 +68,7 @@ async def test_registered_store_is_used_and_counts_as_remote(tmp_path, monkeypat
 
 
 def test_two_stores_exclude_each_other():
-    with pytest.raises(ValidationError, match=r"s3.bucketnames and trial.bucket excl"):
+    with pytest.raises(ValidationError, match=r"bucketnames and trial.bucket are mutu"):
         TrialStorage(s3={"bucketnames": "a"}, trial={"bucket": "b"})
 
 
@@ -96,6 +101,31 @@ async def test_registered_listener_is_started_and_checked(tmp_path):
     assert list(lifecycle.states)[-1] == "trial"
     assert reason == "trial is not listening"
     assert warned == ["server.grpc_listen_address"]
+
+
+async def test_listener_example_of_contributing_stores_lines(tmp_path):
+    text = (Path(__file__).parents[2] / "CONTRIBUTING.md").read_text()
+    blocks = re.findall(r"```python\n(.+?)```", text, re.DOTALL)
+    example = {}
+    exec(dedent(blocks[-1]), example)  # noqa: S102
+    contexts = []
+    LISTENERS.append(Listener("trial", "server.grpc_listen_address", contexts.append))
+    try:
+        lifecycle = wire(config_of(tmp_path), LogLevel()).lifecycle
+    finally:
+        LISTENERS.pop()
+
+    await lifecycle.start()
+    try:
+        await example["store"](contexts[0], [], ["one", "two"])
+        request = RangeRequest(
+            '{source="tcp"}', time_ns() - 10**11, time_ns(), 10**9, 10
+        )
+        result = await contexts[0].querier.queries.query_range("fake", request)
+    finally:
+        await lifecycle.stop()
+
+    assert result.data.line.to_pylist() == ["two", "one"]
 
 
 def test_address_of_every_listener_is_a_setting():

@@ -9,9 +9,6 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-IDLE_S_MAX = 180
-"""An idle timeout for values that dashboard refreshes reuse and that reload cheaply."""
-
 
 class Lru(Generic[T]):
     """A thread-safe LRU cache; each value has a size, in the unit of `size_max`.

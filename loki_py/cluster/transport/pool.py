@@ -38,7 +38,7 @@ IDLE_NS_MAX = 600_000_000_000
 """Clients that were not used for this long are closed."""
 
 CLOSE_S_MAX = 5.0
-"""How long running calls may continue when their client is closed."""
+"""How long running calls may continue when their client is closed as idle."""
 
 POLL_NS = 10 * NS_PER_S
 """How often certificate files are checked for changes."""
