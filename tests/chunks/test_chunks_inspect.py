@@ -11,7 +11,7 @@ from loki_py.chunks.inspect import NOT_CHECKED, OK, block_file_rows, pack_rows
 
 
 def tables_of(rows):
-    """Return the rows by table, tables named by their first key."""
+    """Group the rows into tables; a row's first key is the name of its table."""
     tables = {}
     for row in rows:
         tables.setdefault(next(iter(row)), []).append(row)

@@ -19,7 +19,7 @@ def first_of_equals(rows):
 
 
 @given(entry_rows)
-def test_any_batch_equals_a_stable_sort_of_its_distinct_entries(rows):
+def test_sorting_any_batch_equals_a_stable_sort_of_its_distinct_entries(rows):
     """The columnar code is compared with Python's `sorted` and `in`."""
     batch, dropped = sort_and_deduplicate(batch_of(rows))
     expected = first_of_equals(sorted(rows_of(batch_of(rows)), key=file_order))
@@ -34,7 +34,7 @@ def test_batch_in_order_without_ties_is_returned_as_it_is():
     assert sort_and_deduplicate(batch)[0] is batch
 
 
-def test_duplicate_is_dropped_across_a_different_entry_of_the_same_time():
+def test_duplicate_is_dropped_even_if_another_entry_lies_between_the_copies():
     """Equal entries need not be neighbours."""
     batch, dropped = sort_and_deduplicate(
         batch_of([(A, 1, "one"), (A, 1, "two"), (A, 1, "one")])
@@ -59,7 +59,7 @@ def test_entries_with_equal_timestamps_keep_their_arrival_order():
         ({"trace": "1"}, {"span": "1"}),
     ],
 )
-def test_entries_that_differ_in_metadata_both_stay(one, other):
+def test_entries_that_differ_only_in_metadata_are_both_kept(one, other):
     _, dropped = sort_and_deduplicate(batch_of([(A, 1, "x", one), (A, 1, "x", other)]))
 
     assert dropped == 0

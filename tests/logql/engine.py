@@ -1,4 +1,4 @@
-"""Small stores and queries for the tests of the engine."""
+"""Helpers that build small batches and run queries on them with the engine."""
 
 import numpy as np
 import pyarrow as pa
@@ -30,7 +30,7 @@ def batch(rows):
 
 
 def run_query(text, *batches, start=0, end=100, step=1, **options):
-    """Return the result's data of a query, times in seconds."""
+    """Run a query on the batches and return its data; times are in seconds."""
     plan = plan_of(
         parse(text),
         start_ns=int(start * SECOND_NS),
@@ -42,7 +42,7 @@ def run_query(text, *batches, start=0, end=100, step=1, **options):
 
 
 def points(matrix):
-    """Return labels to {seconds: value} of a matrix."""
+    """Return a matrix result as {labels: {seconds: value}}."""
     return {
         labels: {
             int(when) // SECOND_NS: float(value)
@@ -56,7 +56,7 @@ def points(matrix):
 
 
 def lines(streams):
-    """Return labels to [(seconds, line)] of a log result."""
+    """Return a log result as {labels: [(seconds, line)]}."""
     return {
         labels: [
             (streams.timestamp_ns[row] / SECOND_NS, streams.line[row].as_py())

@@ -126,7 +126,7 @@ AMBIGUOUS = {ast.LineFilterOp.NOT_CONTAINS, ast.LineFilterOp.NOT_REGEXP}
 
 
 def can_be_written(stages):
-    """Whether no `!=` or `!~` filter follows a bare name of drop or keep.
+    """Return whether no `!=` or `!~` filter follows a bare name in drop or keep.
 
     Such a filter parses as a condition on the name, so no query yields this tree.
     """

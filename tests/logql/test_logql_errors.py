@@ -21,7 +21,10 @@ HERE = Path(__file__).parent
 
 
 def recorded():
-    """Yield (query, whether it is only formatted, status, body) from the corpus."""
+    """Yield (query, is_form, status, body) from the recorded conformance cases.
+
+    `is_form` says whether the request went to the `format_query` endpoint.
+    """
     seen = set()
     for path in sorted((HERE.parent / "conformance" / "cases").glob("*.jsonl")):
         for text in path.read_text().splitlines():
@@ -82,7 +85,7 @@ def test_parser_agrees_with_the_recorded_responses():
         '{app="web"} | label_format a=b,a=c',
     ],
 )
-def test_parse_form_accepts_a_query_with_an_invalid_stage(query):
+def test_parse_syntax_accepts_a_query_with_an_invalid_stage(query):
     """Formatting a query does not validate its stages; running it does."""
     parse_syntax(query)
 
@@ -96,7 +99,7 @@ def test_outer_error_hides_inner_ones():
     assert error_of(query) == "parse error : unsupported parameter for operation sum(1,"
 
 
-def test_query_of_the_size_limit_is_refused():
+def test_query_that_reaches_the_size_limit_is_refused():
     """The limit is exclusive and counts bytes, not characters."""
     query = "#" + "é" * (QUERY_BYTES_MAX // 2)
 
@@ -118,7 +121,7 @@ def test_query_of_the_size_limit_is_refused():
     ],
     ids=lambda query: query[:20],
 )
-def test_deep_query_is_refused(query):
+def test_deeply_nested_query_is_refused(query):
     """An explicit limit bounds nesting, so the interpreter's stack never overflows."""
     assert (
         error_of(query) == f"parse error : query nests deeper than {DEPTH_MAX} levels"

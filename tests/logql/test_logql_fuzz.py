@@ -21,7 +21,7 @@ ROUNDS_NIGHTLY = 100_000
 QUERIES_NIGHTLY = 1_000_000
 QUERY_NS_MAX = 50_000_000
 QUERIES_BYTES_MAX = 200 * 2**20
-"""How much the peak memory of the process may grow over all queries."""
+"""The maximum growth of the process's peak memory over all queries."""
 INSERTED = "{}()[]|\"`'=~!<>,.+-*/%^#\\ \n\tx5mé\0\ud800"
 LOSSY = ("B", "us", "ns")
 """Units whose values are printed rounded."""
@@ -55,7 +55,7 @@ def damaged(query, donors, rng):
 
 
 def parse_damaged(rounds, *, seed):
-    """Return how many of the queries parse, and the slowest with its time.
+    """Parse mutated queries; return how many were valid, and the slowest (ns, query).
 
     The time is the thread's CPU time, so a busy machine does not affect it.
     """
@@ -81,7 +81,7 @@ def parse_damaged(rounds, *, seed):
 
 
 def test_damaged_query_is_parsed_or_refused():
-    """No other exception escapes, and a parsed query survives printing."""
+    """Only `QueryInvalid` is raised; a valid query prints and parses back equal."""
     parsed, _ = parse_damaged(ROUNDS, seed=1)
 
     assert parsed
@@ -120,8 +120,8 @@ def test_deeply_nested_query_is_parsed_or_refused(opened, times):
             print_expr(parse(query))
 
 
-def test_damaged_template_prints_or_is_refused(nightly):
-    """No other exception escapes, however the template was mutated."""
+def test_damaged_template_is_rendered_or_refused(nightly):
+    """Only template errors are raised, however the template was mutated."""
     rng = random.Random(2)
     text = (Path(__file__).parent / "templates.txt").read_text()
     donors = [line for line in text.split("\n") if line and line[0] not in "#=!?"]

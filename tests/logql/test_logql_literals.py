@@ -91,18 +91,18 @@ def test_invalid_go_duration_is_rejected(text, message):
 
 
 @given(st.integers(-(2**63) + 1, 2**63 - 1))
-def test_go_duration_survives_printing(ns):
+def test_printed_go_duration_parses_to_the_same_value(ns):
     assert parse_go_duration(print_go_duration(ns)) == ns
 
 
 @given(st.integers(0, 9 * 10**12))
-def test_prometheus_duration_survives_printing(ms):
+def test_printed_prometheus_duration_parses_to_the_same_value(ms):
     text = print_prometheus_duration(ms * MS)
 
     assert parse_prometheus_duration(text) == ms * MS
 
 
-def test_weeks_and_years_are_printed_only_where_whole():
+def test_duration_is_printed_in_weeks_or_years_only_if_it_is_an_exact_multiple():
     day = 24 * H
 
     assert print_prometheus_duration(14 * day) == "2w"
@@ -123,7 +123,7 @@ def test_weeks_and_years_are_printed_only_where_whole():
         ("1PiB", 2**50),
     ],
 )
-def test_size_literal_is_read(text, size):
+def test_size_literal_is_parsed_to_bytes(text, size):
     assert parse_size_literal(text) == size
 
 
@@ -152,7 +152,7 @@ def test_size_in_a_label_value_is_parsed_leniently():
 
 
 @given(st.floats(allow_nan=False))
-def test_number_survives_printing(value):
+def test_printed_number_parses_to_the_same_value(value):
     assert parse_float(print_float(value)) == value
     assert parse_float(print_float(value, exponent=False)) == value
 
@@ -173,7 +173,7 @@ def test_number_is_printed_as_go_does(value, text):
     assert print_float(value) == text
 
 
-def test_go_number_may_be_hexadecimal_or_a_word():
+def test_parse_float_accepts_hexadecimal_and_infinity_as_go_does():
     assert parse_float("0x1p4") == 16
     assert parse_float("-Infinity") == float("-inf")
     assert fails(TextInvalid, parse_float, "0x1p9999") == (
@@ -189,7 +189,7 @@ def test_unquote_reverses_quote(text):
     assert unquote(quote(text)) == text
 
 
-def test_escapes_stand_for_bytes_and_characters():
+def test_unquote_decodes_byte_and_unicode_escapes():
     assert unquote(r'"\x41\102\u00e9\U0001F680\t\""') == 'AB\u00e9\U0001f680\t"'
     assert unquote(r'"\xff"') == "\ufffd"
     assert unquote("`a\\n\r`") == "a\\n"
@@ -220,7 +220,7 @@ def test_invalid_json_path_is_rejected(text, message):
     assert fails(TextInvalid, parse_path, text) == expected
 
 
-def test_pattern_is_literals_and_captures():
+def test_pattern_is_parsed_into_literals_and_captures():
     assert parse_pattern("<ip> - <_> [<a b>]") == (
         Capture("ip"), " - ", Capture(None), " [<a b>]",
     )  # fmt: skip
@@ -244,5 +244,5 @@ def test_ip_pattern_is_an_address_network_or_range():
         )
 
 
-def test_group_names_are_found_outside_classes_and_escapes():
+def test_group_names_ignores_character_classes_and_escaped_parentheses():
     assert group_names(r"(?P<a>x)\(?P<b>[(?P<c>](?<d>y)(?P<a>z)") == ["a", "d", "a"]

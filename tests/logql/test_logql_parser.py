@@ -23,7 +23,7 @@ EQUAL = [
         'sum_over_time({a="b"} | json | unwrap c[1m] offset 1s)',
         'sum_over_time({a="b"}[1m] offset 1s | json | unwrap c)',
     ),
-    # Grouping before or after.
+    # The grouping may come before or after the arguments.
     ('topk by (c)(2, rate({a="b"}[1m]))', 'topk(2, rate({a="b"}[1m])) by (c)'),
     # Function names are plain identifiers unless arguments follow.
     ('{sum="x", rate="y"} | count=1', '{sum="x",rate="y"}|count=1'),
@@ -70,12 +70,12 @@ def test_equivalent_spellings_parse_to_the_same_tree(left, right):
 
 
 @pytest.mark.parametrize(("text", "grouped"), PRECEDENCE)
-def test_label_filters_bind_as_in_loki(text, grouped):
+def test_label_filter_precedence_matches_loki(text, grouped):
     assert print_expr(parse('{a="b"} | ' + text)) == '{a="b"} | ' + grouped
 
 
 @pytest.mark.parametrize(("text", "grouped"), OPERATORS)
-def test_operators_bind_as_in_loki(text, grouped):
+def test_operator_precedence_matches_loki(text, grouped):
     def with_legs(pattern):
         for name, value in (("a", 1), ("b", 2), ("c", 3)):
             leg = f"vector({value}.000000)"
@@ -88,7 +88,7 @@ def test_operators_bind_as_in_loki(text, grouped):
     assert print_expr(parse(with_legs(text))) == with_legs(grouped)
 
 
-def test_log_query_is_read_into_stages():
+def test_log_query_is_parsed_into_matchers_and_stages():
     query = parse('{a!~"b.*", c="d"} |= "x" or ip("::1") | json e="f[0]" | drop g="h"')
 
     assert query == ast.LogQuery(
@@ -105,7 +105,7 @@ def test_log_query_is_read_into_stages():
     assert query.stages[1].extractions[0].path == ("f", 0)
 
 
-def test_metric_query_is_read_into_a_tree():
+def test_metric_query_is_parsed_into_a_syntax_tree():
     query = parse(
         'quantile_over_time(0.9, {a="b"} | unwrap duration(c) | d>1KB [5m] offset -1h) '
         "by () > bool on (e) group_right (f) vector(1)"
@@ -140,7 +140,7 @@ def test_metric_query_is_read_into_a_tree():
     )
 
 
-def test_negative_operators_are_known():
+def test_is_negative_is_true_for_exactly_the_negated_line_filters():
     negative = {op.value for op in ast.LineFilterOp if op.is_negative}
 
     assert negative == {"!=", "!~", "!>"}

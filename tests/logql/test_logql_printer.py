@@ -117,7 +117,7 @@ def test_long_aggregation_is_split_at_its_parentheses():
 
 
 def test_long_operands_are_indented_around_their_operator():
-    """A split operand keeps the parentheses that it needs."""
+    """An operand that spans several lines keeps the parentheses that it needs."""
     leg = 'sum by (level)(rate({app="web", env="production"}[5m]))'
     query = f"({leg} + {leg}) / on (level) {leg}"
 
@@ -176,7 +176,7 @@ def test_undefined_constant_is_folded_to_nan(query):
     assert print_expr(expr) == "NaN"
 
 
-def test_deep_parentheses_are_printed_once_each():
+def test_deeply_nested_operands_are_pretty_printed_without_exponential_time():
     """Printing each operand twice would double the time with every level."""
     expr = parse("vector(1) - (" * 40 + "vector(2)" + ")" * 40)
 

@@ -1,4 +1,4 @@
-"""The weight of a regular expression identifies expensive ones before compiling."""
+"""A regexp's weight estimates its cost, to reject expensive ones before compiling."""
 
 import pytest
 
@@ -27,12 +27,12 @@ EXPENSIVE = {
 
 
 @pytest.mark.parametrize("pattern", USUAL.values(), ids=USUAL)
-def test_usual_patterns_are_far_below_the_bound(pattern):
+def test_common_patterns_are_far_below_the_weight_limit(pattern):
     assert weight_of(pattern) < WEIGHT_MAX / 10
 
 
 @pytest.mark.parametrize("pattern", EXPENSIVE.values(), ids=EXPENSIVE)
-def test_expensive_patterns_are_above_the_bound(pattern):
+def test_expensive_patterns_exceed_the_weight_limit(pattern):
     assert weight_of(pattern) > WEIGHT_MAX
 
 

@@ -30,7 +30,7 @@ from loki_py.logql.required_strings import regexp_clauses
         ('| unpack |= "abc"', ()),
     ],
 )
-def test_required_strings_of_line_filters(filters, expected):
+def test_prefilter_has_the_strings_that_line_filters_require(filters, expected):
     needles = prefilter_of(parse(f'{{a="b"}} {filters}').stages)
 
     assert tuple(each.strings for each in needles.lines) == expected
@@ -52,7 +52,7 @@ def test_required_strings_of_line_filters(filters, expected):
         ("| unpack | a=`b`", []),
     ],
 )
-def test_required_values_of_label_filters(stages, expected):
+def test_prefilter_has_the_values_that_label_filters_require(stages, expected):
     needles = prefilter_of(parse(f'{{a="b"}} {stages}').stages)
 
     assert list(map(list, needles.labels)) == expected

@@ -37,7 +37,7 @@ def test_long_string_path_agrees_with_short_string_path(pattern, text, new, expa
 def test_nested_calls_that_multiply_their_input_fail_with_a_size_error(
     function, new, monkeypatch
 ):
-    """The slow Python path handles only the first strings, which are still short."""
+    """Only the innermost calls, whose input is short, use the slow Python path."""
     seen, matches = [], replacing._matches
     monkeypatch.setattr(
         replacing, "_matches", lambda r, text: seen.append(text) or matches(r, text)
@@ -52,7 +52,7 @@ def test_nested_calls_that_multiply_their_input_fail_with_a_size_error(
     assert sum(map(len, seen)) < 1000
 
 
-def test_the_size_of_a_result_is_known_before_it_is_built():
+def test_oversized_replacement_is_rejected_with_its_exact_size():
     with pytest.raises(CallFailed, match="text of 5000001 bytes is longer"):
         replacing.regexp_replaced("(a+)", "a" * 1_000_000 + "b", "$1" * 5)
 

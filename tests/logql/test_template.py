@@ -42,19 +42,19 @@ def test_template_renders_the_listed_output(source, expected):
     assert rendered(source).rstrip() == expected.rstrip()
 
 
-def test_error_names_the_line_of_a_long_template():
+def test_error_gives_the_line_number_in_a_multiline_template():
     assert rendered("a\n{{.a}}\n  {{div 1 0}}").startswith(
         '! 3:4: executing "line" at <div 1 0>'
     )
     assert rendered("a\n{{end}}") == "? 2: unexpected {{end}}"
 
 
-def test_error_names_the_kind_of_template():
+def test_error_says_that_it_comes_from_a_label_template():
     with pytest.raises(TemplateError, match='template: label:1:2: executing "label"'):
         render_template("{{div 1 0}}", {}, "", 0, name="label")
 
 
-def test_now_is_the_time_of_the_clock():
+def test_now_returns_the_current_time_instead_of_the_entry_timestamp():
     source = "{{now | unixEpochNanos}}"
     before = time.time_ns()
 
@@ -103,7 +103,7 @@ def test_template_that_exceeds_a_resource_limit_fails(source, message):
 
 
 @pytest.mark.parametrize("piece", ["{{if .a}}", "{{range .a}}", "{{with .a}}"])
-def test_deep_template_is_refused(piece):
+def test_deeply_nested_template_is_refused(piece):
     with pytest.raises(TemplateInvalid, match="nests deeper than 60 levels"):
         compile_template(piece * 10_000)
     with pytest.raises(TemplateInvalid, match="nests deeper than 60 levels"):
@@ -121,7 +121,7 @@ def test_too_deeply_nested_json_gives_no_value():
 @pytest.mark.parametrize(
     "source", ["{{$x = 1}}", "{{if false}}{{$x := 1}}{{else}}{{$x}}{{end}}"]
 )
-def test_variable_that_was_never_set_fails_the_entry(source):
+def test_undefined_variable_is_a_render_error(source):
     with pytest.raises(TemplateError, match=r"undefined variable: \$x"):
         render_template(source, {}, "", 0)
 

@@ -316,10 +316,11 @@ UNGROUPED = {"sum_over_time", "rate", "rate_counter", "absent_over_time"}
 
 
 def range_query(rng, setting, *, exact):
-    """Return a range aggregation, its errors mostly filtered out.
+    """Return a random range aggregation, usually with a filter that drops errors.
 
     Args:
-        exact: whether its values will be compared, and so must not be rounded twice.
+        exact: whether the query's values are compared or ranked; if so, functions
+            whose results depend on rounding are not used.
     """
     clean = '| __error__=""' if chance(rng, 85) else ""
     plain = chance(rng, 40)

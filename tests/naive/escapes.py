@@ -32,7 +32,10 @@ def sequence_end(line, at):
 
 
 def control_end(line, at):
-    """Return the end after parameters, intermediate bytes and a final byte."""
+    """Return the end of a control sequence, or None if it has no final byte.
+
+    The sequence consists of parameter bytes, intermediate bytes and a final byte.
+    """
     at = skipped(line, skipped(line, at, "0", "?"), " ", "/")
     return between(line, at, "@", "~")
 

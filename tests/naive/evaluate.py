@@ -98,7 +98,7 @@ def ordered(found, case):
 
 
 def spaced(rows, interval_ns):
-    """Keep the first row, then each row at least the interval from the last kept."""
+    """Keep the first row, then each row at least `interval_ns` from the last kept."""
     kept = []
     for row in rows:
         if not kept or abs(row[0] - kept[-1][0]) >= interval_ns:

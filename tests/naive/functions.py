@@ -87,7 +87,8 @@ def counter_rate(samples, low, high):
             growth += before  # counter reset
     covered = (last_time - first_time) / 1e9
     spacing = covered / (len(samples) - 1)
-    # A gap much longer than the average spacing counts as half a spacing.
+    # A gap to the window's edge that is much longer than the average sample spacing
+    # counts as half that spacing.
     before, after = (
         gap if gap < spacing * 1.1 else spacing / 2
         for gap in ((first_time - low) / 1e9, (high - last_time) / 1e9)

@@ -29,7 +29,7 @@ WHITE_SPACE = "".join(c for c in map(chr, range(0x3001)) if c.isspace()).transla
 
 
 class ParseStopped(Exception):
-    """A line is malformed; `details` are what the error label shows, or None."""
+    """A line is malformed; `details` is the text for `__error_details__`, or None."""
 
     def __init__(self, details=None):
         super().__init__(details)
@@ -82,7 +82,7 @@ def block_end(text, at):
 
 
 def value_at(text, at, *, any_token=False):
-    """Return the JSON of the next value, and where it ends."""
+    """Return the JSON text of the next value and its end position."""
     at = skip_space(text, at)
     if at == len(text):
         raise ParseStopped(MALFORMED)
@@ -99,7 +99,7 @@ def value_at(text, at, *, any_token=False):
 
 
 def key_at(text, at):
-    """Return the next key, None if it has an invalid escape, and where it ends."""
+    """Return the next key (None if it has an invalid escape) and its end position."""
     at = skip_space(text, at)
     if not text.startswith('"', at):
         raise ParseStopped(OBJECT_OPEN)
@@ -124,7 +124,7 @@ def before_more(text, at, error):
 
 
 def members(text):
-    """Yield the keys of an object with the JSON of their values; raise at an error."""
+    """Yield each key of an object with its value's JSON text; raise if malformed."""
     at = before_more(text, after("{", text, 0, OBJECT_OPEN), MALFORMED)
     while text[at] != "}":
         key, at = key_at(text, at)
@@ -141,7 +141,8 @@ def json_labels(text, objects_of=(), prefix="", depth=0):
     """Yield each scalar of an object, nested keys joined by `_`; raise at an error.
 
     Args:
-        objects_of: if given, read only objects whose name is a prefix of one of these.
+        objects_of: label names; if given, a nested object is read only if its name is
+            a prefix of one of these names.
     """
     for key, value in members(text):
         name = label_name(key, prefix)
@@ -154,7 +155,10 @@ def json_labels(text, objects_of=(), prefix="", depth=0):
 
 
 def packed_labels(line):
-    """Return an object's `_entry` and other strings; (None, {}) without `_entry`."""
+    """Return a JSON line's `_entry` and its other string members as labels.
+
+    The result is (None, {}) if the line has no `_entry`.
+    """
     if line and not line.startswith("{"):
         raise ParseStopped(NOT_OBJECT)
     entry, labels = None, {}
@@ -201,7 +205,7 @@ def position_of(text, at, step):
 
 
 def json_extracted(line, paths):
-    """Yield each name with the value at its path or None; then raise any error."""
+    """Yield (name, value at its path or None) for all paths; then raise any error."""
     if not line:
         return
     if line[0] not in '{["':

@@ -68,7 +68,7 @@ def logfmt_labels(line, *, strict=False, keep_empty=False):
 
 
 def logfmt_extracted(line, keys, *, strict=False):
-    """Yield each name with the last value of its key, or None; then raise an error."""
+    """Yield (name, last value of its key or None); then raise any parse error."""
     found, errors = {}, []
     try:
         for key, value in pairs(line, strict=strict):

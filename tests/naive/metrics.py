@@ -41,7 +41,7 @@ def per_second(nanoseconds):
 
 
 class Evaluation:
-    """A metric query over entries; series are dicts of labels to one value."""
+    """Evaluates metric queries over entries; a vector is a {labels: value} dict."""
 
     def __init__(self, entries, *, instant=False):
         self.entries = entries
@@ -155,7 +155,7 @@ def by_label(node, operand):
 
 
 def unparsed(node, operand):
-    """Return the operand without unused parsers if it is in an ungrouped sum."""
+    """Return the operand, without its unused parsers if `node` is an ungrouped sum."""
     needs_labels = node.grouping is not None and node.grouping.without
     needs_labels |= operand.function not in COUNTING
     if needs_labels or node.function is not ast.VectorFunction.SUM:
@@ -164,7 +164,7 @@ def unparsed(node, operand):
 
 
 def without_unused_parsers(operand):
-    """Drop the parsers if no stage uses labels; they then cannot cause errors."""
+    """Drop the parsers if no stage uses labels, so that they cannot cause errors."""
     stages, log_range = operand.range.query.stages, operand.range
     if log_range.unwrap is not None or any(map(uses_labels, stages)):
         return operand
@@ -249,7 +249,7 @@ def grouped(labels, grouping):
 
 
 def absent_labels(matchers):
-    """Return the labels that occur in exactly one matcher, an equality."""
+    """Return the labels that have exactly one matcher, if that matcher uses `=`."""
     times = Counter(one.name for one in matchers)
     return tuple(
         sorted(
@@ -261,7 +261,7 @@ def absent_labels(matchers):
 
 
 def best(node, groups):
-    """Keep the k largest or smallest of each group; ties by label order."""
+    """Keep the k largest or smallest series of each group; labels break ties."""
     sign = 1 if node.function is ast.VectorFunction.BOTTOMK else -1
 
     def rank(member):
@@ -298,7 +298,7 @@ def binary(node, left, right):
 
 
 def applied(node, left, right, kept):
-    """Return the outcome for two samples, None where a comparison drops them."""
+    """Return the operator's result for two samples; None if a comparison drops it."""
     op = node.op.value
     if op not in COMPARE:
         return arithmetic(op, left, right)
@@ -360,7 +360,11 @@ def set_operation(node, left, right):
 
 
 def matched(node, left, right):
-    """Pair series by their signatures; only a grouped side may have several."""
+    """Pair series by their matching labels and apply the operator to each pair.
+
+    Only the "many" side of `group_left` or `group_right` may have several series with
+    the same matching labels.
+    """
     matching = node.matching
     grouping = "one-to-one" if matching is None else matching.cardinality.value
     swapped = grouping == "group_right"

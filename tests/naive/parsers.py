@@ -18,7 +18,7 @@ PATTERN_PART = re.compile(r"<([a-zA-Z_][a-zA-Z0-9_]*)>")
 
 
 def pattern_labels(line, pattern):
-    """Yield captures: each runs to the literal after it, or to the end."""
+    """Yield captures; each extends to the next literal or to the end of the line."""
     first, *rest = PATTERN_PART.split(pattern)
     if not line.startswith(first) or not line:
         return

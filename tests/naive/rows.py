@@ -14,7 +14,7 @@ class Entry:
 
 
 class Row:
-    """An entry in a pipeline: its line and its labels, in three categories."""
+    """An entry in a pipeline: its line, and its stream, metadata and parsed labels."""
 
     def __init__(self, entry):
         self.entry = entry
@@ -36,7 +36,7 @@ class Row:
         return bool(self.required) and self.required <= self.parsed.keys()
 
     def get(self, name):
-        """Return a label by plain name, None where it is missing."""
+        """Return a label's value from any category, or None if the label is missing."""
         if name == "__error__":
             return self.error
         for labels in (self.parsed, self.metadata, self.stream):

@@ -1,4 +1,7 @@
-"""Each stage of a pipeline for one row; False drops the row."""
+"""Reference implementations of the pipeline stages, for one row at a time.
+
+A stage returns False to drop the row.
+"""
 
 import re2
 from fakes.templates import render_template
@@ -31,7 +34,7 @@ def passes(row, stages, *, ahead=True):
 
 
 def apply(row, stage, stages):
-    """Run one stage; a parser also applies the first filters of `stages`."""
+    """Run one stage; a parser also applies `first_filters(stages)` early."""
     match stage:
         case ast.LineFilter():
             return line_passes(row.line, stage)
@@ -136,7 +139,7 @@ def unpacked(row):
 
 
 def first_filters(stages):
-    """Return for each label name the first filter that is alone in its stage."""
+    """Return, for each label name, its first filter outside any `and` or `or`."""
     found = {}
     for stage in stages:
         if isinstance(stage, ast.LabelFilterStage):
@@ -203,7 +206,10 @@ def line_format(row, stage):
 
 
 def label_format(row, stage):
-    """Rename and set labels; all templates see the same labels as the first one."""
+    """Rename and set labels.
+
+    All templates of the stage see the labels as they were before its first template.
+    """
     seen = None
     for one in stage.assignments:
         if isinstance(one, ast.LabelRename):

@@ -1,7 +1,7 @@
 """The hash by which Loki orders streams that have samples at the same time.
 
-Clients see it in `first_over_time` and `last_over_time` over several streams, and
-in which lines a limit keeps when timestamps are equal.
+The hash affects `first_over_time` and `last_over_time` over several streams. It also
+decides which lines a limit keeps when timestamps are equal.
 It is XXH64 (seed 0) of each label's name and value, each followed by 0xff.
 """
 

@@ -77,12 +77,12 @@ def has_address(pattern, text):
 
 
 def covers(pattern, text):
-    """Return whether an RE2 pattern matches the whole text, line breaks too."""
+    """Return whether an RE2 pattern matches the whole text; `.` matches newlines."""
     return re2.search(f"(?s)^(?:{pattern})$", text) is not None
 
 
 def matches(matcher, value):
-    """Return whether a matcher accepts the value; a missing one counts as empty."""
+    """Return whether a matcher accepts the value; None counts as an empty string."""
     value = value or ""
     match matcher.type.value:
         case "=":

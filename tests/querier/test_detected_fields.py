@@ -70,7 +70,7 @@ def test_field_named_like_a_stream_label_gets_the_extracted_suffix():
     assert found["app_extracted"].json_path == ("app",)
 
 
-def test_fields_and_values_are_bounded():
+def test_number_of_fields_and_values_is_limited_by_count_max():
     streams = sample("a=1 b=2", "a=2 b=3", "a=3 c=4")
 
     assert len(fields_of(streams, count_max=1)) == 1
@@ -98,7 +98,7 @@ def test_empty_sample_has_no_fields():
         ("9" * 5000, "float"),
     ],
 )
-def test_kind_is_the_narrowest_that_fits(value, kind):
+def test_detected_type_is_the_narrowest_that_fits_the_value(value, kind):
     assert kind_of(value) == kind
 
 

@@ -1,4 +1,4 @@
-"""`explain` reports what each step pruned, from the querier to the terminal."""
+"""`explain` reports what each planning step pruned, in the API and CLI output."""
 
 import msgspec
 import pytest
@@ -27,7 +27,10 @@ ROWS = [
 
 @pytest.fixture
 def stats_for(monkeypatch):
-    """Two replicas have flushed the same entries."""
+    """Yield a function that runs a query and returns its statistics.
+
+    The store has the same entries from two replicas.
+    """
     monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
     store, clock = MemoryStore(), ManualClock(START + 3600 * S)
     for writer in ("i-0", "i-1"):
@@ -52,7 +55,7 @@ def pruned_by(leaf):
     return {step["step"]: step["pruned"] for step in leaf["steps"] if step["pruned"]}
 
 
-async def test_each_scan_has_its_steps_and_tasks(stats_for):
+async def test_plan_lists_the_pruning_steps_and_tasks_of_each_scan(stats_for):
     query = (
         'sum(count_over_time({app="a0"}[1m]))'
         ' + sum(count_over_time({app=~"a."} |= "nobody wrote this anywhere" [1m]))'
@@ -66,14 +69,14 @@ async def test_each_scan_has_its_steps_and_tasks(stats_for):
     assert (pruned_by(searched), searched["tasks"]) == ({"replicas": 3, "prune": 1}, [])
 
 
-async def test_promoted_fields_are_a_step_and_mark_their_tasks(stats_for):
+async def test_plan_shows_promoted_fields_as_a_step_and_on_their_tasks(stats_for):
     [leaf] = (await stats_for('sum by (odd) (rate({app="a0"} | logfmt [1m]))'))["plan"]
 
     assert pruned_by(leaf)["fields"] == 100
     assert [task.split()[-1] for task in leaf["tasks"]] == ["promoted"]
 
 
-async def test_a_repeated_query_shows_the_cache(stats_for):
+async def test_plan_of_a_repeated_query_shows_result_cache_hits(stats_for):
     query = 'sum(rate({app="a0"} |~ "l.ne" [1m]))'
     await stats_for(query)
 

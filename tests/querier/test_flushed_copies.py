@@ -87,7 +87,7 @@ async def test_only_one_of_equal_replicas_is_read_despite_pack_boundaries(query)
 
 @pytest.mark.parametrize("query", QUERIES)
 async def test_replicas_that_missed_different_entries_give_their_union(query):
-    """The two entries have the same stream, timestamp and length."""
+    """The two missed entries have the same stream, timestamp and length."""
     replicas = [[row for row in ROWS if row is not ROWS[n]] for n in (3_531, 3_536)]
     expected, _ = await result_of(store_of(ROWS), query)
 
@@ -119,7 +119,7 @@ async def test_each_entry_is_returned_once_if_replicas_missed_random_ranges(seed
     assert stats.block_rows <= len(stored)
 
 
-async def test_only_whole_packs_without_overlap_or_tombstone_go_to_other_queriers():
+async def test_only_packs_without_overlap_or_tombstone_may_go_to_other_queriers():
     store = MemoryStore()
     for start, end in ((0, 500), (490, 1_000), (1_000, 2_000), (2_000, 3_000)):
         flush(store, ROWS[start:end], now_ns=START)
@@ -133,7 +133,7 @@ async def test_only_whole_packs_without_overlap_or_tombstone_go_to_other_querier
     assert list(filter(planner.is_independent, packs)) == [packs[2]]
 
 
-async def test_a_damaged_copy_fails_only_the_queries_that_reach_it():
+async def test_damaged_replica_pack_fails_only_the_queries_that_read_it():
     store = store_of(ROWS, ROWS)
     oldest = next(store.list("t/packs/"))
     store.put(oldest, store.get(oldest)[:-1])
@@ -147,7 +147,7 @@ async def test_a_damaged_copy_fails_only_the_queries_that_reach_it():
 async def test_limit_is_exact_over_differing_replicas_on_real_threads(
     seed, monkeypatch
 ):
-    """Tasks claim entries in any order, and some results are never added."""
+    """Tasks deduplicate entries in any order, and some task results are never used."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 40)
     monkeypatch.setattr(planner_module, "TASK_LINE_BYTES", 2_000)
     rng = random.Random(seed)

@@ -30,7 +30,7 @@ class CountedStore(MemoryStore):
 
 @pytest.fixture
 def bucket():
-    """An entry a day, flushed on its day, up to today."""
+    """A bucket with one entry per day up to today, each flushed on its own day."""
     bucket = Bucket()
     bucket.store = CountedStore()
     for day in range(1 - DAYS, 1):
@@ -40,7 +40,7 @@ def bucket():
 
 
 def flush(bucket, batch, day):
-    """Flush, with an index file that was written on another day than today."""
+    """Flush the batch, and date its index file `day` days from today."""
     key, data = bucket.flush(batch)
     bucket.store.delete(key)
     written_ns = NOW + day * DAY_NS
@@ -74,7 +74,10 @@ async def test_longer_read_after_a_short_one_finds_all_entries(bucket, reader, d
 
 
 async def test_entries_with_late_or_future_timestamps_are_found(bucket, reader):
-    """Late entries are indexed on any later day, future ones on the day before."""
+    """Late entries may be in the index files of any later day.
+
+    Entries with a future timestamp may be in the index files of the day before.
+    """
     one = STREAMS[1:2]
     flush(bucket, entries(1, start=-30 * DAY_S, streams=one), 0)
     flush(bucket, entries(1, start=0, streams=one), -1)
@@ -94,7 +97,7 @@ async def test_far_future_entries_are_found_if_the_tenant_may_send_them(bucket):
 
 
 async def test_damaged_recent_index_file_is_rebuilt_from_its_pack(bucket, reader):
-    """Its pack is the one that no other index file lists."""
+    """The pack to rebuild from is the only one that no other index file lists."""
     bucket.damage(bucket.keys("index")[-1], 40)
 
     found = await reader.select("t", scan(start=-3600))

@@ -95,7 +95,7 @@ def test_a_leaf_without_fragments_ends_at_once(run):
     assert run([], Newest()).stats == ReadStats()
 
 
-def test_a_limited_query_reads_only_what_can_change_its_result(run):
+def test_query_with_a_limit_reads_only_fragments_that_can_change_its_result(run):
     evaluator, fragments = Newest(limit=15), [at(n * 10) for n in range(500)]
 
     done = run(fragments, evaluator, stops_early=True)
@@ -105,7 +105,7 @@ def test_a_limited_query_reads_only_what_can_change_its_result(run):
     assert (done.stats.units_read, done.stats.units_unneeded) == (2, 498)
 
 
-def test_timestamps_alone_are_counted_if_a_fragment_offers_them(run):
+def test_count_reads_only_timestamps_from_fragments_that_support_it(run):
     class Timed(Recorded):
         def read_timestamps(self, columns, stats):
             return [self.min_ns]
@@ -163,7 +163,7 @@ def test_small_tasks_share_a_batch_but_have_separate_results(run, line_bytes, ba
 
 
 def read_in_pairs():
-    """Return a kind of fragment whose read waits until another one has begun."""
+    """Return a fragment class whose `read` blocks until a second read has begun."""
     together = threading.Barrier(2, timeout=60)
 
     class Synchronized(Recorded):
@@ -182,7 +182,7 @@ def test_large_fragments_are_evaluated_on_all_workers(run):
     assert done.stats.head_rows == 2 * LARGE
 
 
-def test_tasks_that_a_limit_needs_anyway_are_evaluated_concurrently(run):
+def test_tasks_that_are_certainly_needed_for_the_limit_run_concurrently(run):
     synchronized = read_in_pairs()
 
     fragments = [
@@ -224,7 +224,7 @@ class InFlight:
         return [at(n * 10, kind=Remote) for n in range(count)]
 
 
-def test_peer_calls_in_flight_are_not_limited_to_the_two_workers(run):
+def test_concurrent_peer_calls_are_not_limited_by_the_worker_count(run):
     flight = InFlight(together=CALLS_MIN)
 
     run(flight.fragments(100), flight.evaluator)
@@ -232,7 +232,7 @@ def test_peer_calls_in_flight_are_not_limited_to_the_two_workers(run):
     assert len(flight.evaluator.added) == 1_000
 
 
-def test_no_more_is_fetched_ahead_than_the_memory_budget_allows(run):
+def test_prefetching_stays_within_the_memory_budget(run):
     flight, memory = InFlight(together=3), QueryMemory(40 * 10 * PEER_ROW_BYTES)
     context = QueryContext("t", memory=Reservation(memory, "t"))
     evaluating_max = 2 * 3
@@ -280,7 +280,7 @@ def test_an_error_in_an_evaluator_ends_the_query(run):
         run([at(n * LARGE, LARGE) for n in range(20)], Faulty())
 
 
-def test_a_query_ends_when_it_has_read_too_much(run):
+def test_query_fails_once_it_exceeds_max_query_bytes_read(run):
     fragments = [at(n * 10) for n in range(500)]
     context = QueryContext("t", Limits.from_mapping({"max_query_bytes_read": "400B"}))
 
@@ -338,7 +338,9 @@ async def test_a_query_that_waits_for_the_store_does_not_delay_another(executor,
 
 @pytest.mark.parametrize("scan", [NEWEST, OLDEST])
 @pytest.mark.parametrize("stops_early", [True, False])
-def test_a_large_fragment_is_evaluated_in_batches_in_tie_order(run, scan, stops_early):
+def test_large_fragment_is_evaluated_in_batches_that_preserve_row_order(
+    run, scan, stops_early
+):
     """A backward scan that can stop early starts with the last batch; others do not."""
     evaluator, rows = Batches(), 4 * BATCH_ROWS_FIRST_BY_LINE + 1
     evaluator.by_line = True

@@ -1,4 +1,4 @@
-"""The querier as its callers see it, over ingesters that hold plain batches."""
+"""Tests of the querier's public methods, with fake ingesters that hold one batch."""
 
 import asyncio
 from dataclasses import dataclass, field
@@ -215,7 +215,7 @@ async def test_points_of_a_metric_query_lie_on_multiples_of_the_step(make):
     assert data.values[data.present].sum() == 4
 
 
-async def test_several_ranges_are_read_in_one_query(make):
+async def test_query_with_two_range_aggregations_runs_two_subqueries(make):
     query = (
         'sum(count_over_time({app="api"}[1m])) - sum(count_over_time({app="web"}[1m]))'
     )
@@ -228,7 +228,7 @@ async def test_several_ranges_are_read_in_one_query(make):
     assert response.cost.subqueries_count == 2
 
 
-async def test_a_number_needs_no_source(make):
+async def test_constant_query_succeeds_without_ingesters(make):
     response = await make().query("t", InstantRequest("1 + 1", NOW, 100))
 
     assert response.result.data.value == 2
@@ -249,7 +249,7 @@ async def test_limits_are_checked_before_any_work(make):
     assert ingester.scans == []
 
 
-async def test_time_before_the_lookback_is_not_read(make):
+async def test_entries_older_than_max_query_lookback_are_not_read(make):
     querier = make(FakeIngester(BATCH), max_query_lookback="15s")
 
     recent = await querier.query_range("t", ranged('{env=~".+"}'))
@@ -260,7 +260,7 @@ async def test_time_before_the_lookback_is_not_read(make):
     assert old.cost.read.head_rows == 0
 
 
-async def test_a_query_that_reads_too_much_is_ended(make):
+async def test_query_that_exceeds_max_query_bytes_read_is_rejected(make):
     querier = make(FakeIngester(BATCH), max_query_bytes_read="5B")
 
     with pytest.raises(RequestRejected, match="would read too many bytes"):
@@ -305,7 +305,7 @@ async def test_labels_and_values_are_sorted_and_unique(make):
     assert (await querier.label_values("t", "nope", metadata_request())).value == []
 
 
-async def test_series_are_the_union_of_the_selectors(make):
+async def test_series_returns_the_streams_that_match_any_selector(make):
     querier = make(FakeIngester(BATCH))
 
     assert (
@@ -338,7 +338,7 @@ async def test_data_that_an_ingester_lost_is_reported_as_a_warning(make):
     assert response.result.data.line.to_pylist() == ["hello"]
 
 
-async def test_range_shared_by_queries_at_one_timestamp_is_read_once(make):
+async def test_range_aggregation_shared_by_instant_queries_is_read_once(make):
     """Each query gets the same values as when it runs alone."""
     ingester = FakeIngester(BATCH)
     querier = make(ingester)

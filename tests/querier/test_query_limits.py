@@ -42,20 +42,20 @@ def test_the_length_of_a_metric_query_includes_range_and_offset():
     assert rules.reach_ns_of(parse(RATE)) == 65 * 60 * S
 
 
-def test_too_many_entries_are_refused():
+def test_limit_above_max_entries_limit_per_query_is_refused():
     assert rejection_message(rules.check_entries, Limits(), 6000) == (
         "max entries limit per query exceeded, limit > max_entries_limit_per_query"
         " (6000 > 5000)"
     )
 
 
-def test_too_long_a_range_is_refused():
+def test_range_selector_longer_than_max_query_range_is_refused():
     assert rejection_message(check, RATE, max_query_range="10m") == (
         "[interval] value exceeds limit: [20m] > [10m]"
     )
 
 
-def test_a_missing_required_label_is_named():
+def test_error_names_the_missing_required_label():
     message = rejection_message(check, '{app="a"} |= "x"', required_labels=["team"])
 
     assert message == (
@@ -81,7 +81,7 @@ def test_too_many_matchers_error_gives_the_count():
     )
 
 
-def test_too_many_bytes_are_refused():
+def test_query_above_max_query_bytes_read_is_refused():
     limits = Limits.from_mapping({"max_query_bytes_read": "1GB"})
 
     assert rejection_message(rules.check_bytes, limits, 3 << 30) == (
@@ -136,7 +136,7 @@ def test_the_hash_of_a_query_is_fnv_1():
     assert rules.hash_of("a") == 0x050C5D7E
 
 
-def test_time_before_the_lookback_is_cut_off():
+def test_time_range_is_clamped_to_max_query_lookback():
     limits = Limits.from_mapping({"max_query_lookback": "1h"})
     now = 10_000 * S
 
@@ -154,8 +154,8 @@ def test_metadata_range_before_the_lookback_is_empty():
     assert span.end_ns + 1 == span.start_ns
 
 
-def test_reversed_metadata_times_are_refused():
-    """With Loki's error message."""
+def test_metadata_request_that_ends_before_it_starts_is_refused():
+    """The error message is the same as Loki's."""
     assert (
         rejection_message(
             rules.metadata_span, Limits(), start_ns=2, end_ns=1, now_ns=10
@@ -167,7 +167,7 @@ def test_reversed_metadata_times_are_refused():
 @pytest.mark.parametrize(
     "name", ["max_query_parallelism", "tsdb_max_query_parallelism"]
 )
-def test_a_tenant_without_parallelism_may_not_query(name):
+def test_tenant_with_query_parallelism_of_zero_may_not_query(name):
     with pytest.raises(RequestRejected, match="querying is disabled") as caught:
         check(RATE, **{name: 0})
 

@@ -40,7 +40,7 @@ class ReservingQuery:
         return self.size
 
 
-async def test_query_that_does_not_fit_waits_for_the_tenants_other_queries():
+async def test_query_waits_until_the_tenants_other_queries_release_memory():
     """Other tenants' queries continue, and a waiting query reserves nothing."""
     memory = QueryMemory(1_000)
     first, second, other = ReservingQuery(600), ReservingQuery(300), ReservingQuery(200)
@@ -108,7 +108,7 @@ def run_query():
     "query", ['{app="a"}', 'count_over_time({app="a"} | logfmt [1m])']
 )
 async def test_query_that_exceeds_the_tenants_share_is_rejected(run_query, query):
-    """Both lines and series count; with enough memory the query succeeds."""
+    """Lines and series both use query memory; with enough, the query succeeds."""
     small, large = QueryMemory(1 << 20), QueryMemory(10 << 20)
 
     with pytest.raises(LimitExceeded, match="more than the 768 KiB for") as error:

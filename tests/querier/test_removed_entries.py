@@ -24,14 +24,14 @@ BATCH = entries(
 
 
 class EmptyStore(FakeStore):
-    """Nothing is flushed."""
+    """A store without any flushed data."""
 
     async def get(self, tenant, start_ns):
         """There is no index to load."""
 
 
 class Setup:
-    """Sources over one ingester, whose entries may be deleted."""
+    """Query sources with one ingester, and helpers to delete and read its entries."""
 
     def __init__(self, batch=BATCH, **limits):
         self.clock = ManualClock(NOW)
@@ -77,7 +77,7 @@ async def test_fragments_without_matching_deletes_are_read_as_usual(query):
 
 
 async def test_a_deletion_hides_entries_at_once():
-    """Also from queries that only count them."""
+    """The entries are also hidden from queries that only count them."""
     setup = Setup()
     assert await setup.lines() == ["secret 1", "plain", "secret 2", "x"]
 
@@ -97,7 +97,7 @@ async def test_delete_with_a_line_filter_applies_to_scans_without_lines():
 
 
 async def test_series_with_all_entries_deleted_are_not_listed():
-    """Deleted by a line filter, or by two requests with adjacent time ranges."""
+    """One series is deleted by a line filter, one by two adjacent time ranges."""
     setup = Setup()
     assert await setup.series() == {API, WEB}
 
@@ -117,7 +117,7 @@ async def test_series_with_all_entries_deleted_are_not_listed():
 
 
 async def test_expired_entries_are_hidden_as_time_passes():
-    """The tenant's retention applies to all streams, a shorter one to some."""
+    """The tenant's retention applies to all streams; `api` has a shorter period."""
     setup = Setup(
         retention_period="1d1m",
         retention_stream=[{"selector": '{app="api"}', "priority": 1, "period": "24h"}],
@@ -132,7 +132,7 @@ async def test_expired_entries_are_hidden_as_time_passes():
 
 
 async def test_deletion_mode_disabled_ignores_requests():
-    """As in Loki."""
+    """Loki behaves the same way."""
     setup = Setup(deletion_mode="disabled")
     setup.delete("{}")
 

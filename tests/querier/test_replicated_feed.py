@@ -66,7 +66,7 @@ async def test_entry_from_three_replicas_is_sent_once(cluster):
 
 
 async def test_entry_sent_twice_by_one_replica_is_sent_twice(cluster):
-    """A single-process installation does the same."""
+    """A single-process installation also sends such an entry twice."""
     tail = cluster.feed.tail("t", ())
     await tail.begun()
     await wait_until_all_are_tailed(cluster)
@@ -99,7 +99,7 @@ async def test_tail_does_not_start_with_two_replicas_down(cluster):
 
 
 async def test_ingester_that_refuses_a_tail_at_once_counts_as_lost(cluster):
-    """The in-process ingester does this while it is not serving."""
+    """The in-process ingester refuses tails immediately while it is not serving."""
 
     def refuse(*_):
         raise DOWN

@@ -1,4 +1,4 @@
-"""Results are the same with the cache, without it, and with a damaged one."""
+"""Results are the same with the result cache, without it, and when it is damaged."""
 
 from dataclasses import dataclass, replace
 
@@ -42,7 +42,7 @@ class ClosedBlock(BatchFragment):
 
 
 class OfPack(ClosedBlock):
-    """The same for a pack, which other processes also read."""
+    """A pack's rows within the queried time range; other processes read it too."""
 
     is_local = False
 
@@ -134,7 +134,7 @@ async def result_of(querier, request):
 
 
 @pytest.mark.parametrize("query", QUERIES)
-async def test_a_refreshed_panel_reads_only_what_is_new(querier, query):
+async def test_refreshed_dashboard_query_reuses_cached_fragment_results(querier, query):
     """The result equals that of the same query without the cache."""
     cached = querier()
     await result_of(cached, ranged(query))
@@ -148,8 +148,8 @@ async def test_a_refreshed_panel_reads_only_what_is_new(querier, query):
         assert all_read.results_asked == all_read.results_stored == 0
 
 
-async def test_fragments_are_read_again_after_a_day(querier):
-    """So that damage is noticed, however often a panel is refreshed."""
+async def test_cached_fragment_results_expire_after_a_day(querier):
+    """Rereading detects damaged data, however often a dashboard is refreshed."""
     clock = ManualClock(NOW)
     cached, request = querier(clock=clock), ranged(QUERIES[0])
     _, read = await result_of(cached, request)

@@ -40,7 +40,7 @@ class WithoutRollups:
 
 
 def entries(rng, *, in_label):
-    """Three hours of five streams, from many entries a minute to very few in all."""
+    """Return three hours of five streams, with between 3 and 9,000 entries each."""
     counts = [9000, 1500, 300, 40, 3]
     streams = [LabelSet.of({"app": f"a{i % 2}", "pod": str(i)}) for i in range(5)]
     if in_label:
@@ -122,7 +122,7 @@ async def test_results_from_rollups_equal_results_from_entries(reader, query, ti
     assert found
 
 
-async def test_most_entries_are_not_read(reader):
+async def test_hourly_count_takes_most_entries_from_rollups(reader):
     """For whole hours, only the entries of sparse streams are read."""
     query = 'sum by (app) (count_over_time({app=~".+"}[1h]))'
 
@@ -190,7 +190,7 @@ async def test_entries_in_two_packs_count_once_and_most_others_use_rollups():
     assert stats.rows_summed > 0.9 * len(batch)
 
 
-async def test_a_delete_predicate_runs_on_lines_although_the_query_needs_none(reader):
+async def test_delete_with_a_line_filter_applies_to_a_count_that_needs_no_lines(reader):
     every = (Matcher("app", MatchType.REGEXP, ".+"),)
     span = START + 1800 * S, START + 5000 * S
 

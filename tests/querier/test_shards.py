@@ -36,7 +36,7 @@ def test_each_querier_gets_some_packs_and_no_pack_goes_to_two():
 
 
 @pytest.mark.parametrize("count", [3, 7, 12])
-def test_all_queriers_take_part_whatever_the_packs_are_named(count):
+def test_every_querier_gets_packs_regardless_of_the_pack_names(count):
     for seed in range(300):
         found = shards(packs_of(seed, [100] * count), tsdb_max_bytes_per_shard="1B")
 
@@ -55,7 +55,7 @@ def test_a_shard_exceeds_its_bound_only_if_no_querier_had_room_for_a_pack():
             assert sum(own) <= max(SHARD_LOAD_MAX * mean, mean + min(own))
 
 
-def test_most_packs_stay_with_their_querier_when_the_interval_moves():
+def test_most_packs_stay_with_their_querier_when_the_time_range_moves():
     stayed = assigned = 0
     for seed in range(100):
         packs = packs_of(seed, random.Random(seed).choices(range(50, 150), k=13))
@@ -68,5 +68,5 @@ def test_most_packs_stay_with_their_querier_when_the_interval_moves():
     assert stayed > 0.9 * assigned
 
 
-def test_a_query_has_as_many_queriers_as_its_tenant_may_use():
+def test_shard_count_is_limited_by_max_queriers_per_tenant():
     assert len(shards(tsdb_max_bytes_per_shard="1B", max_queriers_per_tenant=2)) == 1

@@ -128,8 +128,11 @@ async def test_packs_that_another_source_covers_are_skipped(bucket, reader):
 
 
 @pytest.mark.parametrize("names", ["app2", "app.", "none"])
-async def test_chunks_that_do_not_match_are_counted(bucket, reader, names):
-    """Each is counted once, by stream or by time, however many streams match."""
+async def test_skipped_chunks_are_counted_by_reason(bucket, reader, names):
+    """A skipped chunk is counted once: as another stream, or as outside the time.
+
+    This holds however many streams match.
+    """
     bucket.flush(entries(10))
     bucket.flush(entries(10, start=100))
     streams = {"app2": 1, "app.": 4, "none": 0}[names]
@@ -140,7 +143,7 @@ async def test_chunks_that_do_not_match_are_counted(bucket, reader, names):
     assert skipped == Skipped(outside_time=streams, other_streams=2 * (4 - streams))
 
 
-async def test_store_whose_chunks_all_match_skips_none(bucket, reader):
+async def test_no_chunks_are_counted_as_skipped_if_all_match(bucket, reader):
     bucket.flush(entries(10))
 
     assert (await reader.select("t", scan())).skipped == Skipped()
@@ -163,7 +166,9 @@ async def test_a_new_index_file_is_seen_after_the_refresh(bucket, reader, clock)
     assert (before.fragments, len(after.fragments)) == ([], 1)
 
 
-async def test_an_index_is_prepared_until_its_listing_is_old(bucket, reader, clock):
+async def test_index_is_not_listed_again_until_the_refresh_interval_passes(
+    bucket, reader, clock
+):
     bucket.flush(entries(10))
     before = reader.index.is_prepared("t", 0)
 
@@ -179,7 +184,7 @@ async def test_an_index_is_prepared_until_its_listing_is_old(bucket, reader, clo
 
 
 @pytest.mark.parametrize("at_once", [0, 10_000])
-async def test_index_search_gives_the_same_inline_and_on_a_thread(
+async def test_index_search_gives_the_same_result_inline_and_on_a_thread(
     bucket, reader, monkeypatch, at_once
 ):
     monkeypatch.setattr(reader_module, "INLINE_CHUNKS_MAX", at_once)
@@ -212,7 +217,7 @@ async def test_a_deleted_index_file_is_forgotten(bucket, reader, clock):
     assert (await reader.select("t", scan())).fragments == []
 
 
-async def test_replaced_index_file_is_decoded_only_when_it_is_live_again(
+async def test_replaced_index_file_is_decoded_only_after_its_successor_is_deleted(
     bucket, reader, clock, monkeypatch
 ):
     """The third file replaces the first only transitively, through the second."""
@@ -231,7 +236,7 @@ async def test_replaced_index_file_is_decoded_only_when_it_is_live_again(
         clock.advance(store_index.INDEX_REFRESH_NS + 1)
 
 
-async def test_a_failed_refresh_does_not_bring_back_what_two_merges_replaced(
+async def test_failed_index_refresh_does_not_revive_transitively_replaced_files(
     bucket, reader, monkeypatch
 ):
     keys, get = [], bucket.store.get
@@ -251,7 +256,9 @@ async def test_a_failed_refresh_does_not_bring_back_what_two_merges_replaced(
     assert len(lines_of((await reader.select("t", scan())).fragments)) == 4
 
 
-async def test_a_repair_does_not_bring_back_replaced_packs(bucket, reader):
+async def test_rebuilding_a_damaged_index_file_does_not_revive_replaced_packs(
+    bucket, reader
+):
     replaced, _ = bucket.flush(entries(9))
     bucket.flush(entries(1), replaces=[replaced])
     bucket.damage(bucket.flush(entries(1, start=50))[0], 40)
@@ -259,7 +266,9 @@ async def test_a_repair_does_not_bring_back_replaced_packs(bucket, reader):
     assert len(lines_of((await reader.select("t", scan())).fragments)) == 8
 
 
-async def test_more_index_files_than_concurrent_requests_are_all_read(bucket, reader):
+async def test_all_index_files_are_read_if_they_exceed_the_concurrent_request_limit(
+    bucket, reader
+):
     keys = [bucket.flush(entries(1, start=n))[0] for n in range(REQUESTS_MAX + 3)]
     bucket.damage(keys[-2], 40)
 
@@ -297,7 +306,9 @@ async def test_damaged_pack_of_a_damaged_index_file_is_reported(bucket, reader):
         await reader.series("t", ANY, start_ns=0, end_ns=NOW * 2)
 
 
-async def test_a_damaged_pack_is_named_and_the_rest_is_served(bucket, reader):
+async def test_error_names_the_damaged_pack_and_other_packs_stay_readable(
+    bucket, reader
+):
     bucket.flush(entries(2))
     bucket.flush(entries(2, start=5))
     first, second = bucket.keys("packs")
@@ -347,7 +358,9 @@ async def test_counts_over_many_packs_make_concurrent_requests(bucket, reader, s
     )
 
 
-async def test_rollups_are_fetched_once_and_cached_by_their_size(bucket, reader):
+async def test_rollups_are_fetched_once_and_their_size_counts_against_the_cache(
+    bucket, reader
+):
     levels = pa.array([f"{n:100}" for n in range(400)], pa.large_string())
     bucket.flush(entries(100).with_metadata("level", levels))
 
@@ -388,7 +401,9 @@ async def test_pack_whose_size_differs_from_the_index_is_damaged(bucket, reader)
         lines_of(found.fragments)
 
 
-async def test_chunk_tables_are_bounded(bucket, clock, monkeypatch):
+async def test_tenant_index_is_evicted_when_the_index_cache_is_full(
+    bucket, clock, monkeypatch
+):
     monkeypatch.setattr("loki_py.querier.sources.index.INDEX_BYTES_MAX", 1)
     reader = StoreReader(bucket.store, clock)
     bucket.flush(entries(1))
@@ -411,7 +426,7 @@ async def test_labels_and_series_come_from_the_index(bucket, reader):
 
 
 async def test_row_groups_without_the_literal_are_not_read(bucket, reader, monkeypatch):
-    """If the Bloom filters are damaged, all are read."""
+    """If the Bloom filters are damaged, all row groups are read."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
     batch = entries(400)
     bucket.flush(batch, is_merged=True)
@@ -455,7 +470,7 @@ async def test_search_returns_only_lines_with_the_literal(bucket, reader, text, 
     assert {line for line in batch.line.to_pylist() if text in line} <= set(found)
 
 
-async def test_entries_in_two_packs_come_out_once(bucket, reader):
+async def test_entries_in_two_packs_are_returned_once(bucket, reader):
     """This happens if a flush is interrupted after writing its pack, and retried."""
     batch, stats = entries(50), ReadStats()
     bucket.flush(batch)
@@ -484,7 +499,7 @@ async def test_footers_are_cached_up_to_a_size(
     assert stats.packs_fetched == fetched
 
 
-async def test_a_task_is_one_request_for_several_row_groups(
+async def test_task_fetches_several_row_groups_in_one_request(
     bucket, reader, monkeypatch
 ):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 100)
@@ -499,7 +514,7 @@ async def test_a_task_is_one_request_for_several_row_groups(
     assert all(" ranges=1 " in task for task in run.listed)
 
 
-async def test_bytes_in_the_page_cache_take_no_thread_to_fetch(bucket, reader):
+async def test_store_with_fast_reads_is_read_without_request_threads(bucket, reader):
     for rows, start in ((5, 0), (3_000, 10)):
         bucket.flush(entries(rows, start=start))
     wanted, batches = scan(), Batches()
@@ -587,7 +602,10 @@ async def test_metadata_is_filtered_before_lines_are_fetched(bucket, reader):
 
 
 async def test_row_groups_that_are_pruned_are_not_fetched(bucket, reader, monkeypatch):
-    """Not even between two needed ones, although a request may span unused columns."""
+    """This includes a pruned row group that lies between two needed row groups.
+
+    Unused columns are different: one request may span them.
+    """
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 500)
     batch, rng = entries(1_000), np.random.default_rng(1)
     lines = pa.array([rng.bytes(100).hex() for _ in range(4_000)], pa.large_string())
@@ -660,7 +678,7 @@ async def test_metadata_filter_causes_a_second_read_only_if_lines_are_needed(
     assert (run.stats.compressed_bytes > first_bytes) == reads_again
 
 
-async def test_a_small_scan_has_work_for_two_threads(bucket, reader, monkeypatch):
+async def test_small_scan_is_split_into_two_tasks(bucket, reader, monkeypatch):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 100)
     bucket.flush(entries(1_000))
     found = await reader.select("t", scan())
@@ -684,7 +702,9 @@ async def test_a_search_reserves_memory_for_its_hits_and_not_for_all_lines(
     assert leaf.evaluator.rows_matched == 1
 
 
-async def test_dozens_of_requests_are_in_flight(bucket, reader, monkeypatch):
+async def test_scan_keeps_dozens_of_store_requests_in_flight(
+    bucket, reader, monkeypatch
+):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 10)
     monkeypatch.setattr(planner, "TASK_LINE_BYTES", 1)
     bucket.flush(entries(60))
@@ -722,7 +742,7 @@ async def test_entries_of_one_timestamp_keep_their_order_across_tasks(
     ("stage", "share_max"),
     [("", 0.05), ('|~ "7 of"', 0.3), ('|~ "e 1..7 of"', 1), ('|~ "[xyz]{3}"', 1)],
 )
-async def test_a_limit_reads_more_row_groups_the_fewer_lines_match(
+async def test_query_with_a_limit_reads_more_row_groups_if_fewer_lines_match(
     bucket, reader, monkeypatch, forward, stage, share_max
 ):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)

@@ -24,7 +24,7 @@ from loki_py.querier.tail.service import (
 
 
 class FakeFeed:
-    """A feed that delivers the batches passed to `send`; it is also its own tail."""
+    """A feed that delivers the batches passed to `send`; `tail` returns the feed."""
 
     def __init__(self):
         self.queue = asyncio.Queue()
@@ -39,7 +39,7 @@ class FakeFeed:
         return self
 
     async def begun(self):
-        """It is ready as soon as it is created."""
+        """Return at once, because the fake tail is ready as soon as it is created."""
 
     async def arrivals(self):
         if self.sent_count and self.queue.empty():
@@ -56,7 +56,7 @@ class FakeFeed:
 
 
 class Setup:
-    """A tail querier over one batch, a feed, and a clock."""
+    """A tail querier with one stored batch, a fake feed and a manual clock."""
 
     def __init__(self, executor, batch, **limits):
         self.clock = ManualClock(NOW)
@@ -108,7 +108,7 @@ async def rows_of(frames):
     ]
 
 
-async def test_backlog_comes_first_and_oldest_first(executor):
+async def test_backlog_is_sent_oldest_first_and_before_live_entries(executor):
     setup = Setup(executor, BACKLOG)
     setup.feed.send(entries((WEB, 1, "live")))
 
@@ -120,15 +120,15 @@ async def test_backlog_comes_first_and_oldest_first(executor):
     assert setup.feed.closed == 1
 
 
-async def test_backlog_is_the_newest_up_to_the_limit(executor):
+async def test_backlog_has_the_newest_entries_up_to_the_limit(executor):
     setup = Setup(executor, BACKLOG)
 
     async with setup.frames(ALL, limit=2) as frames:
         assert await rows_of(frames) == [("web", -2, "two"), ("api", -1, "three")]
 
 
-async def test_entry_that_was_in_the_backlog_comes_once(executor):
-    """It was stored before the backlog was read, and the feed delivered it later."""
+async def test_entry_in_both_the_backlog_and_the_live_feed_is_sent_once(executor):
+    """The entry was stored before the backlog was read, and reached the feed later."""
     setup = Setup(executor, BACKLOG)
     setup.feed.send(entries((API, -1, "three"), (API, -1, "three"), (WEB, -1, "three")))
 
@@ -158,7 +158,7 @@ async def test_entries_of_many_pushes_come_in_order_of_time(executor):
 
 
 async def test_pipeline_runs_on_live_entries(executor):
-    """Filters drop, parsers add labels, formats change the line."""
+    """Filters drop entries, parsers add labels, and `line_format` changes the line."""
     setup = Setup(executor, BACKLOG)
     setup.feed.send(entries((API, 1, "n=1"), (API, 2, "n=5"), (API, 3, "no")))
     query = '{app="api"} | logfmt | n > 3 | line_format "{{.n}} of {{.app}}"'
@@ -171,7 +171,7 @@ async def test_pipeline_runs_on_live_entries(executor):
     assert [str(matcher) for matcher in setup.feed.matchers] == ['app="api"']
 
 
-async def test_lines_that_a_filter_drops_make_no_frame(executor):
+async def test_no_frame_is_sent_if_a_filter_drops_all_its_lines(executor):
     setup = Setup(executor, BACKLOG)
     setup.feed.send(entries((API, 1, "drop me")))
     setup.feed.send(entries((API, 2, "keep me")))
@@ -219,7 +219,7 @@ async def test_large_batch_is_split_into_frames(executor):
 
 
 async def test_dropped_entries_are_reported(executor):
-    """Also if the frame has no other entries."""
+    """Dropped entries are reported even if the frame has no other entries."""
     setup = Setup(executor, BACKLOG)
     dropped = entries((API, 1, "gone"))
     setup.feed.send(dropped=[dropped])
@@ -246,7 +246,7 @@ async def test_tail_ends_after_the_maximum_duration(executor):
 
 
 async def test_busy_tail_also_ends_after_the_maximum_duration(executor):
-    """It never has to wait for entries, so no wait times out."""
+    """A busy tail never waits for entries, so a wait timeout cannot end it."""
     setup = Setup(executor, BACKLOG)
     async with setup.frames(ALL) as frames:
         await rows_of(frames)

@@ -76,7 +76,10 @@ class Head:
 
 @pytest.fixture(params=["memory", "packs", "both"])
 def call(request):
-    """Call an IndexQuerier method over entries in memory, in packs, or in both."""
+    """Yield a function that calls an IndexQuerier method by name.
+
+    The entries are in memory, in packs, or in both.
+    """
     bucket = Bucket()
     if request.param != "memory":
         bucket.flush(batch_of(ROWS[:2] + ROWS[3:4]))
@@ -125,7 +128,7 @@ def test_volume_is_the_bytes_of_lines_and_metadata(call):
     assert found == {(("app", "api"),): 11, (("app", "web"),): 11}
 
 
-def test_volume_counts_only_what_is_in_the_interval(call):
+def test_volume_counts_only_entries_in_the_time_range(call):
     assert volume(call, '{app=~".+"}', start=10, end=90) == {
         (("app", "web"),): 11,
         (("app", "api"),): 3,
@@ -133,7 +136,7 @@ def test_volume_counts_only_what_is_in_the_interval(call):
     assert volume(call, '{app="api"}', start=31, end=90) == {}
 
 
-def test_series_are_named_by_matchers_targets_or_all_labels(call):
+def test_volume_is_grouped_by_matcher_labels_target_labels_or_all_labels(call):
     prod = (("app", "api"), ("env", "prod"))
 
     assert volume(call, '{env="prod"}') == {(("env", "prod"),): 11}
@@ -162,7 +165,7 @@ def test_volume_range_has_a_point_for_each_step_with_entries(call):
     }
 
 
-def test_range_without_entries_is_an_empty_vector(call):
+def test_volume_range_without_entries_returns_an_empty_vector(call):
     request = VolumeRequest('{app="none"}', NOW, NOW + S, 100, step_ns=S)
 
     data, _ = call("volume", request)
@@ -171,7 +174,7 @@ def test_range_without_entries_is_an_empty_vector(call):
     assert not hasattr(data, "present")
 
 
-def test_limits_of_volumes_are_enforced(call):
+def test_volume_enforces_tenant_limits_and_accepts_only_selectors(call):
     with pytest.raises(
         QueryLimitExceeded, match=r"max number of series limit \(limit: 1 s"
     ):
@@ -192,7 +195,7 @@ def test_stats_count_streams_entries_and_bytes(call):
     assert (found.streams, found.entries, found.bytes) == (2, 4, 22)
 
 
-def test_detected_labels_leave_out_those_whose_values_are_ids(call):
+def test_detected_labels_omit_labels_whose_values_are_all_ids(call):
     assert call("detected_labels", MetadataRequest(NOW, NOW + 200 * S)) == {
         "app": 2,
         "env": 1,
@@ -202,7 +205,7 @@ def test_detected_labels_leave_out_those_whose_values_are_ids(call):
     assert is_listed("pod", {"1"})
 
 
-def test_detected_labels_include_booleans_and_values_that_go_does_not_parse():
+def test_detected_labels_include_booleans_and_values_that_only_resemble_ids():
     for values in {"0", "1"}, {"0"}, {"1_000"}, {" 7"}, {"٣"}, {"-".join("a" * 32)}:
         assert is_listed("label", values), values
     for values in {"0", "1", "2"}, {"1", "2"}, {"0x1p4"}, {"a" * 32}:
@@ -218,7 +221,7 @@ def test_detected_fields_come_from_the_newest_lines(call):
     assert call("detected_field_values", "k", request) == ["v"]
 
 
-def test_metric_queries_have_no_fields(call):
+def test_detected_fields_rejects_a_metric_query(call):
     request = FieldsRequest('rate({app="api"}[1m])', NOW, NOW + S, 10, 1000)
 
     with pytest.raises(QueryInvalid, match="only log selector is supported"):
@@ -229,13 +232,15 @@ def test_metric_queries_have_no_fields(call):
     ("start", "end", "edges"),
     [(0, 60, [0, 30]), (10, 70, [10, 30, 60]), (10, 20, [10]), (5, 30, [5])],
 )
-def test_spans_start_at_the_start_and_at_multiples_of_the_step(start, end, edges):
+def test_volume_buckets_begin_at_the_query_start_and_at_multiples_of_the_step(
+    start, end, edges
+):
     found = edges_of(start_ns=start * S, end_ns=end * S, step_ns=30 * S)
 
     assert (found // S).tolist() == edges
 
 
-def test_sparse_sums_equal_dense_sums(call, monkeypatch):
+def test_volumes_are_the_same_with_sparse_and_dense_storage(call, monkeypatch):
     monkeypatch.setattr(volume_module, "DENSE_MAX", 0)
 
     test_volume_range_has_a_point_for_each_step_with_entries(call)
@@ -244,7 +249,10 @@ def test_sparse_sums_equal_dense_sums(call, monkeypatch):
 
 @pytest.fixture
 def lossy_volume():
-    """Query a volume while instances are lost; return bytes and ingesters reached."""
+    """Yield a function that queries a volume while instances are lost.
+
+    The function returns the bytes and the number of ingesters reached.
+    """
     executor = QueryExecutor(threads_count=1, concurrent_max=1, outstanding_max=9)
     clock = ManualClock(NOW + 3600 * S)
     overrides = StaticOverrides(Limits.from_mapping({}))

@@ -35,7 +35,10 @@ TABLE = st.dictionaries(
 def test_key_does_not_depend_on_which_metadata_names_have_columns(
     table, column_names, start
 ):
-    """Replicas that saw the names in another order store different ones in the map."""
+    """Replicas may differ in which metadata names get a column and which the map.
+
+    The split depends on the order in which a replica saw the names.
+    """
     batch = batch_of(ROWS, metadata=table)
     split = with_names_in_rest(batch, keep=sorted(column_names))
 
@@ -60,7 +63,7 @@ def test_keys_are_equal_exactly_when_metadata_is_equal(first, second):
     assert (keys[0] == keys[1]).tolist() == equal
 
 
-def test_keys_do_not_depend_on_batch_order_with_more_names_than_columns():
+def test_keys_ignore_batch_order_if_metadata_names_exceed_the_column_limit():
     names = [f"n{n}" for n in range(METADATA_COLUMNS_MAX + 40)]
     batches = [batch_of([(A, 1, "x")], metadata={name: ["v"]}) for name in names]
     streams = batches[0].streams
@@ -80,7 +83,7 @@ def test_keys_do_not_depend_on_row_order_or_unused_streams():
     assert keys_of(batch)[40:].tolist() == keys_of(batch.slice(40, 50)).tolist()
 
 
-def test_held_in_marks_entries_that_the_other_digests_contain():
+def test_contained_in_marks_entries_that_the_other_digests_contain():
     mine = digests_of(batch_of([(A, 1, "x"), (A, 2, "x"), (A, 3, "x")]))
     theirs = digests_of(batch_of([(A, 3, "x"), (A, 2, "y"), (A, 1, "x")]))
     nothing = Digests(np.zeros(0, np.uint64), np.zeros(0, np.int64))

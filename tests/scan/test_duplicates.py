@@ -45,7 +45,7 @@ def fragment_of(entries, *, origin, streams=None, rest=False, kind=Recorded, **m
 
 
 def entries_of(batch):
-    """The entries of a batch, back as tuples."""
+    """Return a batch's entries as (stream, timestamp, line, metadata) tuples."""
     maps = (
         [None] * len(batch)
         if batch.metadata_rest is None
@@ -143,7 +143,7 @@ def test_ranges_that_touch_at_one_timestamp_overlap():
 
 
 def test_fragments_of_different_times_are_not_compared_by_stream():
-    """A query over many days would spend most of its time on that."""
+    """A query over many days would spend most of its time comparing streams."""
 
     class WithoutRuns(Recorded):
         runs = None
@@ -163,7 +163,7 @@ def test_an_empty_metadata_value_is_not_a_missing_one():
     assert len(read_all([a, b])) == 2
 
 
-def test_a_count_needs_lines_only_at_the_edges_that_overlap():
+def test_count_reads_lines_only_where_fragments_overlap_in_time():
     early, late = fragment_of(ROWS[:33], origin="a"), fragment_of(ROWS[27:], origin="b")
     evaluator = Batches()
 
@@ -186,7 +186,7 @@ def test_duplicates_are_dropped_after_a_line_search():
     assert stats.duplicates == 2
 
 
-def test_hashes_are_freed_as_the_scan_passes_them():
+def test_entry_hashes_are_freed_once_the_scan_is_past_their_timestamps():
     rows = [(0, n, "x", ()) for n in range(1_000)]
     copies = [
         fragment_of(rows[n : n + 10], origin=origin)
@@ -201,7 +201,7 @@ def test_hashes_are_freed_as_the_scan_passes_them():
 
 
 @pytest.mark.parametrize("scan", [NEWEST, COUNT], ids=["lines", "count"])
-def test_only_one_of_equal_peers_sends_rows_with_only_the_scanned_columns(scan):
+def test_one_of_identical_peers_is_read_and_only_for_the_scanned_columns(scan):
     peers = [fragment_of(ROWS, origin=f"i-{n}", kind=OfPeer) for n in range(3)]
     stats = ReadStats()
 
@@ -210,7 +210,7 @@ def test_only_one_of_equal_peers_sends_rows_with_only_the_scanned_columns(scan):
     assert (stats.duplicates, stats.units_repeated) == (2 * len(ROWS), 2)
 
 
-def test_a_peer_that_hashes_differently_sends_its_lines():
+def test_peer_with_a_different_hash_function_sends_its_lines():
     ours = fragment_of(ROWS, origin="i-0", kind=OfPeer)
     other = fragment_of(ROWS, origin="i-1", kind=OfPeer, has_our_hash=False)
 

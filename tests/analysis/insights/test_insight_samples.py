@@ -86,7 +86,9 @@ def test_long_lines_make_the_sample_smaller(sampled, monkeypatch):
     assert (len(sample.lines), sample.total) == (50, LINES)
 
 
-def test_large_range_is_read_in_windows(sampled, monkeypatch):
+def test_range_above_the_read_limit_is_sampled_from_short_time_windows(
+    sampled, monkeypatch
+):
     monkeypatch.setattr(service, "READ_BYTES_MAX", 40_000)
 
     sample = sampled(steady("{:0100}"), size=100)
@@ -97,7 +99,7 @@ def test_large_range_is_read_in_windows(sampled, monkeypatch):
     assert all(np.ptp(times_s[times_s // 200 == n]) <= 20 for n in set(times_s // 200))
 
 
-def test_windows_widen_until_a_rare_line_is_found(sampled, monkeypatch):
+def test_sampling_windows_widen_until_a_rare_line_is_found(sampled, monkeypatch):
     monkeypatch.setattr(service, "READ_BYTES_MAX", 1_000)
 
     sample = sampled(steady(), ' |= "line 3999"')

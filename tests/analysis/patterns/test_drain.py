@@ -1,4 +1,4 @@
-"""Drain: which lines share a pattern, and what a pattern looks like."""
+"""The Drain clustering algorithm: which lines share a pattern, and its text."""
 
 import json
 import random
@@ -111,7 +111,7 @@ GAPS = [" ", " ", " ", " ", "  ", "\t", ",", "=", "(", '"', "", "\r\n"]
 
 
 def similar_lines(rng):
-    """Return lines of one format in which some words vary, and rarely the gaps."""
+    """Yield lines of one format; some words vary, and the separators rarely do."""
     size, kind = rng.choice([2, 4, 6, 90]), rng.randrange(4)
     fixed = [rng.choice([None, "a", "b", rng.choice(WORDS)]) for _ in range(size)]
     keys = [

@@ -49,7 +49,7 @@ def test_rows_round_trip():
         assert found.rows.to_pylist() == rows.to_pylist()
 
 
-def test_any_parquet_reader_reads_a_file():
+def test_pattern_file_is_readable_as_plain_parquet():
     table = pq.read_table(pa.BufferReader(FILE))
 
     assert table["pattern"].to_pylist() == ["took <_> ms"] * 2 + ["x ü"]
@@ -115,7 +115,7 @@ def test_rows_round_trip_through_the_wire_format():
         assert found.to_pylist() == rows.to_pylist()
 
 
-def test_broken_messages_are_refused():
+def test_malformed_wire_messages_are_refused():
     good = encode_patterns(ROWS).to_pybytes()
     for bad in (b"", b"x" * 40, good[: len(good) // 2]):
         with pytest.raises(CorruptData):

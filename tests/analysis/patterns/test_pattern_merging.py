@@ -24,14 +24,14 @@ def part(writer, *counted):
 
 
 def merged(*parts, step=1):
-    """Return {pattern: {span: lines}}."""
+    """Return {pattern: {time: line count}}, with times in units of `SPAN_NS`."""
     return {
         each.pattern: {at // SPAN_NS: lines for at, lines in each.samples}
         for each in merged_patterns(parts, step_ns=step * SPAN_NS)
     }
 
 
-def test_parts_of_one_writer_are_added_up():
+def test_counts_from_the_same_writer_are_added_up():
     found = merged(part("a", (API, "x", {1: 2})), part("a", (API, "x", {1: 3, 2: 1})))
 
     assert found == {"x": {1: 5, 2: 1}}
@@ -53,7 +53,7 @@ def test_streams_of_different_writers_are_added_up():
     assert found == {"x": {1: 5}}
 
 
-def test_spans_are_summed_into_steps_and_rounded():
+def test_ten_second_counts_are_summed_per_step_and_rounded():
     found = merged(part("a", (API, "x", {0: 1.4, 5: 1.3, 6: 2})), step=6)
 
     assert found == {"x": {0: 3, 6: 2}}
@@ -80,8 +80,8 @@ def test_empty_rows_give_no_patterns():
     assert merged_patterns([("a", NO_ROWS)], step_ns=SPAN_NS) == []
 
 
-def test_fully_deleted_or_expired_spans_are_not_counted():
-    """A filtered tombstone may spare some lines of a span, so the span counts."""
+def test_fully_deleted_or_expired_time_spans_are_not_counted():
+    """A tombstone with a line filter may spare some lines, so its spans are kept."""
     web = (Matcher("app", MatchType.EQUAL, "web"),)
     api = (Matcher("app", MatchType.EQUAL, "api"),)
     tombstones = Tombstones(

@@ -91,7 +91,7 @@ def lines(count, *, labels=("app", "api"), level="info"):
     ]
 
 
-def test_lines_are_counted_by_pattern_level_and_ten_seconds():
+def test_lines_are_counted_by_pattern_level_and_ten_second_interval():
     rows = [*lines(25), *lines(1, level="warn")]
 
     assert found(rows) == [
@@ -108,7 +108,7 @@ def test_other_tenants_and_rejected_or_unmatched_streams_are_excluded():
     assert found(lines(2), matchers=nope) == []
 
 
-def test_sample_under_load_is_scaled_to_all_lines():
+def test_counts_sampled_under_load_are_scaled_up_to_all_lines():
     rows = [
         ({"app": "api"}, 0, f"request {n} took 5ms") for n in range(3 * LINES_BURST)
     ]
@@ -118,7 +118,7 @@ def test_sample_under_load_is_scaled_to_all_lines():
     assert count == pytest.approx(3 * LINES_BURST)
 
 
-def test_equal_patterns_of_streams_are_added_up():
+def test_counts_of_the_same_pattern_in_different_streams_are_added_up():
     rows = [*lines(20), *lines(20, labels=("app", "web"))]
 
     [(pattern, _, samples)] = found(rows)
@@ -216,7 +216,7 @@ async def test_each_day_has_files_of_its_own():
 
 
 async def test_counts_stay_queryable_while_the_store_is_unavailable():
-    """They are buffered, and persisted once the store accepts writes again."""
+    """The counts are buffered, and persisted once the store accepts writes again."""
     patterns = Patterns(Refusing())
     await patterns.push(lines(3))
     with pytest.raises(Unavailable):
@@ -286,7 +286,7 @@ async def test_damaged_file_is_reported_and_the_rest_is_returned():
     await patterns.stop()
 
 
-async def test_too_many_days_are_refused():
+async def test_query_over_too_many_days_is_refused():
     patterns = Patterns()
     with pytest.raises(RequestRejected, match="patterns of 1158 days were requested"):
         await patterns.found(end_ns=100_000_000 * S)
@@ -366,7 +366,7 @@ async def test_slow_lines_reduce_the_sampling_rate(monkeypatch):
     monkeypatch.setattr(service_module, "LINE_S", 1e-12)
     patterns = Patterns()
     await patterns.push(lines(10))
-    await patterns.found()  # waits until the thread has processed them
+    await patterns.found()  # waits until the worker thread has processed the lines
     await patterns.push(lines(10))
 
     assert patterns.left_out == [10]

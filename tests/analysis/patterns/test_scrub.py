@@ -1,4 +1,4 @@
-"""Scrubbing removes the text of deleted lines from pattern files, and nothing else."""
+"""Scrubbing removes patterns that may contain deleted lines, and keeps all others."""
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -33,13 +33,13 @@ def filled(store):
 
 
 def strings_in(store):
-    """Return the strings of all dictionaries, whether rows use them or not."""
+    """Return all strings in the Parquet `pattern` dictionaries, even unused ones."""
     tables = [pq.read_table(pa.BufferReader(store.get(key))) for key in store.list("")]
     chunks = [chunk for table in tables for chunk in table["pattern"].chunks]
     return sorted(text for chunk in chunks for text in chunk.dictionary.to_pylist())
 
 
-def test_request_removes_the_patterns_of_its_streams_and_time():
+def test_delete_request_removes_the_patterns_of_its_streams_and_time_range():
     store = filled(MemoryStore())
     scrubber, keys = PatternScrubber(store), list(store.list(""))
 
@@ -89,7 +89,7 @@ def test_retry_after_a_failure_counts_nothing_twice(monkeypatch):
     assert strings_in(store) == sorted(EVERY - {"api of day 0"})
 
 
-def test_foreign_files_and_newer_formats_stay(monkeypatch):
+def test_delete_request_leaves_foreign_files_and_newer_formats_untouched(monkeypatch):
     with monkeypatch.context() as patched:
         patched.setattr(store_module, "FORMAT_VERSION", 2)
         store = filled(MemoryStore())
@@ -103,7 +103,7 @@ def test_foreign_files_and_newer_formats_stay(monkeypatch):
     assert list(store.list("")) == ["t/patterns/1970-01-01/notes.parquet"]
 
 
-async def test_evicted_patterns_are_in_the_bucket_only():
+async def test_evicted_patterns_leave_memory_and_disk_but_stay_in_the_bucket():
     patterns = Patterns(Refusing())
     await patterns.push(lines(5))
     await patterns.service.keep()

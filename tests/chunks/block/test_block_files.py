@@ -143,7 +143,7 @@ def test_blocks_are_cut_by_bytes_and_by_rows(monkeypatch):
     assert file.extent("t").blocks == len(parts)
 
 
-def test_extent_has_the_totals_of_a_tenant():
+def test_extent_reports_a_tenants_counts_bytes_and_time_range():
     extent = opened(SMALL).extent("t1")
 
     assert (extent.streams, extent.rows) == (2, 12)
@@ -160,7 +160,7 @@ def test_runs_have_the_time_bounds_of_the_streams():
     assert runs.max_ns.max() == 5
 
 
-def test_unknown_tenant_has_nothing():
+def test_unknown_tenant_has_no_rows_or_streams():
     file = opened(SMALL)
 
     assert file.select("nobody", None, **ALL_TIME) == ()
@@ -188,7 +188,7 @@ def test_unknown_version_is_refused():
         opened(preamble + crc + SMALL[blocks.PREAMBLE_BYTES :])
 
 
-def test_other_format_is_refused():
+def test_file_with_wrong_magic_bytes_is_refused():
     with pytest.raises(BadMagic):
         opened(b"PAR1" * 4 + SMALL[blocks.PREAMBLE_BYTES :])
 
@@ -244,7 +244,7 @@ LONG = [(A, t, f"line {t} of a") for t in range(40)] + [
 
 
 def file_of_long_runs(monkeypatch):
-    """A block in which the lines of each stream have their own checksum."""
+    """Return a block file with a separate checksum for each stream's lines."""
     monkeypatch.setattr(blocks, "RUN_CHECKED_BYTES", 1)
     monkeypatch.setattr(line_checks, "CHECK_COST_BYTES", -1000)
     return encoded([("t1", batch_of(LONG))])
@@ -290,7 +290,7 @@ def test_damaged_line_that_is_only_searched_is_detected(monkeypatch):
 
 
 def test_damage_is_detected_on_every_read_and_spares_other_streams(monkeypatch):
-    """Even if the source reports no change since checksums were last verified."""
+    """This holds even if the file appears unchanged since its last verification."""
     data = bytearray(file_of_long_runs(monkeypatch))
     data[data.index(b"line 7 of a")] ^= 1
     monkeypatch.setattr(InMemory, "state", lambda _: 1)
@@ -304,7 +304,7 @@ def test_damage_is_detected_on_every_read_and_spares_other_streams(monkeypatch):
 
 
 def test_short_runs_have_no_checksums_of_their_own():
-    """Computing them would cost more than it saves."""
+    """Checksums for short runs would cost more to compute than they save."""
     file = opened(encoded([("t1", batch_of(LONG))]))
 
     assert [block.lines_head_bytes for block in file._blocks] == [0]

@@ -39,10 +39,13 @@ def times_of(file, part, columns=TIMES):
 
 @pytest.mark.parametrize("alone_max", [0, 1000])
 @given(entry_rows, st.integers(1, 60), st.integers(-1, 6), st.integers(1, 7))
-def test_multi_block_parts_return_the_rows_of_the_time_range(
+def test_selection_across_several_blocks_returns_the_rows_of_the_time_range(
     alone_max, rows, block_bytes, start_ns, length
 ):
-    """Both as timestamp runs and as entries, on either code path for slicing runs."""
+    """The rows are read both as timestamp runs and as full entries.
+
+    `alone_max` switches between the per-run and the vectorised code paths.
+    """
     file = BlockFile(pa.py_buffer(file_of(rows, block_bytes)))
     span = range(start_ns, start_ns + length)
     stored = rows_of(sort_and_deduplicate(batch_of(rows))[0])

@@ -37,7 +37,7 @@ def a_line(random):
 
 
 class Groups:
-    """A pack with a row group for each list of lines, or of lines and metadata."""
+    """A pack with one row group per list; an item is a line or (line, metadata)."""
 
     def __init__(self, groups, *, columns=("trace",)):
         rows = [
@@ -45,7 +45,7 @@ class Groups:
             for number, entries in enumerate(groups)
             for entry in [*((e,) if isinstance(e, str) else e for e in entries)]
         ]
-        # One long line keeps each service from sharing a row group.
+        # One long line makes each service large enough for its own row group.
         rows += [
             ({"service_name": str(n)}, 2, " " * 40_000) for n in range(len(groups))
         ]
@@ -67,7 +67,7 @@ class Groups:
 
 
 def test_every_substring_of_every_line_is_found():
-    """Matching ignores case, and substrings may cross block boundaries."""
+    """Matching ignores case, and substrings may cross kernel block boundaries."""
     source = random.Random(1)
     lines = [a_line(source) for _ in range(2500)]
     groups = Groups([lines[:1], [], lines[1:]])
@@ -93,7 +93,7 @@ def test_absent_ids_give_few_false_positives():
     assert sum(map(sum, found)) <= 25
 
 
-def test_every_id_of_12_characters_skips_row_groups():
+def test_search_for_any_absent_12_character_id_skips_some_row_groups():
     source = random.Random(4)
     groups = Groups([[a_line(source) for _ in range(2000)] for _ in range(10)])
 
@@ -112,7 +112,7 @@ def test_clauses_are_anded_and_alternatives_are_ored():
 
 
 @pytest.mark.parametrize("clauses", [(), (("a",),), (("0123456789abcdef", "a"),)])
-def test_too_short_needles_give_no_bloom_query(clauses):
+def test_too_short_search_strings_give_no_bloom_query(clauses):
     assert BloomQuery.of(prefilter_with(*clauses), []) is None
 
 
@@ -158,7 +158,7 @@ def test_metadata_value_is_found_in_its_row_group_and_few_others():
 
 
 def test_filters_of_released_packs_have_no_false_negatives():
-    """Flushed v2 packs chose n-grams differently; no filter covers metadata."""
+    """Flushed v2 packs chose n-grams differently; released filters omit metadata."""
     source, skipping = random.Random(4), set()
     for pack in released_packs():
         whole = selection_of(pack)
@@ -181,7 +181,7 @@ def test_filters_of_released_packs_have_no_false_negatives():
 
 
 @pytest.mark.parametrize("spelling", ["{:02x}", "{:02X}"])
-def test_escapes_of_plain_characters_are_marked(spelling):
+def test_unicode_escapes_of_plain_characters_add_the_escaped_marker_key(spelling):
     strings = {
         chr(code): "." * code + "\\u00" + spelling.format(code) for code in range(256)
     }
@@ -240,7 +240,7 @@ def keys_by_definition(text, window):
     "size", [0, 5, 6, 11, 12, 15, 16, 70, 2053, 2054, 2058, 2062, 2069, 4200]
 )
 def test_ngram_keys_match_the_reference_implementation(size, window):
-    """Sizes around those of an n-gram, a window and a block of the kernel."""
+    """Text sizes are near the lengths of an n-gram, a window and a kernel block."""
     text = random.Random(size).randbytes(size)
 
     keys = ngram_keys(np.frombuffer(text, np.uint8), window)
@@ -248,7 +248,7 @@ def test_ngram_keys_match_the_reference_implementation(size, window):
     assert sorted(set(keys.tolist())) == keys_by_definition(text, window)
 
 
-def test_earlier_releases_find_their_keys_in_our_filters():
+def test_new_filters_contain_all_keys_that_earlier_releases_look_up():
     text = np.frombuffer(random.Random(1).randbytes(5000), np.uint8)
 
     assert set(ngram_keys(text, UNNAMED_WINDOW).tolist()) < set(
@@ -256,7 +256,7 @@ def test_earlier_releases_find_their_keys_in_our_filters():
     )
 
 
-def test_filters_without_a_recorded_window_use_the_original_one():
+def test_filters_without_a_recorded_window_size_use_the_legacy_size():
     for pack in stored_packs("f25f94c5", "shop"):
         selection = selection_of(pack)
         lines = pack.run(row_read(selection, Columns())).line.to_pylist()

@@ -26,7 +26,10 @@ NAMES = ("area", "id", "zone")
 
 
 def batch_with(seed):
-    """In v2 data pages, the data of `area` and `zone` starts like a page header."""
+    """Return a batch whose `area` and `zone` data could be taken for a page header.
+
+    The resemblance arises when the columns are written as Parquet v2 data pages.
+    """
     rng = random.Random(seed)
     rows = []
     for n in range(80):
@@ -128,7 +131,7 @@ def test_changed_pyarrow_defaults_do_not_change_the_output(monkeypatch):
 @pytest.mark.parametrize(
     "release", ["6e3e39f", "a370f99", "f25f94c5", "f25f94c5-pyarrow27"]
 )
-def test_packs_of_every_release_pass_the_check(release):
+def test_packs_of_every_release_pass_the_decoding_check(release):
     packs = stored_packs(release, "shop")
 
     for pack in packs:
@@ -152,7 +155,7 @@ def test_invalid_pages_with_valid_checksums_are_not_reported_as_damage(monkeypat
     assert "damaged" not in error.value.problem_of("pack p")
 
 
-def test_check_detects_that_the_decoders_disagree(monkeypatch):
+def test_decoding_check_fails_if_page_search_and_pyarrow_disagree(monkeypatch):
     def wrong(*arguments):
         return searched_pages(*arguments)._replace(lines=pa.array(["?"], "large_utf8"))
 

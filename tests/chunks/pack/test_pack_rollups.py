@@ -28,7 +28,7 @@ ALL = '{app=~".+"}'
 
 @pytest.fixture(scope="module")
 def data():
-    """Busy and quiet streams; levels are metadata, labels, or both."""
+    """A pack of busy and quiet streams whose levels are metadata, labels, or both."""
     rng, rows = random.Random(1), []
     for number, count in enumerate([3000, 300, 40, 3, 1]):
         labels = {"app": f"a{number % 2}", "pod": str(number)}
@@ -68,7 +68,7 @@ def rollups_of(packs, chunks, query, exclude=None):
 
 
 def result_of(pack, query, *, rolled_up, exclude=None, more=(), every=1, **times):
-    """Return the points over one pack and some more, and how many rows were read."""
+    """Return a query's points over `pack` and `more`, and the number of rows read."""
     times = {"start_ns": START, "end_ns": END, "step_ns": 5 * MINUTE_NS} | times
     plan = plan_of(parse(query), **times)
     [leaf] = plan.leaves
@@ -123,7 +123,7 @@ def test_rollup_results_equal_a_full_scan(data, query, step_s, needs_rows):
     assert bool(rows) == needs_rows
 
 
-def test_excluded_spans_and_damaged_blocks_fall_back_to_rows(data):
+def test_excluded_time_ranges_and_damaged_rollups_are_counted_from_rows(data):
     query, pack = HISTOGRAM.format(ALL, "5m"), opened(data)
     damaged = bytearray(data)
     damaged[pack.footer.rollups[0].offset + 9] ^= 1
@@ -190,7 +190,7 @@ def test_timestamps_at_the_int64_limits_fall_in_the_right_interval():
     assert (found.min_ns >= 0).tolist() == [False, False, True, True]
 
 
-def test_rollups_of_version_2_are_used():
+def test_rollups_of_version_2_packs_are_used():
     query = f"sum by (detected_level) (count_over_time({ALL} [1h]))"
     rows_saved = 0
     for pack in released_packs():

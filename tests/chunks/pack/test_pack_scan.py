@@ -29,7 +29,10 @@ IS_WEB = pl.col("labels").str.contains('app="web"')
 
 @pytest.fixture(scope="module")
 def pack():
-    """Metadata differs by service, and one service has more names than columns."""
+    """A pack whose metadata differs by service.
+
+    One service has more metadata names than the column limit allows.
+    """
     rng = random.Random(1)
     many = {f"name{n}": "x" for n in range(METADATA_COLUMNS_MAX + 5)}
     rows = []
@@ -55,7 +58,9 @@ def scan(pack, selection, columns):
 @pytest.mark.parametrize("time", [{}, {"start_ns": 700, "end_ns": 2_100}])
 @pytest.mark.parametrize("every", [1, 2])
 @pytest.mark.parametrize("word", ["rare", "nowhere"])
-def test_hits_have_their_own_metadata(pack, metadata, time, every, word):
+def test_search_hits_are_returned_with_the_right_metadata(
+    pack, metadata, time, every, word
+):
     selection = selection_of(pack, pack.footer.chunks[::every], **time)
     whole = pack.run(row_read(selection, Columns(metadata=metadata)))
     search = LiteralSearch(prefilter_with((word,)))
@@ -78,7 +83,7 @@ def test_single_stream_read_equals_its_rows_in_a_full_read(pack):
             assert rows_of(found) == every[chunk["row_first"] :][: chunk["rows"]]
 
 
-def test_needle_that_matches_most_lines_is_used_only_once(pack):
+def test_search_is_skipped_next_time_if_it_matched_most_lines(pack):
     selection = selection_of(pack)
     columns = Columns(search=LiteralSearch(prefilter_with(("line", "rare"))))
 
@@ -89,7 +94,7 @@ def test_needle_that_matches_most_lines_is_used_only_once(pack):
 
 
 @pytest.mark.parametrize("needle", ["AAA", "A\0\0\0A", "\0\0\0", "AB", "BA", "\0B"])
-def test_length_prefixes_in_a_page_do_not_match_needles(needle, monkeypatch):
+def test_length_prefixes_in_a_page_do_not_match_search_strings(needle, monkeypatch):
     """The length prefix of a 65-byte line is the bytes A, 0, 0, 0."""
     monkeypatch.setattr(page_search, "SLICE_BYTES", 500)
     rng = random.Random(needle)
@@ -123,7 +128,7 @@ def test_search_in_a_pack_of_empty_lines_finds_nothing():
 
 
 def parts_of(packs, chunks_of, **time):
-    """Return rows of each pack, under one list of streams as in a scan."""
+    """Return the selected rows of each pack; as in a scan, all share a stream list."""
     selections = [selection_of(each, chunks_of(each), **time) for each in packs]
     streams = list({labels: 0 for each in selections for labels in each.streams})
     parts = []

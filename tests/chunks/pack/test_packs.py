@@ -151,7 +151,7 @@ def test_only_wanted_columns_are_read():
     assert rows_read(opened(data), columns) == [(A, 1, None, {"span": "8"}, {})]
 
 
-def test_metadata_name_does_not_select_dotted_names_below_it():
+def test_reading_a_metadata_name_does_not_read_names_with_it_as_dotted_prefix():
     """Parquet treats a dot as a path separator; our names must stay literal."""
     row = (A, 1, "x", {"http": "1", "http.code": "2"})
     pack = opened(written(batch_of([row]))[0])
@@ -217,7 +217,7 @@ def test_metadata_beyond_the_column_limit_goes_to_the_map():
     assert list(row[4]) == [f"name{METADATA_COLUMNS_MAX:03}"]
 
 
-def test_metadata_with_few_values_gets_a_dictionary_and_most_ids_do_not():
+def test_repeated_metadata_is_dictionary_encoded_and_unique_ids_mostly_are_not():
     rows = [(A, t, "x", {"level": "info", "trace": f"{t:032x}"}) for t in range(5000)]
     data, _ = written(sorted_batch(rows))
     group = pq.read_metadata(io.BytesIO(data)).row_group(0)
@@ -225,7 +225,7 @@ def test_metadata_with_few_values_gets_a_dictionary_and_most_ids_do_not():
               for i in range(group.num_columns)}  # fmt: skip
 
     assert chunks["level"].total_uncompressed_size < 100
-    # Indices for all rows would add 13 bits to each of these.
+    # Dictionary indices for all rows would add 13 bits to each trace id.
     assert chunks["trace"].total_uncompressed_size < 5000 * (4 + 32 + 0.5)
     assert "DELTA_BINARY_PACKED" in chunks["timestamp"].encodings
 
@@ -277,7 +277,7 @@ def test_truncated_tail_is_refused_despite_a_correct_object_size():
             PackFooter.decode(pa.py_buffer(SMALL[:length]), object_bytes=len(SMALL))
 
 
-def test_other_format_is_refused():
+def test_file_with_wrong_magic_bytes_is_refused():
     with pytest.raises(BadMagic):
         opened(b"LOKI" + SMALL[4:])
 
@@ -332,7 +332,7 @@ def test_flipped_bit_in_a_row_group_affects_only_that_group(nightly):
         ]
 
 
-def test_chunk_beyond_the_pack_is_refused():
+def test_chunk_with_rows_beyond_the_end_of_the_pack_is_refused():
     pack = opened(SMALL)
 
     with pytest.raises(CorruptData, match="row 99 of 16"):
@@ -342,7 +342,7 @@ def test_chunk_beyond_the_pack_is_refused():
 
 
 def test_abandoned_writer_writes_nothing_more():
-    """Its Parquet writer closes on garbage collection; that output is discarded."""
+    """The inner Parquet writer closes on garbage collection; its output is dropped."""
     sink = io.BytesIO()
     writer = PackWriter(sink, tenant="t", writer="w", metadata_names=[],
                         row_group_bytes=1)  # fmt: skip
@@ -405,8 +405,8 @@ def test_metadata_filter_does_not_read_lines_or_timestamps(stages, lines):
                    for line, _ in unread.ranges())  # fmt: skip
 
 
-def test_time_bounds_in_a_shared_row_group_are_narrowed_by_neighbours(monkeypatch):
-    """The group has the newest rows of one stream and the oldest of the next."""
+def test_time_bounds_in_a_shared_row_group_are_narrowed_by_adjacent_groups(monkeypatch):
+    """A row group has the newest rows of one stream and the oldest of the next."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 4)
     rows = [(labels, t, "x") for labels in (A, B) for t in range(0, 100, 10)]
     selection = selection_of(opened(written(sorted_batch(rows))[0]))
@@ -416,7 +416,7 @@ def test_time_bounds_in_a_shared_row_group_are_narrowed_by_neighbours(monkeypatc
     assert bounds == [(0, 30), (40, 70), (70, 90), (0, 20), (20, 50), (60, 90)]
 
 
-def test_metadata_columns_are_not_read_where_they_are_null():
+def test_metadata_column_is_not_read_in_row_groups_where_it_is_all_null():
     rows = [(A, 1, "x" * 99, {"trace": "1"}), (A, 2, "y" * 99, {"user": "2"})]
     pack = opened(written(sorted_batch(rows), row_group_bytes=100)[0])
 

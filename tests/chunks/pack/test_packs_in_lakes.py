@@ -1,4 +1,4 @@
-"""Packs as other programs see them: Parquet with types that every engine has."""
+"""Other query engines can read packs, which are Parquet with common types."""
 
 import io
 import random
@@ -73,7 +73,7 @@ def test_every_column_has_an_iceberg_compatible_type(pack):
 
 
 def test_metadata_column_with_a_colliding_name_gets_a_suffix(tmp_path):
-    """Also if names differ only in case, because SQL is case-insensitive."""
+    """Names that differ only in case collide too, because SQL is case-insensitive."""
     metadata = {"line": "1", "Status": "2", "status": "3", "labels": "4"}
     path = tmp_path / "pack.parquet"
     path.write_bytes(written(batch_of([({"app": "a"}, 1, "x", metadata)]))[0])
@@ -100,7 +100,7 @@ def test_promoted_fields_do_not_collide_with_metadata_names(tmp_path):
 
 
 def field_ids_of(path):
-    """Return the id of each column; the entries of maps are not columns."""
+    """Return (name, field id) pairs, without the root and `key_value` group nodes."""
     schema = duckdb.sql(
         f"""SELECT name, field_id FROM parquet_schema('{path}')
         WHERE name NOT IN ('schema', 'key_value')"""

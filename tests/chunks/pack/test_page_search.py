@@ -31,7 +31,7 @@ def searched(footer, data, groups, rows):
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_hits_are_the_wanted_lines_that_contain_the_string(seed):
+def test_search_finds_exactly_the_selected_lines_that_contain_the_string(seed):
     rng = random.Random(seed)
     count, length_max = rng.choice([1, 9, 500, 3_000]), rng.choice([0, 13, 600])
     lines = [
@@ -72,7 +72,7 @@ def test_hits_are_the_wanted_lines_that_contain_the_string(seed):
         {"column_encoding": "DELTA_BYTE_ARRAY"},
     ],
 )
-def test_other_kinds_of_pages_are_left_to_pyarrow(options):
+def test_pages_with_an_unsupported_codec_or_encoding_are_left_to_pyarrow(options):
     assert searched(*written(["some", "é7"] * 50, **options), [0], [1]) is None
 
 
@@ -81,7 +81,7 @@ def test_pages_with_nulls_are_left_to_pyarrow():
 
 
 def test_corrupt_pages_are_searched_or_declined_without_a_crash():
-    """Pages this short are not compressed, so a change reaches every part."""
+    """Such short pages are stored uncompressed, so any part of one can be mutated."""
     rng = random.Random(0)
     lines = [rng.choice(["é7", rng.randbytes(4).hex()]) for _ in range(8)]
     footer, data = written(lines, write_statistics=False)

@@ -86,7 +86,7 @@ def test_truncated_footer_is_refused():
 
 
 def test_corrupt_footer_is_parsed_or_refused():
-    """Checksums are verified first, so only a buggy writer can cause this."""
+    """Checksums are verified first, so only a buggy writer yields such a footer."""
     rng = random.Random(0)
     _, end = file_of(table_of(0, 1), row_group_size=200, store_schema=False)
     refused = 0

@@ -84,7 +84,11 @@ QUERIES = [
 
 
 def rows_of(seed):
-    """Return logfmt and JSON streams: plain, with odd lines, or with collisions."""
+    """Return rows of logfmt and JSON streams.
+
+    Some streams have only regular lines. Others include unusual or malformed lines, and
+    fields that are named like stream labels or metadata.
+    """
     rng = random.Random(seed)
     rows = []
     for number in range(8):
@@ -125,7 +129,10 @@ def plan_for(query):
 def test_results_from_promoted_fields_equal_those_from_lines(
     seed, part_bytes, monkeypatch
 ):
-    """Duplicates, collisions, quotes, errors, empty values and mixed parsers too."""
+    """This also holds for unusual lines and for chained parsers.
+
+    The lines have duplicate keys, name collisions, quotes, errors and empty values.
+    """
     monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
     monkeypatch.setattr(promoted_fields, "UNPARSED_SHARE", 0.3)
     batch = sorted_batch(rows_of(seed))
@@ -148,8 +155,8 @@ def test_results_from_promoted_fields_equal_those_from_lines(
     assert min(promoted.values()) > len(QUERIES) // 2
 
 
-def test_joined_batch_gives_the_same_partial_results_as_its_parts(monkeypatch):
-    """Each part is cached separately. An error in any part fails them all."""
+def test_map_parts_gives_the_same_results_as_mapping_each_row_range_alone(monkeypatch):
+    """Each row range is cached separately. An error in any range fails all of them."""
     monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
     monkeypatch.setattr(range_leaf, "_WIDE_ROWS_MAX", 500)
     rows = sorted_batch(rows_of(2))
@@ -179,7 +186,9 @@ def test_joined_batch_gives_the_same_partial_results_as_its_parts(monkeypatch):
         ("`{{__timestamp__}}`", False),
     ],
 )
-def test_label_format_needs_lines_only_if_it_reads_the_entry(label, is_promoted):
+def test_label_format_disables_promoted_fields_if_it_reads_line_or_timestamp(
+    label, is_promoted
+):
     query = f"sum by (a) (rate({ALL} | json | label_format a={label} [1m]))"
 
     assert (plan_for(query).leaves[0].scan.fields is not None) == is_promoted
@@ -196,10 +205,14 @@ def test_label_format_needs_lines_only_if_it_reads_the_entry(label, is_promoted)
         ("status={}", "a=1", "json | logfmt", 0),
     ],
 )
-def test_chained_parsers_use_promoted_fields_unless_the_other_matters(
+def test_chained_parsers_use_promoted_fields_only_if_one_parser_suffices(
     line, odd, parsers, share, monkeypatch
 ):
-    """It matters if it also extracts a needed field, or its errors aren't dropped."""
+    """Promoted fields hold the output of only one of the two parsers.
+
+    They cannot be used if the remaining parser also extracts a needed field, or if the
+    query does not drop the errors of that parser.
+    """
     monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 99)
     lines = [odd, *(line.format(n % 3) for n in range(100))]
     rows = [({"app": "a"}, START + n, each) for n, each in enumerate(lines)]
@@ -211,7 +224,7 @@ def test_chained_parsers_use_promoted_fields_unless_the_other_matters(
     assert promoted_share(selection_of(pack), fields) == share
 
 
-def test_each_service_has_its_own_fields_in_spite_of_odd_lines():
+def test_each_service_gets_its_own_promoted_fields_despite_unparsable_lines():
     rng = random.Random(1)
     shapes = {
         "a": '{{"http": {{"status": {}}}, "id": "{:x}"}}',

@@ -22,7 +22,7 @@ BY_BOTH = f"sum by (app, pod) ({COUNT})"
 
 
 def at_ten(query, **options):
-    """Return labels to value at 10 seconds."""
+    """Run an instant query at second 10 and return {labels: value}."""
     vector = run_query(query, ROWS, start=10, end=10, instant=True, **options)
     return dict(zip(vector.labels, vector.values.tolist(), strict=True))
 
@@ -37,7 +37,7 @@ def test_series_match_on_equal_labels():
 
 
 def test_group_left_matches_many_series_to_one():
-    """Each series on the left is paired with the one that has the same `on` labels."""
+    """Each left series is paired with the right series that has its `on` labels."""
     got = at_ten(f"{BY_BOTH} / on(app) group_left {BY_APP}")
 
     assert got[label(app="a", pod="2")] == pytest.approx(2 / 3)
@@ -73,7 +73,7 @@ def test_comparison_filters_samples_unless_it_has_bool():
     assert at_ten(f"{BY_APP} > bool 1") == {label(app="a"): 1, label(app="b"): 0}
 
 
-def test_set_operations_work_on_label_sets():
+def test_and_or_unless_select_series_by_their_labels():
     """and, or and unless choose series by their labels."""
     a_only = f'{BY_APP} and sum by (app) (count_over_time({{app="a"}}[10s]))'
 
@@ -87,21 +87,21 @@ def test_set_operations_work_on_label_sets():
 
 
 def test_topk_keeps_labels_and_label_order():
-    """topk chooses per group; only sort puts results in value order."""
+    """`topk` picks series within each group; only `sort` orders them by value."""
     assert at_ten(f"topk(1, {BY_BOTH})") == {label(app="a", pod="2"): 2}
     assert len(at_ten(f"topk by (app) (1, {BY_BOTH})")) == 2
     assert list(at_ten(f"sort({BY_APP})")) == [label(app="b"), label(app="a")]
 
 
 def test_label_replace_expands_an_unknown_group_number_to_an_empty_string():
-    """Even if the number has thousands of digits."""
+    """The group number may even have thousands of digits."""
     got = at_ten(f'label_replace({BY_APP}, "x", "<$7${"9" * 5000}>", "app", "(a)")')
 
     assert label(app="a", x="<>") in got
 
 
 def test_label_replace_rewrites_only_if_the_whole_value_matches():
-    """Groups of an anchored pattern fill the replacement."""
+    """The pattern is anchored, and its capture groups fill in the replacement."""
     got = at_ten(f'label_replace({BY_APP}, "x", "<$1>", "app", "(a)")')
 
     assert set(got) == {label(app="a", x="<a>"), label(app="b")}
@@ -114,7 +114,7 @@ def test_series_limit_applies_only_to_the_result():
         at_ten(BY_APP, series_max=1)
 
 
-def test_thousands_of_series_may_be_reduced_to_a_few():
+def test_series_limit_allows_thousands_of_inner_series_if_the_result_is_small():
     """A query with a small result succeeds, however many inner series it has."""
     rows = batch([({"app": "a", "pod": f"{i:04}"}, 1, "x" * i) for i in range(2_000)])
     every = 'bytes_over_time({app="a"}[10s])'
@@ -134,6 +134,6 @@ def test_thousands_of_series_may_be_reduced_to_a_few():
             run_query(query, rows, end=10, instant=True, series_max=500)
 
 
-def test_constant_over_a_range_is_one_series():
+def test_range_query_of_a_constant_returns_one_series():
     """A number has a point at every step."""
     assert points(run_query("2 * 3", ROWS, start=0, end=2)) == {(): {0: 6, 1: 6, 2: 6}}

@@ -33,7 +33,7 @@ def columns_of(rows):
 
 @settings(max_examples=100, deadline=None)
 @given(ROWS)
-def test_keys_are_ordered_as_their_label_sets_and_decode_to_them(rows):
+def test_keys_sort_like_their_label_sets_and_decode_back_to_them(rows):
     label_sets = [tuple(sorted(row.items())) for row in rows]
 
     keys = row_keys(*columns_of(rows))

@@ -1,4 +1,4 @@
-"""Queries give the same results on lines viewed in place as on copied lines."""
+"""Queries give the same results on zero-copy views of lines as on copied lines."""
 
 import dataclasses
 
@@ -16,7 +16,10 @@ ROWS = 5_000
 
 
 def copied(special):
-    """Return a batch of two streams with copied lines; `special` overrides some."""
+    """Return a batch of two streams with copied lines.
+
+    `special` maps row numbers to lines that replace the generated lines.
+    """
     strings = [
         f"level=info took={i % 97}.5ms status={200 + i % 3}" for i in range(ROWS)
     ]
@@ -30,7 +33,10 @@ def copied(special):
 
 
 def in_place(batch, *, apart):
-    """Return the batch with views into one buffer, with a gap every `apart` lines."""
+    """Return the batch with its lines as views into one buffer.
+
+    The buffer has a gap of unrelated bytes after every `apart` lines.
+    """
     raw, start, length = bytearray(b"\x00\xff"), [], []
     for i, text in enumerate(batch.line.to_pylist()):
         if i % apart == 0:

@@ -26,8 +26,8 @@ def test_limit_returns_the_newest_entries_across_all_streams():
     }
 
 
-def test_equal_timestamps_keep_their_order_forward_and_reverse_it_backward():
-    """Ties within a stream come in the order of arrival, or exactly reversed."""
+def test_timestamp_ties_keep_arrival_order_forward_and_reverse_it_backward():
+    """Entries of a stream with equal timestamps are ordered by their arrival."""
     rows = batch([(A, 1, "x"), (A, 1, "y"), (A, 1, "z")])
 
     forward = lines(run_query(ALL, rows, forward=True))
@@ -40,7 +40,7 @@ def test_equal_timestamps_keep_their_order_forward_and_reverse_it_backward():
 @pytest.mark.parametrize("forward", [True, False])
 @pytest.mark.parametrize("order", ["xyz", "zyx"])
 def test_limit_breaks_timestamp_ties_by_stream_hash(forward, order):
-    """The choice depends neither on storage order nor on the labels in the result."""
+    """Neither storage order nor the result's labels affect which entries are kept."""
     named = {"case": "tie", "service_name": "unknown_service"}
     batches = [batch([({**named, "k": k}, 1, k)]) for k in order]
 
@@ -53,7 +53,7 @@ def test_limit_breaks_timestamp_ties_by_stream_hash(forward, order):
         for limit in (1, 2)
     ]
 
-    # Loki was seen to keep "z" in both directions.
+    # Loki was observed to keep "z" in both forward and backward queries.
     assert results == [
         {(("case", "tie"),): [(1, "z")]},
         {(("case", "tie"),): [(1, "z"), (1, "x")]},
@@ -95,7 +95,7 @@ def test_interval_is_applied_after_the_limit():
 
 
 def test_streams_split_by_metadata_unless_categorized():
-    """Metadata joins the stream's labels; if categorized, each entry has its own."""
+    """By default, metadata becomes stream labels; categorized, it stays per entry."""
     rows = batch([(A, 1, "k=v", {"id": "1"}), (A, 2, "k=w", {"id": "2"})])
 
     merged = run_query('{app="a"} | logfmt', rows)
@@ -143,8 +143,8 @@ def test_instant_log_query_is_refused():
         plan_of(parse(ALL), start_ns=0, end_ns=0, instant=True)
 
 
-def test_plain_count_needs_timestamps_alone():
-    """A count by a label reads no lines, and only the metadata with that name."""
+def test_unfiltered_count_does_not_read_lines():
+    """A count by a label reads only the metadata that is named like that label."""
     expr = parse('sum by (app) (rate({app="a"}[1m]))')
 
     (leaf,) = plan_of(expr, start_ns=0, end_ns=1).leaves
@@ -154,7 +154,7 @@ def test_plain_count_needs_timestamps_alone():
 
 
 def test_required_literals_are_passed_to_the_scan_prefilter():
-    """Filters for a single literal let the reader skip data that lacks it."""
+    """A filter for one literal lets the reader skip data without that literal."""
     expr = parse('{app="a"} |= "x" |~ "y" |= "z" or "w" != "v" | json |= "q"')
 
     (leaf,) = plan_of(expr, start_ns=0, end_ns=1).leaves
@@ -179,7 +179,7 @@ def test_equal_timestamps_in_two_fragments_keep_their_arrival_order(last):
     "stage", ["json", 'json b="c"', "logfmt --strict", 'logfmt --strict b="c"']
 )
 def test_parser_is_skipped_if_the_query_uses_no_labels(stage):
-    """So malformed lines do not fail a sum without grouping."""
+    """As a result, malformed lines do not fail a sum without grouping."""
     rows = batch([({"app": "a"}, 1, "{"), ({"app": "a"}, 2, "= =")])
     query = f'(count_over_time({{app="a"}} | {stage} [10s]))'
 
@@ -189,7 +189,7 @@ def test_parser_is_skipped_if_the_query_uses_no_labels(stage):
 
 
 def test_tail_orders_equal_timestamps_as_queries_do():
-    """By the hash of their stream, whatever the order in which they arrive."""
+    """Ties are ordered by stream hash, regardless of the order of arrival."""
     rows = [({"app": "x", "pod": str(i)}, 5, f"line {i}") for i in range(9)]
     query = '{app="x"} | drop pod'
     (queried,) = lines(run_query(query, batch(rows), forward=True)).values()

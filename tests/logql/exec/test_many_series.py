@@ -1,4 +1,8 @@
-"""Queries over many series: cost follows the samples, also if sliced or hashed."""
+"""Queries over many series: their cost is proportional to the number of samples.
+
+Results must not change when series are computed in slices (a few series at a time), or
+are identified by a hash instead of their labels.
+"""
 
 import random
 import tracemalloc
@@ -181,7 +185,11 @@ OUTER = [
 
 @pytest.mark.parametrize("inner", INNER)
 def test_projected_series_agree_with_the_naive_evaluator(inner, monkeypatch):
-    """Series span batches, folds and slices; some differ only in an empty label."""
+    """Projected series have only the labels that the query reads, plus a hash.
+
+    The series here are spread over several batches, intermediate merges and slices.
+    Some series differ only in an empty label.
+    """
     monkeypatch.setattr(summaries, "SLICE_CELLS", 20)
     monkeypatch.setattr(summaries, "_HELD_STATES_MAX", 30)
     rng = random.Random(inner)
@@ -229,7 +237,7 @@ def test_only_the_labels_that_the_query_reads_are_built(query, label_sets, state
     assert (len(partial.labels), len(partial.block.series)) == (label_sets, states)
 
 
-def test_a_range_that_is_used_twice_is_read_once():
+def test_range_aggregation_used_twice_in_a_query_is_read_once():
     inner = f"max_over_time({SAMPLES} [10s])"
     query = f"max by (a) ({inner}) / on () group_left avg by (b) ({inner})"
 
@@ -248,8 +256,10 @@ ONE_SERIES_EACH = batch(({"app": "a"}, i + 1, f"v={i} id={i}") for i in range(LI
         ("max(topk(2, {}))", lambda t: t - 1),
     ],
 )
-def test_a_series_per_line_in_many_windows_needs_little_memory(query, expected):
-    """The inner series have 30 million points, and 100 million cells."""
+def test_query_with_one_series_per_line_and_long_windows_needs_little_memory(
+    query, expected
+):
+    """The inner series have 30 million points, of 100 million (series, step) pairs."""
     query = query.format(f"avg_over_time({SAMPLES} [1h])")
     tracemalloc.start()
     try:
@@ -274,14 +284,14 @@ def test_a_sparse_result_of_a_million_points_is_returned():
 
 
 def many(count, points):
-    """Return tables of a hundred series that have one run each."""
+    """Yield tables of 100 series; each series is one run of `points` equal values."""
     for first in range(0, count, 100):
         keys = [key_of((("n", f"{i:06}"),)) for i in range(first, first + 100)]
         start, length = np.zeros(100, np.int64), np.full(100, points)
         yield StepTable(keys, points, np.arange(100), start, length, np.ones(100))
 
 
-def test_a_result_of_too_many_points_is_refused_with_its_size():
+def test_result_with_too_many_points_is_refused_and_the_error_gives_the_count():
     expr, steps = parse(RATE), VALUES_MAX // 100 + 1
     leaves = {expr: SlicedTable(lambda: many(100, steps))}
 
@@ -291,7 +301,7 @@ def test_a_result_of_too_many_points_is_refused_with_its_size():
     assert info.value.status == 400
 
 
-def test_groups_with_too_many_points_are_refused(monkeypatch):
+def test_aggregation_whose_groups_have_too_many_points_is_refused(monkeypatch):
     monkeypatch.setattr("loki_py.logql.exec.table.VALUES_MAX", 1000)
     expr = parse(f"max by (n) ({RATE})")
     leaves = {ranges_of(expr)[0]: SlicedTable(lambda: many(100, 1 << 30))}
@@ -301,7 +311,7 @@ def test_groups_with_too_many_points_are_refused(monkeypatch):
 
 
 def test_too_many_series_are_rejected_before_all_slices_are_computed():
-    """Clients recognize this error, so it takes precedence over the point limit."""
+    """Clients recognize the series limit error, so it precedes the point limit."""
     expr, tables = parse(RATE), iter([*many(1_000, VALUES_MAX)])
     leaves = {expr: SlicedTable(lambda: tables)}
 
@@ -321,7 +331,7 @@ def test_too_many_series_end_the_query_before_all_lines_are_read(query):
         leaf.evaluator.add(leaf.evaluator.map(ONE_SERIES_EACH.slice(500, 501)))
 
 
-def test_label_sets_that_the_aggregation_merges_count_once_against_the_limit():
+def test_label_sets_merged_by_an_aggregation_count_once_for_the_series_limit():
     rows = batch([({"app": "a"}, 1, "v=1 id="), ({"app": "a"}, 2, "v=3")])
     inner = 'sum_over_time({app="a"} | logfmt --keep-empty | unwrap v [5s])'
 
@@ -335,7 +345,7 @@ def test_label_sets_that_the_aggregation_merges_count_once_against_the_limit():
 def test_stddev_and_stdvar_of_one_series_are_zero_even_if_it_is_not_finite(
     function, value
 ):
-    """Two such series give NaN, and so does a range with one such sample."""
+    """Two non-finite series give NaN, as does a window with one non-finite sample."""
     rows = batch([({"app": "a", "pod": pod}, 1, f"v={value}") for pod in "12"])
     inner = f"last_over_time({SAMPLES} [5s])"
 
@@ -352,7 +362,7 @@ def test_stddev_and_stdvar_of_one_series_are_zero_even_if_it_is_not_finite(
 ENTRIES = batch([({"app": "a", "pod": f"{i}"}, 1, "x") for i in range(4)])
 
 
-def test_a_range_of_too_many_series_is_refused(monkeypatch):
+def test_range_aggregation_with_too_many_series_is_refused(monkeypatch):
     monkeypatch.setattr(range_leaf, "_SERIES_MAX", 3)
 
     with pytest.raises(LimitExceeded, match="more than 3 series"):
@@ -365,7 +375,7 @@ def test_a_range_of_too_many_series_is_refused(monkeypatch):
     "function",
     ["quantile_over_time(0.5, {} [10s])", "quantile_over_time(0.5, {} [15s])"],
 )
-def test_samples_over_the_limit_are_rejected(monkeypatch, function):
+def test_quantile_query_with_too_many_samples_is_rejected(monkeypatch, function):
     monkeypatch.setattr(summaries, "_SAMPLES_MAX", 3)
     query = function.format('{app="a"} | unwrap pod')
 

@@ -44,7 +44,7 @@ def outcome(evaluate, *args):
 
 
 def parsed(query):
-    """Return the syntax tree, None where the query is refused."""
+    """Return the syntax tree, or None if the query is invalid."""
     try:
         return parse(query)
     except QueryInvalid:

@@ -1,8 +1,8 @@
-"""Relations between queries that must hold for any lines.
+"""Metamorphic tests: pairs of queries whose results must agree for any lines.
 
-The lines have all formats and many are damaged, so the engine is compared with itself:
-lines give the same result in one batch as in separate batches, and a label filter keeps
-exactly the matching lines of the unfiltered result.
+The lines have all formats and many are malformed, so the engine is compared with
+itself. Lines must give the same result in one batch as in separate batches. A label
+filter must keep exactly the matching lines of the unfiltered result.
 """
 
 import json
@@ -155,14 +155,14 @@ def run_check(check, count):
 
 
 @pytest.mark.parametrize("check", CHECKS)
-def test_relation_between_queries_holds(check):
-    """Some dozen random queries of each kind."""
+def test_results_are_consistent_across_batching_and_label_filters(check):
+    """Each check runs on a few dozen random queries."""
     run_check(check, CASES)
 
 
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("check", CHECKS)
-def test_relation_between_queries_holds_nightly(check):
-    """Thousands of random queries of each kind."""
+def test_results_are_consistent_across_batching_and_label_filters_nightly(check):
+    """Each check runs on thousands of random queries."""
     run_check(check, CASES_NIGHTLY)

@@ -1,4 +1,4 @@
-"""Labels parsed from the strings of many streams equal those in their dicts."""
+"""Label columns parsed in bulk from label strings equal the label dict values."""
 
 import numpy as np
 import pytest

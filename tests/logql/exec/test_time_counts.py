@@ -1,4 +1,4 @@
-"""Counts from runs of timestamps equal counts from rows, however runs are split."""
+"""Counting from timestamp runs alone gives the same results as counting full rows."""
 
 import numpy as np
 import pytest
@@ -89,11 +89,14 @@ def test_counts_from_runs_equal_counts_from_rows(query, step_s, unused, rows_max
     ],
 )
 def test_timestamp_shortcut_is_off_for_queries_that_need_rows(query):
-    """They need lines or all labels, or their range is not a multiple of the step."""
+    """These queries need lines or all labels, or their range does not fit the step.
+
+    A range fits if it is a multiple of the step.
+    """
     assert not plan(query, 60).leaves[0].evaluator.shortcuts.from_times
 
 
-def test_long_range_with_a_tiny_step_needs_no_array_of_its_buckets():
+def test_timestamp_shortcut_is_off_for_a_long_range_with_a_tiny_step():
     query = parse('sum(count_over_time({app="a"}[30d]))')
 
     [leaf] = plan_of(query, start_ns=0, end_ns=10, step_ns=1).leaves
@@ -102,7 +105,7 @@ def test_long_range_with_a_tiny_step_needs_no_array_of_its_buckets():
 
 
 def times_of(entries, scan):
-    """Return the entries of a scan in runs."""
+    """Return the timestamps of the entries that match the scan, one run per stream."""
     times = [
         sorted(
             entry.timestamp_ns
@@ -151,7 +154,7 @@ def test_counts_from_runs_agree_with_the_naive_evaluator(rng):
     assert are_equal(got, naive_result(case, entries))
 
 
-def test_more_series_and_buckets_than_the_kernel_has_slots_are_counted():
+def test_counts_are_correct_when_series_times_buckets_exceed_the_kernel_table():
     streams = [LabelSet((("pod", str(n)),)) for n in range(300)]
     rng = np.random.default_rng(1)
     stream = rng.integers(0, 300, 50_000).astype(np.uint32)

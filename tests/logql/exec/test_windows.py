@@ -1,4 +1,7 @@
-"""Windows are (T - offset - range, T - offset], however they overlap."""
+"""Range functions at time T use the samples in (T - offset - range, T - offset].
+
+The windows of consecutive steps may overlap or leave gaps.
+"""
 
 import numpy as np
 import pytest
@@ -65,7 +68,7 @@ def test_unwrapped_functions_equal_numpy_on_each_window(function, naive, step):
 @pytest.mark.parametrize("step", [4, 10, 15])
 @pytest.mark.parametrize("quantile", [0, 0.3, 0.5, 0.99, 1])
 def test_quantiles_are_interpolated(quantile, step):
-    """They equal numpy's linear quantiles, for disjoint and overlapping windows."""
+    """Results equal numpy's linear quantiles, for disjoint and overlapping windows."""
     values = [9, 1, 5, 3, 3, 8, 2.5, 7]
     rows = batch([(A, 2 * i, f"v={v}") for i, v in enumerate(values)])
     query = f'quantile_over_time({quantile}, {{app="a"}} | logfmt | unwrap v [10s])'
@@ -85,7 +88,7 @@ SAMPLES = st.one_of(
 @settings(max_examples=40)
 @given(st.lists(SAMPLES, min_size=90, max_size=99), st.floats(0, 1))
 def test_quantiles_of_overlapping_windows_equal_sorting_each_window(samples, quantile):
-    """Samples that are in many windows are not sorted for each of them."""
+    """This covers the algorithm that avoids sorting heavily overlapping windows."""
     values = np.array(samples)
     lows, highs = np.array(
         [(i, j) for i in range(9) for j in range(i + 40, len(values) + 1, 3)]
@@ -111,7 +114,10 @@ def test_quantiles_of_overlapping_windows_equal_sorting_each_window(samples, qua
     st.booleans(),
 )
 def test_quantiles_are_exact_with_few_or_many_windows(samples, quantile, many):
-    """Both algorithms agree to the last digit, also next to infinities."""
+    """Few and many windows use different algorithms; both match a plain sort.
+
+    The results are equal to the last digit, even next to infinite samples.
+    """
     values = np.array(samples)
     steps = range(9) if many else (0, 40)
     lows, highs = np.array(
@@ -175,7 +181,7 @@ def test_scan_covers_the_windows_and_nothing_else():
 
 
 def test_absent_over_time_is_one_for_empty_windows():
-    """The result has the labels that occur in exactly one matcher, an equality."""
+    """A label is in the result if it has exactly one matcher and that uses `=`."""
     rows = batch([(A, 10, "x")])
 
     got = points(run_query('absent_over_time({app="a"}[5s])', rows, end=20, step=5))

@@ -23,7 +23,7 @@ STRINGS = st.lists(st.none() | st.lists(TOKENS, max_size=4).map("".join), max_si
 
 
 def has_address(pattern, text):
-    """Return whether some whole run of digits and dots is a wanted address."""
+    """Return whether a maximal run of digits and dots is an address in `pattern`."""
     found = []
     for run in re.findall("[0-9.]+", text or ""):
         try:

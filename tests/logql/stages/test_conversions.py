@@ -1,4 +1,4 @@
-"""Converting a column of label values to numbers agrees with the exact parsers."""
+"""Converting a column of label values agrees with parsing each value separately."""
 
 import math
 
@@ -45,8 +45,10 @@ def exact(parse, text):
 
 @pytest.mark.parametrize(("convert", "parse", "text"), CASES)
 @pytest.mark.parametrize("others", [[], [None], ["12s", "1"], ["no number"]])
-def test_converted_value_equals_that_of_the_exact_parser(convert, parse, text, others):
-    """Whatever else is in the column."""
+def test_column_conversion_equals_parsing_the_single_value(
+    convert, parse, text, others
+):
+    """The other values in the column do not affect the result."""
     found = convert(pl.Series([text, *others], dtype=pl.String))
     value = None if found.bad[0] else float(found.values[0])
 

@@ -41,7 +41,7 @@ def rows_of(fields):
 
 
 def row_of(pairs, names=None, *, stops_early=False):
-    """Return the same for the pairs that a reference parser yields."""
+    """Return one line's labels and error, given a reference parser's pairs."""
     labels = {}
     try:
         for name, value in pairs:
@@ -104,7 +104,7 @@ PARSERS = [all_json, some_json, paths, packed, logfmt, named_keys]
 
 
 def columns_of(lines):
-    """Return the lines in each layout that a stage may get."""
+    """Return the lines in each memory layout that a stage may receive."""
     arrow = pa.array(['"a":1} a=1', *lines, '"} b'], pa.large_string())[1:-1]
     halves = [pl.Series(half, dtype=pl.String) for half in (lines[:9], lines[9:])]
     spread = pl.Series(pa.array([x for line in lines for x in (line, "{" * 999)]))
@@ -129,7 +129,7 @@ def check_seed(seed):
 
 @pytest.mark.parametrize("slice_bytes", [module.SLICE_BYTES, 1 << 11])
 def test_kernels_agree_with_the_reference(slice_bytes, monkeypatch):
-    """Also in many slices, and with a table of names that has to grow."""
+    """One case parses the lines in many slices and makes the field name table grow."""
     if slice_bytes != module.SLICE_BYTES:
         monkeypatch.setattr(module, "SLICE_BYTES", slice_bytes)
         monkeypatch.setattr(module, "_NAMES_FIRST", 1)
@@ -139,8 +139,8 @@ def test_kernels_agree_with_the_reference(slice_bytes, monkeypatch):
 
 
 @pytest.mark.nightly
-def test_kernels_agree_with_the_reference_on_new_lines_for_a_minute():
-    """A failure names its seed."""
+def test_kernels_agree_with_the_reference_on_random_lines_for_a_minute():
+    """The failure message includes the random seed."""
     end = time.monotonic() + 60
     while time.monotonic() < end:
         check_seed(random.getrandbits(48))
@@ -162,7 +162,7 @@ def test_line_truncated_at_any_position_agrees_with_the_reference(parser):
 
 @pytest.mark.parametrize("parser", PARSERS)
 @pytest.mark.parametrize("lines", [[], [""], ["a b c d e f g"] * 3, ['{"a":1}']])
-def test_the_smallest_inputs_are_read(parser, lines):
+def test_empty_and_tiny_inputs_agree_with_the_reference(parser, lines):
     fields, reference = parser(random.Random(1), pl.Series(lines, dtype=pl.String))
 
     assert rows_of(fields) == list(map(reference, lines))
@@ -184,7 +184,7 @@ def test_objects_beyond_the_depth_limit_are_skipped():
     assert rows_of(json_fields(pl.Series(lines))) == [({"b": "2"}, NO_ERROR)] * 2
 
 
-def test_each_line_may_have_its_own_keys():
+def test_json_lines_with_20000_distinct_keys_are_parsed():
     lines = [f'{{"key{i}":{i},"same":"x"}}' for i in range(20_000)]
 
     fields = json_fields(pl.Series(lines))
@@ -203,14 +203,14 @@ def test_long_key_with_many_nested_fields_is_rejected(monkeypatch):
         json_fields(pl.Series([line]))
 
 
-def test_a_line_may_be_larger_than_a_slice():
+def test_line_larger_than_the_parser_slice_size_is_parsed():
     lines = ["a=1", '{"long":"' + "x" * (24 << 20) + '","last":1}', "b=2"]
 
     assert json_fields(pl.Series(lines)).column("last").to_list() == [None, "1", None]
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_paths_with_a_common_prefix_find_the_same_values_as_alone(seed):
+def test_json_paths_with_a_common_prefix_give_the_same_values_as_separately(seed):
     rng = random.Random(seed)
 
     def nested(depth):

@@ -25,7 +25,7 @@ def patterns(draw, name):
 
 
 def columns_of(lines):
-    """Return the lines as columns of one buffer, and of several."""
+    """Return two columns of the lines: one in a single buffer, one in several."""
     one = pl.Series(pl.from_arrow(pa.array(lines, pa.large_string())))
     halves = [
         pl.Series(lines[:3], dtype=pl.String),
@@ -36,7 +36,7 @@ def columns_of(lines):
 
 @given(LINES, patterns(lambda draw, i: draw(st.sampled_from(["_", f"n{i}"]))))
 def test_captures_agree_with_the_naive_parser(lines, pattern):
-    """For all names or one, and for lines in one buffer or several."""
+    """This holds for all captures or just one, and for one line buffer or several."""
     if "<n" not in pattern:
         return
     parts = parse_pattern(pattern)

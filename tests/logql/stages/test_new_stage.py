@@ -1,4 +1,4 @@
-"""A new stage that declares nothing gives right results: optimizations turn off."""
+"""A new stage that declares no effects disables optimizations, so it works."""
 
 from dataclasses import dataclass, replace
 from typing import get_args
@@ -75,7 +75,7 @@ def counting(query):
         ("", first_three, "", 3),
     ],
 )
-def test_later_filters_see_what_an_undeclared_stage_did(before, apply, after, count):
+def test_filters_after_an_undeclared_stage_see_its_changes(before, apply, after, count):
     query = log_query(before, apply, after)
 
     entries = run(planned(query), fragment_source_of([ROWS])).data

@@ -16,7 +16,7 @@ TOKENS = st.sampled_from(
 @settings(max_examples=300, deadline=None)
 @given(st.lists(st.none() | st.lists(TOKENS, max_size=8).map("".join), min_size=1))
 def test_durations_read_by_the_kernel_equal_the_exact_parser(strings):
-    """Every value that the kernel accepts has the same nanoseconds in both."""
+    """For every value that the kernel accepts, both give the same nanoseconds."""
     column = pl.Series(strings, dtype=pl.String)
     found = scaled_numbers(column, NS_PER)
     assert found is not None

@@ -103,19 +103,19 @@ def test_named_groups_agree_with_re2(pattern, names):
 @pytest.mark.parametrize(
     "pattern", [r"\pL", r"\Qa\E", r"\C", "[a&&b]", "[a--b]", "[~~]", "(?U)a", r"\x41"]
 )
-def test_pattern_whose_syntax_differs_runs_in_re2(pattern):
-    """Patterns that the two engines may interpret differently run in RE2."""
+def test_pattern_with_engine_specific_syntax_runs_in_re2(pattern):
+    """Patterns that Rust's regex engine may interpret differently run in RE2."""
     assert rust_pattern(pattern) is None
 
 
-def test_a_group_never_holds_a_part_of_a_character():
+def test_capture_group_never_splits_a_multibyte_character():
     (first,) = Regex(r"(?P<first>\C)").groups_of(pl.Series(["ab", "日本"]), ["first"])
 
     assert first.to_list() == ["a", "日"]
 
 
-def test_plain_pattern_runs_on_columns():
-    """Common patterns use the fast engine."""
+def test_common_pattern_runs_in_the_rust_engine():
+    """The Rust engine is faster than RE2 because it processes whole columns."""
     assert rust_pattern(r"level=(error|warn).*status=5\d\d") is not None
 
 
@@ -136,14 +136,14 @@ def test_null_never_matches():
         (r"(\pL\PN){500}", "expression too large"),
     ],
 )
-def test_pattern_that_would_compile_large_is_refused(pattern, why):
+def test_pattern_that_would_compile_to_a_large_program_is_refused(pattern, why):
     """A short pattern must not be able to allocate much memory."""
     with pytest.raises(TextInvalid, match=why):
         compile_regexp(pattern)
 
 
 @pytest.mark.parametrize("pattern", ["(a*)*b", "(a|aa)+$", "(.*)(.*)(.*)x", "(a+)+$"])
-def test_pattern_that_backtracks_elsewhere_takes_linear_time(pattern):
+def test_catastrophic_backtracking_pattern_takes_linear_time(pattern):
     """The time for a hostile pattern is proportional to the length of the line."""
     lines = pl.Series(["a" * 100_000 + "c"])
     began_ns = time.process_time_ns()

@@ -38,7 +38,7 @@ def batch_of(lines, labels=(), **metadata):
 @given(
     st.lists(STRINGS, max_size=8), STRINGS.filter(len), st.sampled_from([3, 70, 9999])
 )
-def test_lines_with_the_literal_are_found_wherever_slices_end(lines, text, slice_bytes):
+def test_lines_with_the_literal_are_found_for_any_slice_size(lines, text, slice_bytes):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(search, "SLICE_BYTES", slice_bytes)
         literal = search_for(text).matching(batch_of(lines))
@@ -71,7 +71,7 @@ def test_lines_with_any_of_several_strings_are_found_ignoring_case(lines, clause
 
 
 @pytest.mark.parametrize("has", [{"labels": (("level", "error"),)}, {"level": "error"}])
-def test_value_that_may_come_from_outside_the_line_is_not_searched_for(has):
+def test_value_is_not_searched_in_lines_if_a_label_or_metadata_may_supply_it(has):
     batch = batch_of(["a=1"], **has)
 
     assert (
@@ -79,7 +79,7 @@ def test_value_that_may_come_from_outside_the_line_is_not_searched_for(has):
     )
 
 
-def test_tenant_of_a_federated_query_is_not_searched_for():
+def test_tenant_id_filter_is_not_searched_for_in_lines():
     query = parse('{a="b"} | json | __tenant_id__="one" | user="two"')
 
     assert prefilter_of(query.stages).parsed == (("user", "two"),)
@@ -107,7 +107,7 @@ def test_tenant_of_a_federated_query_is_not_searched_for():
         ('logfmt | user="ann" or n=1', False),
     ],
 )
-def test_search_keeps_every_line_that_passes(pipeline, is_searched):
+def test_search_keeps_every_line_that_passes_the_pipeline(pipeline, is_searched):
     """Later filters narrow the search too, unless an earlier stage generates text."""
     lines = [
         *("user=ann", "user=bob n=1", "n=1 user=ann", "user=a\x1b[0mnn", '{"n":1}'),

@@ -41,7 +41,7 @@ def test_result_with_too_much_template_output_is_rejected(stages):
         run_query(query, ROWS)
 
 
-def test_metric_query_runs_templates_in_portions():
+def test_metric_query_stays_within_the_output_limit_by_splitting_the_batch():
     """The template output is not retained, so there may be any number of lines."""
     query = (
         'sum(bytes_over_time({app="a"} | logfmt'
@@ -54,15 +54,15 @@ def test_metric_query_runs_templates_in_portions():
     assert found == {(): {63: 900 * 60 + 6 + 54 * 2}}
 
 
-def test_filters_after_templates_run_in_portions():
-    """Row numbers still refer to the whole batch."""
+def test_filter_after_a_template_keeps_the_right_rows_of_a_split_batch():
+    """The batch is processed in portions, but row numbers refer to the whole batch."""
     query = '{app="a"} | line_format `{{ repeat 300 __line__ }}` |= "n=6n=6n=6"'
 
     assert [when / 1e9 for when in run_query(query, ROWS).timestamp_ns] == [6]
 
 
 def test_series_with_too_long_labels_are_refused(monkeypatch):
-    """There is a limit for the labels of one batch, and one for those of a range."""
+    """Label bytes are limited per batch, and separately per range aggregation."""
     query = 'count_over_time({app="a"} | label_format b=`{{repeat 60 __line__}}` [2m])'
     with pytest.raises(LimitExceeded, match=f"more than {OUTPUT_BYTES_MAX}"):
         run_query(query, ROWS)
@@ -91,7 +91,7 @@ def test_bytes_copied_from_lines_into_labels_are_bounded(monkeypatch, parser):
 
 
 def test_single_line_with_too_much_template_output_is_rejected():
-    """One line cannot be split into portions."""
+    """A batch of one line cannot be split further to stay within the limit."""
     stages = " | ".join(
         f"label_format a{i}=`{{{{ repeat 3000 `x` }}}}`" for i in range(4)
     )

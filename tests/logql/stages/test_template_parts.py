@@ -32,7 +32,7 @@ def templates():
 
 
 @pytest.mark.parametrize("call", ["__line__", "__timestamp__ | unixEpoch"])
-def test_defined_template_sees_the_entry_too(call):
+def test_named_template_can_read_the_line_and_timestamp(call):
     rows = batch([({"app": "x"}, 1, "one"), ({"app": "x"}, 2, "two")])
     inline = "{{" + call + "}}"
     defined = '{{define "t"}}' + inline + '{{end}}{{template "t"}}'
