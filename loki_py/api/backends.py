@@ -46,8 +46,8 @@ class DistributorBackend:
     """The services that handle pushes.
 
     Attributes:
-        otlp: accepts OTLP bodies, from HTTP or gRPC.
-        routes: applications that read their request bodies themselves, by path.
+        otlp: stores OTLP pushes that arrive over HTTP or gRPC.
+        routes: maps each push path to an ASGI application that reads the body itself.
     """
 
     distributor: Distributor
@@ -59,9 +59,10 @@ class DistributorBackend:
 
 @dataclass(frozen=True, slots=True)
 class QuerierBackend:
-    """`patterns` and `deletions` are None if the settings turn them off.
+    """The services that handle queries.
 
     Attributes:
+        patterns, deletions: None if the settings turn the feature off.
         lake: the object store with the Iceberg snapshots.
     """
 
@@ -88,10 +89,10 @@ class RulerBackend:
 
 @dataclass(frozen=True, slots=True)
 class Backends:
-    """A backend is None if the process does not run its component.
+    """All backends; a backend is None if the process does not run its component.
 
     Attributes:
-        feeder: also None if it has no sources.
+        feeder: also None if no feeder sources are configured.
     """
 
     process: Process

@@ -35,7 +35,7 @@ _PUSHES = Gate(Access.WRITE)
 
 @dataclass(frozen=True, slots=True)
 class ApiContext:
-    """Shared by all routes of one server.
+    """The settings and services that all routes of one server share.
 
     Attributes:
         is_running: whether all components have started.
@@ -86,7 +86,7 @@ class ApiContext:
         """Write admin calls and refused requests to the audit log.
 
         Args:
-            parameters: from the URL and the form; converted to a string only if logged.
+            parameters: the URL and form parameters; formatted only if they are logged.
         """
         is_refused = self.guard is not None and status in REFUSED
         if gate.access is not Access.ADMIN and not is_refused:
@@ -152,7 +152,7 @@ class TokenWatch:
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """What the routes need from the process."""
+    """The process-wide state that the admin routes show or change."""
 
     config: Config
     version: str

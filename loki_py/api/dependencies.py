@@ -3,8 +3,8 @@
     @router.get("/loki/api/v1/example")
     async def example(tenant: Tenant, queries: Queries) -> Response: ...
 
-Each dependency has the type that its function returns. mypy checks the function, and a
-test checks that the two types agree.
+Each alias, such as `Tenant`, declares the type that its function returns. mypy checks
+only the function, so a test checks that the alias's type matches the return type.
 """
 
 from typing import Annotated, TypeVar

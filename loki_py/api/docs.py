@@ -16,7 +16,7 @@ from loki_py.api.http.responses import EncodedResponse, json_response, not_found
 from loki_py.api.route import LokiRoute
 
 ASSETS = "fastapi_swagger.resources"
-"""The package with the files of Swagger UI; FastAPI's page loads them from a CDN."""
+"""The package that bundles Swagger UI; by default FastAPI loads it from a CDN."""
 
 FILES = {
     "swagger-ui-bundle.js": "text/javascript",

@@ -1,7 +1,7 @@
-"""Request handling in front of FastAPI, which pushes bypass.
+"""The outermost request handler; it routes pushes around FastAPI.
 
-FastAPI and the routes take a fifth of the CPU time of startup, so their application is
-built after startup, or when the first request needs it.
+Setting up FastAPI and its routes takes a fifth of the CPU time of startup. So the
+FastAPI application is built after startup, or when the first request needs it.
 """
 
 import asyncio
@@ -27,9 +27,9 @@ class Front:
     """The ASGI application of a listener.
 
     Args:
-        make: returns the handler of all other requests; called on a thread.
-        pushes: applications that handle `POST` on a path.
-        early: applications that serve a path until the routes are built.
+        make: builds the handler for every request except pushes; called on a thread.
+        pushes: maps each push path to the application that handles `POST` on it.
+        early: maps a path to the application that serves it until `make` has run.
         sites: which web pages may send requests.
     """
 
@@ -95,7 +95,7 @@ def with_headers(app: ASGIApp, headers: Headers) -> ASGIApp:
                 own = list(message["headers"])
                 names = {name.lower() for name, _ in own}
                 more = [pair for pair in added if pair[0] not in names]
-                # A new message, because some messages are shared by all responses.
+                # Copy the message, because some messages are shared by all responses.
                 message = {**message, "headers": own + more}
             await send(message)
 
@@ -105,10 +105,10 @@ def with_headers(app: ASGIApp, headers: Headers) -> ASGIApp:
 
 
 def _without_slashes(scope: Scope, pushes: Mapping[str, ASGIApp]) -> Scope:
-    """Return the scope of a push or tail without repeated slashes.
+    """Return the scope, with repeated slashes collapsed if it is a push or a tail.
 
-    They come from clients whose base URL ends with a slash. Few clients follow
-    redirects for pushes or websockets.
+    Clients whose base URL ends with a slash send such paths. A redirect would not help,
+    because few clients follow redirects for pushes or websockets.
     """
     if "//" not in scope["path"]:
         return scope

@@ -1,4 +1,4 @@
-"""The interface of a listener for another protocol, beside the HTTP API."""
+"""The interface for listeners that serve protocols other than HTTP, such as gRPC."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -16,8 +16,8 @@ class ListenerContext:
     """The dependencies that are available to a listener.
 
     Attributes:
-        api: admits callers, with the same tokens and tenants as HTTP.
-        certificates: the HTTP server's; None without TLS.
+        api: authorizes callers, with the same tokens and tenants as HTTP.
+        certificates: the HTTP server's certificates; None without TLS.
         querier, pushes: None if the process does not run that component.
     """
 
@@ -29,10 +29,10 @@ class ListenerContext:
 
 
 class Listening(NamedTuple):
-    """A built listener. It starts after the components and stops before them.
+    """A listener's service, which starts after the components and stops before them.
 
     Attributes:
-        check: returns the reason if it has started but accepts no connections.
+        check: returns a reason if the service has started but accepts no connections.
     """
 
     service: Service
@@ -45,9 +45,10 @@ class Listener:
 
     Attributes:
         name: the name of its service.
-        address_key: the setting with its address. A warning is logged at startup if
+        address_key: the key of its address setting. A warning is logged at startup if
             other machines can reach that address while security is off.
-        build: returns None if it is turned off, or the process has nothing to serve.
+        build: creates the service; returns None if the listener is turned off, or if
+            the process runs no component that the listener serves.
     """
 
     name: str

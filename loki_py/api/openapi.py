@@ -1,4 +1,4 @@
-"""The OpenAPI document: FastAPI's, plus tenants, tokens and the push routes."""
+"""Extend FastAPI's OpenAPI document with tenants, tokens and the push routes."""
 
 import warnings
 from typing import Any
@@ -14,7 +14,7 @@ from loki_py.api.route import REFUSALS, LokiRoute
 
 
 class LokiApi(FastAPI):
-    """An application of `LokiRoute`s; the push routes are handled in front of it."""
+    """The FastAPI application with all `LokiRoute`s; push requests never reach it."""
 
     push_paths: tuple[str, ...] = ()
 
@@ -22,7 +22,7 @@ class LokiApi(FastAPI):
         """Return the OpenAPI document, which is built once."""
         if self.openapi_schema is None:
             with warnings.catch_warnings():
-                # FastAPI gives all methods of a route one id; we replace it below.
+                # FastAPI gives all methods of a route one id; `_completed` fixes that.
                 warnings.filterwarnings("ignore", "Duplicate Operation ID")
                 document = super().openapi()
             self.openapi_schema = _completed(document, self)

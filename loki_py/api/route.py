@@ -1,7 +1,7 @@
 """The request handling that wraps every route function.
 
-It admits the caller, reads the parameters, turns errors into Loki's responses, and
-counts and logs the request. A route function only declares its parameters and
+It checks the caller's access, reads the parameters, turns errors into Loki's responses,
+and counts and logs the request. A route function only declares its parameters and
 returns its response.
 """
 
@@ -62,8 +62,9 @@ _log = logger_of("api")
 class LokiRoute(APIRoute):
     """A route whose GET has no side effects.
 
-    A function that takes a `Tenant` or `Tenants` accesses a tenant's logs. Any other
-    function concerns the process and is for administrators (`api.auth.access`).
+    A route function that takes a `Tenant` or `Tenants` accesses a tenant's logs. Other
+    route functions concern the process, and by default need admin rights; see
+    `api.auth.access`.
 
     Attributes:
         accepts_text: if true, the body is never parsed as a form, whatever its type.
@@ -162,9 +163,9 @@ class LokiRoute(APIRoute):
         context: ApiContext,
         inner: Callable[[Request], Awaitable[Response]],
     ) -> Response:
-        """Admit the caller, then return the route function's response."""
+        """Check the caller's access, then return the route function's response."""
         request.caller = context.caller_of(request.scope["headers"], self.gate)
-        # Read-only routes about the process work while it starts.
+        # Read-only routes without a tenant are available during startup.
         if self.gate.has_tenant or not self.is_safe:
             context.check_running()
         await request.read(
@@ -216,7 +217,7 @@ class TextRoute(LokiRoute):
 
 
 class ActionRoute(LokiRoute):
-    """A route that changes the process, whatever the request's method."""
+    """A route that has side effects for every HTTP method, including GET."""
 
     is_safe = False
 
@@ -251,7 +252,8 @@ def _memory_bytes(response: Response) -> int:
 async def _until_disconnect(request: Request, work: Awaitable[Response]) -> Response:
     """Return the result of `work`; cancel it if the client disconnects first.
 
-    `work` runs in the request's own task, where dependencies may be exited later.
+    `work` runs in the request's own task, because FastAPI dependencies that `work`
+    enters may be exited later in that task.
 
     Raises: ClientGone.
     """

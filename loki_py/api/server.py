@@ -1,4 +1,4 @@
-"""The routes of a listener: a FastAPI application, behind its `front`."""
+"""The FastAPI application that serves the requests which `front` passes on."""
 
 import posixpath
 from collections.abc import Callable, Iterable
@@ -23,8 +23,8 @@ class ApiServer:
     """All routes of a listener except the push routes.
 
     Args:
-        routers: the busiest first, because routes are tried in order.
-        push_paths: listed in the OpenAPI document.
+        routers: ordered with the busiest first, because routes are tried in order.
+        push_paths: the push routes to list in the OpenAPI document.
         version: the version of this program.
         has_route: returns whether this listener serves a route.
     """

@@ -1,4 +1,4 @@
-"""`/`: the web UI, whose files are in `ui/`; `/session`: its login."""
+"""Serve the web UI at `/`, from the files in `ui/`, and its login at `/session`."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -41,7 +41,7 @@ _FOR_A_YEAR = "max-age=31536000, immutable"
 
 @dataclass(frozen=True, slots=True)
 class PageFiles:
-    """The files by name, and a digest of all of them, which is part of their URLs."""
+    """The web UI's files by name, and their combined hash, which is in their URLs."""
 
     bodies: Mapping[str, bytes]
     digest: str
@@ -52,7 +52,7 @@ router = APIRouter(route_class=LokiRoute)
 
 @cache
 def page_files() -> PageFiles:
-    """Read the files, once."""
+    """Read the web UI's files; the result is cached."""
     folder = files("loki_py").joinpath("ui")
     bodies = {
         each.name: each.read_bytes()
@@ -60,8 +60,8 @@ def page_files() -> PageFiles:
         if each.name.rpartition(".")[2] in TYPES
     }
     digest = sha256(b"".join(bodies[name] for name in sorted(bodies))).hexdigest()[:16]
-    # Preloaded, so that browsers need no round trip for each level of imports. The
-    # modules that show the first lines come first.
+    # Preload the modules, so that browsers need no round trip per level of imports.
+    # The modules needed to display the first log lines are listed first.
     modules = "\n".join(
         f'<link rel="modulepreload" href="ui/{digest}/{name}">'
         for name in _needed_by(["reading.js", "app.js"], bodies)
@@ -72,7 +72,7 @@ def page_files() -> PageFiles:
 
 
 def _needed_by(names: Sequence[str], bodies: Mapping[str, bytes]) -> Sequence[str]:
-    """Return modules in this order, each followed by its transitive imports."""
+    """Return the modules in `names`, each followed by its transitive imports."""
     needed: dict[str, None] = {}
     for name in names:
         imported = _IMPORT.findall(bodies[name].decode())

@@ -1,7 +1,7 @@
 """The command line: `loki-py` and its commands.
 
-`main` is the entry point, guarded by `cpu`; `serve` also uses `settings` and
-`loki_switches`. `client_commands` lists the commands that call a server. They are
-implemented in `query`, `ingest` and `admin`, and share `options`, `connection`, `times`
-and `terminal`.
+`main` is the entry point, and `cpu` refuses unsupported CPUs. The command `serve` also
+uses `settings` and `loki_switches`. `client_commands` lists the commands that call a
+server. Those commands are implemented in `query`, `ingest` and `admin`, and share
+`options`, `connection`, `times` and `terminal`.
 """

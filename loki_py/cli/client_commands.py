@@ -1,6 +1,7 @@
-"""The commands that query a server, except `query` and `tail`; and `fmt`.
+"""The table of client commands, and the commands that need no module of their own.
 
-Modules are imported by the commands that need them, so that each starts quickly.
+Modules are imported by the commands that need them, so that each command starts
+quickly.
 """
 
 import json
@@ -102,7 +103,8 @@ def compact(
     if confirm:
         client.post("/compactor/confirm", b"", {})
     params = [("closed", "true")] if closed else []
-    # A separate route: an older server would ignore a dry-run parameter and delete.
+    # A dry run has its own route, because an older server would ignore a dry-run
+    # parameter and really delete objects.
     path = "/compactor/plan" if dry_run else "/compactor/run"
     done = json.loads(client.post(path_of(path, params), b"", {}))
     rows = [*done.get("objects", ()), *done["days"], *done["set_aside"]]
@@ -172,7 +174,7 @@ def series(
 
 
 def _analysis_of(found: Sequence[dict[str, str]]) -> list[str]:
-    """Return a table of labels: how many values each has, and in how many streams."""
+    """Return a table with each label's number of distinct values and of streams."""
     values: dict[str, list[str]] = {}
     for labels in found:
         for name, value in labels.items():

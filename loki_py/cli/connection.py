@@ -69,7 +69,7 @@ _STDIN = _option("--stdin", None, "Query standard input instead of a server.")
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """The options for the connection, as one argument of a command."""
+    """The connection options, grouped so that a command takes them as one argument."""
 
     address: Annotated[str, _ADDR] = ADDRESS
     org_id: Annotated[str, _ORG_ID] = ""

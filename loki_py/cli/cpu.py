@@ -1,7 +1,7 @@
 """Refuse to run on a CPU that lacks the instructions that Polars is compiled for.
 
 Polars checks the CPU when it is imported, but only warns; the process then dies of
-SIGILL. Commands that do not import it run on any CPU.
+SIGILL. Commands that do not import Polars run on any CPU.
 """
 
 import warnings
@@ -15,7 +15,7 @@ _WARNING = "Missing required CPU features"
 
 @contextmanager
 def supported_cpu() -> Iterator[None]:
-    """Raise ConfigInvalid if the block imports Polars on a CPU that is too old."""
+    """Raise ConfigInvalid if the `with` block imports Polars on an unsupported CPU."""
     warnings.filterwarnings("error", _WARNING, RuntimeWarning)
     try:
         yield

@@ -1,7 +1,8 @@
 """Translate Loki's command line into the options of `serve`.
 
-Loki's switches have one dash or two and name keys of its configuration, and Loki needs
-no command to start. So the arguments that start Loki also start this store:
+Loki's switches (command-line flags) start with one or two dashes and name configuration
+keys, and Loki has no subcommand. With this translation, the arguments that start Loki
+also start this store:
 `loki-py -config.file=loki.yaml`.
 """
 
@@ -36,7 +37,7 @@ _OPTIONS = {
         )
     },
 }
-"""Switches that are not configuration keys; the `key` of each is one of our options."""
+"""Loki's switches that are not config keys; each `key` is our equivalent option."""
 
 _SWITCH = re.compile(r"--?([A-Za-z][\w.-]*)(?:=(.*))?", re.DOTALL)
 _BOOLEANS = {
@@ -48,7 +49,7 @@ _BOOLEANS = {
 def translated_arguments(arguments: Sequence[str]) -> list[str]:
     """Return the arguments, with any of Loki's switches translated to our options.
 
-    Raises: ConfigInvalid if a switch has no value or an invalid one.
+    Raises: ConfigInvalid if a switch's value is missing or invalid.
     """
     command = arguments[0] if arguments and arguments[0][:1] != "-" else ""
     if command not in {"", SERVE}:
@@ -123,7 +124,7 @@ def _first_of(files: str) -> str | None:
 
 
 def _check_spelling(name: str, argument: str) -> None:
-    """Refuse a misspelt switch of Loki, which would be read as `-c` or the like."""
+    """Refuse a misspelt Loki switch, which Typer would read as an option like `-c`."""
     section = name.partition(".")[0]
     known = [*_OPTIONS, *switches()] if "." in name and argument[1] != "-" else []
     if any(each.startswith(f"{section}.") for each in known):

@@ -30,7 +30,7 @@ HINTS = {
     401: "Set the tenant with --org-id or LOKI_ORG_ID, or a token with --bearer-token"
     " or LOKI_BEARER_TOKEN.",
 }
-"""Hints by HTTP status; 0 stands for no response."""
+"""The hint that is printed after a failed request, by HTTP status (0: no response)."""
 
 
 ConfigFile = Annotated[
@@ -79,9 +79,9 @@ LikeLoki = Annotated[bool, typer.Option("--like-loki", hidden=True)]
 SWITCH_INTERVAL_S = 0.001
 """How long a thread may hold the GIL while others wait for it.
 
-One thread handles all requests and needs the lock several times for each. With Python's
-default of 5 ms and two busy threads, one round trip in twenty takes 35 to 50 ms instead
-of 1 to 3. With half of this value, queries need a tenth more CPU.
+The event loop thread handles all requests, and needs the GIL several times per request.
+With Python's default of 5 ms and two busy threads, one round trip in twenty takes 35 to
+50 ms instead of 1 to 3 ms. With 0.5 ms, queries need a tenth more CPU than with 1 ms.
 """
 
 
@@ -192,15 +192,15 @@ GROUPS = {
     "index": "loki_py.cli.admin.index_commands",
     "rules": "loki_py.cli.admin.rules_commands",
 }
-"""Commands with subcommands; each is the `app` of its module `…_commands`."""
+"""Maps each command that has subcommands to the module whose `app` defines them."""
 
 
 def command_line(name: str = "") -> typer.Typer:
-    """Return the command line.
+    """Build the Typer application.
 
     Args:
-        name: the command that will run. The others may be omitted, because registering
-            all of them takes longer than most commands run.
+        name: the command that will run. Other commands may be left unregistered,
+            because registering all commands takes longer than running most of them.
     """
     app = typer.Typer(
         help="A log store with Loki's API.",
@@ -234,7 +234,8 @@ def print_utf8() -> None:
 def typed_text(argument: str) -> str:
     """Return an argument as it was typed, even if the locale is not UTF-8.
 
-    A query from a file, `"$(cat query.logql)"`, may begin with a byte order mark.
+    A leading byte order mark is removed; a query that is read from a file, as in
+    `"$(cat query.logql)"`, may have one.
     """
     try:
         argument.encode()

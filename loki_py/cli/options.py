@@ -1,7 +1,7 @@
 """Options that several commands share, under logcli's names.
 
 An argument of a command is one option, or a dataclass whose fields are options.
-`expanded` turns such a command into one that Typer understands.
+`expanded` flattens these dataclasses into the plain options that Typer understands.
 """
 
 import inspect
@@ -23,7 +23,7 @@ from loki_py.config.units import NS_PER_S, parse_duration_ns
 
 
 def option(text: str, *names: str, **more: Any) -> Any:
-    """Return an option with this help; by default it is named after its parameter."""
+    """Return a Typer option with help `text`, named after its parameter by default."""
     return typer.Option(*names, help=text, **more)
 
 
@@ -33,7 +33,7 @@ def argument(text: str, metavar: str | None = None) -> Any:
 
 @contextmanager
 def usage_errors(text: str = "{}") -> Iterator[None]:
-    """Report an invalid value as a usage error; `{}` stands for the error."""
+    """Raise an invalid value as a usage error; `{}` in `text` becomes the message."""
     try:
         yield
     except (ValueError, LookupError, re.error) as error:
@@ -66,7 +66,7 @@ class TimeOptions:
     def bounds(self) -> tuple[int, int]:
         """Return start and end in nanoseconds."""
         zone = zone_of(self.timezone)
-        # Rounded up to a second, so that new entries are included.
+        # Round up to the next second, so that entries pushed just now are included.
         now_ns = (time.time_ns() // NS_PER_S + 1) * NS_PER_S
         end_ns = timestamp_of(self.end, "--to", zone) if self.end else now_ns
         if self.start:
@@ -100,7 +100,7 @@ def _global_options(
 def expanded(command: Callable[..., None]) -> Callable[..., None]:
     """Return the command with its dataclasses replaced by their options.
 
-    It also accepts the options that logcli accepts everywhere, and ignores them.
+    The result also accepts logcli's global options, and ignores those it does not use.
     """
     own = _parameters_of(command)
     groups = {n: p.annotation for n, p in own.items() if is_dataclass(p.annotation)}
@@ -122,7 +122,7 @@ def expanded(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def group_of(text: str, **commands: Callable[..., None]) -> typer.Typer:
-    """Return a command with this help and these subcommands, `expanded`."""
+    """Return a command group with help `text`; each subcommand is `expanded`."""
     app = typer.Typer(help=text, no_args_is_help=True)
     for name, command in commands.items():
         app.command(name)(expanded(command))
@@ -135,17 +135,18 @@ def _parameters_of(function: Any) -> dict[str, inspect.Parameter]:
 
 
 def move_leading_options(arguments: Sequence[str], group: Any) -> list[str]:
-    """Move options that precede the command to after it; return the arguments.
+    """Return the arguments, with options before the command name moved behind it.
 
-    logcli accepts them in both places: `logcli --addr=… query …`.
+    logcli accepts options in both places: `logcli --addr=… query …`.
 
     Args:
-        group: the options that may precede it, besides those accepted everywhere.
+        group: a dataclass of options that may precede the command, in addition to the
+            global options.
     """
     takes_value: dict[str, bool] = {}
     for each in (_parameters_of(_global_options) | _parameters_of(group)).values():
         kind, declared = get_args(each.annotation)
-        names = declared.default, *declared.param_decls  # the first is in `default`
+        names = declared.default, *declared.param_decls  # `default` is the first name
         takes_value |= dict.fromkeys(names, kind is not bool)
     moved: list[str] = []
     rest = list(arguments)
@@ -171,7 +172,7 @@ def labels_of(pairs: Sequence[str] | None) -> dict[str, str]:
 
 
 def zone_of(name: str) -> tzinfo | None:
-    """Return the time zone of this name; None is the local one."""
+    """Return the time zone with this name, or None for local time."""
     zones: dict[str, tzinfo | None] = {"local": None, "utc": UTC}
     if name.lower() in zones:
         return zones[name.lower()]
@@ -184,7 +185,7 @@ def zone_of(name: str) -> tzinfo | None:
 
 
 def timestamp_of(text: str, name: str, zone: tzinfo | None) -> int:
-    """Return the time of an option in unix nanoseconds."""
+    """Parse the value of the time option `name` into unix nanoseconds."""
     with usage_errors(name + ": {}; write it as 2026-01-31T18:30:00Z or 1769884200"):
         return parse_timestamp(text, zone=zone)
 

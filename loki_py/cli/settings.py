@@ -1,4 +1,4 @@
-"""Read the configuration: a file, the environment, the command line."""
+"""Read the configuration from a file, the environment and the command line."""
 
 import os
 from collections.abc import Mapping, Sequence
@@ -22,7 +22,7 @@ LOKIS_DEFAULTS: Mapping[str, str] = {
     "server.http_listen_address": "0.0.0.0",  # noqa: S104  # as Loki does
     "server.grpc_listen_address": "0.0.0.0",  # noqa: S104
 }
-"""Loki's defaults for access and retention, used with Loki's command line."""
+"""Loki's defaults for access and retention; used when started with Loki's flags."""
 
 _log = logger_of("settings")
 
@@ -39,8 +39,10 @@ def read_config(
     """Return the settings of a file and the command line, and notes to log.
 
     Args:
-        shortcuts: values of options that set a key; "" and None if not given.
-        switches: `key=value`, where the value is a string; in `assignments` it is YAML.
+        shortcuts: maps config keys to the values of options such as `--data-dir`; ""
+            or None means that the option was not given.
+        switches: `key=value` pairs whose values are plain strings.
+        assignments: `key=value` pairs whose values are YAML.
         like_loki: use `LOKIS_DEFAULTS` for keys that are not set.
 
     Raises: ConfigInvalid.

@@ -1,6 +1,6 @@
 """Read the text of files, and print text so that it cannot control the terminal.
 
-Files and pipes get the text unchanged.
+Output to a file or a pipe is not escaped.
 """
 
 import sys
@@ -13,7 +13,7 @@ from loki_py.errors import ConfigInvalid
 _UNCHANGED = {0x09, 0x0A}  # tab and line feed
 _PICTURES = 0x2400
 _DELETE, _DELETE_PICTURE = 0x7F, 0x2421
-# These change the direction of text or hide it.
+# Unicode bidirectional controls, which can reorder or hide text.
 _DIRECTIONS = (0x061C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
 
 _VISIBLE: dict[int, int | str] = {
@@ -23,7 +23,7 @@ _VISIBLE: dict[int, int | str] = {
     **{code: f"\\u{code:04x}" for code in _DIRECTIONS},
 }
 _IN_JSON = {code: f"\\u{code:04x}" for code in _VISIBLE if code >= _DELETE}
-"""JSON already escapes the other control characters."""
+"""JSON escapes for the control characters that a JSON encoder leaves unescaped."""
 
 _ON_ONE_ROW: dict[int, int | str] = {**_VISIBLE, 0x0A: _PICTURES + 0x0A, 0x09: "    "}
 
@@ -37,7 +37,7 @@ def inert(text: str) -> str:
 
 
 def inert_row(text: str) -> str:
-    """Like `inert`, for a single row: newlines become symbols, and tabs spaces."""
+    """Like `inert`, but also replace newlines with a symbol and tabs with spaces."""
     return text if text.isprintable() else text.translate(_ON_ONE_ROW)
 
 
@@ -63,7 +63,7 @@ def say(text: str) -> None:
 def read_text(path: Path | None) -> str:
     """Return the text of a file, or of standard input if the path is None.
 
-    Raises: ConfigInvalid with file and line if it is not text; OSError.
+    Raises: ConfigInvalid, naming file and line, if the content is not text; OSError.
     """
     data = sys.stdin.buffer.read() if path is None else path.read_bytes()
     try:

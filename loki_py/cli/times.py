@@ -15,11 +15,11 @@ _EPOCH_UNITS_NS = {10: NS_PER_S, 13: 1_000_000, 16: 1_000, 19: 1}
 
 
 def parse_timestamp(text: str, *, zone: tzinfo | None = UTC) -> int:
-    """Return unix nanoseconds of an RFC 3339 time or a unix time.
+    """Parse an RFC 3339 time or a unix time into unix nanoseconds.
 
-    A unix time of 10, 13, 16 or 19 digits has seconds, milli-, micro- or nanoseconds. A
-    time without an offset is in `zone`, where None is the local one. A date means
-    midnight.
+    A unix time of 10, 13, 16 or 19 digits is in seconds, milliseconds, microseconds or
+    nanoseconds, respectively. A time without an offset is in `zone`; None means local
+    time. A date without a time means midnight.
 
     Raises: ValueError.
     """
@@ -39,14 +39,14 @@ def parse_timestamp(text: str, *, zone: tzinfo | None = UTC) -> int:
 
 
 def print_clock(time_ns: int, zone: tzinfo | None) -> str:
-    """Return the time of day with milliseconds in `zone`; None is the local one."""
+    """Format the time of day, with milliseconds, in `zone` (None: local time)."""
     seconds, fraction_ns = divmod(time_ns, NS_PER_S)
     when = datetime.fromtimestamp(seconds, UTC).astimezone(zone)
     return f"{when:%H:%M:%S}.{fraction_ns // 1_000_000:03}"
 
 
 def print_timestamp(time_ns: int, zone: tzinfo | None, *, digits: bool = False) -> str:
-    """Return the time in RFC 3339 in `zone`; None is the local one.
+    """Format a time as RFC 3339 in `zone` (None: local time).
 
     Args:
         digits: show the fraction of the second, without trailing zeros.

@@ -4,8 +4,8 @@ Read in this order: `entries` (input and output types), `connection` (HTTP,
 retries) with `pools`, `bodies` (makes push bodies), `answers` and `frames` (decode
 responses), `paging`, `client`, `tail`, `delivery`, `handler` and `flight`.
 
-Importing it is cheap: each name is imported when it is first used, and Arrow,
-polars, pandas and websockets by the methods that need them.
+Importing this package is cheap: each public name is imported on first use. Arrow,
+polars, pandas and websockets are imported only by the methods that need them.
 """
 
 from importlib import import_module
@@ -50,7 +50,7 @@ _MODULES = {
 
 
 def __getattr__(name: str) -> Any:
-    """Return a public name from its module."""
+    """Import a public name from its module on first use."""
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)

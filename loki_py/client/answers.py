@@ -16,7 +16,7 @@ class WrongKind(TypeError):
 
 
 class Extra(msgspec.Struct, frozen=True):
-    """The labels of an entry that are not labels of its stream."""
+    """An entry's structured metadata, and the labels that the query's parsers added."""
 
     structured: dict[str, str] = msgspec.field(
         name="structuredMetadata", default_factory=dict
@@ -24,7 +24,7 @@ class Extra(msgspec.Struct, frozen=True):
     parsed: dict[str, str] = {}
 
     def merged(self) -> dict[str, str]:
-        """Return all of them; labels from parsers win."""
+        """Return metadata and parsed labels together; parsed labels take precedence."""
         return {**self.structured, **self.parsed}
 
 
@@ -39,7 +39,7 @@ class _Plain(msgspec.Struct):
 
 
 class Series(msgspec.Struct):
-    """The samples of one label set: seconds and values."""
+    """One label set and its samples, as (unix seconds, value) pairs."""
 
     labels: dict[str, str] = msgspec.field(name="metric")
     samples: list[tuple[float, str]] = msgspec.field(name="values")
@@ -91,12 +91,12 @@ class _List(msgspec.Struct):
 
 @dataclass(slots=True)
 class Rows:
-    """Entries in columns, in the order of their times.
+    """Entries stored as columns, sorted by time.
 
     Attributes:
         streams: the label sets of the rows.
-        stream: for each row, the position of its label set.
-        extras: one per row, or empty if no row has any.
+        stream: for each row, the index of its label set in `streams`.
+        extras: each row's metadata and parsed labels; empty if no row has any.
     """
 
     streams: list[dict[str, str]] = field(default_factory=list)
@@ -120,7 +120,7 @@ class Rows:
         self.warnings += [w for w in other.warnings if w not in self.warnings]
 
     def identities(self, positions: Iterable[int]) -> Iterator[Hashable]:
-        """Yield for each of these rows a value that is equal for equal entries."""
+        """Yield a key for each row in `positions`; equal entries have equal keys."""
         keys = [tuple(sorted(labels.items())) for labels in self.streams]
         for at in positions:
             extra = self.extras[at].merged() if self.extras else {}
@@ -173,7 +173,7 @@ def decode_rows(body: bytes, *, forward: bool) -> Rows:
 
 
 def decode_tail_frame(frame: str | bytes) -> tuple[Rows, list[DroppedEntry]]:
-    """Return the entries of a frame in their order, and the dropped ones."""
+    """Return a tail frame's entries as sent, and those that the store dropped."""
     decoded = _TAIL_FRAME.decode(frame)
     return _rows_of(decoded.streams, decoded.flags), decoded.dropped or []
 
@@ -208,7 +208,7 @@ def decode_samples(body: bytes) -> SampleAnswer:
             vector = _VECTOR.decode(result)
             series = [Series(found.metric, [found.value]) for found in vector]
         case "scalar":
-            # Only this kind of result has its time in milliseconds, as in Loki.
+            # Loki sends a scalar's time in milliseconds instead of seconds.
             at_ms, value = msgspec.json.decode(result, type=tuple[float, str])
             series = [Series({}, [(at_ms / 1000, value)])]
         case kind:

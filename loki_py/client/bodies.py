@@ -39,7 +39,7 @@ def column_items(
     timestamps_ns: Sequence[int],
     metadata: Mapping[str, Sequence[str | None]],
 ) -> Iterator[Item]:
-    """Return the rows of columns, which all belong to one stream.
+    """Convert the columns of one stream into items to push, one per line.
 
     Raises: ValueError if the columns are not equally long.
     """
@@ -142,7 +142,7 @@ def _strings(column: Any) -> list[Any]:
 def _keys(
     rows_count: int, columns: Mapping[str, Sequence[str | None]]
 ) -> Iterator[Key]:
-    """Yield the labels of each row, without those that are null."""
+    """Yield the labels of each row, omitting labels whose value is null."""
     names = sorted(columns)
     if not names:
         yield from ((),) * rows_count

@@ -68,16 +68,16 @@ class Client:
         cert_file: str | None = None,
         key_file: str | None = None,
     ) -> None:
-        """Open connections when they are needed.
+        """Create a client; connections are opened only when they are needed.
 
         Args:
             token: a bearer token, used instead of `auth` (user name and password).
             ca_file: certificates to trust instead of the system's.
-            timeout_s: the longest time to connect, or without data during a response.
+            timeout_s: the timeout for connecting, and for each read of a response.
             retries_max: the maximum number of retries of a request.
             proxy: an HTTP proxy, `http://[user:password@]host:port`.
             cert_file: a client certificate, if the store requires one.
-            key_file: its private key, if it is not in the same file.
+            key_file: the certificate's private key, if it is not in `cert_file`.
         """
         self._server = Server(
             url=url,
@@ -106,9 +106,9 @@ class Client:
     def push(self, entries: Iterable[Entry]) -> int:
         """Store entries and return their number; they are durable when this returns.
 
-        Many entries are sent in several requests. If a request is refused, the earlier
-        requests are stored, and so are its own valid entries. Pushing the same entries
-        again does not store them twice.
+        A large input is split into several requests. If a request is refused, the
+        entries of earlier requests stay stored, as do the valid entries of the refused
+        request. Pushing the same entries again does not store them twice.
         """
         return self._push(items_of(entries))
 
@@ -120,11 +120,11 @@ class Client:
         timestamps_ns: Sequence[int] | None = None,
         metadata: Mapping[str, Sequence[str | None]] | None = None,
     ) -> int:
-        """Store columns of one stream, see `push`.
+        """Store the lines of one stream; see `push`.
 
         Args:
             timestamps_ns: by default the current time, plus a nanosecond per line.
-            metadata: structured metadata by name: a value or None for each line.
+            metadata: maps each structured metadata name to one value or None per line.
         """
         if timestamps_ns is None:
             now_ns = time.time_ns()
@@ -141,9 +141,11 @@ class Client:
         """Store an Arrow table, or a polars or pandas frame, see `push`.
 
         Args:
-            table: with columns `timestamp` (timestamps, or nanoseconds) and `line`.
-            labels: columns with the labels of streams.
-            metadata: columns with structured metadata; by default all others.
+            table: must have the columns `line` and `timestamp` (a timestamp type, or
+                integer nanoseconds).
+            labels: the names of the columns that become stream labels.
+            metadata: the names of the columns that become structured metadata; by
+                default all remaining columns.
         """
         return self._push(table_items(table, labels=labels, metadata=metadata))
 
@@ -167,8 +169,8 @@ class Client:
         """Return the entries of a log query.
 
         Args:
-            limit: the most entries to return; None returns all. `query_pages` does so
-                without having all in memory.
+            limit: the maximum number of entries; None returns all. To read all entries
+                without holding them in memory, use `query_pages`.
             direction: `backward` returns the newest first, `forward` the oldest.
             page_entries: entries per request.
 
@@ -222,7 +224,7 @@ class Client:
         """Return the values of a metric query in a range.
 
         Args:
-            step: the time between values; by default there are about 250.
+            step: the time between values; the default gives about 250 values per range.
 
         Raises: WrongKind for a log query.
         """
@@ -287,7 +289,7 @@ class Client:
             start: first return stored entries since this time; by default an hour ago.
             delay_s: seconds from 0 to 5 by which the store delays entries so that it
                 can sort them.
-            limit: the most stored entries to return.
+            limit: the maximum number of stored entries to return before the new ones.
         """
         start_ns = time.time_ns() - ns_of_span(HOUR) if start is None else ns_of(start)
         return Tail(
@@ -296,7 +298,10 @@ class Client:
 
 
 def range_of(start: Moment | None, end: Moment | None) -> tuple[int, int]:
-    """Return start and end in ns; the default end is after entries pushed just now."""
+    """Return start and end in nanoseconds.
+
+    The default end is one second from now, to include entries pushed just now.
+    """
     end_ns = time.time_ns() + NS_PER_S if end is None else ns_of(end)
     start_ns = end_ns - ns_of_span(HOUR) if start is None else ns_of(start)
     return start_ns, end_ns

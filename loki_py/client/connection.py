@@ -71,15 +71,15 @@ class Server:
     """The address of a store, and the credentials for it.
 
     Attributes:
-        url: its address; user and password in it are used as `auth`.
+        url: the store's address; a user and password in the URL are used as `auth`.
         auth: user name and password.
         token: a bearer token, used instead of `auth`.
         auth_header: the header that carries `token` or `auth`.
         ca_file: certificates to trust instead of the system's.
         certificate: files with a client certificate and its key, if the store requires
             them; the key may be in the first file.
-        verify_tls: whether the store needs a valid certificate.
-        timeout_s: the longest time to connect, or without data during a response.
+        verify_tls: whether to verify the store's certificate.
+        timeout_s: the timeout for connecting, and for each read of a response.
         tls_name: the name in the store's certificate, if it is not the host.
         proxy: an HTTP proxy, `http://[user:password@]host:port`.
         backoff: the pauses before retries.
@@ -100,7 +100,7 @@ class Server:
     backoff: Backoff = DEFAULT_BACKOFF
 
     def __post_init__(self) -> None:
-        """Check that requests can be sent with these settings. Errors show no secret.
+        """Validate the settings; error messages never include a secret.
 
         Raises: ValueError.
         """
@@ -110,7 +110,7 @@ class Server:
             raise ValueError(f"not an address such as http://localhost:3100: {shown}")
         user, _, host = parts.netloc.rpartition("@")
         if user:
-            # Errors and messages show the address.
+            # Strip the credentials, because the URL appears in messages.
             self._set("url", parts._replace(netloc=host).geturl())
             if self.token is None and self.auth is None:
                 pair = unquote(parts.username or ""), unquote(parts.password or "")
@@ -157,7 +157,7 @@ class Server:
         return context
 
     def no_answer(self, error: Exception) -> RequestFailed:
-        """Return the error for a failed connection, without error numbers."""
+        """Return the error for a failed connection; its message omits the errno."""
         reason = getattr(error, "strerror", "") or str(error) or type(error).__name__
         if isinstance(error, ssl.SSLError) and error.reason == NO_TLS:
             reason = "it does not speak TLS; try http://"
@@ -187,7 +187,7 @@ def certificate_of(
 def _parts_of(address: str) -> SplitResult | None:
     """Return the parts of an address; None if it is invalid or has no host.
 
-    The library's errors are not shown, because they may contain the password.
+    The errors of `urlsplit` are discarded, because they may contain the password.
     """
     try:
         parts = urlsplit(address)
@@ -200,14 +200,14 @@ def _parts_of(address: str) -> SplitResult | None:
 def backoff_s(
     attempt: int, *, asked_s: float | None = None, backoff: Backoff = DEFAULT_BACKOFF
 ) -> float:
-    """Return how long to wait before attempt number `attempt`, from 1.
+    """Return how long to wait before retry number `attempt`, counted from 1.
 
     The pause doubles each time. It is shortened at random by up to half, so that
     clients do not all return at once, but is never shorter than the server requested.
     """
     assert attempt >= 1
     longest = min(backoff.min_s * 2.0 ** min(attempt - 1, 64), backoff.max_s)
-    chosen = random.uniform(longest / 2, longest)  # noqa: S311  # no secret
+    chosen = random.uniform(longest / 2, longest)  # noqa: S311  # only jitter
     return max(chosen, min(asked_s or 0.0, BACKOFF_S_MAX))
 
 
@@ -276,7 +276,7 @@ class Connections:
         self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]
     ) -> bytes:
         if os.getpid() != self._pid:
-            # The sockets are the parent's, and two processes must not share one.
+            # After a fork, drop the parent's sockets; processes must not share them.
             self._manager, self._pid = None, os.getpid()
 
         def exchange() -> urllib3.BaseHTTPResponse:

@@ -22,11 +22,11 @@ THREAD_NAME = "loki-py-delivery"
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """The size of the queue, and the times to wait.
+    """The size limits and timeouts of the delivery queue.
 
     Attributes:
         batch_s: the longest time that an entry waits for others to be sent with it.
-        close_s: how long `flush` and `close` wait for the store, each.
+        close_s: the longest time that a call of `flush` or `close` waits for the store.
     """
 
     queue_entries_max: int = 10_000
@@ -38,7 +38,7 @@ class Bounds:
 
 @dataclass(slots=True)
 class Counts:
-    """What happened to the entries.
+    """The number of entries with each delivery outcome.
 
     Attributes:
         sent: stored.
@@ -99,9 +99,9 @@ class Delivery:
         return True
 
     def flush(self) -> bool:
-        """Send the queued entries; return whether all are stored.
+        """Send the queued entries; return whether none are left to send.
 
-        Returns when they are, when an attempt has failed, or when `close_s` is over.
+        Blocks until the queue is empty, an attempt fails, or `close_s` has passed.
         """
         cache_log_levels()
         with self._changed:
@@ -137,7 +137,7 @@ class Delivery:
         return self._is_closed
 
     def reopened(self) -> "Delivery":
-        """Return a new delivery with this closed one's counts and unsent entries."""
+        """Return a new `Delivery` that takes over the counts and the unsent entries."""
         successor = Delivery(self._server, self._bounds)
         successor.counts, self.counts.undelivered = self.counts, 0
         for item in self._undelivered:
@@ -153,7 +153,7 @@ class Delivery:
                 self._deliver(body, count)
 
     def _next_batch(self) -> list[Item]:
-        """Wait for entries and return them; none if closed."""
+        """Wait for the next batch of entries; return an empty list once closed."""
         bounds = self._bounds
         with self._changed:
             self._changed.wait_for(lambda: self._queue or self._is_closed)

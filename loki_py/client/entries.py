@@ -19,7 +19,7 @@ class Entry:
     """One log line.
 
     Attributes:
-        labels: of its stream.
+        labels: the labels of the entry's stream.
         timestamp_ns: nanoseconds since 1970; by default the current time.
         metadata: structured metadata; in query results also the labels that the query's
             parsers extracted from the line.
@@ -39,8 +39,8 @@ class Entry:
 def ns_of(moment: Moment) -> int:
     """Return nanoseconds since 1970.
 
-    Raises: ValueError for a `datetime` without a time zone, because it would depend on
-        the machine.
+    Raises: ValueError for a `datetime` without a time zone, because the result would
+        depend on the machine's time zone.
     """
     if not isinstance(moment, datetime):
         return moment
@@ -50,7 +50,7 @@ def ns_of(moment: Moment) -> int:
 
 
 def ns_of_span(span: timedelta | float) -> int:
-    """Return the nanoseconds of a duration; a number is seconds."""
+    """Convert a duration to nanoseconds; a plain number means seconds."""
     if isinstance(span, timedelta):
         return span // _MICROSECOND * 1000
     return round(span * NS_PER_S)

@@ -16,7 +16,7 @@ from loki_py.client.connection import RequestFailed
 from loki_py.client.entries import Moment, ns_of_span
 
 PUSH_BATCH_BYTES = 1 << 20
-"""Smaller than the default burst size of the rate limits."""
+"""The target size of a pushed batch, chosen below the rate limit's default burst."""
 
 
 class FlightClient:
@@ -82,9 +82,9 @@ class FlightClient:
         The store's warnings are issued as Python warnings.
 
         Args:
-            step: of a metric query; the default is a minute.
-            columns: labels, metadata or parsed fields that get a column each; without
-                this, all are in the maps `labels` and `metadata`.
+            step: the time between a metric query's samples; by default one minute.
+            columns: the labels, metadata or parsed fields that each get a column. By
+                default, all of them are in the map columns `labels` and `metadata`.
         """
         start_ns, end_ns = range_of(start, end)
         ticket = {"query": query, "start": start_ns, "end": end_ns, "columns": columns}
@@ -99,7 +99,7 @@ class FlightClient:
     def push_table(self, table: Any, *, labels: Sequence[str]) -> int:
         """Store an Arrow table, or a polars or pandas frame, as `Client.push_table`."""
         found = table if isinstance(table, pa.Table) else pa.table(table)
-        # A slice of string views would be sent with all of their buffers.
+        # Convert string views: each slice of them would be sent with all their buffers.
         found = found.cast(pa.schema(map(_without_views, found.schema)))
         command = flight.FlightDescriptor.for_command(json.dumps({"labels": [*labels]}))
         rows_max = max(PUSH_BATCH_BYTES * len(found) // max(found.nbytes, 1), 1)

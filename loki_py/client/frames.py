@@ -1,7 +1,7 @@
 """Results of queries: entries and samples, as rows, Arrow, polars or pandas.
 
 The columns are `timestamp`, then `line` or `value`, then one per label. If a label has
-the name of another column, `_label` is appended to it.
+the name of another column, `_label` is appended to the label's column name.
 """
 
 from abc import ABC, abstractmethod
@@ -20,7 +20,7 @@ _RESERVED_COLUMNS = {"timestamp", "line", "value"}
 
 
 class _Frame(ABC):
-    """A result that can be converted to a table of several libraries."""
+    """A query result that can be converted to an Arrow, polars or pandas table."""
 
     _warnings: list[str]
 
@@ -95,7 +95,7 @@ class Entries(_Frame):
         for name in sorted({name for labels in rows.streams for name in labels}):
             values = [labels.get(name) for labels in rows.streams]
             if name in extra_names:
-                # A label in some rows and metadata in others is one column.
+                # This name is both a stream label and metadata; use one column.
                 own = (values[index] for index in rows.stream)
                 given = zip(extras, own, strict=True)
                 found = [extra.get(name, value) for extra, value in given]
@@ -134,7 +134,7 @@ class Samples(_Frame):
         return sum(len(series.samples) for series in self._series)
 
     def __iter__(self) -> Iterator[tuple[dict[str, str], list[tuple[int, float]]]]:
-        """Yield the labels of each series, and its times in ns and values."""
+        """Yield each series as its labels and a list of (time in ns, value) pairs."""
         for series in self._series:
             samples = [(_ns_of_seconds(at), float(text)) for at, text in series.samples]
             yield series.labels, samples
@@ -164,7 +164,7 @@ def _column_name(label: str) -> str:
 
 
 def _ns_of_seconds(seconds: float) -> int:
-    """Return nanoseconds; the store prints milliseconds."""
+    """Convert seconds to nanoseconds, rounded to the store's millisecond precision."""
     return round(seconds * 1000) * NS_PER_MS
 
 

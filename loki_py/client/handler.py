@@ -27,7 +27,7 @@ _RECORD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {
 
 
 def metadata_of(record: logging.LogRecord) -> dict[str, str]:
-    """Return level, logger and the caller's `extra` as text."""
+    """Return a record's level, logger name and `extra` fields, as strings."""
     found = {"level": record.levelname.lower(), "logger": record.name}
     for name, value in vars(record).items():
         if name not in _RECORD_FIELDS and value is not None:
@@ -43,13 +43,14 @@ class LokiHandler(logging.Handler):
         )
 
     Logging never waits and never raises. Records that do not fit into the queue are
-    dropped, and `counts` has their number. Failed batches are retried with exponential
-    backoff; those that the store refuses as invalid are dropped. `flush`, `close` and
-    the end of the program wait for the store for a limited time. After a fork, the
-    child has its own queue.
+    dropped, and counted in `counts`. Failed batches are retried with exponential
+    backoff, but batches that the store refuses as invalid are dropped. `flush`, `close`
+    and program exit wait for the store for a limited time. After a fork, the child has
+    its own queue.
 
-    A record that comes after `close` opens the handler again: `logging.config`, which
-    uvicorn and Django call when they start, closes all handlers but detaches few.
+    A record that arrives after `close` reopens the handler. This is needed because
+    `logging.config`, which uvicorn and Django call at startup, closes all handlers but
+    leaves most of them attached to their loggers.
 
     Equal records of the same microsecond get timestamps a nanosecond apart, so that
     each is stored.
@@ -72,10 +73,10 @@ class LokiHandler(logging.Handler):
         cert_file: str | None = None,
         key_file: str | None = None,
     ) -> None:
-        """Connect when the first record is sent.
+        """Create the handler; it connects when the first record is sent.
 
         Args:
-            labels: of the stream. Put values that vary into `metadata`.
+            labels: the stream's labels. Put values that vary into `metadata` instead.
             metadata: returns the structured metadata of a record.
 
         The other arguments are those of `Client`.
@@ -83,7 +84,7 @@ class LokiHandler(logging.Handler):
         super().__init__(level)
         if not labels:
             raise ValueError("a stream needs at least one label")
-        # In a configuration file, the pair is a list.
+        # `auth` is a list, not a tuple, if it comes from a logging configuration file.
         self._server = Server(
             url=url,
             tenant=tenant,
@@ -113,7 +114,10 @@ class LokiHandler(logging.Handler):
         return self._delivery.counts
 
     def handle(self, record: logging.LogRecord) -> bool:
-        """Ignore urllib3's records about our pushes; each would cause another push."""
+        """Handle a record, unless the delivery thread logged it.
+
+        urllib3 logs each push, and sending that record would cause another push.
+        """
         if threading.current_thread().name == THREAD_NAME:
             return False
         return super().handle(record)
@@ -157,10 +161,11 @@ class LokiHandler(logging.Handler):
         super().close()
 
     def _register_again(self) -> None:
-        """Make a `_ShutdownHook`, on a thread that the program waits for at exit.
+        """Create a `_ShutdownHook` on a separate, non-daemon thread.
 
-        Creating it takes the global lock of `logging`. Since `emit` holds the handler's
-        lock, this thread could deadlock with one that holds the global lock and logs.
+        Creating the hook takes the global lock of `logging`. The calling thread holds
+        the handler's lock in `emit`, so it could deadlock with another thread that logs
+        while holding the global lock.
         """
 
         def register() -> None:
@@ -194,8 +199,8 @@ class LokiHandler(logging.Handler):
 class _ShutdownHook(logging.Handler):
     """Closes another handler when `logging.shutdown` runs at program exit.
 
-    `logging.config` makes `logging` forget the handlers that exist, and only a new one
-    registers itself.
+    `logging.config` clears the list of handlers that `logging.shutdown` closes, and a
+    handler is added to that list only when it is created.
     """
 
     def __init__(self, handler: logging.Handler) -> None:

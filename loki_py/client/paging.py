@@ -42,7 +42,8 @@ def pages(
     """Yield rows in order, up to `entries_max`.
 
     Args:
-        page: the whole range; its limit is the number of new rows per page.
+        page: the whole time range to fetch; its `limit` is the page size, not counting
+            rows repeated from the previous page.
     """
     assert page.limit > 0
     size, given = page.limit, 0

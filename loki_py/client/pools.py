@@ -21,7 +21,7 @@ _LOGGERS = [
 def new_manager(
     proxy: str, proxy_headers: Mapping[str, str] | None = None, **options: Any
 ) -> urllib3.PoolManager:
-    """Return pools that connect directly, or through a proxy if its URL is not "".
+    """Return a pool manager that connects through `proxy`, or directly if it is "".
 
     Raises: ValueError.
     """
@@ -43,7 +43,7 @@ def new_manager(
 
 def close_pools(manager: urllib3.PoolManager) -> None:
     """Close idle connections now; `clear` would leave that to garbage collection."""
-    for key in manager.pools.keys():  # noqa: SIM118  # it cannot be iterated
+    for key in manager.pools.keys():  # noqa: SIM118  # `pools` is not iterable
         with suppress(KeyError):
             manager.pools[key].close()
 
@@ -55,7 +55,7 @@ def accept_unverified(host: str) -> None:
 
 
 def cause_of(error: Exception) -> Exception:
-    """Return the underlying error of a urllib3 error, whose own message is long."""
+    """Return the root cause of a urllib3 error, whose own message is too long."""
     causes = error.__cause__, *error.args
     inner = next((each for each in causes if isinstance(each, Exception)), None)
     is_wrapper = isinstance(error, urllib3.exceptions.HTTPError)
@@ -63,10 +63,11 @@ def cause_of(error: Exception) -> Exception:
 
 
 def cache_log_levels() -> None:
-    """Let other threads send requests while this one holds the lock of `logging`.
+    """Fill the level caches of urllib3's loggers, so that requests need no log lock.
 
-    urllib3 logs each request, and a logger takes that lock to look up its level unless
-    it has it cached. `logging.config` holds the lock while it flushes handlers.
+    urllib3 logs each request, and a logger takes the global lock of `logging` to look
+    up a level that is not cached. `logging.config` holds that lock while it flushes
+    handlers, which would block the thread that sends the queued records.
     """
     for logger in _LOGGERS:
         for level in (logging.DEBUG, logging.INFO, logging.WARNING):

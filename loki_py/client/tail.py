@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from websockets.exceptions import ConnectionClosed
 
 OVERLAP_NS = 30 * NS_PER_S
-"""How far back entries are fetched again, because entries may arrive late."""
+"""How far back entries are fetched again after a reconnect, to catch late entries."""
 
 OVERLAP_ENTRIES_MAX = 50_000
 
@@ -51,9 +51,9 @@ class Overlap:
         self._repeats: Counter[int] = Counter()
 
     def fresh(self, rows: Rows) -> Rows:
-        """Return the rows that are new since the interruption, and remember them.
+        """Return the rows that have not been returned before, and remember them.
 
-        If equal entries were returned twice before, two of them are dropped.
+        An entry that was returned n times before the interruption is dropped n times.
         """
         new = []
         for at, identity in enumerate(rows.identities(range(len(rows.lines)))):
@@ -69,9 +69,9 @@ class Overlap:
         return rows if len(new) == len(rows.lines) else rows.taken(new)
 
     def interrupt(self) -> int | None:
-        """Expect the remembered entries again; return the time from which to fetch.
+        """Mark the recent entries as duplicates to drop when they are fetched again.
 
-        None if no entry was returned yet.
+        Return the time from which to fetch, or None if no entry was returned yet.
         """
         self._repeats = Counter(mark for _, mark in self._recent)
         return min((at_ns for at_ns, _ in self._recent), default=None)
@@ -87,7 +87,7 @@ class Overlap:
 TAIL = "/loki/api/v1/tail"
 MISSED_PAGE_ENTRIES = 1000
 AHEAD_NS = 600 * NS_PER_S
-"""How far in the future missed entries may be, because stores accept that."""
+"""How far past now to search for missed entries; stores accept future timestamps."""
 
 FRAME_BYTES_MAX = 64 << 20
 RECONNECTS_MAX = 8
@@ -100,7 +100,7 @@ _TRY_AGAIN = 0
 
 
 class Frame(NamedTuple):
-    """Some entries of a tail, and those that the store dropped before them."""
+    """A batch of tailed entries, and the entries that the store dropped before it."""
 
     rows: Rows
     dropped: list[DroppedEntry]
@@ -129,7 +129,7 @@ class Tail:
         limit: int,
         told: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """Connect when the iteration starts.
+        """Create the tail; it connects when the iteration starts.
 
         Args:
             told: called with messages about interruptions.
@@ -159,7 +159,7 @@ class Tail:
         return self._entries
 
     def frames(self) -> AsyncIterator[Frame]:
-        """Return the same entries in the frames in which they arrive."""
+        """Return an iterator over whole frames instead of single entries."""
         return self._frames
 
     async def close(self) -> None:
@@ -167,7 +167,8 @@ class Tail:
         self._closed.set()
         if self._connection is not None:
             await self._connection.close()
-        # If another task waits for the next entry, its iteration ends by itself.
+        # `aclose` raises if another task is waiting for the next entry; that task's
+        # iteration then ends by itself.
         with contextlib.suppress(RuntimeError):
             await self._entries.aclose()
             await self._frames.aclose()
@@ -219,7 +220,7 @@ class Tail:
             await asyncio.wait_for(self._closed.wait(), pause_s)
 
     async def _connected(self) -> AsyncGenerator[Frame, None]:
-        """Yield the frames of one connection, after the entries that were missed."""
+        """Connect, and yield any missed entries, then the frames of the connection."""
         self._connection = await self._connect()
         self._opened_ns = self._opened_ns or time.time_ns()
         async with self._connection as connection:
@@ -251,7 +252,8 @@ class Tail:
             except RequestFailed as failed:
                 if failed.status != 400 or self._limit >= MISSED_PAGE_ENTRIES:
                     raise
-                # The tenant's limit may be lower; `limit` is known to be allowed.
+                # The page size may exceed the tenant's limit on entries per query.
+                # Retry with the tail's own `limit`, which the store has accepted.
                 whole = replace(whole, limit=self._limit)
                 found = pages(fetch, whole, entries_max=None)
                 rows = await asyncio.to_thread(next, found, None)
@@ -294,9 +296,9 @@ class Tail:
     def _failure_of(self, closed: "ConnectionClosed") -> RequestFailed:
         """Return why the connection ended, and whether a new one may help.
 
-        Code 1011 stands for any error of the store, also for a slow reader or a late
-        reply to a ping. So a new connection may help unless the reason is known to be
-        final.
+        The store uses close code 1011 for every error, including a slow reader or a
+        late reply to a ping. So the error is retryable unless its code or reason is
+        known to be permanent.
         """
         frame = closed.rcvd
         if frame is None:

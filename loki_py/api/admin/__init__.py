@@ -1,5 +1,5 @@
-"""The routes that operate the store.
+"""The routes for administering the store.
 
-`process` (readiness, metrics, configuration), `ring` with `ring_pages`, `compactor`,
-`deletes`, `feeder`, and `rules` with `rule_status`.
+The modules are `process` (readiness, metrics, configuration), `compactor`, `deletes`,
+`feeder`, `ring` (rendered by `ring_pages`) and `rules` (rendered by `rule_status`).
 """

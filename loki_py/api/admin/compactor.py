@@ -1,4 +1,4 @@
-"""Routes about the compactor: run it now, see what it does."""
+"""Routes that start a compaction and show the compactor's status."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
@@ -78,7 +78,7 @@ def _problems(compactor: Compactor) -> dict[str, list[dict[str, Any]]]:
 
 
 def _page(shown: Mapping[str, Sequence[Mapping[str, object]]]) -> str:
-    """Return a table for each of the lists."""
+    """Return the status page, with an HTML table for each list in `shown`."""
     tables = []
     for name, rows in shown.items():
         header_cells = "".join(

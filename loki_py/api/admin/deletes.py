@@ -1,4 +1,4 @@
-"""Routes about delete requests, with Loki's error messages and order of checks."""
+"""Routes for delete requests; error messages and validation order match Loki's."""
 
 import re
 from collections.abc import Iterator
@@ -50,7 +50,7 @@ Force = Annotated[
 ]
 
 
-# Registered first, so that it also handles HEAD, which must never delete.
+# This route is registered first so that HEAD requests reach it; HEAD must never delete.
 @router.get("/loki/api/v1/delete")
 async def listed(
     tenant: Tenant, deletions: DeleteRequests, start: Start = "", end: End = ""
@@ -108,7 +108,7 @@ async def cancel(
 
 @contextmanager
 def http_errors() -> Iterator[None]:
-    """End error messages with a newline, as Loki does on these routes."""
+    """Append a newline to error messages, as Loki does on these routes."""
     try:
         yield
     except RequestRejected as error:
@@ -116,7 +116,7 @@ def http_errors() -> Iterator[None]:
 
 
 def _times_of(start: str, end: str, *, now_ns: int) -> tuple[int, int]:
-    """Return the first and the last time to delete."""
+    """Return the start and end of the range to delete, both inclusive."""
     if not start:
         raise ValidationFailed("start time not set")
     start_ns = _time_of(start, "start")
@@ -140,7 +140,7 @@ def _time_of(text: str, name: str) -> int:
 
 
 def _check_interval(text: str, length_ns: int, longest_ns: int) -> None:
-    """Refuse an interval that Loki refuses."""
+    """Validate `max_interval` by Loki's rules."""
     interval_ns = parse_duration_ns(text) if _INTERVAL.fullmatch(text) else 0
     if not interval_ns:
         raise ValidationFailed(
@@ -171,6 +171,6 @@ def _shown(each: ListedRequest) -> dict[str, object]:
 
 
 def _seconds(time_ns: int) -> float:
-    """Return unix seconds with millisecond precision, as an int without a fraction."""
+    """Return unix seconds with millisecond precision; whole seconds are an int."""
     whole, ms = divmod(time_ns // _NS_PER_MS, 1_000)
     return whole + ms / 1_000 if ms else whole

@@ -1,4 +1,4 @@
-"""Routes about the process itself: ready, metrics, config, flush, log level."""
+"""Routes for the process itself: readiness, metrics, config, flush and log level."""
 
 from typing import Annotated, get_args
 

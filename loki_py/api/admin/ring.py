@@ -1,4 +1,4 @@
-"""Routes for a cluster: its rings, and the shutdown of an ingester."""
+"""Routes that show a cluster's rings and shut down an ingester."""
 
 from typing import Annotated
 
@@ -26,7 +26,7 @@ LossToAccept = Annotated[
 
 
 def _show_ring(name: str, path: str) -> None:
-    """Add the route of a ring: HTML or, if requested, JSON; a POST runs an action."""
+    """Add a ring's route: GET shows the ring as HTML or JSON, POST runs an action."""
 
     async def shown(
         request: LokiRequest,

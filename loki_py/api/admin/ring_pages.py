@@ -1,7 +1,7 @@
-"""The members of a ring as a page or as JSON.
+"""Render the members of a ring as HTML or JSON.
 
 The JSON has the fields that Loki returns for `Accept: application/json`, and some
-additional ones. Pure.
+additional fields. Pure.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -43,7 +43,7 @@ class ClusterView(Protocol):
 
 
 class NoCluster:
-    """The `ClusterView` of a single process."""
+    """The `ClusterView` of a process that runs alone, outside any cluster."""
 
     def status(self) -> ClusterStatus:
         return ClusterStatus()
@@ -57,7 +57,7 @@ class Rings:
     """The rings that this process sees.
 
     Attributes:
-        views: by the name of their component.
+        views: maps a component's name to the view of its ring.
         heartbeat_ns_max: the heartbeat age at which an instance is unhealthy.
     """
 
@@ -67,7 +67,10 @@ class Rings:
 
 
 def _members_of(ring: RingDesc, heartbeat_ns_max: int) -> Iterator[dict[str, Any]]:
-    """Yield the instances by id; `ownership` is the share of streams as first owner."""
+    """Yield a row for each instance, sorted by id.
+
+    `ownership` is the fraction of streams for which the instance is the first owner.
+    """
     shares = shares_of({n: i.tokens for n, i in ring.instances.items()})
     for name, instance in sorted(ring.instances.items()):
         healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)

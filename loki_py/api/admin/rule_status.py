@@ -1,4 +1,4 @@
-"""The state of rules in the JSON of Prometheus's API, which Grafana reads. Pure."""
+"""Format the state of rules as Prometheus's API does, for Grafana. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
 from functools import lru_cache
@@ -19,7 +19,7 @@ from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.trial import TriedRule
 
 QUERIES_CACHED_MAX = 16_384
-"""The most queries whose canonical form is cached, for all tenants together."""
+"""The maximum number of queries whose canonical form is cached, across all tenants."""
 
 _NEVER = "0001-01-01T00:00:00Z"
 
@@ -38,7 +38,8 @@ def groups_shown(
     Args:
         interval_ns: the default for groups without an interval.
         kind: `alert` or `record`; "" for both.
-        namespaces, groups_named, names: empty for all.
+        namespaces, groups_named, names: the namespaces, group names and rule names to
+            include; an empty collection includes all.
     """
     found = []
     for each in sorted(groups, key=lambda each: each.named.place):
@@ -64,7 +65,7 @@ def alerts_shown(groups: Iterable[GroupStatus]) -> Sequence[dict[str, Any]]:
 
 
 def trial_shown(group: RuleGroup, rules: Sequence[TriedRule]) -> dict[str, Any]:
-    """Return what the rules of a group would have done."""
+    """Return the JSON for a dry run of a rule group: each rule's outcome and cost."""
     return {"name": group.name, "rules": [_tried_shown(tried) for tried in rules]}
 
 
@@ -167,7 +168,7 @@ def _normal_form(query: str) -> str:
 
 
 def _scientific(value: float) -> str:
-    """Return a number as Go's FormatFloat(v, 'e', -1, 64) does."""
+    """Format a number as Go's FormatFloat(v, 'e', -1, 64) does."""
     if not isfinite(value):
         return print_float(value)
     return np.format_float_scientific(value, trim="-")

@@ -1,4 +1,4 @@
-"""Routes for rules: Loki's, which exchange groups as YAML, and Prometheus's."""
+"""Routes for rules: Loki's YAML API for rule groups, and Prometheus's status API."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -27,16 +27,19 @@ from loki_py.ruler.yaml_reading import RulesUnreadable, read_group, read_groups
 
 GROUP_BYTES_MAX = 1 << 20
 UNREADABLE = "unable to decoded rule group"
-"""Loki's message; `loki-py rules lint` says what is wrong."""
+"""Loki's error message for an unparsable group; `loki-py rules lint` gives details."""
 TEST_NAMESPACE = "test"
-"""A group that is posted to this namespace with a time parameter is tested, not stored.
-Loki's clients do not know this feature and send no time."""
+"""The namespace for dry runs of rule groups.
+
+A group that is posted here with `start`, `end` or `since` is tested instead of stored.
+Loki's clients never send these parameters, so their groups are stored as usual.
+"""
 
 router = APIRouter(route_class=LokiRoute)
 changes = APIRouter(route_class=TextRoute)
 
 trials = APIRouter(route_class=TextRoute)
-"""Routes that read a body but are served even if the API may not change rules."""
+"""Routes for dry runs; they are served even if changing rules by API is disabled."""
 
 Labels = Annotated[
     str,
@@ -64,13 +67,13 @@ _GROUP = {
         "content": {"application/yaml": {"schema": _GROUP_SCHEMA}},
     }
 }
-"""The request body in the OpenAPI document."""
+"""The OpenAPI description of a request body that holds a rule group."""
 
 
 def _with_legacy_path(
     route: Callable[..., Any], path: str, **options: Any
 ) -> Callable[..., Any]:
-    """Return a decorator that also serves the path that old clients use."""
+    """Return a decorator that registers a route at its current and legacy paths."""
 
     def decorate(function: Any) -> Any:
         route(f"/loki/api/v1/rules{path}", **options)(function)
@@ -205,7 +208,7 @@ async def _text_of(request: LokiRequest) -> str:
 
 
 async def _listing_of(groups: Sequence[NamedGroup], labels: str) -> Response:
-    """Return the groups with rules that have the labels, as YAML."""
+    """Return a YAML response with the groups, filtered by `labels`."""
     # Printing a thousand groups takes half a second.
     return _yaml(
         await asyncio.to_thread(print_namespaces, _filter_by_labels(labels, groups))

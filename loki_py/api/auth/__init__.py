@@ -1,4 +1,4 @@
-"""Who is calling, for which tenant, and whether that is allowed.
+"""Authentication and authorization: identify caller and tenant, and check rights.
 
 Reading order: `tenants`, `access`, `tokens`, `cookies`, `sites`, `audit`.
 """

@@ -15,7 +15,7 @@ from loki_py.config.security_schema import ANY_TENANT
 from loki_py.errors import AccessDenied
 
 AUTHORIZATION_CHARS_MAX = 8_192
-"""Longer headers are refused without being decoded."""
+"""The maximum length of an `Authorization` header; longer ones are refused unparsed."""
 
 
 class Access(Enum):
@@ -51,8 +51,8 @@ _RULES = ("/loki/api/v1/rules/{", "/api/prom/rules/{")
 def access_of(path: str, *, has_tenant: bool, is_change: bool = False) -> Access:
     """Return the right that a route needs.
 
-    Unless it is listed here, a route with a tenant needs `read`, and one about the
-    process needs `admin`.
+    By default, a route that has a tenant needs `read`, and any other route needs
+    `admin`.
 
     Args:
         is_change: whether the route has no GET. Changing rules needs `admin`.
@@ -70,8 +70,9 @@ class Gate:
     """What a route requires of its callers.
 
     Attributes:
-        has_tenant: whether the request is about a tenant.
-        accepts_several: whether it accepts several tenants, if that is enabled.
+        has_tenant: whether the route accesses a tenant's data.
+        accepts_several: whether a request may name several tenants, provided that
+            multi-tenant queries are enabled.
         name: the route's name in metrics.
     """
 
@@ -101,7 +102,7 @@ class Principal:
 
     @property
     def reads_metrics(self) -> bool:
-        """Whether metrics are allowed; the right to read all logs is enough."""
+        """Whether the token may read metrics; read access to all tenants is enough."""
         return "metrics" in self.scopes or ("read" in self.scopes and self.is_for_all)
 
 
@@ -109,7 +110,7 @@ NOBODY = Principal("anonymous", frozenset(), frozenset())
 
 
 class Caller(NamedTuple):
-    """The caller and the tenant of a request; "" if the route has no tenant."""
+    """The caller and tenant of a request; `tenant` is "" on routes without a tenant."""
 
     principal: Principal = NOBODY
     tenant: str = ""
@@ -120,7 +121,7 @@ class Guard:
     """Checks every request if security is on.
 
     Attributes:
-        find: returns the owner of the secret with this SHA-256.
+        find: returns the owner of a token, given the SHA-256 of the token's secret.
         verify: returns the owner of a token that an identity provider signed; raises
             AccessDenied.
     """
@@ -138,7 +139,7 @@ class Guard:
         Raises: AccessDenied with status 401.
         """
         token = _token_of(authorization)
-        # Timing this look-up can reveal only a hash, not the secret.
+        # A timing attack on this look-up can reveal only a hash, not the secret.
         found = self.find(sha256(token.encode()).digest())
         if found is not None:
             return found
@@ -154,9 +155,9 @@ class Guard:
             return NOBODY.name
 
     def admit(self, authorization: str, org_id: str, gate: Gate) -> Caller:
-        """Return the caller.
+        """Check the request's token against the route's gate, and return the caller.
 
-        With a token for one tenant, the tenant header is not necessary.
+        If the token is valid for exactly one tenant, the tenant header may be omitted.
 
         Raises: AccessDenied, TenantInvalid.
         """

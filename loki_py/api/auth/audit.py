@@ -18,10 +18,13 @@ REPEATS_S = 10.0
 """How often the number of repeated refusals is logged."""
 
 CALLERS_MAX = 100
-"""The most callers whose refusals are counted separately; others share a line."""
+"""The maximum number of callers whose refused requests are counted separately.
+
+Further callers are counted together, under the name `others`.
+"""
 
 QUERY_CHARS_MAX = 2_048
-"""The most characters of parameters that are logged."""
+"""The maximum length of the request parameters in one line of the audit log."""
 
 _REFUSED = "access denied"
 _SECRET_NAMES = re.compile("(?i)token|password|secret|authorization|api_?key")
@@ -33,7 +36,7 @@ _MODE = 0o640
 
 
 class AdminCall(msgspec.Struct, kw_only=True):
-    """One line of the log; the fields' names are its keys.
+    """One line of the audit log; the field names are the line's JSON keys.
 
     Attributes:
         who: the name of a token, the subject of a JWT, or `anonymous`.
@@ -62,8 +65,8 @@ class AuditLog:
     """Writes the audit log.
 
     Attributes:
-        file: JSON lines are appended here. If empty, they are events of our own log, at
-            the level `warn` so that they are rarely hidden.
+        file: the file that JSON lines are appended to. If empty, calls are written to
+            the server's log, at level `warn` so that the log level rarely hides them.
     """
 
     file: str = ""
@@ -78,8 +81,8 @@ class AuditLog:
     def note_refused(self, call: AdminCall) -> None:
         """Log a refused request.
 
-        If the same caller is refused repeatedly, only the number is logged from time to
-        time, so that a flood of requests does not hide others.
+        Repeated refusals of one caller are logged only as a periodic count, so that a
+        flood of requests does not drown out other log lines.
         """
         key = _key_of(call)
         if key not in self._repeats and len(self._repeats) >= CALLERS_MAX:

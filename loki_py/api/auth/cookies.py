@@ -1,7 +1,7 @@
 """The cookie in which a browser stores its user's token, hidden from scripts. Pure.
 
-Browsers keep such a cookie only over https and on localhost, and do not send it with
-requests of other sites' pages.
+Browsers accept this cookie only over https or on localhost, and do not send it with
+cross-site requests.
 """
 
 import re
@@ -9,7 +9,7 @@ import re
 from loki_py.api.auth.tenants import RawHeaders, only_value
 
 NAME = "__Host-loki_py"
-"""With this prefix, browsers accept the cookie only from and for this host."""
+"""The cookie's name; its `__Host-` prefix makes browsers restrict it to this host."""
 
 MAX_AGE_S = 30 * 86_400
 """How long a browser keeps a token unless its user logs out."""
@@ -20,20 +20,20 @@ _OWN_PAGES = {b"same-origin", b"none"}
 
 
 def fits_cookie(token: str) -> bool:
-    """Return whether a cookie can hold a token."""
+    """Return whether the token's length and characters are valid in a cookie."""
     return _TOKEN.fullmatch(token) is not None
 
 
 def cookie_of(token: str) -> str:
-    """Return the header value that stores a token in a browser; "" deletes it."""
+    """Return the `Set-Cookie` value for a token; an empty token deletes the cookie."""
     return f"{NAME}={token}; Max-Age={MAX_AGE_S if token else 0}{_ATTRIBUTES}"
 
 
 def authorization_of(headers: RawHeaders) -> str:
     """Return the `Authorization` header of a request, or the cookie's equivalent.
 
-    `api.auth.sites` has refused pages of other sites, except those that the settings
-    allow. Those must send their own token: the cookie is valid only for our own pages.
+    The cookie is valid only for requests from our own pages. Other sites get past
+    `api.auth.sites` only if the settings allow them, and must send their own token.
 
     Raises: ValidationFailed if a header has several different values.
     """

@@ -4,8 +4,8 @@ Any page can make its visitor's browser send requests to us. Such requests have
 headers that browsers add and pages cannot change. Requests without these headers, as
 scripts and agents send them, are not checked.
 
-The check comes before routing, so it covers every route. Only routes whose GET has no
-side effects accept links from other sites.
+The check comes before routing, so it covers every route. A link from another site is
+followed only if a GET of its target has no side effects.
 """
 
 import re
@@ -27,11 +27,11 @@ _OWN = {b"same-origin", b"none"}
 """Values of `Sec-Fetch-Site` for our own pages, and for URLs that a user typed."""
 
 _BROWSER_HEADERS = {b"origin", b"sec-fetch-site", b"referer", b"accept-language"}
-"""Headers that identify a browser. No page can suppress the last one."""
+"""Headers that reveal a browser. A page cannot suppress `Accept-Language`."""
 
 _PORTS = {"http": ":80", "https": ":443"}
 _HOST_SUFFIX = re.compile(r"\.?(:\d*)?$")
-"""The suffix of `Host`: a trailing dot and the port."""
+"""Matches the optional trailing dot and port of a `Host` header."""
 
 _RESERVED = (".localhost", ".local", ".internal", ".home.arpa", ".test")
 """Domain suffixes that nobody can register, so no foreign site can use them."""
@@ -51,8 +51,9 @@ class Sites:
 
     Attributes:
         origins: other sites that are allowed, such as `https://logs.example.com`.
-        checks_names: whether `Host` must be a name of this machine. With DNS rebinding,
-            a foreign site points its name at our address, so its pages look like ours.
+        checks_names: whether `Host` must be a name of this machine. This prevents DNS
+            rebinding, where a foreign site points its name at our address so that its
+            requests appear to be same-origin.
         names: names of this machine besides `localhost` and the like.
     """
 
@@ -69,7 +70,7 @@ class Sites:
         """Refuse a request that a page of another site sent.
 
         Args:
-            headers: by lower-case name.
+            headers: the request's headers, keyed by lower-case name.
             may_be_linked: returns whether a GET has no side effects, so that any page
                 may link to it.
 
@@ -80,7 +81,7 @@ class Sites:
         if origin in self.origins:
             return
         site = headers.get(b"sec-fetch-site")
-        # Browsers send this header only to https and to localhost.
+        # Browsers send `Sec-Fetch-Site` only over https or to localhost.
         if site is None and self.checks_names and not self._is_ours(host):
             raise AccessDenied(
                 f"Host is '{host}', which is not a name of this machine; "

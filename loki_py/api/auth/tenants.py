@@ -11,7 +11,7 @@ RawHeaders: TypeAlias = Iterable[tuple[bytes, bytes]]
 """The headers of a request, with lower-case names."""
 
 TENANTS_CACHED_MAX = 10_000
-"""The most tenant names whose validation is cached."""
+"""The maximum number of validated tenant names that are cached."""
 
 SEPARATOR = "|"
 """Separates several tenants in a header."""
@@ -20,8 +20,8 @@ SEPARATOR = "|"
 def only_value(headers: RawHeaders, name: bytes) -> str:
     """Return the value of a header, "" if the request has none.
 
-    Raises: ValidationFailed if it has several different values, because a proxy may
-        have checked a different one than we would use.
+    Raises: ValidationFailed if the header has several different values, because a proxy
+        may have checked one value while we would use another.
     """
     found = {value for each, value in headers if each == name}
     if len(found) > 1:

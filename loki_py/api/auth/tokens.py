@@ -26,19 +26,19 @@ ALGORITHMS = (
     *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     *("ES256", "ES384", "ES512", "EdDSA"),
 )
-"""Only asymmetric algorithms: the public key that verifies tokens cannot sign them."""
+"""The accepted JWT algorithms; all are asymmetric, so our keys cannot sign tokens."""
 
 TOKENS_CACHED_MAX = 10_000
-"""The most verified tokens that are cached until expiry; verifying takes 0.1 ms."""
+"""The maximum number of verified JWTs cached until expiry; verifying takes 0.1 ms."""
 
 _RSA_ALGORITHMS = frozenset(each for each in ALGORITHMS if each[:2] in {"RS", "PS"})
-"""Algorithms allowed for an RSA key without `alg`. Other key types have only one."""
+"""The algorithms allowed for an RSA key without `alg`; other key types imply theirs."""
 
 _SCOPES = frozenset(get_args(ScopeName))
 
 
 class TokenRegistry:
-    """Our own tokens, by the hashes of their secrets.
+    """The tokens that the server is configured with, keyed by their secrets' hashes.
 
     Args:
         fixed: the tokens in the settings.
@@ -57,7 +57,7 @@ class TokenRegistry:
     def load(self) -> None:
         """Read the file; tokens that are no longer in it are refused from now on.
 
-        Raises: ConfigInvalid; the tokens stay as they were.
+        Raises: ConfigInvalid, in which case the previous tokens stay in use.
         """
         try:
             tokens = self._fixed + parse_tokens(text_of(Path(self._path).read_bytes()))
@@ -68,7 +68,7 @@ class TokenRegistry:
 
 
 def principals_of(tokens: Iterable[TokenConfig]) -> Mapping[bytes, Principal]:
-    """Return the owners of tokens by the SHA-256 of their secrets."""
+    """Return a map from the SHA-256 of each token's secret to the token's owner."""
     return {
         bytes.fromhex(token.sha256): Principal(
             token.name, frozenset(token.tenants), frozenset(token.scopes)
@@ -104,7 +104,7 @@ class JwtVerifier:
     def load(self) -> None:
         """Read the key file; if it has changed, every token is checked again.
 
-        Raises: ConfigInvalid; the keys stay as they were.
+        Raises: ConfigInvalid, in which case the previous keys stay in use.
         """
         path = Path(self.config.jwks_file)
         try:
@@ -132,7 +132,7 @@ class JwtVerifier:
         return principal
 
     def _claims_of(self, token: str) -> Mapping[str, Any]:
-        import jwt  # noqa: PLC0415  # slow, and needed only for such tokens
+        import jwt  # noqa: PLC0415  # slow to import, and needed only for JWTs
 
         reason: Exception = AccessDenied("its signing key is unknown")
         try:
@@ -186,7 +186,7 @@ def _keys_of(document: object) -> Sequence[_Key]:
 
     Raises: ValueError if there is no such key.
     """
-    import jwt  # noqa: PLC0415  # slow, and needed only for such tokens
+    import jwt  # noqa: PLC0415  # slow to import, and needed only for JWTs
 
     given = document.get("keys") if isinstance(document, dict) else None
     if not isinstance(given, list):

@@ -1,4 +1,4 @@
-"""Read request bodies, with a size limit per body and one for their total."""
+"""Read request bodies, limiting the size of each body and of all bodies together."""
 
 from dataclasses import dataclass, field
 from typing import Self
@@ -16,7 +16,7 @@ class BytesInFlight(Quota):
 
 @dataclass(slots=True)
 class BodyReservation:
-    """Counts the bytes of one request, until the end of its `with` block."""
+    """Holds one request's share of `BytesInFlight` until its `with` block ends."""
 
     inflight: BytesInFlight
     tenant: str = ""
@@ -49,7 +49,7 @@ async def read_body(
     Raises:
         BodyTooLarge: as soon as more than `bytes_max` is announced or received.
         Overloaded: as soon as the limit on bytes in flight is exceeded.
-        ClientGone: the connection closed first.
+        ClientGone: the connection closed before the body was complete.
     """
     check_body_bytes(declared, bytes_max=bytes_max)
     message = await receive()

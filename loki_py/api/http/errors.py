@@ -23,7 +23,7 @@ from loki_py.errors import (
 CLIENT_GONE_STATUS = 499
 RETRY_LATER = {429, 503}
 RETRY_AFTER_S = 1
-"""The default of `Retry-After`."""
+"""The default value of the `Retry-After` header."""
 
 TIMEOUT_TEXT = (
     "request timed out, decrease the duration of the request or add more label"
@@ -44,7 +44,7 @@ class Failure:
     """The response to a failed request.
 
     Attributes:
-        is_server_error: whether to log the error, because it is our fault.
+        is_server_error: whether the server is at fault; such errors are logged.
         is_unexpected: whether the exception is not from `loki_py.errors`.
     """
 

@@ -14,7 +14,7 @@ _STYLE = (
 
 
 def page_of(title: str, body: str) -> str:
-    """Return the page around `body`, which is HTML with user input escaped."""
+    """Wrap `body` in an HTML page; the caller must escape any user input in `body`."""
     return (
         "<!doctype html><html lang=en><head><meta charset=utf-8>"
         f"<title>{escape(title)}</title><style>{_STYLE}</style></head><body>"

@@ -1,8 +1,9 @@
-"""Parameters that several routes share: a type, a description and a parser each.
+"""Request parameters that several routes share, with their parsers and descriptions.
 
-A parser raises its error with Loki's message at once, so the first invalid parameter
-decides the response. Route functions therefore declare parameters in Loki's order. If
-one depends on another, as `start` does on `end`, one FastAPI dependency reads both.
+A parser raises an error with Loki's message at once, so the first invalid parameter
+decides the response. Route functions therefore declare parameters in the order in which
+Loki checks them. If a parameter depends on another, as `start` does on `end`, a single
+FastAPI dependency reads both.
 """
 
 import math
@@ -39,7 +40,7 @@ _RFC3339 = re.compile(
 
 
 def parse_tags(header: str) -> dict[str, str]:
-    """Return the tags of `X-Query-Tags: name=value,…`; other parts are ignored."""
+    """Parse the header `X-Query-Tags: name=value,…`, ignoring malformed items."""
     pairs = (part.partition("=") for part in header.split(","))
     return {
         name.strip().lower(): value.strip()
@@ -49,9 +50,9 @@ def parse_tags(header: str) -> dict[str, str]:
 
 
 def parse_time(text: str, *, default_ns: int) -> int:
-    """Return unix nanoseconds of float seconds, an integer, or an RFC 3339 time.
+    """Parse float seconds, an integer or an RFC 3339 time into unix nanoseconds.
 
-    An integer of at most ten characters is seconds, a longer one nanoseconds.
+    An integer of up to ten characters means seconds; a longer one means nanoseconds.
 
     Raises: ValidationFailed.
     """
@@ -86,7 +87,7 @@ def _clamped(time_ns: int) -> int:
 
 
 def parse_duration(text: str) -> int:
-    """Return the nanoseconds of a Prometheus duration: `5m`, `1h30m`, `0`."""
+    """Parse a Prometheus duration, such as `5m`, `1h30m` or `0`, into nanoseconds."""
     try:
         return parse_prometheus_duration(text)
     except TextInvalid as error:
@@ -94,7 +95,7 @@ def parse_duration(text: str) -> int:
 
 
 def parse_seconds_or_duration(text: str) -> int:
-    """Return the nanoseconds of float seconds or a Prometheus duration."""
+    """Parse float seconds or a Prometheus duration into nanoseconds."""
     if _FLOAT.fullmatch(text):
         duration_ns = float(text) * NS_PER_S
         if math.isnan(duration_ns):
@@ -224,7 +225,10 @@ Since = Annotated[
 async def times_of(
     request: LokiRequest, start: Start = "", end: End = "", since: Since = ""
 ) -> Times:
-    """Return start and end; the default start is `since`, or 1 hour, before the end."""
+    """Parse the time range.
+
+    By default, the range starts `since` before its end, or 1 hour if `since` is absent.
+    """
     now_ns = request.now_ns()
     name = "since"
     try:
@@ -243,8 +247,8 @@ async def ordered_times_of(
 ) -> Times:
     """Return start and end, and check that the start is not after the end.
 
-    It calls `times_of` instead of depending on it, because each dependency makes every
-    query slower.
+    `times_of` is called directly, not through `Depends`, because each FastAPI
+    dependency makes every query slower.
 
     Raises: ValidationFailed.
     """

@@ -1,4 +1,4 @@
-"""Serve every route below `server.http_path_prefix` too.
+"""Also serve every route under the URL prefix `server.http_path_prefix`.
 
 The routes stay reachable without the prefix, for health checks and for clients that do
 not come through the proxy.
@@ -33,7 +33,7 @@ def with_path_prefix(
             await _redirect_to_folder(scope, send)
             return
         inner = path[len(prefix) :] if path.startswith(f"{prefix}/") else None
-        # With the prefix /loki, /loki/api/v1/push is already a route; keep it.
+        # Do not strip a prefix such as /loki from a route such as /loki/api/v1/push.
         if inner is None or (not await has_route(inner) and await has_route(path)):
             await app(scope, receive, send)
             return
@@ -60,7 +60,7 @@ def _prefixed(
 
 
 async def _redirect_to_folder(scope: Scope, send: Send) -> None:
-    """Add the slash that the web UI's relative URLs need."""
+    """Redirect to the path with a trailing slash, which the UI's relative URLs need."""
     query = scope["query_string"]
     location = scope["path"].encode() + b"/" + (b"?" + query if query else b"")
     headers = [(b"location", location), (b"content-length", b"0")]

@@ -1,7 +1,7 @@
-"""A request as Go's net/http reads it: one set of parameters from the URL and the form.
+"""A request class that merges URL and form parameters, as Go's net/http does.
 
-So a route declares its parameters once, as FastAPI's `Query`, and GET and form POST
-accept the same parameters.
+A route therefore declares its parameters once, as FastAPI's `Query`, and accepts them
+both in the URL of a GET and in the form of a POST.
 """
 
 import re
@@ -23,16 +23,19 @@ from loki_py.model.labels import quote
 
 FORM_TYPE = "application/x-www-form-urlencoded"
 BODY_BYTES_MAX = 10 << 20
-"""Larger bodies are rejected; Go has the same limit for forms."""
+"""The maximum size of a request body; Go has the same limit for forms."""
 
 FIELDS_MAX = 10_000
-"""More parameters than this are refused."""
+"""The maximum number of parameters in a query string or a form."""
 
 FORMS_BYTES_MAX = 64 << 20
 """The limit on the total size of all form bodies that are being read."""
 
 RESPONSES_BYTES_MAX = 512 << 20
-"""The limit on all responses that are being sent; one counts for at most half of it."""
+"""The limit on the total size of all responses that are being sent.
+
+Each response counts as at most half of this limit, however large it is.
+"""
 
 LISTENER = "loki_py.listener"
 """The key of the `ListenerState` in the scope of a request."""
@@ -45,7 +48,8 @@ class ListenerState:
     """The state that all requests of one listener share.
 
     Attributes:
-        forms, responses: memory limits for all tenants together.
+        forms, responses: the memory quotas for request bodies and for responses, shared
+            by all tenants.
     """
 
     context: ApiContext
@@ -57,7 +61,7 @@ class ListenerState:
 
 
 class Parameters(QueryParams):
-    """Parameters by name; the first value of a name counts, not the last."""
+    """Request parameters; if a name is repeated, its first value wins, not its last."""
 
     def __init__(self, pairs: Iterable[tuple[str, str]] = ()) -> None:
         super().__init__(in_order := list(pairs))
@@ -71,14 +75,14 @@ class Parameters(QueryParams):
 
 
 class LokiRequest(Request):
-    """A request whose parameters are those of its URL and of its form body.
+    """A request whose parameters come from both its URL and its form body.
 
     Attributes:
         parameters: empty until `read` has returned.
-        caller: the sender, set once it is admitted.
+        caller: the sender, set once the access check has passed.
         right: aborts the response when the caller loses access.
         holding: the memory reservation for its response.
-        job: accounts work on threads to its tenant.
+        job: charges the request's work on threads to the request's tenant.
     """
 
     parameters = Parameters()
@@ -106,7 +110,7 @@ class LokiRequest(Request):
         return self.parameters
 
     def now_ns(self) -> int:
-        """Return unix nanoseconds by the clock of the process."""
+        """Return the current time in unix nanoseconds, from the process's clock."""
         return self.context.clock.now_ns()
 
     async def read(
@@ -118,7 +122,7 @@ class LokiRequest(Request):
             bodies: the shared quota that the body counts against while it is read.
             may_be_form: whether a body with a form's content type is parsed as one.
 
-        Raises: as `read_body` and `parameters_of`.
+        Raises: the errors of `read_body` and `parameters_of`.
         """
         query = self.scope["query_string"].decode("latin-1")
         kind = self.headers.get("content-type", "").partition(";")[0].strip().lower()

@@ -1,4 +1,4 @@
-"""Responses with encoded JSON, as a whole or streamed in batches."""
+"""JSON responses, sent either in one piece or streamed in batches."""
 
 import asyncio
 import gzip
@@ -14,16 +14,19 @@ from loki_py.model.batch import total_bytes_of
 from loki_py.model.results import Data, Matrix, Streams, Vector
 
 METHODS = ("GET", "POST", "DELETE", "HEAD")
-"""The methods that routes may have, in the order in which they are listed."""
+"""The HTTP methods that routes may have, in the order used by `Allow` and OpenAPI."""
 
 COMPRESS_BYTES_MIN = 1_400
-"""Smaller responses fit into one packet even if they are not compressed."""
+"""The minimum size of a response to compress; smaller ones fit into a packet anyway."""
 
 THREAD_BYTES_MIN = 64 << 10
 """Responses of at least this size are compressed on a thread."""
 
 VALUES_AT_ONCE_MAX = 2_000
-"""The most points, names or kB of lines that are encoded on the event loop."""
+"""The largest result that is encoded on the event loop instead of on a thread.
+
+The size is counted in points, names or kB of log lines.
+"""
 
 _GZIP_LEVEL = 1
 _GZIP_WBITS = 16 + zlib.MAX_WBITS
@@ -34,8 +37,8 @@ class EncodedResponse(Response):
 
     Attributes:
         batches: used instead of `body`; each is encoded on a thread when it is sent.
-        source_bytes: size of the result that the batches are encoded from; it stays in
-            memory until the last batch is sent.
+        source_bytes: the size of the result that the batches are encoded from. That
+            result stays in memory until the last batch is sent.
     """
 
     media_type = "application/json; charset=UTF-8"
@@ -88,7 +91,7 @@ async def encoded(encode: Callable[[], bytes], *, values_count: int) -> bytes:
 async def encoded_result(
     data: Data, stats: Mapping[str, Any], warnings: Sequence[str] = ()
 ) -> bytes:
-    """Return the response to a query."""
+    """Encode a query result as JSON, on a thread if the result is large."""
     match data:
         case Streams():
             count = len(data) + total_bytes_of(data.line) // 1_000

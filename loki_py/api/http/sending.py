@@ -12,10 +12,10 @@ from loki_py.api.context import TokenWatch
 from loki_py.api.http.responses import EncodedResponse
 
 SLICE_BYTES_MAX = 256 << 10
-"""The most bytes written at once; the write timeout applies to each slice."""
+"""The maximum size of one write; the write timeout applies to each such slice."""
 
 ABORTED_STATUS = 500
-"""The status counted for a response that our own error aborted midway."""
+"""The status recorded in metrics if a server error aborts a response midway."""
 
 
 @dataclass(slots=True)
@@ -65,7 +65,7 @@ def in_slices(response: Response, token_watch: TokenWatch) -> Response:
 
 
 async def _produced_on_thread(batches: Iterator[bytes]) -> AsyncIterator[bytes]:
-    """Yield the batches; each is produced on a thread, accounted to the tenant."""
+    """Yield the batches, producing each on a thread and charging it to the tenant."""
     while (batch := await asyncio.to_thread(next, batches, None)) is not None:
         yield batch
 
@@ -79,9 +79,9 @@ async def _slices(
 ) -> AsyncIterator[bytes | memoryview]:
     """Yield the batches in slices; end when the connection has accepted the last one.
 
-    A connection accepts the next slice, even an empty one, only when most of the
-    previous one has been sent. A lost connection accepts everything without blocking,
-    so we yield after each slice to the task that watches for a disconnect.
+    Writing a slice, even an empty one, blocks until most of the previous slice has been
+    sent. Writes to a lost connection never block, so after each slice we let the event
+    loop run the task that watches for a disconnect.
 
     Raises: AccessDenied once the caller loses access.
     """

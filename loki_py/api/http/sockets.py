@@ -22,7 +22,8 @@ def is_socket(scope: Scope) -> bool:
 def with_sockets(app: ASGIApp) -> ASGIApp:
     """Wrap the application so that it receives handshakes as GET requests.
 
-    It either refuses the handshake with an HTTP response, or sends `websocket.accept`.
+    The application either refuses a handshake with an HTTP response, or sends
+    `websocket.accept`.
     """
 
     async def entry(scope: Scope, receive: Receive, send: Send) -> None:

@@ -1,4 +1,4 @@
-"""Access for other query engines.
+"""Interfaces through which external query engines access the logs.
 
 `iceberg` is the REST catalog, `flight` the Arrow Flight listener.
 """

@@ -1,7 +1,7 @@
 """Arrow Flight: `DoGet` exports a query, and `DoPut` pushes batches.
 
-Flight calls us on its own threads. They hand each step to the event loop, where callers
-are admitted and limited in the same way as HTTP callers.
+The Flight library runs our handlers on its own threads. The handlers pass their work to
+the event loop, which applies the same access checks and limits as for HTTP requests.
 """
 
 import asyncio
@@ -46,7 +46,7 @@ from loki_py.wire.push_arrow import FORMAT, decode_batch
 T = TypeVar("T")
 
 BATCHES_WAITING_MAX = 2
-"""The most batches that an export queues between the query and the connection."""
+"""The maximum number of batches that an export has produced but not yet sent."""
 
 COMMAND_BYTES_MAX = 1 << 20
 POINTS_MAX = 11_000
@@ -86,7 +86,7 @@ class _Put(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class _AdmittedCall(flight.ServerMiddleware):  # type: ignore[misc]
-    """An admitted call."""
+    """The tenant and token of a Flight call that has passed the access check."""
 
     def __init__(self, tenant: str, token_watch: TokenWatch) -> None:
         super().__init__()
@@ -141,7 +141,7 @@ class FlightService:
     _server: _FlightServer | None = None
 
     async def start(self) -> None:
-        """Raise NotReady if the port cannot be used."""
+        """Start listening; raise NotReady if the port cannot be used."""
         self._loop = asyncio.get_running_loop()
         host, tls = self.settings.http_listen_address, self.settings.http_tls_config
         options = await asyncio.to_thread(_tls_options_of, tls)
@@ -154,7 +154,7 @@ class FlightService:
         _log.info("listening for Arrow Flight", address=address)
 
     async def stop(self) -> None:
-        """Abort the exports. Flight would wait for idle clients; we do not."""
+        """Abort running exports, and stop without waiting for idle Flight clients."""
         self._is_stopping = True
         if self._server is not None:
             closing = threading.Thread(target=self._server.shutdown, daemon=True)
@@ -221,7 +221,7 @@ class FlightService:
     def _exported(
         self, call: _AdmittedCall, ticket: _Ticket, schema: "pa.Schema"
     ) -> Iterator[Any]:
-        """Yield the batches; then, if there are warnings, an empty one with them."""
+        """Yield the query's batches, then an empty batch that carries any warnings."""
         batches: queue.Queue[pa.RecordBatch | None] = queue.Queue(BATCHES_WAITING_MAX)
         request = RangeRequest(ticket.query, ticket.start, ticket.end, ticket.step, 1)
         has_ended = threading.Event()
@@ -268,7 +268,10 @@ class FlightService:
 
     @contextlib.contextmanager
     def _handling(self, gate: Gate, *, counts_success: bool = True) -> Iterator[None]:
-        """Count a call, and convert errors to Flight errors with the HTTP status."""
+        """Record a call in metrics, and convert its errors to Flight errors.
+
+        Each Flight error carries the equivalent HTTP status.
+        """
         context, status = self.context, CLIENT_GONE_STATUS
         started_ns = context.clock.monotonic_ns()
         try:

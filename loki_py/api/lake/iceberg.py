@@ -1,7 +1,8 @@
 """A read-only Iceberg REST catalog: a namespace for each tenant, with one table.
 
 The tenant is in the path, because most engines can send a token but no other header.
-So the routes admit any token, and each checks the tenant itself.
+So the general access check accepts any valid token here, and each route checks access
+to the tenant itself.
 """
 
 import asyncio

@@ -12,12 +12,15 @@ from loki_py.model.batch import EntryBatch
 from loki_py.wire.bodies import Decoder, PlainBody
 
 SMALL_BYTES_MAX = 2 << 20
-"""Bodies up to this size, decompressed, are decoded in this process."""
+"""The maximum decompressed size of a body that is decoded in the server process.
+
+Larger bodies are decoded in a worker process; see `large_bodies`.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class PushCaps:
-    """The size limits per body and for all bodies, and the decoder process."""
+    """The size limits of push bodies, and the worker process for large bodies."""
 
     body_bytes_max: int
     decoded_bytes_max: int
@@ -27,10 +30,10 @@ class PushCaps:
 
 @dataclass(slots=True)
 class PushBody:
-    """A `distributor.group_work.RawBody`.
+    """The undecoded body of a push; implements `distributor.group_work.RawBody`.
 
     Attributes:
-        arguments: those of `Decoder.plain`, except for the limit.
+        arguments: the keyword arguments of `Decoder.plain`, except `decoded_bytes_max`.
         holding: the memory reservation of its request.
     """
 
@@ -62,7 +65,7 @@ class PushBody:
         self.holding.add(size_bytes)
 
     async def decoded_separately(self) -> EntryBatch:
-        data, self.data = self.data, b""  # to be freed while the entries are stored
+        data, self.data = self.data, b""  # so that the body can be freed early
         decoded = await self.caps.large.decode(
             self.decoder,
             self.holding.tenant,
@@ -74,7 +77,7 @@ class PushBody:
         return decoded.batch
 
     async def decoded(self) -> EntryBatch:
-        """Decode the body outside any group, and reserve its size."""
+        """Decode this body alone, not in a push group, and reserve its decoded size."""
         if (plain := self.plain()) is None:
             return await self.decoded_separately()
         self.reserve(len(plain.data))

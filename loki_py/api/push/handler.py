@@ -1,4 +1,4 @@
-"""Pushes: the only route without FastAPI, because it is called most.
+"""The push handler; it bypasses FastAPI because pushes are the most frequent request.
 
 A push uses no router, no middleware and no request object: its headers are read once,
 its body is read up to a limit, and the response is two ASGI messages. OTLP over HTTP
@@ -36,10 +36,10 @@ IDLE_KEY = "loki_py.idle_s"
 """The key of `PushedBody.idle_s` in a request's scope, if the server provides it."""
 
 REFUSED_BYTES_PER_S = 16 << 20
-"""How fast a connection may send lines that are over the rate limit."""
+"""The rate to which a connection is slowed while its pushes exceed the rate limit."""
 
 REFUSED_S_MAX = 2.0
-"""The longest delay of the response to such a push."""
+"""The maximum delay of the response to a push that exceeds the rate limit."""
 
 _NO_CONTENT = {"type": "http.response.start", "status": 204, "headers": []}
 _EMPTY = {"type": "http.response.body", "body": b""}
@@ -53,7 +53,8 @@ class PushedBody(NamedTuple):
     """A body as it was received, and the headers that say how to decode it.
 
     Attributes:
-        idle_s: how long its connection had been idle after a response.
+        idle_s: how long the connection was idle between the previous response and this
+            request.
     """
 
     body: bytes
@@ -81,8 +82,8 @@ class Acceptor:
     """Stores pushes of one format.
 
     Attributes:
-        format: its name in metrics.
-        how: returns further arguments of the decoder, for a tenant and a path.
+        format: the format's name in metrics.
+        how: returns extra keyword arguments for the decoder, given a tenant and a path.
     """
 
     decoder: Decoder
@@ -97,15 +98,15 @@ class Acceptor:
     ) -> bytes | None:
         """Read, decode and store one push; return the result of `Destination.push`.
 
-        A rate limit error is delayed in proportion to the size of the push. The client
-        may retry at once, and reading and decoding retries would delay other tenants.
+        A rate limit error is delayed in proportion to the size of the push. Otherwise
+        the client could retry at once, and its retries would slow down other tenants.
 
-        Raises: as `read` and `Distributor.push`.
+        Raises: the errors of `read` and `Distributor.push`.
         """
         try:
             return await self._stored(tenant, read, path)
         except IngestionRateExceeded as error:
-            # Its traceback would keep the decoded entries in memory meanwhile.
+            # The traceback would keep the decoded entries in memory during the sleep.
             refusal = error.with_traceback(None)
         await asyncio.sleep(
             min(refusal.size_bytes / REFUSED_BYTES_PER_S, REFUSED_S_MAX)
@@ -129,11 +130,11 @@ class Acceptor:
 
 @dataclass(frozen=True, slots=True)
 class Dialect:
-    """The routes of a format, and how they report failed pushes.
+    """The routes of one push format, and how those routes report failures.
 
     Attributes:
-        routes: the names of the routes in metrics, by path.
-        event: the event in our log.
+        routes: maps each path to the route's name in metrics.
+        event: the message that is logged when a push fails.
         failure_of: returns the response to an exception.
         body_of: returns the body of that response.
     """
@@ -147,7 +148,7 @@ class Dialect:
 
 @dataclass(frozen=True, slots=True)
 class PushRoute:
-    """Handles `POST` on the paths of a format."""
+    """The ASGI application that handles `POST` requests for one push format."""
 
     acceptor: Acceptor
     dialect: Dialect

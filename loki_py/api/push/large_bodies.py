@@ -1,8 +1,8 @@
 """Decode large bodies in a separate process, so that other requests do not wait.
 
-Some formats hold the GIL while they are decoded, up to a second for 100 MB, so a thread
-would not help. `app/body_process.py` starts on demand and ends when it is idle. It
-decodes one body at a time, scheduled fairly among tenants.
+Decoding some formats holds the GIL, for up to a second per 100 MB, so a thread would
+not help. The worker process, `app/body_process.py`, starts on demand and exits when it
+is idle. It decodes one body at a time, and tenants take turns.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from loki_py.errors import Overloaded
 from loki_py.wire.bodies import DecodedPush, Decoder
 
 IDLE_S = 60.0
-"""How long the process waits for the next large body."""
+"""How long the worker process may be idle before it is stopped."""
 
 MODULE = "loki_py.app.body_process"
 

@@ -1,6 +1,7 @@
 """OTLP logs over HTTP: pushes with their own body and error formats.
 
-An error is a protobuf google.rpc.Status with a message; its code is the HTTP status.
+An error response has a protobuf google.rpc.Status as its body. That body holds only the
+message; the HTTP status serves as the error code.
 Internal errors are 503, because exporters do not retry after a 500.
 """
 
@@ -46,7 +47,7 @@ def otlp_acceptor(
 def otlp_failure_of(error: Exception) -> Failure:
     """Return the response to an export that raised `error`.
 
-    A request without a tenant or token gets Loki's plain text.
+    A request without a tenant or token gets a plain-text error, as in Loki.
     """
     failure = failure_of(error)
     if failure.status == UNAUTHORIZED:

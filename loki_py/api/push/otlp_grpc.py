@@ -1,4 +1,4 @@
-"""OTLP logs over gRPC: the responses to calls.
+"""Handle OTLP export calls over gRPC, and build their responses.
 
 Loki has no such listener, so responses follow OpenTelemetry's specification. If only
 some records are invalid, the response is a partial success, which clients do not
@@ -28,7 +28,7 @@ ROUTE = f"/{SERVICE}/Export"
 METHOD = "gRPC"
 NO_RECORDS_STATUS = 422
 TEXT_BYTES_MAX = 2_048
-"""The most bytes of an error text, because clients accept 8 KiB of trailers."""
+"""The maximum size of an error message; clients accept only 8 KiB of gRPC trailers."""
 
 _GZIP_MAGIC, _ZLIB_MAGIC = b"\x1f\x8b", b"\x78"
 
@@ -67,7 +67,7 @@ ReadMessage: TypeAlias = Callable[[str], Awaitable[bytes]]
 
 @dataclass(frozen=True, slots=True)
 class OtlpCalls:
-    """Handles calls; does not depend on the gRPC library."""
+    """Handles OTLP export calls, without depending on the gRPC library."""
 
     acceptor: Acceptor
     throttle: Throttle = field(default_factory=Throttle)
@@ -75,7 +75,7 @@ class OtlpCalls:
     async def export(
         self, metadata: Sequence[tuple[str, Any]], read: ReadMessage, *, client: str
     ) -> ExportResponse:
-        """Handle a call from this address; the caller is checked before `read`."""
+        """Handle a call from address `client`; check access before calling `read`."""
         headers = [(name, text) for name, text in metadata if isinstance(text, str)]
         context = self.acceptor.context
         started_ns = context.clock.monotonic_ns()
@@ -120,7 +120,8 @@ class OtlpCalls:
 def encoding_of(message: bytes) -> str:
     """Return how a message is compressed, as a `Content-Encoding`.
 
-    An uncompressed request begins with field 1, so it cannot be mistaken for these.
+    An uncompressed message begins with the tag of protobuf field 1, which differs from
+    the magic bytes of gzip and zlib.
     """
     if message.startswith(_GZIP_MAGIC):
         return "gzip"

@@ -73,7 +73,7 @@ class OtlpGrpc:
             await self._listener.stop()
 
     async def listening(self) -> None:
-        """Wait until calls are accepted, or until that has failed."""
+        """Wait until the server accepts calls, or has failed to start."""
         if self._starting is not None:
             await asyncio.shield(self._starting)
 
@@ -104,7 +104,7 @@ def _import_server() -> type["OtlpGrpcServer"]:
 
 
 def _check_free(address: str, port: int) -> None:
-    """Bind the port for a moment.
+    """Check that the port is free, by binding it briefly.
 
     Raises: OSError if it is in use or the address is not ours.
     """

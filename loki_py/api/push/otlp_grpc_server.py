@@ -1,11 +1,11 @@
 """The gRPC server for OTLP; the only module of the API that imports gRPC.
 
-gRPC's decompression has no size limit, so it is off: we decompress messages ourselves,
-under the limits of pushes. The caller is checked before its message is read, and a
-limited number of messages is read at once, shared fairly among tenants.
+gRPC's decompression has no size limit, so we turn it off and decompress messages
+ourselves, under the size limits for pushes. Access is checked before a message is read.
+Only a limited number of messages are read at once; tenants share these slots fairly.
 
-We also count calls ourselves: when gRPC's own limit is exceeded, its response does not
-mark the call as retryable, so exporters would drop their logs.
+We also limit concurrent calls ourselves. gRPC's own limit rejects calls with an error
+that is not marked as retryable, so exporters would drop their logs.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from loki_py.config.schema import OtlpConfig, ServerConfig
 from loki_py.errors import ClientGone, NotReady, Overloaded, ValidationFailed
 
 READS_MAX = 32
-"""The most messages that are read concurrently; others wait."""
+"""The maximum number of messages that are read concurrently; further calls wait."""
 
 READ_S_MAX = 10.0
 """The timeout for reading a message, including the wait for a slot."""
@@ -55,7 +55,7 @@ class OtlpGrpcServer:
                 ("grpc.keepalive_permit_without_calls", 1),
                 ("grpc.http2.min_recv_ping_interval_without_data_ms", PING_MS_MIN),
                 ("grpc.http2.max_frame_size", FRAME_BYTES_MAX),
-                # Further calls of one connection wait on the caller's side.
+                # A client queues any calls beyond this limit per connection.
                 ("grpc.max_concurrent_streams", calls_max),
             ],
         )

@@ -1,5 +1,5 @@
 """The routes that read logs.
 
-Routes: `queries`, `labels`, `index`, `insights`, `tail`. Their responses: `encode`,
-`numbers`, `stats`, and `legacy` for the old API.
+The routes are in `queries`, `labels`, `index`, `insights` and `tail`. Their responses
+are built by `encode`, `numbers`, `stats` and, for the old API, `legacy`.
 """

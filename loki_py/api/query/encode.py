@@ -27,7 +27,7 @@ from loki_py.model.results import (
 )
 
 STREAMED_ROWS_MIN = 5_000
-"""Log results with more rows are sent in batches while they are encoded."""
+"""Log results with more rows than this are encoded and sent batch by batch."""
 
 BATCH_ROWS = 2_000
 BATCH_BYTES = 1 << 20
@@ -51,7 +51,7 @@ def encode_json(value: Any) -> bytes:
     """Return JSON in which characters with a meaning in HTML are escaped."""
     encoded = _encoder.encode(value)
     for plain, escaped in _ESCAPES:
-        # Most responses contain none, and searching for a byte is fast.
+        # Most responses need no escaping, and searching for one byte is fast.
         if plain[0] in encoded:
             encoded = encoded.replace(plain, escaped)
     return encoded
@@ -71,7 +71,7 @@ def encode_batches(
     *,
     batch_rows: int = BATCH_ROWS,
 ) -> Iterator[bytes]:
-    """Yield the same response in batches, so that many lines need little memory."""
+    """Yield a query's response in batches, so that large results need little memory."""
     fields: dict[str, Any] = {"resultType": type(data).__name__.lower()}
     if isinstance(data, Streams) and data.categories is not None:
         fields["encodingFlags"] = [CATEGORIZE_LABELS]
@@ -143,7 +143,7 @@ def _encoded_streams(data: Streams, batch_rows: int) -> Iterator[bytes]:
 
 
 def _printed(data: Streams, rows: slice) -> tuple[memoryview, Rows]:
-    """Return the JSON of entries, each after a comma, and their offsets in it."""
+    """Return the entries as JSON, each preceded by a comma, and each entry's offset."""
     lines = data.line[rows]
     count, text = len(lines), bytes_of(lines)
     extra = text[:0]
@@ -172,7 +172,11 @@ def _printed(data: Streams, rows: slice) -> tuple[memoryview, Rows]:
 def shown_categories(
     categories: Categories, rows: slice = slice(None)
 ) -> tuple[list[dict[str, dict[str, str]]], Rows]:
-    """Return the distinct category objects (third element) and each entry's index."""
+    """Return the distinct category objects, and the index of each entry's object.
+
+    The category object is the third element of an entry in a response. It holds the
+    entry's structured metadata and parsed labels.
+    """
     width = len(categories.parsed)
     code = (
         categories.structured_metadata_index[rows] * width

@@ -115,7 +115,7 @@ async def fields_request(
         str, POSITIVE, Query(description="The same, if `limit` is not given.")
     ] = "",
 ) -> FieldsRequest:
-    """Return the query whose lines are searched for fields."""
+    """Return the parameters of a request for detected fields."""
     fields_max = parse_limit(limit or field_limit, default=FIELDS_DEFAULT)
     return FieldsRequest(query, *times, line_limit, fields_max)
 

@@ -1,4 +1,4 @@
-"""Routes of insights: the top values and patterns of a log query, and what changed."""
+"""Routes that analyse a log query: its top values, its patterns, and what changed."""
 
 from dataclasses import replace
 from functools import partial

@@ -1,4 +1,4 @@
-"""Routes about labels and series: their names, their values, label sets."""
+"""Routes that list label names, label values and the label sets of streams."""
 
 from collections.abc import Sequence
 from typing import Annotated
@@ -14,7 +14,7 @@ from loki_py.errors import ValidationFailed
 from loki_py.querier.requests import MetadataRequest
 
 SELECTORS_MAX = 200
-"""The most selectors in a request for series; each costs a look-up."""
+"""The maximum number of selectors in a series request; each costs a look-up."""
 
 router = APIRouter(route_class=LokiRoute)
 

@@ -13,7 +13,7 @@ from loki_py.model.results import Data, Labels, Streams
 
 def query_with_regexp(query: str, regexp: str) -> str:
     """Return the query with a line filter for `regexp`, unless that is empty."""
-    # On a new line, because the query may end with a comment.
+    # The filter goes on a new line, because the query may end with a comment.
     return f"{query}\n|~ {quote(regexp)}" if regexp else query
 
 
@@ -35,7 +35,7 @@ def encode_legacy_result(data: Data, stats: Mapping[str, Any]) -> bytes:
 def legacy_streams(
     entries: Streams | TailEntries, runs: Iterable[tuple[Labels, int, int]]
 ) -> list[dict[str, Any]]:
-    """Return a stream for each run of entries, given by labels, start and end."""
+    """Return a legacy stream object for each (labels, start, end) in `runs`."""
     pairs = zip(entries.timestamp_ns.tolist(), entries.line.to_pylist(), strict=True)
     rows = [{"ts": print_time(at, fraction=True), "line": line} for at, line in pairs]
     return [

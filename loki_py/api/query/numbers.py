@@ -18,14 +18,17 @@ _EXACT_MAX = 2.0**53
 _SAMPLE_VALUES = 512
 
 POINTS_AT_ONCE = 1 << 16
-"""About how many points `response_json.c` prints per call, in whole series."""
+"""The approximate number of points that `response_json.c` prints per call.
+
+A series is never split between calls.
+"""
 
 _POINT_BYTES_MAX = len(f',[-9223372036.854,"{2**53}"]')
 _NO_STRINGS = pa.array([], pa.large_string())
 
 
 def strings_of(values: Floats) -> list[str]:
-    """Return each value with the fewest digits that round-trip, without an exponent.
+    """Format each value with the fewest digits that round-trip, without an exponent.
 
     Source: Go's strconv.FormatFloat(v, 'f', -1, 64).
     """
@@ -37,12 +40,12 @@ def strings_of(values: Floats) -> list[str]:
 
 
 def distinct_strings_of(values: Floats) -> "tuple[pa.StringArray, Indices | None]":
-    """Return distinct strings, and for each value the position of its string.
+    """Format each distinct value once; return the strings and each value's index.
 
-    If few values are equal, return a string for each value, and None.
+    If few values repeat, return one string per value, and None instead of the indices.
 
     Args:
-        values: one or more.
+        values: must not be empty.
     """
     sample = values[:: max(len(values) // _SAMPLE_VALUES, 1)]
     if len(values) > _SAMPLE_VALUES and len(np.unique(sample)) < len(sample) // 2:
@@ -72,12 +75,12 @@ def _strings(values: Floats) -> "pa.StringArray":
 
 
 def text_of(value: float) -> str:
-    """Return one value as `strings_of` does."""
+    """Format a single value as `strings_of` does."""
     return strings_of(np.array([value]))[0]
 
 
 def seconds_of(timestamp_ns: Indices) -> list[int | float]:
-    """Return unix seconds with millisecond fractions, whole ones as integers."""
+    """Return unix seconds with millisecond precision; whole seconds are ints."""
     ms = timestamp_ns // 1_000_000
     if not np.any(ms % 1_000):
         whole: list[int | float] = (ms // 1_000).tolist()
@@ -109,7 +112,11 @@ def points_of(matrix: Matrix) -> Iterator[memoryview]:
 
 
 def _coded(values: Floats) -> "tuple[Indices, pa.LargeStringArray]":
-    """Return the values if all are counts; otherwise `~index` codes and strings."""
+    """Return an integer code for each value, and the strings that the codes refer to.
+
+    If all values are non-negative integers, each value is its own code. Otherwise each
+    code is `~index`, where `index` is the position of the value's string.
+    """
     with np.errstate(invalid="ignore"):
         is_count = (
             (np.rint(values) == values) & (values < _EXACT_MAX) & ~np.signbit(values)

@@ -1,4 +1,4 @@
-"""Routes of queries: range, instant, legacy, and query formatting."""
+"""Routes for range, instant and legacy queries, and for formatting a query."""
 
 from dataclasses import replace
 from typing import Annotated
@@ -189,6 +189,6 @@ async def _response_of(found: QueryResponse) -> EncodedResponse:
 
 
 def wants_categories(request: LokiRequest) -> bool:
-    """Return whether a request asks for labels grouped by category."""
+    """Return whether the request has the encoding flag `categorize-labels`."""
     flags = request.headers.get(_FLAGS_HEADER, "")
     return CATEGORIZE_LABELS in (flag.strip() for flag in flags.split(","))

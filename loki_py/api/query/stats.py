@@ -77,14 +77,17 @@ _SKIPPED = {
         "otherMetadata": ("rows_filtered", "Not read: their metadata does not match."),
     },
 }
-"""Each key's attribute (of `Skipped` for chunks, else of `ReadStats`) and meaning."""
+"""Maps each key of `stats.skipped` to its source attribute and its description.
+
+The attributes under `chunks` belong to `Skipped`; all others belong to `ReadStats`.
+"""
 
 _NO_CACHES = {name: dict.fromkeys(_CACHE_FIELDS, 0) for name in _CACHES}
 _NO_DATAOBJ = dict.fromkeys(_DATAOBJ_FIELDS, 0)
 
 
 def stats_of(cost: QueryCost) -> dict[str, Any]:
-    """Return the whole object, every key present, for Loki's clients.
+    """Return the `stats` object, with every key that Loki's clients expect.
 
     Heads are counted under `ingester`, blocks and packs under `querier`. `skipped` is
     our addition: what was not read, and why.
@@ -246,4 +249,4 @@ _RESPONSE_SCHEMA = _object_of(
 QUERY_RESPONSE: dict[int | str, dict[str, Any]] = {
     200: {"content": {"application/json": {"schema": _RESPONSE_SCHEMA}}}
 }
-"""The response to a query in the OpenAPI document."""
+"""The OpenAPI description of the response to a query."""

@@ -1,4 +1,4 @@
-"""Tails over a websocket.
+"""The tail routes, which stream new entries over a websocket.
 
 An invalid request gets an HTTP error instead of the upgrade. A later error closes the
 socket with code 1011 and a reason.
@@ -77,7 +77,7 @@ def parse_delay(text: str) -> int:
 
 
 async def checked_limit(limit: Limit = LIMIT_DEFAULT) -> int:
-    """Return the limit, which is checked before the times."""
+    """Return the limit; as a dependency, it is validated before the time range."""
     return limit
 
 
@@ -107,7 +107,10 @@ async def opened_tail(
     tails: Tails,
     params: Annotated[TailQuery, Depends(tail_request)],
 ) -> AsyncIterator[TailSession | None]:
-    """Open a tail until the response ends; without an upgrade, only validate it."""
+    """Keep a tail open until the response ends.
+
+    If the request is not a websocket upgrade, only validate the query and yield None.
+    """
     if is_socket(request.scope):
         with tails.opened(tenant, params) as tail:
             yield tail
@@ -128,7 +131,7 @@ async def tail(
 
 
 class Frames(Response):
-    """Sends the frames of a tail instead of a body."""
+    """A response that sends a tail's websocket frames instead of an HTTP body."""
 
     def __init__(self, tail: TailSession, token_watch: TokenWatch) -> None:
         super().__init__()

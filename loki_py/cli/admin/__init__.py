@@ -1,5 +1,5 @@
-"""The commands that operate a store.
+"""The commands for administering a store.
 
-`delete_commands`, `rules_commands`, `index_commands`, `inspect_commands` with
-`inspect_wal`, `sql_commands`, `new_token`.
+The modules are `delete_commands`, `rules_commands`, `index_commands`, `sql_commands`,
+`new_token`, and `inspect_commands` with its helper `inspect_wal`.
 """

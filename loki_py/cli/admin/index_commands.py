@@ -1,6 +1,6 @@
 """`loki-py verify` and `loki-py index`: check a store, and repair its index.
 
-They open the object store themselves, with the settings of the server.
+Both commands open the object store directly, using the server's settings.
 """
 
 import time

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 Row: TypeAlias = Mapping[str, Any]
 
 TIME_NAMES = {"from", "through"}
-"""Nanosecond columns that have Loki's names and so do not end in `_ns`."""
+"""The timestamp columns that keep Loki's names, and so do not end in `_ns`."""
 
 ROWS_MEASURED = 200
 """The number of leading rows that determine the column widths."""
@@ -34,7 +34,7 @@ def aligned_lines(rows: Iterable[Row]) -> Iterator[str]:
     """Yield a line of column names and one line for each row.
 
     Numbers are aligned to the right; columns named `…_ns` are shown as times. If a row
-    has different columns than the previous one, a new table starts.
+    has different columns than the previous row, a new table starts.
     """
     rest = iter(rows)
     first = list(islice(rest, ROWS_MEASURED))

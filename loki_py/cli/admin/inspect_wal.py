@@ -1,4 +1,4 @@
-"""The records and damaged parts of a WAL segment as rows. Pure."""
+"""Describe the records and damaged byte ranges of a WAL segment as table rows. Pure."""
 
 from collections.abc import Iterator
 from datetime import UTC
@@ -14,7 +14,7 @@ from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_
 
 
 def wal_rows(buffer: "pa.Buffer") -> Iterator[dict[str, Any]]:
-    """Yield a row for the header and one for each record or damaged part.
+    """Yield a row for the header, and a row for each record or damaged byte range.
 
     Raises: UnknownVersion, BadMagic, BadChecksum, TruncatedData if the file is not a
         segment, or this version cannot read it.

@@ -19,8 +19,8 @@ def new_token(
     """Return the text to print, with the secret and the configuration that accepts it.
 
     Args:
-        tenants: if empty, `fake`, which is the tenant if `auth_enabled` is false.
-        scopes: if empty, `read`.
+        tenants: defaults to `fake`, the tenant used when `auth_enabled` is false.
+        scopes: defaults to `read`.
 
     Raises: ConfigInvalid if a scope does not exist.
     """

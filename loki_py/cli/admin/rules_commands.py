@@ -40,7 +40,10 @@ Place: TypeAlias = tuple[str, str]
 """The names of a namespace and of a group in it."""
 Groups: TypeAlias = Mapping[Place, RuleGroup]
 Change: TypeAlias = tuple[Place, RuleGroup | None, RuleGroup | None]
-"""A group on the server and in the files; None where it is missing."""
+"""A group's `Place`, its version on the server, and its version in the local files.
+
+A version is None if the group does not exist on that side.
+"""
 
 
 def list_groups(*, connection: Connection) -> None:
@@ -149,9 +152,9 @@ def trial_lines(group: str, rule: Mapping[str, Any]) -> Sequence[str]:
 def groups_in(files: Sequence[Path]) -> Groups:
     """Return the groups in the files, which may also be output of `loki-py rules get`.
 
-    If a file declares no namespace, its name without the extension is used.
+    If a file declares no namespace, the file name without its extension is used.
 
-    Raises: ConfigInvalid if a file is invalid, or two have the same group.
+    Raises: ConfigInvalid if a file is invalid, or two files have the same group.
     """
     from loki_py.ruler.validation import check_groups  # noqa: PLC0415  # slow to import
 
@@ -175,7 +178,10 @@ def groups_in(files: Sequence[Path]) -> Groups:
 def _differences(
     client: Connections, files: Sequence[Path], namespaces: str = ""
 ) -> Sequence[Change]:
-    """Return the groups that differ, sorted; only of these namespaces, if any."""
+    """Return the groups that differ between the files and the server, sorted.
+
+    If `namespaces` is not empty, only groups in those namespaces are compared.
+    """
     local, remote = groups_in(files), _groups_at(client)
     names = {name.strip() for name in namespaces.split(",")} - {""}
     return [
@@ -208,7 +214,7 @@ def _groups_at(client: Connections) -> Groups:
 
 
 def _path_of(namespace: str, group: str = "") -> str:
-    # Loki unescapes names twice, so that they can have a slash.
+    # Escape twice, because Loki unescapes names twice to allow slashes in them.
     names = [
         quote(quote(name, safe=""), safe="") for name in (namespace, group) if name
     ]

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 BATCH_ROWS = 65_536
 
 TABLE_ROWS_MAX = 10_000
-"""A table is aligned in memory, so longer results are truncated."""
+"""The maximum number of rows printed as a table; aligning them holds all in memory."""
 
 Format = Literal["table", "csv", "parquet"]
 
@@ -83,7 +83,7 @@ def _write(result: "DuckDBPyRelation", output: Format, file: Path | None) -> Non
         return
     import polars as pl  # noqa: PLC0415
 
-    # By position, because names can repeat.
+    # Select the columns by position, because their names can repeat.
     names = result.columns
     numbers = range(1, len(names) + 1)
     strings = result.project(", ".join(f"#{n}::VARCHAR AS c{n}" for n in numbers))

@@ -39,7 +39,7 @@ _NO_ENTRIES = b'{"streams":[{"stream":{"job":"import"},"values":[]}]}'
 
 @dataclass(frozen=True, slots=True)
 class HttpSink:
-    """A `pipeline.Sink` for the backfill route of a store."""
+    """A `pipeline.Sink` that posts batches to a store's backfill route."""
 
     client: Connections
     is_verbatim: bool = False
@@ -58,7 +58,7 @@ class HttpSink:
             raise
 
     def check_tenants_separate(self, tenants: Collection[str]) -> None:
-        """Raise if the store refuses a tenant, or would mix them."""
+        """Raise if the store refuses a tenant, or would merge several tenants."""
         found = {self._post(tenant, _NO_ENTRIES).tenant for tenant in tenants}
         if len(found) < len(tenants):
             raise ValidationFailed(
@@ -141,7 +141,7 @@ def _check_reachable(client: Connections) -> None:
 
 
 def _first_entries(item: ImportItem, notes: Notes) -> list[str]:
-    # A decoder holds its last entry back, so a short file has two batches.
+    # Read two batches: a decoder emits a file's last entry in a separate batch.
     if not (batches := list(islice(item.batches(notes), 2))):
         return ["no entries"]
     batch = joined(batches)
@@ -158,7 +158,7 @@ def _first_entries(item: ImportItem, notes: Notes) -> list[str]:
 
 @contextlib.contextmanager
 def _progress(total_bytes: int, *, quiet: bool) -> Iterator[Callable[[int], None]]:
-    """Yield a function that shows how many bytes are read."""
+    """Yield a callback that displays how many bytes have been read."""
     if sys.stderr.isatty() and not quiet:
         columns = (
             *Progress.get_default_columns(),

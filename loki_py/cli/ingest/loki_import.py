@@ -1,4 +1,4 @@
-"""`loki-py import loki`: find the chunks, and create one item per tenant and day."""
+"""`loki-py import loki`: find Loki's chunks, and plan an import per tenant and day."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ from loki_py.importing.pipeline import ImportItem
 
 @dataclass(frozen=True, slots=True)
 class ImportPlan:
-    """The days to import, by tenant and time.
+    """The days to import, sorted by tenant and then by time.
 
     Attributes:
         has_problems: whether a part of the index could not be read.
@@ -40,7 +40,7 @@ class ImportPlan:
             )
 
     def items(self, target: str) -> list[ImportItem]:
-        """Return the items; a non-empty `target` overrides their tenant."""
+        """Return an import item per day; a non-empty `target` overrides the tenant."""
         if target and self.days[0].tenant != self.days[-1].tenant:
             raise typer.BadParameter(
                 "--org-id (or LOKI_ORG_ID) would put several tenants into one; leave "
@@ -65,7 +65,10 @@ def find(
     index_prefix: str | None,
     s3_endpoint: str,
 ) -> ImportPlan:
-    """Read the index, or list all keys if `index_prefix` is None; print any problems.
+    """Find the chunks to import, and print any problems.
+
+    The chunks are looked up in Loki's index or, if `index_prefix` is None, by listing
+    all object keys.
 
     Raises: Unreadable if there is nothing to import.
     """

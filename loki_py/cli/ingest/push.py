@@ -48,14 +48,14 @@ _YEAR = re.compile("%[YyGcx]")
 class LineClock:
     """Gives each line of a stream a timestamp of its own.
 
-    Equal lines with the same timestamp would become one entry. So lines with the same
-    time, and lines without one, are 1 ns later than the line before.
+    The store would merge equal lines with the same timestamp into one entry. So a line
+    whose time is repeated or missing is placed 1 ns after the last line with that time.
 
     Attributes:
         pattern: finds the time in a line: its first group, or the whole match. With
             None all lines get the current time.
         time_format: for strptime; "" means RFC 3339 or unix time.
-        zone: for times without an offset; None is the local one.
+        zone: the time zone of times without an offset; None means local time.
         matched: the number of lines in which the pattern found a time.
     """
 
@@ -99,10 +99,10 @@ class LineClock:
         layout, year = self.time_format, time.gmtime(now_ns // 1_000_000_000).tm_year
         when = None
         if not _YEAR.search(layout):
-            # The year is added first, because strptime's default has no February 29.
-            with contextlib.suppress(ValueError):  # raised below, in the user's format
+            # Add the year before parsing; strptime's default year has no February 29.
+            with contextlib.suppress(ValueError):  # the retry below reports the error
                 when = datetime.strptime(f"{year} {text}", f"%Y {layout}")  # noqa: DTZ007
-        when = when or datetime.strptime(text, layout)  # noqa: DTZ007  # set below
+        when = when or datetime.strptime(text, layout)  # noqa: DTZ007  # see next line
         when = when if when.tzinfo else when.replace(tzinfo=self.zone)
         return unix_ns_of(when.astimezone(UTC))
 
@@ -114,7 +114,7 @@ class BatchSize:
 
 
 def cut(lines: Sequence[bytes], size: BatchSize) -> Iterator[Sequence[bytes]]:
-    """Yield the lines for each push; a line that is too long is pushed alone."""
+    """Split the lines into batches, one per push; an oversized line is sent alone."""
     start = batch_bytes = 0
     for position, line in enumerate(lines):
         full = (
@@ -135,7 +135,7 @@ _HAS_TIME = re.compile(r'[0-9]:[0-5][0-9]:[0-5][0-9]|(?:^|[":=] ?)1[0-9]{9}')
 READ_BYTES = 1 << 20
 RETRIES = 10
 ACCESS_DENIED = {401, 403}
-"""After one of these statuses we give up, because every push would get it."""
+"""The statuses that abort the command, because every later push would fail too."""
 
 WAIT_S = 0.05
 """If a pipe is silent for this long, the lines read so far are pushed."""
@@ -197,7 +197,7 @@ class Pusher:
     """Pushes lines, one request after the other; counts lines and refused requests.
 
     Attributes:
-        gives_hints: whether to mention `import`, once.
+        gives_hints: whether to suggest `loki-py import` (once) if lines contain times.
         advance: called with the number of bytes that were pushed.
     """
 
@@ -258,7 +258,7 @@ class Pusher:
 
     @contextlib.contextmanager
     def progress(self, paths: Sequence[Path | None]) -> Iterator[None]:
-        """Show a progress bar while the block runs, and the counts after it."""
+        """Show a progress bar during the `with` block, and print totals afterwards."""
         from rich.console import Console  # noqa: PLC0415  # slow to import
         from rich.progress import Progress  # noqa: PLC0415
 
@@ -271,7 +271,10 @@ class Pusher:
 
 
 def texts_of(lines: Sequence[bytes]) -> tuple[list[str], int]:
-    """Return decoded lines and the 1-based number of the first invalid one, or 0."""
+    """Decode the lines; also return the number of the first invalid UTF-8 line.
+
+    Lines are numbered from 1; 0 means that all lines are valid.
+    """
     try:
         return b"\n".join(lines).decode().split("\n") if lines else [], 0
     except UnicodeDecodeError as error:

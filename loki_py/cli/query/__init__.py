@@ -1,7 +1,7 @@
 """The commands that read logs.
 
 `commands` defines `query` and `tail`. `runner` sends the query to a server or to the
-`stdin_client`, and `printing` formats the result. Options with a module of their own:
-`parts`, `context_lines`, `explain`, `follow`, `live`. `insight_commands` has `changes`,
-`patterns` and `top-values`.
+`stdin_client`, and `printing` formats the result. `parts`, `context_lines`, `explain`,
+`follow` and `live` each implement a group of options. `insight_commands` defines
+`changes`, `patterns` and `top-values`.
 """

@@ -44,7 +44,7 @@ _DELAY_HELP = "Seconds that the server delays entries so that it can sort them."
 
 @dataclass(frozen=True, slots=True)
 class DisplayOptions:
-    """How entries are shown."""
+    """The options that control how entries are displayed."""
 
     output: Output = "default"
     no_labels: Annotated[bool, option("Time and line only.", "--no-labels")] = False
@@ -73,7 +73,7 @@ class DisplayOptions:
 
 @dataclass(frozen=True, slots=True)
 class FollowOptions:
-    """How entries are followed."""
+    """The options for tailing a query."""
 
     delay_for: Annotated[int, option(_DELAY_HELP, min=0, max=DELAY_S_MAX)] = 0
     live: Annotated[bool, option("Full-screen view, coloured by level.", "--live")] = (
@@ -125,7 +125,7 @@ def query(
     """Run a LogQL query over a time range."""
     spec = RangeQuery(logql, *span.bounds(), limit, batch, forward, step, interval)
     look = replace(shown.look(span.timezone), has_common_labels=common)
-    parts.part_ns()  # refuses an invalid length even if nothing is divided
+    parts.part_ns()  # validates --parallel-duration even if it is not used
     if any(around.counts):
         others = explains, follow, connection.stdin, parts.workers > 1, parts.prefix
         if any((*others, interval, stats)):

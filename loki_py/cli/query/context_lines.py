@@ -50,13 +50,16 @@ class ContextOptions:
 
     @property
     def counts(self) -> tuple[int, int]:
-        """The number of earlier and of later lines."""
+        """The number of context lines before and after each match."""
         before = self.both if self.before is None else self.before
         return before, self.both if self.after is None else self.after
 
 
 _Group = dict[Row, Row | None]
-"""Maps adjacent stored entries of a stream to their query result, or None (context)."""
+"""A block of consecutive entries of one stream, printed together.
+
+It maps each stored entry to the query's output for it, or to None for a context line.
+"""
 
 
 def print_with_context(
@@ -67,7 +70,7 @@ def print_with_context(
     *,
     quiet: bool,
 ) -> None:
-    """Print the matches in groups with their context, merged where they overlap."""
+    """Print each match with its context lines, merging contexts that overlap."""
     whole = Page(request.start_ns, request.end_ns, request.batch, request.forward)
     groups: list[_Group] = []
     last: dict[Labels, _Group] = {}
@@ -103,7 +106,10 @@ def _marked(style: EntryStyle, text: str, match: Row | None) -> str:
 def _context_of(
     client: Connections, match: Row, before: int, after: int
 ) -> tuple[Row, list[Row]]:
-    """Return a match's stored entry, and a list of it and its context, oldest first."""
+    """Look up a match as it is stored, and the entries around it.
+
+    Return the stored entry, and a list of that entry and its context, oldest first.
+    """
     selector, at_ns = print_labels(match.labels), match.timestamp_ns
     instant = Page(at_ns, at_ns + 1, LINES_MAX, forward=True)
     tied = list(_rows(client, selector, instant)) if match.labels else []
@@ -134,7 +140,7 @@ def _context_of(
 def _rows(
     client: Connections, query: str, page: Page, limit: int | None = None
 ) -> Iterator[Row]:
-    """Yield the entries of a query, with the labels of their streams only."""
+    """Yield a query's entries with stream labels, but no metadata or parsed labels."""
     for found in pages(partial(fetch_page, client, query), page, entries_max=limit):
         for warning in found.warnings:
             say(f"warning: {warning}")

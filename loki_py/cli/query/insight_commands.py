@@ -25,14 +25,14 @@ TEXT_CHARS_MAX = 200
 
 Item = Mapping[str, Any]
 _Rows = Callable[[Item, str], Iterator[str]]
-"""Formats one item of a response as lines; the string is the prefix for estimates."""
+"""Formats one item of a response as lines; the `str` is "~" for estimated figures."""
 
 _ESCAPES = str.maketrans({"\n": r"\n", "\r": r"\r", "\t": r"\t"})
 
 
 @dataclass(frozen=True, slots=True)
 class Sampling:
-    """The options that the three commands share."""
+    """The options that `changes`, `patterns` and `top-values` share."""
 
     sample: Annotated[int, option("Lines in the sample.", min=1)] = 5_000
     output: Annotated[str, option("default or jsonl.", "--output", "-o")] = "default"

@@ -26,10 +26,10 @@ LABELS_WIDTH_SHARE = 3
 """Labels take at most one third of the width."""
 
 WIDE_COLUMNS = 100
-"""The labels are not shown if the terminal is narrower."""
+"""The minimum terminal width at which labels are shown."""
 
 MEDIUM_COLUMNS = 48
-"""Only the line is shown if the terminal is narrower."""
+"""The minimum terminal width at which the time and level are shown."""
 
 _STYLES = {
     "critical": "bold white on red",
@@ -138,7 +138,7 @@ class LiveScreen:
 
 
 def level_of(labels: Labels) -> str:
-    """Return the level of an entry, `unknown` if it has none or one not listed."""
+    """Return an entry's level, or `unknown` if it is missing or not in `_STYLES`."""
     found = dict(labels)
     for name in _LEVEL_LABELS:
         if name in found:
@@ -149,5 +149,5 @@ def level_of(labels: Labels) -> str:
 
 
 def _levels_in(labels: Labels) -> Labels:
-    """Return the level labels; the level is shown in its own column."""
+    """Return the labels that hold the level, which is shown in its own column."""
     return tuple(pair for pair in labels if pair[0] in _LEVEL_LABELS)

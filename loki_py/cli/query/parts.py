@@ -1,9 +1,11 @@
-"""Query a long range in concurrent parts, so that an interrupted query can resume.
+"""Split a long query into time ranges ("parts") that are fetched concurrently.
 
-Each part has a file `<prefix>_<start>_<end>.part`, with times in UTC. While it is
-written, its name ends in `.tmp`, so a `.part` file is always complete.
+Each part can be saved as `<prefix>_<start>_<end>.part`, with times in UTC, so that an
+interrupted query can resume. The file's name ends in `.tmp` while it is being written,
+so a `.part` file is always complete.
 
-Entries are shown with all labels, because a file has no place for common ones.
+Each entry is printed with all its labels, because a file has no header that could list
+the common labels.
 """
 
 import shutil
@@ -43,7 +45,7 @@ _MERGE = _part_option("Print the files in order and delete them.", "--merge-part
 
 @dataclass(frozen=True, slots=True)
 class PartOptions:
-    """Options to query a long range in parts."""
+    """The options that split a long query into time ranges ("parts")."""
 
     parallel_duration: Annotated[str, _part_option("Length of a part.")] = "1h"
     workers: Annotated[int, _WORKERS] = 1
@@ -58,13 +60,13 @@ class PartOptions:
         with usage_errors("--parallel-duration: {}; write 15m or 1h"):
             duration_ns = parse_duration_ns(self.parallel_duration)
         if duration_ns < NS_PER_S:
-            # The names of their files have times in seconds.
+            # The times in the names of part files have a resolution of one second.
             raise typer.BadParameter("--parallel-duration must be at least 1s")
         return duration_ns
 
 
 class PartsRefused(LokiError):
-    """The query cannot be divided into parts."""
+    """The query cannot be split into time ranges."""
 
 
 class Parts:
@@ -98,7 +100,7 @@ class Parts:
                 raise
 
     def _divided(self, request: RangeQuery) -> list[RangeQuery]:
-        """Return the query of each part, in the order of output."""
+        """Split the query into consecutive time ranges, in the order of output."""
         length_ns, end_ns = self._parts.part_ns(), request.end_ns
         starts = range(request.start_ns, end_ns, length_ns)
         # No limit, because an overall limit would require fetching the parts in order.
@@ -117,7 +119,7 @@ class Parts:
             path.unlink()
 
     def _part(self, request: RangeQuery) -> Path | None:
-        """Query a part and return its file, if it has one."""
+        """Query one time range; return its `.part` file, or None if it was printed."""
         if not self._parts.prefix:
             self._write(request, sys.stdout)
             return None

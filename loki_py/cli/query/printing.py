@@ -43,10 +43,10 @@ class EntryStyle:
     """How entries are shown.
 
     Attributes:
-        zone: for timestamps; None is the local one.
+        zone: the time zone of timestamps; None means local time.
         label_width_min: labels are padded to this many characters.
-        labels_shown: if not empty, only these are shown.
-        labels_hidden: these are not shown.
+        labels_shown: if not empty, only labels with these names are shown.
+        labels_hidden: the names of labels that are never shown.
         is_inert: show control characters as symbols, and in JSON as escapes. Raw output
             is never changed.
     """
@@ -127,7 +127,7 @@ def print_samples(result: Any) -> str:
 def stats_lines(
     stats: Mapping[str, Any], style: EntryStyle, prefix: str = ""
 ) -> Iterator[str]:
-    """Yield one line for each figure that is not 0: `Summary.ExecTime  0.0123`."""
+    """Yield a line for each non-zero statistic, such as `Summary.ExecTime  0.0123`."""
     for key, value in stats.items():
         name = f"{prefix}{key[:1].upper()}{key[1:]}"
         if isinstance(value, Mapping):

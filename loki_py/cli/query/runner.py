@@ -31,7 +31,7 @@ class RangeQuery:
     """A range query.
 
     Attributes:
-        limit: the most entries to print; 0 means all.
+        limit: the maximum number of entries to print; 0 means all.
         batch: entries per request.
     """
 
@@ -46,7 +46,7 @@ class RangeQuery:
 
 
 class IsMetric(Exception):  # not an error
-    """Stops paging because the result has samples; they are its argument."""
+    """Raised to stop paging if the query is a metric query; carries the samples."""
 
 
 @dataclass(slots=True)
@@ -67,7 +67,7 @@ class QueryRunner:
     def of(
         cls, connection: Connection, look: EntryStyle, *, quiet: bool, stats: bool
     ) -> Self:
-        """Return a runner for the server, or with `--stdin` for standard input."""
+        """Return a runner that queries the server, or standard input with `--stdin`."""
         if not connection.stdin:
             return cls(connection.client(), look, quiet, stats)
         from loki_py.cli.query.stdin_client import StdinClient  # noqa: PLC0415  # slow

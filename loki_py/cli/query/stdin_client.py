@@ -1,6 +1,6 @@
 """Queries over lines of standard input, evaluated in this process.
 
-All lines are one stream, `{source="logcli"}`, each a nanosecond after the one before.
+All lines form the stream `{source="logcli"}`, with timestamps one nanosecond apart.
 As with logcli, the selector of a query is ignored and may be left out. Metric queries
 are evaluated once, right after the last line.
 """
@@ -30,7 +30,7 @@ SERIES_MAX = 1024
 
 
 class StdinClient:
-    """Evaluates one query like a server that stores these lines."""
+    """Evaluates a query over standard input, and responds as a server would."""
 
     def get(self, path: str, params: Params) -> bytes:
         request = dict(params)
