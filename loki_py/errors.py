@@ -36,7 +36,7 @@ class LokiError(Exception):
 
 
 class RequestRejected(LokiError):
-    """A client error; the same request will never succeed.
+    """A client error; unless it is a 429, the same request will never succeed.
 
     Attributes:
         status: the HTTP status that Loki's clients expect in this case.
@@ -71,7 +71,7 @@ class IngestionRateExceeded(LimitExceeded):
     """The tenant pushes more than its rate limit allows.
 
     Attributes:
-        retry_after_ns: when the same push may succeed; None if never.
+        retry_after_ns: the delay after which the push may succeed; None if never.
         entries_count, size_bytes: what the push would have counted against the limit.
     """
 
@@ -117,7 +117,7 @@ class QuorumNotReached(Unavailable):
 
 
 class NotReady(Unavailable):
-    """The process is starting or leaving."""
+    """The process is starting, or is leaving the ring."""
 
 
 class Overloaded(Unavailable):
@@ -161,7 +161,7 @@ class BadChecksum(CorruptData):
 
 
 class BadMagic(CorruptData):
-    """The bytes are not of the format they are read as."""
+    """The data does not have the magic bytes of the expected format."""
 
 
 class UnknownVersion(CorruptData):
@@ -171,7 +171,7 @@ class UnknownVersion(CorruptData):
 
 
 class Undecodable(CorruptData):
-    """The bytes match their checksums, so a writer or a reader has a bug."""
+    """The bytes match their checksums but do not decode: a writer or reader bug."""
 
     condition = "matches its checksums, but cannot be decoded"
 

@@ -22,7 +22,7 @@ class Base:
 
     Attributes:
         roles: the names of the components that the process runs.
-        instance_id: its name among the members of a cluster.
+        instance_id: the name of the process among the members of a cluster.
     """
 
     config: Config
@@ -43,9 +43,9 @@ class Component(Generic[T_co]):
     """A component that is constructed but not started.
 
     Attributes:
-        backend: the object that its routes call.
-        services: started in this order, and stopped in reverse. A service that several
-            components list starts with the first of them.
+        backend: the object that the component's HTTP routes call.
+        services: started in this order, and stopped in reverse. A service shared by
+            several components starts with the first of those components.
         checks: each returns a reason if the component is not ready.
     """
 

@@ -55,14 +55,14 @@ class Cluster:
     """This process's view of the cluster, and its own entries in the rings.
 
     Attributes:
-        sink: all ingesters, for pushes.
-        backfill_sink: all ingesters, for backfills.
-        source: all ingesters, for queries.
-        feed: all ingesters, for tails.
-        copies: all ingesters, for the compactor.
-        rings: by name, for the ring status pages.
-        identity: of this process.
-        membership: of our ingester, None if this process has no ingester.
+        sink: replicates pushes to the ingesters.
+        backfill_sink: replicates backfills to the ingesters.
+        source: reads from the ingesters for queries.
+        feed: streams new entries from the ingesters for tails.
+        copies: gives the compactor access to the ingesters' local copies of entries.
+        rings: maps ring names to rings, for the ring status pages.
+        identity: identifies this process in the rings.
+        membership: our ingester's ring membership; None without an ingester.
     """
 
     def __init__(self, base: Base, ingester: Ingester | None) -> None:
@@ -130,7 +130,7 @@ class Cluster:
         self.rings: Mapping[str, RingView] = {"ingester": self._ring, **self._watchers}
 
     def member_of(self, name: str) -> Member:
-        """Return this process as a member of a ring that shards work."""
+        """Return this process's membership in the named ring, which shards work."""
         return Member.of(self._config, name, self._own, self.identity, self._clock)
 
     def status(self) -> ClusterStatus:
@@ -151,7 +151,7 @@ class Cluster:
         )
 
     async def accept(self, loss_id: str) -> None:
-        """See `HolderKeys.accept`."""
+        """Clear the warning about a possible data loss; see `HolderKeys.accept`."""
         await self._ring.writes.accept(loss_id)
 
     async def prepare_stop(self) -> None:
@@ -166,7 +166,7 @@ class Cluster:
         """Return the services that start before any component.
 
         Args:
-            roles: the components; they join their rings themselves.
+            roles: the components of this process, which start their own rings.
         """
         services: dict[str, Service] = {
             "kv": Hooks(self._open_disk, self.kv.close),
@@ -184,7 +184,7 @@ class Cluster:
         return services
 
     def ingester_services(self) -> dict[str, Service]:
-        """Return the services that start after our ingester and expose it to peers."""
+        """Return the services that expose our ingester to peers once it has started."""
         assert self.membership is not None
         assert self._ingester is not None
         self._grpc.calls.append(IngesterCalls(self._ingester, leaves=ServedLeaves()))
@@ -313,7 +313,7 @@ class Cluster:
 
 @dataclass(frozen=True, slots=True)
 class _ThisCallee:
-    """This process as its gRPC server sees it; implements `grpc_server.Callee`."""
+    """Our identity and admission checks for incoming calls; a `grpc_server.Callee`."""
 
     own: OwnIdentity
     instance_id: str

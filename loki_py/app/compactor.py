@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 def compactor_component(
     base: Base, ingesters: Ingesters, reads: ReadPath | None
 ) -> Component[CompactorBackend]:
-    """Raise ConfigInvalid if `disk_share_max` is set but the disk is not ours alone."""
+    """Construct the compactor.
+
+    Raises: ConfigInvalid if `disk_share_max` is set in a cluster or with a bucket.
+    """
     own, cluster = base.config.compactor, ingesters.cluster
     ring = cluster.compactors if cluster else None
     jobs = base.environment.job_runner_of(base.config, base.instance_id)

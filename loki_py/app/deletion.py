@@ -22,7 +22,7 @@ class Deletion:
     Attributes:
         tombstones: the active tombstones, whose entries queries skip.
         requests: accepts delete requests.
-        services: needed by every component that uses one of the two.
+        services: needed by every component that uses `tombstones` or `requests`.
     """
 
     tombstones: ActiveTombstones | None = None

@@ -1,4 +1,4 @@
-"""Construct the distributor of a process, and the backfill that the feeder shares."""
+"""Construct the distributor, and the backfill path that it shares with the feeder."""
 
 from starlette.types import ASGIApp
 
@@ -61,7 +61,7 @@ def backfill_of(
     metrics: DistributorMetrics,
     live: Distributor | None = None,
 ) -> Backfill:
-    """Return the write path for old entries; pushes to `live` have priority over it."""
+    """Return the write path for old entries, which yields to pushes to `live`."""
     return Backfill(
         ingesters.backfill_sink,
         overrides=base.overrides,

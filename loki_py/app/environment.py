@@ -1,7 +1,7 @@
 """The external dependencies of a process: clock, remote services, child processes.
 
-`serve` passes `SYSTEM`, and the simulator its own. Threads, local files and randomness
-come from the standard library, which the simulator replaces as a whole
+`serve` uses `SYSTEM`; the simulator passes a simulated environment. Threads, local
+files and randomness come from the standard library, which the simulator replaces too
 (docs/decisions/0020-the-simulator-replaces-the-standard-library.md).
 """
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class Environment(Protocol):
-    """Constructs the clients of a process; none of them is connected yet."""
+    """A factory for a process's clients of external services; it connects to none."""
 
     @property
     def clock(self) -> Clock: ...

@@ -21,7 +21,7 @@ def feeder_component(
     """Return the feeder of a process with `feeder.sources`.
 
     Args:
-        backfill: that of the process's distributor, if it has one.
+        backfill: the distributor's backfill path; None without a distributor.
     """
     # A start without sources needs neither the decoders nor boto3.
     # ruff: disable[PLC0415]

@@ -1,9 +1,10 @@
 """Keep objects readable at the location where earlier versions stored them.
 
-Those versions ignored Loki's prefixes and named stores. If the configured location is
-empty and the former one is not, its objects belong either to this installation or to
-another one that shares the bucket. We keep using them only if they are provably ours,
-and otherwise let the operator decide. Blocking.
+Earlier versions ignored Loki's prefixes and named stores, so they wrote to a different
+place, called the former location. The configured location may be empty while the former
+location has objects. Those objects belong either to this installation or to another
+installation that shares the bucket. We keep using the objects only if they are provably
+ours, and otherwise let the operator decide. Blocking.
 """
 
 from collections.abc import Iterator
@@ -17,15 +18,16 @@ from loki_py.model.object_keys import parts_of_key
 from loki_py.storage.abc import ObjectStore, StoreRefused
 
 MARK = "uses-configured-store"
-"""An empty file that marks a data directory that never used the former location."""
+"""The name of an empty marker file in the data directory. It records that the directory
+was never used with an earlier version's object location."""
 
 log = logger_of("store")
 
 
 def mark_if_new(config: Config) -> None:
-    """Mark the data directory, unless an ingester has used it."""
+    """Create the `MARK` file, unless an ingester has already used the directory."""
     if not Path(config.block_directory).exists():
-        with suppress(OSError):  # a process without an ingester may have none
+        with suppress(OSError):  # without an ingester, the directory may not exist
             Path(config.common.path_prefix, MARK).touch()
 
 
@@ -34,7 +36,7 @@ def choose_store(
 ) -> ObjectStore:
     """Return the store that has this installation's objects.
 
-    Raises: StoreRefused if that is not certain; Unavailable.
+    Raises: StoreRefused if it is unclear which store that is; Unavailable.
     """
     storage = config.common.storage
     assert storage.former is not None
@@ -71,7 +73,7 @@ def choose_store(
 
 
 def _writers(store: ObjectStore) -> Iterator[str]:
-    """Yield the writer of each pack, and "" for each tenant that has rules."""
+    """Yield the instance id of each pack's writer, and "" per tenant with rules."""
     for folder in store.folders(""):
         packs = map(parts_of_key, store.list(f"{folder}/packs/"))
         yield from (parts.writer for parts in packs if parts is not None)

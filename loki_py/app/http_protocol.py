@@ -19,18 +19,18 @@ from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.config.units import NS_PER_S
 
 HEADERS_BYTES_MAX = 64 << 10
-"""All headers of a request; the same limit holds for trailers and chunk extensions."""
+"""The maximum total size of a request's headers, trailers or chunk extensions."""
 
 HEADERS_MAX = 256
 UPGRADE = b"upgrade"
 ADDRESS_BYTES_MAX = 1 << 20
-"""The URL with its parameters, because queries are sent in it."""
+"""The maximum size of a URL with its parameters; large because URLs carry queries."""
 
 PARSED_BYTES_MAX = (64 << 10) - 1
-"""The longest URL that uvicorn can parse; only query strings make a URL longer."""
+"""The longest URL that uvicorn can parse; we split the query string off longer URLs."""
 
 CHUNK_BYTES_FREE = 16
-"""Bytes of chunk headers that are not counted."""
+"""The framing bytes per HTTP body chunk that do not count towards the header limit."""
 
 REFUSED_S_MAX = 2.0
 """How long a refused client may take to read the response and stop sending."""
@@ -50,8 +50,8 @@ class ClientTimeouts:
     """How long the connections of one server wait for their clients.
 
     Attributes:
-        read_s_max: for a whole request, from its first byte to the last of its body.
-        write_s_max: for the client to read the buffered response data.
+        read_s_max: the timeout for receiving a whole request, including its body.
+        write_s_max: the timeout for the client to read the buffered response data.
     """
 
     read_s_max: float
@@ -62,8 +62,8 @@ class ClientTimeouts:
 class HttpProtocol(HttpToolsProtocol):
     """A connection that is closed if its client is too slow.
 
-    A request must be complete within the read time, and a connection without a request
-    is closed after the idle time. Time in which we do not read does not count.
+    A request must be complete within the read timeout, which is extended while we have
+    paused reading. A connection without a request is closed after the idle timeout.
     """
 
     _timeout_timer: asyncio.TimerHandle | None = None
@@ -94,10 +94,10 @@ class HttpProtocol(HttpToolsProtocol):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        """Parse the data; keep the idle timeout running if it starts no request.
+        """Parse the data; keep the idle timeout running unless a request starts.
 
-        That applies to newlines between requests, and to the rest of a body whose
-        response was already sent.
+        Newlines between requests start no request, and neither does the rest of a body
+        whose response was already sent.
         """
         if self._is_refused:
             return
@@ -120,7 +120,7 @@ class HttpProtocol(HttpToolsProtocol):
             self._set_timeout(self.timeout_keep_alive, self.transport.abort)
 
     def on_message_begin(self) -> None:
-        """Wait for the rest of a request."""
+        """Start the read timeout, because a request has begun."""
         self._set_timeout(self._timeouts.read_s_max, self._request_is_late)
         super().on_message_begin()
         if self._responded_s is not None:
@@ -146,13 +146,13 @@ class HttpProtocol(HttpToolsProtocol):
         if len(address) > PARSED_BYTES_MAX:
             self.scope["query_string"] = address.partition(b"?")[2]
             self.url = address
-        # Trailers use the same callback. They are unchecked, so keep them apart.
+        # Trailers are appended to this list unchecked, so detach it from the request.
         self.headers = []
 
     def on_body(self, body: bytes) -> None:
         """Buffer a part of the body."""
         self._overhead_bytes -= 2 * len(body) + CHUNK_BYTES_FREE
-        # uvicorn appends to a bytearray and copies that; a single part needs neither.
+        # Avoid uvicorn's two copies (to a bytearray, then to bytes) of a one-part body.
         waiting: Any = self.cycle.body
         if not waiting:
             waiting = b""
@@ -214,7 +214,7 @@ class HttpProtocol(HttpToolsProtocol):
                 self._refuse(*_BAD_REQUEST)
 
     def _feed_without_offer(self, rest: bytes) -> None:
-        """Parse a request again as if it had offered no other protocol.
+        """Parse a request again without its `Upgrade` header.
 
         Java's client and curl offer HTTP/2 with each first request, and send its
         body whether or not the upgrade is accepted.
@@ -250,7 +250,7 @@ class HttpProtocol(HttpToolsProtocol):
         cycle = self.cycle
         if cycle is not None and not cycle.response_complete:
             if cycle.response_started or not cycle.more_body:
-                self.transport.abort()  # the error would be taken for another response
+                self.transport.abort()  # the client would mismatch the error response
                 return
             cycle.disconnected = True
             cycle.message_event.set()

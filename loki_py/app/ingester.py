@@ -32,10 +32,10 @@ if TYPE_CHECKING:
 
 
 class Patterns:
-    """A service that owns the pattern store and the counter of new patterns.
+    """A service that owns the pattern store and pattern detection.
 
     Attributes:
-        counter: None in a process without an ingester.
+        counter: detects and counts patterns; None in a process without an ingester.
     """
 
     def __init__(self, base: Base) -> None:
@@ -90,7 +90,7 @@ class Ingesters:
 def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
     own = _ingester_of(base, patterns) if "ingester" in base.roles else None
     if not is_clustered(base.config):
-        assert own is not None  # `roles_of` refuses a single process without one
+        assert own is not None  # `roles_of` requires an ingester outside a cluster
         sources = own, OneInstance(own), own, own
         return Ingesters(own, None, own, BackfillSink(own), *sources)
     # Only a cluster needs gRPC, and startup is faster without importing it.

@@ -14,7 +14,7 @@ log = logger_of("compactor")
 
 
 def id_in_directory(directory: Path, new_id: str) -> str:
-    """Return the stored id, or store the new one. Blocking."""
+    """Return the stored id; if there is none, store and return `new_id`. Blocking."""
     path = directory / NAME
     with suppress(FileNotFoundError):
         if stored := id_of(path.read_bytes()):

@@ -1,4 +1,4 @@
-"""Construct the services of the lake; imported only if one is configured."""
+"""Construct the Iceberg and ClickHouse exports; imported only with `lake.enabled`."""
 
 from functools import partial
 
@@ -14,7 +14,10 @@ from loki_py.lake.sink import Sink
 def tables_of(
     base: Base, jobs: JobRunner, failures: Counter
 ) -> tuple[Publisher, list[Sink]]:
-    """Raise ConfigInvalid if a library is missing."""
+    """Return the publisher of Iceberg tables, and a sink for each ClickHouse database.
+
+    Raises: ConfigInvalid if an optional library is missing.
+    """
     config = base.config
     require_extra("pyiceberg", needed_by="lake.enabled")
     if config.lake.clickhouse:

@@ -5,7 +5,10 @@ from loki_py.api.push.otlp_grpc_listener import OTLP_GRPC
 
 
 def _flight(context: ListenerContext) -> Listening | None:
-    """Defined here because importing `api.lake.flight` loads a second gRPC library."""
+    """Return the Arrow Flight listener, or None if it is disabled.
+
+    This is not in `api.lake.flight`, because that module loads a second gRPC library.
+    """
     config, querier, pushes = context.config, context.querier, context.pushes
     if not (config.lake.flight_listen_port and (querier or pushes)):
         return None

@@ -1,7 +1,7 @@
 """Check an ingester's WAL and block files by checksums and by decoding. Blocking.
 
-Only reads, so the ingester may be running: a file that it removes meanwhile is not
-reported, and neither is a half-written record at the end of a segment.
+The checks only read, so the ingester may be running. Files that the ingester removes
+meanwhile are not reported, nor is a half-written record at the end of a segment.
 """
 
 from collections.abc import Callable, Iterator
@@ -61,7 +61,7 @@ def _check_segment(buffer: "pa.Buffer") -> None:
     try:
         decode_header(buffer)
     except TruncatedData:
-        return  # it is being created, or was during a crash
+        return  # the segment is being created, or a crash interrupted its creation
     for found in iter_records_or_damage(buffer):
         if not isinstance(found, DamagedRange):
             with _decoding():

@@ -20,14 +20,14 @@ from loki_py.errors import ConfigInvalid, NotReady
 from loki_py.ingester.generation import SEALED_MAX
 
 FILES_WARN_BELOW = 1_024
-"""With a lower limit of open files, the process logs a warning. The store needs about
-20, however much is stored, and one per connection."""
+"""The open-file limit below which a warning is logged. The process needs about 20 file
+descriptors regardless of the data size, plus one per connection."""
 
 FILES_IF_UNLIMITED = 10_240
-"""macOS reports no hard limit, but may refuse a soft one above this."""
+"""The open-file limit to set if there is no hard limit; macOS may refuse more."""
 
 MEMORY_PARTS = 4
-"""Without `memory_bytes_max`, heads may use the memory divided by this number."""
+"""By default, the heads' memory limit is the available memory divided by this."""
 
 CODE_BYTES = 768 << 20
 STACK_BYTES_PER_CORE = 64 << 20
@@ -81,7 +81,7 @@ def check_address_space() -> None:
 def raise_files_max() -> int:
     """Raise our limit of open files as far as allowed, and return it.
 
-    Each connection needs one, and the default is often 1,024.
+    Each connection needs a file descriptor, and the default is often 1,024.
     """
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     limit = FILES_IF_UNLIMITED if hard == resource.RLIM_INFINITY else hard
@@ -94,8 +94,8 @@ def raise_files_max() -> int:
 def with_bounded_heads(config: IngesterConfig, memory_bytes: int) -> IngesterConfig:
     """Return settings with which all heads together stay below their memory limit.
 
-    Besides the open generation, up to SEALED_MAX may wait for the disk. Each gets an
-    equal part of the limit, and a larger `head_size` is lowered to that.
+    Besides the open generation, up to SEALED_MAX sealed generations may wait to be cut.
+    Each generation gets an equal share of the limit; `head_size` is capped at a share.
     """
     ceiling = config.memory_bytes_max or memory_bytes // MEMORY_PARTS
     each = max(ceiling // (SEALED_MAX + 1), 1)
@@ -111,7 +111,7 @@ LOCK_NAME = "lock"
 class DataLock:
     """Locks a directory from `start` to `stop`.
 
-    The lock of a killed process is free at once, so that the next one can start.
+    The lock is released at once if its process is killed, so a new process can start.
     """
 
     directory: Path
@@ -150,10 +150,10 @@ def instance_id_of(configured: str) -> str:
 
 
 def keep_private(config: Config) -> None:
-    """Deny other users of this machine access to our files, old and new.
+    """Deny other users of this machine access to our existing and future files.
 
-    Old files keep their modes, because restricting their folders is enough. The data
-    directory itself keeps its mode too, because it may hold files that are not ours.
+    Existing files keep their modes, because restricting their folders is enough. The
+    data directory itself keeps its mode too, because it may hold other people's files.
     """
     for_group = config.security.group_may_read
     denied = 0o027 if for_group else 0o077

@@ -14,8 +14,8 @@ INDEX_MARGIN_NS = 5_000_000_000
 """A safety margin on the time that queriers need to see a flush."""
 
 DIRECTORY_CACHE_NS = 60_000_000_000
-"""How long a new file in a shared directory may be invisible to other machines: the
-lifetime of the NFS directory cache, unless it is mounted with a longer `acdirmax`."""
+"""How long a new file in a shared directory may be invisible to other machines. This is
+the default lifetime of the NFS directory cache (the mount option `acdirmax`)."""
 
 HEAD_STAGGER_MAX = 0.3
 """The largest fraction by which an instance's heads are smaller than configured."""
@@ -66,7 +66,7 @@ def retained(config: Config) -> Config:
 
 
 def index_lag_ns(config: Config) -> int:
-    """Return the time after which every querier has seen a flush."""
+    """Return the longest time that a querier may take to see a flush."""
     lag_ns = INDEX_REFRESH_NS + INDEX_MARGIN_NS
     storage = config.common.storage
     if storage.remote or is_local_folder(Path(config.chunks_directory)):
@@ -78,8 +78,8 @@ def staggered(config: Config, instance_id: str) -> Config:
     """Return settings with which replicas do not write their heads at the same time.
 
     Replicas get the same pushes, so heads of the same size would be full together, and
-    all disks would be busy at once. So the heads of each instance are smaller, and
-    sealed sooner, by a fraction that depends on its name.
+    all disks would be busy at once. So each instance lowers its head size and age
+    limits by a fraction derived from its instance id.
     """
     share = 1 - HEAD_STAGGER_MAX * (zlib.crc32(instance_id.encode()) % 1_000) / 1_000
     return _with_ingester(

@@ -1,8 +1,8 @@
-"""This process as a member of the rings.
+"""Join and leave the hash rings of a cluster.
 
-At the start, we register as PENDING before the ingester replays its WAL, and become
-ACTIVE when it serves and gRPC listens. At the stop, we first leave the ring so that no
-more pushes arrive, and remove our entry at the very end.
+On startup, we register as PENDING before the ingester replays its WAL. We become ACTIVE
+once the ingester is ready and gRPC listens. On shutdown, we first leave the ring so
+that no more pushes arrive, and remove our ring entry at the very end.
 """
 
 import asyncio
@@ -43,14 +43,14 @@ _log = logger_of("ring")
 
 @dataclass(slots=True)
 class IngesterMembership:
-    """Joins the ring of ingesters when the ingester serves, and leaves it.
+    """Joins the ingester ring once the ingester is ready, and leaves on shutdown.
 
     Attributes:
         index_s: how long queriers may take to notice a flush.
         successors: ingesters that get our small chunks when we leave permanently; if
             None, small chunks are uploaded too.
-        blocks_rollouts: whether to report not ready while our own disk is repaired,
-            because Kubernetes stops the next pod as soon as we are ready.
+        blocks_rollouts: whether to report not ready during the repair that follows the
+            loss of our disk. Kubernetes stops the next pod as soon as we are ready.
     """
 
     ring: DataRing
@@ -65,7 +65,7 @@ class IngesterMembership:
     _holds_nothing: bool = False
 
     async def start(self) -> None:
-        """Begin to join; while etcd cannot be reached, try again."""
+        """Join the ring in the background, retrying while etcd is unreachable."""
         self._task = asyncio.create_task(self._run(), name="ring-membership")
 
     async def stop(self) -> None:
@@ -97,7 +97,7 @@ class IngesterMembership:
         self.ingester.close_to_pushes()
         await self.ingester.flush(self.successors)
         await asyncio.sleep(self.index_s)
-        await self.ingester.shrink_hot_tier(0)  # no delete request reaches it later
+        await self.ingester.shrink_hot_tier(0)  # later deletes could not reach the tier
         await self.holder.release()
         self._holds_nothing = True
         await self.lifecycler.give_up_tokens()
@@ -105,7 +105,7 @@ class IngesterMembership:
         _log.info("left the ring permanently; everything is in object storage")
 
     def reason_not_ready(self) -> str | None:
-        """Return why other processes do not use this ingester yet, None if they do.
+        """Return why peers do not use this ingester yet, or None if it is ready.
 
         We are ready when we see our own entry as ACTIVE in etcd, because others then
         see it too. A rolling restart may then stop the next ingester.
@@ -134,7 +134,7 @@ class IngesterMembership:
         )
 
     def ownership(self) -> Ownership:
-        """Return our streams; all streams while the ring assigns us none."""
+        """Return which streams we own; all streams while the ring assigns us none."""
         table = self.ring.write_table()
         return table.ownership_of(self.lifecycler.desc.instance_id) or EVERYTHING
 
@@ -156,7 +156,7 @@ class IngesterMembership:
 
 @dataclass(slots=True)
 class Member:
-    """This process in a ring whose members have nothing to hand over."""
+    """This process's membership in a ring of stateless components like distributors."""
 
     lifecycler: Lifecycler
     watcher: RingWatcher
@@ -199,26 +199,26 @@ class Member:
 
 
 class CompactorRing(Member):
-    """The compactors of a cluster; each tenant belongs to one of them."""
+    """Our membership in the compactor ring, which assigns each tenant a compactor."""
 
     def owns(self, tenant: str) -> bool:
         return self.has(tenant)
 
 
 class RulerRing(Member):
-    """The rulers of a cluster; each group belongs to one of them."""
+    """Our membership in the ruler ring, which assigns each rule group a ruler."""
 
     def owns(self, place: Place) -> bool | None:
-        """Return whether the group is ours; None if no ruler is known to be healthy."""
+        """Return whether we own the rule group; None if no healthy ruler is known."""
         return self.has("/".join(place)) if self.watcher.writable() else None
 
 
 @dataclass(slots=True)
 class QuerierMembership:
-    """Joins the ring of queriers, if the others can call this process.
+    """Joins the ring of queriers, if other queriers can call this process.
 
     Attributes:
-        server: the gRPC server for their calls.
+        server: the gRPC server that receives query shards from other queriers.
     """
 
     member: Member
@@ -226,7 +226,10 @@ class QuerierMembership:
     _joined: bool = False
 
     async def start(self) -> None:
-        """Listen and join; without a free port, only send shards to other queriers."""
+        """Start the gRPC server and join the ring.
+
+        If the port is taken, only watch the ring: we then send shards but receive none.
+        """
         try:
             await self.server.start()
         except NotReady as error:

@@ -1,8 +1,8 @@
 """Make allocators keep freed memory.
 
 Every push allocates and frees a few buffers of a megabyte. By default, the allocators
-return such memory to the system at once, and the system clears it before each new use.
-That took a third of the CPU time of pushes
+return such memory to the system at once, and the system zeroes it before each reuse.
+With those defaults, this costs a third of the CPU time of pushes
 (docs/decisions/0004-allocators-keep-freed-memory.md).
 """
 
@@ -22,7 +22,7 @@ _ENVIRONMENT = {
     "MIMALLOC_ALLOW_THP": "0",
     # Pages that are released immediately must be cleared again on their next use.
     "MIMALLOC_PURGE_DELAY": "1000",
-    # numpy starts a thread per core for algebra, and these spin. We need none.
+    # numpy starts a busy-waiting thread per core for linear algebra, which we never do.
     "OPENBLAS_NUM_THREADS": "1",
 }
 
@@ -46,7 +46,7 @@ def keep_freed_memory() -> None:
 def give_back_free_memory() -> None:
     """Return the free pages inside the heap to the system; blocks for milliseconds.
 
-    The C library itself returns only those at the heap's end.
+    On its own, the C library returns only the free pages at the end of the heap.
     """
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:

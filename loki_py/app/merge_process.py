@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 _Job: TypeAlias = tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
 
 NICENESS = 10
-"""Leaves other processes nearly all the CPU they want, so a merge does not slow down
+"""The nice value of the merge process, high enough that a merge does not slow down
 pushes. At 19, the merge would starve on a busy machine."""
 
 ENVIRONMENT = {
@@ -46,14 +46,14 @@ def _handler_of(settings: "tuple[Config, str]") -> Callable[[_Job], object]:
 
 
 def scratch_of(config: "Config", instance_id: str) -> Path:
-    """Return the folder of one compactor; several may share the parent directory."""
+    """Return a compactor's own scratch folder; compactors may share `path_prefix`."""
     return Path(config.common.path_prefix) / "compactor" / instance_id
 
 
 def workspace_of(
     config: "Config", instance_id: str, environment: "Environment"
 ) -> "Workspace":
-    """Return the workspace of a configuration, with its store opened."""
+    """Open the configured object store and return a compaction workspace for it."""
     from prometheus_client import CollectorRegistry  # noqa: PLC0415  # after ENVIRONMENT
 
     from loki_py.app.stores import store_of  # noqa: PLC0415

@@ -19,7 +19,7 @@ def notifications_of(
     changed: Callable[[str], None],
     all_changed: Callable[[], None],
 ) -> tuple[Mapping[str, Service], Callable[[str], Awaitable[None]]]:
-    """Return services, and a function that calls `changed` in every process."""
+    """Return services to start, and a function to call `changed` in every process."""
 
     async def notify_this_process(tenant: str) -> None:
         changed(tenant)

@@ -1,4 +1,4 @@
-"""Construct the querier of a process, and the read path that the ruler shares."""
+"""Construct the querier of a process, and the read path shared with the ruler."""
 
 import asyncio
 import math
@@ -84,11 +84,11 @@ class ReadPath:
         )
 
     async def _start(self) -> None:
-        self.executor.serve_loop()  # `to_thread` then uses the threads of the tenant
+        self.executor.serve_loop()  # makes `to_thread` use the tenant's worker threads
 
     async def _stop(self) -> None:
         for close in (self.executor.close, self.reader.close):
-            await asyncio.to_thread(close)  # it may wait for the event loop
+            await asyncio.to_thread(close)  # `close` may wait for the event loop
 
 
 def querier_component(

@@ -9,13 +9,13 @@ from loki_py.config.schema import Config
 from loki_py.config.units import DAY_NS, print_bytes, print_duration
 
 TENANTS_MAX = 20
-"""This many tenants get a log line each; the others are only counted."""
+"""The maximum number of tenants whose retention is logged individually."""
 
 log = logger_of("retention")
 
 
 def log_retention(config: Config, tenants: Mapping[str, Limits]) -> None:
-    """Log the retention of `limits_config` and of tenants that have their own."""
+    """Log the default retention settings and the tenants' overrides."""
     own = {
         f"overrides.{tenant}": limits
         for tenant, limits in sorted(tenants.items())

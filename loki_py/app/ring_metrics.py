@@ -11,7 +11,7 @@ from loki_py.ring.desc import InstanceState
 from loki_py.ring.status import ClusterStatus
 
 UNHEALTHY = "Unhealthy"
-"""Counted in place of the state if the last heartbeat is too old, as Loki does."""
+"""The `state` label of a member whose last heartbeat is too old, as in Loki."""
 
 _OF_STATUS: Mapping[str, tuple[str, Callable[[ClusterStatus], float]]] = {
     "ring_missing_ingesters": (

@@ -1,6 +1,6 @@
-"""The routes of a process: which routers its components have.
+"""Choose the HTTP routers of a process according to its components.
 
-Imports FastAPI, and is therefore imported after the start.
+This module is imported only after startup, because importing FastAPI is slow.
 """
 
 from collections.abc import Collection, Mapping, Sequence

@@ -29,15 +29,17 @@ if TYPE_CHECKING:
     from loki_py.app.cluster import Cluster
 
 SHARED_TIMES_MAX, SHARED_S = 16, 60.0
-"""How many evaluations cache their ranges for the next rule, and for how long."""
+"""The size and lifetime of the cache through which rules share range aggregations.
+The cache has one item per tenant and evaluation time."""
 
 _TRIAL_TAGS = {"source": "rule-trial"}
 
 
 class RuleQueries:
-    """Runs the queries of rules and of trials, under the limits of their tenants.
+    """Runs the queries of rules and of rule backtests, under the tenant's limits.
 
-    Queries with the same evaluation time, as in a rule group, read equal ranges once.
+    Queries with the same evaluation time, as in a rule group, share the results of
+    identical range aggregations.
     """
 
     def __init__(self, querier: Querier) -> None:
@@ -77,7 +79,7 @@ class RuleQueries:
 def ruler_component(
     base: Base, cluster: "Cluster | None", reads: ReadPath
 ) -> Component[RulerBackend]:
-    """Raise ConfigInvalid if a relabelling step is invalid."""
+    """Construct the ruler; raise ConfigInvalid if a relabelling step is invalid."""
     own, store, clock = base.config.ruler, base.store.store, base.clock
     ring = cluster.rulers if cluster else None
     queries = RuleQueries(reads.new_querier(base.overrides, results=reads.results))

@@ -38,7 +38,7 @@ SAFE_HEADERS: Headers = (
     ("cache-control", "no-store"),
 )
 _CERTIFICATES = ("cert_file", "ca_file", "cert_path", "ca_path")
-"""Settings whose names end like this name a file with certificates."""
+"""The name suffixes of the settings whose value is the path of a certificate file."""
 
 _log = logger_of("security")
 
@@ -107,7 +107,7 @@ def api_of(
 
 
 def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
-    """Yield settings that allow more than the administrator may expect, and why."""
+    """Yield the key and a warning for each setting that is unexpectedly permissive."""
     server, settings = config.server, config.model_dump(by_alias=True)
     keys = ["server.http_listen_address", "server.admin_listen_address"]
     keys += [each.address_key for each in LISTENERS]

@@ -43,21 +43,22 @@ from loki_py.errors import LokiError
 
 BACKLOG = 2_048
 GC_THRESHOLDS = (50_000, 50, 50)
-"""Garbage collection is rare, because requests leave few objects."""
+"""High thresholds make garbage collection rare; requests leave few objects behind."""
 
 FULL_GC_S = 600
-"""Python collects old objects only when their number grows, which it does not in a
-steady server. A few such objects in a cycle can hold a lot of Arrow memory."""
+"""The interval of forced full garbage collections. Python collects old objects only
+when their number grows, which does not happen under a steady load. But a few old
+objects in a reference cycle can hold a lot of Arrow memory."""
 
 TRIM_CPU_S = 0.2
-"""Free memory is released after this much CPU time, or the heap would never shrink."""
+"""The CPU time after which free memory is released; else the heap would not shrink."""
 
 QUIET_CORES = 0.1
 TRIM_DELAY_S_MAX = 60
-"""A process that uses more than QUIET_CORES would allocate the memory again at once, so
-trimming waits up to this long for a quiet second."""
+"""The longest time that releasing free memory waits for a second in which the process
+uses less than QUIET_CORES. A busier process would allocate the memory again at once."""
 
-_AT_LOCALHOST = {"", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104  # compared
+_AT_LOCALHOST = {"", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104  # not bound
 
 _log = logger_of("server")
 
@@ -121,7 +122,7 @@ async def _serve(
 async def _admin_listener(
     config: Config, wired: Wired, listening: socket.socket | None
 ) -> AsyncIterator[None]:
-    """Serve the second listener, if there is one, until the end of the block."""
+    """Serve the admin listener, if there is one, while the `with` block runs."""
     if listening is None:
         yield
         return
@@ -205,7 +206,7 @@ async def _warm_up(wired: Wired) -> None:
 
 def _warm_up_computing() -> None:
     compiled()
-    pl.select(pl.lit("").str.contains("."))  # starts its engine and threads
+    pl.select(pl.lit("").str.contains("."))  # starts Polars' engine and threads
 
 
 async def _trim_forever() -> None:
@@ -226,7 +227,7 @@ async def _trim_forever() -> None:
 
 
 class _QuietServer(uvicorn.Server):
-    """The server of the second listener, which does not handle signals."""
+    """The server of the admin listener, which does not handle signals."""
 
     @contextlib.contextmanager
     def capture_signals(self) -> Any:
@@ -235,7 +236,7 @@ class _QuietServer(uvicorn.Server):
 
 
 class _HttpServer(uvicorn.Server):
-    """A server that first reports a stop to the life cycle."""
+    """A server that marks the process as draining as soon as a stop signal arrives."""
 
     def __init__(self, settings: uvicorn.Config, lifecycle: Lifecycle) -> None:
         super().__init__(settings)
@@ -243,7 +244,7 @@ class _HttpServer(uvicorn.Server):
 
     @contextlib.contextmanager
     def capture_signals(self) -> Any:
-        """Stop on SIGTERM and SIGINT; a second one stops at once."""
+        """Stop on SIGTERM and SIGINT; a second signal forces an immediate exit."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_stop_signal)

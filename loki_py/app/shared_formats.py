@@ -1,8 +1,10 @@
 """The formats that processes read from each other, and their newest versions.
 
-Every process advertises them in the rings, so that writers can choose a version that
-their readers read (decision 19). So far only gRPC calls choose a version. The other
-formats keep their versions of commit `f25f94c5`, which a test enforces.
+Every process advertises these versions in the rings, so that a writer can choose a
+version that its readers support
+(docs/decisions/0019-writers-wait-for-their-readers.md).
+Only gRPC calls choose a version. The other formats must stay at the versions that they
+had in commit `f25f94c5`, which a test enforces.
 """
 
 from collections.abc import Mapping

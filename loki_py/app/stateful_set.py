@@ -23,7 +23,7 @@ _log = logger_of("server")
 
 
 class _ScaleSpec(msgspec.Struct):
-    replicas: int = 0  # Kubernetes leaves a zero out
+    replicas: int = 0  # Kubernetes omits the field if it is 0
 
 
 class _Scale(msgspec.Struct):

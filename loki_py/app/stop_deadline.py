@@ -1,7 +1,7 @@
 """Exit if shutdown hangs, as it does when the bucket or etcd does not respond.
 
-That is as safe as `kill -9`: every acknowledged entry is on the local disk. Threads
-that wait for a socket cannot be cancelled, so the deadline has a thread of its own.
+Such an exit is as safe as `kill -9`: every acknowledged entry is on the local disk.
+Threads blocked on a socket cannot be cancelled, so a separate thread keeps the time.
 """
 
 import os
@@ -20,7 +20,7 @@ _log = logger_of("server")
 
 
 class StopDeadline:
-    """Ends the process `STOP_S_MAX` after `start`, or after its last progress.
+    """Exits the process once shutdown has made no progress for `STOP_S_MAX`.
 
     Attributes:
         status: the exit status; set it once the services have stopped.

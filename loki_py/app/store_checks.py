@@ -36,10 +36,12 @@ if TYPE_CHECKING:
 def verify_all(
     config: Config, tenants: Collection[str], on_pack: Callable[[str, int, int], None]
 ) -> Iterator[Finding]:
-    """Yield the findings of these tenants; by default, of all tenants and local files.
+    """Yield the problems found in the stored data of `tenants`.
+
+    If `tenants` is empty, check all tenants, and also the local WAL and block files.
 
     Args:
-        on_pack: called with the tenant, and the arguments of `verify.OnPack`.
+        on_pack: a progress callback; gets the tenant, and its checked and total bytes.
 
     Raises: ConfigInvalid if the store or a tenant does not exist; Unavailable.
     """
@@ -59,9 +61,10 @@ def verify_all(
 def sql_database(
     config: Config, tenant: str
 ) -> "Iterator[tuple[DuckDBPyConnection, LakeTable, int]]":
-    """Yield a database with the table of a tenant, or of the only one.
+    """Yield a DuckDB connection, a tenant's table, and a count of delete requests.
 
-    The third item counts the delete requests whose lines may still be in the table.
+    `tenant` may be empty if the store has only one tenant. The count covers the delete
+    requests whose lines may still be in the table.
 
     Raises: ConfigInvalid if the store or the tenant does not exist; Unavailable.
     """
@@ -109,7 +112,7 @@ def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredSto
             f"there is no store in {config.chunks_directory}; name the server's "
             "directory with --data-dir, or its configuration with --config"
         )
-    # Opening a directory would clean it up, and it may be a read-only backup.
+    # Do not open a local store: opening cleans it up, and it may be a read-only backup.
     return _store_of(config, opened=not is_local)
 
 
@@ -126,7 +129,10 @@ def _store_of(config: Config, *, opened: bool) -> Iterator[WiredStore]:
 
 
 def _chosen(store: ObjectStore, tenants: Collection[str]) -> list[str]:
-    """Return the named tenants, or all; a misspelt name must not pass as healthy."""
+    """Return the named tenants, or all if none is named.
+
+    Raises: ConfigInvalid for an unknown name, so that a typo does not pass as healthy.
+    """
     found = tenants_in(store)
     if unknown := sorted(set(tenants) - set(found)):
         raise ConfigInvalid(f"the store has no tenant {unknown[0]!r}")

@@ -26,16 +26,16 @@ log = logger_of("store")
 
 @dataclass(frozen=True, slots=True)
 class WiredStore:
-    """An object store as a service.
+    """An object store with its caches, and the hooks that open and close them.
 
     Attributes:
-        store: for writing.
-        reads: for queries; the same store, or a cache in front of it.
+        store: the uncached store, used for writing.
+        reads: used by queries; either `store` or a cache in front of `store`.
         open: connects; may block.
-        location: returns the URL that other programs put before keys; may block.
-        closing: called in this order at the stop.
+        location: returns the base URL of object keys, for other programs; may block.
+        closing: the functions to call on shutdown, in this order.
         buckets: the remote stores behind `store`.
-        shared: memcached, which other processes read too; None without.
+        shared: the memcached cache shared with other processes; None if not configured.
     """
 
     store: ObjectStore
@@ -110,7 +110,7 @@ def _uncached(
     def choose() -> ObjectStore:
         chosen = choose_store(config, configured, former)
         if chosen is former and isinstance(former, FilesystemStore):
-            former.start()  # writes to the directory, so only after it is chosen
+            former.start()  # this writes to the directory, so it must follow the choice
         return chosen
 
     deferred = DeferredStore(choose)
@@ -119,9 +119,9 @@ def _uncached(
         mark_if_new(config)
         configured.start()
         if not isinstance(former, FilesystemStore):
-            with suppress(Unavailable):  # we may have no right to use it
+            with suppress(Unavailable):  # we may lack permission for the old bucket
                 former.start()
-        # Otherwise the store is chosen on the first call that reaches the bucket.
+        # If a bucket is unreachable, the choice is made on the first successful call.
         if all(bucket.was_reachable for bucket in buckets):
             deferred.chosen()
 

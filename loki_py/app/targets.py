@@ -12,14 +12,15 @@ _log = logger_of("targets")
 
 COMPONENTS: Mapping[str, Collection[str]] = {
     "ingester": {"write"},
-    # Loki's query frontend takes the requests for queriers.
+    # In Loki deployments, queries are sent to the target `query-frontend`.
     "querier": {"read", "query-frontend"},
     "distributor": {"write"},
     "compactor": {"backend"},
     "ruler": {"backend"},
     "feeder": (),
 }
-"""The targets that run each component, besides `all` and the one with its name."""
+"""Maps each component to the additional targets that run it. Every component is also
+run by the target `all` and by the target named after the component."""
 
 TARGET_NAMES = (
     "all", "write", "read", "backend", "distributor", "ingester", "querier",
@@ -27,7 +28,7 @@ TARGET_NAMES = (
     "index-gateway", "overrides-exporter", "pattern-ingester", "query-scheduler",
     "ruler", "ui", "feeder",
 )  # fmt: skip
-"""Loki's targets, and `feeder`. Those that run no component here still start,
+"""Loki's targets, and `feeder`. A target that has no component in loki_py still starts,
 so that deployments made for Loki work."""
 
 TARGETS: Mapping[str, frozenset[str]] = {

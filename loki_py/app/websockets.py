@@ -9,8 +9,8 @@ from loki_py.app.http_protocol import ADDRESS_BYTES_MAX, HEADERS_MAX
 
 REQUEST_LINE_OVERHEAD_BYTES = len("GET  HTTP/1.1\r\n")
 
-# `HttpProtocol` limits the size of a handshake before the library sees it. The library
-# has lower limits of its own, which it reads from these variables on import.
+# `HttpProtocol` limits the size of a handshake before `websockets` sees it. That
+# library has lower default limits, and reads overrides from these variables on import.
 os.environ["WEBSOCKETS_MAX_LINE_LENGTH"] = str(
     ADDRESS_BYTES_MAX + REQUEST_LINE_OVERHEAD_BYTES
 )
@@ -22,9 +22,9 @@ from uvicorn.protocols.websockets.websockets_sansio_impl import (  # noqa: E402
 
 PING_S = 10.0
 MESSAGE_BYTES_MAX = 64 << 10
-"""Bytes that a client may send between two of our pings; it only needs to send pongs.
+"""The most bytes that a client may send between two pings; it only needs to send pongs.
 
-Empty frames cost the most CPU, and about 10,000 of them fit.
+The worst case for the CPU is empty frames, of which this limit allows about 10,000.
 """
 
 POLICY_VIOLATION = 1008
@@ -82,6 +82,6 @@ class WebSocketProtocol(WebSocketsSansIOProtocol):
         self.transport.close()
 
     async def run_asgi(self) -> None:
-        """Serve the websocket; some time after its end, abort the connection."""
+        """Serve the websocket, and abort the connection `LINGER_S` after it ends."""
         await super().run_asgi()
         asyncio.get_running_loop().call_later(LINGER_S, self.transport.abort)

@@ -1,7 +1,7 @@
 """Construct a process: its components, HTTP listeners, and the order of the start.
 
-A new component is a row of `targets.COMPONENTS`, a function that returns a `Component`,
-a field of `_Components` and of `Backends`, and a row of `routes.ROUTERS`.
+To add a component, add an item to `targets.COMPONENTS` and to `routes.ROUTERS`, a
+function that returns a `Component`, and a field to `_Components` and to `Backends`.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -62,7 +62,7 @@ _log = logger_of("feeder")
 
 
 class SingleProcessRing:
-    """The ring of a single process."""
+    """The one-member ring that status pages show when there is no cluster."""
 
     def __init__(self, own: InstanceDesc) -> None:
         self.shown = RingDesc({own.instance_id: own})
@@ -80,9 +80,9 @@ class Wired:
     """A process that is ready to be started.
 
     Attributes:
-        certificates: of the HTTP server; None without TLS.
-        admin_app: for the second listener; None without one.
-        has_web_ui: whether it serves the web UI.
+        certificates: the HTTP server's certificates; None without TLS.
+        admin_app: the ASGI app of the admin listener; None if that is not configured.
+        has_web_ui: whether the process serves the web UI.
     """
 
     app: Front
@@ -111,7 +111,7 @@ class Wired:
             self.store.fail_fast_if_unresponsive()
         try:
             await self.lifecycle.stop()
-        except Exception:  # noqa: BLE001  # of any service; `Lifecycle` has logged it
+        except Exception:  # noqa: BLE001  # `Lifecycle` has logged the error
             return False
         return True
 

@@ -1,4 +1,4 @@
-"""TLS of a server whose certificate files may change, and expire, while it runs."""
+"""Reload a server's TLS certificates while it runs, and warn before they expire."""
 
 import contextlib
 import ssl
@@ -16,10 +16,11 @@ from loki_py.errors import ConfigInvalid
 
 DAY_S = 86_400
 WARN_BEFORE_S = 14 * DAY_S
-"""From this long before a certificate expires, a warning is logged every day."""
+"""How long before a certificate's expiry the daily warnings begin."""
 
 WARN_LIFE_SHARE = 4
-"""Warn only in the last quarter of the lifetime, as some certificates last hours."""
+"""Warnings also wait until the remaining time is at most the lifetime divided by this
+number, because some certificates last only hours."""
 
 _log = logger_of("certificates")
 

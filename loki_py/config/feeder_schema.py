@@ -16,7 +16,7 @@ from loki_py.errors import TenantInvalid
 from loki_py.model.tenants import check_tenant
 
 TENANT_GROUP = "tenant"
-"""The group of `key_pattern` that is not a label."""
+"""The named group in `key_pattern` that captures the tenant; others capture labels."""
 
 _LABEL_NAME = re.compile(r"(?!__)[a-zA-Z_][a-zA-Z0-9_]*")
 
@@ -51,11 +51,13 @@ Regex = Annotated[str, AfterValidator(_check_regex)]
 
 
 class FeederSource(Section):
-    """An item of `feeder.sources`; from `format` on, the options of `import files`.
+    """An item of `feeder.sources`.
+
+    `format` and the fields after it are the options of the command `import files`.
 
     Attributes:
-        key_pattern: must match all of a key after `prefix`; its named groups are the
-            tenant and labels. Empty matches any key.
+        key_pattern: a regex that must match the whole object key after `prefix`. Its
+            named groups capture the tenant and labels. If empty, any key matches.
     """
 
     bucket: str = Field(pattern=r"^[a-zA-Z0-9._-]+$")
@@ -99,7 +101,7 @@ class FeederSource(Section):
 
 
 class FeederS3Config(Section):
-    """`feeder.s3`: the service with the sources' buckets; keys as in `S3Config`."""
+    """`feeder.s3`: the S3 service that hosts the source buckets; see `S3Config`."""
 
     endpoint: str = ""
     region: str = ""
@@ -116,14 +118,17 @@ class FeederS3Config(Section):
         return self
 
     def instead_of(self, store: S3Config) -> S3Config:
-        """Return these settings plus `store`'s HTTP settings; if unset, `store`."""
+        """Return these settings combined with the HTTP settings of `store`.
+
+        If no key of `feeder.s3` is set, return `store` unchanged.
+        """
         if not any(dict(self).values()):
             return store
         return S3Config.model_construct(**dict(self), http=store.http)
 
 
 class FeederSqsConfig(Section):
-    """`feeder.sqs`: a queue with events; none by default.
+    """`feeder.sqs`: the SQS queue that announces new objects; none by default.
 
     Attributes:
         visibility_ns: how long until a message is redelivered if its feeder fails or
@@ -140,8 +145,8 @@ class FeederConfig(Section):
     """`feeder`; without sources it does nothing.
 
     Attributes:
-        list_interval_ns: between listings of a source; 0 for none.
-        concurrency: objects that are read at once.
+        list_interval_ns: the time between two listings of a source; 0 disables listing.
+        concurrency: how many objects are read at the same time.
     """
 
     sources: tuple[FeederSource, ...] = ()
@@ -157,10 +162,10 @@ class FeederConfig(Section):
         return self
 
     def check_tenants(self, only_tenant: str | None) -> None:
-        """Raise ValueError if entries would get no tenant, or an unqueryable one.
+        """Raise ValueError if entries would get no tenant, or one nobody can query.
 
         Args:
-            only_tenant: None if tenancy is on.
+            only_tenant: the tenant of all requests; None if `auth_enabled` is true.
         """
         for number, source in enumerate(self.sources):
             has_group = TENANT_GROUP in source.groups

@@ -9,9 +9,9 @@ from loki_py.config.units import MIB, NS_PER_S
 
 
 class ServerTlsConfig(Section):
-    """`server.http_tls_config`, `….grpc_tls_config`: our certificate, clients' CA.
+    """`server.http_tls_config` and `server.grpc_tls_config`: a listener's TLS files.
 
-    The files for HTTP are read again while running, for new connections.
+    The HTTP listener reloads its files at runtime and uses them for new connections.
 
     Attributes:
         client_auth_type: whether a client needs a certificate signed by

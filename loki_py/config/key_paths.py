@@ -8,7 +8,7 @@ from loki_py.errors import ConfigInvalid
 
 Values: TypeAlias = MutableMapping[str, Any]
 Note: TypeAlias = Callable[[str, str], None]
-"""Called with a key and a message that says how the key is treated here."""
+"""A callback that gets a config key and a message about how loki_py treats the key."""
 
 
 def find(values: Any, key: str) -> Any:
@@ -38,7 +38,7 @@ def assign(values: Values, key: str, value: Any) -> None:
 
 def put(values: Values, key: str, value: Any) -> None:
     """Set a key; if it is a section, merge the value into its existing keys."""
-    with suppress(ConfigInvalid):  # the schema reports it with the other errors
+    with suppress(ConfigInvalid):  # schema validation reports this error later
         assign(values, key, _merged(find(values, key), value))
 
 

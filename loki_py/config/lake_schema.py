@@ -21,7 +21,7 @@ class LakeConfig(Section):
         enabled: whether the compactor publishes Iceberg tables, and queriers serve
             their catalog.
         clickhouse: DSNs of the databases that the tables are copied to.
-        flight_listen_port: of Arrow Flight; 0 turns it off.
+        flight_listen_port: the port of the Arrow Flight listener; 0 turns it off.
     """
 
     enabled: bool = False

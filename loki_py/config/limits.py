@@ -54,7 +54,7 @@ from loki_py.config.yaml_text import parse_yaml
 
 ONLY_0 = "only 0 has an effect here"
 _ONLY_0 = ("max_query_parallelism", "tsdb_max_query_parallelism")
-"""The limits that get this remark."""
+"""The limits for which the warning `ONLY_0` is logged if they are set to non-zero."""
 
 # A larger number would overflow when it is converted to bytes.
 _MEBIBYTES_MAX = sys.float_info.max / MIB
@@ -81,7 +81,7 @@ def _check_period(period_ns: int) -> int:
 Mebibytes = Annotated[
     int, BeforeValidator(_mebibytes), PlainSerializer(lambda size: size / MIB)
 ]
-# Unlike in other sections, a number needs its unit.
+# Unlike in other sections, a duration in the limits must have a unit.
 Duration = Annotated[
     int, BeforeValidator(parse_duration_ns), PlainSerializer(print_duration)
 ]
@@ -146,10 +146,12 @@ _LEVEL_FIELDS = (
 
 
 class ShardStreams(PrometheusSection):
-    """`shard_streams`: busy and late streams are accepted; their labels do not change.
+    """`shard_streams`: accept high-rate streams and late entries.
+
+    Unlike Loki, we add no label to such streams.
 
     Attributes:
-        rate_bytes: per second; a busier stream is spread over all ingesters.
+        rate_bytes: bytes per second above which a stream is spread over all ingesters.
         accepts_any_order: whether entries may arrive in any order.
     """
 
@@ -163,7 +165,7 @@ class ShardStreams(PrometheusSection):
 
     @property
     def busy_rate_bytes(self) -> int:
-        """The rate beyond which a stream is spread; 0 if none is."""
+        """The rate above which a stream is spread over all ingesters; 0 if disabled."""
         return self.rate_bytes if self.enabled else 0
 
 
@@ -290,7 +292,7 @@ class Limits(Section):
     def from_mapping(
         cls, mapping: Mapping[str, Any], base: "Limits | None" = None
     ) -> "Limits":
-        """Return `base` with the given limits, under Loki's names, replaced.
+        """Return `base` overridden by `mapping`, whose keys are Loki's limit names.
 
         Lists and maps are replaced; only `shard_streams` is merged. An empty value
         means Loki's default.
@@ -316,7 +318,7 @@ class Limits(Section):
                 base.shard_streams, read.shard_streams
             )
         limits = base.model_copy(update=changes)
-        limits._given = frozenset(mapping)  # noqa: SLF001  # of this class
+        limits._given = frozenset(mapping)  # noqa: SLF001  # same class
         return limits
 
     def remarks(self) -> Mapping[str, str]:

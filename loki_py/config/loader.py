@@ -39,15 +39,15 @@ def parse_config(
     defaults: Mapping[str, str] = MappingProxyType({}),
     note: Note = _silent,
 ) -> Config:
-    """Return the settings that `text`, the switches and the assignments describe.
+    """Return the settings from YAML text and command-line overrides.
 
     Args:
         text: YAML, which may be written for Loki; keys that are not in it have their
             defaults.
-        switches: keys with their values as strings; they override the file.
-        assignments: `key.path=value` with YAML values; they override both.
+        switches: (key, value) pairs from command-line flags; they override `text`.
+        assignments: `key.path=value` with YAML values; they override `text` and flags.
         environment: values for `${NAME}` and `${NAME:default}` in the text; None leaves
-            these as they are.
+            such references unexpanded.
         defaults: keys with values that replace our defaults.
         note: called for each Loki key that behaves differently here, with a message
             that says how.
@@ -82,7 +82,7 @@ def parse_config(
 
 
 def _with_former(config: Config, former: dict[str, Any] | None) -> Config:
-    """Return the settings with `StorageConfig.former`, if that is a valid store."""
+    """Return `config` with `StorageConfig.former` set, if `former` is valid."""
     if former is None or any(
         _key_errors({"common": {"storage": former}}, _KEYS, _silent)
     ):
@@ -126,7 +126,7 @@ def _leaves(tree: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, An
 
 
 def _keys_of(model: type[BaseModel]) -> KeyTree:
-    """Return the keys of a section, each with the keys below it."""
+    """Return the tree of a section's keys; keys that are not sections map to None."""
     tree: dict[str, KeyTree | None] = {}
     for name, field in model.model_fields.items():
         if field.exclude:
@@ -134,7 +134,7 @@ def _keys_of(model: type[BaseModel]) -> KeyTree:
         kind = field.annotation
         below: KeyTree | None = None
         if kind is Limits:
-            below = dict.fromkeys(YAML_NAMES)  # their sections are read as one value
+            below = dict.fromkeys(YAML_NAMES)  # each limit is a leaf, even if nested
         elif isinstance(kind, type) and issubclass(kind, BaseModel):
             below = _keys_of(kind)
         tree[field.alias or name] = below
@@ -188,10 +188,11 @@ def _parts_of(assignment: str, number: int) -> tuple[str, Any]:
 
 
 def _mapping_of(value: object, what: str, tree: KeyTree) -> dict[str, Any]:
-    """Return nested mappings; an empty value means the default.
+    """Return parsed YAML as nested dicts, omitting null values so that defaults apply.
 
     Args:
-        tree: the known keys; those that are not sections may hold strings like `a: b`.
+        tree: the known keys. The value of a key that is not a section is kept as it is,
+            because it may be a string that looks like a mapping, such as `a: b`.
     """
     value = value_of(value)
     if value is None:
@@ -211,7 +212,7 @@ Mode = Literal["", "diff", "defaults"]
 
 
 def print_config(config: Config, *, mode: Mode = "") -> str:
-    """Return all settings, the defaults, or only settings that differ from these."""
+    """Return as YAML all settings, the defaults, or only the non-default settings."""
     values = _shown(Config() if mode == "defaults" else config)
     if mode == "diff":
         values = _difference(values, _shown(Config()))

@@ -1,9 +1,9 @@
 """Read configuration files that were written for Loki.
 
 A key that only Loki has is handled in one of three ways. If we have the same setting
-under another name, that is set. If not, the key has no effect, and we log what happens
-instead. If ignoring it would be dangerous, it is an error (`loki_refusals`). The keys
-that choose the object store are in `loki_storage`.
+under another name, the key is renamed. If not, the key is ignored, and we log what
+happens instead. If ignoring the key would be dangerous, startup fails
+(`loki_refusals`). The keys that choose the object store are in `loki_storage`.
 
 Pure.
 """
@@ -37,7 +37,7 @@ _MOVED = {
         "frontend.max_outstanding_per_tenant"
     ),
 }
-"""Maps Loki's keys to ours with the same meaning; the more specific ones win."""
+"""Maps Loki's keys to our equivalent keys; on a conflict, the more specific wins."""
 
 _NO_COMPONENT = "this store has no such component, and needs none"
 _ONE_STORE = "rules set through the API are stored where common.storage says"
@@ -74,7 +74,8 @@ _INSTEAD = {
     "tracing": "this store sends no traces",
     "ui": "the web UI has only the setting ui.enabled",
 }
-"""What happens instead, by section; the longest name that matches wins."""
+"""Maps a section of Loki's keys to the message logged when one of its keys is ignored.
+The longest matching section name wins."""
 
 
 def is_loki_key(key: str) -> bool:
@@ -97,7 +98,7 @@ def names_below(section: str) -> list[str]:
 
 
 def instead_of(key: str) -> str:
-    """Return the message that says what happens instead for an unsupported Loki key."""
+    """Return the message that explains what replaces an unsupported Loki key."""
     while key:
         if key in _INSTEAD:
             return _INSTEAD[key]
@@ -124,7 +125,7 @@ def move(values: Values, note: Note) -> None:
 
 
 def adapt(values: Values, note: Note) -> None:
-    """Replace values that only Loki accepts by ours with the same meaning.
+    """Replace values that only Loki accepts with their equivalents in loki_py.
 
     Raises: ValueError if a setting has no safe equivalent.
     """

@@ -1,15 +1,16 @@
-"""Every key of Loki's configuration, and the switch of its command line that sets it.
+"""Every key of Loki's configuration, and the command-line flag (switch) for each key.
 
-`loki_keys.txt` lists them as a tree, one per line, indented one space more than its
-section:
+`loki_keys.txt` lists the keys as a tree. Each key has its own line, indented one space
+more than the key's section:
 
     key              a value; its switch is its section's prefix plus its name
     key? / key*      a boolean / a list
     key switch       the switch has another name; `-`: there is none
-    key: prefix      a section whose switch prefix is not its parent's plus its name
-    key: @block pre  the keys of `@block`, in which `~` is `pre`
-    @block pre       the same, inlined among the keys of a section; at the start of a
-                     line, the definition of the block
+    key: prefix      a section with an explicit switch prefix; the default is the
+                     parent's prefix plus the section's name
+    key: @block pre  a section with the keys of `@block`, with `~` replaced by `pre`
+    @block pre       the keys of `@block`, inlined into the enclosing section; if not
+                     indented, the line starts the definition of the block
 
 The file is read lazily; it is only needed when Loki's keys or switches are used.
 """
@@ -29,8 +30,8 @@ class Switch:
 
     Attributes:
         key: the key that it sets, `section.key`.
-        is_boolean: it is given alone, or with `=true` or `=false`.
-        is_list: its value is a comma-separated list.
+        is_boolean: whether the switch is given alone, or with `=true` or `=false`.
+        is_list: whether the value is a comma-separated list.
     """
 
     key: str
@@ -83,7 +84,7 @@ def _blocks() -> Mapping[str, _Line]:
 def _keys_of(
     section: _Line, above: str = "", prefix: str = "", reference: str = ""
 ) -> Iterator[tuple[str, str, str]]:
-    """Yield each key with its mark and the name of its switch, which may be empty.
+    """Yield each key with its type mark (`?`, `*` or "") and switch name (or "").
 
     Args:
         reference: what `~` stands for.

@@ -1,7 +1,7 @@
 """Loki keys that prevent startup, because ignoring them would be dangerous.
 
-Each changes where data is stored, who can read it or how long it is retained, and this
-store cannot do what it requires. The choice of the object store is in `loki_storage`.
+Each key changes where data is stored, who can read it or how long it is retained, in a
+way that loki_py does not support. The choice of the object store is in `loki_storage`.
 
 Pure.
 """
@@ -54,11 +54,11 @@ _REFUSED = {
         for name in ("url", "headers", "relabel_configs")
     },
 }
-"""Why each key is refused if it is neither empty, false nor 0."""
+"""Maps each refused key to the reason. Empty, false and 0 values are accepted."""
 
 
 def check_refused(values: Values) -> None:
-    """Raise ValueError, naming the key, if one of these keys is set."""
+    """Raise ValueError, naming the key, if a key of `_REFUSED` is set."""
     for key, why in _REFUSED.items():
         if value_of(find(values, key)):
             raise ValueError(f"{key}: {why}")

@@ -39,7 +39,7 @@ _SIDE_STORES = (
     "ruler.storage.type",
     "ruler_storage.backend",
 )
-"""Keys that choose a store for rules or delete requests, which we store with logs."""
+"""Loki's keys that choose a store for rules or deletes; we keep both with the logs."""
 
 _THANOS_S3 = {
     "bucket_name": "bucketnames",
@@ -71,7 +71,7 @@ MOVED = {
         for section in ("common.storage", "storage_config")
     },
 }
-"""Maps Loki's keys to ours with the same meaning; the more specific ones win."""
+"""Maps Loki's keys to our equivalent keys; on a conflict, the more specific wins."""
 
 
 def set_store_choice(values: Values, given: Iterable[tuple[str, Any]]) -> None:
@@ -82,7 +82,7 @@ def set_store_choice(values: Values, given: Iterable[tuple[str, Any]]) -> None:
 
 
 def move(values: Values, note: Note) -> None:
-    """Rename the keys of the clients that Loki would use."""
+    """Rename the keys of the storage client family that Loki would use to our keys."""
     thanos = value_of(find(values, _THANOS))
     names = dict(MOVED)
     if thanos is False:
@@ -98,10 +98,11 @@ def move(values: Values, note: Note) -> None:
 
 
 def choose(values: Values, note: Note) -> dict[str, Any] | None:
-    """Complete `common.storage`; return its value without prefix and named store.
+    """Apply Loki's object prefix and named store to `common.storage`.
 
-    Earlier versions ignored those two settings and wrote their objects there. Returns
-    None if neither is set, or if such a version would have refused to start.
+    Returns `common.storage` as it is without those two settings, because earlier
+    versions ignored the settings and wrote to that location. Returns None if neither
+    is set, or if an earlier version would have refused to start.
 
     Raises: ValueError if the chosen store is not supported.
     """
@@ -118,7 +119,7 @@ def choose(values: Values, note: Note) -> dict[str, Any] | None:
 
 
 def _use_named_store(values: Values, note: Note) -> bool:
-    """Replace our store by the named one of `schema_config`, if it has one."""
+    """Use the named store that `schema_config` selects; return whether there is one."""
     name = _store_of(values)
     for section, kind, settings in _named(values, name):
         key = f"{section}.named_stores.{kind}.{name}"
@@ -177,7 +178,7 @@ def _check_not_on_disk(values: Values, *, is_chosen: bool) -> None:
     """Refuse to use the local disk if the configuration names a remote store.
 
     Args:
-        is_chosen: `schema_config` says which of the configured stores has the logs.
+        is_chosen: whether `schema_config` says which configured store has the logs.
     """
     if find(values, _BUCKET):
         return
@@ -253,7 +254,7 @@ def _adapt_s3(values: Values, note: Note) -> None:
 
 
 def _choose_path_style(values: Values) -> None:
-    """Set what Loki's S3 client for `object_store` derives from the endpoint."""
+    """Set `s3forcepathstyle` as Loki's Thanos client does: by lookup type and host."""
     for section in _THANOS_SECTIONS:
         client = find(values, f"{section}.s3")
         if isinstance(client, dict):

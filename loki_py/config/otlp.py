@@ -1,7 +1,7 @@
 """The limit `otlp_config`: which OpenTelemetry attributes become labels or metadata.
 
-Attribute names are as they are sent, with dots. The first rule that matches an
-attribute decides.
+Rules match attribute names as clients send them, with dots. The first rule that matches
+an attribute decides.
 """
 
 from enum import Enum
@@ -24,7 +24,8 @@ DEFAULT_LABELS = (
 """Resource attributes that are labels by default."""
 
 RULES_CACHED_MAX = 1_000
-"""Decoders cache resources for as long as they get the same rules object."""
+"""The size of the cache of derived rules. Returning the same rules object matters,
+because decoders drop their cached resources when the object changes."""
 
 
 class OtlpAction(Enum):
@@ -66,7 +67,7 @@ class ResourceRules(Section):
     """Rules for the attributes of resources.
 
     Attributes:
-        ignore_defaults: whether DEFAULT_LABELS are not labels.
+        ignore_defaults: if true, DEFAULT_LABELS do not become labels automatically.
     """
 
     ignore_defaults: bool = False
@@ -105,7 +106,7 @@ class OtlpRules(Section):
 
 
 class DefaultOtlpRules(Section):
-    """`distributor.otlp_config`: the labels of tenants that do not ignore defaults."""
+    """`distributor.otlp_config`: the resource attributes that are labels by default."""
 
     labels: StringList = Field(
         DEFAULT_LABELS, alias="default_resource_attributes_as_index_labels"

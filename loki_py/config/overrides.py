@@ -1,7 +1,7 @@
 """Per-tenant limits from files that are read again while the process runs.
 
-Owns one task. A file that can not be read or understood changes nothing: the
-last good limits stay in force, and the metric and the log say so.
+One background task reloads the files. If a file is unreadable or invalid, the last
+valid limits stay in force, and a metric and the log report the failure.
 """
 
 import asyncio
@@ -27,11 +27,11 @@ _log = logger_of("overrides")
 class FileOverrides(TaskService):
     """The limits in force: defaults, and what the files say per tenant.
 
-    Where several files name a tenant, the last one wins. A tenant's `Limits`
+    Where several files name a tenant, the last file wins. A tenant's `Limits`
     stay the same object until a file's text changes.
 
     Args:
-        paths: none means that every tenant has the defaults.
+        paths: the override files; if empty, every tenant has the defaults.
         check: raises ConfigInvalid for limits that a component cannot work with.
     """
 
@@ -68,7 +68,7 @@ class FileOverrides(TaskService):
         return self.tenants.get(tenant, self.defaults)
 
     def load(self) -> None:
-        """Read the files and put their limits in force, all or none.
+        """Read the files and apply their limits; on any error, apply nothing.
 
         Raises: ConfigInvalid, naming the file. Any error sets the success metric to 0.
         """
@@ -102,7 +102,7 @@ class FileOverrides(TaskService):
             await asyncio.sleep(self._period_s)
             try:
                 self.load()
-            except Exception as error:  # noqa: BLE001  # the file may be fixed
+            except Exception as error:  # noqa: BLE001  # the file may be fixed later
                 _log.error("overrides are not reloaded", error=failure_text(error))
 
     def _parse(self, texts: Sequence[str]) -> Mapping[str, Limits]:

@@ -1,7 +1,7 @@
 """Messages about invalid settings, which never show a secret.
 
-They reach the log and the console, and people put secrets in the wrong place easily: in
-a wrong key, or in a URL.
+These messages reach the log and the console, and a secret can easily end up in the
+wrong key or in a URL.
 """
 
 import difflib
@@ -13,7 +13,7 @@ from loki_py.config.scalars import value_of
 PAGE = "docs/configuration.md"
 
 SHOWN_CHARS_MAX = 100
-"""Of a longer string, or a larger number, only the type is shown."""
+"""The longest string that a message shows; for longer strings it shows the type."""
 
 _SHOWN_BITS_MAX = 64
 
@@ -57,7 +57,7 @@ def unknown_key_message(
     """Return the error for an unknown key or limit, with a suggestion.
 
     The suggestion is a similar name in the same section, or the same name in another
-    section if only one has it. Any other name would mislead.
+    section if exactly one section has that name. Any other suggestion would mislead.
 
     Args:
         known: known names as `section.name`.

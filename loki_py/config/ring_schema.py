@@ -46,7 +46,7 @@ class KvStoreConfig(Section):
 
     Attributes:
         store: `inmemory` for one process, `etcd` for a cluster.
-        prefix: of all our keys.
+        prefix: the prefix of all our keys in the store.
     """
 
     store: Literal["inmemory", "etcd"] = "inmemory"
@@ -66,8 +66,9 @@ class RingConfig(Section):
     """`common.ring`: heartbeats and zones of the instances.
 
     Attributes:
-        heartbeat_timeout_ns: if the last heartbeat of an instance is older, others take
-            over. After twice this time it is removed. 0 means never.
+        heartbeat_timeout_ns: after this long without a heartbeat from an instance,
+            other instances take over its work. After twice this time, the instance is
+            removed from the ring. 0 means never.
         zone: the failure domain of this instance.
         zone_awareness_enabled: replicas of a stream are in different zones.
     """

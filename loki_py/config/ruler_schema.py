@@ -22,7 +22,7 @@ class RelabelConfig(Section):
     """A step of relabelling, as in Prometheus.
 
     Attributes:
-        regex: matches the whole value, as RE2 does.
+        regex: an RE2 expression that must match the whole value.
     """
 
     source_labels: tuple[str, ...] = ()
@@ -61,7 +61,7 @@ class AlertmanagerConfig(Section):
 
     Attributes:
         alertmanager_url: URLs, separated by commas; each gets every alert.
-        enable_alertmanager_discovery: the hosts are names of SRV records.
+        enable_alertmanager_discovery: whether the URLs' hosts are DNS SRV names.
         refresh_ns: how long resolved addresses are cached.
         queue_max: the most alerts that wait for one Alertmanager.
         request_ns_max: the deadline of a request.
@@ -79,7 +79,7 @@ class AlertmanagerConfig(Section):
 
 
 class PrometheusSection(Section):
-    """A section whose keys are those of Prometheus, some of them without effect."""
+    """A section in Prometheus' format; the keys in `without_effect` are ignored."""
 
     without_effect: ClassVar[frozenset[str]] = frozenset()
 
@@ -92,7 +92,7 @@ class PrometheusSection(Section):
 
 
 class BasicAuthConfig(Section):
-    """`basic_auth` of a receiver."""
+    """`basic_auth` of a remote-write receiver."""
 
     username: str = ""
     password: Secret = SecretStr("")
@@ -100,7 +100,7 @@ class BasicAuthConfig(Section):
 
 
 class AuthorizationConfig(Section):
-    """`authorization` of a receiver."""
+    """`authorization` of a remote-write receiver."""
 
     type: str = "Bearer"
     credentials: Secret = SecretStr("")
@@ -108,7 +108,7 @@ class AuthorizationConfig(Section):
 
 
 class HttpClientTlsConfig(PrometheusSection):
-    """`tls_config` of a receiver."""
+    """`tls_config` of a remote-write receiver."""
 
     without_effect: ClassVar[frozenset[str]] = frozenset({"min_version", "max_version"})
 
@@ -134,7 +134,7 @@ class ProxyConfig(PrometheusSection):
 
 
 class OAuth2Config(ProxyConfig):
-    """`oauth2` of a receiver: the grant `client_credentials`."""
+    """`oauth2` of a remote-write receiver; uses the `client_credentials` grant."""
 
     client_id: str = ""
     client_secret: Secret = SecretStr("")
@@ -146,7 +146,7 @@ class OAuth2Config(ProxyConfig):
 
 
 class SigV4Config(Section):
-    """`sigv4` of a receiver; unset keys are looked up as AWS's own tools do."""
+    """`sigv4` of a remote-write receiver; unset keys are looked up as in AWS tools."""
 
     region: str = ""
     access_key: str = ""
@@ -165,7 +165,7 @@ class SigV4Config(Section):
 
 
 class RemoteWriteQueueConfig(PrometheusSection):
-    """`queue_config` of a receiver.
+    """`queue_config` of a remote-write receiver.
 
     Attributes:
         samples_max: the most samples in one request.
@@ -186,7 +186,7 @@ class RemoteWriteQueueConfig(PrometheusSection):
 
 
 class RemoteWriteClientConfig(ProxyConfig):
-    """One of `ruler.remote_write.clients`: a receiver, as Prometheus describes it."""
+    """One of `ruler.remote_write.clients`: a receiver, in Prometheus' format."""
 
     without_effect: ClassVar[frozenset[str]] = frozenset(
         {
@@ -222,7 +222,7 @@ class RemoteWriteConfig(Section):
 
     Attributes:
         add_org_id_header: whether requests name the tenant in `X-Scope-OrgID`.
-        clients: by name; each gets everything.
+        clients: the receivers by name; each receiver gets all samples.
     """
 
     enabled: bool = False
@@ -246,12 +246,12 @@ class RulerConfig(AlertmanagerConfig):
 
     Attributes:
         external_url: the URL of the Grafana that alerts link to.
-        datasource_uid: of this store in that Grafana.
+        datasource_uid: the UID of the Grafana data source for this store.
         external_labels: added to alerts that do not have them.
-        evaluation_ns: the interval of groups without one.
+        evaluation_ns: the default evaluation interval of rule groups.
         poll_ns: how often to check for changed groups.
-        outage_ns_max: older alert states are not restored.
-        grace_ns: the minimum time an alert stays pending after such an outage.
+        outage_ns_max: the longest ruler outage after which alert states are restored.
+        grace_ns: the minimum time an alert stays pending after an outage.
         resend_ns: how often a firing alert is resent to Alertmanager.
         enabled_tenants, disabled_tenants: comma-separated; if empty, all tenants are
             enabled and none is disabled.
@@ -279,7 +279,7 @@ class RulerConfig(AlertmanagerConfig):
 
 
 class LocalRulesConfig(Section):
-    """`ruler_storage.local`: files with groups, `<directory>/<tenant>/<namespace>`."""
+    """`ruler_storage.local`: rule files at `<directory>/<tenant>/<namespace>`."""
 
     directory: str = ""
 

@@ -1,7 +1,7 @@
 """Unquoted YAML scalars, which can be read as strings or as typed values.
 
-Only the setting decides which is meant: 29 is a string as a tenant, and a number as a
-port.
+The type of the setting decides: `29` is a string if it names a tenant, and a number if
+it is a port.
 """
 
 from typing import Any, Self
@@ -19,7 +19,7 @@ class Plain(str):
     value: Any
 
     def __new__(cls, text: str, value: Any) -> Self:
-        """Return the text with the value that YAML reads."""
+        """Create a string with the original text that also carries the parsed value."""
         plain = super().__new__(cls, text)
         plain.value = value
         return plain

@@ -1,7 +1,7 @@
 """All settings with their defaults, except limits.
 
-The alias of a field is its key in configuration files. It is Loki's key if the meaning
-is the same. The name of the field has the unit.
+The alias of a field is its key in configuration files; settings that Loki also has use
+Loki's key. The name of the field includes the unit.
 
 `loader` reads files and finds unknown keys; the limits of tenants are in `limits`.
 """
@@ -84,8 +84,8 @@ class ServerConfig(Section):
         http_write_ns_max: the longest time for a client to read buffered response data.
         http_idle_ns_max: the longest time without a request on a connection.
         http_path_prefix: every route is also served below this path.
-        admin_listen_address: a second listener for the admin routes, which the first
-            then does not serve. If empty, there is none.
+        admin_listen_address: the address of a separate listener for the admin routes,
+            which the main listener then does not serve. Empty disables it.
         http_allowed_origins: other sites whose pages may send requests, and names under
             which browsers reach us.
     """
@@ -126,7 +126,7 @@ class CommonConfig(Section):
     Attributes:
         replication_factor: the number of ingesters that store each stream.
         instance_addr: the host at which other processes reach this one. If empty, the
-            address that gRPC listens on, or the one that the host name resolves to.
+            address that gRPC listens on, or else the host name's IP address.
     """
 
     path_prefix: str = "./data"
@@ -144,10 +144,10 @@ class DistributorConfig(Section):
     """`distributor`: limits on the size of pushes, and on their batching delay.
 
     Attributes:
-        body_bytes_max: of a body as received.
-        decoded_bytes_max: of a body after decompression.
-        inflight_bytes_max: of all pushes that are in flight, decompressed; beyond it,
-            pushes get 503.
+        body_bytes_max: the maximum size of a body as received.
+        decoded_bytes_max: the maximum size of a body after decompression.
+        inflight_bytes_max: the maximum decompressed size of all pushes in flight;
+            further pushes get 503.
         group_wait_ns_max: how long a push may wait to be processed with others.
     """
 
@@ -163,9 +163,9 @@ class OtlpConfig(Section):
 
     Attributes:
         grpc_listen_address: if empty, the HTTP listen address.
-        grpc_listen_port: 0 turns it off. If another process uses the port, the start
-            fails, or with the default port logs a warning and continues.
-        message_bytes_max: of a message as received.
+        grpc_listen_port: 0 turns the listener off. If the port is in use, startup
+            fails; if the port was left at its default, only a warning is logged.
+        message_bytes_max: the maximum size of a message as received.
     """
 
     grpc_listen_address: str = ""
@@ -195,10 +195,10 @@ class WalConfig(Section):
 
 
 class StatefulSetConfig(Section):
-    """`ingester.stateful_set`: lets a pod find out that it is scaled away.
+    """`ingester.stateful_set`: lets a stopping pod tell a scale-down from a restart.
 
     Attributes:
-        name: of the pod's StatefulSet; empty outside Kubernetes.
+        name: the name of the pod's StatefulSet; empty outside Kubernetes.
         credentials_directory: has the files `token`, `ca.crt` and `namespace`.
     """
 
@@ -213,12 +213,12 @@ class IngesterConfig(Section):
 
     Attributes:
         head_bytes_max: bytes of lines in memory at which a generation is sealed.
-        head_age_ns_max: age at which it is sealed anyway.
+        head_age_ns_max: the age at which a generation is sealed regardless of its size.
         block_bytes_target: bytes of lines in one block of a block file.
         pack_bytes_target: bytes of unflushed lines at which a tenant is flushed.
         hot_tier_bytes_max: bytes of flushed block files retained for fast reads.
         chunk_idle_ns, chunk_age_ns_max: a tenant's data is flushed when nothing
-            arrived for this long, or when its oldest part has this age.
+            arrived for this long, or when its oldest unflushed data has this age.
         chunk_retain_ns: the minimum time that block files stay after their flush,
             whatever their size.
         handover_bytes_max: when an ingester leaves permanently, it sends a stream's
@@ -227,9 +227,10 @@ class IngesterConfig(Section):
         unordered_window_ns: how far behind its stream's newest entry an entry may be; 0
             means no window, every entry is accepted. If it is not set, it is half of
             `chunk_age_ns_max`, as in Loki.
-        memory_bytes_max: the memory of all heads, including those that wait for the
-            disk; a larger `head_bytes_max` is lowered to a third of it. Beyond it
-            pushes wait and are refused. 0 means a quarter of the available memory.
+        memory_bytes_max: the memory limit of all heads, including sealed heads that
+            wait to be cut. `head_bytes_max` is capped at a third of this limit. At the
+            limit, pushes wait and are then refused. 0 means a quarter of the available
+            memory.
         disk_ratio_max: share of the file system in use beyond which pushes
             are refused.
     """
@@ -285,12 +286,13 @@ class CompactorConfig(Section):
 
     Attributes:
         interval_ns: how often the compactor looks for work; 0 for only on request.
-        closed_ns: how long after its end a day (UTC) is merged.
-        grace_ns: how long replaced objects stay.
+        closed_ns: how long after the end of a UTC day its packs are merged.
+        grace_ns: how long replaced objects are kept before they are deleted.
         retention_enabled: whether limits make data expire, and tenants may delete.
         cancel_ns: how long a delete request can be cancelled; afterwards its data is
             removed from the object store.
-        delete_interval_ns_max: the longest `max_interval` of a request with a filter.
+        delete_interval_ns_max: the largest `max_interval` parameter that a delete
+            request with a filter may have.
     """
 
     interval_ns: DurationNs = Field(10 * MINUTE_NS, alias="compaction_interval")

@@ -105,7 +105,10 @@ def _kinds_of(section: type[Section]) -> Mapping[str, Any]:
 
 
 def _read_as(kind: Any, given: Any) -> Any:
-    """Return strings if `kind` is a string, also in lists and mappings, else values."""
+    """Read unquoted YAML scalars as text if `kind` is a string type, else as values.
+
+    The items of lists and mappings are converted recursively.
+    """
     parts = get_args(kind)
     if get_origin(kind) is Annotated:
         return _read_as(parts[0], given)

@@ -1,4 +1,4 @@
-"""`security`: tokens and their rights; and TLS of the HTTP server."""
+"""`security`: access tokens and their permissions."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -24,11 +24,11 @@ class TokenConfig(Section):
     """One of `security.tokens`: a client's secret and its rights.
 
     Attributes:
-        name: of the client, for the audit log.
-        sha256: of the secret, 64 lower-case hex digits. A fast hash is enough
-            because secrets are 256 random bits, made by `loki-py token`.
-        tenants: the tenants that the token is valid for. `*` stands for all, and for
-            the admin routes. A token with only the scope `metrics` needs none.
+        name: the client's name in the audit log.
+        sha256: the hash of the secret, as 64 lower-case hex digits. A fast hash is
+            enough because secrets are 256 random bits, made by `loki-py token`.
+        tenants: the tenants that the token is valid for. `*` covers all tenants and the
+            admin routes. May be empty if the token's only scope is `metrics`.
     """
 
     name: str = Field(min_length=1)
@@ -58,11 +58,11 @@ class JwtConfig(Section):
     """`security.jwt`: tokens that an identity provider signs.
 
     Attributes:
-        jwks_file: the provider's public keys, read again while running. If empty, such
-            tokens are refused.
+        jwks_file: the provider's public keys, read again while running. If empty, all
+            JWTs are refused.
         issuer: the required `iss`; if empty, any.
         audience: the required `aud`.
-        tenants_claim: the claim with the tenants: a list, or the name of one.
+        tenants_claim: the claim with the tenants: a list, or a single tenant's name.
         scopes_claim: the claim with the scopes: a list, or names separated by spaces.
         leeway_ns: how far the provider's clock may differ from ours.
     """
@@ -84,14 +84,14 @@ class JwtConfig(Section):
 class SecurityConfig(Section):
     """`security`: with `enabled`, requests need a token.
 
-    Only `/ready` and the description of the API do not.
+    Only `/ready` and the description of the API need no token.
 
     Attributes:
         tokens_file: more tokens, as a YAML list; read again while running.
         reload_ns: how often key and certificate files are checked for changes.
-        audit_file: gets a JSON line for each admin call; if empty, our own log does.
-        group_may_read: whether our group may read our files, for example for backups.
-            Works without `enabled` too.
+        audit_file: gets a JSON line for each admin call; by default, the server log.
+        group_may_read: whether the process's Unix group may read our files, for example
+            for backups. Works without `enabled` too.
     """
 
     enabled: bool = False

@@ -28,10 +28,11 @@ class FilesystemConfig(Section):
 
 
 class BucketConfig(Section):
-    """The settings of a kind of remote store; it is used if its bucket is set.
+    """The base of the settings of remote stores; a store is used if `bucket` is set.
 
     Attributes:
-        scheme: of its URLs, and its key in `storage.buckets.BUCKETS`.
+        scheme: the store's URL scheme, which is also its key in
+            `storage.buckets.BUCKETS`.
     """
 
     scheme: ClassVar[str]
@@ -94,7 +95,7 @@ class S3Config(BucketConfig):
             the environment, of AWS's files or of the machine's role are used.
         force_path_style: put the bucket into the path, not into the host name.
         put_checksum: the checksum that the server verifies for uploads.
-        storage_class: of new objects; empty means the bucket's default.
+        storage_class: the class of new objects; empty means the bucket's default.
     """
 
     scheme = "s3"
@@ -144,8 +145,9 @@ class StorageConfig(Section):
     Attributes:
         prefix: the folder, in the bucket or directory, that has all our objects; empty
             or ending in a slash.
-        former: not a setting. Where versions that ignored Loki's prefixes and named
-            stores put the objects of this configuration, if that is elsewhere.
+        former: set by the loader, not by users. Earlier versions ignored Loki's
+            prefixes and named stores; this is where they stored the objects of this
+            configuration. None if the location is unchanged.
     """
 
     prefix: Annotated[str, AfterValidator(_check_prefix)] = ""
@@ -155,11 +157,11 @@ class StorageConfig(Section):
 
     @property
     def remote(self) -> BucketConfig | None:
-        """The section of the bucket that is used; None if objects are files."""
+        """The settings of the remote store in use; None for a filesystem store."""
         return next(iter(self._buckets().values()), None)
 
     def _buckets(self) -> dict[str, BucketConfig]:
-        """Return the sections that name a bucket, by the key that names it."""
+        """Return the sections that have a bucket set, keyed like `s3.bucketnames`."""
         return {
             f"{name}.{type(section).model_fields['bucket'].alias or 'bucket'}": section
             for name, section in self
@@ -180,7 +182,7 @@ class MemcachedConfig(Section):
     """`…chunk_cache_config.memcached_client`: memcached servers; none by default.
 
     Attributes:
-        host: a name; every address that it resolves to is a server.
+        host: a DNS name; every address that it resolves to is a server.
         service: the port of `host`, as a number or as a name in /etc/services;
             `memcached` always means 11211.
         addresses: `host:port`, separated by commas; `dns+host:port` stands for

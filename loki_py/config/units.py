@@ -82,7 +82,7 @@ def parse_bytes(value: object) -> int:
 
 
 def print_bytes(size_bytes: int) -> str:
-    """Return the byte size with the largest unit that divides it."""
+    """Format a byte size in the largest unit that gives a whole number."""
     for unit in ("EB", "PB", "TB", "GB", "MB", "KB"):
         count, rest = divmod(size_bytes, _BYTES_PER[unit])
         if count and not rest:

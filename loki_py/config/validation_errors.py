@@ -1,6 +1,6 @@
-"""Messages for pydantic's errors: key, error, and the value unless it is secret.
+"""Format pydantic's errors as messages with the key and any non-secret value.
 
-Not in `redaction`, because the command line starts without pydantic.
+This is separate from `redaction`, so that the CLI can start without importing pydantic.
 """
 
 from collections.abc import Iterator
@@ -9,11 +9,11 @@ from pydantic import ValidationError
 
 from loki_py.config.redaction import WrongValue, kind_of, shown, without_credentials
 
-# All settings that may contain a secret are in these sections.
+# Errors in these sections never show the value, because it may be a secret.
 SECRET_SECTIONS = (
     "security", "common.storage", "common.ring", "chunk_store_config", "ruler",
     "feeder.s3",
-    # In limits, which are validated separately.
+    # These are in the limits, whose errors lack the prefix `limits_config`.
     "ruler_alertmanager_config", "ruler_remote_write_config",
 )  # fmt: skip
 
@@ -24,7 +24,7 @@ _SHOWN = {
     "int_parsing_size", "int_type", "less_than", "less_than_equal", "literal_error",
 }  # fmt: skip
 
-# Errors for which neither value nor type helps.
+# Errors for which showing the value or its type would not help.
 _MESSAGE_ONLY = {"missing", "string_too_short", "too_short", "value_error"}
 
 _SECRET_PREFIXES = tuple(f"{section}." for section in SECRET_SECTIONS)

@@ -1,4 +1,4 @@
-"""Parse YAML, with errors of one line.
+"""Parse YAML, reporting errors as one-line messages.
 
 Unquoted scalars that YAML does not read as strings become `Plain`, which has both the
 text and the value.
@@ -14,7 +14,7 @@ from yaml.constructor import ConstructorError
 
 from loki_py.config.scalars import Plain
 
-# These errors of PyYAML quote the input, which may be a secret that lacks its quotes.
+# These PyYAML errors repeat part of the input, which may be an unquoted secret.
 _QUOTING_ERRORS = (
     "could not determine a constructor for the tag",
     "duplicate tag handle",
@@ -27,14 +27,14 @@ REFERENCE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::?[-=]([^}]*)|:([^}]*))?\}")
 _REFERENCE_LINE = re.compile(rf"^([ \t]*)({REFERENCE.pattern})[ \t]*$", re.MULTILINE)
 
 _PRIVATE = range(0xE000, 0xF900)
-"""Characters without a meaning in YAML, which any scalar may contain."""
+"""Unicode's private-use characters; they have no special meaning in any YAML scalar."""
 
 _PLACEHOLDER = re.compile(f"([{chr(_PRIVATE[0])}-{chr(_PRIVATE[-1])}])[0-9]+\\1")
-"""A placeholder for a value of the environment until YAML is parsed."""
+"""Matches the placeholder that stands in for a `${NAME}` while the YAML is parsed."""
 
 
 class _Expanded(str):
-    """A scalar that contains a value of the environment."""
+    """A scalar into which an environment variable was substituted."""
 
     __slots__ = ()
 
@@ -49,7 +49,7 @@ class _Loader(yaml.SafeLoader):
     expansions: Mapping[str, str] = MappingProxyType({})
 
     def compose_scalar_node(self, anchor: Any) -> Any:
-        """Replace placeholders by values of the environment."""
+        """Replace placeholders with the values of their environment variables."""
         event = self.peek_event()  # type: ignore[no-untyped-call]
         expanded = _PLACEHOLDER.sub(
             lambda mark: self.expansions.get(mark[0], mark[0]), event.value
@@ -79,7 +79,7 @@ class _Loader(yaml.SafeLoader):
         return node
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002  # inherited
-        """Return the value; if it is invalid for its tag, the error has its line."""
+        """Construct a node's value; report an invalid value with its line number."""
         try:
             value = super().construct_object(node, deep)
         except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
@@ -129,17 +129,17 @@ def parse_yaml(text: str, environment: Mapping[str, str] | None = None) -> Any:
 
 
 def parse_scalar(text: str) -> Any:
-    """Return the value of a switch; characters of YAML's syntax are plain text."""
+    """Parse a command-line flag's value, treating YAML syntax in it as plain text."""
     return parse_yaml("${it}", {"it": text})
 
 
 def _with_placeholders(
     text: str, environment: Mapping[str, str], expansions: dict[str, str]
 ) -> str:
-    """Return the text with a placeholder for each reference.
+    """Return the text with a placeholder for each `${NAME}` reference.
 
-    If a reference is alone on its line and its value is a YAML mapping, that is
-    inserted as it is.
+    If a reference is alone on its line and its value is a YAML mapping, the mapping is
+    inserted directly instead.
     """
 
     def value_of(found: re.Match[str], first: int = 0) -> str:
@@ -163,7 +163,7 @@ def _with_placeholders(
 
 
 def _either_of(text: str) -> str:
-    """Return the value of a variable, which may also be a list or mapping in YAML."""
+    """Return a variable's text; as `Plain` if it parses as a YAML list or mapping."""
     parsed = _parsed(text)
     return Plain(text, parsed) if isinstance(parsed, dict | list) else text
 

@@ -38,7 +38,7 @@ export async function request(path, params = {}, options = {}) {
   return type.startsWith("application/json") ? response.json() : response.text();
 }
 
-/** Request a route under `loki/api/v1/`; return the response's `data` if it has one.
+/** Request a route under `loki/api/v1/`; return the response's `data` field, or else its body.
  *
  * Warnings are shown here, so that no view can forget them. */
 export async function requestLoki(path, params, init) {
@@ -63,7 +63,7 @@ const LEVELS = [
 /** The levels that the UI colours, the most severe first. */
 export const LEVEL_NAMES = [...LEVELS.map(([name]) => name), "other"];
 
-/** The values of `detected_level` that each level stands for, as a regular expression. */
+/** Maps each UI level to a regular expression of the `detected_level` values that it covers. */
 export const LEVEL_VALUES = {
   error: "error|critical|fatal",
   warn: "warn",
@@ -105,7 +105,7 @@ export async function linesOf(query, { start, end, limit, isNewestFirst }, signa
 /** Return a key that identifies an entry. */
 export const keyOf = ({ ns, line, stream }) => `${ns}\n${JSON.stringify(stream)}\n${line}`;
 
-/** Return the page that follows the `known` entries, without duplicates of them. */
+/** Return the page that follows the `known` entries, omitting entries that are already known. */
 export async function linesAfter(known, query, range, signal) {
   const last = known.at(-1).ns;
   // The start is inclusive and the end exclusive; other lines may share the last timestamp.
@@ -136,7 +136,7 @@ export async function pointsOf(query, { fromMs, toMs, stepMs }, signal) {
 /** Return the metric query that counts lines per step, grouped by the labels `by`. */
 export function countingQuery(query, by, stepMs) {
   const { stages = [] } = partsOf(query) ?? {};
-  // To count lines on which a stage fails too, the query must group by `__error__`.
+  // Group by `__error__` too, so that lines on which a stage fails are also counted.
   const labels = stages.some(({ tokens }) => tokens[0].text === "|") ? [...by, "__error__"] : by;
   return `sum by (${labels.join(", ")}) (count_over_time(${query} [${durationOf(stepMs)}]))`;
 }

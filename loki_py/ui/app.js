@@ -1,4 +1,4 @@
-/** The entry point of the web UI: renders the state in the URL. */
+/** The entry point of the web UI: renders the page for the state that the URL holds. */
 
 import { isAborted, pointsOf } from "./api.js";
 import { drawChips } from "./chips.js";
@@ -43,7 +43,8 @@ let session = null;
 let refreshTimer = 0;
 let viewBeforeContext = "lines";
 
-/** Each view draws itself and may return statistics. Its module loads on first use. */
+/** Maps view names to functions that draw the view and may return the query's statistics.
+ * A view's module is loaded on first use. */
 const VIEWS = {
   lines: readLines,
   table: async (query, range, signal) => {
@@ -72,7 +73,7 @@ const VIEWS = {
 };
 /** Views that are shown with the panels: the histogram and the sidebar. */
 const VIEWS_WITH_PANELS = ["lines", "table", "graph", "patterns", "changes", "services"];
-/** Loads more lines into the context view. */
+/** The function that loads more lines into the context view; null until that view opens. */
 let widen = null;
 
 const currentQuery = () => state.query || ALL;
@@ -132,7 +133,7 @@ async function show({ isFresh = false, preloaded = null } = {}) {
   }
 }
 
-/** Draw the histogram, the services and the sidebar. Each reports its own failure in place. */
+/** Draw the histogram, the services and the sidebar. A panel that fails shows its error. */
 async function drawPanels(query, range, signal, needsPanels) {
   const report = (host) => (error) => {
     if (!signal.aborted) host.replaceChildren(el("span.refused", error.message));

@@ -56,7 +56,7 @@ export function drawChart(host, series, { fromMs, toMs, stepMs }, { shape, filte
   const tooltip = el("div.pointed", { hidden: true });
   const frame = el("div.frame", chart, tooltip);
   const times = [];
-  // The store puts points at multiples of the step.
+  // The server aligns the timestamps of points to multiples of the step.
   for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) times.push(ms);
   const x = (ms) => LEFT + ((ms - fromMs) / (toMs - fromMs)) * (width - LEFT - 8);
   const redraw = () => {

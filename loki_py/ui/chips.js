@@ -62,7 +62,7 @@ function stageName({ tokens, text }) {
     const texts = tokens
       .slice(1)
       .map(({ kind, text: word }) => (kind === "string" ? unquote(word) : word));
-    // A search term: literal text in any letter case.
+    // Show a case-insensitive regex of literal text, as a search produces it, as plain text.
     const [, literal] = /^\(\?i\)((?:\\\W|[^\\.*+?^${}()|[\]])+)$/.exec(texts.join(" ")) ?? [];
     if (literal && tokens[0].text[1] === "~") {
       return `${FILTERS[`${tokens[0].text[0]}=`]} ${literal.replace(/\\(.)/g, "$1")}`;

@@ -63,7 +63,7 @@ const fieldsOf = async (query, signal) =>
 
 /** Return the labels and fields that a search term can name.
  *
- * If the requests fail, such terms are searched as text.
+ * Failed requests yield no fields, so terms like `name:value` are then searched as plain text.
  * @returns {Promise<Field[]>}
  */
 export async function searchableFields(selector) {

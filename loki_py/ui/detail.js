@@ -23,7 +23,7 @@ export function detailOf(entry) {
     Object.entries(values).map(([name, value], at) => {
       // A field that the query already extracts needs no additional parser.
       const isParsed = source === "parsed" && Object.hasOwn(entry.parsed, name);
-      // The parsers rename a field whose name is taken.
+      // LogQL parsers add `_extracted` to a field that has the name of a label or of metadata.
       const isTaken =
         source === "parsed" &&
         !isParsed &&

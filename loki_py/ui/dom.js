@@ -69,7 +69,7 @@ export function tableOf(heads, rows) {
   return el("table.data", el("thead", el("tr", cells)), body);
 }
 
-/** Show a warning below the query; an empty one removes it. */
+/** Show a warning below the query; an empty text removes the current warning. */
 export const warn = (text) => dispatchEvent(new CustomEvent("warning", { detail: text }));
 
 /** Copy text to the clipboard and report the outcome in a toast. */

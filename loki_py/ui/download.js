@@ -38,7 +38,9 @@ export function cellOf(value) {
   return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
-/** Format entries as CSV. The first page decides the columns; other fields go in the last one. */
+/** Format entries as CSV. The first page of entries decides the columns.
+ *
+ * Fields that first appear on later pages go into the last column, as JSON. */
 function printTable(entries, saved) {
   const all = entries.map(({ line, stream, metadata, parsed }) =>
     Object.assign({}, stream, metadata, fieldsIn(line), parsed),

@@ -43,7 +43,9 @@ export async function showFields(query, range, signal) {
   filter();
 }
 
-/** Return the fields that the user left open; by default a label and a field with few values. */
+/** Return the names of the fields that the user left expanded.
+ *
+ * The default is the first label and the first parsed field that have few distinct values. */
 function openedNames() {
   const few = shown.filter(({ distinct }) => distinct > 1 && distinct <= OPEN_VALUES_MAX);
   const defaults = ["label", "parsed"].flatMap(

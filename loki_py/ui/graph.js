@@ -12,7 +12,7 @@ import { durationOf } from "./time.js";
 const PERCENTILES = [50, 90, 99];
 const UNWRAPPED = { duration: "duration", bytes: "bytes" };
 
-/** Draw the graph that the state selects; return the statistics of its query.
+/** Draw the graph that the UI state describes; return the query's statistics.
  * @param {HTMLElement} host
  * @param {TimeRange} range
  */
@@ -48,7 +48,7 @@ async function percentilesOf(query, name, range, signal) {
   return { series, stats: results[0].stats, isPartial: false };
 }
 
-/** Return the buttons that show the lines of one series, or of all others. */
+/** Return the + and − buttons that include or exclude the log lines of one series. */
 function legendFilters(query, labels, streamLabel) {
   const pairs = Object.entries(labels).filter(([name]) => name !== "__error__");
   const parts = partsOf(query);

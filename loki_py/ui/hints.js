@@ -7,7 +7,7 @@ import { go } from "./state.js";
 import { clockOf, dayOf, msOf, nsOf } from "./time.js";
 import { drawWelcome } from "./welcome.js";
 
-/** The default limit on a query's time range. */
+/** The length of a search window, which is the server's default limit on a query's range. */
 const WINDOW_MS = 30 * 864e5;
 const WINDOWS_MAX = 305; // 25 years
 const WINDOWS_AT_ONCE = 4;
@@ -38,7 +38,7 @@ function windowOf(age) {
 const hasLines = async (window, signal) =>
   (await requestLoki("labels", window, { signal })).length > 0;
 
-/** Return the newest window before the last 30 days that has lines, null if none has. */
+/** Search back from 30 days ago; return the newest time window that has lines, or null. */
 async function olderWindow(signal) {
   for (let age = 1; age < WINDOWS_MAX; age += WINDOWS_AT_ONCE) {
     const windows = Array.from({ length: WINDOWS_AT_ONCE }, (_, at) => windowOf(age + at));

@@ -27,10 +27,10 @@ export async function topValuesOf(query, field, range, signal, limit) {
   return { values: fields.flatMap(({ values }) => values), sampled };
 }
 
-/** Return a count, marked if it is an estimate. */
+/** Format a count, prefixed with `~` if it is an estimate. */
 export const estimateOf = (count, isSampled) => (isSampled ? "~" : "") + countOf(Math.round(count));
 
-/** Return a share as a percentage, marked if it is an estimate. */
+/** Format a fraction as a percentage, prefixed with `~` if it is an estimate. */
 export function percentOf(share, isSampled = false) {
   if (share > 0 && share < 0.001) return "<0.1 %";
   return `${isSampled ? "~" : ""}${+(share * 100).toFixed(share < 0.1 ? 1 : 0)} %`;
@@ -47,7 +47,7 @@ export const sampleNote = ({ sampled, sampleLines, lines }) =>
  * @param {TimeRange} range
  */
 export async function countsBy(query, name, range, signal) {
-  // A point counts the step before it.
+  // Start one step later, because each point covers the step that ends at its timestamp.
   const ends = { ...range, fromMs: range.fromMs + range.stepMs };
   const count = (lines) => pointsOf(countingQuery(lines, [name], range.stepMs), ends, signal);
   try {

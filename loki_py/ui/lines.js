@@ -7,7 +7,7 @@ import { dayOf, msOf, stampOf } from "./time.js";
 
 const ROW_PX = 21;
 const TEXT_LINE_PX = 19;
-/** In a narrow window the message has its own line; style.css has the same width. */
+/** Matches narrow windows, where the message has its own line; style.css has this breakpoint. */
 const narrow = matchMedia("(max-width: 700px)");
 const OVERSCAN_ROWS = 6;
 const WRAPPED_CHARS_MAX = 4_000;
@@ -41,7 +41,7 @@ export class LineList {
    * @type {() => void}
    */
   onEnd = () => {};
-  /** Called with the entry when a line is opened, and without one when it is closed.
+  /** Called with the entry when a line is opened, and with no argument when a line is closed.
    * @type {(entry?: Entry) => void}
    */
   onOpen = () => {};
@@ -163,7 +163,7 @@ export class LineList {
     };
   }
 
-  /** Go back to a `position`. */
+  /** Restore the list from a value that `position()` returned. */
   restore({ heights, top, ...shown }) {
     Object.assign(this, shown);
     this.#heights = heights;

@@ -129,7 +129,7 @@ export function withStage(query, stage) {
   return parts ? `${text.slice(0, parts.linesEnd)} ${stage}${text.slice(parts.linesEnd)}` : text;
 }
 
-/** Return the query with a matcher added; it replaces a matcher that it makes redundant. */
+/** Return the query with a matcher added; an old matcher that becomes redundant is replaced. */
 export function withMatcher(query, name, op, value) {
   const text = query || ALL;
   const parts = partsOf(text);
@@ -164,7 +164,7 @@ export function withValue(query, field, value, isIncluded = true) {
   );
 }
 
-/** Return the query with a label filter that any of these [name, value] pairs satisfies. */
+/** Return the query with a label filter that joins the [name, value] pairs with `or`. */
 export function withCondition(query, pairs, op) {
   const condition = `| ${pairs.map(([name, value]) => name + op + quote(value)).join(" or ")}`;
   const known = partsOf(query || ALL)?.stages.some(({ text }) => text === condition);
@@ -174,7 +174,7 @@ export function withCondition(query, pairs, op) {
 /** The stage that drops parser errors, so that lines in another format are not rejected. */
 export const DROP_ERRORS = "| drop __error__, __error_details__";
 
-/** Return the query with both `json` and `logfmt`, because services differ in their formats. */
+/** Return the query with both parsers, `json` and `logfmt`, because services log in either. */
 export function withParsers(query) {
   const stages =
     partsOf(query || ALL)?.stages.map(({ text }) => text.replace(/^\|\s*/, "| ")) ?? [];

@@ -7,7 +7,7 @@ const PARSED_CHARS_MAX = 200_000;
 const DEPTH_MAX = 20;
 const MESSAGES = [/^(msg|message|_msg|_m)$/i, /^(event|log|body|text)$/i];
 const ERRORS = /(^|_)(err|error|exception|cause|reason|stack|stack_?trace)$/i;
-/** Rows show the time and the level in columns of their own. */
+/** Names of time fields, which summaries omit because time and level have their own columns. */
 const TIMES = /^_?(t|ts|time|timestamp|logged_at)$/i;
 const LEADING_TIME =
   /^(\d{4}[-/]\d\d[-/]\d\d[T ]|[A-Z][a-z]{2} [ \d]\d )\d\d:\d\d:\d\d([.,]\d+)?(Z|[+-]\d\d:?\d\d)?\s[\s|]*(?=\S)/;
@@ -91,7 +91,9 @@ export function cellValue(entry, name) {
   return entry.fields[name] ?? "";
 }
 
-/** Return a line's message with its error, and its other fields. Plain text is all message.
+/** Split a line into `message` (its message and error fields) and `rest` (its other fields).
+ *
+ * A plain-text line has only a `message`.
  * @param {Entry} entry
  */
 export function summaryOf(entry) {
@@ -99,7 +101,7 @@ export function summaryOf(entry) {
   return entry.summary;
 }
 
-/** Like `summaryOf`, but uncached and for a bare line. */
+/** Like `summaryOf`, but uncached; needs only `line` and `level`, not a whole entry. */
 export function summarize({ line, level }) {
   const json = jsonOf(line);
   const isLogfmt = !json && line.length <= PARSED_CHARS_MAX && !line.replace(PAIR, "").trim();

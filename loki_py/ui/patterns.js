@@ -41,7 +41,7 @@ export async function drawPatterns(host, query, range, signal) {
 export const patternText = (pattern) =>
   pattern.split("<_>").flatMap((part, at) => (at ? [el("span.note", "‹…›"), part] : [part]));
 
-/** Return the + and − buttons, which open the query `only` or `without`. */
+/** Return a + button that runs the query `only`, and a − button that runs the query `without`. */
 export function filterButtons(what, only, without) {
   const sign = (text, query, label) =>
     link(text, () => go({ view: "lines", query }), {

@@ -33,7 +33,7 @@ const closeMenu = ({ target }) => target.closest(".menu")?.hidePopover();
 
 /** Open a searchable picker; `load(typed)` returns the matching options.
  *
- * An option is {text, note, value}. */
+ * An option is {text, note} plus any other fields, which `onChoose` gets too. */
 export function choose(anchor, { label, load, onChoose }) {
   const list = el("div.options", { "aria-label": label });
   const typed = el("input", { type: "search", placeholder: label, "aria-label": label });

@@ -15,7 +15,7 @@ const MORE_LINES = 2_000;
 const SORTED_LINES = 5_000;
 const HASHED_CHARS_MAX = 2_000;
 
-/** The list that all views of lines share. */
+/** The line list that the lines, table, context and live views share. */
 export const list = new LineList(byId("lines"));
 
 /** Return whether a query is cheap at any data volume: a bare selector without stages. */
@@ -56,7 +56,7 @@ export function applyDisplayOptions() {
 
 /** The table's columns if the user has not chosen any. */
 let tableColumns = [];
-/** The query of the list, and whether it has further pages. */
+/** The query whose lines the list shows, and whether more pages can be loaded. */
 let paging = null;
 /** The list position to restore when the user leaves the context view. */
 let saved = null;
@@ -102,7 +102,7 @@ export async function readLines(query, { fromMs, toMs }, signal) {
   return stats;
 }
 
-/** Return the page that starts at a timestamp, even if a relative range has moved past it. */
+/** Return the page that starts at `ns`, widening the range if `ns` is no longer inside it. */
 function pageFrom(ns, page) {
   const after = BigInt(ns) + 1n;
   return page.isNewestFirst
@@ -135,7 +135,7 @@ function loadOnScroll(signal) {
 const resultKey = ({ tenant, query, from, to, view, order, sort }) =>
   JSON.stringify([tenant, query, from, to, view, order, sort]);
 
-/** Remember the list of the state `before`, which the context view is about to replace. */
+/** Save the list's lines and position before the context view opens; `before` is their state. */
 export function rememberPosition(before) {
   saved = paging && { key: resultKey(before), position: list.position() };
 }

@@ -14,7 +14,7 @@ const when = (s) => `${dayOf(s * 1e3)} ${clockOf(s * 1e3)}`;
 const note = (text) => el("p.note", text);
 const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : note(text));
 
-/** Each section loads independently and reports if the user's token may not access it. */
+/** The sections of the admin view. Each loads independently and shows its own access errors. */
 /** @type {Record<string, (range: TimeRange, signal: AbortSignal, redraw: Function) => Promise<any>>} */
 const PARTS = {
   "Largest streams": volumes,
@@ -210,7 +210,7 @@ async function deletes(range, signal, redraw) {
   return [table, el("p", begin, " ", el("code", query))];
 }
 
-/** Delete the lines that match a query, after the user has confirmed their count. */
+/** Delete the lines that match a query, after the user has seen the line count and confirmed. */
 async function remove(query, { fromMs, toMs }, redraw) {
   const endMs = Math.min(toMs, Date.now());
   try {

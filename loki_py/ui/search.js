@@ -12,7 +12,7 @@ const SELECTOR = /\{\s*([A-Za-z_]\w*\s*(=|!=|=~|!~)|\}|$)/;
 const AGGREGATION =
   /^(\w+_over_time|(bytes_)?rate(_counter)?|sum|avg|min|max|count|std(dev|var)|(approx_)?topk|bottomk|sort(_desc)?|label_replace|vector|variants)\s*(\(|(by|without)\s*\()/i;
 
-/** Split typed text into the LogQL that it begins with and the search terms after it. */
+/** Split typed text into a leading LogQL query and the search terms that follow the query. */
 export function splitSearch(typed) {
   const text = typed.trim();
   const bare = text.replace(/^(#.*\n|[\s(])+/, "");
@@ -23,8 +23,8 @@ export function splitSearch(typed) {
   if (bare.search(SELECTOR) !== 0) return { logql: "", terms: text };
   const parts = partsOf(text);
   if (!parts || bare !== text) return { logql: text, terms: "" };
-  // After a selector, anything but a stage is a search; after a stage's string, only what
-  // cannot continue that stage.
+  // After a bare selector, any text that is not a stage counts as search terms. After the last
+  // string of a stage, text counts as search terms only if it cannot continue the stage.
   const lastString = parts.stages.at(-1)?.tokens.findLast(({ kind }) => kind === "string");
   const end = parts.stages.length ? (lastString?.end ?? text.length) : parts.end;
   const rest = text.slice(end).trim();
@@ -81,7 +81,9 @@ export async function translate(typed, fieldsOf) {
 
 const isComparison = ({ op }) => /[<>]/.test(op);
 
-/** Levels have many spellings and field names; the store has normalized them. */
+/** Return the `detected_level` filter for a term like `level:error`, or "" for other terms.
+ *
+ * Levels have many spellings and field names, which the server normalizes in `detected_level`. */
 function levelCondition(term) {
   if (!/^level$/i.test(term.name ?? "") || isComparison(term)) return "";
   const wanted = term.value.toLowerCase().replace(/^warning$/, "warn");
@@ -111,7 +113,7 @@ function fieldFor(term, fields) {
 }
 
 function lineFilter({ text, name, op, value, isNegated }) {
-  // A field that is too rare for the sample is still found, in JSON and in logfmt.
+  // Match `name:value` as JSON or logfmt text, to find fields too rare to be in the field sample.
   const isPair = op === ":" || op === "=";
   const source = isPair ? `${escaped(name)}"?\\s*[:=]\\s*"?${escaped(value)}` : escaped(text);
   if (!isPair && text.toLowerCase() === text.toUpperCase()) {
@@ -120,7 +122,9 @@ function lineFilter({ text, name, op, value, isNegated }) {
   return `${isNegated ? "!~" : "|~"} ${quote(`(?i)${source}`)}`;
 }
 
-/** `=` is exact. `:` ignores case, has `*`, and finds whole words within a field's text.
+/** Return the LogQL operator and value for a `name=value` or `name:value` term.
+ *
+ * `=` is exact. `:` ignores case, supports `*` wildcards, and finds whole words in a field's text.
  * @returns {[op: string, value: string]}
  */
 function matchOf({ op, value, isNegated }, { source }) {
@@ -143,7 +147,9 @@ function labelFilter(term, field) {
   return term.isNegated ? `| ${test} or ${field.name}=""` : `| ${test}`;
 }
 
-/** LogQL compares doubles, so integers above 2^53 are compared digit by digit with a regex. */
+/** Return the LogQL for a numeric comparison.
+ *
+ * LogQL compares doubles, so integers above 2^53 are compared digit by digit with a regex. */
 function comparison(name, op, value) {
   if (!/^[1-9]\d*$/.test(value) || Number.isSafeInteger(+value)) return `${name}${op}${value}`;
   const greater = [...value].flatMap((digit, at) =>

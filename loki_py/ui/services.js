@@ -1,4 +1,4 @@
-/** The overview of services: lines and errors of each over time. */
+/** The services overview: each service's line and error counts over time. */
 
 import { LEVEL_VALUES } from "./api.js";
 import { el, link, svg, tableOf } from "./dom.js";
@@ -44,7 +44,7 @@ export async function drawServices(host, query, range, signal) {
 
 const sumOf = (counts) => counts.reduce((sum, count) => sum + count, 0);
 
-/** Return each service's counts in at most `BARS` bars of whole steps.
+/** Map each service to its line counts, in at most `BARS` bars that each span whole steps.
  * @param {Series[]} series
  */
 function barsByService(series, { fromMs, toMs, stepMs = 1 }) {

@@ -46,7 +46,7 @@ export function listenToKeys({ toggleLive, refresh, openViews, leaveView }) {
   addEventListener("keydown", (event) => {
     const target = /** @type {Element} */ (event.target);
     const isTyping = target.closest("input, textarea, select, dialog, [popover]");
-    // Buttons and links have their own Enter.
+    // Buttons and links handle Enter themselves.
     const isTaken = event.key === "Enter" && target.closest("button, a, summary");
     if (
       isTyping ||

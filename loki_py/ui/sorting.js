@@ -21,7 +21,7 @@ function amountOf(text) {
   return Number(number?.replaceAll(",", "")) * SCALES[unit];
 }
 
-/** Return the items ordered by their text; those without one come last in both directions.
+/** Return the items sorted by their text; items with empty text come last in both directions.
  * @template T
  * @param {T[]} items
  * @param {(item: T) => string} textOf

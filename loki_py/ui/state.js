@@ -11,16 +11,16 @@ const DEFAULTS = {
   order: "newest",
   wrap: "",
   raw: "",
-  /** A column, with `-` before it for descending order. */
+  /** The name of the sort column, prefixed with `-` for descending order. */
   sort: "",
   zone: "",
   refresh: "",
   columns: "",
   by: "",
-  /** The type of the field `by`, if the graph shows its percentiles. */
+  /** The type of the field named in `by` if the graph shows percentiles; otherwise empty. */
   stat: "",
   shape: "lines",
-  /** The opened line. */
+  /** The id of the line whose details are open. */
   open: "",
   /** The time and the stream of the line whose context is shown. */
   line: "",

@@ -21,7 +21,7 @@ import {
 
 const HEIGHT = 96;
 
-/** By default, queries that may read more bytes than this need a confirmation. */
+/** The default query size, in bytes to read, above which the user must confirm a query. */
 const CONFIRM_BYTES = 5e9;
 const STATS_TIMEOUT_MS = 5_000;
 const SIZES = [1e6, 1e9, 5e9, 2e10, 1e11, 1e12];
@@ -46,7 +46,7 @@ class Histogram {
     host.addEventListener("pointercancel", () => this.#select(null));
   }
 
-  /** Replace the bars; those before `paleBeforeMs` are the baseline and are drawn pale. */
+  /** Replace the bars. Bars before `paleBeforeMs` are the baseline and are drawn pale. */
   show(bars, stepMs, paleBeforeMs = 0) {
     Object.assign(this, { bars, stepMs, started: null });
     const max = Math.max(1, ...bars.map(({ counts }) => sumOf(counts)));
@@ -152,7 +152,7 @@ async function bytesOf(query, { fromMs, toMs }, signal) {
   );
 }
 
-/** Return whether to run a query; the user must confirm one that may be expensive. */
+/** Return whether to run a query; if the query may be expensive, ask the user first. */
 export async function confirmIfExpensive(query, range, signal) {
   storedBytes = 0;
   if (isCheap(query)) return true;
@@ -175,7 +175,9 @@ export const chooseCostLimit = () =>
     onChoose: ({ bytes }) => storage.set("dear", bytes),
   });
 
-/** Draw the histogram and the counts by level; "What changed?" also draws the baseline period. */
+/** Draw the histogram and the counts by level.
+ *
+ * In the "What changed?" view, the histogram also covers the baseline period. */
 export async function drawCounts(query, range, signal) {
   host.hidden = isMetric(query);
   if (host.hidden) return byId("counts").replaceChildren();
@@ -247,7 +249,7 @@ function costTable({ summary, skipped = {}, cache = null }) {
   );
 }
 
-/** Return the sum of counts by level. */
+/** Return the total of an object that maps levels to counts. */
 const sumOf = (counts) => Object.values(counts).reduce((sum, one) => sum + one, 0);
 
 /** Return the total line count of each level over all bars. */

@@ -119,7 +119,7 @@ export async function follow(list, bar, query, signal) {
     socket.onclose = async ({ reason }) => {
       signal.removeEventListener("abort", end);
       rate.dataset.why = rate.textContent = `${reason || "interrupted"}; reconnecting`;
-      // A single failure while queries work may only mean that the store has just restarted.
+      // Warn only on the second refused WebSocket: the first may just mean a server restart.
       const failure = await probe().then(
         () => "",
         (error) => error.message,

@@ -2,7 +2,7 @@
 
 import { el } from "./dom.js";
 
-/** How many characters are drawn of a line that is neither wrapped nor opened. */
+/** The maximum number of characters drawn for a line that is neither wrapped nor opened. */
 export const DRAWN_MAX = 1_000;
 
 // biome-ignore-start lint/suspicious/noControlCharactersInRegex: matching them is the purpose

@@ -8,10 +8,10 @@ const STEPS_S = [
   ...[21600, 43200, 86400, 172800, 604800],
 ];
 const BARS_MAX = 150;
-/** By default the store rejects a range that is more than an hour longer than this. */
+/** The longest range to request; the server's default limit is only one hour longer. */
 const LONGEST_MS = 30 * UNITS_MS.d;
 
-/** Ranges that end now. */
+/** The lengths of the range picker's preset ranges, which all end now. */
 export const RANGES = ["5m", "15m", "1h", "3h", "6h", "12h", "24h", "2d", "7d", "30d"];
 
 /** Parse `now-1h`, a Unix time in s, ms or ns, or a date; return epoch milliseconds. */
@@ -42,7 +42,7 @@ export function rangeOf({ from, to }, nowMs = Date.now()) {
   return { fromMs, toMs, stepMs: fits ? nice : Math.ceil((toMs - fromMs) / 100) };
 }
 
-/** Return the range extended by the preceding baseline period of "What changed?". */
+/** Return the range extended backwards by the baseline period of the "What changed?" view. */
 export function withBaseline({ fromMs, toMs }) {
   const spanMs = Math.max(toMs - fromMs, Math.min(5 * (toMs - fromMs), LONGEST_MS));
   return rangeOf({ from: `now-${Math.ceil(spanMs / 1e3)}s`, to: "now" }, toMs);

@@ -1,4 +1,4 @@
-/** The bar above the result: the tabs of the views, and the options of the current one. */
+/** The bar above the result: a tab for each view, and the options of the current view. */
 
 import { chooseField } from "./chips.js";
 import { button, byId, el } from "./dom.js";
@@ -15,7 +15,7 @@ const TABS = {
   graph: "Graph",
 };
 
-/** Draw the bar for a view; `onBack` leaves one that has no tab. */
+/** Draw the toolbar; in a view without a tab, a Back button calls `onBack`. */
 export function drawToolbar(view, query, onBack) {
   const tools = el("span", { id: "tools" }, toolsOf(view, query));
   byId("tabs").replaceChildren(...tabsOf(view, query, onBack), el("span.gap"), tools);
@@ -28,7 +28,7 @@ function tabsOf(view, query, onBack) {
     running: "Administration",
   }[view];
   if (title) return [button("‹ Back", onBack), el("b.title", title)];
-  // Narrow windows have room for the fields or for the result.
+  // Narrow windows show either the fields sidebar or the result, so a button toggles them.
   const fields = () => document.body.classList.toggle("with-fields");
   const tabs = (isMetric(query) ? ["graph", "table"] : Object.keys(TABS)).map((name) =>
     button(TABS[name], () => go({ view: name }), {

@@ -57,7 +57,7 @@ export async function openViews() {
   };
   name.addEventListener("keydown", (event) => {
     if (event.key !== "Enter") return;
-    event.preventDefault(); // it would close the dialog
+    event.preventDefault(); // Enter would otherwise close the dialog
     save();
   });
   draw();
