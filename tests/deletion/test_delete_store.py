@@ -1,4 +1,4 @@
-"""Delete requests as objects of a tenant."""
+"""The delete store keeps each tenant's delete requests in the object store."""
 
 import pytest
 from fakes.memory_store import MemoryStore
@@ -33,7 +33,7 @@ def listed(requests, tenant="t"):
 
 
 def test_requests_are_listed_in_order_of_creation(requests):
-    """Oldest first, and each tenant has its own."""
+    """The oldest request comes first, and other tenants' requests are not listed."""
     first = create(requests)
     second = create(requests, '{app="a"} |= "x"', at=1)
     create(requests, tenant="t2")
@@ -44,7 +44,7 @@ def test_requests_are_listed_in_order_of_creation(requests):
     ]
 
 
-def test_another_process_lists_the_same(objects, requests):
+def test_another_process_lists_the_same_requests(objects, requests):
     """No state is private to the process that accepted the request."""
     request = create(requests)
 
@@ -52,7 +52,7 @@ def test_another_process_lists_the_same(objects, requests):
 
 
 def test_a_cancelled_request_is_not_listed(requests):
-    """This holds even if it is marked as processed later."""
+    """The request stays cancelled even if it is marked as processed later."""
     request = create(requests)
     requests.mark("t", request.id, RequestState.CANCELLED)
     requests.mark("t", request.id, RequestState.PROCESSED)
@@ -62,7 +62,7 @@ def test_a_cancelled_request_is_not_listed(requests):
 
 
 def test_a_processed_request_is_listed_as_processed(requests):
-    """It stays in force, so that late entries do not bring its lines back."""
+    """A processed request stays in force, to hide matching entries that arrive late."""
     request = create(requests)
     requests.mark("t", request.id, RequestState.PROCESSED)
 
@@ -71,7 +71,7 @@ def test_a_processed_request_is_listed_as_processed(requests):
 
 
 def test_a_damaged_request_is_an_error_until_it_is_cancelled(objects, requests):
-    """It is unknown what it deletes, so no query result could be trusted."""
+    """Nobody knows what a damaged request deletes, so no query could be trusted."""
     request = create(requests)
     [key] = objects.list("t/deletes/")
     objects.put(key, b"{")
@@ -82,8 +82,8 @@ def test_a_damaged_request_is_an_error_until_it_is_cancelled(objects, requests):
     assert listed(requests) == []
 
 
-def test_requests_are_bounded(requests, monkeypatch):
-    """Every query checks all of them."""
+def test_number_of_delete_requests_is_limited(requests, monkeypatch):
+    """The limit exists because every query checks all of its tenant's requests."""
     monkeypatch.setattr(store_module, "REQUESTS_MAX", 1)
     create(requests)
 
@@ -92,7 +92,7 @@ def test_requests_are_bounded(requests, monkeypatch):
 
 
 def test_a_request_file_round_trips_and_a_broken_one_is_rejected(requests):
-    """That includes files of a later version and files with an invalid query."""
+    """Files of a later version and files with an invalid query are rejected too."""
     data = encode_request(create(requests))
 
     assert encode_request(decode_request(data)) == data
@@ -118,7 +118,9 @@ def test_request_dated_in_the_future_does_not_shift_later_timestamps(requests):
     assert requests.find("t", later.id) == (RequestState.RECEIVED, NOW + 5 * S)
 
 
-def test_request_of_an_earlier_releases_size_limit_hides_nothing(objects, requests):
+def test_request_created_by_size_retention_of_an_old_release_is_ignored(
+    objects, requests
+):
     create(requests)
     [key] = objects.list("t/deletes/")
     objects.put(key, objects.get(key).replace(b'"by":""', b'"by":"retention_bytes"'))

@@ -32,7 +32,7 @@ HOUR_NS = 3_600_000_000_000
 
 
 class FakeIngester:
-    """Records pushed batches; responds with the configured rejections and discards."""
+    """A fake that records pushed batches and returns preset rejections and discards."""
 
     def __init__(self):
         self.batches = []
@@ -83,7 +83,7 @@ class Store:
         )
 
     def push(self, *streams, tenant="t"):
-        """Push [(labels, [(ns, line, metadata)])]."""
+        """Push streams, each given as (labels, [(ns, line, metadata)])."""
         asyncio.run(self.distributor.push(tenant, batch_of(*streams)))
 
     def refusal(self, *streams, tenant="t"):
@@ -322,7 +322,7 @@ def test_rejected_and_empty_streams_are_not_sent_to_the_ingester():
     assert store.ingester.levels() == ["warn"]
 
 
-def test_equal_messages_are_counted_and_different_ones_joined():
+def test_response_lists_each_distinct_error_message_with_its_count():
     store = Store(max_line_size=1)
     stream = '{app="a", service_name="a"}'
     text = "max entry size '1' bytes exceeded for stream '{}' while adding an entry "
@@ -398,7 +398,7 @@ def test_a_policy_enforces_its_labels_and_blocks_its_streams():
     assert store.ingester.rows() == []
 
 
-def test_a_push_over_the_rate_is_refused_whole():
+def test_push_over_the_rate_limit_is_rejected_entirely():
     store = Store(ingestion_rate_mb=4, ingestion_burst_size_mb=6)
     lines = [(NOW_NS + i, "x" * 200_000) for i in range(45)]
 
@@ -451,7 +451,7 @@ def test_duplicate_timestamps_are_incremented_if_the_tenant_enables_it():
     assert moved == [0, 1, 1, 2, 0, 5]
 
 
-def test_metadata_names_become_label_names():
+def test_metadata_names_are_normalised_to_valid_label_names():
     store = Store()
 
     store.push(({"app": "a"}, [(NOW_NS, "x", {"a.b": "1", "9c": "2", "a-b": "3"})]))
@@ -558,8 +558,8 @@ def test_ingester_failure_is_a_retryable_server_error():
         store.push(*[({"app": app}, [(NOW_NS, "x")]) for app in "ab"])
 
 
-def test_a_large_push_is_stored_in_parts_and_gets_one_response():
-    """Other pushes run between the parts; each error is reported and counted once."""
+def test_large_push_is_split_into_batches_and_gets_one_response():
+    """Other pushes run between the batches; each error is reported and counted once."""
     store = Store(max_line_size=5)
     lines = [(NOW_NS + row, "x") for row in range(2 * PART_ROWS_MAX)]
     lines[7] = lines[-7] = NOW_NS, "123456"
@@ -574,8 +574,8 @@ def test_a_large_push_is_stored_in_parts_and_gets_one_response():
     assert store.discarded("line_too_long") == 2
 
 
-def test_a_large_push_over_the_rate_is_refused_whole():
-    """Not even its first part is stored."""
+def test_large_push_over_the_rate_limit_is_rejected_entirely():
+    """Not even the first batch of the push is stored."""
     store = Store(ingestion_rate_mb=1, ingestion_burst_size_mb=1)
     lines = [(NOW_NS + row, "x" * 60) for row in range(PART_ROWS_MAX)]
 
@@ -584,7 +584,7 @@ def test_a_large_push_over_the_rate_is_refused_whole():
     assert (status, store.ingester.batches) == (429, [])
 
 
-def test_retry_of_a_rate_limited_body_is_rejected_undecoded_until_it_fits():
+def test_retried_body_is_rejected_without_decoding_while_still_rate_limited():
     store = Store(ingestion_rate_mb=1, ingestion_burst_size_mb=2, max_line_size=0)
     decoded = []
 
@@ -618,7 +618,7 @@ def test_retry_of_a_rate_limited_body_is_rejected_undecoded_until_it_fits():
     assert len(store.ingester.batches) == 4
 
 
-def test_a_push_without_entries_is_fine_and_stores_nothing():
+def test_push_without_entries_succeeds_and_stores_nothing():
     store = Store()
 
     store.push(({"app": "a"}, []))
@@ -643,7 +643,7 @@ async def test_simulated_latency_delays_the_response_but_not_the_entries():
     batch = batch_of(({"app": "a"}, [(NOW_NS, "x")]))
     pushing = asyncio.create_task(store.distributor.push("t", batch))
     async with asyncio.timeout(10):
-        while not store.ingester.batches:  # noqa: ASYNC110  # it has no event
+        while not store.ingester.batches:  # noqa: ASYNC110  # no event to await
             await asyncio.sleep(0.001)
     await asyncio.sleep(0.01)
 

@@ -1,4 +1,4 @@
-"""Fields that a tenant names, copied into structured metadata."""
+"""Fields listed in `discover_generic_fields` are copied into structured metadata."""
 
 import numpy as np
 import pyarrow as pa
@@ -37,13 +37,13 @@ def test_values_are_extracted_from_json_and_logfmt_lines():
     assert found(batch, f=["o.id"]) == {"f": ["x", None, None, None]}
 
 
-def test_sources_are_tried_in_order():
+def test_first_configured_source_field_with_a_value_is_used():
     batch = batch_of('{"b":"2"}', '{"b":"2","a":"1"}', "b=2 a=1", "a= b=2")
 
     assert found(batch, f=["a", "b"]) == {"f": ["2", "1", "1", "2"]}
 
 
-def test_labels_come_before_metadata_and_metadata_before_lines():
+def test_field_is_taken_from_labels_then_metadata_then_the_line():
     batch = batch_of(
         *["trace_id=line"] * 3,
         streams=(PLAIN, TRACED),
@@ -73,7 +73,7 @@ def test_source_that_cannot_be_written_as_a_path_is_not_found():
     assert found(batch_of('{"q\\"":1}'), f=['q"']) == {}
 
 
-def test_limits_are_read_and_shown_as_loki_writes_them():
+def test_generic_fields_setting_is_parsed_and_printed_in_lokis_format():
     written = {"discover_generic_fields": {"fields": {"trace": ["trace_id", "t.id"]}}}
     limits = Limits.from_mapping(written)
 
@@ -85,6 +85,6 @@ def test_limits_are_read_and_shown_as_loki_writes_them():
 
 
 @pytest.mark.parametrize("wrong", [{"x": 1}, {"fields": {"a-b": []}}, {"fields": 3}])
-def test_wrong_limits_are_refused(wrong):
+def test_invalid_generic_fields_setting_is_rejected(wrong):
     with pytest.raises(ValueError, match="discover_generic_fields"):
         Limits.from_mapping({"discover_generic_fields": wrong})

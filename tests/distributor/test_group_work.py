@@ -127,7 +127,7 @@ def json_push(tenant, *entries, limits=DEFAULTS, app="a"):
     return QueuedPush(tenant, push_body_of(data, LOKI), limits, NOW_NS)
 
 
-def test_tenants_that_differ_only_in_their_rates_share_a_batch():
+def test_tenants_whose_limits_differ_only_in_rate_share_a_batch():
     pushes = [
         json_push("u", ("x",), limits=LIMITS[0]),
         json_push("t", ("too long" * 9,), ("y",), limits=LIMITS[1]),
@@ -172,7 +172,7 @@ def test_group_ends_once_its_decompressed_bodies_are_large():
     assert len(GroupWork().run(pushes)) == 2
 
 
-def test_body_that_is_large_once_decompressed_is_left_to_the_caller():
+def test_body_that_is_large_once_decompressed_is_not_decoded_in_the_group():
     data = gzip.compress(bytes(2 * PART_BYTES_MAX))
     large = QueuedPush(
         "t", push_body_of(data, LOKI, content_encoding="gzip"), DEFAULTS, 0
@@ -183,7 +183,7 @@ def test_body_that_is_large_once_decompressed_is_left_to_the_caller():
     assert (type(small.result), apart.result) == (Prepared, None)
 
 
-def test_corrupt_compressed_bodies_per_group_are_limited():
+def test_group_ends_after_too_many_corrupt_compressed_bodies():
     broken = push_body_of(b"no gzip", LOKI, content_encoding="gzip")
 
     outcomes = GroupWork().run([QueuedPush("t", broken, DEFAULTS, 0)] * 99)
@@ -191,7 +191,7 @@ def test_corrupt_compressed_bodies_per_group_are_limited():
     assert [outcome.result.status for outcome in outcomes] == [400] * FAILED_BODIES_MAX
 
 
-def test_body_with_more_rows_than_a_part_is_only_decoded():
+def test_body_with_too_many_rows_is_decoded_but_not_validated_in_the_group():
     pushes = [json_push("t", *[("",)] * (PART_ROWS_MAX + 1)), json_push("t", ("x",))]
 
     many, few = (outcome.result for outcome in GroupWork().run(pushes))
@@ -204,7 +204,7 @@ def test_body_with_more_rows_than_a_part_is_only_decoded():
 
 
 def assert_as_alone(pushes):
-    """Assert that a group's results equal those of its pushes alone; return them."""
+    """Assert that grouping does not change any push's result; return the results."""
     together = [described(outcome.result) for outcome in GroupWork().run(pushes)]
     assert together == [described(GroupWork().run([p])[0].result) for p in pushes]
     return together
@@ -239,7 +239,7 @@ def test_severity_of_another_tenant_does_not_replace_an_attribute():
     assert 'severity_text="WARN"' in labels
 
 
-def test_empty_name_of_a_refused_entry_does_not_matter():
+def test_empty_metadata_name_in_a_rejected_entry_does_not_fail_the_push():
     refused = json_push("t", ("too long" * 9, {"": "v"}), ("x",), limits=LIMITS[0])
     other = json_push("u", ("y", {"k": ""}), limits=LIMITS[0])
 
@@ -248,7 +248,7 @@ def test_empty_name_of_a_refused_entry_does_not_matter():
     assert [line for _, _, line, _ in rows] == ["x"]
 
 
-def test_many_names_of_one_push_do_not_become_columns_over_another(monkeypatch):
+def test_otlp_push_with_many_attributes_adds_no_columns_to_other_pushes(monkeypatch):
     wide = otlp_push("t", {}, attributes=[attribute(f"n{n}") for n in range(200)])
     rows_counts, shared_columns = [], otlp_batch._shared_columns
 
@@ -263,7 +263,7 @@ def test_many_names_of_one_push_do_not_become_columns_over_another(monkeypatch):
     assert set(rows_counts) == {1, 2}
 
 
-def test_large_body_is_not_joined():
+def test_large_body_does_not_share_a_batch_with_other_pushes():
     large, small = json_push("t", ("x" * JOINED_BYTES_MAX,)), json_push("t", ("y",))
 
     results = [outcome.result for outcome in GroupWork().run([small, large, small])]

@@ -35,7 +35,10 @@ A, B = LabelSet.of({"service_name": "a"}), LabelSet.of({"service_name": "b"})
 
 
 class Recorder:
-    """Groups whose work returns its pushes, at most `taken_max` of each group."""
+    """A `PushGroups` whose worker records its pushes and returns them as results.
+
+    The worker takes at most `taken_max` pushes from each group.
+    """
 
     def __init__(self, taken_max=None, **options):
         self.seen, self.may_run = [], threading.Event()
@@ -72,8 +75,10 @@ def long_wait(monkeypatch):
     ("clients", "count", "size_bytes"),
     [(1, 1, 1), (2, 1, 1), (6, 3, 1), (500, ENOUGH_PUSHES, 1), (500, 1, ENOUGH_BYTES)],
 )
-async def test_group_starts_once_it_has_enough(clients, count, size_bytes):
-    """Half of the pushes in progress are enough, so a single client never waits."""
+async def test_push_group_is_processed_once_it_has_enough_pushes_or_bytes(
+    clients, count, size_bytes
+):
+    """Half of the pushes in progress fill a group, so a lone client never waits."""
     recorder, pushes = Recorder(), [f"t{n}" for n in range(count)]
 
     with recorder.with_clients(clients):
@@ -82,7 +87,7 @@ async def test_group_starts_once_it_has_enough(clients, count, size_bytes):
     assert recorder.seen == [pushes]
 
 
-async def test_idle_clients_wait_for_a_few_others():
+async def test_push_of_an_idle_client_waits_longer_for_its_group_to_fill():
     recorder, pushes = Recorder(), [f"t{n}" for n in range(FEW_PUSHES)]
 
     with recorder.with_clients(2):
@@ -94,7 +99,7 @@ async def test_idle_clients_wait_for_a_few_others():
     assert recorder.seen == [pushes]
 
 
-async def test_busy_client_ends_the_wait_of_idle_ones():
+async def test_push_of_a_busy_client_ends_the_wait_of_idle_clients():
     recorder = Recorder()
 
     with recorder.with_clients(2):
@@ -116,7 +121,7 @@ async def test_wait_of_an_idle_client_is_bounded(clients, idle_s, options):
 
 
 @pytest.mark.usefixtures("long_wait")
-async def test_waits_can_be_turned_off():
+async def test_pushes_do_not_wait_for_a_group_if_the_maximum_wait_is_zero():
     recorder = Recorder(wait_s_max=0)
 
     with recorder.with_clients(100):
@@ -140,7 +145,7 @@ async def test_cancelled_pushes_leave_their_queue():
     assert recorder.seen == [["t1"], ["t3"]]
 
 
-async def test_wait_may_end_without_a_push():
+async def test_later_push_is_processed_after_the_only_waiting_push_was_cancelled():
     recorder = Recorder()
     with recorder.with_clients(10):
         recorder.groups.submit("t", "t1", 1).cancel()
@@ -151,7 +156,7 @@ async def test_wait_may_end_without_a_push():
     assert recorder.seen == [["t2"]]
 
 
-async def test_group_does_not_wait_for_ever():
+async def test_incomplete_group_is_processed_after_the_maximum_wait():
     recorder = Recorder()
 
     with recorder.with_clients(10):
@@ -171,7 +176,7 @@ async def test_clients_that_have_left_are_not_waited_for(monkeypatch):
     assert await recorder.submit("t3") == ["t3"]
 
 
-async def test_tenants_take_turns_also_if_a_group_ends_early():
+async def test_tenants_are_served_round_robin_even_if_a_group_ends_early():
     recorder = Recorder(taken_max=2)
     recorder.may_run.clear()
     pushes = "t0", "t1", "t2", "t3", "u1", "u2", "v1"
@@ -262,7 +267,7 @@ async def test_ingester_gets_one_batch_for_each_tenant_of_a_group():
     assert store.received() == 3
 
 
-async def test_invalid_push_is_refused_alone_and_does_not_split_the_batch():
+async def test_only_the_invalid_push_is_rejected_and_the_others_share_a_batch():
     store = Store(max_line_size=3)
 
     before, error, after = await store.together(
@@ -275,7 +280,7 @@ async def test_invalid_push_is_refused_alone_and_does_not_split_the_batch():
     assert store.received() == 3
 
 
-async def test_push_over_the_rate_is_refused_alone():
+async def test_only_the_push_over_the_rate_limit_is_rejected_in_a_group():
     store = Store(ingestion_burst_size_mb=1, max_line_size=0)
 
     errors = await store.together(

@@ -1,4 +1,4 @@
-"""Pushed entries that a tombstone hides are counted and logged; no push waits."""
+"""Pushed entries that a tombstone hides are counted and logged in the background."""
 
 import asyncio
 import threading
@@ -22,7 +22,7 @@ from loki_py.errors import Unavailable
 
 @pytest.fixture
 async def store(monkeypatch):
-    """A tenant with a retention of a week, and a delete request for the last day."""
+    """Yield a tenant with a week's retention and a delete request for the last day."""
     objects, clock, registry = MemoryStore(), ManualClock(), CollectorRegistry()
     now_ns, requests = clock.now_ns(), DeleteStore(objects)
     request = requests.create(
@@ -39,14 +39,14 @@ async def store(monkeypatch):
     monkeypatch.setattr(hidden, "log", log)
 
     async def push(*rows):
-        """Rows are (app, age in hours, line)."""
+        """Push rows, each given as (app, age in hours, line)."""
         now_ns = clock.now_ns()
         entries = [({"app": a}, now_ns - h * HOUR_NS, line) for a, h, line in rows]
         assert (await sink.push("t", batch_of(entries))).rejected == {}
 
     async def count(reason):
         async with asyncio.timeout(10):
-            while sink._waiting:  # noqa: ASYNC110  # it has no event for that
+            while sink._waiting:  # noqa: ASYNC110  # no event to await
                 await asyncio.sleep(0.001)
         labels = {"reason": reason, "tenant": "t"}
         return registry.get_sample_value("loki_py_hidden_entries_total", labels)
@@ -74,13 +74,15 @@ async def test_hidden_entries_are_counted_each_time_and_logged_once(store):
     assert by_request["remedy"].endswith(f"request_id={store.request.id}&force=true")
 
 
-async def test_ordinary_push_causes_no_work(store):
+async def test_push_of_current_entries_is_not_queued_for_a_tombstone_check(store):
     await store.push(("a", 0, "x"))
 
     assert not store.sink._waiting
 
 
-async def test_hanging_bucket_delays_no_push_and_bounds_memory(store, monkeypatch):
+async def test_hanging_object_store_delays_no_push_and_the_queue_stays_bounded(
+    store, monkeypatch
+):
     monkeypatch.setattr(hidden, "WAITING_BYTES_MAX", 3 * hidden.PUSH_BYTES_MIN)
     ends, listings = threading.Event(), []
 

@@ -1,4 +1,4 @@
-"""Level detection: Loki's cases, and the kernels against the reference."""
+"""Level detection passes Loki's test cases and matches the reference implementation."""
 
 import pyarrow as pa
 import pytest
@@ -39,7 +39,7 @@ CASES = [
     ("level=", "unknown"),
     ('{"level":"error","msg":"info"}', "error"),
     ('{"a":{"level":"debug"}}', "debug"),
-    ('{"a":{"b":{"level":"debug"}}}', "debug"),  # by the text scan
+    ('{"a":{"b":{"level":"debug"}}}', "debug"),  # found by the text scan
     ('{"a":{"b":{"level":"inf"}}}', "unknown"),
     ('{"level":3,"severity":"warn"}', "warn"),
     ('{ "level" : "warn" }', "warn"),
@@ -58,7 +58,7 @@ CASES = [
 
 
 @pytest.mark.parametrize(("line", "level"), CASES)
-def test_the_level_of_a_line(line, level):
+def test_level_is_detected_in_logfmt_json_and_plain_lines(line, level):
     assert level_of(line) == level
     assert levels_of([line]) == [level]
 
@@ -87,7 +87,7 @@ def is_json(line):
 
 @settings(max_examples=80, deadline=None)
 @given(st.lists(logfmt_lines.filter(lambda line: not is_json(line)), max_size=8))
-def test_fast_and_slow_agree_on_non_json_lines(lines):
+def test_detector_matches_the_reference_on_non_json_lines(lines):
     assert levels_of(lines) == [level_of(line) for line in lines]
 
 
@@ -99,7 +99,7 @@ plain_lines = st.tuples(
 
 @settings(max_examples=80, deadline=None)
 @given(st.lists(plain_lines.filter(lambda line: not is_json(line)), max_size=12))
-def test_fast_and_slow_agree_on_a_level_after_a_common_prefix(lines):
+def test_detector_matches_the_reference_on_a_level_after_a_common_prefix(lines):
     padding = "x" * 200  # so that no tested line is at the end of the buffer
 
     assert levels_of([*lines, padding]) == [*map(level_of, lines), "unknown"]
@@ -126,7 +126,7 @@ documents = st.recursive(
         max_size=5,
     )
 )
-def test_fast_and_slow_agree_on_json(items):
+def test_detector_matches_the_reference_on_json_lines(items):
     import json
 
     lines = [
@@ -137,13 +137,13 @@ def test_fast_and_slow_agree_on_json(items):
     assert levels_of(lines) == [level_of(line) for line in lines]
 
 
-def test_a_deep_json_line_is_no_error():
+def test_deeply_nested_json_line_gets_the_level_unknown():
     line = '{"a":' * 20_000 + "1" + "}" * 20_000
 
     assert levels_of([line]) == ["unknown"]
 
 
-def test_a_tenant_may_name_its_own_fields():
+def test_level_is_read_from_the_fields_that_the_tenant_configures():
     detector = LevelDetector(["how_bad_is_it_this_time", "x"], json_depth_max=0)
     lines = ["how_bad_is_it_this_time=err", "x=wrn", '{"x":"dbg"}', "level=inf"]
 
@@ -154,7 +154,7 @@ def test_a_tenant_may_name_its_own_fields():
     ("value", "level"),
     [("WARNING", "warn"), ("inf", "info"), ("Custom", "Custom"), ("fatal", "fatal")],
 )
-def test_a_given_level_is_normalised_or_kept(value, level):
+def test_known_level_is_normalised_and_a_custom_level_is_kept(value, level):
     assert normalised_level(value) == level
 
 
@@ -162,5 +162,5 @@ def test_a_given_level_is_normalised_or_kept(value, level):
     ("value", "level"),
     [("0", "unknown"), ("1", "trace"), ("9", "info"), ("24", "fatal"), ("x", "info")],
 )
-def test_a_severity_number_is_a_level(value, level):
+def test_severity_number_is_mapped_to_a_level(value, level):
     assert level_of_severity_number(value) == level

@@ -25,7 +25,10 @@ def wide(count):
 
 
 def pushed(count, pairs):
-    """Return a decoded push: an entry with `count` names, and one with the pairs."""
+    """Return a decoded push of two entries.
+
+    The first has `count` metadata names, and the second has the metadata `pairs`.
+    """
     every = wide(count) + pairs
     rows = np.array([0] * count + [1] * len(pairs))
     names, values = (
@@ -62,14 +65,16 @@ def pairs_of(batch, row):
         ([("a.b", "1"), ("a_b", "2")], {"detected_level": "unknown", "a_b": "1"}),
     ],
 )
-def test_levels_and_repeated_names(count, pairs, expected):
+def test_levels_and_repeated_names_do_not_depend_on_the_number_of_names(
+    count, pairs, expected
+):
     batch = stored(pushed(count, pairs))
 
     assert pairs_of(batch, 1) == sorted(expected.items())
     assert pairs_of(batch, 0) == sorted([*wide(count), ("detected_level", "unknown")])
     assert len(batch.metadata) <= METADATA_COLUMNS_MAX
     assert batch.metadata["detected_level"].null_count == 0
-    part = stored(pushed(count, pairs).slice(1, 2))  # like a part of a large push
+    part = stored(pushed(count, pairs).slice(1, 2))  # as if a large push was split
     assert pairs_of(part, 0) == sorted(expected.items())
 
 
@@ -112,7 +117,7 @@ def test_levels_keep_their_column_when_concat_exceeds_the_column_limit():
 
 
 def test_a_batch_with_too_many_columns_can_be_sent_to_another_process():
-    """The WAL of an earlier release may hold one."""
+    """The WAL of an earlier release may hold such a batch."""
     batch = batch_of([(APP, NOW, "a", dict(wide(METADATA_COLUMNS_MAX + 1)))])
 
     shape, payload = encode_batch(batch, batch.stream)

@@ -24,7 +24,7 @@ STREAMS = [{"app": str(n)} for n in range(20)]
 
 
 class Cluster:
-    """Instances on a ring, and a sink over them."""
+    """Fake ingesters on a ring, and a replicated sink that pushes to them."""
 
     def __init__(self, count=3, *, inflight_bytes_max=1 << 20, busy=None):
         self.ingesters = [FakeIngester() for _ in range(count)]
@@ -133,7 +133,7 @@ def limited(*discards):
 
 
 async def test_discards_of_all_replicas_are_reported_once():
-    """A quorum that refused a stream refused the same entries of it."""
+    """The replicas that rejected a stream all discarded the same entries."""
     cluster = Cluster()
     for ingester in cluster.ingesters:
         ingester.result = limited(Discard("stream_limit", 3, 70, 4))
@@ -155,8 +155,8 @@ async def test_discard_by_a_single_replica_is_not_reported():
 
 
 @pytest.mark.parametrize("enabled", [True, False])
-async def test_busy_stream_is_spread_until_it_is_quiet_again(enabled):
-    """Each row still has three replicas, and other streams stay where they are."""
+async def test_busy_stream_is_spread_over_more_ingesters_until_its_rate_drops(enabled):
+    """Each row still has three replicas, and other streams keep their ingesters."""
     limits = {"shard_streams": {"enabled": enabled, "desired_rate": "1KB"}}
     now = [0]
     overrides = StaticOverrides(Limits.from_mapping(limits))

@@ -55,15 +55,15 @@ def tracked(routes, *, rf=3):
     return QuorumTracker(routes, rf), routes.parts
 
 
-def test_part_has_the_rows_of_the_streams_that_its_instance_owns():
+def test_each_instance_gets_the_rows_of_the_streams_that_it_owns():
     routes = routed([0, 150, 250], [0, 1, 2, 1], count=4, rf=1)
 
     found = {p.instance.instance_id: p.batch.line.to_pylist() for p in routes.parts}
     assert found == {"i0": ["line 0"], "i1": ["line 1", "line 3"], "i2": ["line 2"]}
 
 
-def test_parts_keep_positions_of_streams():
-    """So stream indices in the response to a part are valid for the whole push."""
+def test_routed_batches_keep_the_stream_indices_of_the_push():
+    """Stream indices in an instance's response are then valid for the whole push."""
     batch = batch_of(2, [1, 1])
     [part] = route(batch, np.array([0, 0], np.uint32), table_of(1, rf=1)).parts
 
@@ -98,7 +98,7 @@ def test_one_failure_of_three_still_reaches_quorum():
     assert tracker.ack(c, {}) is QuorumOutcome.REACHED
 
 
-def test_quorum_does_not_wait_for_the_slowest():
+def test_quorum_is_reached_without_waiting_for_the_slowest_replica():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     tracker.ack(a, {})
@@ -116,7 +116,7 @@ def test_two_failures_of_three_fail_the_push():
 
 
 def test_error_names_each_instance_once_and_counts_missing_replicas():
-    """The ring has two of the three replicas, and one of those is lost."""
+    """The ring has only two of the three replicas, and one of the two times out."""
     tracker, (a, _) = tracked(routed([0, 50], [0, 1], count=2))
 
     assert tracker.fail(a, InstanceLost("i0", "timed out")) is QuorumOutcome.LOST
@@ -126,7 +126,7 @@ def test_error_names_each_instance_once_and_counts_missing_replicas():
     )
 
 
-def test_refusal_by_a_majority_is_a_rejection():
+def test_stream_is_rejected_if_a_majority_of_replicas_refuses_it():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     tracker.ack(a, {0: REFUSED})
@@ -135,7 +135,7 @@ def test_refusal_by_a_majority_is_a_rejection():
     assert tracker.refusals == {0: REFUSED}
 
 
-def test_refusal_by_a_minority_is_no_rejection():
+def test_stream_is_accepted_if_only_a_minority_of_replicas_refuses_it():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     tracker.ack(a, {0: REFUSED})
@@ -147,7 +147,7 @@ def test_refusal_by_a_minority_is_no_rejection():
 @pytest.mark.parametrize(
     ("other", "outcome"), [({}, QuorumOutcome.REJECTED), (None, QuorumOutcome.LOST)]
 )
-def test_one_refusal_of_two_is_a_rejection_if_both_have_the_other_entries(
+def test_refusal_by_one_of_two_replicas_is_a_rejection_if_both_responded(
     other, outcome
 ):
     """A retry would be refused again, so the client must not get a 5xx."""
@@ -160,7 +160,7 @@ def test_one_refusal_of_two_is_a_rejection_if_both_have_the_other_entries(
 
 
 def test_outcome_without_any_majority_is_a_server_error():
-    """One stored, one refused, one down: the client should push again."""
+    """One replica stores, one refuses and one is down, so the client should retry."""
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     tracker.ack(a, {})
@@ -186,7 +186,7 @@ def test_server_error_in_a_response_counts_as_a_failure():
 
 
 def test_each_stream_needs_its_own_quorum():
-    """With disjoint replica sets, the push is pending until both have a quorum."""
+    """Two streams have disjoint replica sets; the push waits for a quorum of each."""
     routes = routed([0, 300], [0, 1], count=6)
     tracker, parts = tracked(routes)
     by_id = {part.instance.instance_id: part for part in parts}
@@ -214,7 +214,7 @@ def test_streams_without_rows_need_no_acknowledgement():
     assert tracker.ack(parts[0], {}) is QuorumOutcome.REACHED
 
 
-def test_missing_replicas_count_in_the_quorum():
+def test_quorum_does_not_shrink_if_the_ring_has_too_few_replicas():
     tracker, (a, b) = tracked(routed([0], [0], count=2))
 
     assert tracker.ack(a, {}) is QuorumOutcome.PENDING
@@ -223,7 +223,7 @@ def test_missing_replicas_count_in_the_quorum():
     assert tracker.fail(a, DOWN) is QuorumOutcome.LOST
 
 
-def test_single_live_replica_of_three_is_refused_before_sending():
+def test_push_fails_before_sending_if_only_one_of_three_replicas_is_live():
     unhealthy = [instance("x"), instance("y")]
 
     with pytest.raises(QuorumNotReached) as raised:
@@ -249,7 +249,7 @@ def test_majority_of_live_replicas_is_enough_and_one_fewer_is_not(factor, quorum
 
 @pytest.mark.parametrize("responses", list(product("arf", repeat=3)))
 def test_outcome_follows_the_majority(responses):
-    """Every way in which three replicas can result (ack, refuse, fail)."""
+    """Covers every combination of ack, refusal and failure of three replicas."""
     tracker, parts = tracked(routed([0], [0]))
     for part, kind in zip(parts, responses, strict=True):
         if kind == "a":

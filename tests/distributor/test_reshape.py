@@ -8,7 +8,7 @@ A = {"app": "a"}
 
 
 def test_metadata_without_a_value_is_not_stored():
-    """This holds for columns and for the overflow map; other values are retained."""
+    """Empty values are dropped from columns and the overflow map; other values stay."""
     batch = batch_of(
         [
             (A, 1, "x", {"e": "", "f": "1"}, {"r1": "", "r2": "2"}),

@@ -1,4 +1,4 @@
-"""Resolved streams are cached while they receive pushes, and expire afterwards."""
+"""`StreamResolver` caches a stream while it receives pushes, and then expires it."""
 
 from loki_py.base.runtime.generations import GENERATION_S
 from loki_py.config.limits import Limits

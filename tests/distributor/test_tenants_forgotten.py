@@ -6,7 +6,7 @@ from loki_py.config.limits import Limits
 from loki_py.distributor import metrics, rate_limits
 
 
-def test_metrics_show_the_tenants_that_pushed_last(monkeypatch):
+def test_metrics_are_kept_only_for_the_most_recently_active_tenants(monkeypatch):
     """The counters of an evicted tenant restart at 0."""
     monkeypatch.setattr("loki_py.base.runtime.metrics.TENANTS_MAX", 2)
     registry = CollectorRegistry()

@@ -33,7 +33,7 @@ chunk_rows = st.lists(
 
 
 def pack_of(key, rows):
-    """Return a pack of (labels, from, through) chunks, ten rows each."""
+    """Return a pack with a ten-row chunk for each (labels, from, through) tuple."""
     count = len(rows)
     chunks = pl.DataFrame(
         {
@@ -66,7 +66,7 @@ def table_of(*files):
 
 
 def found(selection):
-    """Return the chunks of a selection, and check its totals against them."""
+    """Return the chunks of a selection; assert that its totals match the chunks."""
     chunks = []
     for at, pack in enumerate(selection.packs):
         stream, (low, high, row_first, rows, sizes) = selection.chunks_of(at)
@@ -118,7 +118,7 @@ def test_selected_pack_ref_has_the_fields_of_its_index_row():
 
 
 def test_skipped_packs_are_left_out_and_their_chunks_counted():
-    """Chunks of other times or streams are counted as such, even in skipped packs."""
+    """Even in skipped packs, chunks can count as `outside_time` or `other_streams`."""
     table = table_of(
         file_of([pack_of("p1", [(A, 0, 1), (B, 0, 1)]), pack_of("p2", [(A, 2, 3)])]),
         file_of([pack_of("p3", [(A, 0, 1), (A, 90, 99)])]),
@@ -133,7 +133,7 @@ def test_skipped_packs_are_left_out_and_their_chunks_counted():
     assert (found(none), list(none.streams), none.held) == ([], [], 3)
 
 
-def test_refs_are_sorted_by_pack_and_row():
+def test_selected_chunks_are_sorted_by_pack_and_row():
     table = table_of(
         file_of([pack_of("p1", [(B, 0, 1), (A, 0, 1)]), pack_of("p2", [(A, 2, 3)])])
     )

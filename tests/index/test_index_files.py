@@ -26,7 +26,7 @@ def encoded(packs, **options):
 SMALL = encoded([pack_of("p1", [(A, 0, 1), (B, 2, 3)])])
 
 
-def test_links_are_decoded_without_the_chunks():
+def test_links_to_other_files_can_be_decoded_without_decoding_the_chunks():
     packs = [pack_of("p1", [(A, 0, 1)]), pack_of("no", []), pack_of("p2", [(A, 4, 5)])]
     merged = encoded(packs, replaces=["x"], merge=MergeRecord(siblings=("s",)))
 
@@ -66,7 +66,7 @@ def test_pack_without_chunks_is_left_out():
     assert [pack.key for pack in file.packs] == ["p"]
 
 
-def test_polars_reads_an_index_file_as_it_is():
+def test_polars_reads_an_index_file_as_plain_parquet():
     frame = pl.read_parquet(io.BytesIO(SMALL))
 
     assert frame["labels"].cast(pl.String).to_list() == [A.text, B.text]

@@ -28,7 +28,7 @@ def index_of(*labels):
 
 @given(st.lists(label_sets, max_size=12), st.lists(matchers, max_size=3), st.data())
 def test_selection_equals_a_linear_scan_of_the_streams(streams, query_matchers, data):
-    """Also after streams were removed and their refs were reused."""
+    """The results are also equal after streams are removed and their refs reused."""
     index, live = LabelIndex(), {}
     for ref, labels in enumerate(streams):
         index.add(ref, labels)
@@ -60,7 +60,7 @@ def test_selection_equals_a_linear_scan_of_the_streams(streams, query_matchers, 
 
 
 def test_bulk_add_equals_adding_streams_one_by_one():
-    """Also with reused refs and with values that need escaping."""
+    """Covers reused refs and values that need escaping."""
     labels = [
         LabelSet.of({"app": f"a{n % 3}", "pod": f'"{n}"' if n % 7 else f"{n}"})
         for n in range(200)
@@ -90,7 +90,7 @@ def test_bulk_add_equals_adding_streams_one_by_one():
 @pytest.mark.parametrize(
     ("pattern", "count"), [("pod-1.", 10), ("pod-(?:7|8)", 2), ("pod-7|pod-8", 2)]
 )
-def test_pattern_over_many_values_is_anchored(pattern, count):
+def test_regex_matcher_is_anchored_when_a_label_has_many_values(pattern, count):
     """Matching a column of values works like matching a single value."""
     index = index_of(*({"pod": f"pod-{i}"} for i in range(100)))
 

@@ -20,7 +20,7 @@ A, B = LabelSet.of({"app": "a"}), LabelSet.of({"app": "b"})
 
 
 def batch_of(*rows, streams=(A, B)):
-    """Rows are (stream position, seconds relative to NOW, line)."""
+    """Return a batch of rows given as (stream index, seconds from NOW, line)."""
     stream, seconds, lines = zip(*rows, strict=True)
     return EntryBatch(
         streams,
@@ -49,8 +49,8 @@ def push(table, batch, **changes):
     return result
 
 
-def test_accepted_rows_carry_refs_and_new_streams_are_named():
-    """A first push creates its streams; a second one finds them."""
+def test_admission_returns_a_ref_for_each_row_and_lists_the_new_streams():
+    """The first push creates its streams; the second push reuses an existing ref."""
     table = TenantStreams()
 
     first = push(table, batch_of((0, 0, "x"), (1, 0, "y"), (0, 1, "z")))
@@ -62,8 +62,8 @@ def test_accepted_rows_carry_refs_and_new_streams_are_named():
     assert second.accepted.stream.tolist() == [1]
 
 
-def test_stream_over_the_limit_is_refused_alone():
-    """The stream that is one too many gets the error; the other is stored."""
+def test_only_the_stream_over_the_stream_limit_is_rejected():
+    """The second stream exceeds the limit and gets the error; the first is stored."""
     table = TenantStreams()
 
     result = push(table, batch_of((0, 0, "x"), (1, 0, "yy")), streams_max=1)
@@ -93,7 +93,7 @@ def test_idle_streams_do_not_count_as_active():
 
 
 def test_entry_older_than_the_window_is_rejected_with_both_timestamps():
-    """The window is measured from the newest entry the stream ever had."""
+    """The out-of-order window is measured from the stream's newest entry ever."""
     table = TenantStreams()
     push(table, batch_of((0, 0, "new")))
 
@@ -110,7 +110,7 @@ def test_entry_older_than_the_window_is_rejected_with_both_timestamps():
     )
 
 
-def test_newer_entry_of_the_same_push_moves_the_window():
+def test_newer_entry_in_the_same_push_moves_the_out_of_order_window():
     """Entries are checked in order, so only preceding entries move the window."""
     table = TenantStreams()
     rows = ((0, -4000, "first"), (0, 0, "newest"), (0, -3999, "late"))
@@ -120,7 +120,7 @@ def test_newer_entry_of_the_same_push_moves_the_window():
     assert result.accepted.line.to_pylist() == ["first", "newest"]
 
 
-def test_without_a_window_any_order_is_accepted():
+def test_any_order_is_accepted_without_an_out_of_order_window():
     """With a window of 0 an entry may be of any age."""
     table = TenantStreams()
     push(table, batch_of((0, 0, "new")))
@@ -169,7 +169,7 @@ def test_stream_that_loki_would_shard_has_no_rate_limit(sharding, is_refused):
     assert bool(result.rejected) == is_refused
 
 
-def test_stream_over_its_rate_is_refused_whole_with_429():
+def test_stream_over_its_rate_limit_is_rejected_entirely_with_429():
     """All entries of the stream are refused, other streams are not touched."""
     table = TenantStreams()
     limits = Limits.from_mapping(
@@ -189,7 +189,7 @@ def test_stream_over_its_rate_is_refused_whole_with_429():
 
 
 def test_rate_bucket_refills_with_time():
-    """A second later the stream may send its rate again."""
+    """After one second, the stream may again send one second's worth of bytes."""
     table = TenantStreams()
     limits = Limits.from_mapping(
         {"per_stream_rate_limit": "100B", "per_stream_rate_limit_burst": "100B"}
@@ -227,7 +227,7 @@ def test_refs_of_removed_streams_are_used_again():
     assert table.add_all([A], now_ns=NOW)[0] == 0
 
 
-def test_held_streams_are_never_removed():
+def test_streams_with_local_entries_are_never_removed():
     """A stream with entries in a head or block file stays, however idle."""
     table = TenantStreams()
     ref = table.add_all([A], now_ns=NOW - 100)[0]
@@ -238,7 +238,7 @@ def test_held_streams_are_never_removed():
 
 
 def test_label_set_repeated_in_a_push_is_one_stream():
-    """It is created once, and all occurrences share one out-of-order window."""
+    """The stream is created once, and its occurrences share one out-of-order window."""
     table = TenantStreams()
     rows = ((0, -4000, "first"), (1, 0, "newest"), (2, -3999, "late"))
 
@@ -251,7 +251,7 @@ def test_label_set_repeated_in_a_push_is_one_stream():
 
 
 def test_occurrences_of_one_stream_share_its_rate_limit():
-    """Each occurrence can use only the tokens that the earlier ones left."""
+    """Each repetition of a label set gets only the tokens that earlier ones left."""
     table = TenantStreams()
     limits = Limits.from_mapping(
         {"per_stream_rate_limit": 10, "per_stream_rate_limit_burst": 10}
@@ -281,7 +281,7 @@ def test_rejected_stream_does_not_move_the_window_of_another():
 
 
 def test_push_with_only_streams_over_the_limit_gets_the_limit_error():
-    """No stream is left whose rate could be checked."""
+    """The rate limit check must cope with a push that has no accepted stream."""
     table = TenantStreams()
     push(table, batch_of((0, 0, "x"), streams=(A,)))
 
@@ -298,8 +298,8 @@ def test_push_of_only_empty_lines_is_accepted():
     assert result.accepted.line.to_pylist() == [""]
 
 
-def test_global_limit_counts_only_the_streams_that_the_ring_gives_us_now():
-    """Three ingesters have become six, and the tenant has 700 of its 1,000 streams."""
+def test_global_stream_limit_counts_only_streams_that_the_ingester_owns_now():
+    """The ring grew from three ingesters to six; 700 of 1,000 allowed streams exist."""
     streams = [LabelSet.of_text(f'{{n="{n}"}}') for n in range(1_200)]
     table = TenantStreams()
     table.add_all(streams[:700], now_ns=NOW)

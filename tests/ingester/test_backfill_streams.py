@@ -27,7 +27,9 @@ def packs_count(rig):
 
 
 @pytest.mark.parametrize("is_flushed", [False, True])
-async def test_backfill_at_the_limit_makes_room_and_continues(tmp_path, is_flushed):
+async def test_backfill_at_the_stream_limit_frees_old_streams_and_continues(
+    tmp_path, is_flushed
+):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         for part in range(3):
@@ -39,7 +41,7 @@ async def test_backfill_at_the_limit_makes_room_and_continues(tmp_path, is_flush
         assert packs_count(rig) == 2 + is_flushed
 
 
-async def test_retries_wait_for_queriers_without_flushing_again(tmp_path):
+async def test_backfill_retries_do_not_flush_again_while_queriers_catch_up(tmp_path):
     rig = IngesterRig(tmp_path)
     rig.settings["index_lag_ns"] = 30 * SECOND
     async with rig.ingester() as ingester:
@@ -55,7 +57,7 @@ async def test_retries_wait_for_queriers_without_flushing_again(tmp_path):
         assert (response.rejected, packs_count(rig)) == ({}, 1)
 
 
-async def test_live_streams_do_not_count(tmp_path):
+async def test_live_streams_do_not_count_toward_the_backfill_stream_limit(tmp_path):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", full_batch(rig, "live"))

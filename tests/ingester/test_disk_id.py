@@ -25,7 +25,7 @@ def test_id_and_serial_outlast_a_restart(tmp_path):
     assert (first.had_folders, again.had_folders) == (False, True)
 
 
-def test_older_of_two_volumes_gives_the_serial(tmp_path):
+def test_lower_serial_is_used_if_the_wal_and_block_volumes_disagree(tmp_path):
     first = opened(tmp_path, FIRST)
     backup = (tmp_path / "wal/disk-id").read_bytes()
     first.advance()
@@ -35,14 +35,16 @@ def test_older_of_two_volumes_gives_the_serial(tmp_path):
 
 
 @pytest.mark.parametrize("content", ["", "\xff", f"{FIRST} x\n", f"{3:026} 1\n"])
-def test_volume_with_a_damaged_or_foreign_id_makes_it_another_disk(tmp_path, content):
+def test_disk_gets_a_new_id_if_one_volume_has_a_damaged_or_foreign_id(
+    tmp_path, content
+):
     opened(tmp_path, FIRST)
     (tmp_path / "blocks/disk-id").write_text(content)
 
     assert opened(tmp_path, SECOND_ID).id == SECOND_ID
 
 
-def test_full_disk_keeps_its_serial(tmp_path, monkeypatch):
+def test_serial_is_not_incremented_if_the_disk_is_full(tmp_path, monkeypatch):
     disk = opened(tmp_path, FIRST)
 
     def refuse(*_):
@@ -54,7 +56,7 @@ def test_full_disk_keeps_its_serial(tmp_path, monkeypatch):
     assert disk.serial == 1
 
 
-async def test_oldest_unflushed_push_is_known_until_a_restart(tmp_path):
+async def test_time_of_the_oldest_unflushed_push_is_known_until_a_restart(tmp_path):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         assert ingester.unflushed_since_ns() is None

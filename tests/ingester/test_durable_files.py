@@ -12,7 +12,7 @@ BUFFER = bytes(UNSYNCED_BYTES_MAX // 4 + 1)
 
 
 def test_large_file_is_synced_while_it_is_written(tmp_path):
-    """The WAL's next sync waits for at most the bound plus one buffer."""
+    """A WAL sync then waits for at most UNSYNCED_BYTES_MAX plus one buffer."""
     path = tmp_path / "1.blocks"
     synced_bytes = []
 
@@ -42,7 +42,7 @@ def test_failed_sync_leaves_no_file(tmp_path, what):
 
 
 @pytest.mark.parametrize(("what", "left"), [("sync", b"old"), ("sync_names", b"new")])
-def test_file_that_is_replaced_never_vanishes(tmp_path, what, left):
+def test_failed_replacement_leaves_either_the_old_or_the_new_file(tmp_path, what, left):
     """Without its id, a disk would count as lost at the next start."""
     (path := tmp_path / "disk-id").write_bytes(b"old")
 

@@ -28,7 +28,9 @@ def files_with_secret(rig):
 
 
 @pytest.mark.parametrize("where", ["head", "block file", "hot tier", "dropped part"])
-async def test_one_eviction_leaves_the_line_only_in_packs(tmp_path, where):
+async def test_evicted_line_is_flushed_and_removed_from_all_local_files(
+    tmp_path, where
+):
     """A tenant that shares the file is flushed too, regardless of the retain period."""
     rig = IngesterRig(
         tmp_path, chunk_retain_ns=0 if where == "dropped part" else DAY_NS
@@ -65,7 +67,7 @@ async def test_files_of_other_time_ranges_and_tenants_are_not_evicted(tmp_path):
         assert rig.flushed == []
 
 
-async def test_eviction_waits_for_queriers_and_converges_under_pushes(tmp_path):
+async def test_eviction_waits_for_queriers_and_finishes_despite_new_pushes(tmp_path):
     rig = IngesterRig(tmp_path)
     rig.settings = {"index_lag_ns": 35 * SECOND}
     async with rig.ingester() as ingester:
@@ -132,8 +134,10 @@ async def block_file_with_secret(rig):
     return path
 
 
-async def test_damaged_files_are_emptied_after_the_delay(tmp_path):
-    """The request survives a restart, and queries still report the missing data."""
+async def test_damaged_files_are_emptied_after_an_eviction_and_the_erase_delay(
+    tmp_path,
+):
+    """The eviction request survives a restart; queries still report missing data."""
     rig = IngesterRig(tmp_path)
     rig.settings = {"erase_delay_ns": 60 * SECOND}
     path = await block_file_with_secret(rig)
@@ -164,7 +168,9 @@ async def test_intact_quarantined_file_is_never_emptied(tmp_path):
     assert files_with_secret(rig) == [aside.name]
 
 
-async def test_block_file_of_a_newer_release_is_named_and_left_alone(tmp_path):
+async def test_block_file_of_a_newer_release_fails_startup_and_is_left_untouched(
+    tmp_path,
+):
     rig = IngesterRig(tmp_path)
     path = await block_file_with_secret(rig)
     preamble = blocks.MAGIC + struct.pack("<I", blocks.VERSION + 1)
@@ -191,7 +197,7 @@ async def test_dropped_copies_stay_dropped_and_unflushed_entries_remain(tmp_path
     assert files_with_secret(rig) == []
 
 
-async def test_hot_tier_shrinks_from_its_oldest_file(tmp_path):
+async def test_shrinking_the_hot_tier_deletes_the_oldest_file_first(tmp_path):
     rig = IngesterRig(tmp_path, chunk_retain_ns=DAY_NS)
     async with rig.ingester() as ingester:
         for row in THREE:
@@ -206,7 +212,7 @@ async def test_hot_tier_shrinks_from_its_oldest_file(tmp_path):
         assert await rows_of(ingester) == expected(rig, *THREE[1:])
 
 
-async def test_idle_store_keeps_no_copy_for_more_than_a_day(tmp_path):
+async def test_idle_ingester_deletes_flushed_block_files_after_a_day(tmp_path):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch(SECRET))
@@ -218,7 +224,9 @@ async def test_idle_store_keeps_no_copy_for_more_than_a_day(tmp_path):
 
 
 @pytest.mark.parametrize("days_off", [-5, 400])
-async def test_flush_keys_use_the_day_of_the_newest_entry(tmp_path, days_off):
+async def test_keys_of_flushed_objects_use_the_day_of_the_newest_entry(
+    tmp_path, days_off
+):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch((0, -3 * 86_400, "old"), (1, 0, "new")))
@@ -236,7 +244,7 @@ async def test_flush_keys_use_the_day_of_the_newest_entry(tmp_path, days_off):
 async def test_cancelled_call_does_not_let_two_threads_delete_the_same_files(
     tmp_path, monkeypatch
 ):
-    """A compactor that disconnects cancels its call, but not the thread."""
+    """A compactor's disconnect cancels its call, but not the thread deleting files."""
     rig, began, gate = IngesterRig(tmp_path), threading.Semaphore(0), threading.Event()
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch(SECRET))

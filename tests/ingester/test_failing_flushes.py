@@ -79,7 +79,7 @@ class FullFile(io.FileIO):
 async def test_flush_continues_in_memory_when_the_disk_fills_up(
     tmp_path, monkeypatch, room_bytes
 ):
-    """It restarts the pack; other writers may fill the disk during a flush."""
+    """Other writers may fill the disk mid-flush; the pack is then rebuilt in memory."""
     monkeypatch.setattr(
         "loki_py.ingester.flusher.slices_of.__kwdefaults__", {"slice_bytes": 900}
     )
@@ -109,7 +109,7 @@ async def test_flush_continues_in_memory_when_the_disk_fills_up(
 
 @pytest.mark.parametrize("is_cut", [False, True], ids=["changed", "cut"])
 async def test_damaged_block_does_not_block_other_flushes(tmp_path, is_cut):
-    """No retry could read it, and entries waiting for it would fill the disk."""
+    """Retries cannot succeed, and entries waiting for the block would fill the disk."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch((0, 1, "a needle in the hay")))
@@ -139,7 +139,7 @@ def lines_of_packs(rig):
 
 
 @pytest.mark.parametrize("is_full", [False, True])
-async def test_packs_are_bounded_where_metadata_outweighs_lines(
+async def test_pack_size_is_limited_even_if_metadata_is_larger_than_the_lines(
     tmp_path, monkeypatch, is_full
 ):
     """The size limit counts lines and metadata together, also on a full disk."""
@@ -163,7 +163,7 @@ async def test_packs_are_bounded_where_metadata_outweighs_lines(
 
 
 async def test_flush_succeeds_if_the_disk_is_too_full_for_its_record(tmp_path):
-    """It is not retried forever; it is repeated once after the next start."""
+    """The flush is not retried forever; it is repeated once after the next start."""
     rig = IngesterRig(tmp_path)
 
     def write_record(_):
@@ -183,7 +183,10 @@ async def test_flush_succeeds_if_the_disk_is_too_full_for_its_record(tmp_path):
 
 
 async def test_unexpected_error_in_one_flush_does_not_stop_the_others(tmp_path):
-    """It is counted and retried; other tenants are flushed and dropped on time."""
+    """The failed flush is counted and retried.
+
+    Other tenants are flushed, and their local copies dropped, on time.
+    """
     rig = IngesterRig(tmp_path, pack_bytes_target=1, hot_tier_bytes_max=0)
     async with rig.ingester() as ingester:
         real_flush = ingester._flusher.flush
@@ -223,5 +226,5 @@ async def cut(ingester):
         (1 << 40, PACK_BYTES_MAX),
     ],
 )
-def test_pack_fits_on_a_disk_that_is_nearly_full(free_bytes, bytes_max):
+def test_pack_size_limit_shrinks_with_the_free_disk_space(free_bytes, bytes_max):
     assert pack_bytes_max(free_bytes) == bytes_max

@@ -20,13 +20,12 @@ RECORD = FlushRecord(
 FILE = encode_record(RECORD)
 
 
-def test_record_is_read_back():
-    """Decoding returns the encoded record."""
+def test_flush_record_round_trips():
     assert decode_record(FILE) == RECORD
 
 
 def test_documented_example_matches_the_writer():
-    """The example on the format page is the record above, byte for byte."""
+    """The example in docs/formats/flushed.md is exactly the encoded RECORD."""
     page = (FORMATS / "flushed.md").read_text()
     shown = re.search(r"```json flush-record\n(.*?\n)```", page, re.DOTALL)
 

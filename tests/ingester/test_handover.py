@@ -1,4 +1,4 @@
-"""Handover: small chunks go to other ingesters, and rejected ones are uploaded."""
+"""Handover sends small chunks to other ingesters, and uploads any that they reject."""
 
 import numpy as np
 import pytest
@@ -21,7 +21,7 @@ MANY = ((1, 1, "other"), *((0, n, "lines") for n in range(4)))
 
 
 class FakeSuccessors:
-    """Record the pushed batches, and reject the `refused` streams."""
+    """Fake receivers of a handover that record batches and reject `refused` streams."""
 
     def __init__(self, *, chunk_bytes_max=1_000, refused=(), refuses_from=0):
         self.sink = self
@@ -65,7 +65,7 @@ def uploaded(rig):
     )
 
 
-async def test_small_chunks_go_to_others_and_nothing_is_uploaded(tmp_path):
+async def test_small_chunks_are_handed_over_instead_of_uploaded(tmp_path):
     rig = IngesterRig(tmp_path)
     successors = FakeSuccessors()
     async with rig.ingester() as ingester:
@@ -78,7 +78,7 @@ async def test_small_chunks_go_to_others_and_nothing_is_uploaded(tmp_path):
 
 
 async def test_handed_over_entries_are_not_flushed_after_a_restart(tmp_path):
-    """The successors flush them together with their own entries."""
+    """The receiving ingesters flush these entries together with their own."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch(*THREE))
@@ -120,8 +120,10 @@ async def test_chunk_size_is_summed_over_all_block_files(tmp_path):
 
 
 @pytest.mark.parametrize("refuses_from", [0, 1], ids=["at once", "in the middle"])
-async def test_chunks_that_others_refuse_are_uploaded_whole(tmp_path, refuses_from):
-    """That includes entries already accepted; the other chunk stays handed over."""
+async def test_chunks_that_the_receivers_reject_are_uploaded_entirely(
+    tmp_path, refuses_from
+):
+    """Even entries that were already accepted are uploaded; the other chunk is not."""
     rig = IngesterRig(tmp_path)
     successors = FakeSuccessors(refused=(A,), refuses_from=refuses_from)
     async with rig.ingester() as ingester:
@@ -136,7 +138,7 @@ async def test_chunks_that_others_refuse_are_uploaded_whole(tmp_path, refuses_fr
 
 
 async def test_rejected_chunk_is_not_offered_again(tmp_path):
-    """It is uploaded whole, so sending more of it would be wasted."""
+    """A rejected chunk is uploaded whole, so sending more of its entries is useless."""
     rig = IngesterRig(tmp_path)
     successors = FakeSuccessors(refused=(A,))
     for line in ("one", "two", "three"):
@@ -152,7 +154,7 @@ async def test_rejected_chunk_is_not_offered_again(tmp_path):
 
 
 async def test_chunks_are_counted_as_sent_once_the_rest_is_uploaded(tmp_path):
-    """If the upload fails they are sent again, but counted only once."""
+    """If the upload fails, the small chunks are sent again but counted only once."""
     rig = IngesterRig(tmp_path)
     rig.store = AwayStore()
     async with rig.ingester() as ingester:
@@ -167,7 +169,7 @@ async def test_chunks_are_counted_as_sent_once_the_rest_is_uploaded(tmp_path):
 
 
 async def test_chunks_are_uploaded_if_no_quorum_accepts_them(tmp_path):
-    """That includes entries that some of the next owners have stored."""
+    """The upload includes entries that some of the receiving ingesters have stored."""
     rig = IngesterRig(tmp_path)
     successors = FakeSuccessors()
     successors.error = QuorumNotReached("two are down")

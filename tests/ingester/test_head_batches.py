@@ -1,4 +1,4 @@
-"""Heads: which batches are merged."""
+"""A head merges short pushed batches, and keeps long batches as they are."""
 
 import numpy as np
 import pyarrow as pa
@@ -10,7 +10,7 @@ from loki_py.model.labels import LabelSet
 
 
 def head_of(*lines_of_pushes):
-    """Return a head after these pushes, each a list of lines, a second apart."""
+    """Return a head that received one push per second; each push is a list of lines."""
     table, head = TenantStreams(), Head()
     table.add_all([LabelSet((("app", "a"),))], now_ns=0)
     for second, lines in enumerate(lines_of_pushes):
@@ -27,7 +27,7 @@ def rows_by_batch(head):
 
 
 def test_long_batches_are_not_copied():
-    """They stay in their original buffer: a request body or a replayed WAL segment."""
+    """Long batches stay in their buffer: a request body or a replayed WAL segment."""
     long = ["x" * LONG_BYTES]
 
     head = head_of(long, *[["a", "b"]] * 30, long, ["c"])
@@ -35,7 +35,7 @@ def test_long_batches_are_not_copied():
     assert rows_by_batch(head) == [[1, 60, 1, 1]]
 
 
-def test_query_finds_short_batches_as_one_in_order():
+def test_query_sees_short_batches_merged_into_one_in_order_of_arrival():
     head = head_of(*[[f"line {n}"] for n in range(UNMERGED_MAX + 5)])
 
     [section] = head.held().sections
@@ -43,7 +43,7 @@ def test_query_finds_short_batches_as_one_in_order():
     assert batch.line.to_pylist() == [f"line {n}" for n in range(UNMERGED_MAX + 5)]
 
 
-def test_cut_gets_short_batches_unmerged():
+def test_snapshot_for_a_cut_does_not_merge_short_batches():
     head = head_of(["a"], ["b"])
 
     assert [len(batch) for batch in head.held(merged=False).after(0)] == [1, 1]

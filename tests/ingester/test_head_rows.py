@@ -1,4 +1,4 @@
-"""Head sections: each matching entry is found once; closed ones have cache keys."""
+"""Reads of a head find each matching entry once; closed sections have cache keys."""
 
 import random
 
@@ -86,7 +86,7 @@ def test_queries_between_pushes_find_each_entry_once_in_order_of_arrival(seed):
 
 
 @pytest.mark.parametrize(("newest_first", "times"), [(True, [22, 23]), (False, [0, 1])])
-def test_limit_leaves_only_the_first_rows(newest_first, times):
+def test_read_with_a_limit_returns_only_the_newest_or_oldest_rows(newest_first, times):
     [fragment] = in_order(3).fragments()
 
     rows = rows_of(fragment, Columns(limit=2, newest_first=newest_first))
@@ -120,8 +120,8 @@ def test_only_closed_sections_have_cache_keys_and_the_keys_are_stable():
     assert len(set(after)) == len(after) == 4
 
 
-def test_scope_changes_only_the_key_of_the_section_that_it_cuts():
-    """Replicas differ in their last seconds, and that range moves with each refresh."""
+def test_scope_changes_the_cache_key_only_of_a_partly_covered_section():
+    """Replicas differ in their newest seconds, so each refresh has a new scope."""
     first, second, _ = in_order(9).fragments()
     scope = Scope(np.ones(APPS, np.bool_), ((FIRST_NS, 55),))
 
@@ -132,7 +132,7 @@ def test_scope_changes_only_the_key_of_the_section_that_it_cuts():
     assert max(row[1] for row in rows_of(cut)) == 53
 
 
-def test_after_returns_the_rows_following_a_row_count():
+def test_head_snapshot_returns_the_rows_after_a_given_row_count():
     filled = in_order(9)
     times = [row[1] for row in filled.rows]
 

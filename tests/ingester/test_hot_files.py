@@ -21,7 +21,7 @@ from loki_py.ingester.flush_scheduler import FlushReason
 from loki_py.model.matchers import Matcher, MatchType
 
 
-async def test_small_flushed_files_are_bounded_by_their_number(tmp_path, monkeypatch):
+async def test_hot_tier_limits_the_number_of_small_block_files(tmp_path, monkeypatch):
     """Small files would never reach the hot tier's byte limit."""
     monkeypatch.setattr(hot_tier, "HOT_FILES_MIN", 5)
     rig = IngesterRig(tmp_path, hot_tier_bytes_max=1 << 20)
@@ -43,7 +43,7 @@ def entries_flushed(rig):
 
 
 async def test_dropped_entries_are_not_flushed_again_after_a_restart(tmp_path):
-    """Their file is retained because another tenant has entries in it."""
+    """The block file is retained because it also holds another tenant's entries."""
     rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
     async with rig.ingester() as ingester:
         await ingester.push("other", rig.batch(*THREE))

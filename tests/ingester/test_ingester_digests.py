@@ -1,4 +1,4 @@
-"""An ingester's range digests cover exactly a selection, whether in heads or files."""
+"""An ingester's range digests cover exactly the selected entries, in heads or files."""
 
 import contextlib
 from dataclasses import replace
@@ -79,7 +79,7 @@ async def test_digests_of_heads_and_files_are_equal(tmp_path, monkeypatch):
 
 
 async def test_digests_reflect_the_time_of_the_selection(tmp_path):
-    """Entries pushed after a selection are not in its digests; none counts twice."""
+    """A selection's digests exclude entries pushed later, and count no entry twice."""
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS[:10]))
         early = await ingester.select("t", ALL)
@@ -123,7 +123,7 @@ async def test_empty_head_does_not_invalidate_cached_digests(tmp_path):
         assert (await ingester.select("t", ALL)).are_digests_cached
 
 
-async def test_file_of_few_rows_has_long_slices(tmp_path):
+async def test_block_file_with_few_rows_uses_longer_time_slices_for_digests(tmp_path):
     """Cached digests stay small relative to the rows, and have the same sums."""
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS))
@@ -185,7 +185,9 @@ async def test_uncached_digests_are_recomputed(tmp_path, monkeypatch):
         )
 
 
-async def test_digest_cache_respects_streams_times_and_new_files(tmp_path, monkeypatch):
+async def test_cached_digests_stay_correct_for_other_streams_times_and_new_files(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(module, "ROWS_PER_DIGEST", 1)
     a, b = (replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, v),)) for v in "ab")
     edge_ns = ROWS[30][1] >> SHIFT_MIN << SHIFT_MIN

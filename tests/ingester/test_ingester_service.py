@@ -1,4 +1,4 @@
-"""The ingester as its callers see it: durable, readable, flushed, restarted."""
+"""The ingester's public interface: pushes, reads, flushes and restarts."""
 
 import asyncio
 import contextlib
@@ -69,7 +69,7 @@ class IngesterRig:
                 await ingester.stop()
 
     def batch(self, *rows, streams=(A, B), **metadata):
-        """Rows are (stream position, seconds from the clock's start, line)."""
+        """Return a batch of rows given as (stream index, offset in seconds, line)."""
         stream, seconds, lines = zip(*rows, strict=True)
         return EntryBatch(
             streams,
@@ -201,7 +201,7 @@ async def test_replay_cuts_block_files_when_heads_are_full(tmp_path):
 
 
 async def test_generations_are_cut_by_size_and_wal_segments_deleted(tmp_path):
-    """Heads over the bound move to a block file, and their segments are deleted."""
+    """Heads over the size limit move to a block file; their segments are deleted."""
     rig = IngesterRig(tmp_path, head_bytes_max=2000)
     rows = [(i % 2, i, f"line {i}" * 10) for i in range(100)]
     async with rig.ingester() as ingester:
@@ -214,7 +214,7 @@ async def test_generations_are_cut_by_size_and_wal_segments_deleted(tmp_path):
 
 
 async def test_duplicates_are_stored_once(tmp_path):
-    """The same entry twice is one entry, in one push or in two, cut or not."""
+    """Duplicates within and across pushes are dropped, in heads and in block files."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch((0, 1, "x"), (0, 1, "x"), (0, 1, "y")))
@@ -225,8 +225,8 @@ async def test_duplicates_are_stored_once(tmp_path):
         assert await rows_of(ingester) == expected(rig, (0, 1, "x"), (0, 1, "y"))
 
 
-async def test_flush_writes_a_pack_and_an_index_that_names_it(tmp_path):
-    """The store has both, listeners are notified, and the entries stay readable."""
+async def test_flush_writes_a_pack_and_an_index_file_that_lists_the_pack(tmp_path):
+    """Both objects are uploaded, listeners are notified, and entries stay readable."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch(*THREE))
@@ -241,7 +241,7 @@ async def test_flush_writes_a_pack_and_an_index_that_names_it(tmp_path):
         assert await rows_of(ingester) == expected(rig, *THREE)
 
 
-async def test_flushed_files_stay_hot_over_a_restart(tmp_path):
+async def test_flushed_files_stay_in_the_hot_tier_across_a_restart(tmp_path):
     """A start finds flushed block files again and does not flush them twice."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
@@ -254,7 +254,7 @@ async def test_flushed_files_stay_hot_over_a_restart(tmp_path):
         assert len(list(rig.store.list("t/packs/"))) == 1
 
 
-async def test_no_hot_tier_leaves_nothing_on_local_disk(tmp_path):
+async def test_flush_leaves_no_block_file_if_the_hot_tier_is_disabled(tmp_path):
     """With a hot tier of 0 bytes, flushed files and records are deleted at once."""
     rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
     async with rig.ingester() as ingester:
@@ -266,8 +266,10 @@ async def test_no_hot_tier_leaves_nothing_on_local_disk(tmp_path):
         assert (list(selection.fragments), selection.packs_covered) == ([], frozenset())
 
 
-async def test_half_dropped_flush_is_not_used_after_a_restart(tmp_path):
-    """If one file of a flush is missing, queries read the pack, not the other files."""
+async def test_block_files_of_a_flush_are_dropped_at_startup_if_one_is_missing(
+    tmp_path,
+):
+    """Queries then read the flush's pack instead of its remaining block files."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch((0, 1, "first")))
@@ -389,8 +391,10 @@ async def test_corrupt_file_is_quarantined_and_the_rest_served(tmp_path, pattern
         await ingester.flush()
 
 
-async def test_damaged_block_is_named_and_others_are_read(tmp_path):
-    """A flipped bit in one block is an error that names it, not a wrong line."""
+async def test_read_of_a_damaged_block_fails_with_an_error_that_names_the_block(
+    tmp_path,
+):
+    """A corrupted block must cause an error, never a wrong line."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch((0, 1, "a needle in the hay")))

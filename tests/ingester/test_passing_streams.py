@@ -9,7 +9,7 @@ ONE_POD = (Matcher("pod", MatchType.EQUAL, "pod-7"),)
 
 
 def labels_of(minute):
-    """Return the streams that are new in a minute."""
+    """Return the label sets of the streams that first appear in the given minute."""
     first = minute * NEW_EACH
     return [
         LabelSet.of({"app": "a", "pod": f"pod-{first + n}"}) for n in range(NEW_EACH)

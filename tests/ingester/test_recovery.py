@@ -1,4 +1,4 @@
-"""Replay into heads: where generations end, and which segments they cover."""
+"""WAL replay: where generations end, and which WAL segments each generation covers."""
 
 import numpy as np
 import pyarrow as pa
@@ -43,8 +43,8 @@ def generations_of(*segments):
     ]
 
 
-def test_a_full_generation_ends_with_its_segment():
-    """Once cut, it covers the whole segment, which is then never replayed again."""
+def test_full_generation_is_sealed_at_the_end_of_the_current_segment():
+    """The block file then covers the whole segment, which is never replayed again."""
     assert generations_of(segment(4, 2), segment(5, 3), segment(6, 1)) == [
         (2, [4], []),
         (3, [5], []),
@@ -59,8 +59,8 @@ def test_small_segments_share_a_generation():
     ]
 
 
-def test_a_segment_written_with_larger_heads_is_sealed_in_parts():
-    """No block file covers it, so after a crash all of it is replayed again."""
+def test_segment_much_larger_than_the_head_limit_spans_several_generations():
+    """No block file covers the segment, so after a crash it is replayed in full."""
     each = UNCUT_HEADS_MAX * 2
 
     assert generations_of(segment(1, 2 * each + 1)) == [
@@ -70,5 +70,5 @@ def test_a_segment_written_with_larger_heads_is_sealed_in_parts():
     ]
 
 
-def test_a_damaged_segment_does_not_count_as_whole():
+def test_damaged_segment_counts_as_only_partly_covered():
     assert generations_of(segment(1, 1, is_intact=False)) == [(1, [], [1])]

@@ -1,4 +1,4 @@
-"""No entry is lost when local files vanish, are restored, or reuse a number."""
+"""No entry is lost when local files vanish, are restored, or reuse a file number."""
 
 import shutil
 
@@ -25,7 +25,7 @@ async def stopped_after(rig, *lines, tenant="t"):
 
 
 async def crashed_after(rig, *lines):
-    """Leave the files as they are before the last cut."""
+    """Push lines and simulate a crash, by restoring the files from before shutdown."""
     image = rig.folder / "image"
     async with rig.ingester() as ingester:
         for line in lines:
@@ -38,7 +38,7 @@ async def crashed_after(rig, *lines):
 
 
 async def stored_lines(rig, tenant="t"):
-    """Return the lines in packs after a start and a flush."""
+    """Start an ingester, flush it, and return the lines in the tenant's packs."""
     async with rig.ingester() as ingester:
         await ingester.flush()
     lines = set()
@@ -58,7 +58,9 @@ def corrupt(path, text):
     path.write_bytes(path.read_bytes().replace(text, b"?" * len(text)))
 
 
-async def test_old_flush_record_does_not_claim_a_new_file_with_its_number(tmp_path):
+async def test_old_flush_record_does_not_apply_to_a_new_file_with_the_same_number(
+    tmp_path,
+):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await push(rig, ingester, "quiet", "other")
@@ -87,7 +89,9 @@ async def test_restored_block_file_does_not_cover_a_later_segment(tmp_path):
     assert await stored_lines(rig) == {"before", "and more", "meanwhile"}
 
 
-async def test_restored_block_file_joins_another_of_its_generation(tmp_path):
+async def test_restored_block_file_is_flushed_even_if_its_generation_was_reused(
+    tmp_path,
+):
     rig = IngesterRig(tmp_path)
     await stopped_after(rig, "before")
     block = only(rig, "blocks/*.blocks")
@@ -100,7 +104,9 @@ async def test_restored_block_file_joins_another_of_its_generation(tmp_path):
     assert await stored_lines(rig) == {"before", "meanwhile"}
 
 
-async def test_segments_survive_a_start_without_their_volume(tmp_path):
+async def test_wal_segments_are_replayed_after_a_start_with_their_volume_missing(
+    tmp_path,
+):
     rig = IngesterRig(tmp_path)
     await crashed_after(rig, "on the volume")
     volume = (tmp_path / "wal").rename(tmp_path / "volume")
@@ -137,7 +143,9 @@ async def test_segment_is_replayed_if_its_block_file_is_damaged(tmp_path):
 
 
 @pytest.mark.parametrize("fault", ["cut", "damaged"])
-async def test_intact_segment_is_replayed_after_a_broken_copy(tmp_path, fault):
+async def test_restored_segment_is_replayed_even_if_a_broken_copy_was_replayed(
+    tmp_path, fault
+):
     rig = IngesterRig(tmp_path)
     await crashed_after(rig, "first", "second")
     segment = only(rig, "wal/*.wal")
@@ -152,7 +160,7 @@ async def test_intact_segment_is_replayed_after_a_broken_copy(tmp_path, fault):
     assert await stored_lines(rig) == {"first", "second"}
 
 
-async def test_damaged_wal_is_a_warning_until_the_quarantine_is_emptied(tmp_path):
+async def test_queries_warn_of_a_damaged_wal_until_the_quarantine_is_emptied(tmp_path):
     rig = IngesterRig(tmp_path)
     await crashed_after(rig, "first", "second")
     corrupt(only(rig, "wal/*.wal"), b"second")
@@ -172,7 +180,7 @@ async def test_damaged_wal_is_a_warning_until_the_quarantine_is_emptied(tmp_path
 async def test_block_file_that_a_flush_found_damaged_can_be_restored(
     tmp_path, is_running
 ):
-    """Another tenant retains the file, so a flush record would be retained too."""
+    """Another tenant's entries keep the file on disk, along with any flush record."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await push(rig, ingester, "precious")
@@ -192,7 +200,7 @@ async def test_block_file_that_a_flush_found_damaged_can_be_restored(
     assert await stored_lines(rig) == {"precious"}
 
 
-async def test_copy_of_a_block_file_under_another_name_does_no_harm(tmp_path):
+async def test_copy_of_a_block_file_under_another_name_is_not_flushed_twice(tmp_path):
     rig = IngesterRig(tmp_path)
     await stopped_after(rig, "line")
     shutil.copy(only(rig, "blocks/*.blocks"), tmp_path / "blocks" / "copy.blocks")

@@ -27,7 +27,7 @@ STREAMS = tuple(
     )
 )
 ROWS = 5000
-"""Rows per stream: enough to make a block worth searching."""
+"""The number of rows per stream; large enough that blocks are searched."""
 
 
 def line_of(stream, row):
@@ -107,7 +107,7 @@ def test_search_finds_the_same_rows_as_a_full_read(tmp_path, streams, times, in_
 @pytest.mark.parametrize("streams", [(0, 1, 2, 3), (0, 2), (3,)])
 @pytest.mark.parametrize("times", [(0, ROWS), (3_000, 3_900), (5_000, 6_000)])
 @pytest.mark.parametrize("in_place", [True, False])
-def test_a_shorter_string_is_searched_once_the_longer_one_is_common(
+def test_shorter_string_is_searched_if_the_longer_one_matches_most_lines(
     tmp_path, streams, times, in_place
 ):
     fragments = fragments_of(
@@ -162,7 +162,7 @@ def test_only_lines_in_the_time_range_are_searched(tmp_path, times):
 
 
 def test_blocks_without_a_row_in_the_time_range_yield_no_rows(tmp_path):
-    """A run gives a stream's time bounds; it may have no entries between them."""
+    """A run records only time bounds, so a range within them may contain no entry."""
     (whole,) = fragments_of(tmp_path)
     cut = replace(whole, part=replace(whole.part, min_ns=9_000, is_cut=True))
 
@@ -203,7 +203,7 @@ def test_the_longest_of_several_strings_is_searched(tmp_path):
     assert len(rows_containing([batch], "needle")) < len(STREAMS)
 
 
-def test_damage_is_noticed_where_lines_are_only_searched(tmp_path):
+def test_damage_is_detected_in_blocks_that_are_searched_but_not_read(tmp_path):
     at = DATA.index(b"2 some line that is 77 ")
     damaged = bytearray(DATA)
     damaged[at] ^= 1

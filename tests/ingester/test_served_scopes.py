@@ -35,7 +35,7 @@ async def test_scope_outside_the_scan_leaves_no_fragment(head):
     assert fragment.restrict(scope) is None
 
 
-async def test_reader_with_wider_bounds_gets_no_rows_and_no_error(head):
+async def test_remote_read_with_a_scope_outside_the_scan_returns_no_rows(head):
     """Queriers of earlier releases make such calls."""
     fragment = replace(head[0], scope=head[1])
 

@@ -31,7 +31,7 @@ class TailBench:
         return self.tails.follow(tenant, matchers, self.table)
 
     def publish(self, *rows, tenant="t"):
-        """Rows are (labels, timestamp, line)."""
+        """Publish rows, each given as (labels, timestamp, line)."""
         labels, times, lines = zip(*rows, strict=True)
         refs = self.table.refs_of([each.text for each in labels], now_ns=0)
         batch = EntryBatch(
@@ -69,7 +69,7 @@ async def test_matching_rows_come_in_order_of_arrival():
     assert is_idle(tail)
 
 
-async def test_stream_known_before_the_tail_is_followed():
+async def test_tail_follows_a_stream_that_existed_before_the_tail_started():
     bench = TailBench()
     first = bench.follow(APP_NOT_A)
     bench.publish((A, 1, "one"), (B, 2, "two"))
@@ -101,7 +101,9 @@ async def test_tail_of_a_tenant_without_streams_sees_its_first_entry():
         ([("other", "=", "")], "abc"),
     ],
 )
-async def test_every_kind_of_selector_is_followed(matchers, streams):
+async def test_tail_gets_the_matching_streams_for_every_kind_of_selector(
+    matchers, streams
+):
     """This holds whether the tail starts before or after the streams exist."""
     bench = TailBench()
     selector = [Matcher(name, MatchType(op), value) for name, op, value in matchers]
@@ -126,7 +128,7 @@ async def test_other_tenants_entries_are_not_seen():
     assert is_idle(tail)
 
 
-async def test_ref_that_another_stream_took_over_is_not_followed():
+async def test_tail_does_not_follow_a_ref_that_is_reused_for_another_stream():
     """A tail follows label sets, whatever refs they have."""
     bench = TailBench()
     tail = bench.follow(APP_A)
@@ -140,7 +142,7 @@ async def test_ref_that_another_stream_took_over_is_not_followed():
     assert await rows_of(tail) == [(A, 3, "three")]
 
 
-async def test_closed_tail_costs_nothing_and_leaves_others_alone():
+async def test_closing_a_tail_frees_its_memory_and_does_not_affect_other_tails():
     bench = TailBench()
     closed, same, other = (
         bench.follow(APP_A),
@@ -160,7 +162,7 @@ async def test_closed_tail_costs_nothing_and_leaves_others_alone():
     assert bench.tails._room.used_bytes == 0
 
 
-async def test_full_queue_drops_and_counts(monkeypatch):
+async def test_entries_are_dropped_and_counted_when_a_tails_queue_is_full(monkeypatch):
     """Entries that a slow reader misses are counted; the push does not block."""
     monkeypatch.setattr(module, "QUEUE_BYTES_MAX", 100)
     monkeypatch.setattr(module, "DROPPED_ROWS_MAX", 3)
@@ -179,7 +181,7 @@ async def test_full_queue_drops_and_counts(monkeypatch):
     assert await rows_of(tail) == [(A, 6, "z")]
 
 
-async def test_large_batch_has_room_in_an_empty_queue(monkeypatch):
+async def test_empty_queue_accepts_a_batch_larger_than_its_limit(monkeypatch):
     monkeypatch.setattr(module, "QUEUE_BYTES_MAX", 10)
     bench = TailBench()
     tail = bench.follow(APP_A)
@@ -189,7 +191,7 @@ async def test_large_batch_has_room_in_an_empty_queue(monkeypatch):
     assert await rows_of(tail) == [(A, 1, "x" * 60)]
 
 
-async def test_waiting_reader_may_give_up_and_come_again():
+async def test_tail_can_be_read_again_after_a_wait_timed_out():
     bench = TailBench()
     tail = bench.follow(APP_A)
     with pytest.raises(TimeoutError):

@@ -1,4 +1,4 @@
-"""Object keys: laid out as documented, and no part can escape."""
+"""Object keys follow the documented layout; no name can escape its path segment."""
 
 from urllib.parse import unquote
 
@@ -23,7 +23,7 @@ def test_pack_and_index_keys_are_laid_out_as_documented():
 
 
 @given(st.text(min_size=1, max_size=20), st.text(min_size=1, max_size=20))
-def test_key_is_valid_for_any_names_and_decodes_to_them(tenant, writer):
+def test_any_tenant_and_writer_names_round_trip_through_a_valid_key(tenant, writer):
     """Slashes, dots and control characters of a tenant stay in its path segment."""
     tenant, writer = (
         text.encode(errors="replace").decode() for text in (tenant, writer)

@@ -1,4 +1,4 @@
-"""Which entries are deleted or expired."""
+"""Tombstones decide which entries are deleted or expired."""
 
 import numpy as np
 import pyarrow as pa
@@ -56,7 +56,7 @@ def test_a_deletion_covers_only_its_streams_and_time_range():
     assert live.tolist() == [True, False, False, True, True]
 
 
-def test_a_filter_decides_by_line():
+def test_deletion_with_a_line_filter_deletes_only_matching_lines():
     """Only entries in the deletion's streams that match the filter are deleted."""
     tombstone = Tombstone(equal("app", "api"), 10, 20, '|= "secret"', has_secret)
     batch = batch_of((0, 12, "my secret"), (0, 13, "open"), (1, 12, "a secret"))
@@ -91,8 +91,8 @@ def test_an_entry_expires_when_it_is_older_than_its_period():
     assert live.tolist() == [True, False, True, False]
 
 
-def test_runs_are_classified_as_touched_or_fully_deleted():
-    """A filtered deletion touches a run, but is never known to delete all of it."""
+def test_runs_are_classified_as_possibly_affected_or_fully_deleted():
+    """A deletion with a line filter never marks a run as fully deleted."""
     tombstones = Tombstones(
         (
             Tombstone(equal("app", "api"), 10, 20),
@@ -110,7 +110,7 @@ def test_runs_are_classified_as_touched_or_fully_deleted():
 
 
 def test_adjacent_deletions_cover_a_run_together():
-    """Their order does not matter; with a gap between them, the run is not covered."""
+    """The deletions may come in any order, but must leave no gap."""
     later, earlier = (
         Tombstone(equal("app", "api"), 15, 20),
         Tombstone(equal("app", "api"), 10, 15),

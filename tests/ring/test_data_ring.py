@@ -58,7 +58,7 @@ async def test_live_holder_is_queried_and_not_missing(kv, ring):
     assert ring.read_set().missing == ()
 
 
-async def test_holder_without_an_entry_is_missing(kv, ring):
+async def test_holder_without_a_ring_entry_counts_as_missing(kv, ring):
     """The ring entry expires with its lease, but the data is still on the disk."""
     await claim(kv, "a")
     leaving = instance("a", tokens=[1], state=InstanceState.LEAVING)

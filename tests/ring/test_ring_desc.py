@@ -56,7 +56,7 @@ def test_encoded_entry_matches_the_documented_example():
     assert decode_instance(example.encode()) == ONE
 
 
-def test_documented_marker_is_read_and_written_unchanged():
+def test_documented_repair_marker_is_read_and_written_unchanged():
     page = (FORMATS / "ring.md").read_text()
     example = page.partition("```json ring-marker\n")[2].partition("\n```")[0].encode()
 
@@ -70,7 +70,7 @@ def test_unknown_fields_are_ignored():
     assert decode_instance(changed(color="blue")) == ONE
 
 
-def test_unknown_version_is_rejected_with_both_numbers():
+def test_error_for_an_unknown_version_names_it_and_the_supported_version():
     with pytest.raises(UnknownVersion, match="version 2; supported is 1"):
         decode_instance(changed(version=2, tokens="of another shape"))
 
@@ -114,7 +114,7 @@ def test_only_active_and_healthy_instances_are_writable():
     assert [i.instance_id for i in unhealthy] == ["b"]
 
 
-def test_without_a_timeout_everyone_is_healthy():
+def test_all_instances_are_healthy_without_a_heartbeat_timeout():
     ring = ring_of(instance("a"), as_of_s=10**9)
 
     assert ring.writable(heartbeat_ns_max=0)

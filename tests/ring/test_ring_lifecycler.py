@@ -141,10 +141,10 @@ async def test_forgotten_instance_takes_its_tokens_from_its_file(spawn, tmp_path
     assert again.desc.tokens == first.desc.tokens
 
 
-async def test_returning_instance_shows_its_tokens_while_it_reads_its_disk(
+async def test_restarted_instance_publishes_its_tokens_while_still_pending(
     spawn, kv, tmp_path
 ):
-    """So that readers know that it may hold entries."""
+    """The tokens tell readers that the instance may hold entries."""
     path = tmp_path / "tokens.json"
     first = await joined(spawn(path=path))
     await first.stop()
@@ -167,7 +167,9 @@ async def test_damaged_tokens_file_leads_to_new_tokens(spawn, tmp_path, text):
     assert len(lifecycler.desc.tokens) == TOKENS_COUNT
 
 
-async def test_tokens_taken_meanwhile_are_replaced(spawn, clock):
+async def test_instance_replaces_tokens_that_another_took_while_it_was_away(
+    spawn, clock
+):
     """Two instances never have a token in common."""
     first = await joined(spawn())
     clock.advance((SETTINGS.lease_s + 1) * NS_PER_S)
@@ -223,7 +225,7 @@ async def test_live_instance_registers_again_after_it_was_forgotten(spawn, kv):
     assert (await written(kv)) == lifecycler.desc
 
 
-async def test_write_whose_response_was_lost_is_recognised_as_ours(spawn, kv):
+async def test_instance_recognises_its_own_write_after_the_response_was_lost(spawn, kv):
     lifecycler = await joined(spawn())
     key = SETTINGS.instance_key("ingester-0")
     await kv.write({key: encode_instance(lifecycler.desc)}, lease=lifecycler._lease)
@@ -233,7 +235,7 @@ async def test_write_whose_response_was_lost_is_recognised_as_ours(spawn, kv):
     assert lifecycler.reason_not_ready() is None
 
 
-async def test_second_process_with_one_id_supersedes_the_first(spawn, kv):
+async def test_second_process_with_the_same_id_supersedes_the_first(spawn, kv):
     first = await joined(spawn())
     await joined(spawn(address="there:2"))
 
@@ -246,7 +248,9 @@ async def test_second_process_with_one_id_supersedes_the_first(spawn, kv):
     assert first.reason_not_ready() == "ingester ring: superseded"
 
 
-async def test_entry_of_an_earlier_start_from_a_snapshot_is_replaced(spawn, kv):
+async def test_instance_replaces_its_outdated_entry_after_the_store_is_restored(
+    spawn, kv
+):
     await joined(spawn())
     snapshot = kv.snapshot()
     second = await joined(spawn(address="there:2"))
@@ -258,7 +262,9 @@ async def test_entry_of_an_earlier_start_from_a_snapshot_is_replaced(spawn, kv):
     assert second.reason_not_ready() is None
 
 
-async def test_instance_that_gave_up_its_tokens_starts_without(spawn, kv, tmp_path):
+async def test_instance_that_gave_up_its_tokens_restarts_without_tokens(
+    spawn, kv, tmp_path
+):
     """Otherwise reads would count it as missing at startup, although it has no data."""
     first = await joined(spawn(path=tmp_path / "tokens"))
     await first.give_up_tokens()
@@ -269,7 +275,7 @@ async def test_instance_that_gave_up_its_tokens_starts_without(spawn, kv, tmp_pa
     assert (await written(kv)).tokens == ()
 
 
-async def test_superseded_process_leaves_the_entry_of_the_other(spawn, kv):
+async def test_superseded_process_does_not_delete_its_successors_entry(spawn, kv):
     first = await joined(spawn())
     await joined(spawn(address="there:2"))
     with pytest.raises(InstanceSuperseded):
@@ -281,7 +287,7 @@ async def test_superseded_process_leaves_the_entry_of_the_other(spawn, kv):
 
 
 async def test_five_concurrent_joiners_choose_tokens_one_at_a_time(spawn):
-    """No instance chooses its tokens from a ring that lacks an earlier choice."""
+    """Each instance chooses tokens from a ring that includes all earlier choices."""
     five = [spawn(f"ingester-{n}") for n in range(5)]
 
     await asyncio.gather(*(joined(lifecycler) for lifecycler in five))
@@ -291,7 +297,7 @@ async def test_five_concurrent_joiners_choose_tokens_one_at_a_time(spawn):
     assert all(i.desc.state is InstanceState.ACTIVE for i in five)
 
 
-async def test_instance_of_a_newer_program_stops_us_from_choosing_tokens(spawn, kv):
+async def test_tokens_are_not_chosen_while_a_ring_entry_has_a_newer_version(spawn, kv):
     """Tokens chosen without knowing all other tokens could collide with them."""
     await joined(spawn("ingester-9"))
     key = SETTINGS.instance_key("ingester-9")
@@ -305,7 +311,7 @@ async def test_instance_of_a_newer_program_stops_us_from_choosing_tokens(spawn, 
     await lifecycler.stop()
 
 
-async def test_running_task_heartbeats_at_once_after_join(spawn, kv):
+async def test_background_task_sends_a_heartbeat_immediately_after_join(spawn, kv):
     lifecycler = spawn()
     await lifecycler.start()
     watch = kv.watch(SETTINGS.instances_prefix, after_revision=1)

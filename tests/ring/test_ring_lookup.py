@@ -1,4 +1,4 @@
-"""Lookups: the first distinct instances clockwise, for any ring."""
+"""A ring lookup returns the first distinct instances clockwise from a token."""
 
 import sys
 from dataclasses import replace
@@ -33,7 +33,7 @@ def slow_owners(instances, token, rf, *, zone_aware):
     return chosen
 
 
-def test_owner_is_the_first_token_strictly_greater():
+def test_owner_is_the_instance_with_the_first_strictly_greater_token():
     found = table(instance("a", tokens=[10]), instance("b", tokens=[20]), rf=1)
 
     assert names(found.owners_of(9)) == ["a"]
@@ -81,7 +81,7 @@ def test_empty_ring_owns_nothing():
     assert found.replicas_of(np.zeros(4, np.uint32)).shape == (4, 3)
 
 
-def test_token_of_two_instances_belongs_to_the_first_id():
+def test_token_claimed_by_two_instances_belongs_to_the_lower_id():
     """Every process resolves a token collision in the same way."""
     a, b = instance("a", tokens=[10]), instance("b", tokens=[10, 20])
 
@@ -138,7 +138,7 @@ def test_table_is_rebuilt_when_an_instance_restarts():
     assert found.started_ns == 2
 
 
-def test_lookup_runs_no_python_per_stream():
+def test_lookup_runs_no_more_python_code_for_many_streams_than_for_few():
     found = table(*joined(30))
 
     def steps_for(count):

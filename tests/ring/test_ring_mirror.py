@@ -103,7 +103,7 @@ def test_full_read_does_not_count_as_a_heartbeat():
 
 
 def test_one_long_pause_makes_no_instance_unhealthy():
-    """The store or this process hung; the other heartbeats arrive in a moment."""
+    """The store or this process hung; the delayed heartbeats are about to arrive."""
     ring = Mirrored("a", "b")
     ring.beat("a", for_s=25)
 
@@ -113,7 +113,7 @@ def test_one_long_pause_makes_no_instance_unhealthy():
     assert ring.writable() == ["a", "b"]
 
 
-def test_no_instance_ages_while_the_store_refuses_all_writes():
+def test_instances_stay_healthy_while_the_store_refuses_all_writes():
     ring = Mirrored("a", "b")
 
     for _ in range(100):
@@ -131,7 +131,7 @@ def test_full_read_drops_deleted_instances():
     assert ring.writable() == ["a"]
 
 
-def test_no_instance_ages_while_the_store_is_unreachable():
+def test_instances_stay_healthy_while_the_store_is_unreachable():
     ring = Mirrored("a", "b")
 
     ring.mirror.away()
@@ -142,7 +142,7 @@ def test_no_instance_ages_while_the_store_is_unreachable():
 
 
 @pytest.mark.parametrize("is_in_listing", [True, False])
-def test_instance_whose_lease_ends_with_an_outage_gets_time_to_return(is_in_listing):
+def test_instance_whose_lease_expired_in_an_outage_gets_time_to_return(is_in_listing):
     ring = Mirrored("a", "b")
     ring.mirror.away()
 
@@ -194,7 +194,11 @@ def test_holder_that_was_released_during_an_outage_is_gone_after_it():
 
 
 def restored(settings, *, bump=0):
-    """After the snapshot, `moved` changed address, `left` left, and `new` joined."""
+    """Return a mirror whose store was restored from an older snapshot.
+
+    Between the snapshot and the restore, instance `moved` changed its address, `left`
+    left the ring, and `new` joined it.
+    """
     ring = Mirrored("same", "moved", "left", settings=settings)
     snapshot = ring.revision + bump, dict(ring.entries)
     ring.clock.advance(NS_PER_S)
@@ -208,7 +212,7 @@ def restored(settings, *, bump=0):
 
 
 @pytest.mark.parametrize("bump", [0, 1_000_000])
-def test_entries_of_a_snapshot_do_not_replace_newer_knowledge(bump):
+def test_entries_of_a_restored_store_do_not_replace_newer_mirrored_entries(bump):
     ring = restored(SETTINGS, bump=bump)
 
     assert not ring.load(after_s=30)
@@ -217,7 +221,7 @@ def test_entries_of_a_snapshot_do_not_replace_newer_knowledge(bump):
     assert ring.corrections() == [("left", None)]
 
 
-def test_holder_keys_are_corrected_until_the_store_has_them_right():
+def test_holder_key_corrections_stay_pending_until_the_store_is_updated():
     ring = restored(SETTINGS.of_holders)
 
     ring.load(after_s=30)
@@ -226,7 +230,7 @@ def test_holder_keys_are_corrected_until_the_store_has_them_right():
     assert ring.corrections() == []
 
 
-def test_unknown_marker_in_a_snapshot_is_retained():
+def test_unknown_repair_marker_in_a_restored_store_is_retained():
     ring = Mirrored("a", settings=SETTINGS.of_holders)
     ring.mirror.apply([ring.put("b~1", repair=Repair("forgotten", 0, ("a",)))])
     snapshot = ring.revision, dict(ring.entries)
@@ -258,7 +262,7 @@ def test_error_is_cleared_when_the_entry_is_readable_again():
     assert not ring.mirror.refused
 
 
-def test_snapshots_do_not_change_afterwards():
+def test_returned_ring_is_not_changed_by_later_updates():
     ring = Mirrored("a")
     before = ring.mirror.ring()
 

@@ -72,7 +72,7 @@ class Cluster:
         return service
 
     async def crash(self, lifecycler):
-        """Stop it as `kill -9` would, without deregistering."""
+        """Stop a lifecycler as `kill -9` would, without deregistering it."""
         self._running.remove(lifecycler)
         lifecycler._task.cancel()
 
@@ -109,7 +109,11 @@ def names_in(watcher):
 
 
 async def joined(watcher, *instances):
-    """Wait for both sides: a watcher may see a write before the writer's response."""
+    """Wait until the instances are ready and the watcher sees them.
+
+    Both checks are needed: a watcher may see a write before the writer gets its
+    response.
+    """
     await until(
         lambda: (
             not any(each.reason_not_ready() for each in instances)
@@ -118,7 +122,7 @@ async def joined(watcher, *instances):
     )
 
 
-async def test_instances_see_each_other_come_and_go(cluster):
+async def test_watcher_sees_instances_join_and_leave(cluster):
     watcher = await cluster.watcher()
     a, b = await cluster.instance("a"), await cluster.instance("b")
 
@@ -158,8 +162,8 @@ async def test_entry_of_a_crashed_instance_expires_with_its_lease(cluster):
     assert seen[-1].key == RING.instance_key("a")
 
 
-async def test_instance_cut_off_from_etcd_alone_serves_and_comes_back(cluster, etcd):
-    """Others forget it in the meantime; afterwards it has the same tokens."""
+async def test_instance_cut_off_from_etcd_stays_ready_and_rejoins_later(cluster, etcd):
+    """The watcher forgets the instance meanwhile; it rejoins with the same tokens."""
     wire = Forwarder(etcd.port)
     await wire.open()
     watcher, b = await cluster.watcher(), await cluster.instance("b")
@@ -179,8 +183,8 @@ async def test_instance_cut_off_from_etcd_alone_serves_and_comes_back(cluster, e
     await wire.cut()
 
 
-async def test_five_that_join_at_once_share_evenly(cluster):
-    """Each chooses tokens from a ring that includes all earlier choices."""
+async def test_five_instances_that_join_at_once_share_the_ring_evenly(cluster):
+    """Each instance chooses tokens from a ring that includes all earlier choices."""
     watcher = await cluster.watcher()
 
     five = await asyncio.gather(*(cluster.instance(f"i{n}") for n in range(5)))
@@ -213,7 +217,7 @@ async def test_ring_keeps_working_while_etcd_is_killed(cluster, etcd):
     assert watcher.ring.instances["a"].tokens == tokens == a.desc.tokens
 
 
-async def test_etcd_that_lost_its_data_gets_the_ring_back(cluster, etcd):
+async def test_instances_register_again_after_etcd_loses_its_data(cluster, etcd):
     """The watcher never sees the instances vanish from the ring."""
     watcher = await cluster.watcher()
     instances = [await cluster.instance(name) for name in "abc"]
@@ -236,7 +240,7 @@ async def test_frozen_etcd_blocks_no_call_beyond_its_deadline(cluster, etcd):
     await kv.write({"/a": b"1"})
     etcd.pause()
 
-    # It stays frozen, so only their deadlines can end these calls.
+    # etcd stays frozen, so these calls can only end by reaching their deadlines.
     with pytest.raises(KvUnavailable):
         await kv.read("/a")
     with pytest.raises(KvUnavailable):
@@ -247,7 +251,9 @@ async def test_frozen_etcd_blocks_no_call_beyond_its_deadline(cluster, etcd):
     assert (await kv.read("/a")).entries["/a"].value == b"1"
 
 
-async def test_change_of_server_ends_the_calls_that_are_still_connecting(cluster, etcd):
+async def test_closing_the_connection_fails_calls_that_are_still_connecting(
+    cluster, etcd
+):
     """A keep-alive that kept waiting would stop the heartbeats permanently."""
     kv = cluster.store()
     etcd.pause()
@@ -317,7 +323,7 @@ async def test_next_endpoint_is_used_if_the_first_fails(etcd, tmp_path):
     await kv.close()
 
 
-async def test_user_signs_in_and_signs_in_again(etcd):
+async def test_client_authenticates_and_renews_an_invalid_token(etcd):
     plain = EtcdKv(EtcdConfig(endpoints=(etcd.endpoint,)))
     await plain.write({"/a": b"1"})
     channel, _ = await plain.connected()
@@ -364,7 +370,7 @@ def make_certificate(folder):
     return str(certificate), str(key)
 
 
-async def test_tls_is_mutual_and_strangers_are_refused(tmp_path):
+async def test_etcd_connection_requires_trusted_certificates_on_both_sides(tmp_path):
     certificate, key = make_certificate(tmp_path)
     server = EtcdServer(
         tmp_path,

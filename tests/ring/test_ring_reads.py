@@ -1,4 +1,4 @@
-"""Reads: how many instances may be missing before an acknowledged entry could be."""
+"""A read fails if lost instances could make it miss an acknowledged entry."""
 
 from dataclasses import replace
 
@@ -36,7 +36,7 @@ def test_tolerated_losses_leave_at_least_one_member_of_a_quorum(replication_fact
     assert lost_domains_max(replication_factor) < quorum_of(replication_factor)
 
 
-def test_read_without_one_of_three_is_complete():
+def test_read_is_complete_if_one_of_three_instances_fails():
     tracker = tracker_of(five()[:3])
 
     assert tracker.succeed("i0") is ReadOutcome.PENDING
@@ -44,7 +44,7 @@ def test_read_without_one_of_three_is_complete():
     assert tracker.succeed("i2") is ReadOutcome.COMPLETE
 
 
-def test_read_does_not_wait_for_the_slowest():
+def test_read_does_not_wait_for_the_slowest_instance():
     tracker = tracker_of(five())
 
     for name in ("i0", "i1", "i2"):
@@ -52,7 +52,7 @@ def test_read_does_not_wait_for_the_slowest():
     assert tracker.succeed("i3") is ReadOutcome.COMPLETE
 
 
-def test_read_without_two_fails_and_names_them():
+def test_read_fails_if_two_instances_are_lost_and_the_error_names_both():
     tracker = tracker_of(five()[:2], missing=five()[2:3])
 
     assert tracker.fail("i0", OSError("refused")) is ReadOutcome.LOST
@@ -77,15 +77,15 @@ def test_whole_zone_may_be_lost_if_zone_aware():
     assert tracker.succeed("i2") is ReadOutcome.COMPLETE
 
 
-def test_instances_of_two_zones_may_not_be_lost():
+def test_read_fails_if_instances_in_two_zones_are_lost():
     tracker = tracker_of(five(zones="xyz"), zone_aware=True)
 
     tracker.fail("i0", OSError())
     assert tracker.fail("i1", OSError()) is ReadOutcome.LOST
 
 
-def test_one_instance_alone_must_answer():
-    """With factor 3 and a single instance, its loss is not tolerated."""
+def test_read_waits_for_the_only_instance_of_a_ring():
+    """Even at replication factor 3, the loss of the only instance is not tolerated."""
     tracker = tracker_of(five()[:1])
 
     assert tracker.outcome is ReadOutcome.PENDING
@@ -140,7 +140,7 @@ def holding(each, *placement):
     return replace(each, holding=Holding(Placement(*placement)))
 
 
-def test_instance_with_unreplicated_entries_is_required():
+def test_read_fails_without_an_instance_that_holds_unreplicated_entries():
     queried = five()[:3]
     instances = ReadSet(tuple(queried), (), holders={"i2": holding(queried[2], 1)})
     without_i1, without_i2 = (ReadTracker(instances, 3, False) for _ in range(2))
@@ -151,7 +151,7 @@ def test_instance_with_unreplicated_entries_is_required():
     assert "written with a replication factor of 1" in without_i2.reason_lost()
 
 
-def test_zone_is_required_if_its_entries_were_written_without_zones():
+def test_read_fails_without_a_zone_if_writes_were_not_zone_aware():
     queried = five(zones="xyz")
     holders = {each.instance_id: holding(each, 3, False) for each in queried}
     tracker = ReadTracker(ReadSet(tuple(queried), (), holders=holders), 3, True)

@@ -1,4 +1,4 @@
-"""Tokens: load is even, little moves, and equal inputs choose equal tokens."""
+"""Token choice is deterministic, balances load, and moves few streams on a change."""
 
 from functools import cache
 
@@ -39,7 +39,7 @@ def table(instances, replication_factor=1, *, zone_aware=False):
 
 
 def loads_of(instances, replication_factor, *, zone_aware=False):
-    """Return per instance the streams it holds, as a ratio to the mean."""
+    """Return each instance's stream count, divided by the mean of all instances."""
     found = table(instances, replication_factor, zone_aware=zone_aware)
     replicas = found.replicas_of(stream_tokens())
     counts = np.bincount(replicas[replicas != NOBODY], minlength=len(instances))
@@ -76,7 +76,7 @@ def test_nine_instances_in_three_zones_share_streams_evenly():
     assert np.abs(loads - 1).max() <= 0.05
 
 
-def test_joining_moves_no_more_than_its_share():
+def test_joining_instance_takes_over_only_its_share_of_the_streams():
     """The new instance takes 1/n of the streams, and none move between the others."""
     before = owner_names(ten())
     after = owner_names(joined(11, first=ten()))
@@ -104,7 +104,7 @@ def test_load_of_a_leaver_is_spread_over_all_others(leaver):
 
 
 def test_joining_moves_few_replicas():
-    """Only one in n + 1 of all replicas moves, at replication factor 3."""
+    """At replication factor 3, an 11th instance takes about 1/11 of all replicas."""
     before, after = table(ten(), 3), table(joined(11, first=ten()), 3)
     old_names = np.array([i.instance_id for i in before.instances])
     new_names = np.array([i.instance_id for i in after.instances])
@@ -115,7 +115,7 @@ def test_joining_moves_few_replicas():
     assert (~unmoved).mean() <= 1 / 11 + 0.05
 
 
-def test_choice_depends_on_its_arguments_only():
+def test_token_choice_does_not_depend_on_the_order_of_the_peers():
     peers = {i.instance_id: i.tokens for i in ten()}
     reordered = dict(reversed(peers.items()))
 
@@ -131,7 +131,7 @@ def test_choice_depends_on_its_arguments_only():
     ),
     st.integers(0, 12),
 )
-def test_tokens_are_new_ascending_and_as_many_as_asked(peers, count):
+def test_chosen_tokens_are_unused_sorted_and_of_the_requested_count(peers, count):
     used = {t for tokens in peers.values() for t in tokens}
 
     chosen = choose_tokens("new", count=count, peers=peers)
@@ -143,7 +143,7 @@ def test_tokens_are_new_ascending_and_as_many_as_asked(peers, count):
 
 
 def test_crowded_ring_still_has_tokens_for_a_new_instance():
-    """Intervals of one token cannot be split, so other intervals are used."""
+    """A token range of width 1 cannot be split, so wider ranges are split instead."""
     peers = {"a": range(300), "b": range(2**32 - 300, 2**32)}
 
     assert len(choose_tokens("new", count=128, peers=peers)) == 128

@@ -6,7 +6,10 @@ from loki_py.ring.views import LAG_NS_MAX, Views
 
 
 def views_of(*digests):
-    """Return views that change at time 0, at revisions 10, 20 and so on."""
+    """Return a history of holder keys with these hashes, at revisions 10, 20 and so on.
+
+    All changes are seen at time 0.
+    """
     views = Views()
     for number, digest in enumerate(digests, start=1):
         views.note(digest, 10 * number, now_ns=0)
@@ -36,13 +39,13 @@ def test_lagging_ingester_does_not_reject_a_newer_reader():
 
 
 @pytest.mark.parametrize("is_unreachable", [False, True])
-def test_equal_keys_are_current_at_any_revision(is_unreachable):
+def test_reader_with_the_same_holder_keys_is_accepted_at_any_revision(is_unreachable):
     stamp = views_of("a").stamp(is_unreachable=is_unreachable)
 
     assert not views_of("b", "a", "a").is_outdated(stamp, now_ns=LAG_NS_MAX)
 
 
-def test_reader_without_etcd_is_rejected_even_if_revisions_restarted():
+def test_outdated_reader_without_etcd_is_rejected_even_if_revisions_were_reset():
     stamp = views_of("a", "b", "c").stamp(is_unreachable=True)
 
     assert views_of("d").is_outdated(stamp, now_ns=LAG_NS_MAX)

@@ -58,7 +58,7 @@ async def test_started_watcher_knows_the_ring(kv, watcher):
     await watcher.stop()
 
 
-async def test_change_is_followed(kv, watcher):
+async def test_watcher_sees_instances_being_added_and_removed(kv, watcher):
     await register(kv, "a")
     await watcher.start()
 

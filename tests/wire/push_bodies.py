@@ -1,4 +1,4 @@
-"""An independent encoder of push bodies, so decoders are not tested by themselves."""
+"""A push body encoder for tests that shares no code with the decoders under test."""
 
 import json
 
@@ -43,7 +43,7 @@ def entry(ns, line, metadata=None):
 
 
 def proto_stream(labels, entries):
-    """Return a Stream field of a request; entries are messages."""
+    """Return a request's Stream field, given its already encoded Entry messages."""
     body = field(1, labels.encode()) + b"".join(field(2, item) for item in entries)
     return field(1, body)
 

@@ -37,7 +37,7 @@ def arrived(data):
     return decode_entries(*decode_message(data, PushRequest), LabelCache())
 
 
-def test_example_matches_the_writer():
+def test_documented_example_matches_the_encoder():
     """The bytes printed in messages.md are exactly what the writer emits."""
     example = hex_example("messages.md", "release")
 
@@ -69,7 +69,7 @@ def test_payload_is_aligned_for_numpy():
 
 
 def test_unknown_fields_are_ignored():
-    """An older program can read messages to which a newer one added fields."""
+    """An older release can read messages to which a newer release added fields."""
 
     class Newer(msgspec.Struct):
         session: str
@@ -91,20 +91,20 @@ def test_matchers_are_sent_as_name_operator_and_value():
         decode_message(data.replace(b"=~", b"<>"), TailRequest)
 
 
-def test_unknown_version_is_refused_with_both_numbers():
+def test_error_for_an_unknown_version_names_it_and_the_supported_version():
     data = encode_message(Done()).replace(b"LP\x01", b"LP\x07", 1)
 
     with pytest.raises(UnknownVersion, match=r"version 7; supported is 1"):
         decode_message(data, Done)
 
 
-def test_foreign_bytes_are_refused():
+def test_message_with_wrong_magic_bytes_is_rejected():
     with pytest.raises(BadMagic):
         decode_message(b"HTTP/1.1 200", Done)
 
 
 def test_truncated_message_never_decodes_to_the_whole_push():
-    """It is rejected, or at least differs, wherever it is truncated."""
+    """Wherever a message is truncated, it is rejected or decodes to different rows."""
     data = pushed(batch_of(ROWS))
     whole = rows_of(arrived(data))
     for cut in range(len(data)):

@@ -1,4 +1,4 @@
-"""OTLP bodies: how resources, scopes and records are decoded, in both encodings."""
+"""Decoding of OTLP resources, scopes and records, from both JSON and protobuf."""
 
 import base64
 import gzip
@@ -74,7 +74,7 @@ def decode(body, content_type=JSON, *, encoding="", rules=None, bytes_max=1 << 2
 
 
 def entries(message, **options):
-    """Return the rows of a message; assert that both encodings give the same."""
+    """Return a message's rows; assert that JSON and protobuf give the same rows."""
     as_json, as_proto = (
         [
             (str(labels), ns, line, metadata)
@@ -278,7 +278,7 @@ def test_every_resource_has_its_own_stream_and_metadata():
     ]
 
 
-def test_many_names_keep_their_values():
+def test_record_with_120_attributes_keeps_all_their_values():
     attributes = strings(**{f"name{number}": str(number) for number in range(120)})
 
     [(_, _, _, metadata)] = entries(
@@ -332,7 +332,9 @@ def test_bodies_may_be_compressed(encoding, encode):
         (b"x", {"encoding": "gzip"}, 400, "gzip: "),
     ],
 )
-def test_wrong_bodies_are_refused(body, options, status, text):
+def test_invalid_bodies_are_rejected_with_a_status_and_a_reason(
+    body, options, status, text
+):
     found_status, found = refusal(body, **options)
 
     assert found_status == status
@@ -346,7 +348,7 @@ def test_ids_of_wrong_length_or_digits_are_refused(field):
     assert refusal(body)[0] == 400
 
 
-def test_truncated_and_damaged_protobuf_is_refused_or_decodes():
+def test_truncated_or_damaged_protobuf_is_decoded_or_rejected_cleanly():
     message = request(
         [{"timeUnixNano": "1", "attributes": strings(a="b"), "traceId": TRACE}],
         resource=strings(c="d"),
@@ -501,7 +503,7 @@ def random_record(rng):
 
 @pytest.mark.parametrize("seed", range(30))
 def test_random_records_are_the_same_in_both_encodings(seed):
-    """Small records and scopes also overflow the buffers of the kernel's first pass."""
+    """Many small records and scopes also overflow the kernel's initial buffers."""
     rng = random.Random(seed)
     scopes = [
         [

@@ -1,4 +1,4 @@
-"""OTLP JSON in every form of protobuf's JSON mapping, against the official parser."""
+"""OTLP JSON decoding agrees with protobuf's own parser on every allowed JSON form."""
 
 import copy
 import functools
@@ -143,8 +143,8 @@ def record_of(**members):
 def is_misread(place, value):
     """Return whether protobuf's Python parser accepts a value that the mapping forbids.
 
-    It accepts strings and lists as messages, booleans as numbers and anything as
-    base64, and it rounds enum numbers.
+    The parser accepts strings and lists as messages, booleans as numbers and anything
+    as base64, and it rounds enum numbers.
     """
     before = functools.reduce(operator.getitem, place, BODY)
     if isinstance(before, dict):
@@ -158,9 +158,9 @@ def is_misread(place, value):
 
 
 def is_our_extension(place, value):
-    """Return whether we accept a value that the mapping does not define.
+    """Return whether we accept a value that protobuf's JSON mapping does not define.
 
-    These are null in arrays, unsigned 64-bit integers, and unknown severities.
+    Such values are null in arrays, unsigned 64-bit integers, and unknown severities.
     """
     return (
         (place[-2:] == ("values", 0) and value is None)
@@ -219,7 +219,7 @@ def test_field_names_inside_strings_are_not_rewritten():
 
 @pytest.mark.parametrize("time", [1_795_210_739_000_000_001, "1795210739000000001"])
 @pytest.mark.parametrize("form", ["{}", "{}.0", "{}e0", "1.795210739000000001e18"])
-def test_times_are_exact_in_every_form(time, form):
+def test_timestamps_are_decoded_exactly_in_every_number_notation(time, form):
     text = form.format(time)
     written = json.dumps(text) if isinstance(time, str) else text
     body = json.dumps(record_of(timeUnixNano="T")).replace('"T"', written)
@@ -282,13 +282,13 @@ def test_error_names_the_json_path(name, value, expected):
     ['"bytesValue": "ü"', '"doubleValue": 1' + "0" * 400, '"intValue": 1e' + "9" * 30],
     ids=["base64", "double", "exponent"],
 )
-def test_value_that_python_cannot_convert_is_the_clients_fault(value):
+def test_value_that_python_cannot_convert_is_rejected_with_400(value):
     body = json.dumps(record_of(body={"V": 0})).replace('"V": 0', value)
 
     assert refusal(body.encode())[0] == 400
 
 
-def test_large_double_has_its_shortest_digits_as_in_go():
+def test_large_double_is_printed_with_the_fewest_digits_as_in_go():
     body = record_of(body={"doubleValue": 1.2345678901234567e20})
 
     assert rows(body)[0][2] == "123456789012345670000"

@@ -26,7 +26,7 @@ def test_retry_delay_is_read_as_retry_info(after_ns):
     assert info.retry_delay.ToNanoseconds() == after_ns
 
 
-def test_partial_success_says_how_many_and_why():
+def test_partial_success_has_the_rejected_count_and_the_error_message():
     found = ExportLogsServiceResponse.FromString(
         encode_export_response(rejected_count=300, text="too old")
     )
@@ -35,5 +35,5 @@ def test_partial_success_says_how_many_and_why():
     assert found.partial_success.error_message == "too old"
 
 
-def test_whole_success_is_an_empty_message():
+def test_full_success_is_an_empty_message():
     assert encode_export_response(text="unused") == b""

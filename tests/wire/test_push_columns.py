@@ -1,4 +1,4 @@
-"""The column decoder agrees with the object decoder, or declines the body."""
+"""The JSON kernel decodes a push like the Python fallback, or declines the body."""
 
 import json
 
@@ -77,7 +77,9 @@ def test_valid_body_decodes_the_same_in_both_decoders(found, spaced, ascii_only)
 @settings(max_examples=150, deadline=None)
 @given(streams, st.booleans(), st.integers(0), st.sampled_from(b'"\\[]{},: 19x\n\xff'))
 @example(PLAIN, False, 100, ord('"'))
-def test_corrupted_body_is_declined_or_decoded_as_by_objects(found, spaced, at, by):
+def test_kernel_declines_a_corrupted_body_or_agrees_with_the_fallback(
+    found, spaced, at, by
+):
     body = bytearray(body_of(found, spaced=spaced))
     body[at % len(body)] = by
 

@@ -57,7 +57,7 @@ def refusal(body, content_type=JSON, **options):
         (r'[["1","\ud83d\ude80 \u0000"]]', [(1, "🚀 \0", {})]),
     ],
 )
-def test_values_that_loki_accepts(text, rows):
+def test_json_values_that_loki_accepts_are_decoded(text, rows):
     decoded = push_bodies.rows_of(decode(values(text)))
 
     assert decoded == [('{a="b"}', *row) for row in rows]
@@ -101,7 +101,7 @@ NOT_NUMBER = (
         (r'[["1","\ud80x"]]', "JSON is malformed"),
     ],
 )
-def test_values_that_loki_refuses(text, reason):
+def test_json_values_that_loki_rejects_are_rejected_with_400(text, reason):
     status, message = refusal(values(text))
 
     assert status == 400
@@ -109,7 +109,7 @@ def test_values_that_loki_refuses(text, reason):
 
 
 def test_invalid_utf8_becomes_replacement_characters():
-    """In lines, label values and structured metadata; the rest stays as it is."""
+    """Covers lines, label values and structured metadata; valid bytes are unchanged."""
     entry = '["1","a\xffb\xff\xffc",{"k":"\xe9"}]'
     body = values(f"[{entry}]").replace('"b"', '"\xfc"').encode("latin-1")
     pair = push_bodies.field(
@@ -137,7 +137,7 @@ def test_invalid_utf8_becomes_replacement_characters():
     ],
 )
 def test_lone_surrogate_becomes_a_replacement_character(escaped, text):
-    """JSON writers escape each half of a pair; a string cut between them has one."""
+    """A string that was truncated inside a surrogate pair has a lone surrogate."""
     line = '["1","' + escaped + '",{"k":"' + escaped + '"}]'
     body = values("[" + line + ',["2","\\ud83d\\ude80 é"]]').replace(
         '"b"', f'"{escaped}"'
@@ -160,7 +160,7 @@ def test_lone_surrogate_becomes_a_replacement_character(escaped, text):
         ("null", "{}"),
     ],
 )
-def test_labels_of_json(labels, text):
+def test_json_labels_are_converted_to_a_canonical_label_set(labels, text):
     batch = decode('{"streams":[{"stream":' + labels + ',"values":[["1","x"]]}]}')
 
     assert batch.streams[0].text == text
@@ -197,7 +197,9 @@ def test_a_body_without_streams_is_rejected_with_422(body):
         (JSON, "br", 'Content-Encoding "br" not supported'),
     ],
 )
-def test_headers_that_loki_refuses(content_type, encoding, text):
+def test_bad_content_type_or_encoding_is_rejected_with_lokis_message(
+    content_type, encoding, text
+):
     body = values('[["1","x"]]')
 
     assert refusal(body, content_type, content_encoding=encoding) == (400, text)
@@ -214,7 +216,9 @@ def test_headers_that_loki_refuses(content_type, encoding, text):
         ("zstd", zstandard.compress),
     ],
 )
-def test_every_encoding_carries_both_formats(content_type, encoding, encode):
+def test_json_and_protobuf_are_decoded_with_every_content_encoding(
+    content_type, encoding, encode
+):
     plain = values('[["1","x"]]').encode()
     if content_type == PROTO:
         plain = push_bodies.proto_stream('{a="b"}', [push_bodies.entry(1, "x")])
@@ -235,7 +239,7 @@ def test_error_for_an_oversized_body_gives_its_size():
     )
 
 
-def test_the_legacy_shape_is_understood():
+def test_legacy_json_push_format_is_decoded():
     body = json.dumps(
         {
             "streams": [
@@ -288,7 +292,7 @@ def test_a_broken_or_deeply_nested_body_is_a_client_error(body):
     assert refusal(body)[0] == 400
 
 
-def test_an_object_of_a_million_keys_is_refused_unread():
+def test_object_of_a_million_keys_is_rejected_without_being_decoded():
     """Labels or metadata of many megabytes cannot be legitimate."""
     pairs = ",".join(f'"k{i}":"v"' for i in range(1_500_000))
     bodies = [
@@ -306,7 +310,7 @@ def test_an_object_of_a_million_keys_is_refused_unread():
 
 
 @pytest.mark.parametrize("tiny", ['["1"],', "[],", "null,[],"])
-def test_a_body_of_millions_of_tiny_entries_is_refused_unread(tiny):
+def test_body_of_millions_of_tiny_entries_is_rejected_without_being_decoded(tiny):
     tracemalloc.start()
 
     assert refusal(values("[" + tiny * 2_100_000 + "null]"))[0] == 413
@@ -322,7 +326,7 @@ def test_a_protobuf_body_of_millions_of_empty_entries_is_refused():
     assert refusal(gzip.compress(plain, 1), PROTO, content_encoding="gzip")[0] == 413
 
 
-def test_unknown_keys_cost_nothing():
+def test_body_with_many_unknown_keys_is_accepted():
     pairs = ",".join(f'"k{i}":{{}}' for i in range(100_000))
 
     assert len(decode("{" + pairs + "," + values('[["1","x"]]')[1:])) == 1
@@ -332,7 +336,7 @@ def _proto(*entries, labels='{a="b"}'):
     return bytes(cramjam.snappy.compress_raw(push_bodies.proto_stream(labels, entries)))
 
 
-def test_entries_in_unusual_form_mean_the_same():
+def test_protobuf_entries_in_unusual_but_legal_encodings_are_decoded():
     """Other field orders, unknown fields and repeated fields are legal."""
     stamp = push_bodies.field(1, push_bodies.timestamp(1_500_000_000_000_000_007))
     line, other = push_bodies.field(2, b"x"), push_bodies.field(2, b"y")
@@ -371,13 +375,13 @@ def test_times_before_1970_are_read():
     assert row[1] == -2_000_000_000
 
 
-def test_a_time_that_does_not_fit_is_refused():
+def test_out_of_range_protobuf_timestamp_is_rejected():
     stamp = push_bodies.field(1, b"\x08" + push_bodies.varint(2**62))
 
     assert refusal(_proto(stamp), PROTO) == (400, "proto: timestamp out of range")
 
 
-def test_an_entry_of_very_many_pairs_is_read():
+def test_entry_with_300_metadata_pairs_is_decoded():
     wide = {f"k{i}": str(i) for i in range(300)}
     body = _proto(
         push_bodies.entry(1, "x", wide), push_bodies.entry(2, "y", {"k1": ""})

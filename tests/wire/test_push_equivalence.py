@@ -1,4 +1,4 @@
-"""A push means the same by JSON and by protobuf."""
+"""A push decodes to the same entries from JSON as from protobuf."""
 
 import push_bodies
 from hypothesis import given, settings
@@ -46,7 +46,7 @@ def test_json_and_protobuf_decode_to_the_same_rows(push):
 
 
 def test_a_hundred_and_twenty_metadata_names_are_all_kept():
-    """Names beyond the columns go to the map."""
+    """Names beyond the limit of 100 columns are stored in the overflow map."""
     wide = {f"name_{i}": str(i) for i in range(120)}
     push = [({"a": "b"}, [(1, "x", {"name_3": "y"}), (2, "z", wide)])]
     texts = [('{a="b"}', push[0][1])]

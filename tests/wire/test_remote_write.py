@@ -47,7 +47,7 @@ def read(message):
 
 
 def test_requests_are_read_as_they_were_written(request_class):
-    """Covers labels that need multi-byte lengths, and two concatenated requests."""
+    """Covers a label whose length is a multi-byte varint, and concatenated requests."""
     one = (("__name__", "a:b"), ("app", "shöp"))
     long = (("__name__", "x" * 20_000),)
     first = encode_samples([(one, 1.5), (long, float("inf"))], at_ms=1_797_558_445_052)

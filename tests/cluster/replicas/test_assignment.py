@@ -1,4 +1,4 @@
-"""Assignment: equal data is split among replicas, and differing data is compared."""
+"""Assigning reads to replicas: equal data is read once, differing data is compared."""
 
 from dataclasses import replace
 
@@ -27,7 +27,7 @@ ROWS = [
 
 
 def replica_of(*parts, name):
-    """Return a replica with one fragment per part, each with its own origin."""
+    """Return a replica with one fragment per list of rows, each with its own origin."""
     batches = [batch_of(rows) for rows in parts]
     streams = list(dict.fromkeys(s for batch in batches for s in batch.streams))
     batches = [
@@ -66,7 +66,7 @@ def test_few_entries_are_read_from_one_replica():
 
 
 @pytest.mark.parametrize("lacks", [0, 1])
-def test_preferred_replica_is_read_where_it_equals_the_others(lacks):
+def test_preferred_replica_is_read_for_data_that_all_replicas_share(lacks):
     rows = ROWS[: len(ROWS) - lacks]
     others = [replica_of(ROWS, name=f"i-{n}") for n in range(2)]
 
@@ -90,8 +90,8 @@ def test_equal_replicas_are_read_once_and_not_compared(monkeypatch):
     assert {fragment.origin[:3] for fragment in fragments} == {"i-0", "i-1", "i-2"}
 
 
-def test_only_slices_that_differ_are_compared():
-    """One entry is missing: all replicas read its slice; other slices are read once."""
+def test_only_time_slices_that_differ_between_replicas_are_compared():
+    """One replica lacks an entry, so only that time slice is read from both."""
     lost = [row for row in ROWS if row[2] != "4 2 1"]
     fragments = assigned([replica_of(ROWS, name="i-0"), replica_of(lost, name="i-1")])
 
@@ -115,7 +115,7 @@ def test_slice_missing_from_one_replica_is_read_from_the_others():
 
 
 def test_stream_missing_from_one_replica_is_read_from_the_others():
-    """That is no mismatch: it is normal with more instances than replicas."""
+    """A missing stream is normal if there are more ingesters than replicas."""
     half = [row for row in ROWS if row[0]["app"] in "012"]
     other = [row for row in ROWS if row[0]["app"] in "2345"]
     fragments = assigned([replica_of(half, name="i-0"), replica_of(other, name="i-1")])
@@ -123,7 +123,7 @@ def test_stream_missing_from_one_replica_is_read_from_the_others():
     assert read(fragments) == rows_of(batch_of(ROWS))
 
 
-def test_many_differences_are_compared_in_few_spans():
+def test_many_differing_slices_are_merged_into_a_bounded_number_of_spans():
     times = [2 * n * SLICE_NS for n in range(4 * SPANS_MAX)]
     rows = [({"app": "a"}, ns + k, f"{ns}") for ns in times for k in range(2)]
     replicas = [replica_of(rows, name="i-0"), replica_of(rows[::2], name="i-1")]

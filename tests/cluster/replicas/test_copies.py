@@ -1,4 +1,7 @@
-"""The compactor's calls return False unless they reach every ingester with data."""
+"""The compactor's calls that make all ingesters delete their local copies.
+
+A call returns False unless it reaches every ingester that has data.
+"""
 
 import contextlib
 from types import SimpleNamespace
@@ -24,7 +27,7 @@ MEMBERS = tuple(InstanceDesc(name, "", InstanceState.ACTIVE) for name in "ab")
 
 @pytest.fixture
 async def cluster(tmp_path):
-    """Two ingesters with an entry each, behind gRPC."""
+    """Yield two ingesters that are served over gRPC and hold one entry each."""
     store, clock, clients, servers = MemoryStore(), ManualClock(), {}, {}
     async with contextlib.AsyncExitStack() as stack:
         for name in "ab":
@@ -59,7 +62,7 @@ async def cluster(tmp_path):
         )
 
 
-async def test_all_ingesters_evict_once_queriers_know_the_flush(cluster):
+async def test_ingesters_evict_only_after_queriers_had_time_to_see_the_flush(cluster):
     assert not await cluster.evict()
     assert len(cluster.files()) == len(list(cluster.store.list("t/packs/"))) == 2
     cluster.clock.advance(LAG_NS)
@@ -69,7 +72,7 @@ async def test_all_ingesters_evict_once_queriers_know_the_flush(cluster):
 
 
 @pytest.mark.parametrize("why", ["replaced", "old"])
-async def test_all_ingesters_drop_their_copies(cluster, why):
+async def test_all_ingesters_drop_block_files_that_are_old_or_replaced(cluster, why):
     for client in cluster.clients.values():
         await client.flush()
     cluster.clock.advance(LAG_NS)

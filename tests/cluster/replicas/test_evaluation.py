@@ -59,7 +59,7 @@ def question_about(text, **changes):
 
 
 def outcome_of(spec, partials):
-    """Return the final result of the partial results, or the error message."""
+    """Merge partial results; return the query's result, or its error message."""
     plan = spec.query.plan(parse(spec.query.text))
     try:
         for partial in partials:
@@ -136,7 +136,7 @@ async def test_fragment_is_not_read_if_its_timestamps_suffice():
     assert (stats.units_timed, stats.units_read) == (1, 0)
 
 
-async def test_fragments_beyond_the_limit_are_not_read():
+async def test_older_fragments_are_skipped_once_the_line_limit_is_reached():
     spec = question_about('{app="a"}', limit=2)
     newer = [BatchFragment(batch_of(ROWS[at : at + 20])) for at in (80, 60)]
     older = [BatchFragment(batch_of([({"app": "a"}, n, "old")])) for n in range(9)]
@@ -228,7 +228,7 @@ async def test_many_fragments_are_evaluated_in_few_calls():
 
 
 async def test_slow_evaluation_sends_heartbeats():
-    """They let a call last longer than the caller's timeout for silence."""
+    """Heartbeats keep the caller's idle timeout from ending a long call."""
     spec = question_about('{app="a"}')
     partial = leaf_of(spec).evaluator.map(batch_of(ROWS))
     outbox = Outbox(asyncio.get_running_loop(), heartbeat_s=0.001)
@@ -242,7 +242,7 @@ async def test_slow_evaluation_sends_heartbeats():
     assert len(decode_message(outbox.cut({}), MapResponse)[0].partials) == 1
 
 
-async def test_fragments_of_a_peer_with_other_plans_are_not_evaluated_remotely():
+async def test_peer_with_another_plan_version_is_not_asked_to_evaluate_fragments():
     ingester = FakeIngester()
     await ingester.push("t", batch_of(ROWS))
     async with served(ingester) as (client, _):
@@ -270,7 +270,7 @@ async def test_fragments_of_a_peer_with_other_plans_are_not_evaluated_remotely()
     ],
 )
 def test_numbers_round_trip_exactly(values):
-    """This holds whichever numeric type they are encoded in."""
+    """Values are exact whichever numeric type the encoder chooses for them."""
     field = np.array(values)
     series = np.arange(len(values))
     when = series * 2**33 - 5

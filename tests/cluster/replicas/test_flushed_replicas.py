@@ -59,7 +59,7 @@ async def flushed(folder, rows):
 
 
 def make_rows(count):
-    """Return entries of three streams; those with equal timestamps differ in line."""
+    """Return entries of three streams; entries may share a timestamp, but no line."""
     return [
         ({"app": f"app{n % 3}"}, (n // 6 + 1) * S, f"line {n} of {n % 5}")
         for n in range(count)

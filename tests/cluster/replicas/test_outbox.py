@@ -56,7 +56,7 @@ async def test_producer_blocks_until_messages_are_sent():
     assert queued == [0, 1, 2]
 
 
-async def test_stalled_reader_raises_in_the_producer():
+async def test_producer_gets_an_error_if_the_reader_stalls():
     """A thread must not wait forever for a process that hangs."""
     outbox = outbox_of(stalled_s=0.001)
     await asyncio.to_thread(outbox.take, PARTIAL)
@@ -79,7 +79,7 @@ async def test_closing_the_outbox_unblocks_producers():
 
 
 async def test_producer_on_the_event_loop_does_not_block():
-    """If it blocked, the loop could never send the messages."""
+    """If the producer blocked, the event loop could never send the messages."""
     outbox = outbox_of()
 
     outbox.take(PARTIAL)
@@ -90,7 +90,7 @@ async def test_producer_on_the_event_loop_does_not_block():
 
 
 class FullLeaves:
-    """Leaves that produce more results than the outbox can buffer."""
+    """A fake leaf evaluator that produces more results than the outbox can buffer."""
 
     def __init__(self):
         self.error = None
@@ -115,7 +115,7 @@ def reads_of(ingester, leaves):
     return ReadCalls(ingester, leaves=leaves)
 
 
-async def test_work_ends_when_the_reader_disconnects():
+async def test_evaluation_ends_when_the_reader_disconnects():
     """The producer thread must not stay blocked."""
     ingester, leaves = FakeIngester(), FullLeaves()
     await ingester.push("t", batch_of(ROWS))

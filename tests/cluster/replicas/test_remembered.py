@@ -1,10 +1,10 @@
-"""The list of suspect replicas is bounded, and its entries expire."""
+"""The list of replicas suspected to be down is bounded, because its items expire."""
 
 from loki_py.cluster.replicas.source import SUSPECT_NS, Suspects
 
 
-def test_suspects_expire():
-    """They are removed both on lookup and when other suspects are added."""
+def test_suspected_replicas_are_forgotten_after_a_timeout():
+    """Expired suspects are removed both on lookup and when a suspect is added."""
     suspects = Suspects()
     suspects.add("a", 0)
     suspects.add("b", SUSPECT_NS - 1)

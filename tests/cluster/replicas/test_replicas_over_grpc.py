@@ -1,4 +1,4 @@
-"""Replicas over gRPC: equal ones share the work, differing ones are compared."""
+"""Reads over gRPC: equal replicas share the work; differing replicas are compared."""
 
 import asyncio
 import contextlib
@@ -37,7 +37,7 @@ QUERIES = [
 
 
 class OneBatchIngester(FakeIngester):
-    """Holds one batch and returns its range digests."""
+    """A fake ingester that holds one batch and returns the batch's range digests."""
 
     def __init__(self, rows):
         super().__init__()
@@ -58,7 +58,7 @@ class OneBatchIngester(FakeIngester):
 
 @contextlib.asynccontextmanager
 async def cluster(*replica_rows):
-    """Yield a source over ingesters that hold these rows."""
+    """Yield a replicated source with one ingester for each list of rows."""
     ingesters = [OneBatchIngester(rows) for rows in replica_rows]
     instances = joined(len(replica_rows))
     names = [instance.instance_id for instance in instances]

@@ -1,4 +1,4 @@
-"""Replicated reads: complete with one replica lost, an error with two, never a gap."""
+"""A replicated read is complete if one replica is lost, and fails if two are lost."""
 
 import asyncio
 
@@ -23,7 +23,7 @@ APP = {"app": "a"}
 
 
 class Cluster:
-    """Instances, of which `missing` are unreachable, and a source over them."""
+    """A source that reads fake ingesters, of which `missing` are unreachable."""
 
     def __init__(self, count=3, *, missing=0):
         self.ingesters = [FakeIngester(f"{n}/head") for n in range(count)]
@@ -95,7 +95,7 @@ async def test_missing_and_failing_instances_both_count_as_lost():
         await cluster.source.series("t", (), start_ns=0, end_ns=1)
 
 
-async def test_suspect_is_skipped_if_the_read_is_complete_without_it():
+async def test_suspected_replica_is_skipped_if_the_read_is_complete_without_it():
     cluster = Cluster()
     await cluster.push_to_all(batch_of([(APP, 1, "a")]))
     cluster.source.suspect("ingester-1")
@@ -104,7 +104,7 @@ async def test_suspect_is_skipped_if_the_read_is_complete_without_it():
     assert len((await cluster.source.select("t", SCAN)).fragments) == 2
 
 
-async def test_suspect_is_queried_if_the_read_needs_it():
+async def test_suspected_replica_is_queried_if_another_replica_fails():
     """Suspecting an instance must not fail a read that could succeed."""
     cluster = Cluster()
     await cluster.ingesters[1].push("t", batch_of([(APP, 1, "a")]))
@@ -131,7 +131,7 @@ async def test_empty_ring_is_an_error():
         await Cluster(0).source.select("t", SCAN)
 
 
-async def test_packs_that_one_ingester_covers_are_not_read_again():
+async def test_selection_lists_the_packs_covered_by_each_answering_ingester():
     cluster = Cluster()
     for number, ingester in enumerate(cluster.ingesters):
         ingester.packs_covered = frozenset({f"pack-{number}"})
@@ -161,7 +161,7 @@ async def test_chunks_skipped_by_all_replicas_are_counted_once():
 
 
 async def test_chunks_of_unread_equal_replicas_count_as_skipped():
-    """One of the equal replicas is read; the two chunks of each other are skipped."""
+    """Only one replica is read; each unread replica adds its two chunks as skipped."""
     cluster = Cluster()
     batch = batch_of([(APP, 1, "a"), ({"app": "b"}, 2, "b")])
     for ingester in cluster.ingesters:

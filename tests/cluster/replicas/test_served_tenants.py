@@ -36,7 +36,7 @@ class NoLeaves:
         pass
 
 
-async def test_reads_of_one_tenant_do_not_hold_up_another():
+async def test_slow_reads_of_one_tenant_do_not_delay_another_tenant():
     calls = ReadCalls(None, leaves=NoLeaves())
     slow = Slow(BATCH)
 

@@ -1,4 +1,4 @@
-"""Spare replicas are queried only if another replica fails or is slow."""
+"""A spare replica, which a read does not need, is queried if another fails or hangs."""
 
 import asyncio
 
@@ -44,7 +44,7 @@ class RecordingRing:
         return sorted(self.queried)
 
 
-async def test_spare_replica_rotates():
+async def test_successive_reads_leave_out_a_different_replica_each():
     ring = RecordingRing(3)
     pairs = {tuple(await ring.select()) for _ in range(3)}
 
@@ -52,7 +52,7 @@ async def test_spare_replica_rotates():
     assert len(pairs) == 3
 
 
-async def test_own_ingester_is_never_the_spare():
+async def test_ingester_in_the_queriers_own_process_is_always_queried():
     ring = RecordingRing(3, own=1)
     pairs = {tuple(await ring.select()) for _ in range(6)}
 
@@ -60,7 +60,7 @@ async def test_own_ingester_is_never_the_spare():
     assert all(len(pair) == 2 and ring.own_id in pair for pair in pairs)
 
 
-async def test_there_is_no_spare_if_an_instance_is_missing():
+async def test_both_remaining_replicas_are_queried_if_one_is_missing():
     ring = RecordingRing(3, missing=1)
 
     assert len(await ring.select()) == 2
@@ -80,8 +80,11 @@ async def test_spare_is_queried_if_another_replica_fails_or_hangs(trouble):
     assert sorted(queried)[1:] == [3, 3]
 
 
-async def test_all_are_queried_while_they_retain_flushed_entries():
-    """A pack not reported as covered would be read in addition to its block files."""
+async def test_all_replicas_are_queried_while_they_retain_flushed_entries():
+    """An ingester that is not queried cannot report the packs that it covers.
+
+    Those packs would then be read although block files hold the same entries.
+    """
     ring = RecordingRing(3)
     names = list(ring.ingesters)
     for name, ingester in ring.ingesters.items():

@@ -41,7 +41,7 @@ CALLS = {
 }
 
 
-async def test_pushes_carry_their_placement():
+async def test_push_tells_the_callee_its_replication_factor():
     callee = Callee()
     async with served(FakeIngester(), callee=callee, **ENTRY) as (client, _):
         await CALLS["push"](client)
@@ -52,7 +52,7 @@ async def test_pushes_carry_their_placement():
 
 @pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
 @pytest.mark.parametrize("field", ["name", "cluster_id", "disk_id"])
-async def test_call_for_another_process_counts_as_unreachable(call, field):
+async def test_call_that_reaches_the_wrong_process_raises_instance_lost(call, field):
     callee, entry = Callee(), ENTRY | {field: "other"}
     async with served(FakeIngester(), callee=callee, **entry) as (client, _):
         with pytest.raises(InstanceLost, match="belongs to another process, c/i-1/d"):
@@ -78,7 +78,7 @@ async def test_caller_with_an_outdated_ring_may_push_but_not_read():
             await CALLS["series"](client)
 
 
-async def test_caller_with_a_current_ring_reads():
+async def test_caller_with_a_current_ring_may_read():
     callee = Callee()
     async with served(FakeIngester(), callee=callee, stamp="now", **ENTRY) as (
         client,
@@ -89,8 +89,10 @@ async def test_caller_with_a_current_ring_reads():
     assert callee.admitted == [None]
 
 
-async def test_earlier_release_serves_only_calls_that_were_meant_for_one(monkeypatch):
-    """It does not check identity, so it must reject calls for a newer process."""
+async def test_server_of_an_old_release_rejects_calls_addressed_to_a_newer_one(
+    monkeypatch,
+):
+    """An old server cannot check that a call is addressed to its own identity."""
     earlier = SimpleNamespace(**vars(names) | {"CALLS_VERSION": 1})
     monkeypatch.setattr(grpc_server, "names", earlier)
 

@@ -1,4 +1,4 @@
-"""An ingester behaves the same over gRPC as locally, or the call reports why not."""
+"""An ingester behaves the same over gRPC as locally; failed calls report a reason."""
 
 import asyncio
 import contextlib
@@ -71,7 +71,7 @@ async def test_pushed_batch_arrives_as_it_was_sent():
     assert arrived.metadata["trace"].to_pylist() == ["t", None, ""]
 
 
-async def test_refusals_come_back_at_the_positions_of_the_push():
+async def test_rejections_refer_to_stream_indices_of_the_pushed_batch():
     """A rejected stream is identified by its index in the sender's batch."""
     ingester = FakeIngester()
     ingester.result = PushResult(
@@ -88,7 +88,7 @@ async def test_refusals_come_back_at_the_positions_of_the_push():
 
 
 async def test_chunks_of_a_leaving_ingester_arrive_like_a_push():
-    """Here too, rejections use the indices of the sender's batch."""
+    """As in a push, rejections use the stream indices of the sender's batch."""
     ingester = FakeIngester()
     ingester.result = PushResult({0: LimitExceeded("too many streams")})
     rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
@@ -104,7 +104,7 @@ async def test_chunks_of_a_leaving_ingester_arrive_like_a_push():
 
 @pytest.mark.parametrize("error", [ValidationFailed("no"), NotReady("leaving")])
 async def test_errors_of_the_ingester_are_raised_in_the_client(error):
-    """Their class, message and status are preserved."""
+    """An error keeps its class, message and status."""
     ingester = FakeIngester()
     ingester.error = error
     async with served(ingester) as (client, _):
@@ -115,7 +115,7 @@ async def test_errors_of_the_ingester_are_raised_in_the_client(error):
 
 
 async def test_unexpected_error_is_reported_as_internal_error():
-    """Its details appear only in the server's log."""
+    """The error's details appear only in the server's log."""
     ingester = FakeIngester()
     ingester.error = ZeroDivisionError("secret")
     async with served(ingester) as (client, _):
@@ -179,8 +179,8 @@ async def test_selection_is_read_fragment_by_fragment():
 
 
 @pytest.mark.parametrize("rows", [[], [(A, 1, "one")]])
-async def test_skipped_counts_reach_the_client(rows):
-    """With and without fragments to read."""
+async def test_counts_of_skipped_chunks_reach_the_client(rows):
+    """The selection is tested both with and without fragments to read."""
     ingester = FakeIngester()
     ingester.skipped = Skipped(outside_time=3, other_streams=4)
     if rows:
@@ -199,7 +199,7 @@ def test_unknown_skip_reasons_of_a_newer_peer_are_ignored():
 
 @pytest.mark.parametrize("rows", [[], [(A, 1, "one")]])
 async def test_missing_data_warnings_reach_the_client(rows):
-    """With and without fragments to read."""
+    """The selection is tested both with and without fragments to read."""
     ingester = FakeIngester()
     ingester.missing = ("block 7 is set aside",)
     if rows:
@@ -212,7 +212,7 @@ async def test_missing_data_warnings_reach_the_client(rows):
 
 
 async def test_fragment_larger_than_a_message_is_read_completely():
-    """Its rows arrive in batches below the message size limit."""
+    """The fragment's rows arrive in batches below the message size limit."""
     ingester = FakeIngester()
     rows = [(A, n, f"{n:>100000}") for n in range(120)]
     await ingester.push("t", batch_of(rows))
@@ -223,7 +223,7 @@ async def test_fragment_larger_than_a_message_is_read_completely():
     assert got == ingester.held("t")
 
 
-async def test_lines_without_a_wanted_literal_are_not_sent():
+async def test_lines_that_fail_the_prefilter_are_not_sent():
     """Line filters are applied on the ingester."""
     ingester = FakeIngester()
     await ingester.push("t", batch_of([(A, 1, "a needle"), (A, 2, "hay")]))
@@ -263,7 +263,7 @@ async def test_session_ends_when_its_fragments_are_garbage_collected():
 
 
 async def test_session_of_another_tenant_is_refused():
-    """Only the tenant that opened a session may read it, even if others know its id."""
+    """Knowing a session's id does not let another tenant read the session."""
     ingester = FakeIngester()
     await ingester.push("t", batch_of([(A, 1, "a")]))
     async with served(ingester) as (client, _):
@@ -307,7 +307,7 @@ async def test_call_to_a_hanging_ingester_times_out():
             await client.push("t", batch_of([(A, 1, "a")]))
 
 
-async def test_unreachable_instance_is_lost_at_once():
+async def test_call_to_an_unreachable_ingester_raises_instance_lost():
     pool = IngesterPool(
         IngesterClientConfig(),
         network=TcpNetwork(),
@@ -358,7 +358,7 @@ async def test_read_from_a_stopped_instance_names_it_in_the_error():
     assert lost.value.instance_id == "i-1"
 
 
-async def test_series_and_flush_are_passed_on():
+async def test_series_and_flush_calls_reach_the_ingester():
     ingester = FakeIngester()
     await ingester.push("t", batch_of([(A, 1, "a"), (B, 2, "b")]))
     ingester.missing = ("a file is damaged",)
@@ -374,7 +374,7 @@ async def test_series_and_flush_are_passed_on():
 
 
 async def test_flush_continues_when_its_call_is_cancelled():
-    """Its threads would keep running, and a second flush of the files could start."""
+    """A cancelled flush would leave its threads running while a second flush starts."""
     ingester, began, gate = FakeIngester(), asyncio.Event(), asyncio.Event()
     ended = asyncio.get_running_loop().create_future()
 
@@ -406,7 +406,7 @@ async def test_health_check_reports_serving():
         await channel.close()
 
 
-async def test_tail_is_followed_over_the_wire():
+async def test_tail_delivers_entries_over_grpc():
     """Entries arrive in order, and dropped entries are reported."""
     ingester = FakeIngester()
     one, two = batch_of([(A, 1, "one")]), batch_of([(B, 2, "two"), (A, 3, "three")])
@@ -489,7 +489,7 @@ async def test_peers_without_a_trusted_certificate_are_rejected(tls_files, who):
 
 
 def trust_too(file, name):
-    """Append the CA certificates of a file in the same folder."""
+    """Append the CA certificates in the sibling file `name` to `file`."""
     file.write_bytes(file.read_bytes() + file.with_name(name).read_bytes())
 
 
@@ -553,7 +553,7 @@ async def replaced(ingester):
     ids=["push", "select", "series"],
 )
 async def test_client_of_a_replaced_process_raises_instance_lost(ask):
-    """A caller that still holds it must try other replicas, not fail internally."""
+    """A caller with a stale client must try other replicas, not fail internally."""
     async with replaced(FakeIngester()) as (client, close):
         await close()
 
@@ -562,7 +562,7 @@ async def test_client_of_a_replaced_process_raises_instance_lost(ask):
 
 
 async def test_call_ended_by_a_closed_connection_raises_instance_lost():
-    """It must not be mistaken for a cancelled task."""
+    """A closed connection must not be mistaken for a cancelled task."""
     ingester = FakeIngester()
     ingester.hangs = True
     async with replaced(ingester) as (client, close):

@@ -27,7 +27,7 @@ class PatternIngester(FakeIngester):
 
 
 @pytest.mark.parametrize("samples", [{1: 2.0, 7: 0.5}, {}])
-async def test_rows_and_keys_arrive_unchanged(samples):
+async def test_pattern_rows_and_covered_object_keys_arrive_unchanged(samples):
     built = RowsBuilder()
     built.add(LabelSet.of({"app": 'a"b'}), "info", "x <_>", samples)
     rows = built.rows() if samples else NO_ROWS

@@ -62,7 +62,7 @@ async def test_each_push_has_its_own_outcome(version, calls):
     }
 
 
-async def test_a_call_has_a_bounded_size(monkeypatch):
+async def test_pushes_are_split_over_several_calls_at_the_size_limit(monkeypatch):
     monkeypatch.setattr(push_calls, "CALL_BYTES_MAX", 25_000)
     ingester, callee = FakeIngester(), CountedCalls()
     async with serving(ingester, callee) as (client, _):
@@ -78,7 +78,7 @@ async def test_failed_call_fails_all_of_its_pushes():
         assert [*map(type, await push_all(client, "ab"))] == [InstanceLost] * 2
 
 
-async def test_cancelled_push_leaves_the_others_alone():
+async def test_cancelled_push_does_not_affect_other_pushes_in_its_call():
     ingester = FakeIngester()
     async with serving(ingester, CountedCalls()) as (client, _):
         batch = batch_of([({"app": "a"}, 1, "line")])
@@ -90,7 +90,7 @@ async def test_cancelled_push_leaves_the_others_alone():
 
 
 @pytest.mark.parametrize("sizes", [[3], [9, -1], []])
-async def test_sizes_must_describe_the_payload(sizes):
+async def test_call_is_rejected_if_its_push_sizes_do_not_match_the_payload(sizes):
     async with serving(FakeIngester(), CountedCalls()) as (client, _):
         with pytest.raises(Unavailable):
             await client.fetch("PushMany", wire.PushManyRequest(sizes), b"12345678")

@@ -38,7 +38,7 @@ def test_series_example_matches_the_writer():
     assert example[:SEGMENT_HEADER_BYTES] == encode_header(HEADER)
     assert example[data_at : data_at + len(head)] == head
     assert example[-40:] == message.to_pybytes()[-40:]
-    assert len(encode_record(record, HEADER)) % 2 == 0  # each frame is there twice
+    assert len(encode_record(record, HEADER)) % 2 == 0  # each frame is stored twice
 
 
 @pytest.mark.parametrize("name", ["wal-series", "wal-old-series"])

@@ -1,4 +1,4 @@
-"""The log under kill -9: every acknowledged line is there once, byte for byte."""
+"""After kill -9, the WAL holds every acknowledged line exactly once and unchanged."""
 
 import asyncio
 import os
@@ -66,7 +66,7 @@ def test_acknowledged_lines_survive_a_kill_once_each(tmp_path, acked_min):
 
     assert len(found) == len(set(found))
     assert set(found) >= set(map(line_of, acked))
-    # At most the pushes that were under way when each process was killed.
+    # Unacknowledged lines can only be those in flight when a process was killed.
     assert len(found) - len(acked) <= 2 * WRITERS
     assert all(line == line_of(line.partition(" ")[0]) for line in found)
     assert stats.quarantined == 0

@@ -58,7 +58,7 @@ class LogBench:
         return self.log.append([record_of(line)], segment=self.log.segment)
 
     async def append_while_syncing(self, *lines):
-        """Append lines that queue up during the sync of `first`; return all appends."""
+        """Append "first", then queue `lines` during its sync; return all appends."""
         self.disk.gate.clear()
         self.disk.sync_began.clear()
         appends = [self.append("first")]
@@ -106,7 +106,7 @@ async def test_one_sync_covers_all_waiting_appends(bench):
 
 
 async def test_failed_sync_is_never_acknowledged(bench):
-    """Neither the lines in the failed group nor those queued behind it."""
+    """Both the lines being synced and the lines queued behind them fail."""
     await bench.append("kept")
     appends = await bench.append_while_syncing("x", "y")
     bench.disk.sync_error = IO_ERROR
@@ -150,7 +150,7 @@ async def test_append_to_an_abandoned_segment_fails(bench):
         await bench.log.append([record_of("stale")], segment=stale)
 
 
-async def test_half_written_group_is_cut_off(bench):
+async def test_partly_written_append_is_truncated_from_the_segment(bench):
     await bench.append("kept")
     bench.disk.taken_max = 30
     bench.disk.fill_up()
@@ -158,7 +158,7 @@ async def test_half_written_group_is_cut_off(bench):
         await bench.append("x" * 100)
 
     stats = ReplayStats()
-    assert len(list(replay(bench.folder, stats))) == 2  # a record, and the end
+    assert len(list(replay(bench.folder, stats))) == 2  # one record and a SegmentRef
     assert (stats.torn_bytes, stats.quarantined) == (0, 0)
 
 
@@ -277,8 +277,10 @@ async def test_segment_that_is_written_after_its_release_is_deleted_later(bench)
     assert lines_on_disk(bench.folder) == {1: ["first", "before"]}
 
 
-async def test_other_file_under_the_name_of_a_released_segment_stays(bench, tmp_path):
-    """That is the case when a volume is mounted over the folder."""
+async def test_different_file_with_the_name_of_a_released_segment_is_not_deleted(
+    bench, tmp_path
+):
+    """A segment's file is replaced when a volume is mounted over the WAL folder."""
     other = LogBench(tmp_path / "volume")
     other.log.start()
     await other.append("other")
@@ -310,7 +312,7 @@ async def test_first_segment_number_can_be_set(tmp_path):
     await bench.log.stop()
 
 
-async def test_queue_over_its_bound_is_refused(tmp_path):
+async def test_log_reports_overload_when_its_queue_exceeds_the_size_limit(tmp_path):
     bench = LogBench(tmp_path, queue_bytes_max=1500)
     bench.log.start()
     appends = await bench.append_while_syncing("x" * 500)

@@ -69,7 +69,7 @@ def test_entries_come_back_as_they_were_written(tenant, rows):
     assert rows_of(batch_in(payload, batch.streams)) == rows_of(batch)
 
 
-def test_part_of_a_batch_is_written_without_the_rest():
+def test_slice_of_a_batch_is_encoded_without_the_other_rows():
     """Sliced columns carry their own rows only, however large their buffers are."""
     whole = batch_of([({"app": "a"}, n, f"line {n}", {"t": "x"}) for n in range(1000)])
     part = whole.slice(500, 503)
@@ -79,7 +79,7 @@ def test_part_of_a_batch_is_written_without_the_rest():
     assert len(payload) < 1000
 
 
-def test_refs_with_strides_are_written():
+def test_refs_in_a_non_contiguous_array_are_encoded_correctly():
     batch = batch_of([({"app": "a"}, 1, "x"), ({"app": "b"}, 2, "y")])
     strided = np.array([7, 0, 9, 0], np.uint32)[::2]
     entries = decode_entries(payload_of(encode_entries("t", strided, batch)))
@@ -105,7 +105,7 @@ ENTRIES_BATCH = batch_of([({"app": "a"}, 5, "line", {"trace": "1"}, {"more": "2"
 ENTRIES = payload_of(encode_entries("acme", ENTRIES_BATCH.stream, ENTRIES_BATCH))
 
 
-def test_series_payload_cut_anywhere_is_refused():
+def test_series_payload_truncated_anywhere_is_rejected():
     assert_cuts_are_noticed(SERIES, decode_series, CorruptData)
     assert_cuts_are_noticed(OLD_SERIES, decode_old_series, TruncatedData)
 
@@ -116,7 +116,7 @@ def test_series_of_earlier_versions_are_read():
     assert (read.tenant, read.ref.tolist(), read.labels) == ("acme", [3], [LABELS.text])
 
 
-def test_entries_payload_cut_anywhere_is_refused():
+def test_entries_payload_truncated_anywhere_is_rejected():
     assert_cuts_are_noticed(ENTRIES, decode_entries, CorruptData)
 
 
@@ -142,7 +142,7 @@ def test_payload_without_a_record_batch_is_refused():
         decode_entries(bytes(12) + bytes(100))
 
 
-def test_batch_beyond_the_maximum_is_refused(monkeypatch):
+def test_batch_over_the_record_size_limit_is_rejected(monkeypatch):
     monkeypatch.setattr(records, "RECORD_BYTES_MAX", 500)
     batch = batch_of([({"app": "a"}, 1, "x" * 500)])
 

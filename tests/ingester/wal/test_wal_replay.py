@@ -28,7 +28,10 @@ APP = LabelSet.of({"app": "a"})
 
 
 def some(changes):
-    """Return every 23rd change, as each costs fsyncs; the segment tests try all."""
+    """Return every 23rd corruption, because each replay costs fsyncs.
+
+    test_wal_segment.py tries all of the corruptions.
+    """
     return list(changes)[::23]
 
 
@@ -80,7 +83,7 @@ def test_folder_without_segments_is_an_empty_log(tmp_path):
     assert replayed(tmp_path / "missing")[0] == []
 
 
-def test_torn_tail_is_cut_off_once(tmp_path):
+def test_torn_last_record_is_truncated_by_the_first_replay(tmp_path):
     """A crash in the middle of a write loses nothing that was acknowledged."""
     data, (_, last) = segment_of(1, "kept", "torn")
     path = segment_path(tmp_path, 1)
@@ -96,7 +99,9 @@ def test_torn_tail_is_cut_off_once(tmp_path):
 
 
 @pytest.mark.parametrize("length", [0, 1, SEGMENT_HEADER_BYTES - 1])
-def test_segment_that_was_never_finished_does_not_block_the_others(tmp_path, length):
+def test_segment_with_an_incomplete_header_is_deleted_and_replay_continues(
+    tmp_path, length
+):
     data, _ = segment_of(1, "never written")
     segment_path(tmp_path, 1).write_bytes(data[:length])
     segment_path(tmp_path, 2).write_bytes(segment_of(2, "next")[0])
@@ -169,8 +174,8 @@ def test_invalid_payload_with_a_valid_checksum_is_quarantined(tmp_path):
     assert "no record batch" in stats.reasons[0]
 
 
-def test_record_of_an_unknown_kind_stops_the_start(tmp_path):
-    """A newer version wrote it; continuing would lose entries that it acknowledged."""
+def test_record_of_an_unknown_kind_aborts_the_replay(tmp_path):
+    """A newer release wrote the record; skipping it would lose acknowledged entries."""
     data, _ = segment_of(1, "kept")
     frame = b"".join(encode_frame(9, [b"new"], seed=1000))
     path = segment_path(tmp_path, 1)
@@ -181,7 +186,7 @@ def test_record_of_an_unknown_kind_stops_the_start(tmp_path):
     assert path.read_bytes() == data + frame
 
 
-def test_columns_outlive_the_deletion_of_their_segment(tmp_path):
+def test_replayed_columns_stay_readable_after_their_segment_is_deleted(tmp_path):
     data, _ = segment_of(1, "kept")
     path = segment_path(tmp_path, 1)
     path.write_bytes(data)

@@ -1,4 +1,4 @@
-"""WAL segments: every way a segment can be whole, torn or damaged."""
+"""Decoding of intact, torn and damaged WAL segments."""
 
 import numpy as np
 import pytest
@@ -73,7 +73,7 @@ def test_records_come_back_in_order():
     assert lines_in(iter_records_or_damage(SEGMENT)) == ["first", "second", "last"]
 
 
-def test_flipped_bit_of_the_last_record_leaves_the_others():
+def test_flipped_bit_in_the_last_record_leaves_earlier_records_readable():
     for _, changed in bit_flips(SEGMENT, start=LAST_AT):
         *items, damage = iter_records_or_damage(changed)
 
@@ -81,8 +81,8 @@ def test_flipped_bit_of_the_last_record_leaves_the_others():
         assert (damage.offset, damage.end) == (LAST_AT, len(SEGMENT))
 
 
-def test_flipped_byte_costs_one_record_of_entries_at_most():
-    """Header and series records are there twice; all other lines are read."""
+def test_flipped_byte_loses_at_most_one_entries_record():
+    """The header and series records are stored twice, so damage there loses no line."""
     spans = {
         "first": (FIRST_AT, FIRST_AT + len(FIRST)),
         "second": (FIRST_AT + len(FIRST), LAST_AT),
@@ -101,7 +101,7 @@ def test_flipped_byte_costs_one_record_of_entries_at_most():
         assert not damage[0].torn
 
 
-def test_cut_last_record_leaves_the_others():
+def test_truncated_last_record_leaves_earlier_records_readable():
     for length, cut in cuts(SEGMENT, start=LAST_AT + 1):
         *items, tail = iter_records_or_damage(cut)
 
@@ -109,7 +109,7 @@ def test_cut_last_record_leaves_the_others():
         assert (tail.offset, tail.end, tail.torn) == (LAST_AT, length, True)
 
 
-def test_segment_cut_in_its_header_has_no_records_and_is_torn():
+def test_segment_truncated_in_its_header_has_no_records_and_is_torn():
     for length, cut in cuts(SEGMENT[:SEGMENT_HEADER_BYTES]):
         if length:
             assert [item.torn for item in iter_records_or_damage(cut)] == [True]
@@ -125,7 +125,7 @@ def test_segment_with_both_headers_corrupt_is_damaged_as_a_whole():
     assert (item.offset, item.end, item.torn) == (0, len(SEGMENT), False)
 
 
-def test_other_magic_is_refused():
+def test_header_with_wrong_magic_bytes_is_rejected():
     with pytest.raises(BadMagic, match="notawal"):
         decode_header(b"notawal!" * 40)
 

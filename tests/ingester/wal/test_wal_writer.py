@@ -1,4 +1,4 @@
-"""The segment writer: when it syncs, and what it does when it cannot."""
+"""The WAL segment writer: when it syncs, and how it handles disk errors."""
 
 import errno
 
@@ -67,7 +67,7 @@ def test_failed_interval_sync_abandons_the_segment(tmp_path):
     assert bench.writer.is_backing_off()
 
 
-def test_mode_never_syncs_only_the_header(tmp_path):
+def test_sync_mode_never_still_syncs_the_header_but_nothing_else(tmp_path):
     bench = WriterBench(tmp_path, "never")
     for _ in range(3):
         bench.write()
@@ -78,7 +78,7 @@ def test_mode_never_syncs_only_the_header(tmp_path):
     assert bench.disk.syncs == 1
 
 
-def test_write_to_another_segment_closes_the_one_before(tmp_path):
+def test_write_to_another_segment_closes_the_previous_segment(tmp_path):
     bench = WriterBench(tmp_path, "always")
     bench.write(1)
     bench.write(2)

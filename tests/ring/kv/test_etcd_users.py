@@ -1,4 +1,4 @@
-"""Signing in to a real etcd, whose users change while we are connected."""
+"""Authentication against a real etcd whose users change while a client is connected."""
 
 import pytest
 from aetcd import rpc
@@ -41,8 +41,8 @@ def etcd(tmp_path):
     server.stop()
 
 
-async def test_users_may_change_while_we_are_signed_in(etcd):
-    """Authentication may be off, be turned on, and change: each call goes through."""
+async def test_client_keeps_working_when_etcd_users_change(etcd):
+    """Calls succeed before and after enabling authentication and adding a user."""
     root = Root(etcd.endpoint)
     kv = EtcdKv(EtcdConfig(endpoints=(etcd.endpoint,), username="root", password="r"))
 

@@ -33,7 +33,7 @@ class MemoryCase:
 
 
 class EtcdCase:
-    """A real server."""
+    """The store backed by a real etcd server."""
 
     def __init__(self, endpoint):
         self.kv = EtcdKv(EtcdConfig(endpoints=(endpoint,)))
@@ -97,14 +97,14 @@ async def test_write_with_stale_revision_changes_nothing(case):
     assert {k: e.value for k, e in listing.entries.items()} == {"/a": b"2"}
 
 
-async def test_expected_zero_means_the_key_is_not_there(case):
+async def test_expected_revision_zero_requires_the_key_to_be_absent(case):
     await case.kv.write({"/a": b"1"}, expected={"/a": 0})
 
     with pytest.raises(RevisionConflict):
         await case.kv.write({"/a": b"2"}, expected={"/a": 0})
 
 
-async def test_write_is_guarded_by_keys_it_does_not_write(case):
+async def test_write_can_be_conditional_on_keys_that_it_does_not_write(case):
     revision = await case.kv.write({"/epoch": b"1"})
     await case.kv.write({"/epoch": b"2"})
 
@@ -216,7 +216,7 @@ async def test_watch_from_a_compacted_revision_raises(case):
             await drained(watch)
 
 
-async def test_keys_are_deleted_together_with_a_write_or_not_at_all(case):
+async def test_deletes_and_puts_in_one_write_are_atomic(case):
     kv = case.kv
     revision = await kv.write({"/a": b"1"})
 
