@@ -1,7 +1,8 @@
 """The live workload: agents that push small bodies, and a dashboard that reads them.
 
-Each agent follows the pods of one node. A pod belongs to a service of `workload.py` and
-logs its lines. Namespaces are drawn independently, so each has all line formats.
+Each agent ships the logs of one node's pods. A pod belongs to a service of
+`workload.py` and logs that service's lines. A pod's namespace is drawn independently of
+its service, so every namespace has all line formats.
 """
 
 import itertools
@@ -17,7 +18,7 @@ from bench.workload import METADATA, NAMESPACES, NS_PER_S, Workload
 PODS = 12
 LIVE_NAMESPACES = NAMESPACES[:7]
 POOL_MEGABYTES = 30
-"""The size of all distinct lines; a pod repeats those of its service."""
+"""The total size of the generated lines; each pod repeats its service's lines."""
 
 PANELS = 6
 DASHBOARD_S = 15 * 60
@@ -62,7 +63,8 @@ class Agents:
             for n in range(count)
         ]
         self.tenants = list(dict.fromkeys(agent.tenant for agent in self.all))
-        # A small tenant may draw no pod with the JSON fields that two panels read.
+        # Two panels read nested JSON fields, so give the first tenant a pod that logs
+        # them; a small tenant might not get one by chance.
         self._watched = self._pod(self._workload.services_of("nested")[0].name)
         self.all[0].pods[0] = self._watched
 
@@ -124,7 +126,7 @@ class Agents:
         return RESOURCE_ATTRIBUTES[name].replace(".", "_") if is_otlp else name
 
     def dashboard(self, now_ns: int) -> dict[str, Request]:
-        """Return the panels, which read one namespace of the first tenant."""
+        """Return each panel's request; all query one namespace of the first tenant."""
         tenant, namespace = self.tenants[0], self._watched.labels["namespace"]
         selector = f'{{{self._label("namespace")}="{namespace}"}}'
         field, step = self._workload.schemas["nested"].label, f"[{STEP_S}s]"
@@ -148,14 +150,14 @@ class Agents:
 
 
 def count_query(tenant: str, *, start_ns: int, end_ns: int) -> Request:
-    """Return the query for the number of a tenant's lines."""
+    """Return a request for the query that counts a tenant's lines."""
     seconds = (end_ns - start_ns) // NS_PER_S + 2
     query = f'sum(count_over_time({{service_name=~".+"}}[{seconds}s]))'
     return _get(tenant, "query", query=query, time=end_ns)
 
 
 def _endless(entries: Sequence[tuple]) -> Iterator[tuple]:
-    """Repeat the entries; `itertools.cycle` would copy them for each pod."""
+    """Repeat the entries forever, without the copy per pod that `cycle` would make."""
     return itertools.chain.from_iterable(itertools.repeat(entries))
 
 

@@ -41,7 +41,7 @@ def json_of(streams: Streams) -> bytes:
 
 
 def protobuf_of(streams: Streams) -> bytes:
-    """Return Loki's PushRequest, as raw snappy."""
+    """Return Loki's protobuf PushRequest, compressed with raw (unframed) snappy."""
     request = bytearray()
     for labels, entries in streams:
         text = "{" + ", ".join(f'{k}="{v}"' for k, v in labels.items()) + "}"
@@ -86,7 +86,7 @@ FORMATS = {
 
 
 def bodies_of(workload: Logs, form: str = "json") -> Iterator[Body]:
-    """Yield the workload's bodies in one of FORMATS, to be pushed in this order."""
+    """Yield the workload's push bodies in push order; `form` is a key of FORMATS."""
     for frame in workload.frames():
         yield from bodies_in(frame, workload, form)
 

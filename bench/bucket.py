@@ -16,7 +16,7 @@ from client import QueryClient, Target, push_all, report
 from generate import NS_PER_S, Body
 from server import Server, bytes_below
 
-START_NS = 1_700_006_400 * NS_PER_S  # a midnight
+START_NS = 1_700_006_400 * NS_PER_S  # midnight UTC
 LINE_NS = 1_000_000
 BODY_LINES = 10_000
 

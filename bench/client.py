@@ -102,7 +102,7 @@ def _head(target: Target, body: Body, path: str) -> bytes:
 
 
 def _response(connection: socket.socket) -> bytes:
-    """Return one whole response, head and body."""
+    """Read one complete HTTP response, with headers and body."""
     data = b""
     while b"\r\n\r\n" not in data:
         part = connection.recv(65_536)
@@ -134,7 +134,7 @@ class QueryClient:
         )
 
     def get(self, path: str, params: dict[str, str]) -> tuple[float, bytes]:
-        """Return the seconds it took and the body.
+        """Send a GET; return the elapsed seconds and the response body.
 
         Raises: RuntimeError if the response is not 200.
         """

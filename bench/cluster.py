@@ -1,13 +1,13 @@
-"""Three ingesters, replication factor 3, against one process: CPU, latency, queries.
+"""Compare a cluster of three replicas with one process: CPU, latency and queries.
 
     cluster.py                    everything below, with a temporary etcd
-    cluster.py --parts push       CPU per round of the same pushes to both setups
+    cluster.py --parts push       CPU cost of the same pushes in both setups
     cluster.py --parts latency    pushes of 100 kB at half the maximum throughput
-    cluster.py --parts query      the same queries to both, unflushed and flushed
-    cluster.py --parts ring       replica sets of 1,000 streams
+    cluster.py --parts query      the same queries in both setups, unflushed and flushed
+    cluster.py --parts ring       the time to look up the replicas of 1,000 streams
 
 Needs etcd (Debian: etcd-server) unless only the ring is measured. Prints one JSON line
-for each measurement, with its bound. fsync stays on.
+for each measurement, with the highest acceptable value. fsync stays on.
 """
 
 import argparse
@@ -116,7 +116,7 @@ class Side:
 
 @contextlib.contextmanager
 def sides_of(settings: Mapping[str, str]) -> Iterator[tuple[Side, Side]]:
-    """Start one process and a cluster."""
+    """Start a single-process server and a cluster, and yield both setups."""
     with Server(settings) as server, Cluster(settings) as cluster:
         server.start()
         target = Target.of(server.url)
@@ -133,7 +133,7 @@ def sides_of(settings: Mapping[str, str]) -> Iterator[tuple[Side, Side]]:
 
 
 def push_cost(side: Side, bodies: Sequence[Body]) -> tuple[float, dict[str, float]]:
-    """Push the bodies; return the seconds, and the CPU seconds of each process."""
+    """Push the bodies; return the elapsed seconds and each process's CPU seconds."""
     before = side.cpu_s()
     wall_s = _pushed(side, bodies)
     after = side.cpu_s()
@@ -141,7 +141,7 @@ def push_cost(side: Side, bodies: Sequence[Body]) -> tuple[float, dict[str, floa
 
 
 def measure_push(sides: Sequence[Side], workload: Workload, rounds: int) -> None:
-    """Push the same bodies to both setups in each round; the first includes warm-up."""
+    """Push the same bodies to both setups in each round; round 0 includes warm-up."""
     for number in range(rounds):
         own = dataclasses.replace(workload, seed=number + 1)
         bodies = list(bodies_of(own, protobuf=False))

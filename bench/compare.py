@@ -4,8 +4,9 @@
                --workloads month,live    only some of the workloads
                --real FILE ...           also real logs, see real_logs.py
 
-Prints a JSON line for each figure that became worse by more than a quarter, and one for
-each workload. Exits with status 1 if any figure did, or if NEW gave a wrong result.
+Prints a JSON line for each figure that became more than 25% worse, and a summary line
+for each workload. Exits with status 1 if any figure became that much worse, or if NEW
+gave a wrong result.
 """
 
 import argparse
@@ -22,10 +23,13 @@ from bench.options import some_of
 
 RATIO_MAX = 1.25
 ROUNDS_MAX = 3
-"""A figure counts only if it is slower in each round, as machines are noisy."""
+"""The maximum number of runs of a workload.
+
+Machines are noisy, so a slowdown is reported only if it shows in every run.
+"""
 
 NOISE = {"seconds": 0.005, "cpu_s": 0.2, "cores": 0.02, "push_ms": 5, "panel_ms": 5}
-"""Smaller differences of these figures are ignored."""
+"""For each figure, the absolute difference up to which a change is ignored as noise."""
 
 _QUERIES = "mixed.py", "--no-otlp", "--repeat=5"
 _DISK = *_QUERIES, "--states=hot,flushed,compacted"
@@ -49,10 +53,10 @@ FIGURES = {
     "most_panels": ("panels_per_s",),
     "most_pushes": ("pushes_per_s",),
 }
-"""By kind of record. Higher is better only for rates."""
+"""The figures to compare for each kind of record. Higher is better only for rates."""
 
 Figures = dict[tuple[str, str], float]
-"""By case and name of the figure; NaN if the result was wrong."""
+"""Measured values, keyed by (case, figure name); NaN if the result was wrong."""
 
 
 def figures_of(records: Sequence[Mapping]) -> Figures:
@@ -68,7 +72,7 @@ def figures_of(records: Sequence[Mapping]) -> Figures:
 
 
 def slower_of(old: Figures, new: Figures) -> Iterator[dict]:
-    """Yield the cases that are wrong in `new`, or slower there than in `old`."""
+    """Yield the cases whose result in `new` is wrong, or slower than in `old`."""
     for case, name in old | new:
         before, value = (each.get((case, name), math.nan) for each in (old, new))
         if math.isnan(value):
@@ -85,7 +89,10 @@ def slower_of(old: Figures, new: Figures) -> Iterator[dict]:
 
 
 def confirmed(rounds: Sequence[Sequence[dict]]) -> list[dict]:
-    """Return errors from any round, and slowdowns in all rounds at their mildest."""
+    """Return the errors of any round, and the slowdowns that occurred in every round.
+
+    Each slowdown is reported with its smallest ratio.
+    """
     by_figure: dict[tuple, list[dict]] = {}
     for each in chain.from_iterable(rounds):
         by_figure.setdefault((each["case"], each.get("figure")), []).append(each)
@@ -123,7 +130,7 @@ def compare(name: str, workload: Sequence[str], args: argparse.Namespace) -> boo
 
 
 def program_of(text: str) -> Path:
-    """Return the program itself, or that of a virtual environment or a checkout."""
+    """Return the `loki-py` executable, given its path, a virtualenv or a checkout."""
     for below in ("", "bin/loki-py", ".venv/bin/loki-py"):
         if shutil.which(path := Path(text).absolute() / below):
             return path

@@ -1,4 +1,4 @@
-"""HTTP connections on an event loop, cheap enough to share cores with the server."""
+"""An asyncio HTTP client that is light enough to share CPU cores with the server."""
 
 import asyncio
 import urllib.parse
@@ -10,7 +10,7 @@ RESPONSE_S_MAX = 300
 
 
 class Request(NamedTuple):
-    """The bytes of a request, and how many lines of which tenant it pushes."""
+    """A serialized HTTP request, with its tenant and the number of lines it pushes."""
 
     data: bytes
     tenant: str
@@ -36,7 +36,7 @@ def _head(method: str, target: str, tenant: str) -> str:
 
 
 class Connection(asyncio.Protocol):
-    """Sends one request at a time; connects again if the server has closed."""
+    """Sends one request at a time; reconnects if the server closed the connection."""
 
     def __init__(self, url: str) -> None:
         parts = urllib.parse.urlsplit(url)
@@ -45,9 +45,9 @@ class Connection(asyncio.Protocol):
         self._response: asyncio.Future[int] | None = None
 
     async def send(self, request: Request) -> bytes:
-        """Return the body of the response.
+        """Send the request and return the response body.
 
-        Raises: RuntimeError unless its status is 2xx; OSError.
+        Raises: RuntimeError if the status is not 2xx; OSError if the connection fails.
         """
         loop = asyncio.get_running_loop()
         if self._transport is None:

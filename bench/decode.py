@@ -1,4 +1,4 @@
-"""Milliseconds per MB of a push body, step by step, as JSON lines.
+"""Measure the CPU milliseconds per MB of each step of a push; prints JSON lines.
 
 Run: .venv/bin/python bench/decode.py
 """
@@ -46,7 +46,7 @@ def logfmt_line(source: random.Random, ns: int) -> str:
 
 
 def push_of(streams: int, lines: int, *, metadata: bool = False):
-    """Return the streams of a push: labels and entries."""
+    """Return the streams of a push as (labels, entries) pairs."""
     source = random.Random(1)
     push = []
     for stream in range(streams):
@@ -106,7 +106,7 @@ def report_push(shape: str, push, run: Callable[..., object]) -> None:
     """Report the cost of decoding, of distributing, and of both together.
 
     Args:
-        run: runs a coroutine.
+        run: a function that runs a coroutine to completion.
     """
     decoder, distributor = PushDecoder(), new_distributor()
     texts = [(LabelSet.of(labels).text, rows) for labels, rows in push]

@@ -2,8 +2,8 @@
 
     delay_proxy.py PORT TARGET_PORT      both on 127.0.0.1; GET /_counts has the counts
 
-A request begins with the first bytes that a client sends after a response, so clients
-must not pipeline. Bandwidth is not limited.
+The proxy does not parse HTTP: it treats the first bytes that a client sends after a
+response as a new request, so clients must not pipeline. Bandwidth is not limited.
 """
 
 import argparse

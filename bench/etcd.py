@@ -1,4 +1,4 @@
-"""An etcd for cluster benchmarks, and the settings of the cluster's processes."""
+"""An etcd server for cluster benchmarks, and the settings for the cluster's members."""
 
 import shutil
 import socket

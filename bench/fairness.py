@@ -2,12 +2,13 @@
 
     fairness.py                          every scenario, on a temporary server
     fairness.py --only heavy_queries     only these, comma-separated
-    fairness.py --seconds 20             how long each lasts
+    fairness.py --seconds 20             the duration of each scenario
     fairness.py --program PATH/loki-py   another version of the server
 
-The quiet tenant repeatedly pushes 10 lines and queries 100 of its own, each over one
-connection. It runs alone first; then, in each scenario, alongside a noisy tenant whose
-clients are separate processes. Prints one JSON line per scenario.
+The quiet tenant repeatedly pushes 10 lines over one connection, and queries 100 of its
+own lines over a second connection. In each scenario it is measured alone first, and
+then alongside a noisy tenant whose clients are separate processes. Prints one JSON line
+per scenario.
 """
 
 import argparse
@@ -49,13 +50,16 @@ SETTINGS = {
 
 QUIET_LINES, NOISY_LINES = 50_000, 500_000
 BODY_LINES = 250_000
-"""Lines of a large body: 61 MB of JSON, 15 MB as gzip."""
+"""The number of lines in a large body, which is 61 MB of JSON or 15 MB gzipped."""
 
 SLOW_BODIES_BYTES = (
     *[16 << 20] * 16,
     *(size for n in range(23, 7, -1) for size in [1 << n] * 2),
 )
-"""Together they fill `distributor.max_inflight_size`; the small ones fill the rest."""
+"""The sizes of the stalled bodies that together fill `distributor.max_inflight_size`.
+
+The small bodies fill whatever space the large bodies leave.
+"""
 
 ALL = '{env=~"prod|dev"}'
 HEAVY = (
@@ -72,7 +76,8 @@ class Noise:
 
     Attributes:
         clients: the number of concurrent client processes.
-        run: one iteration, given the target, the workload and an iteration counter.
+        run: runs one iteration, given the target, the workload and the iteration
+            number.
         tenant: the tenant that generates the load.
         prepare: builds the body that all clients send.
         lead_s: how long the load runs before the quiet tenant is measured.
@@ -87,7 +92,7 @@ class Noise:
 
 @functools.cache
 def _large_body(workload: Workload) -> Body:
-    """Return a large push, compressed; the same for all its clients."""
+    """Return a large gzipped push body, which all noisy clients share."""
     large = dataclasses.replace(
         workload, lines_count=BODY_LINES, body_lines=BODY_LINES, body_streams=100
     )
@@ -98,7 +103,7 @@ def _large_body(workload: Workload) -> Body:
 
 @functools.cache
 def _otlp_body(workload: Workload) -> Body:
-    """Return a large export in JSON."""
+    """Return a large OTLP export request as gzipped JSON."""
     large = dataclasses.replace(
         workload, lines_count=BODY_LINES, body_lines=BODY_LINES, body_streams=100
     )

@@ -2,9 +2,10 @@
 
     feeder.py --objects 1000 --lines 200 --kills 5
 
-A real MinIO sends the events, and each is sent again by this script. The listing is
-off, so an event that was acknowledged too early is a loss. Every line is compared,
-before and after a flush. Needs `minio`. Prints JSON lines; a difference exits with 1.
+A real MinIO sends the bucket events, and this script sends each event again. The
+feeder's periodic bucket listing is off, so acknowledging an event too early loses its
+lines. Every line is compared, before and after a flush. Needs `minio`. Prints JSON
+lines, and exits with status 1 if a line is lost or duplicated.
 """
 
 import argparse
@@ -43,7 +44,7 @@ def key_of(number: int) -> str:
 
 
 def lines_of(number: int, count: int) -> list[str]:
-    """Return an object's lines; every second one is repeated in and across objects."""
+    """Return an object's lines; every other line repeats within and across objects."""
     return [
         f"2024-03-01T10:{at // 20 % 60:02}:00Z level=info "
         + (f"object={number} line={at}" if at % 2 else "msg=heartbeat")
@@ -89,7 +90,7 @@ def differences(server: Server, objects: int, lines: int) -> dict[str, int]:
 
 
 def run(folder: Path, *, objects: int, lines: int, kills: int, seed: int) -> list[dict]:
-    """Return the records of a run."""
+    """Feed the objects while killing the server repeatedly; return the measurements."""
     rng = random.Random(seed)
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(Server(directory=folder))

@@ -1,11 +1,11 @@
-"""Lines of one format, for benchmarks that vary something other than the lines.
+"""Generate log lines of one format, for benchmarks that do not vary line content.
 
     generate.py --lines 1000                   print sample lines
-    generate.py --lines 100000 --folder DIR    push bodies as files
+    generate.py --lines 100000 --folder DIR    write push bodies to files
 
 A line is logfmt of about 210 bytes with a random trace id, user and duration, or its
 JSON equivalent with the same fields. A stream has the labels app (app0 to app19), env
-(prod for three of four streams), region (four, a quarter of the streams each), pod.
+(prod for three of four streams), region (four equally frequent values) and pod.
 """
 
 import argparse
@@ -56,9 +56,9 @@ class Workload:
 
     Attributes:
         lines_count: the total over all bodies.
-        streams_count: label sets; each gets equally many lines.
-        body_lines: lines of one push body.
-        body_streams: streams of one push body.
+        streams_count: the number of streams; all get the same number of lines.
+        body_lines: the number of lines in one push body.
+        body_streams: the number of streams in one push body.
         start_ns, end_ns: all timestamps are in [start_ns, end_ns), ascending.
         line_shape: "logfmt" or "json".
     """
@@ -201,7 +201,7 @@ def body_of(workload: Workload, number: int, *, protobuf: bool) -> Body:
 
 
 def workload_until(end_ns: int, **options) -> Workload:
-    """Return a workload whose hour ends at the last whole minute before `end_ns`."""
+    """Return a one-hour workload that ends at `end_ns`, rounded down to a minute."""
     end_ns -= end_ns % (60 * NS_PER_S)
     return Workload(start_ns=end_ns - 3_600 * NS_PER_S, end_ns=end_ns, **options)
 

@@ -1,12 +1,13 @@
-"""Pushes at half the maximum throughput of one process, with concurrent queries.
+"""Measure push and query latency at half the maximum throughput of one process.
 
     half_load.py                  bodies of 5,000 lines; also --body-lines, --load
 
-Pushes 2,000,000 lines as fast as possible and flushes them; the rate of both together
-is the full load. Then it pushes as many again on a schedule, twice: alone, and with
-four queries a second over the first lines. A push's latency counts from when it was
-due. Prints JSON lines: percentiles of pushes, medians of queries. The queries also run
-alone before and afterwards, which shows how much the machine varies.
+Pushes 2,000,000 lines as fast as possible and flushes them; the throughput over push
+and flush together is the full load. Then pushes 2,000,000 more lines at a fixed rate,
+twice: first without queries, then with four queries a second over the initial lines. A
+push's latency counts from when it was due. Prints JSON lines with push latency
+percentiles and median query latencies. The queries also run without pushes, before and
+afterwards, which shows how noisy the machine is.
 """
 
 import argparse

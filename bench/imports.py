@@ -1,7 +1,7 @@
 """Speed and memory of `loki-py import`, into a store with default settings.
 
     imports.py --megabytes 2000     one text file with the lines of the mixed workload
-    imports.py --loki DIRECTORY     the storage of a Loki, for example after `mixed.py`
+    imports.py --loki DIRECTORY     Loki's storage directory, such as after `mixed.py`
 
 Prints one JSON line. CPU seconds are given for the command and for the store.
 """

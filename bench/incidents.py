@@ -1,4 +1,4 @@
-"""Three incidents in the mixed workload, each with the cause that should be found."""
+"""Three incidents for the mixed workload, each with the cause to be detected."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -12,7 +12,10 @@ EXCEPTION = "NullPointerException: card is null\n\tat Pay.charge(Pay.java:42)"
 
 @dataclass(frozen=True)
 class Scenario:
-    """A workload with an incident in its last fifth; `cause` should be reported."""
+    """A workload with an incident in the last fifth of its time range.
+
+    `cause` is the value that the insights API should report.
+    """
 
     workload: Workload
     incident: Incident
@@ -20,7 +23,7 @@ class Scenario:
 
 
 def scenario_of(kind: str, *, shape: str = "nested", **options) -> Scenario:
-    """Return an incident in the busiest service of a shape.
+    """Return a scenario with an incident in the busiest service of one line format.
 
     Args:
         kind: a new `exception`, one `pod` that fails with the usual errors, or one

@@ -1,4 +1,4 @@
-"""Ingestion: bytes of body per CPU second of the server, memory, and bytes stored.
+"""Measure ingestion: pushed bytes per server CPU second, memory, and stored bytes.
 
     ingest.py                      2,000,000 lines as JSON, to a temporary server
     ingest.py --format protobuf    the same lines as snappy protobuf
@@ -20,7 +20,7 @@ from server import Server, bytes_below, cpu_s_of, memory_of, settled_cpu_s_of
 FORMATS = ("json", "protobuf", "small")
 CONNECTIONS = 4
 CONNECTIONS_SMALL = 16
-"""Small pushes come from many agents."""
+"""The number of connections for small pushes, which come from many agents."""
 
 
 def workload_of(form: str, lines: int, streams: int, shape: str) -> Workload:

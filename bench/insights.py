@@ -1,9 +1,10 @@
-"""How long insights take, and whether "What changed?" finds the seeded cause.
+"""How long insights take, and whether "What changed?" finds the injected cause.
 
     insights.py --lines 2000000 --incident pod
 
-The selection is the last fifth of the workload and the baseline is the rest, so each
-request covers all lines. Prints a JSON object for each state and route.
+"What changed?" compares the last fifth of the workload with the rest, so like the other
+routes it reads all lines. Prints a JSON object for each route, before and after a
+flush.
 """
 
 import argparse

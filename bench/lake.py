@@ -1,7 +1,7 @@
-"""Lake: read a day into Polars via Flight and JSON, and publish a large snapshot.
+"""Time reading a day into Polars via Flight and JSON, and publishing a lake snapshot.
 
-The lines are the mixed workload, compacted. The snapshot lists that day's pack 10,000
-times, through hard links. Prints a JSON line for each measurement.
+The data is the mixed workload, compacted. The snapshot lists 10,000 packs, all hard
+links to that day's pack. Prints a JSON line for each measurement.
 """
 
 import argparse

@@ -1,7 +1,8 @@
-"""Selecting streams in the index of a month: many packs, and a million chunks.
+"""Time stream selection in a month's index, with many packs or a million chunks.
 
-Only index files are written, so the queries are those for label names, which read no
-pack. Each round has another time range. Prints a JSON line for each index and selector.
+Only index files are written, so the benchmark queries label names, which needs no
+packs. Each round uses a different time range. Prints a JSON line for each index and
+selector.
 """
 
 import statistics

@@ -1,8 +1,10 @@
-"""How the services of the mixed workload print their events.
+"""The log line formats of the services in the mixed workload.
 
-An event is a row of `workload.py`; a format is a Polars expression that makes its
-line. Services of one shape share a logging library, so they agree on the names and
-the nesting of the common fields. Key order, spacing and further fields are their own.
+An event is a row of a frame from `workload.py`. A format is a Polars expression that
+renders an event as a line. A shape is a family of formats, such as nested JSON or
+logfmt. Services of one shape act as if they shared a logging library: they agree on the
+names and nesting of the common fields. Key order, spacing and extra fields differ from
+service to service.
 """
 
 import random
@@ -73,7 +75,7 @@ class Schema:
 
 
 def json_format(schema: Schema, rng: random.Random) -> pl.Expr:
-    """JSON with escapes and arrays; a field that an event lacks is left out."""
+    """Format events as JSON with escapes and arrays, omitting missing fields."""
     colon, comma = rng.choice(((":", ","), (":", ","), (": ", ", ")))
     tree: Tree = {}
     for field, value in _common_fields(rng).items():
@@ -115,7 +117,7 @@ def logfmt_format(schema: Schema, rng: random.Random) -> pl.Expr:
 
 
 def access_format(_schema: Schema, rng: random.Random) -> pl.Expr:
-    """The combined format of web servers, and their error log for other events."""
+    """Format requests as a combined access log, and other events as an error log."""
     request = _joined(
         "10.", _noise(rng, 4), ".", _noise(rng, 200), ".", _noise(rng, 250), " - ",
         pl.col("user"), " [", _time("%d/%b/%Y:%T +0000"), '] "', pl.col("method"), " ",
@@ -127,7 +129,7 @@ def access_format(_schema: Schema, rng: random.Random) -> pl.Expr:
 
 
 def plain_format(_schema: Schema, rng: random.Random) -> pl.Expr:
-    """Sentences after a time, a level and a thread; an error adds further lines."""
+    """Format events as time, level, thread and a sentence; errors may be multi-line."""
     level = pl.col("level").str.to_uppercase()
     thread = _joined(f"[{rng.choice(OWN_FIELD_NAMES)}-", _noise(rng, 16), "]")
     head = [_time(rng.choice(("%F %T%.3f", "%b %d %T"))), level, thread]
@@ -136,7 +138,7 @@ def plain_format(_schema: Schema, rng: random.Random) -> pl.Expr:
 
 
 def otel_format(_schema: Schema, _rng: random.Random) -> pl.Expr:
-    """The sentence alone: the fields are structured metadata."""
+    """Format events as just a sentence; their fields go into structured metadata."""
     return _sentence()
 
 

@@ -1,12 +1,12 @@
-"""Agents push every second while a dashboard refreshes; compared with Loki.
+"""Compare this store with Loki while agents push and a dashboard refreshes.
 
     live.py                          one process: 100 agents, 20 lines a push
             --replicas 3             three processes with etcd, replication factor 3
             --agents 40 --lines 5 --tenants 50 --format otlp
-            --seconds 300            duration of each paced phase
+            --seconds 300            duration of `agents`, `panels` and `merge`
             --phases agents,panels   only some of the phases
             --program PATH           the `loki-py` of another version
-            --loki URL PID           an empty Loki; once for each replica
+            --loki URL PID           an empty Loki; give it once for each replica
 
 Stores run one after the other. Prints a JSON line for each phase, then one for each
 target. Exits with status 1 if this store lost a line. README.md describes the method.
@@ -48,13 +48,16 @@ from bench.workload import NS_PER_S
 
 PHASES = ("agents", "panels", "most_panels", "most_pushes", "half_load", "merge")
 CLIENTS = 50
-"""Connections of the phase `most_pushes`."""
+"""The number of concurrent connections in the phase `most_pushes`."""
 REFRESH_S = 5
-"""As in Grafana, a refresh is skipped while the previous one is running."""
+"""The dashboard's refresh interval.
+
+As in Grafana, a refresh is skipped while the previous refresh is still running.
+"""
 BURST_S = 8
-"""The length of `most_panels`, `most_pushes` and `half_load`."""
+"""The duration of the phases `most_panels`, `most_pushes` and `half_load`."""
 BURST_PUSHES_MAX, BURST_LINES_MAX = 25_000, 1_000_000
-"""Prepared for `most_pushes`, which ends early if they run out."""
+"""The most pushes and lines prebuilt for `most_pushes`; it ends when they run out."""
 HOUSEKEEPING = {
     "cuts": "loki_ingester_cuts_total",
     "flushes": "loki_ingester_flush_seconds_count",
@@ -63,7 +66,7 @@ HOUSEKEEPING = {
 
 
 class Run:
-    """The phases against one store, whose processes are `nodes`."""
+    """Runs the benchmark phases against one store, whose processes are `nodes`."""
 
     def __init__(self, args: argparse.Namespace, nodes: Sequence[Store]) -> None:
         self._args, self._nodes = args, nodes
@@ -106,7 +109,7 @@ class Run:
 
     @contextlib.contextmanager
     def _measured(self) -> Iterator[dict[str, float]]:
-        """Yield figures that are filled in at the end: time, CPU and memory."""
+        """Yield a dict that is filled on exit with the block's time, CPU and memory."""
         pids, figures = [node.pid for node in self._nodes], {}
         for pid in pids:
             reset_peak_memory(pid)
@@ -130,7 +133,7 @@ class Run:
         self._acknowledged[push.tenant] += push.lines
 
     async def _push_all(self, pushes: Iterable[Request], clients: int) -> int:
-        """Send pushes in a closed loop; return their number."""
+        """Send pushes as fast as the server responds; return how many were sent."""
         pushes = iter(pushes)
 
         async def client(connection: Connection) -> int:
@@ -142,7 +145,7 @@ class Run:
     async def _push_paced(
         self, push_of: Callable[[int], Request], count: int, per_s: float
     ) -> dict[str, float]:
-        """Send pushes in an open loop; a latency counts from when the push was due."""
+        """Send pushes at a fixed rate; a latency counts from when the push was due."""
         begin_s, agents, latencies_s = time.monotonic(), len(self._agents.all), []
         # Agents are not synchronized, so some of their pushes come close together.
         offsets = np.random.default_rng(self._args.seed).uniform(0, agents, agents)
@@ -177,7 +180,7 @@ class Run:
         return [self._agents.push(agent, time.time_ns()) for agent in agents]
 
     async def _history(self) -> None:
-        """Push the history before the run, and wait for the store's own flushes."""
+        """Push the lines that predate the run, and wait for background flushes."""
         for wait_s in (self._args.settle, 0):
             await self._push_all(self._agents.history(time.time_ns()), 1)
             await asyncio.sleep(wait_s)
@@ -190,7 +193,7 @@ class Run:
         return figures | latencies
 
     async def _refresh(self, connections: Sequence[Connection]) -> dict[str, float]:
-        """Request all panels together; return the milliseconds of each."""
+        """Request all panels concurrently; return each panel's latency in ms."""
         begin_s = time.monotonic()
 
         async def panel(connection: Connection, query: Request) -> float:
@@ -250,13 +253,16 @@ class Run:
         return figures | latencies | {"pushes_per_s": per_s}
 
     async def _merge_phase(self) -> dict[str, object]:
-        """Repeat `panels` during a merge, which is due only after eight flushes."""
+        """Repeat the phase `panels` during a forced merge.
+
+        Without forcing, a merge would be due only after eight flushes.
+        """
         merges = (asyncio.to_thread(node.flush_and_merge) for node in self._nodes)
         figures, *_ = await asyncio.gather(self._panels_phase(), *merges)
         return figures
 
     async def _wrong_counts(self) -> str:
-        """Describe the first tenant whose line count is not the acknowledged one."""
+        """Describe the first mismatch of stored and acknowledged line counts."""
         times = {"start_ns": self._start_ns, "end_ns": time.time_ns()}
         with self._connections(1) as [connection]:
             for tenant, expected in self._acknowledged.items():

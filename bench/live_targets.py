@@ -5,11 +5,13 @@ from typing import NamedTuple
 
 
 class Target(NamedTuple):
-    """A figure of one phase.
+    """A performance target for one figure of one benchmark phase.
 
     Attributes:
-        ratio: "of Loki's", "times as fast as Loki", or "" for the figure itself.
-        must, aim: the required value and the goal; `aim` gives the better direction.
+        ratio: how the figure is compared with Loki's: "of Loki's", "times as fast as
+            Loki", or "" for an absolute target.
+        must, aim: the required value and the goal. Higher is better if `aim` is above
+            `must`.
     """
 
     phase: str

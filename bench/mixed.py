@@ -1,11 +1,11 @@
-"""The mixed workload in each state of the store, compared with Loki and VictoriaLogs.
+"""Run the mixed workload in each storage state; compare with Loki and VictoriaLogs.
 
     mixed.py --megabytes 400 --seed 7        this store alone, in all states
-             --states hot,compacted          in some of them
+             --states hot,compacted          only in these states
              --days 30                       the same megabytes over a month
              --real FILE ...                 real logs, see real_logs.py
-             --sparse                        50 even streams, see sparse_logs.py
-             --repeat 5                      the median of this many runs of a query
+             --sparse                        50 equally busy streams, see sparse_logs.py
+             --repeat 5                      report the median of this many query runs
              --program PATH                  the `loki-py` of another version
              --loki URL PID                  an empty Loki that stores on disk
              --loki-s3 URL PID PROXY_URL     a Loki whose S3 is behind delay_proxy.py
@@ -68,7 +68,7 @@ def workload_of(args: argparse.Namespace) -> tuple[Logs, list[Query]]:
 
 
 class Run:
-    """One workload, its push bodies in a folder, and the records printed so far."""
+    """One benchmark run: the workload, its push bodies on disk, and the results."""
 
     def __init__(self, args: argparse.Namespace, folder: Path) -> None:
         self.args, self.folder = args, folder
@@ -163,7 +163,7 @@ def measure_disk(run: Run) -> None:
 def measure_gil(run: Run, store: Store) -> None:
     """Repeat the scans while py-spy samples whether any thread holds the GIL.
 
-    A thread keeps the GIL while it waits for a core, so such waits count as busy.
+    A thread keeps the GIL while it waits for a core, so busy time includes such waits.
     """
     py_spy = shutil.which("py-spy")
     if py_spy is None:
@@ -178,13 +178,14 @@ def measure_gil(run: Run, store: Store) -> None:
         try:
             for query in run.queries:
                 if query.kind == "scan":
-                    with contextlib.suppress(RuntimeError, OSError):  # reported above
+                    with contextlib.suppress(RuntimeError, OSError):  # already reported
                         store.send(query)
         finally:
             after = runnable_s_of(store.pid)
             sampler.send_signal(signal.SIGINT)
         counts = re.search(r"Samples: (\d+) Errors: (\d+)", sampler.stdout.read())
-    if counts:  # An error is a stack that changed while it was read: the GIL was held.
+    # py-spy counts an error if a stack changes while being read, so the GIL was held.
+    if counts:
         held_s = sum(map(int, counts.groups())) / GIL_SAMPLES_PER_S
         busy_s = sum(s - before.get(thread, 0) for thread, s in after.items())
         run.report(

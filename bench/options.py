@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def add_server_options(parser: argparse.ArgumentParser) -> None:
-    """Add `--program`, and `--set`, which becomes a list of (key, value)."""
+    """Add the options `--program` and `--set`; `--set` yields (key, value) pairs."""
     parser.add_argument("--program", type=Path, help="the loki-py that is measured")
     parser.add_argument(
         "--set", action="append", default=[], metavar="KEY=VALUE",
@@ -14,7 +14,10 @@ def add_server_options(parser: argparse.ArgumentParser) -> None:
 
 
 def some_of(*names: str) -> dict[str, object]:
-    """Return `add_argument` options for a comma-separated subset; by default all."""
+    """Return `add_argument` options for a comma-separated subset of `names`.
+
+    The default is all names.
+    """
 
     def parsed(text: str) -> list[str]:
         if unknown := set(text.split(",")) - set(names):

@@ -1,12 +1,12 @@
-"""The web UI in a browser: its first view, and scrolling through many lines.
+"""Time the web UI in a browser: its first page load, and scrolling many lines.
 
     page.py                     100,000 lines of the last hour
-    page.py --lines 10000       fewer
+    page.py --lines 10000       fewer lines
 
-`first_ms` is the time from the request until the first lines are drawn: the best and
-the median of several visits by a running browser with an empty cache. `frame_ms` is the
-longest task of the page's main thread while it scrolls, as wall time and as CPU time,
-which other programs do not affect.
+`first_ms` is the time from the request until the first lines are drawn. The best and
+the median of several visits are reported; the browser is already running, and its cache
+is empty. `frame_ms` is the longest task of the page's main thread during scrolling. It
+is given as wall time and also as CPU time, which other programs do not affect.
 """
 
 import argparse
@@ -65,7 +65,7 @@ def first_view_ms(browser: Browser, url: str) -> float:
 
 
 def longest_tasks_ms(browser: Browser, page: Page, script: str) -> tuple[float, float]:
-    """Return the longest task of the main thread, in wall time and in CPU time."""
+    """Return the wall and CPU time of the longest main-thread task during `script`."""
     browser.start_tracing(page=page, categories=["toplevel"])
     page.evaluate(script)
     events: list[dict[str, Any]] = json.loads(browser.stop_tracing())["traceEvents"]

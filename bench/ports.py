@@ -1,9 +1,9 @@
 """Reserve ports for the servers that tests and benchmarks start.
 
 The kernel can assign a port of its ephemeral range to an outgoing connection at any
-time, so such a port may be taken by the time a server binds it. These ports are below
-that range. A process reserves a port for its lifetime by binding an abstract Unix
-socket named after the port.
+time, so such a port may be taken by the time a server binds it. This module hands out
+ports below that range. A process reserves a port until it exits by binding an abstract
+Unix socket named after the port.
 """
 
 import itertools
@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 PORT_MIN = 15_000
-"""Lower ports are well-known, or often assigned to servers by hand."""
+"""The lowest port to hand out; lower ports are well-known or often set by hand."""
 
 PORTS_TRIED_MAX = 10_000
 

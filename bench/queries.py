@@ -2,8 +2,9 @@
 
     queries.py --seed 7        print them
 
-Each has its LogQL, its equivalent in LogsQL for VictoriaLogs, and its meaning in terms
-of the workload's events, from which `reference.py` computes the right result.
+Each query has its LogQL, its equivalent in LogsQL for VictoriaLogs, and a description
+in terms of the workload's events, from which `reference.py` computes the expected
+result.
 """
 
 import argparse
@@ -32,10 +33,10 @@ class Query:
     """One request, and what its result must be.
 
     Attributes:
-        kind: "limit" stops at its limit; "scan" depends on all selected entries;
-            "index" needs only label sets.
-        selected: the entries that the stream selector and the time range select.
-        where: the selected entries that pass the pipeline.
+        kind: "limit" if the query can stop at its line limit, "scan" if it depends on
+            all selected entries, or "index" if it needs only label sets.
+        selected: a filter for the entries within the stream selector and time range.
+        where: a filter for the selected entries that pass the pipeline.
     """
 
     name: str
@@ -89,7 +90,7 @@ class Query:
 
 @dataclass(frozen=True)
 class Expected:
-    """The right result of a query, and the bytes of the lines that it selects."""
+    """A query's expected result, and the total size of the lines that it selects."""
 
     result: Result
     selected_bytes: int
@@ -98,8 +99,9 @@ class Expected:
 class _Scope:
     """Builds queries over some streams and a time range.
 
-    In a query, `$S` is the selector and `$step` the step; `$status` and so on are the
-    names that the fields of the shape have in each language.
+    Queries are templates. `$S` stands for the selector and `$step` for the step.
+    `$status` and the like stand for the name of that field in the scope's line format,
+    as LogQL or LogsQL spells it.
     """
 
     def __init__(
@@ -151,7 +153,7 @@ class _Scope:
 
 
 def queries_of(workload: Workload) -> list[Query]:
-    """Return all queries; the workload must start at a multiple of its length."""
+    """Return all queries; the workload's start must be a multiple of its duration."""
     kinds = (
         _limited, _searches, _counts, _json_fields, _other_fields, _unwrapped, _index
     )  # fmt: skip
@@ -161,7 +163,7 @@ def queries_of(workload: Workload) -> list[Query]:
 def expected_of(
     queries: Sequence[Query], frames: Iterable[pl.DataFrame]
 ) -> dict[str, Expected]:
-    """Return the right result of each query, by name."""
+    """Return the expected result of each query, keyed by query name."""
     parts = {query.name: [] for query in queries}
     sizes = dict.fromkeys(parts, 0)
     for frame in frames:
@@ -358,7 +360,10 @@ def _other_fields(workload: Workload) -> Iterator[Query]:
 
 
 def _unwrapped(workload: Workload) -> Iterator[Query]:
-    """Without a grouping in the range aggregation, each request is a series."""
+    """Yield unwrap queries whose ungrouped range aggregation has many series.
+
+    Without a grouping, each logged request becomes a series of its own.
+    """
     logfmt = _Scope(workload, "logfmt")
     inner = '$S | logfmt | $duration!="" | unwrap $duration [$step]'
     fields = "$S | unpack_logfmt fields ($duration, $level) | filter $duration:*"

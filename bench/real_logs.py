@@ -2,7 +2,8 @@
 
 A file has a JSON object on each line, with `labels`, `ns`, `line` and optionally
 `metadata`; it may be compressed with xz. Every stream has a `service_name`. The entries
-of each file are spread over the workload's time in their order, with gaps shortened.
+of each file keep their order and are spread over the workload's time range; long gaps
+between them are shortened first.
 """
 
 import lzma
@@ -38,7 +39,7 @@ class _Record(msgspec.Struct):
 
 
 class RealLogs:
-    """The entries of some files in [start_ns, end_ns); frames are like `Workload`'s."""
+    """Log files mapped onto [start_ns, end_ns), as frames like those of `Workload`."""
 
     def __init__(self, files: Sequence[Path], *, start_ns: int, span_ns: int) -> None:
         self.start_ns, self.end_ns = start_ns, start_ns + span_ns
@@ -80,14 +81,14 @@ class RealLogs:
         return [query for kind in kinds for query in kind()]
 
     def _word(self, share: float) -> str:
-        """Return the word whose share of the lines is closest to this one."""
+        """Return the word that occurs in the fraction of lines closest to `share`."""
         words = self._sample["line"].str.extract_all(r"\b[A-Za-z]{5,}\b").list.unique()
         counts = words.explode().drop_nulls().value_counts()
         distance = (pl.col("count") - share * len(self._sample)).abs()
         return counts.sort(distance, "line")["line"].first() or "missing"
 
     def _json_field(self) -> tuple[str, list[str]]:
-        """Return a frequent JSON field with few values, and the services with it."""
+        """Return a frequent low-cardinality JSON field, and the services using it."""
         found = []
         for service, line in self._sample.select(SERVICE, LINE).iter_rows():
             found += [(service, *pair) for pair in _plain_fields_of(line)]
@@ -225,7 +226,7 @@ def _shares_of_time(records: Sequence[_Record]) -> np.ndarray:
 
 
 def _plain_fields_of(line: str) -> list[tuple[str, str]]:
-    """Return the top-level strings of a JSON line whose names are valid labels."""
+    """Return a JSON line's top-level string fields that have valid label names."""
     try:
         fields = msgspec.json.decode(line, type=dict)
     except msgspec.DecodeError:

@@ -1,7 +1,8 @@
-"""The right result of a query, computed from the events of the mixed workload.
+"""The expected result of a query, computed from the events of the mixed workload.
 
-A result is a flat mapping, whatever the route: (timestamp, line) to its count,
-(labels, timestamp) to a value, or a name to 1.
+For every route, a result is a flat mapping. It maps (timestamp, line) to a count for
+log queries, (labels, timestamp) to a value for metric queries, and each name to 1 for
+lists of names.
 """
 
 import collections
@@ -20,7 +21,7 @@ TIMESTAMP = pl.col("timestamp_ns")
 
 @dataclass(frozen=True)
 class Lines:
-    """The newest `limit` lines, printed as `line`."""
+    """A log query's result: the newest `limit` lines, formatted by `line`."""
 
     limit: int = 1_000
     line: pl.Expr = field(default_factory=lambda: pl.col("line"))
@@ -40,12 +41,13 @@ class Lines:
 
 @dataclass(frozen=True)
 class Samples:
-    """An aggregate for each group and step; the range is as long as the step.
+    """A metric query's result: a value per group and step, with a one-step range.
 
     Attributes:
         by: maps each label of the result to a column of the events.
         value: aggregates the rows of a group; by default it counts them.
-        summed_over: labels that the events do not determine; their series are added.
+        summed_over: result labels that cannot be derived from the events. Series that
+            differ only in these labels are summed before the comparison.
     """
 
     step_s: int
@@ -79,7 +81,7 @@ class Samples:
 
 @dataclass(frozen=True)
 class Names:
-    """The values of one label, as label values, series or volumes list them."""
+    """The values of one label, from the label values, series or volume endpoint."""
 
     label: str
 

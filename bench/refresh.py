@@ -47,7 +47,7 @@ def hours_until(end_ns: int, lines_count: int) -> Iterator[list[Body]]:
 
 
 def panel_times_ms(client: QueryClient, end_ns: int) -> dict[str, float]:
-    """Query every panel once; return the milliseconds of each."""
+    """Query every panel once; return each panel's latency in milliseconds."""
     span = {"start": str(end_ns - HOURS * 3_600 * NS_PER_S), "end": str(end_ns)}
     return {
         name: client.get(

@@ -1,12 +1,12 @@
-"""Start after kill -9 with unflushed data: seconds to ready, MB a second.
+"""Measure startup time and WAL replay speed after kill -9 with unflushed data.
 
-    replay.py                 everything in the write-ahead log, nothing cut
-    replay.py --as-shipped    with the default settings, which keep the log short
+    replay.py                 all lines are in the WAL, none in block files
+    replay.py --as-shipped    with the default settings, which keep the WAL short
 
 Prints one JSON line. `ready_s` is the time from the start of the process until /ready
 succeeds and every line can be queried; `replay_mb_per_s` is the size of the lines
-divided by it. `empty_start_s` is the time of a start with nothing to replay. The files
-are still in the page cache, as after any kill of a process without a reboot.
+divided by `ready_s`. `empty_start_s` is the startup time with nothing to replay. The
+files are still in the page cache, as after any kill of a process without a reboot.
 """
 
 import argparse

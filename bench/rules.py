@@ -36,7 +36,7 @@ DELAY = "loki_py_rule_group_last_delay_seconds"
 
 
 def group_of(number: int) -> RuleGroup:
-    """Return a rule group over one app."""
+    """Return a rule group whose queries read the streams of one app."""
     selector = f'{{app="app{number % APPS}"}}'
     errors = f"sum by (app) (rate({selector} |= `level=error` [5m]))"
     slow = f"sum by (app) (count_over_time({selector} | logfmt | took > 900 [1m]))"
@@ -152,7 +152,8 @@ def main() -> None:
 
             with ThreadPoolExecutor(16) as threads:
                 list(threads.map(put, range(options.groups)))
-            # Rulers rarely poll a tenant without rules; the API notifies them.
+            # Rulers seldom poll a tenant that had no rules, so store one more group
+            # through the API, which notifies them.
             with Api(server.port) as api:
                 stored = api.request("POST", RULES_PATH, body=ONE_MORE_GROUP)
             assert stored.status == 202

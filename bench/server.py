@@ -83,7 +83,7 @@ class Server:
         return self.process.pid
 
     def start(self, *, ready_s_max: float = READY_S_MAX) -> float:
-        """Start it and return the seconds until /ready succeeded."""
+        """Start the server and return the seconds until /ready succeeded."""
         assert self.process is None
         settings = {
             "common.path_prefix": str(self.data),
@@ -126,12 +126,12 @@ class Server:
         return b"address already in use" in logged or b"can not listen" in logged
 
     def stop(self) -> int:
-        """SIGTERM, wait, and return the exit status."""
+        """Send SIGTERM, wait for the server to exit, and return its exit status."""
         self.process.send_signal(signal.SIGTERM)
         return self._reap()
 
     def kill(self) -> None:
-        """Kill -9, and wait for it to exit."""
+        """Send SIGKILL, and wait for the server to exit."""
         self.process.kill()
         self._reap()
 
@@ -183,7 +183,7 @@ def tree_of(pid: int) -> Iterator[int]:
 
 @contextlib.contextmanager
 def _unless_ended(one: int, root: int) -> Iterator[None]:
-    """Ignore errors from a child, such as the compactor's, that has just exited."""
+    """Ignore errors about a child that has just exited, such as a merge process."""
     try:
         yield
     except OSError:
@@ -203,7 +203,10 @@ def cpu_s_of(pid: int) -> float:
 
 
 def settled_cpu_s_of(pid: int) -> float:
-    """Return the CPU seconds once the process is idle; startup outlasts /ready."""
+    """Wait until the process is idle, then return its CPU seconds.
+
+    Startup work continues after /ready succeeds.
+    """
     used_s = cpu_s_of(pid)
     for _ in range(SETTLE_STEPS_MAX):
         time.sleep(SETTLE_STEP_S)
@@ -214,7 +217,10 @@ def settled_cpu_s_of(pid: int) -> float:
 
 
 def cpu_ms_of(pid: int) -> float:
-    """Return the CPU milliseconds of the process alone, from its precise CPU clock."""
+    """Return the CPU milliseconds of the process, without its children.
+
+    This reads the process's high-resolution CPU clock.
+    """
     clock = ~pid << 3 | 2  # the kernel's id for the CPU clock of a process
     return time.clock_gettime_ns(clock) / 1e6
 
@@ -238,7 +244,7 @@ def memory_of(pid: int) -> dict[str, float]:
     """Return current and peak resident memory, in MiB.
 
     Pages of memory-mapped files count as resident, though the kernel can reclaim them;
-    `anonymous` is the part that it cannot reclaim.
+    `anonymous_mib` is the part that the kernel cannot reclaim.
     """
     kib = {"VmRSS": 0, "VmHWM": 0, "RssAnon": 0}
     for one in tree_of(pid):

@@ -1,7 +1,8 @@
 """Few lines over a long time, as a workload of `mixed.py`.
 
-Fifty streams log the lines of `generate.py` evenly. Over a month or a year, query time
-is then dominated by the overhead per pack and chunk, not by the lines.
+Fifty streams log the lines of `generate.py` at the same constant rate. Over a month or
+a year, query time is then dominated by the overhead per pack and chunk, not by the
+lines.
 """
 
 from collections.abc import Iterator
@@ -21,7 +22,7 @@ ALL = '{app=~".+"}'
 
 
 class SparseLogs:
-    """About `megabytes` of lines in [start_ns, end_ns); a frame is a day."""
+    """About `megabytes` of lines in [start_ns, end_ns), in one frame per day."""
 
     metadata: ClassVar = {}
 

@@ -1,4 +1,7 @@
-"""This store, Loki and VictoriaLogs, as the mixed benchmark fills and queries them."""
+"""Clients with which the mixed benchmark fills and queries each store.
+
+The stores are this one, Loki and VictoriaLogs.
+"""
 
 import contextlib
 import http.client
@@ -23,7 +26,7 @@ from bench.workload import NS_PER_S
 QUERY_S_MAX = 60
 WRITE_S_MAX = 1_800
 TENANTS = {"json": "1", "otlp": "2"}
-"""Each push format has its tenant; queries read the first."""
+"""The tenant for each push format; queries read the JSON tenant."""
 
 
 def request(
@@ -52,7 +55,7 @@ def request(
 
 @dataclass(frozen=True)
 class Store:
-    """A running process of this store; `proxy_url` is the delay proxy of its bucket."""
+    """A running loki-py process; `proxy_url` is the URL of its bucket's delay proxy."""
 
     url: str
     pid: int
@@ -67,7 +70,8 @@ class Store:
         """Push and flush alternately; return the CPU seconds.
 
         Args:
-            phase: from 0 to 1; replicas with different phases flush at different times.
+            phase: shifts the flushes by this fraction (0 to 1) of the flush interval,
+                so that replicas can flush at different times.
         """
         url = self.url + self.push_paths[form]
         headers = {**self._headers(form), "Content-Type": FORMATS[form][1]}
@@ -83,7 +87,7 @@ class Store:
         return settled_cpu_s_of(self.pid) - before_s
 
     def compact(self) -> float:
-        """Merge all that was flushed; return the CPU seconds."""
+        """Compact all flushed data; return the CPU seconds used."""
         before_s = settled_cpu_s_of(self.pid)
         self._compact()
         return settled_cpu_s_of(self.pid) - before_s
@@ -103,7 +107,7 @@ class Store:
         return request(url, headers=self._headers(), timeout_s=QUERY_S_MAX)
 
     def measure(self, query: Query, expected: Result) -> dict[str, object]:
-        """Send a query once; `problem` is "" if it got the right result."""
+        """Send a query once and return its figures; `problem` is "" on success."""
         reset_peak_memory(self.pid)
         reads, before_s = self._reads(), cpu_s_of(self.pid)
         begin_s = time.perf_counter()
@@ -141,7 +145,7 @@ class Store:
 
 
 class Loki(Store):
-    """Loki flushes in the background, and never merges chunks."""
+    """A running Loki, which flushes in the background and never merges chunks."""
 
     name = "loki"
 
@@ -166,9 +170,11 @@ class Loki(Store):
 
 
 class VictoriaLogs(Store):
-    """Splits JSON lines into fields at ingestion, so lines cannot be compared.
+    """A running VictoriaLogs.
 
-    Results are checked by the sum of a column named `value`, or by their row count.
+    It splits JSON lines into fields at ingestion, so its lines cannot be compared with
+    the pushed lines. Results are checked by the sum of a column named `value`, or by
+    their row count.
     """
 
     name = "victorialogs"

@@ -4,11 +4,12 @@
     streams.py --streams 1000000 --lines 2
     streams.py --streams 1000         the same number of lines, as a baseline
 
-A body holds one line of each of its streams, as from agents that batch for a second, or
-`--lines-at-once` lines. Prints a JSON line for the pushes, one for the restart after
-kill -9, which ends when /ready succeeds, and one for a flush. After each, all lines are
-counted and one stream is queried. Queries over all streams run before and after the
-flush, without the result cache; each prints its CPU and time. fsync stays on.
+A body holds `--lines-at-once` lines of each of its streams. The default is one line, as
+sent by agents that batch for a second. Prints a JSON line for each of three stages: the
+pushes, a restart after kill -9 (timed until /ready succeeds), and a flush. After each
+stage, all lines are counted and one stream is queried. Queries over all streams run
+before and after the flush, without the result cache, and their CPU time and latency are
+printed. fsync stays on.
 """
 
 import argparse
@@ -30,7 +31,7 @@ from uniform_queries import summary_of
 CONNECTIONS = 4
 LINES_COUNT = 2_000_000
 COUNTABLE = {"limits_config.max_chunks_per_query": "100000000"}
-"""So that one query may count all lines of a million streams."""
+"""Settings that allow one query to count all lines of a million streams."""
 HOUR_NS = 3_600 * NS_PER_S
 ONE_ROUNDS = 9
 """How many times the query for a single stream is repeated."""
@@ -52,13 +53,13 @@ QUERIES = {
 
 @dataclass(frozen=True)
 class Rounds:
-    """Push bodies that add lines to all streams, round after round.
+    """Generates push bodies in rounds, each of which adds lines to every stream.
 
     Attributes:
-        streams_count: label sets.
-        body_streams: streams of a body.
-        lines_each: lines of each stream.
-        lines_at_once: lines of each stream in one body.
+        streams_count: the total number of streams.
+        body_streams: the number of streams in one body.
+        lines_each: the total number of lines per stream.
+        lines_at_once: the number of lines per stream in one body.
         start_ns: the timestamp of the first line; the last is at most an hour later.
     """
 
@@ -69,7 +70,7 @@ class Rounds:
     start_ns: int
 
     def bodies(self) -> Iterator[Body]:
-        """Yield the bodies, every stream's first line before any second one."""
+        """Yield the bodies round by round."""
         with ProcessPoolExecutor() as pool:
             yield from pool.map(self.body, range(self.bodies_count), chunksize=4)
 

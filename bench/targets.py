@@ -2,10 +2,11 @@
 
     targets.py FILE             the targets, as a Markdown table
     targets.py --queries FILE   also the seconds of each query in each state
-    targets.py SMALL LARGE      two sizes: the larger one, and the growth between them
+    targets.py SMALL LARGE      targets at the larger data size, and growth with size
 
-A figure is the worst of its queries and states. A query that failed or was wrong here
-counts as infinitely slow; one that a peer did not get right has no ratio.
+Each target shows its worst value over all queries and storage states. A query that
+failed or was wrong in this store counts as infinitely slow. A query that Loki or
+VictoriaLogs got wrong is left out of the comparison with that system.
 """
 
 import argparse
@@ -22,7 +23,10 @@ LOKI_STATES = {
     "s3": "s3",
     "s3_compacted": "s3",
 }
-"""Maps each of our states to the Loki state it is compared with; Loki has one copy."""
+"""Maps each of our storage states to the Loki state that it is compared with.
+
+`s3_replicas` is absent because Loki stores only one copy here.
+"""
 
 PRUNED = ("id_in_metadata", "errors_of_one_hour", "errors_of_one_service")
 NESTED = (
@@ -39,11 +43,11 @@ FULL_SCANS = ("word_in_any_case", "errors_by_service")
 S3_ALLOWANCE_S = 0.3
 
 Figures = Mapping[str, float]
-"""A figure for each case that was measured, by the name of the case."""
+"""A value for each measured case, keyed by case name."""
 
 
 class Records:
-    """The records of one size."""
+    """The benchmark records for one workload size."""
 
     def __init__(self, records: Sequence[dict], megabytes: float) -> None:
         self._records = [r for r in records if r.get("megabytes") == megabytes]

@@ -1,13 +1,13 @@
 """Memory use over an hour of stream churn, as caused by short-lived containers.
 
     turnover.py                  3,000 live streams, a tenth of them new each minute
-    turnover.py --minutes 5      shorter
-    turnover.py --minute-s 5     minutes of five seconds; `AGES_S` are scaled to match
+    turnover.py --minutes 5      a shorter run
+    turnover.py --minute-s 5     a "minute" lasts five seconds; `AGES_S` scale with it
 
 Each live stream gets a line a second, while a dashboard's queries run. With `AGES_S`
 and `SETTINGS`, unused block files, streams and results are dropped within ten minutes,
 so the server's state has a constant size from then on. Prints a JSON line each minute,
-and the means of the ten minutes after the tenth and of the last ten.
+and finally the mean memory of minutes 11 to 20 and of the last ten minutes.
 """
 
 import argparse
@@ -50,7 +50,7 @@ QUERIES = (
 
 @dataclass(frozen=True)
 class Churn:
-    """Which streams are active at what time.
+    """Generates pushes for a set of active streams that shifts over time.
 
     Attributes:
         streams_count: the number of streams that are active at the same time.
@@ -61,7 +61,7 @@ class Churn:
     minute_s: float
 
     def body(self, second: int) -> Body:
-        """Return a line of each stream that is active now."""
+        """Return a push body with one line for each stream active at `second`."""
         count = self.streams_count
         first = int(second / self.minute_s * NEW_A_MINUTE * count)
         times = time.time_ns() + np.arange(count)

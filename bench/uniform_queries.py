@@ -15,7 +15,7 @@ class Query:
 
     Attributes:
         name: identifies the query in the output.
-        logql: the query; TRACE stands for the trace id that is looked for.
+        logql: the query; TRACE is replaced by a trace id from the workload.
         limit: the maximum number of lines; None for metric queries.
         step_s: the step of metric queries.
     """
@@ -49,7 +49,7 @@ class Summary:
 
 
 def summary_of(body: bytes) -> Summary:
-    """Return the size of a result."""
+    """Return the line count, series count and sum of values of a query response."""
     data = json.loads(body)["data"]
     summary = Summary(series=len(data["result"]))
     for series in data["result"]:

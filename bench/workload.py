@@ -1,14 +1,16 @@
-"""The mixed workload: one day of a cluster, the same bytes for the same seed.
+"""The mixed workload: one day of a cluster's logs, reproducible from a seed.
 
     workload.py --megabytes 1      print sample lines
 
-48 services in about 290 streams of very different sizes log nested JSON, flat JSON,
-logfmt, access logs, plain text, and sentences with eight metadata fields. Each shape
-has its own namespace. A few lines of every service are not in its format.
+There are 48 services, with about 290 streams of very different sizes. Each service logs
+in one of six shapes: nested JSON, flat JSON, logfmt, access logs, plain text, or
+sentences with eight metadata fields. Each shape has its own namespace. A few lines of
+every service are not in its format.
 
-A frame has a row for each entry: `stream` (a position in `streams`), `timestamp_ns`
-(ascending, unique), `line`, the columns of METADATA, and the event that the line was
-printed from. `queries.py` computes the right results from the events, without a parser.
+A frame is a DataFrame with a row for each entry. Its columns are `stream` (an index
+into `streams`), `timestamp_ns` (ascending, unique), `line`, the METADATA columns, and
+the fields of the event that the line was rendered from. `queries.py` computes the
+expected results from these fields, without a parser.
 """
 
 import argparse
@@ -33,7 +35,7 @@ DAY_NS = 24 * HOUR_NS
 FRAME_LINES_MAX = 200_000
 SAMPLE_LINES = 5_000
 
-SHAPES = {  # services, share of the lines
+SHAPES = {  # shape: (number of services, fraction of all lines)
     "nested": (14, 0.33),
     "flat": (6, 0.12),
     "logfmt": (8, 0.13),
@@ -56,7 +58,7 @@ STATUSES = {
 REQUEST_SHARE = 0.8
 STRAY_SHARE = 0.003
 REQUEST_MESSAGES = ("request served", "handled call", "finished")
-EVENTS = {  # message: level, share; # is a number
+EVENTS = {  # message: (level, probability); "#" in a message is replaced by a number
     "cache refreshed with # keys": ("info", 0.3),
     "polling queue, offset #": ("debug", 0.3),
     'job "export-#" started': ("info", 0.2),
@@ -88,7 +90,7 @@ REQUEST_COLUMNS = (
 
 @dataclass(frozen=True)
 class Service:
-    """A program with its own line format; `share` is its part of all lines."""
+    """A service with its own line format; it logs the fraction `share` of all lines."""
 
     name: str
     shape: str
@@ -98,10 +100,11 @@ class Service:
 
 @dataclass(frozen=True)
 class Incident:
-    """A period in which some requests to a service, its pod or its route are slow.
+    """A period in which some requests to a service are slow, and may fail.
 
-    Unless `error` is None, they also fail: with `error`, or with the usual errors if it
-    is empty.
+    `pod` and `route` restrict the incident to one pod or route. If `error` is None, the
+    requests do not fail. If it is "", they fail with the usual error messages.
+    Otherwise they fail with `error` as the message.
     """
 
     service: str
@@ -115,7 +118,10 @@ class Incident:
 
 
 class Logs(Protocol):
-    """Entries in [start_ns, end_ns); `metadata` maps names to frame columns."""
+    """A source of log entries in [start_ns, end_ns).
+
+    `metadata` maps each structured metadata name to the frame column with its values.
+    """
 
     start_ns: int
     end_ns: int
@@ -191,7 +197,7 @@ class Workload:
             )
 
     def batches(self, lines_max: int = 50_000) -> Iterator[EntryBatch]:
-        """Yield all entries as a push would decode them: without `detected_level`."""
+        """Yield all entries as decoded push batches, so without `detected_level`."""
         streams = [LabelSet(tuple(sorted(each.items()))) for each in self.streams]
         for frame in self.frames():
             for part in frame.iter_slices(lines_max):
@@ -299,7 +305,7 @@ def _with_incident(events: pl.DataFrame, incident: Incident) -> pl.DataFrame:
 
 
 def _completed(events: pl.DataFrame) -> pl.DataFrame:
-    """Derive level and message, and set to null what a line will not show."""
+    """Derive each event's level and message, and null the fields its line omits."""
     is_ordinary = pl.col("stray").is_null()
     is_request = pl.col("is_request") & is_ordinary
     status, event = pl.col("status"), pl.col("event")

@@ -19,7 +19,7 @@ def flush(world, _rng, *, node, everywhere=0):
 
 @step(4, share=0.7, node=NODES, closed=("false", "true"))
 def compact(world, _rng, *, node, closed):
-    """Run a round on that node and on all after it; `closed` merges today too."""
+    """Compact on `node` and all higher-numbered nodes; `closed` also merges today."""
     first = world.serving(node, "compactor")
     for each in world.members("compactor"):
         if each.is_running and each.number >= first.number:
@@ -35,7 +35,10 @@ def wait(_world, _rng, *, seconds):
 
 @step(1, is_exclusive=True, hours=(1, 3, 3, 25))
 def skip(world, _rng, *, hours):
-    """Suspend all machines, unless a clock is wrong, which would then be trusted."""
+    """Let hours pass as if all machines were suspended.
+
+    Not possible while a clock is wrong, because the store would then trust that clock.
+    """
     if any(node.skew_ns for node in world.nodes):
         raise NotPossible
     world.skip(hours)
@@ -43,7 +46,7 @@ def skip(world, _rng, *, hours):
 
 @step(1, share=0.4, fits=in_cluster, node=NODES, disk=("empty", "old"))
 def add_node(world, _rng, *, node, disk):
-    """Start another node; an old disk is that of a decommissioned ingester."""
+    """Start another node; `disk=old` reuses a decommissioned ingester's disk."""
     vacant = [each for each in world.nodes if not (each.is_member or each.is_reserved)]
     if not vacant:
         raise NotPossible
@@ -103,7 +106,7 @@ def set_factor(world, _rng, *, factor):
 
 
 def can_spare(world: World, node: Node) -> bool:
-    """Return whether the others are enough for the replication factor."""
+    """Return whether the ingesters other than `node` meet the replication factor."""
     others = (each for each in world.members("ingester") if each is not node)
     factor = max(world.factor, *(each.factor for each in world.members()))
     return len(set(map(world.zone_of, others))) >= factor

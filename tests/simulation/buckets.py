@@ -1,6 +1,6 @@
-"""The objects of a store, read as docs/formats/ describes them.
+"""An independent reader of packs and index files, written from docs/formats/.
 
-Uses pyarrow alone, none of the store's readers.
+It uses only pyarrow, and none of the store's own readers.
 """
 
 import json
@@ -30,7 +30,7 @@ class IndexFile:
 
 @dataclass(frozen=True)
 class Contents:
-    """A tenant's packs and index files at one time, by key."""
+    """A snapshot of a tenant's packs and index files, keyed by object key."""
 
     packs: dict[str, Pack]
     index: dict[str, IndexFile]
@@ -54,7 +54,7 @@ class BucketReader:
     """Reads each object once, since objects never change.
 
     Attributes:
-        ignored: the keys of objects that are not the store's.
+        ignored: the keys of objects that the store did not write.
     """
 
     objects: ObjectStore

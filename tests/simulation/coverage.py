@@ -1,4 +1,4 @@
-"""What a long run must have reached: every step, fault and optimization."""
+"""The steps, faults and optimizations that a long run must exercise at least once."""
 
 from simulation import generation  # noqa: F401  # registers the steps
 from simulation.operations import OPTIMIZATIONS
@@ -6,7 +6,7 @@ from simulation.runs import EVENTS
 from simulation.steps import KINDS
 
 LONG_RUN_STEPS = 50_000
-"""A run of this many steps fails if something was never reached."""
+"""From this many steps on, a run fails if any item of `EXPECTED` never occurred."""
 
 _MESSAGE_FAULTS = ("request lost", "response lost", "request delayed", "cut off")
 _CRASH_POINTS = (

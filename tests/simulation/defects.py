@@ -1,6 +1,6 @@
-"""Defects that the store once had, or could have; `--defect` puts one of them in.
+"""Bugs that the store once had, or could have; `--defect` injects one of them.
 
-They show that random histories find real bugs. None has a scenario written for it.
+They show that random histories find real bugs: no history is written to trigger them.
 """
 
 from pathlib import Path
@@ -32,18 +32,20 @@ class _Anybody(str):
 
 
 DEFECTS: dict[str, dict[str, object]] = {
-    # Flush records name block files by numbers, which start again.
+    # Flush records identify block files by generation number, and those numbers can be
+    # reused.
     "reused-block-number": {
         "chunks.block.reader.BlockFile.__init__": _name_by_generation
     },
-    # Startup deletes WAL segments up to a block file's last one, even unread ones.
+    # Startup deletes all WAL segments up to the newest segment that a block file
+    # covers, including unreplayed segments.
     "unread-wal-segments": {"ingester.service.delete_cut_segments": _delete_by_number},
-    # A processed request justifies its merges forever, even after a restore from
-    # backup.
+    # A processed delete request keeps applying forever, so it also destroys packs that
+    # were restored from a backup.
     "restore-after-delete": {
         "compaction.cleaning.Cleaner.erased": lambda _: frozenset()
     },
-    # An ingester that returns with another disk starts no repair.
+    # No repair starts when an ingester comes back with a different disk.
     "empty-disk": {"ring.repairs.cause_of": lambda *_, **__: None},
     # Entries are assumed to have the current replication factor, not the one they were
     # written with.

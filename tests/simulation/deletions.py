@@ -12,12 +12,15 @@ from simulation.world import DEFAULT_RETENTION_HOURS, Violation, World
 DELETE = "/loki/api/v1/delete"
 
 SPREAD_S, SLOW_SPREAD_S = 2, 30
-"""docs/deletion.md: the time until all nodes know a request, with and without etcd."""
+"""How long until all nodes know a delete request, with etcd up and with etcd down.
+
+The figures are from docs/deletion.md.
+"""
 
 
 @step(3, node=NODES, tenant=("large", *TENANTS))
 def delete(world, rng, *, node, tenant):
-    """Request the deletion of a random filter around the time of some line."""
+    """Request deletion with a random filter, in a time range around a pushed line."""
     model, server = world.tenants[tenant], world.serving(node, "querier")
     if not model.sent:
         raise NotPossible
@@ -42,7 +45,8 @@ def delete(world, rng, *, node, tenant):
     params = {"query": request.filter.text, "start": start_s, "end": end_s}
     response = world.request(server, "POST", DELETE, tenant, **params)
     world.note(f"  delete {len(request.matched)} of {tenant}, {params}: {response}")
-    if response.is_refused and not world.skew_span_ns[0]:  # else it ends in the future
+    # A node whose clock is behind may refuse the range as ending in the future.
+    if response.is_refused and not world.skew_span_ns[0]:
         raise Violation(f"a valid delete request is refused: {response}")
     if response.is_ok:
         request.id, request.is_in_doubt = response.headers["x-delete-request-id"], False
@@ -53,7 +57,7 @@ def delete(world, rng, *, node, tenant):
 
 @step(2, share=0.7, follows="delete", node=NODES, force=("false", "true"))
 def cancel(world, rng, *, node, force):
-    """Cancel one of the last requests."""
+    """Cancel one of the two newest active delete requests."""
     requests = [
         (request.since_s, tenant.name, request)
         for tenant in world.tenants.values()
@@ -95,7 +99,7 @@ def cancel_request(world: World, node, tenant: TenantModel, request, *, force) -
 
 @step(1.5, tenant=TENANTS, hours=(0, 0, 24, 48, 72), jobs_hours=(0, 0, 24, 96))
 def set_retention(world, _rng, *, tenant, hours, jobs_hours=0):
-    """0 hours is no limit; `jobs_hours` is for the streams of one service."""
+    """Set a tenant's retention (0 is unlimited); `jobs_hours` is for service `jobs`."""
     rule = Retention(hours, jobs_hours, since_s=SCHEDULER.now_s)
     model = world.tenants[tenant]
     _replace(world, model, rule, [r for r in model.active(Retention) if r.destroys])
@@ -118,7 +122,10 @@ def limit_size(world, _rng, *, tenant, kilobytes):
 
 @step(0.5, share=0.2, seconds=(15, 120))
 def empty_overrides(world, _rng, *, seconds):
-    """The short default retention hides lines, but must not destroy them."""
+    """Empty the overrides file for a while.
+
+    The short default retention then hides lines, but must not destroy them.
+    """
     if world.are_overrides_empty:
         raise NotPossible
     world.are_overrides_empty = True
@@ -150,7 +157,10 @@ def identity_of(request: DeleteRequest) -> tuple:
 
 
 def compare_requests(world: World, tenant: TenantModel) -> list[DeleteRequest]:
-    """Resolve in-doubt requests from the store's list; return the processed ones."""
+    """Check the model's delete requests against the store; return those processed.
+
+    The store's list also settles the requests whose outcome was unknown.
+    """
     node = world.serving(0, "querier")
     listed = {
         (each["query"], int(each["start_time"]), int(each["end_time"])): each
@@ -174,7 +184,10 @@ def compare_requests(world: World, tenant: TenantModel) -> list[DeleteRequest]:
 
 
 def was_processed(world: World, tenant: TenantModel, request: DeleteRequest) -> bool:
-    """Look into the bucket, since the API does not list cancelled requests."""
+    """Return whether the bucket marks the delete request as processed.
+
+    The API cannot tell, since it does not list cancelled requests.
+    """
     keys = world.objects.list(f"{tenant.name}/deletes/")
     return any(key.endswith(f"-{request.id}.processed") for key in keys)
 

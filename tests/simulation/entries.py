@@ -1,6 +1,6 @@
 """Random entries of mixed formats, each with the fields that a parser must find.
 
-The generator knows what it wrote, so the model needs no parser of its own.
+Each entry records the fields in its line, so the model needs no parser of its own.
 """
 
 import json
@@ -43,7 +43,8 @@ class Entry:
     Attributes:
         id: a string that only this line contains.
         labels: its stream labels and its metadata, with `detected_level`.
-        parser: the parser that finds `fields`; the other one finds none of them.
+        parser: "json" or "logfmt", whichever extracts `fields` from the line; "" for
+            plain text. Any other parser extracts none of these fields.
     """
 
     id: str
@@ -66,7 +67,7 @@ def random_entries(
     """Return entries of one service with timestamps in the span, not in order.
 
     Args:
-        is_tidy: no line breaks the service's format.
+        is_tidy: whether all lines must be in the service's format.
     """
     hosts = rng.sample(("a", "b", "c"), 1 if is_tidy else 2)
     streams = [(("host", host), ("service_name", service)) for host in hosts]
@@ -83,7 +84,11 @@ def random_entries(
 
 
 def _timestamp_ns(rng: random.Random, span: range) -> int:
-    """Some fall exactly on the start of a day, step or rollup, or just after it."""
+    """Return a random timestamp in the span.
+
+    Some fall exactly on the start of a day, query step or rollup interval, or 1 ns
+    later.
+    """
     timestamp_ns = rng.choice(span)
     if rng.random() < 0.1:
         unit_ns = rng.choice((SECOND_NS, 5 * MINUTE_NS, HOUR_NS))

@@ -13,11 +13,11 @@ from simulation.steps import NODES, NotPossible, in_cluster, step, with_bucket
 from simulation.world import World
 
 SECONDS = (1, 8, 30, 150)
-"""How long a fault lasts; the last is beyond the heartbeat timeout and the lease."""
+"""The possible fault durations; the longest exceeds heartbeat timeout and lease."""
 
 DOWN_SECONDS = (0, 0, 2, 20, 150)
 CRASH_S_MAX = 5.0
-"""A process that does not reach its crash point is killed after this time."""
+"""How long a process may take to reach its crash point before it is killed anyway."""
 
 TOLERATED_S_MAX = 600
 
@@ -27,7 +27,7 @@ BACKOFF_S = 6.0
 
 @step(4, share=0.9, node=NODES, how=("stop", *ENDINGS), seconds=DOWN_SECONDS)
 def restart(world, _rng, *, node, how, seconds=0):
-    """End a process, and start it again after `seconds`."""
+    """Stop or kill a process, and restart it after `seconds`."""
     chosen = world.member(node)
     with chosen.reserved():
         world.disturb()
@@ -37,7 +37,7 @@ def restart(world, _rng, *, node, how, seconds=0):
 
 @step(0.5, share=0.4, fits=in_cluster, how=ENDINGS)
 def restart_all(world, _rng, *, how):
-    """End all processes together, and start them again."""
+    """Stop or kill all processes at once, and restart them."""
     nodes = [node for node in world.members() if not node.is_reserved]
     world.disturb()
     with contextlib.ExitStack() as stack:
@@ -59,7 +59,11 @@ def restart_all(world, _rng, *, how):
     seconds=DOWN_SECONDS,
 )
 def crash(world, rng, *, node, how, during, write, seconds=0):
-    """End a process at its nth write; during `clean`, hours later, at a deletion."""
+    """Crash a process at its nth write during an activity.
+
+    With `during=clean`, hours pass first, so that the crash hits the deletion of
+    objects.
+    """
     chosen = world.serving(node)
     with chosen.reserved():
         world.disturb()
@@ -67,7 +71,7 @@ def crash(world, rng, *, node, how, during, write, seconds=0):
             chosen.end(rng.choice(ENDINGS))
             chosen.start()
         elif during == "clean" and not world.is_healing:
-            # During a recovery, the skipped hours would exceed its deadline.
+            # No time is skipped during a recovery, whose deadline would then pass.
             administration.skip(world, rng, hours=3)
         count = 1 + write % 4 if during in {"push", "clean"} else write
         is_selective = during == "clean" and world.setup.store == "bucket"
@@ -112,7 +116,7 @@ def pause(world, _rng, *, node, seconds):
     seconds=SECONDS,
 )
 def disk_trouble(world, rng, *, node, state, seconds):
-    """A disk is beyond its ceiling, has no space, has I/O errors, or syncs slowly."""
+    """Make a disk nearly full, full, prone to I/O errors, or slow to sync."""
     disk = world.member(node).disk
     if not disk.is_sound:
         raise NotPossible
@@ -135,7 +139,7 @@ def disk_trouble(world, rng, *, node, state, seconds):
     seconds=SECONDS,
 )
 def partition(world, rng, *, node, of, seconds):
-    """Cut a node off from one other node, from all of them, or from servers."""
+    """Cut a node off from one node, all nodes, etcd, the bucket, or everything."""
     host = world.member(node).name
     peers = [each.name for each in world.nodes if each.name != host]
     others = {
@@ -176,7 +180,7 @@ def bucket_trouble(world, _rng, *, state, seconds):
 
 @step(1.5, fits=in_cluster, state=(*WEATHER, "refusing", "full"), seconds=SECONDS)
 def etcd_trouble(world, _rng, *, state, seconds):
-    """Messages to and from etcd are lost or delayed, or it refuses calls or writes."""
+    """Lose or delay etcd's messages, or make etcd refuse all calls or all writes."""
     if state in WEATHER:
         _bad_weather(world, "etcd", WEATHER[state], seconds)
         return
@@ -214,7 +218,7 @@ def jump_clock(world, _rng, *, node, by_seconds, seconds):
     seconds=SECONDS,
 )
 def reuse_address(world, _rng, *, node, taken_by, how, seconds):
-    """A node goes down, and another one restarts at its address."""
+    """Take a node down, and restart another node at the first node's address."""
     first, second = world.member(node), world.member(taken_by)
     if first is second:
         raise NotPossible
@@ -236,7 +240,7 @@ def reuse_address(world, _rng, *, node, taken_by, how, seconds):
     seconds=(0, 0, 70),
 )
 def tolerate(world, rng, *, node, fault, seconds=0):
-    """With one of three replicas gone, or without etcd, pushes and queries succeed."""
+    """Check that pushes and queries succeed with one of three replicas or etcd down."""
     if fault != "etcd" and world.factor < 3:
         raise NotPossible
     heal(world)

@@ -1,8 +1,8 @@
-"""Draw a history from a seed: its own settings, cluster, and subset of steps."""
+"""Generate a history from a seed, which also picks settings, cluster and step kinds."""
 
 import random
 
-# ruff: disable[F401]  # they register their steps
+# ruff: disable[F401]  # importing these modules registers their steps
 from simulation import (
     administration,
     deletions,
@@ -36,7 +36,7 @@ SETTINGS = {
     "pattern_ingester.enabled": ("true",),
     "limits_config.tsdb_max_bytes_per_shard": ("2KB", "50KB"),
 }
-"""Non-default values; a seed uses about half of the keys."""
+"""Non-default values for settings; each seed overrides about half of these settings."""
 
 EAGER_SETTINGS = {
     "ingester.pack_target_size": ("10KB", "200KB"),
@@ -45,7 +45,10 @@ EAGER_SETTINGS = {
     "ingester.max_chunk_age": ("1m",),
     "compactor.compaction_interval": ("15s", "1m"),
 }
-"""For some seeds only, because most faults of a ring matter only to unflushed lines."""
+"""Settings that make the store flush and compact early.
+
+Only some seeds use them, because most ring faults affect only unflushed lines.
+"""
 
 BUCKET_SETTINGS = {
     f"{CACHE}.embedded_cache.enabled": ("true",),
@@ -80,10 +83,13 @@ THRESHOLDS = {
     "cluster.replicas.assignment.SPREAD_ROWS_MIN": (5,),
     "wire.payloads.MESSAGE_BYTES": (4 << 10,),
 }
-"""With these, a few hundred lines take the paths that are meant for millions."""
+"""Lowered values for constants of `loki_py`.
+
+With them, a few hundred lines take the code paths that are meant for millions.
+"""
 
 ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
-"""How often each tenant is chosen."""
+"""The relative weights with which steps pick each tenant; a seed uses one triple."""
 
 PAUSES_MS = (0, 1, 5, 30, 200, 1_000, 3_000)
 
@@ -107,7 +113,7 @@ def history_of(seed: int) -> History:
 
 
 def _weights_of(rng: random.Random, setup: Setup) -> dict[str, float]:
-    """Leave out some kinds of steps, and make a few of the rare ones frequent."""
+    """Return a weight per step kind; some kinds are omitted, and a few are boosted."""
     weights = {
         name: kind.weight * rng.choice((0.5, 1, 2))
         for name, kind in sorted(KINDS.items())

@@ -1,4 +1,4 @@
-"""Print how the gRPC features that the store uses behave, for real or simulated.
+"""Exercise the gRPC features that the store uses, on real or simulated gRPC.
 
 python -m simulation.grpc_scenario real|simulated PORT
 """

@@ -5,7 +5,7 @@
     threshold chunks.pack.order.ROW_GROUP_ROWS_MAX=16
     push node=1 tenant=large lines=20 … then_ms=300 seed=4711
 
-Every step has a seed of its own, so it does much the same when others are left out.
+Every step has its own seed, so it behaves much the same when other steps are removed.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -18,14 +18,14 @@ Arguments = Mapping[str, int | str]
 
 @dataclass(frozen=True)
 class Setup:
-    """The installation at the start.
+    """The simulated deployment at the start of a history.
 
     Attributes:
-        nodes: how many processes run. One process alone has no etcd.
-        readers: how many of them have the targets `read` and `backend` only; the
-            others then have `write`.
-        zones: 0 without zone awareness.
-        store: `bucket`, or `directory` for the disk of a single process.
+        nodes: how many processes run. A single process runs without etcd.
+        readers: how many nodes run only the targets `read` and `backend`. If this is
+            not 0, the other nodes run only `write`.
+        zones: the number of availability zones; 0 disables zone awareness.
+        store: `bucket`, or `directory` if a single process keeps packs on its own disk.
         jitter_us: the typical delay before a thread runs.
         settings: keys and values as for `--set`.
         thresholds: values for constants of `loki_py`, by module and name.
@@ -66,7 +66,8 @@ class Step:
     """An operation or a fault.
 
     Attributes:
-        then_ms: when the next step begins; at -1, once this one has ended.
+        then_ms: the delay from this step's start until the next step starts; -1 waits
+            for this step to end.
     """
 
     name: str
@@ -94,9 +95,10 @@ class History:
 
 
 def parse_history(text: str, check: Callable[[Step], None] = lambda _: None) -> History:
-    """Return the history; `#` begins a comment.
+    """Parse the text form of a history; `#` begins a comment.
 
-    Raises: ValueError, with the number of the line; also if `check` does.
+    Raises: ValueError with the line number, if a line is invalid or `check` rejects a
+    step.
     """
     setups, settings, thresholds, steps = [], {}, {}, []
     for number, line in enumerate(text.splitlines(), start=1):

@@ -1,4 +1,4 @@
-"""The end of every run: left alone, the store must finish its work in bounded time."""
+"""The final check of a run: the store must finish its background work unaided."""
 
 import random
 from collections import Counter
@@ -15,11 +15,14 @@ from simulation.world import Violation, World
 TEMPORARY = ("flush", "compactor", "chunks/.unfinished")
 
 ROUND_HOURS, ROUND_S, ROUNDS_MAX = 13, 6.0, 40
-"""Housekeeping gets this many rounds, each a time skip and some seconds of work."""
+"""The time allowed for background work, in at most `ROUNDS_MAX` rounds.
+
+Each round skips `ROUND_HOURS` hours, then lets the servers run for `ROUND_S` seconds.
+"""
 
 
 def finish(world: World) -> None:
-    """Let time pass until all that is due is flushed, merged and deleted."""
+    """Let time pass until all pending flushes, merges and deletions are done."""
     rng = random.Random(world.setup.seed)
     for node in world.members():
         if node.disk.has_failed:  # docs/deletion.md: only a restart removes leftovers
@@ -43,13 +46,16 @@ def finish(world: World) -> None:
 
 
 def _temporary_files(world: World) -> list[Path]:
-    """They are compressed, so `World.on_disks` would not find deleted lines in them."""
+    """Return the temporary files on all nodes; none may remain at the end.
+
+    They are compressed, so `World.on_disks` would not find deleted lines in them.
+    """
     folders = (node.data / name for node in world.members() for name in TEMPORARY)
     return [path for each in folders for path in each.rglob("*") if path.is_file()]
 
 
 def _leftovers(world: World, tenant: TenantModel, expired_ns: int) -> str:
-    """Return what is still to do for a tenant; "" if nothing."""
+    """Describe the store's unfinished background work for a tenant; "" if none."""
     contents = world.reader.contents(tenant.name)
     rows = contents.rows(contents.packs)
     if foreign := [row for row in rows if row not in tenant.sent]:

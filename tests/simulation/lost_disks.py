@@ -1,4 +1,4 @@
-"""Disks that are lost, missing or restored, each handled as the documentation says."""
+"""Steps that lose, unmount or restore disks, following the documented procedures."""
 
 import contextlib
 import os
@@ -22,8 +22,8 @@ class DiskBackup:
     """The files of a backup, by path.
 
     Attributes:
-        safe, etcd_faults: each tenant's safe entries, and the number of etcd faults,
-            when the copy began.
+        safe: each tenant's `TenantModel.safe` entries when the copy began.
+        etcd_faults: the number of etcd faults before the copy began.
     """
 
     safe: dict[str, set]
@@ -33,7 +33,7 @@ class DiskBackup:
 
 @step(1.5, node=NODES, how=ENDINGS, seconds=(0, 0, 20))
 def lose_disk(world, _rng, *, node, how, seconds=0):
-    """The node returns with an empty disk."""
+    """Take a node down, and restart it with an empty disk."""
     chosen = world.member(node, "ingester")
     with chosen.reserved():
         _take_down(world, chosen, how)
@@ -46,7 +46,7 @@ def lose_disk(world, _rng, *, node, how, seconds=0):
 
 @step(0.5, share=0.3, fits=in_cluster, node=NODES)
 def forget_node(world, _rng, *, node):
-    """The node and its disk are lost permanently."""
+    """Lose a node and its disk permanently, and remove the node from the ring."""
     chosen = world.member(node, "ingester")
     if not can_spare(world, chosen):
         raise NotPossible
@@ -118,7 +118,7 @@ def _stop_cleanly(node: Node) -> None:
 
 @step(1.5, share=0.3, node=NODES)
 def back_up_disk(world, rng, *, node):
-    """Copy the parts of a data directory in order, while the store runs."""
+    """Back up a data directory while the store runs: WAL, block files, then packs."""
     chosen = world.member(node, "ingester")
     safe = {name: set(each.safe) for name, each in world.tenants.items()}
     backup = DiskBackup(safe, _etcd_faults_of(world))
@@ -133,7 +133,7 @@ def back_up_disk(world, rng, *, node):
 
 @step(1, share=1, follows="back_up_disk", node=NODES, how=ENDINGS)
 def restore_disk(world, _rng, *, node, how):
-    """End a node that has a backup, put that back, and start it."""
+    """Stop a node that has a backup, restore the backup, and restart the node."""
     backed_up = [each for each in world.members() if each.backup is not None]
     if not backed_up:
         raise NotPossible
@@ -153,7 +153,8 @@ def restore_disk(world, _rng, *, node, how):
             _note_restored_process(world, chosen.backup)
             return
         world.note_lost_disk(chosen)
-        # docs/operations.md, "Known limitations": such a copy looks like the original.
+        # The cluster cannot tell a very recent backup, or one followed by etcd faults,
+        # from the original disk; see "Known limitations" in docs/operations.md.
         if is_recent or _etcd_faults_of(world) > chosen.backup.etcd_faults:
             _forget(world, chosen)
 
@@ -184,16 +185,17 @@ def _parts_of(world: World) -> tuple[str, ...]:
 
 
 def _take_down(world: World, node: Node, how: str) -> None:
-    """End the server, and its merge process too."""
+    """Shut down or kill the node's server, and also end its merge process."""
     world.disturb()
     node.end(how)
     node.end("stop")
+    # Wait for running pushes, or the model would record them after the disk is lost.
     while world.pushes_count and not world.setup.is_cluster:
-        SCHEDULER.sleep(0.01)  # or the model would record a push after its loss
+        SCHEDULER.sleep(0.01)
 
 
 def _forget(world: World, node: Node) -> None:
-    """Repeat the request until a node confirms it."""
+    """Ask the ring to forget the node, and retry until that succeeds."""
     while True:
         others = [each for each in world.members() if each.is_ready]
         if others:
@@ -208,7 +210,10 @@ def _forget(world: World, node: Node) -> None:
 
 
 def _note_other_directory(world: World) -> None:
-    """The object store, with the delete requests, was lost or replaced."""
+    """Update the model after the object store directory was lost or replaced.
+
+    That directory also holds the delete requests, so their state is now unknown.
+    """
     world.foreign.intersection_update(world.objects.list(""))
     for tenant in world.tenants.values():
         with tenant.changing():

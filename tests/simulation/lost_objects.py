@@ -1,4 +1,7 @@
-"""Backups and accidents of the object store, each handled as the documentation says."""
+"""Steps that back up, restore or damage the object store.
+
+Backup, restore and repair follow the documented procedures.
+"""
 
 from simulation.buckets import BucketReader
 from simulation.deletions import cancel_request
@@ -36,7 +39,7 @@ def back_up_objects(world, _rng):
     tenant=("large", *TENANTS),
 )
 def restore_objects(world, rng, *, tenant):
-    """Follow docs/compaction.md, "Restore from a backup"."""
+    """Restore a tenant's objects as in docs/compaction.md, "Restore from a backup"."""
     model, keys = world.tenants[tenant], list(world.backup.list(f"{tenant}/"))
     if not keys:
         raise NotPossible
@@ -104,7 +107,7 @@ def lose_index_file(world, rng, *, tenant):
 
 @step(0.5, share=0.2, tenant=TENANTS)
 def put_foreign_object(world, rng, *, tenant):
-    """Put an object into the bucket that the store must leave alone."""
+    """Put an unrelated object into the bucket; the store must not delete it."""
     key = rng.choice(FOREIGN_KEYS).format(tenant=tenant)
     world.reader.ignored.add(key)
     world.foreign.add(key)

@@ -1,8 +1,9 @@
-"""What a tenant's queries must and may return. Plain sets; no I/O.
+"""The model of which entries a tenant's queries must and may return; it does no I/O.
 
-An entry *may* be returned once it was sent, and *must* be once it was acknowledged. A
-rule (a delete request, retention, a size limit) lifts the *must* while any process may
-be applying it, and the *may* while every process certainly applies it.
+An entry *may* be returned once it was sent, and *must* be returned once it was
+acknowledged. A rule (a delete request, retention or a size limit) hides entries. A
+hidden entry is optional while any process might apply the rule, and forbidden while
+every process certainly applies it.
 """
 
 import contextlib
@@ -16,20 +17,22 @@ from simulation.entries import DAY_NS, HOUR_NS, Entry, Row
 from simulation.queries import Filter
 
 SPARED_AFTER_S = 15
-"""A line that is pushed this long after a rule was lifted is safe from it."""
+"""How long after a rule is lifted it may still destroy newly pushed lines."""
 
 
 @dataclass(eq=False, kw_only=True)
 class Rule(ABC):
-    """Hides entries.
+    """Something that hides entries from queries, such as a delete request.
 
     Attributes:
-        since_s: the monotonic time at which it was made.
-        is_certain: every process applies it.
-        ended_s: when it was lifted; a compactor may have to bring entries back.
-        spared: entries that were pushed well after that, which it cannot destroy.
-        destroys: whether entries may be permanently deleted once it has been in force
-            for the delete delay.
+        since_s: the monotonic time at which the rule was created.
+        is_certain: whether every process is known to apply the rule.
+        ended_s: when the rule was lifted. Its entries may stay hidden until a compactor
+            brings them back.
+        spared: entries that the rule cannot destroy, because they were pushed well
+            after `ended_s`.
+        destroys: whether entries may be permanently deleted once the rule has been in
+            force for the delete delay.
     """
 
     since_s: float
@@ -44,16 +47,17 @@ class Rule(ABC):
 
     @abstractmethod
     def hidden(self, sent: Iterable[Entry], now_ns: int) -> set[Entry]:
-        """Return the entries that it hides at the time `now_ns`."""
+        """Return the entries that the rule hides at the time `now_ns`."""
 
 
 @dataclass(eq=False)
 class DeleteRequest(Rule):
-    """Both ends of its range are included.
+    """A delete request; its time range includes both `start_ns` and `end_ns`.
 
     Attributes:
-        id: "" while it is not known whether the request was stored.
-        is_in_doubt: whether only the list of requests can say if it is in force.
+        id: the store's id for the request; "" until it is known to be stored.
+        is_in_doubt: whether it is unknown if the request is in force; the store's list
+            of delete requests settles that.
         earlier: matched entries that were stored before the request and neither pushed
             nor restored since. Empty if the request was made during a fault or a push.
     """
@@ -80,7 +84,10 @@ class DeleteRequest(Rule):
 
 @dataclass(eq=False)
 class Retention(Rule):
-    """0 is no limit; `jobs_hours` is another period for the service `jobs`."""
+    """A retention period, where 0 is unlimited.
+
+    Unless `jobs_hours` is 0, it replaces `hours` for the service `jobs`.
+    """
 
     hours: int = 0
     jobs_hours: int = 0
@@ -109,7 +116,10 @@ class Retention(Rule):
 
 @dataclass(eq=False)
 class SizeLimit(Rule):
-    """May hide all but the newest day; never certain, since sizes are not modelled."""
+    """A size limit, which may hide every day except the newest.
+
+    `is_certain` is never set, because the model does not track sizes.
+    """
 
     size_bytes: int
 
@@ -120,7 +130,7 @@ class SizeLimit(Rule):
 
 @dataclass(eq=False)
 class Absence(Rule):
-    """Entries that the documentation says are absent for a while, without a warning."""
+    """Entries that may be missing for a while without a warning, as documented."""
 
     entries: set[Entry]
     destroys: bool = field(default=False, kw_only=True)
@@ -131,10 +141,12 @@ class Absence(Rule):
 
 @dataclass(eq=False)
 class Bounds:
-    """The entries that a response must and may have, at any time during its request.
+    """The entries that a response must contain, and those that it may contain.
+
+    The bounds allow for every state of the model while the request was running.
 
     Attributes:
-        at_risk: may be missing if the response warns of that.
+        at_risk: entries that may be missing if the response has a warning.
     """
 
     must: set[Entry]
@@ -153,12 +165,14 @@ class TenantModel:
 
     Attributes:
         clocks_ns: returns the earliest and the latest time that a process may be using.
-        sent: the entries by row, in the order of their first push.
-        safe: acknowledged, and neither destroyed by a rule nor given up after a loss.
+        sent: all pushed entries, keyed by their `Row`, in order of first push.
+        safe: acknowledged entries that no rule has destroyed and that were not written
+            off after a disk loss.
         at_risk: entries that were sent before more disks were lost than is tolerated.
-        unflushed_at_loss: the entries at risk that may be lost permanently. The others
-            may be missing until every querier has listed their flush.
-        lifted: delete requests that a restored directory would bring back.
+        unflushed_at_loss: the `at_risk` entries that may be lost permanently. The other
+            `at_risk` entries were flushed, and may be missing only until every querier
+            has listed the bucket again.
+        lifted: ended delete requests, which restoring a data directory would revive.
     """
 
     name: str
@@ -202,7 +216,7 @@ class TenantModel:
             rule.is_certain, rule.ended_s = False, now_s
 
     def forget(self, rule: Rule, *, has_destroyed: bool) -> None:
-        """Drop a rule that no process applies, and whose merges are undone."""
+        """Drop a rule once no process applies it and its merges have been undone."""
         with self.changing():
             self.rules.remove(rule)
             if has_destroyed:
@@ -223,7 +237,7 @@ class TenantModel:
 
     @contextlib.contextmanager
     def observed(self) -> Iterator[Bounds]:
-        """Yield bounds that, after the block, hold for its whole duration."""
+        """Yield bounds that, on exit, cover all model states during the block."""
         self._observed.append(bounds := self.bounds())
         try:
             yield bounds
@@ -233,7 +247,10 @@ class TenantModel:
 
     @contextlib.contextmanager
     def changing(self) -> Iterator[None]:
-        """Wrap every change except a push in this, to widen running queries' bounds."""
+        """Widen the bounds of running queries to cover the states around a change.
+
+        Every change to the model except a push must be made inside this context.
+        """
         self._widen()
         yield
         self._widen()

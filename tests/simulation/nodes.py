@@ -12,7 +12,7 @@ from simulation.steps import NotPossible
 from loki_py.config.schema import Config
 
 RESTART_S = 3.0
-"""How long the supervisor waits after a server has ended by itself."""
+"""How long the supervisor waits before restarting a server that exited by itself."""
 
 ENDINGS = ("stop", "kill", "power")
 """How a server ends: by SIGTERM, by SIGKILL, or by a power cut."""
@@ -22,7 +22,7 @@ class Node:
     """One machine.
 
     Attributes:
-        is_member: whether it belongs to the installation now.
+        is_member: whether the node currently belongs to the deployment.
         skew_ns: by how much its clock is ahead.
         backup: a `lost_disks.DiskBackup`, if one was made.
         factor: the replication factor that its server was started with.
@@ -80,7 +80,10 @@ class Node:
 
     @contextlib.contextmanager
     def reserved(self) -> Iterator[None]:
-        """Lock out the supervisor and other steps. Raises: NotPossible."""
+        """Keep the supervisor and other steps away from this node during the block.
+
+        Raises: NotPossible if the node is already reserved.
+        """
         if self.is_reserved:
             raise NotPossible
         self.is_reserved = True
@@ -104,7 +107,7 @@ class Node:
         return self._changed.wait_for(lambda: not self.is_running, timeout_s)
 
     def end(self, how: str) -> None:
-        """End the server in one of the ENDINGS, and wait for that."""
+        """End the server and wait until it is gone; `how` is one of ENDINGS."""
         if how == "stop" and self.is_running:
             self.server.terminate()
             self.wait_for_end()
@@ -113,7 +116,10 @@ class Node:
             self.disk.cut_power(SCHEDULER.rng.choice((0, 0.5, 0.9)))
 
     def crash_at(self, writes: int, how: str = "kill", kind: str = "") -> None:
-        """End the server at its nth write from now, of a kind or any; 0 for never."""
+        """Make the server crash at its nth write from now; 0 cancels the crash.
+
+        If `kind` is given, only writes of that kind count.
+        """
         self._crash_in, self._crash_how, self._crash_kind = writes, how, kind
 
     def _kill(self, how: str) -> None:
@@ -121,7 +127,8 @@ class Node:
             self._around.network.unpowered.add(self.name)
         if self.server is not None:
             SCHEDULER.kill(self.server.process)
-            # A merge process notices the death of its parent only after its job.
+            # A merge process may outlive a killed parent: it notices the parent's death
+            # only after finishing its job.
             if how != "kill" or SCHEDULER.rng.random() < 0.5:
                 for process in (*self._children, *self.server.children):
                     SCHEDULER.kill(process)

@@ -36,7 +36,7 @@ PUSH, BACKFILL = "/loki/api/v1/push", "/loki/api/v1/backfill"
 QUERY_RANGE, SERIES = "/loki/api/v1/query_range", "/loki/api/v1/series"
 
 LINES_MAX = {"large": 4_000, "small": 400, "tiny": 20}
-"""The number of lines after which a tenant pushes only single lines in a history."""
+"""Each tenant's line budget in a history; beyond it, its pushes have a single line."""
 
 DASHBOARD_DAYS = 12
 RETRY_S = 2.0
@@ -70,7 +70,7 @@ OPTIMIZATIONS = {
     retries=(0, 3, 3),
 )
 def push(world, rng, *, node, tenant, lines, age_hours=0, retries=0):
-    """Push new lines of up to three services, that many hours old."""
+    """Push new lines of up to three services, with timestamps `age_hours` ago."""
     lines = 1 if tenant == "tiny" else lines
     services = rng.sample(SERVICES, rng.randint(1, 3))
     entries = _new_entries(world, rng, tenant, services, lines, age_hours)
@@ -79,7 +79,7 @@ def push(world, rng, *, node, tenant, lines, age_hours=0, retries=0):
 
 @step(8, share=0.8, node=NODES, clients=(2, 5, 14), retries=(0, 3), idle_s=(0, 1))
 def push_at_once(world, rng, *, node, clients, retries, idle_s=0):
-    """Clients of several tenants push at the same moment, so that they form groups."""
+    """Push from several tenants at once, so that the distributor groups the pushes."""
     world.serving(node, "distributor")
     left, finished = [clients], Signal()
 
@@ -113,7 +113,7 @@ def backfill(world, rng, *, node, tenant, lines, age_hours):
 
 @step(3, node=NODES, tenant=TENANTS, lines=(1, 10, 100))
 def push_again(world, rng, *, node, tenant, lines):
-    """Repeat entries, as a late retry or a second import does; also deleted ones."""
+    """Resend entries, even deleted ones, as a late retry or a second import would."""
     sent = list(world.tenants[tenant].sent.values())
     if not sent:
         raise NotPossible
@@ -154,7 +154,10 @@ def abandon_query(world, rng, *, node, tenant, after_ms):
 
 @step(1.5, node=NODES, tenant=TENANTS, seconds=(5, 20))
 def tail(world, _rng, *, node, tenant, seconds):
-    """No line is invented or repeated; without faults none is missing either."""
+    """Tail a tenant; check that no line is invented, repeated or missing.
+
+    Lines may be missing only if a fault occurred.
+    """
     model, server = world.tenants[tenant], world.serving(node, "querier").server
     params = {"query": EVERYTHING.text, "start": SCHEDULER.true_ns(), "limit": 1}
     repeats = world.reached["nodes: request repeated"]
@@ -204,10 +207,11 @@ def send(
     retries: int,
     idle_s: int = 0,
 ) -> None:
-    """Push to that node, and after a failure to the next.
+    """Push to node `number`; each retry after a failure goes to the next node.
 
     Args:
-        idle_s: how long the connection was idle; its push then waits longer for others.
+        idle_s: how long the connection was idle before the push. After an idle period,
+            the distributor waits longer to group the push with other pushes.
     """
     body, is_new = push_body(entries), not tenant.sendings[entries[0]]
     for attempt in range(retries + 1):

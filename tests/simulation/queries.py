@@ -1,6 +1,6 @@
 """LogQL queries, each with plain Python that checks its result.
 
-A result is right if it has all entries that it `must`, and only those that it `may`.
+A result is correct if it contains every entry in `must`, and none outside `may`.
 """
 
 import json
@@ -27,7 +27,7 @@ class Filter:
     """A selector and its stages.
 
     Attributes:
-        parser: the parser among the stages, if any.
+        parser: the name of the pipeline's parser stage; "" if there is none.
     """
 
     text: str
@@ -48,7 +48,7 @@ class Filter:
         return Filter(f"{self.text} | {parser}", self.matches, parser)
 
     def parsed_by_both(self, parser: str) -> "Filter":
-        """Add Logs Drilldown's stages, for lines that are in the format of `parser`."""
+        """Add `| json | logfmt` like Logs Drilldown; `parser` is the lines' format."""
         text = f"{self.text} | json | logfmt | drop __error__, __error_details__"
         return Filter(text, self.matches, parser)
 
@@ -70,7 +70,7 @@ def selector(name: str, value: str) -> Filter:
 
 
 def random_filter(rng: random.Random, sample: Entry) -> Filter:
-    """Return a filter; most of them match `sample`."""
+    """Return a random filter, which usually matches `sample`."""
     service = sample.labels["service_name"]
     found = rng.choice(
         (
@@ -114,7 +114,11 @@ class LogQuery:
         return {"query": self.filter.text, "direction": self.direction, **span}
 
     def difference(self, result: list, must: set[Entry], may: set[Entry]) -> str:
-        """Return what is wrong with a result; entries of one timestamp may tie."""
+        """Describe what is wrong with a result; "" if it is correct.
+
+        If the limit falls among entries with equal timestamps, any of them may be
+        returned.
+        """
         found = rows_of(result)
         distinct = set(found)
         if len(distinct) < len(found):
@@ -141,7 +145,7 @@ class LogQuery:
 
 
 def rows_of(result: list) -> list[Row]:
-    """Return the entries of a result whose labels are categorized."""
+    """Return the entries of a result in the `categorize-labels` encoding."""
     rows = []
     for stream in result:
         labels = tuple(sorted(stream["stream"].items()))
@@ -167,7 +171,7 @@ UNWRAPPING = ("sum_over_time", "max_over_time")
 
 @dataclass(frozen=True)
 class MetricQuery:
-    """An aggregation by some labels; start and end are multiples of the step."""
+    """A metric query grouped by labels; start and end are multiples of the step."""
 
     filter: Filter
     start_ns: int
@@ -191,7 +195,11 @@ class MetricQuery:
         return {"query": query, **span}
 
     def difference(self, result: list, must: set[Entry], may: set[Entry]) -> str:
-        """Return what is wrong with a result; more entries never lower a value."""
+        """Describe what is wrong with a result; "" if it is correct.
+
+        More entries never lower a value, so each value must lie between the values
+        computed from `must` and from `may`.
+        """
         found = {
             (tuple(sorted(series["metric"].items())), at_s * SECOND_NS): float(value)
             for series in result
@@ -225,7 +233,7 @@ class MetricQuery:
 
 @dataclass(frozen=True)
 class SeriesQuery:
-    """All streams; the time range must cover all entries."""
+    """A series query for all streams; its time range must cover all entries."""
 
     start_ns: int
     end_ns: int
@@ -247,7 +255,7 @@ Query = LogQuery | MetricQuery | SeriesQuery
 
 
 def dashboard(start_ns: int, end_ns: int) -> list[Query]:
-    """Return queries that are repeated, so that stale cached results would show."""
+    """Return a fixed set of queries; repeating them exposes stale cached results."""
     webs, apis = selector("service_name", "web"), selector("service_name", "api")
     web, api = webs.parsed("logfmt"), apis.parsed("json")
     either = EVERYTHING.then(
@@ -266,7 +274,7 @@ def dashboard(start_ns: int, end_ns: int) -> list[Query]:
 
 
 def random_query(rng: random.Random, sample: Entry) -> Query:
-    """Return a query over the time around an entry."""
+    """Return a random query whose time range contains `sample`."""
     filter_ = random_filter(rng, sample)
     lengths_ns = (0, 1, 7 * MINUTE_NS, 3 * HOUR_NS, 3 * DAY_NS, 3 * DAY_NS)
     start_ns = sample.timestamp_ns - rng.choice(lengths_ns)

@@ -11,16 +11,16 @@ from simulation.steps import NODES, step
 from simulation.world import Violation, World
 
 RECOVERY_S_MAX = 600
-"""The deadline for running steps to end, and again for readiness and all repairs."""
+"""The timeout for running steps to end, and then for the store to become healthy."""
 
 POLL_S, LOOK_S = 2.0, 5.0
 INDEX_S = 31.0
-"""docs/compaction.md: by then every process has listed the bucket again."""
+"""The time within which every process relists the bucket; see docs/compaction.md."""
 
 
 @step(3, share=1, is_exclusive=True)
 def recover(world, rng):
-    """End all faults, wait until the store is healthy, and use every node."""
+    """End all faults, wait until the store is healthy, and test pushes and queries."""
     heal(world)
     for tenant in world.tenants.values():
         _check_processed(world, tenant, compare_requests(world, tenant))
@@ -57,7 +57,7 @@ def heal(world: World) -> None:
 
 
 def note_calm(world: World) -> None:
-    """Notice if the store has recovered by itself, so that failures count again."""
+    """Detect that the store has recovered unaided; requests must then succeed again."""
     world.disturbers = [fiber for fiber in world.disturbers if not fiber.is_done]
     if world.is_calm or world.disturbers or SCHEDULER.now_s < world.quiet_s:
         return
@@ -74,7 +74,7 @@ def _note_healthy(world: World) -> None:
 
 
 def run_compactors(world: World) -> None:
-    """Run a round on every compactor, as an operator who accepts its holds."""
+    """Run compaction on every compactor, confirming deletions that it holds back."""
     _wait_for("the compactors do not agree", lambda: _problem_of_compactors(world))
     for node in world.members("compactor"):
         done = world.request(node, "POST", "/compactor/run").json()
@@ -104,7 +104,7 @@ def _wait_for(failure: str, problem_of: Callable[[], str]) -> None:
 
 
 def _problem_of(world: World) -> str:
-    """Return why an operator would not call the store healthy; "" if it is."""
+    """Return the reason why the store is unhealthy; "" if it is healthy."""
     if SCHEDULER.now_s < world.quiet_s:
         return "the last fault may still have effects"
     members = world.members()
@@ -136,7 +136,10 @@ def _problem_of_compactors(world: World) -> str:
 
 
 def _forget_ended_rules(world: World) -> None:
-    """Undo the merges of lifted rules; their entries must then be visible again."""
+    """Have compactors undo the merges of lifted rules, and drop those rules.
+
+    Entries that the rules hid but did not destroy must then be visible again.
+    """
     tenants = world.tenants.values()
     ended = [(each, rule) for each in tenants for rule in each.rules if rule.has_ended]
     if not ended:
@@ -148,7 +151,7 @@ def _forget_ended_rules(world: World) -> None:
         wait_for_index(world)
     for tenant, rule in ended:
         is_ripe = (undone_s - rule.since_s) * 1e9 >= world.config.compactor.grace_ns
-        if isinstance(rule, DeleteRequest):  # once processed, no delay applies
+        if isinstance(rule, DeleteRequest):  # processing skips the delete delay
             is_ripe = bool(rule.id) and (is_ripe or was_processed(world, tenant, rule))
         tenant.forget(rule, has_destroyed=rule.destroys and is_ripe)
 
@@ -169,7 +172,7 @@ def _accept_losses(world: World) -> None:
 
 
 def _check_processed(world: World, tenant: TenantModel, processed: list) -> None:
-    """The lines of a processed request are in no live file."""
+    """Check that no live file still has the lines of a processed delete request."""
     earlier = set().union(*(request.earlier for request in processed))
     if earlier:
         world.reach("processed delete request checked")

@@ -1,7 +1,8 @@
 """Run one history, in a forked process.
 
-This way no cache or constant carries over to the next run, and killed servers need no
-cleanup. A run disables garbage collection, which would execute their `finally` blocks.
+Forking keeps caches and patched constants from carrying over to the next run, and
+killed servers need no cleanup. Garbage collection is disabled during a run, because it
+would execute the `finally` blocks of killed servers.
 """
 
 import contextlib
@@ -41,17 +42,20 @@ from loki_py.errors import CorruptData, LokiError
 
 FIRST_DAY_NS = 1_749_513_600 * SECOND_NS  # 2025-06-10
 STEP_S_MAX = 2.0
-"""How long the next step waits for the end of one that is not exclusive."""
+"""The longest time that the next step waits for a non-exclusive step to end."""
 
 REAL_S_MAX = 300
-"""A run that takes more real time than this is assumed to hang."""
+"""The real-time limit of a run; a run that takes longer is assumed to hang."""
 
 PRELOADED = ("loki_py.app.cluster", "loki_py.app.routes", "anyio._backends._asyncio")
 """Modules that servers import lazily."""
 
 MEMORY_FOLDER = Path("/dev/shm")
 FORESEEN = (LokiError, OSError, grpc.aio.AioRpcError, Broken)
-"""Any other exception that ends a task, or is logged, is a bug. So is `CorruptData`."""
+"""The exception types that faults may cause.
+
+Any other exception that ends a task or is logged is a bug, and so is `CorruptData`.
+"""
 
 EVENTS = {
     "WAL replayed": "WAL replayed",
@@ -62,7 +66,7 @@ EVENTS = {
     "day is over a size limit, and hidden until it is removed": "day over a size limit",
     "pack had no index file, and was indexed again": "pack indexed again",
 }
-"""Log messages of the store that count as reached."""
+"""Maps log messages of the store to the coverage items that they count for."""
 
 
 @dataclass
@@ -70,10 +74,10 @@ class Outcome:
     """The result of running a history.
 
     Attributes:
-        failure: "" if the store kept its promises.
-        steps_begun: how many steps of the history had begun at the end.
+        failure: what went wrong; "" if every check passed.
+        steps_begun: how many steps of the history had begun when the run ended.
         is_late: whether the failure came after all steps had ended.
-        digest: of the history and of all that happened.
+        digest: a hash of the history, its trace and the kind of failure.
     """
 
     failure: str = ""
@@ -107,7 +111,7 @@ class Options:
 
 
 class Run:
-    """The operator of a run, and the reader of its logs."""
+    """Executes the steps of a history, and inspects the servers' logs."""
 
     def __init__(self, history: History, folder: Path, options: Options) -> None:
         self.outcome = Outcome()
@@ -172,7 +176,7 @@ class _Work:
 
     def __call__(self) -> None:
         step, name = self.step, f"step: {self.step.name}"
-        # Two steps with one seed must not make the same entries.
+        # Different steps with the same seed must not generate the same entries.
         rng = random.Random(f"{step.seed} {step.name} {step.arguments}")
         self.world.reached[name] += 1
         try:
@@ -202,7 +206,8 @@ def prepare() -> None:
         importlib.import_module(name)
     for path in THRESHOLDS:
         constant_of(path)
-    parse_config("")  # as reading a history does, which must make no difference
+    # Reading a history file parses a config, so do the same when running from seeds.
+    parse_config("")
     compiled()
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
@@ -249,7 +254,8 @@ def _run_here(history: History, folder: str, options: Options) -> Outcome:
     SCHEDULER.jitter_s = setup.jitter_us / 1e6
     SCHEDULER.rng.seed(setup.seed)
     random.seed(setup.seed)
-    scheduler.SCHEDULER.__init__(lambda: SCHEDULER.now_s)  # it has read the real clock
+    # Reset the store's own scheduler, which has already read the real clock.
+    scheduler.SCHEDULER.__init__(lambda: SCHEDULER.now_s)
     state = Run(history, Path(folder), options)
     structlog.configure(processors=[state.on_event], cache_logger_on_first_use=True)
     SCHEDULER.run(Process("operator"), state.main)

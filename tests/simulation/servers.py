@@ -28,12 +28,12 @@ from loki_py.config.schema import Config
 from loki_py.errors import LokiError, NotReady, Unavailable
 
 NO_RESPONSE, BROKEN_OFF = 0, -1
-"""The status before the response begins, and once it has ended unfinished."""
+"""Placeholder statuses for a response that has not begun, and for an aborted one."""
 
 
 @dataclass(frozen=True)
 class Surroundings:
-    """What all processes share.
+    """The simulated services that all processes share.
 
     Attributes:
         on_error: called with each exception that ends a task or a callback.
@@ -47,7 +47,7 @@ class Surroundings:
 
 @dataclass
 class Response:
-    """An HTTP response, or all that a websocket has received."""
+    """An HTTP response, or the frames that a websocket has received."""
 
     status: int = NO_RESPONSE
     headers: dict[str, str] = field(default_factory=dict)
@@ -89,7 +89,9 @@ class Response:
 
 
 class Server:
-    """A process with the life cycle of `app/serve.py`; also its own `Environment`.
+    """A simulated server process, with the life cycle of `app/serve.py`.
+
+    It also implements the `Environment` that the production wiring is given.
 
     Attributes:
         children: its merge processes.
@@ -106,13 +108,14 @@ class Server:
         self.has_stopped_cleanly = False
         self._config, self._around = config, around
         self._wired = None
-        self._requests: dict[asyncio.Task, asyncio.Event | None] = {}  # closes a tail
+        # The running requests; a tail's value is the event that closes its websocket.
+        self._requests: dict[asyncio.Task, asyncio.Event | None] = {}
         self._stopping = asyncio.Event()
         self._loop = Loop(process, around.on_error)
         self._loop.call_soon(self._loop.create_task, self._run())
         process.on_death.append(self.changed.notify)
 
-    # The environment.
+    # The `Environment` interface.
 
     def memory_bytes(self) -> int:
         return 4 << 30
@@ -136,7 +139,7 @@ class Server:
     def terminate(self) -> None:
         self._loop.call_soon_threadsafe(self._stopping.set)
 
-    # What clients do.
+    # The interface for clients.
 
     @property
     def is_listening(self) -> bool:
@@ -144,7 +147,7 @@ class Server:
 
     @property
     def is_ready(self) -> bool:
-        """What `/ready` would say."""
+        """Whether `/ready` would succeed."""
         wired = self._wired
         return (
             self.is_listening and bool(wired) and not wired.lifecycle.reason_not_ready()
@@ -161,14 +164,17 @@ class Server:
         return response
 
     def abandon(self, after_s: float, path: str, tenant: str, **params) -> Response:
-        """Send a GET, and close the connection after that time."""
+        """Send a GET, and close the connection after `after_s` seconds."""
         scope = _scope_of("http", path, tenant, params) | {"method": "GET"}
         with self._opened(scope, {"type": "http.request"}) as response:
             self.changed.wait_for(lambda: self._is_over(response), after_s)
         return response
 
     def websocket(self, path: str, tenant: str, **params):
-        """Return a context with a response that grows, with status 101 while open."""
+        """Return a context manager that opens a websocket and yields its `Response`.
+
+        The response collects the frames, and has status 101 while the socket is open.
+        """
         scope = _scope_of("websocket", path, tenant, params)
         return self._opened(scope, {"type": "websocket.connect"})
 

@@ -1,4 +1,4 @@
-"""Make a failing history short, by leaving out what the failure does not need."""
+"""Shrink a failing history by removing whatever is not needed to reproduce it."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -14,7 +14,10 @@ class _Shrinker:
         self._end_s = time.monotonic() + seconds
 
     def fails(self, history: History) -> bool:
-        """Take the history if it fails in the same way, up to its failure."""
+        """Run a candidate history; return whether it fails in the same way.
+
+        If so, it becomes the current history, without the steps after the failure.
+        """
         if time.monotonic() > self._end_s or not history.steps:
             return False
         outcome = run(history, Options(finishes=self.outcome.is_late))
@@ -57,7 +60,7 @@ class _Shrinker:
 def shrink(
     history: History, outcome: Outcome, seconds: float
 ) -> tuple[History, Outcome]:
-    """Return the shortest history found in that time with the same kind of failure."""
+    """Search for `seconds`; return the shortest history that fails in the same way."""
     shrinker = _Shrinker(history, outcome, seconds)
     shrinker.history = replace(history, steps=history.steps[: outcome.steps_begun])
     before = None

@@ -1,8 +1,8 @@
-"""The kinds of steps: each is a function, registered with the choices of its arguments.
+"""The registry of step kinds; each is a function with choices for its arguments.
 
-A function takes the world, a generator of random numbers and its arguments. It runs on
-a fiber of its own, beside the steps that follow, and raises `NotPossible` if the state
-of the world does not allow it.
+A step function takes the world, a random number generator and the step's arguments. It
+runs on its own fiber, concurrently with later steps. It raises `NotPossible` if the
+state of the world does not allow the step.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -15,11 +15,11 @@ TENANTS = ("large", "small", "tiny")
 NODES = range(NODES_MAX)
 
 ONLY_CHOICES = ("node", "taken_by", "factor")
-"""Numeric arguments that a written history must take from the listed choices."""
+"""Numeric arguments for which a history file may use only the registered choices."""
 
 
 class NotPossible(Exception):
-    """The step does nothing, and does not count."""
+    """The step cannot run in the current state; it is skipped and not counted."""
 
 
 @dataclass(frozen=True)
@@ -27,12 +27,12 @@ class Kind:
     """How steps of one name are drawn and run.
 
     Attributes:
-        weight: how often, relative to the others.
+        weight: how often this kind is drawn, relative to other kinds.
         share: the fraction of seeds that have such steps at all.
-        follows: a kind that this one requires; `share` then refers to that kind's
-            seeds.
-        fits: returns whether a setup can have them.
-        is_exclusive: no later step begins before it has ended.
+        follows: another kind that a seed must have in order to have this kind. `share`
+            is then a fraction of the seeds that have the other kind.
+        fits: returns whether this kind applies to a setup.
+        is_exclusive: whether later steps must wait until such a step has ended.
     """
 
     function: Callable[..., None]
@@ -65,7 +65,10 @@ def step(
 
 
 def usage_of(name: str) -> str:
-    """Return a step with the values that seeds choose; brackets show a default."""
+    """Return a step's usage line, listing the values that seeds choose from.
+
+    Optional arguments are in brackets, with their default.
+    """
     kind, words = KINDS[name], [name]
     parameters = signature(kind.function).parameters
     for key, choices in kind.choices.items():
@@ -76,7 +79,7 @@ def usage_of(name: str) -> str:
 
 
 def check_step(step: Step) -> None:
-    """Raise ValueError if there is no such kind, or it takes other arguments."""
+    """Raise ValueError if the step's name is unknown or its arguments are invalid."""
     if step.name not in KINDS:
         raise ValueError(f"unknown step {step.name!r}; --steps lists them")
     kind = KINDS[step.name]

@@ -1,7 +1,7 @@
 """The simulated network and disk behave like the real things.
 
-etcd and the bucket are the fakes of `tests/ring/kv` and `tests/storage`, whose contract
-tests run on them and on real servers.
+The simulated etcd and bucket are tested elsewhere: the contract tests in
+`tests/ring/kv` and `tests/storage` run against both these fakes and real servers.
 """
 
 import json
@@ -23,7 +23,7 @@ def observed(kind):
     return json.loads(subprocess.check_output(command, env=environment))
 
 
-def test_calls_succeed_and_fail_as_they_do_in_grpc():
+def test_simulated_grpc_calls_succeed_and_fail_like_real_grpc_calls():
     assert observed("simulated") == observed("real")
 
 
@@ -43,7 +43,7 @@ def files_of(disk):
     return {path.name: path.read_bytes() for path in disk.root.iterdir()}
 
 
-def test_power_cut_leaves_only_synced_names_and_synced_bytes(disk):
+def test_power_cut_keeps_only_synced_directory_entries_and_file_contents(disk):
     for name in ("both", "name", "bytes"):
         (disk.root / name).write_bytes(b"text")
         if name != "name":
@@ -68,7 +68,7 @@ def test_power_cut_undoes_a_rename_and_a_deletion_that_were_not_synced(disk):
     assert files_of(disk) == {"a": b"a", "b": b"b"}
 
 
-def test_power_cut_may_leave_any_part_of_an_append(disk):
+def test_power_cut_may_keep_any_prefix_of_an_unsynced_append(disk):
     path, found = disk.root / "log", set()
     for _ in range(40):
         path.write_bytes(b"ab")

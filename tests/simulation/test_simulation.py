@@ -1,4 +1,4 @@
-"""The store keeps its promises under the simulator, and the simulator can fail."""
+"""The store passes the simulator's checks, and the simulator detects injected bugs."""
 
 import json
 import re
@@ -29,7 +29,7 @@ def simulate(*arguments):
     return done.returncode, text, json.loads(summary)
 
 
-def test_two_minutes_of_fixed_seeds_find_nothing():
+def test_two_minutes_of_simulation_with_fixed_seeds_find_no_failure():
     status, text, summary = simulate("--seeds", "0-29", "--seconds", 120)
 
     assert (status, summary["failures"], text) == (0, 0, "")
@@ -38,7 +38,7 @@ def test_two_minutes_of_fixed_seeds_find_nothing():
 
 @pytest.mark.nightly
 @pytest.mark.timeout(3_600)
-def test_new_seeds_find_nothing_and_reach_everything():
+def test_new_seeds_find_no_failure_and_cover_every_step_and_fault():
     first = int(time.time())
 
     _, text, summary = simulate(
@@ -48,7 +48,7 @@ def test_new_seeds_find_nothing_and_reach_everything():
     assert (summary["failures"], text, summary["unreached"]) == (0, "", [])
 
 
-def test_histories_that_once_failed_pass():
+def test_saved_regression_histories_replay_without_failure():
     status, text, summary = simulate("--replay", *HISTORIES, "--shrink-seconds", 0)
 
     assert (status, text, summary["seeds"]) == (0, "", len(HISTORIES))
@@ -67,7 +67,7 @@ def test_replay_is_deterministic_across_interpreters_and_runs(tmp_path):
     assert twice == f"{once}\n{once}"
 
 
-def test_printed_history_of_a_seed_has_its_digest(tmp_path):
+def test_replaying_a_printed_history_gives_the_same_digest_as_its_seed(tmp_path):
     seed = next(n for n in range(99) if history_of(n).setup.nodes == 1)
     (path := tmp_path / "history.txt").write_text(str(history_of(seed)))
 
@@ -98,7 +98,7 @@ def test_failure_is_shrunk_to_a_history_that_fails_only_with_the_defect(tmp_path
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("defect", DEFECTS)
-def test_random_histories_find_a_defect_within_ten_minutes(defect):
+def test_random_histories_find_an_injected_defect_within_ten_minutes(defect):
     options = "--defect", defect, "--seconds", 600, "--shrink-seconds", 0
 
     status, text, summary = simulate("--seeds", "0-9999", *options)
@@ -137,7 +137,7 @@ def test_invalid_setting_is_a_usage_error(tmp_path, line):
     assert line.split()[1].partition("=")[0] in done.stderr
 
 
-def test_manual_names_every_step_and_defect_and_its_example_is_valid():
+def test_simulation_docs_list_every_step_and_defect_and_have_a_valid_example():
     page = (SCRIPT.parents[1] / "docs" / "simulation.md").read_text()
     example = page.partition("```text")[2].partition("```")[0]
 

@@ -24,10 +24,13 @@ from loki_py.config.schema import Config
 from loki_py.storage.filesystem import FilesystemStore
 
 DEFAULT_RETENTION_HOURS = 24
-"""Applies only while the overrides are empty."""
+"""The default retention, which applies only while the overrides file is empty."""
 
 TRUSTED_SKEW_NS = 2 * HOUR_NS
-"""docs/deletion.md: a compactor trusts a clock that is ahead by up to this much."""
+"""How far ahead a clock may be and still be trusted by a compactor.
+
+The figure is from docs/deletion.md.
+"""
 
 OUTAGE_S_MAX = 200
 
@@ -43,7 +46,7 @@ FIXED_SETTINGS = {
 
 
 class Violation(Exception):
-    """The store has broken a promise. The text before the colon names it."""
+    """The store violated a guarantee; the message up to the first colon says which."""
 
 
 class World:
@@ -53,20 +56,23 @@ class World:
         trace: what has happened, with its virtual time.
         reached: how often each step, fault and optimization took effect.
         factor: the replication factor that servers start with.
-        is_calm: no fault or restart since the last recovery, so nothing may fail.
+        is_calm: whether there was no fault or restart since the last recovery. While
+            this is true, no request may fail.
         disturbances: counts the faults and restarts.
-        is_healing: faults end now, whatever time they had left.
+        is_healing: whether a recovery is ending all faults early.
         disturbers: the fibers of steps that caused a fault or restart and may still
             run.
         quiet_s: when the last fault, with its delayed messages and back-offs, is over.
-        resumed_s: when a process last came out of a pause or a skip.
-        weakest_factor, lost_disks: since the store was last healthy.
-        lost_s: when more disks were last lost than is tolerated; None if responses
-            have no reason to warn.
+        resumed_s: when a process last resumed after a pause or a time skip.
+        weakest_factor: the lowest replication factor since the store was last healthy.
+        lost_disks: the nodes that lost a disk since the store was last healthy.
+        lost_s: the last time that disk losses exceeded what replication tolerates; None
+            if responses have no reason to warn.
         skew_span_ns: the furthest that clocks have been behind and ahead.
-        pushes_count: the pushes that are under way.
-        live_entries: entries that tails must have seen: pushed, not backfilled.
-        foreign: the keys of objects that are not the store's, and that must stay.
+        pushes_count: the number of pushes in flight.
+        live_entries: entries that were pushed rather than backfilled, so that an open
+            tail must show them.
+        foreign: the keys of objects that the store did not write and must not delete.
     """
 
     def __init__(self, setup: Setup, folder: Path, on_error: Callable) -> None:
@@ -121,7 +127,7 @@ class World:
 
     @cached_property
     def config(self) -> Config:
-        """For the settings that all nodes have in common."""
+        """The first node's config, for reading settings that all nodes share."""
         return self.config_of(self.nodes[0])
 
     def _own_settings(self, node: Node) -> dict[str, object]:
@@ -167,23 +173,23 @@ class World:
         return [node for node in found if not component or node.has(component)]
 
     def member(self, number: int, component: str = "") -> Node:
-        """Return that node, or the next one that is a member with the component."""
+        """Return the first member from node `number` on that runs the component."""
         return _from(number, self.members(component))
 
     def serving(self, number: int, component: str = "") -> Node:
-        """Like `member`, but among the ready nodes, or else the listening ones."""
+        """Like `member`, but pick a ready node, or else a listening node."""
         running = [n for n in self.members(component) if n.is_running]
         ready = [node for node in running if node.is_ready]
         return _from(number, ready or [n for n in running if n.server.is_listening])
 
     def wait_for_a_node(self) -> None:
-        """While all are down, further steps would do nothing."""
+        """Wait until some node runs, because steps do nothing while all are down."""
         end_s = SCHEDULER.now_s + OUTAGE_S_MAX
         while SCHEDULER.now_s < end_s and not any(n.is_running for n in self.nodes):
             SCHEDULER.sleep(0.1)
 
     def request(self, node: Node, method: str, path: str, *args, **options) -> Response:
-        """Send a request, which must not fail on our side if the world is calm."""
+        """Send a request; without a fault, a 5xx or missing response is a violation."""
         with self.watching() as was_calm:
             response = node.server.request(method, path, *args, **options)
             if was_calm() and (not response.is_whole or response.status >= 500):
@@ -205,7 +211,7 @@ class World:
         return fiber
 
     def last(self, seconds: float) -> None:
-        """Let a fault last this long, or until the world heals."""
+        """Wait while a fault lasts: for `seconds`, or until a recovery begins."""
         self.changed.wait_for(lambda: self.is_healing, seconds)
 
     def wait_unpaused(self, seconds: float) -> None:
@@ -233,7 +239,7 @@ class World:
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[Callable[[], bool]]:
-        """Yield a function that returns whether the world has been calm since now."""
+        """Yield a function that tells whether the block has been fault-free so far."""
         disturbances, was_calm = self.disturbances, self.is_calm
         yield lambda: was_calm and self.disturbances == disturbances
 
@@ -256,9 +262,13 @@ class World:
         return {entry for entry in entries if entry.id in ids}
 
     def note_lost_disk(self, node: Node) -> None:
-        """Apply docs/operations.md, "Lost disks"; a single process does not warn."""
+        """Update the model for a lost disk; see "Lost disks" in docs/operations.md.
+
+        A cluster warns about possible losses in its responses; a single process does
+        not.
+        """
         if node.name in self.lost_disks and self.setup.is_cluster:
-            self.lost_s = SCHEDULER.now_s  # it may warn, though nothing more is missing
+            self.lost_s = SCHEDULER.now_s  # responses may warn, but nothing new is lost
         self.lost_disks.add(node.name)
         if len(self.lost_disks) <= self.weakest_factor // 2:
             self.reach("disk lost within the tolerance")
@@ -274,12 +284,12 @@ class World:
                     tenant.safe -= unflushed
 
     def note_old_files(self) -> None:
-        """Note that restored files may contain the lines of processed requests."""
+        """Note that restored files may contain lines of processed delete requests."""
         for tenant in self.tenants.values():
             for request in tenant.rules_of(DeleteRequest):
                 request.earlier.clear()
 
-    # The record.
+    # Coverage and trace.
 
     def reach(self, what: str) -> None:
         self.reached[what] += 1

@@ -1,8 +1,8 @@
-"""A folder that fills up, fails, and loses what was not synced when its power is cut.
+"""A simulated disk that can fill up, fail, and lose unsynced data in a power cut.
 
-The files are real, because the store maps them and pyarrow opens them by name. A sync
+The files are real, because the store mmaps them and pyarrow opens them by name. A sync
 records only what POSIX guarantees: a file's content, or a folder's entries. Syncing a
-file or folder does not persist its own name.
+file or folder does not persist its entry in the parent folder.
 """
 
 import errno
@@ -23,10 +23,10 @@ _SOUND = 0.1, 0.0, 1.0
 
 @dataclass(eq=False)
 class _Inode:
-    """A file or folder; its open descriptor keeps its number from being reused.
+    """A file or folder, held open so that its inode number is not reused.
 
     Attributes:
-        content, entries: as of the last sync.
+        content, entries: the file's bytes or the folder's entries, as of the last sync.
     """
 
     descriptor: int
@@ -44,8 +44,8 @@ class Disk:
     Attributes:
         used_ratio: what `disk_usage` reports; at 1, operations that need space fail.
         error_ratio: the share of writes and syncs that fail with EIO.
-        has_failed: whether one ever did.
-        slowness: by which factor syncs take longer.
+        has_failed: whether any write or sync has ever failed with EIO.
+        slowness: the factor by which syncs are slowed down.
 
     Args:
         reached: called with the name of each fault that takes effect.
@@ -90,7 +90,7 @@ class Disk:
         os.utime(inode.descriptor, ns=(now_ns, now_ns))
 
     def sync_all(self) -> None:
-        """Make everything durable, as after an operator's work."""
+        """Make all files and folders durable, as if an operator had run `sync`."""
         for inode in self._inodes.values():
             os.close(inode.descriptor)
         self._inodes.clear()
@@ -100,7 +100,7 @@ class Disk:
             pending += inode.entries.values()
 
     def cut_power(self, survival_ratio: float) -> None:
-        """Replace the files by what a reboot finds. No process may be running.
+        """Reset the files to what survives a power cut. No process may be running.
 
         Args:
             survival_ratio: the probability that an unsynced change is on disk anyway,

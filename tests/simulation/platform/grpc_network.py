@@ -11,7 +11,10 @@ from simulation.platform.network import Broken, Call, Listener, Network
 
 @dataclass(frozen=True)
 class GrpcNetwork:
-    """A `cluster.transport.network.Network`; options and credentials have no effect."""
+    """A simulated `cluster.transport.network.Network`.
+
+    It ignores channel options and credentials.
+    """
 
     network: Network
 
@@ -24,7 +27,7 @@ class GrpcNetwork:
 
 @dataclass(frozen=True)
 class _Request:
-    """Also the handler's details and context, as gRPC calls them."""
+    """A request, which also acts as gRPC's `HandlerCallDetails` and server context."""
 
     method: str
     data: bytes
@@ -114,7 +117,7 @@ class Server:
 
     async def stop(self, grace: float | None) -> None:
         self._network.stop_listening(self._address, self._listener)
-        await asyncio.sleep(0)  # calls that were accepted get their tasks
+        await asyncio.sleep(0)  # let already accepted calls start their tasks
         if grace and (tasks := [*filter(None, self._listener.calls.values())]):
             await asyncio.wait(tasks, timeout=grace)
         self._listener.break_calls()

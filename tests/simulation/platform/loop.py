@@ -1,4 +1,4 @@
-"""An event loop on a fiber: asyncio's own, with the scheduler as its selector."""
+"""An asyncio event loop that runs on a fiber and waits in the simulator's scheduler."""
 
 import asyncio
 import itertools
@@ -9,17 +9,20 @@ from collections.abc import Callable, Coroutine
 from simulation.platform.scheduler import SCHEDULER, Process
 
 ITERATION_S = 2e-5
-"""The time that one iteration takes, so that a busy loop lets others run."""
+"""The virtual time that one loop iteration takes, so that a busy loop has to yield."""
 
 RETRIEVAL_S = 2.0
-"""A named task belongs to a service, which must retrieve its error within this time."""
+"""How long a service may take to retrieve the exception of a failed named task.
+
+Named tasks belong to services; an exception that nobody retrieves fails the run.
+"""
 
 SHORT_TASKS = ("compaction",)
-"""Named tasks that may fail after their caller has left."""
+"""Name prefixes of tasks that may fail unobserved, after their caller has gone."""
 
 
 class Task(asyncio.Task):
-    """Has a hash that is not its address, so sets of tasks have a repeatable order."""
+    """A task hashed by its sequence number, so that task sets iterate repeatably."""
 
     def __init__(self, work: Coroutine, *, loop: "Loop", **options: object) -> None:
         self._number = next(loop.task_numbers)
@@ -30,7 +33,7 @@ class Task(asyncio.Task):
 
 
 class Loop(asyncio.BaseEventLoop):
-    """Runs on a new fiber of the process, for as long as the process lives.
+    """An event loop that runs on its own fiber for as long as the process lives.
 
     Args:
         on_error: called with each exception that ends a task or a callback.
@@ -52,7 +55,7 @@ class Loop(asyncio.BaseEventLoop):
         return SCHEDULER.now_s
 
     def activate(self) -> None:
-        """Restore what asyncio keeps for each thread, which all fibers share."""
+        """Restore asyncio's thread-local state, since all fibers share one thread."""
         asyncio._set_running_loop(self)
         sys.set_asyncgen_hooks(
             self._asyncgen_firstiter_hook, self._asyncgen_finalizer_hook

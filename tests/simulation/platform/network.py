@@ -16,10 +16,10 @@ from simulation.platform.scheduler import SCHEDULER
 
 LATENCY_S_MAX = 0.002
 KEEPALIVE_S = 9.0
-"""A call without a deadline fails this long after one of its messages was lost."""
+"""How long after losing a message a call fails, unless its deadline comes first."""
 
 SERVERS = ("etcd", "bucket")
-"""Hosts that are not nodes."""
+"""The hosts of external services, as opposed to the store's own nodes."""
 
 Handler = Callable[[object], AsyncIterator[object]]
 
@@ -30,7 +30,10 @@ class Broken(Exception):
 
 @dataclass(frozen=True)
 class Weather:
-    """The shares of messages that are lost, delayed by up to `delay_s`, or repeated."""
+    """A link's fault rates: the fractions of messages lost, delayed or repeated.
+
+    A delayed message takes up to `delay_s`.
+    """
 
     lost: float = 0
     delayed: float = 0
@@ -56,13 +59,14 @@ class Listener:
 
 
 class Network:
-    """All links.
+    """The simulated network between all hosts.
 
     Attributes:
         hosts: host names by address.
-        unpowered: hosts that do not even refuse connections.
-        cuts: pairs of hosts between which nothing passes; a pair may be there twice.
-        weather: by the name of a server, or "nodes" for the links between nodes.
+        unpowered: hosts without power; they drop messages instead of refusing them.
+        cuts: pairs of hosts that cannot reach each other; a pair may be listed twice.
+        weather: the fault rates of each link, keyed by "etcd", "bucket", or "nodes" for
+            the links between nodes.
 
     Args:
         reached: called with the name of each fault that takes effect.
@@ -126,9 +130,9 @@ _END = object()
 
 
 class Call:
-    """Sends a request at once; used on the caller's event loop.
+    """One call, used on the caller's event loop; creating it sends the request.
 
-    A request that is late is served even if its caller has given up meanwhile.
+    A delayed request is served even if its caller has given up meanwhile.
 
     Attributes:
         on_end: called once, when no more responses will arrive.
@@ -153,7 +157,11 @@ class Call:
         self._send("request", self._accept)
 
     async def read(self) -> object:
-        """Return the next response. Raises: StopAsyncIteration, or why it failed."""
+        """Return the next response.
+
+        Raises: StopAsyncIteration after the last response, or the error that ended the
+        call.
+        """
         try:
             while not self._arrived:
                 self._changed.clear()
@@ -164,7 +172,8 @@ class Call:
         if self._arrived[0] is _END:
             raise StopAsyncIteration
         if isinstance(self._arrived[0], BaseException):
-            # Its traceback would refer to the caller's frames, and keep them alive.
+            # Raise a copy: the stored error's traceback would keep the caller's frames
+            # alive.
             raise _copy_of(self._arrived[0])
         return self._arrived.popleft()
 
@@ -186,7 +195,10 @@ class Call:
         self._send("response", receive)
 
     def _close(self) -> None:
-        """Tell the server that the caller has died; later if it lost power."""
+        """Cancel the server's task because the caller has died.
+
+        If the caller lost power, the server notices only after the keepalive timeout.
+        """
         self._is_over = True
         is_unresponsive = self._hosts[0] in self._network.unpowered
         self._cancel_server(KEEPALIVE_S if is_unresponsive else LATENCY_S_MAX)

@@ -18,14 +18,15 @@ import greenlet
 
 @dataclass(eq=False)
 class Process:
-    """Fibers that are paused and killed together.
+    """A simulated process: a set of fibers that are paused and killed together.
 
     Attributes:
         host: its name in the network.
         disk: a `disks.Disk`; None if its files are not simulated.
-        offset_ns: returns by how much its wall clock is ahead.
-        on_io: called before each write to a disk or call to the bucket; may kill it.
-        on_death: called once when it is killed.
+        offset_ns: returns how far the process's wall clock is ahead.
+        on_io: called before each write to a disk, and before and after each write to
+            the bucket; it may kill the process.
+        on_death: callbacks that run once when the process is killed.
     """
 
     host: str
@@ -43,7 +44,8 @@ class Fiber(greenlet.greenlet):
 
     Attributes:
         loop: the event loop that it runs, if any.
-        waits: counts its waits, so that an event for an earlier one is ignored.
+        waits: the number of the fiber's current wait; wake-ups meant for an earlier
+            wait are ignored.
     """
 
     def __init__(self, process: Process, work: Callable[[], object], ident: int):
@@ -78,7 +80,7 @@ class Signal:
                 SCHEDULER.wake(fiber)
 
     def wait_for(self, holds: Callable[[], object], timeout_s: float | None = None):
-        """Return whether the condition holds, at the latest after the timeout."""
+        """Wait until the condition holds; return False if the timeout passes first."""
         end_s = math.inf if timeout_s is None else SCHEDULER.now_s + timeout_s
         while not holds():
             if SCHEDULER.now_s >= end_s:
@@ -95,7 +97,7 @@ class Scheduler:
     Attributes:
         now_s: the monotonic time of all processes.
         epoch_ns: the true wall time at `now_s` 0.
-        rng: decides everything that is not in the history.
+        rng: the source of all random decisions that the history does not specify.
         jitter_s: the typical delay before a woken fiber runs.
         current: the fiber that runs; None between fibers and outside a run.
     """
@@ -134,7 +136,7 @@ class Scheduler:
             self.failure = error
 
     def spawn(self, process: Process, work: Callable[[], object]) -> Fiber:
-        # Ids are reused, as those of threads are.
+        # Fiber ids are reused, like real thread ids.
         ident = self._free_idents.pop() if self._free_idents else next(self._idents)
         fiber = Fiber(process, work, ident)
         self._fibers.add(fiber)
@@ -153,12 +155,12 @@ class Scheduler:
 
     def wake(self, fiber: Fiber) -> None:
         delay_s = self.jitter_s * self.rng.random()
-        if delay_s < self.jitter_s / 50:  # now and then a thread gets no CPU
+        if delay_s < self.jitter_s / 50:  # occasionally, simulate a starved thread
             delay_s *= 5_000
         self._schedule(self.now_s + delay_s, fiber)
 
     def block(self, until_s: float = math.inf) -> None:
-        """Let others run until this fiber is woken, or until that time."""
+        """Suspend the current fiber until it is woken, or until `until_s`."""
         if until_s < math.inf:
             self._schedule(until_s, self.current)
         self.hub.switch()
@@ -181,9 +183,9 @@ class Scheduler:
                 self.wake(fiber)
 
     def kill(self, process: Process) -> None:
-        """Never run its fibers again. No `finally` runs, as after `kill -9`.
+        """Kill a process: its fibers never run again, not even their `finally` blocks.
 
-        If the caller is one of them, it keeps running until it next waits.
+        A fiber that kills its own process keeps running until it next waits.
         """
         if process.is_alive:
             process.is_alive = False
@@ -208,4 +210,4 @@ class Scheduler:
 
 
 SCHEDULER = Scheduler()
-"""One for the interpreter, because the replaced standard library refers to it."""
+"""The only scheduler; it is global because the patched standard library uses it."""

@@ -1,4 +1,8 @@
-"""etcd, the bucket and memcached: the fakes of other tests, behind the network."""
+"""Simulated etcd, bucket and memcached.
+
+etcd and the bucket are the in-memory fakes that other tests use, reached over the
+simulated network.
+"""
 
 import asyncio
 import contextlib
@@ -21,20 +25,20 @@ from loki_py.storage.ranges import RangeInput
 
 ETCD = "etcd:2379"
 EXPIRY_S = 0.5
-"""How often etcd looks for leases that have ended."""
+"""The interval at which etcd checks for expired leases."""
 
 SILENCE_S_MAX = 15.0
-"""How long a call to the bucket may take to fail, with all its attempts."""
+"""The longest time until an unanswered bucket call fails, including its retries."""
 
 LATE_SHARE, LATE_S_MAX = 0.2, 5.0
-"""This share of timed-out writes still takes effect, up to this much later."""
+"""The fraction of timed-out writes that still take effect, and their maximum delay."""
 
 PAGE_KEYS = 7
-"""Keys in one page of a listing; so few that a listing often races with a write."""
+"""The page size of a listing; it is small so that listings often race with writes."""
 
 
 class Etcd:
-    """The server, a process of its own."""
+    """The simulated etcd server, which runs as its own process."""
 
     def __init__(self, network: Network) -> None:
         self.kv = MemoryKv(SystemClock())
@@ -50,7 +54,7 @@ class Etcd:
         self._loop.call_soon_threadsafe(change)
 
     def holds(self, instance_id: str) -> bool:
-        """Return whether there is a key for the data of this ingester."""
+        """Return whether etcd lists this ingester as a holder."""
         keys = (key for key in self.kv._entries if "-holders/" in key)
         return any(key.endswith(f"/{instance_id}") for key in keys)
 
@@ -76,7 +80,7 @@ class Etcd:
 
 @dataclass(frozen=True)
 class EtcdClient:
-    """A `KvStore`."""
+    """A `KvStore` that calls the simulated etcd server."""
 
     network: Network
     timeout_s: float
@@ -118,7 +122,7 @@ def _as_unavailable() -> Iterator[None]:
 
 @dataclass(eq=False)
 class BucketClient:
-    """A `Bucket`. One call stands for all attempts of the S3 client."""
+    """A simulated `Bucket`; one call represents an S3 request with all its retries."""
 
     network: Network
     objects: MemoryStore

@@ -1,8 +1,8 @@
 """Give simulated processes their own threads, clocks, randomness and file writes.
 
 `install` permanently replaces functions of the standard library, so the simulator needs
-its own interpreter. It must run before the first import of `loki_py`, whose default
-arguments refer to them. Outside of fibers the functions behave as before.
+its own interpreter. Call `install` before the first import of `loki_py`, whose default
+arguments capture those functions. Outside of fibers the functions behave as before.
 """
 
 import builtins
@@ -25,7 +25,10 @@ from simulation.platform import threads
 from simulation.platform.scheduler import SCHEDULER, Process
 
 NATIVE_LIBRARIES = ("grpc", "numpy", "polars", "prometheus_client", "pyarrow.parquet")
-"""Imported first, so that they keep real locks: they call no simulated I/O."""
+"""Libraries that are imported before patching, so that they keep real locks.
+
+That is safe because they do no simulated I/O.
+"""
 
 _real_writev = os.writev
 
@@ -42,7 +45,7 @@ def install() -> None:
 
 
 def _replace(module: object, name: str, simulated: Callable, *, on_disk=False) -> None:
-    """Have fibers call `simulated(real function, their process, arguments…)`."""
+    """Patch `module.name`, so that fibers call `simulated(real, process, *args)`."""
     real = getattr(module, name)
 
     @wraps(real)
@@ -101,8 +104,9 @@ def _replace_files() -> None:
 
 
 def _before_write(process: Process, what: str, *, needs_space: bool = False) -> None:
-    """Let other threads, a crash or a fault of the disk come first."""
-    if SCHEDULER.current.loop is None:  # a blocked event loop would only be slow
+    """Before a write, let other threads run, and inject any crash or disk fault."""
+    # Event loops skip the delay: blocking them would only slow them down.
+    if SCHEDULER.current.loop is None:
         SCHEDULER.sleep(process.disk.sync_s() / (1 if what == "sync" else 20))
     process.on_io(what)
     process.disk.check(needs_space=needs_space)
@@ -139,7 +143,7 @@ class _File(io.FileIO):
 
 
 def _writev(real: Callable, process: Process, descriptor: int, buffers) -> int:
-    """Sometimes write only a part, so that a crash or an error causes a torn write."""
+    """Write the buffers, sometimes only partly, so that faults can tear a write."""
     _before_write(process, "write", needs_space=True)
     if SCHEDULER.rng.random() < 0.8:
         return real(descriptor, buffers)
@@ -159,7 +163,7 @@ def _flock(real: Callable, process: Process, file, operation: int) -> None:
     locked = os.fstat(descriptor)
 
     def unlock() -> None:
-        with contextlib.suppress(OSError):  # it was closed
+        with contextlib.suppress(OSError):  # the file was already closed
             if os.path.samestat(os.fstat(descriptor), locked):
                 real(descriptor, fcntl.LOCK_UN)
 

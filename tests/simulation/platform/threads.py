@@ -15,10 +15,10 @@ def get_ident() -> int:
 
 
 class _Block:
-    """`with` support for locks. A thread may be preempted before its first lock.
+    """`with` support for locks; entering the block may preempt the thread.
 
-    Never while it holds one: if killed then, it would not release a lock that all
-    simulated processes share.
+    A thread that already holds a lock is never preempted here. If it were killed at
+    that point, it would never release a lock that all simulated processes may share.
     """
 
     def __enter__(self) -> bool:
@@ -59,7 +59,7 @@ class Lock(_Block):
 
 
 class RLock(_Block):
-    """With the three private methods that `threading.Condition` looks for."""
+    """A reentrant lock, with the private methods that `threading.Condition` needs."""
 
     def __init__(self) -> None:
         self._lock, self._owner, self._count = Lock(), 0, 0
@@ -91,7 +91,7 @@ class RLock(_Block):
 
 
 class Local:
-    """`threading.local`."""
+    """A `threading.local` with separate values for each fiber."""
 
     def _values(self) -> dict:
         fiber = SCHEDULER.current
@@ -129,7 +129,10 @@ class Thread:
 
 
 class ThreadPoolExecutor(Executor):
-    """A worker ends when it is idle; initializers, which set priorities, do not run."""
+    """A thread pool on fibers, whose workers exit when they are idle.
+
+    Initializers, which the store uses to set thread priorities, are not run.
+    """
 
     def __init__(self, max_workers=None, thread_name_prefix="", *_initializer) -> None:
         self._workers_max = max_workers or 8
