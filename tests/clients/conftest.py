@@ -96,7 +96,7 @@ def run_python(run):
 
 @pytest.fixture(scope="session")
 def node_folder(tmp_path_factory):
-    """A folder with the programs for Node.js and the packages of the lock file."""
+    """A folder with the Node.js test programs and their installed dependencies."""
     require("node")
     folder = tmp_path_factory.mktemp("node")
     shutil.copytree(HERE / "node", folder, dirs_exist_ok=True)
@@ -132,9 +132,9 @@ def run_node(run, node_folder):
 
 @pytest.fixture
 def stored(api):
-    """Wait until a selector matches an entry per message; return them oldest first.
+    """Wait until a selector matches one entry per message, and return the entries.
 
-    Each is (labels, line, structured metadata).
+    The entries are (labels, line, structured metadata) tuples, oldest first.
     """
 
     def stored(selector):

@@ -26,7 +26,7 @@ def blocks():
 
 
 def run(block, names):
-    """Run a block; check each `expression  # → result` and return their number."""
+    """Run a code block, check its `expression  # → result` lines, and count them."""
     lines = block.splitlines()
     checked = 0
     for statement in ast.parse(block).body:

@@ -4,8 +4,8 @@ import pytest
 from clients.conftest import MESSAGES
 
 
-def test_pino_loki(run_node, stored, app):
-    """Covers batches from its worker thread, properties as labels, and metadata."""
+def test_messages_from_pino_loki_are_stored_unchanged(run_node, stored, app):
+    """Covers batching in pino's worker thread, properties as labels, and metadata."""
     run_node("pino")
 
     entries = stored(f'{{app="{app}"}}')
@@ -19,8 +19,10 @@ def test_pino_loki(run_node, stored, app):
 
 
 @pytest.mark.parametrize("encoding", ["json", "protobuf"])
-def test_winston_loki(run_node, stored, app, encoding):
-    """JSON, and the snappy protobuf that it sends by default."""
+def test_messages_from_winston_loki_are_stored_unchanged(
+    run_node, stored, app, encoding
+):
+    """Covers JSON and winston-loki's default, snappy-compressed protobuf."""
     run_node("winston", encoding)
 
     entries = stored(f'{{app="{app}"}}')

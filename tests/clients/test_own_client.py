@@ -39,7 +39,7 @@ def test_every_line_is_returned_as_it_was_pushed(client, app):
 
 @pytest.mark.parametrize("direction", ["forward", "backward"])
 def test_paging_over_equal_timestamps_returns_each_entry_once(client, app, direction):
-    """Groups of 7 entries share a timestamp and pages have 10, so pages cut groups."""
+    """Groups of 7 entries share a timestamp, so pages of 10 entries split groups."""
     now_ns = time.time_ns()
     lines = [f"line {number:04}" for number in range(1000)]
     times = [now_ns + number // 7 for number in range(1000)]
@@ -63,7 +63,7 @@ def test_pushing_again_stores_nothing_twice(client, app):
     assert len(client.query(f'{{app="{app}"}}')) == len(MESSAGES)
 
 
-def test_a_handler_outlives_an_outage_of_the_store(fresh_server):
+def test_logging_handler_loses_no_records_during_a_server_outage(fresh_server):
     """Records logged while the store is down are delivered after it restarts."""
     handler = LokiHandler(
         fresh_server.url, {"app": "shop"}, bounds=Bounds(batch_s=0.05)
@@ -114,7 +114,7 @@ def test_logging_does_not_block_while_the_store_is_unreachable(capsys, monkeypat
 
 
 async def test_tail_yields_stored_entries_and_then_new_ones(client, app):
-    """They arrive in order, with labels and metadata."""
+    """The entries arrive in order, with labels and metadata."""
     client.push([Entry({"app": app}, "before", metadata={"trace": "t1"})])
     found = []
 

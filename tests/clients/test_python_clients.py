@@ -19,13 +19,15 @@ def level_of(number):
         ("otlp_grpc", "Gzip"),
     ],
 )
-def test_opentelemetry_sdk(run_python, server, stored, app, program, compression):
-    """Records, severities, attributes and ids of OTLP come back as metadata."""
+def test_messages_from_the_opentelemetry_sdk_are_stored_unchanged(
+    run_python, server, stored, app, program, compression
+):
+    """OTLP severities, attributes, trace ids and span ids come back as metadata."""
     run_python(program, compression, server.settings["otlp.grpc_listen_port"])
 
     entries = stored(f'{{service_name="{app}"}}')
     assert [line for _, line, _ in entries] == MESSAGES
-    # The SDK names every process; service.instance.id is a label by default.
+    # The SDK gives every process a service.instance.id, which is a label by default.
     [names] = {frozenset(labels) for labels, _, _ in entries}
     assert names == {"service_name", "service_instance_id"}
     for number, (_, _, metadata) in enumerate(entries):
@@ -45,7 +47,9 @@ def test_opentelemetry_sdk(run_python, server, stored, app, program, compression
 
 
 @pytest.mark.parametrize("version", ["0", "1"])
-def test_python_logging_loki(run_python, stored, app, version):
+def test_messages_from_python_logging_loki_are_stored_unchanged(
+    run_python, stored, app, version
+):
     """Covers the current push format and the format of Loki before 0.4."""
     run_python("logging_loki_queue", version)
 
@@ -62,8 +66,10 @@ def test_python_logging_loki(run_python, stored, app, version):
 
 
 @pytest.mark.parametrize("compression", ["plain", "gzip"])
-def test_loki_logger_handler(run_python, stored, app, compression):
-    """JSON lines with structured metadata."""
+def test_messages_from_loki_logger_handler_are_stored_unchanged(
+    run_python, stored, app, compression
+):
+    """This handler sends JSON lines with structured metadata."""
     done = run_python("logger_handler", compression)
 
     assert done.stderr == ""
@@ -77,7 +83,7 @@ def test_loki_logger_handler(run_python, stored, app, compression):
     assert all(metadata["team"] == "checkout" for _, _, metadata in entries)
 
 
-def test_the_handler_of_this_package(run_python, stored, app):
+def test_messages_from_our_own_handler_are_stored_unchanged(run_python, stored, app):
     """Records logged just before the program exits are delivered too."""
     done = run_python("own_handler")
 

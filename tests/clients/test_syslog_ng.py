@@ -1,4 +1,4 @@
-"""Debian's syslog-ng posts to the push API: queries return every message it got."""
+"""Debian's syslog-ng posts to the push API: queries return every relayed message."""
 
 import contextlib
 import os
@@ -65,7 +65,7 @@ def frame_of(number, message, *, at_ns):
     return str(len(encoded)).encode() + b" " + encoded
 
 
-def test_syslog_ng(server, stored, app, tmp_path):
+def test_messages_from_syslog_ng_are_stored(server, stored, app, tmp_path):
     program = require("syslog-ng")
     port = free_port()
     settings = {"SYSLOG_PORT": str(port), "STORE_URL": server.url, "APP": app}

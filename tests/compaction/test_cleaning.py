@@ -1,4 +1,4 @@
-"""An object is deleted only if the reason still applies after the deletion delay."""
+"""An object is deleted only if its deletion is still justified after the delay."""
 
 import pytest
 from fakes.compactors import DAY, DELAY, HOUR, NOON, rows
@@ -66,7 +66,7 @@ async def test_manual_round_repairs_a_damaged_merged_pack_within_the_delay(world
 
 
 async def test_chained_merges_are_cleaned_up_without_loss(world):
-    """The first merge is verified against packs that the second has replaced."""
+    """Cleanup verifies a merge's output even if a later merge has replaced it."""
     for hour in range(4):
         world.flush(hour, hour - 24)
         await world.run(after=DELAY // 3)
@@ -163,7 +163,7 @@ async def test_expired_lines_return_if_retention_is_raised_within_the_delay(
     assert len(await world.rows()) == (20 if "retention_stream" in limits else 30)
 
 
-async def test_raised_retention_that_still_expires_the_lines_undoes_nothing(world):
+async def test_raising_retention_undoes_no_merge_if_the_lines_are_still_expired(world):
     world.flush(-72)
     world.flush(0)
     world.set_limits(retention_period="48h")
@@ -177,7 +177,9 @@ async def test_raised_retention_that_still_expires_the_lines_undoes_nothing(worl
     assert world.metric("loki_compactor_deleted_bytes_total", reason="expired")
 
 
-async def test_scheduled_round_does_not_undo_what_a_manual_one_expired(world):
+async def test_scheduled_round_does_not_restore_lines_that_a_manual_round_expired(
+    world,
+):
     world.flush(0, 3)
     world.set_limits(retention_period="23h")
     await world.run()
@@ -209,7 +211,7 @@ async def test_objects_restored_from_a_backup_are_live_again(world, cause):
 
 
 async def test_merge_by_an_earlier_release_is_redone(world):
-    """It recorded no reason, so it may have dropped lines that must be retained."""
+    """The old merge has no merge record, so it may have dropped unexpired lines."""
     sources = [world.flush(0), world.flush(1)]
     merged = flush(world.store, rows(1), now_ns=NOON + DAY - 3 * DELAY)
     stored = stored_of([decode_index_file(world.store.get(merged))])
@@ -223,7 +225,7 @@ async def test_merge_by_an_earlier_release_is_redone(world):
     assert len(world.lines_on_disk()) == len(await world.rows()) == 30
 
 
-async def test_deleted_lines_leave_live_packs_at_once_and_storage_later(world):
+async def test_deleted_lines_are_hidden_at_once_and_erased_after_the_delay(world):
     world.flush(0)
     world.flush(-24, 1)
     world.delete('{app="app1"} |= "3"')
@@ -274,7 +276,7 @@ async def test_delete_request_completes_although_every_listing_races_a_flush(wor
     assert states == ["received", "processed"]
 
 
-async def test_cancel_brings_lines_back_until_the_request_is_processed(world):
+async def test_cancelling_an_unprocessed_delete_request_restores_its_lines(world):
     world.flush(0)
     world.ingesters.are_up = False
     request = world.delete('{app="app1"}')
@@ -287,7 +289,7 @@ async def test_cancel_brings_lines_back_until_the_request_is_processed(world):
     assert len(await world.rows()) == 15
 
 
-async def test_cancel_after_processing_spares_only_later_pushes(world):
+async def test_cancelling_a_processed_delete_request_restores_only_later_pushes(world):
     world.flush(0)
     request = world.delete('{app="app1"}')
     await world.run()
@@ -308,7 +310,7 @@ async def test_cancel_after_processing_spares_only_later_pushes(world):
 async def test_lines_restored_from_an_incremental_backup_are_retained(
     world, cause, is_merged_again
 ):
-    """The backup ran after every round, so it has the files that hid the lines."""
+    """The backup is updated every round, so it includes the files that hid lines."""
     backup = {}
 
     async def run(**options):
@@ -349,7 +351,9 @@ async def test_lines_restored_from_an_incremental_backup_are_retained(
 @pytest.mark.parametrize(
     ("bytes_max", "first"), [(60, ""), (59, "2"), (50, "2"), (49, "5"), (1, "5")]
 )
-def test_cutoff_drops_the_fewest_oldest_days_and_never_the_newest(bytes_max, first):
+def test_size_cutoff_drops_as_few_old_days_as_possible_and_never_the_newest(
+    bytes_max, first
+):
     found = cutoff_of({"5": 30, "1": 10, "2": 20}, bytes_max, "limit")
 
     assert found == Cutoff(first, "limit" if first else "")
@@ -372,7 +376,7 @@ async def test_size_limit_removes_single_days_from_a_multi_day_pack(world):
     )
 
 
-async def test_days_return_if_the_size_limit_is_lifted_and_backfills_stay(world):
+async def test_lifting_the_size_limit_restores_hidden_days_and_keeps_backfills(world):
     for hour in (-48, -24, 0):
         world.flush(hour)
     world.set_limits(retention_bytes=1)

@@ -1,4 +1,4 @@
-"""Disk usage counts each file once, and only on the disk that has the packs."""
+"""Disk usage counts each file once, and only files on the same disk as the packs."""
 
 from pathlib import Path
 from types import SimpleNamespace
@@ -52,7 +52,7 @@ def test_files_count_once_wherever_their_folders_are(folders):
 
 
 @pytest.mark.parametrize("objects", ["volume", "link"])
-def test_packs_on_a_volume_of_their_own_are_measured_against_it(objects):
+def test_disk_limit_applies_to_the_pack_volume_if_packs_have_their_own(objects):
     Path("volume").mkdir()
     Path("link").symlink_to("volume")
 

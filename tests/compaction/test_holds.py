@@ -1,4 +1,7 @@
-"""A wrong clock or lost overrides delete nothing; long downtime needs no operator."""
+"""Deletion is suspended (held) if the clock is wrong or the overrides vanish.
+
+After long downtime, deletion resumes without an operator.
+"""
 
 import pytest
 from fakes.compactors import DAY, DELAY, HOUR, NOON, World, rows
@@ -14,7 +17,7 @@ def clock_records(world):
 
 @pytest.fixture
 async def world(world):
-    """Yesterday's lines, one week of retention, and a compactor that has run."""
+    """A store with yesterday's lines and one week of retention, after one round."""
     world.flush(0)
     world.set_limits(retention_period="168h")
     await world.run()
@@ -39,7 +42,9 @@ async def test_clock_that_is_ahead_expires_nothing(world, days, restarts):
 
 
 @pytest.mark.parametrize("days", [365, -365])
-async def test_clock_that_is_far_off_holds_all_deletion_until_confirmed(world, days):
+async def test_very_wrong_clock_suspends_deletion_until_an_operator_confirms(
+    world, days
+):
     world.flush(1)
     before = world.objects()
     world.clock.error_ns = days * DAY
@@ -57,8 +62,10 @@ async def test_clock_that_is_far_off_holds_all_deletion_until_confirmed(world, d
     assert world.metric("loki_compactor_deletion_held") == 0
 
 
-async def test_clock_is_checked_against_newest_index_file_if_no_record(world):
-    """Files that this process flushed are ignored, also after a restart."""
+async def test_clock_is_checked_against_the_newest_index_file_if_no_time_is_stored(
+    world,
+):
+    """The check ignores files flushed with the wrong clock, even after a restart."""
     [record] = clock_records(world)
     world.store.delete(record)
     world.clock.error_ns = 365 * DAY
@@ -98,7 +105,7 @@ async def test_idle_but_running_store_keeps_applying_retention(world):
 
 
 @pytest.mark.parametrize("end", ["file is back", "confirmed"])
-async def test_overrides_that_are_suddenly_empty_hold_deletion(world, end):
+async def test_deletion_is_suspended_if_all_overrides_suddenly_vanish(world, end):
     world.has_overrides = True
     await world.run()
     world.has_overrides = False

@@ -1,4 +1,8 @@
-"""Retention is held if an override vanishes, or another installation retains longer."""
+"""Deletion is suspended (held) if retention may have been shortened by mistake.
+
+This happens if a tenant's override vanishes, or if another installation that uses the
+same object store has a longer retention.
+"""
 
 import asyncio
 
@@ -52,7 +56,7 @@ def records(world):
         ({"retention_bytes": 1}, {"retention_bytes": "1GB"}),
     ],
 )
-async def test_vanished_override_holds_deletion_for_its_tenant_only(
+async def test_vanished_override_suspends_deletion_for_its_tenant_only(
     world, defaults, override, start
 ):
     world.set_limits(**defaults)
@@ -64,7 +68,7 @@ async def test_vanished_override_holds_deletion_for_its_tenant_only(
     )
     if start == "new disk":
         world.installation = f"{2:026}"
-    for _ in range(3):  # in the end, the record of the old disk is abandoned
+    for _ in range(3):  # long enough for the old disk's record to count as abandoned
         if start != "running":
             world.restart()
         await world.run()
@@ -78,7 +82,9 @@ async def test_vanished_override_holds_deletion_for_its_tenant_only(
 
 
 @pytest.mark.parametrize("end", ["override is back", "confirmed"])
-async def test_hold_ends_when_the_override_returns_or_is_confirmed(world, end):
+async def test_deletion_resumes_once_the_override_returns_or_an_operator_confirms(
+    world, end
+):
     world.set_limits(**SHORT)
     world.set_overrides(t=LONG)
     await world.run()
@@ -89,7 +95,7 @@ async def test_hold_ends_when_the_override_returns_or_is_confirmed(world, end):
     world.cancel(request)
 
     if end == "confirmed":
-        await beside(world, 1, **SHORT).compactor.confirm()  # same cluster
+        await beside(world, 1, **SHORT).compactor.confirm()  # same installation id
     else:
         world.set_overrides(t=LONG)
     await world.settle()
@@ -125,7 +131,9 @@ async def cut_the_record(world):
     "event",
     [switch_retention_off, confirm_elsewhere, pause_beside_another, cut_the_record],
 )
-async def test_hold_of_a_vanished_override_survives_unrelated_events(world, event):
+async def test_deletion_hold_for_a_vanished_override_survives_unrelated_events(
+    world, event
+):
     world.set_limits(**SHORT)
     world.set_overrides(t=LONG)
     await world.run()
@@ -141,7 +149,7 @@ async def test_hold_of_a_vanished_override_survives_unrelated_events(world, even
     assert any("'t'" in reason for reason in world.compactor.held())
 
 
-async def test_hold_is_shown_before_the_first_round(world):
+async def test_deletion_hold_is_reported_before_the_first_compaction_round(world):
     beside(world, 2)
     world.set_limits(**SHORT)
     world.restart()
@@ -156,7 +164,9 @@ async def test_hold_is_shown_before_the_first_round(world):
 
 
 @pytest.mark.parametrize("change", [(b'"version":1', b'"version":2'), (b"{", b"?")])
-async def test_unreadable_record_holds_deletion_until_confirmed(world, change):
+async def test_unreadable_installation_record_suspends_deletion_until_confirmed(
+    world, change
+):
     beside(world, 2, **SHORT)
     [key] = [key for key in records(world) if key.endswith("02.json")]
     world.store.put(key, world.store.get(key).replace(*change))
@@ -171,7 +181,7 @@ async def test_unreadable_record_holds_deletion_until_confirmed(world, change):
     assert len(world.lines_on_disk()) == RECENT
 
 
-async def test_installation_with_retention_off_retains_everything(world):
+async def test_nothing_expires_if_another_installation_has_retention_disabled(world):
     production = beside(world, 2, **SHORT)
     await switch_retention_off(production)
     world.set_limits(**SHORT)
@@ -182,7 +192,7 @@ async def test_installation_with_retention_off_retains_everything(world):
     assert production.compactor.held() == []
 
 
-async def test_abandoned_records_are_bounded(world, monkeypatch):
+async def test_number_of_abandoned_installation_records_is_bounded(world, monkeypatch):
     monkeypatch.setattr(installations, "RECORDS_MAX", 2)
     for number in range(2, 7):
         beside(world, number)
@@ -193,7 +203,9 @@ async def test_abandoned_records_are_bounded(world, monkeypatch):
     assert len(records(world)) <= 3
 
 
-async def test_override_that_vanishes_within_the_delay_destroys_nothing(world):
+async def test_no_lines_are_erased_if_an_override_vanishes_during_the_deletion_delay(
+    world,
+):
     world.set_limits(retention_period="1h")
     world.set_overrides(t=SHORT)
     await world.run()
@@ -204,7 +216,9 @@ async def test_override_that_vanishes_within_the_delay_destroys_nothing(world):
     assert len(world.lines_on_disk()) == ALL
 
 
-async def test_vanished_override_that_was_shorter_holds_nothing(world):
+async def test_vanished_override_with_a_shorter_retention_does_not_suspend_deletion(
+    world,
+):
     world.set_limits(**LONG)
     world.set_overrides(t=SHORT)
     await world.run()
@@ -218,7 +232,9 @@ async def test_vanished_override_that_was_shorter_holds_nothing(world):
 
 
 @pytest.mark.parametrize("theirs", [{}, LONG, SHORT | by_stream('{a="b"}', "100h")])
-async def test_other_installation_with_a_longer_retention_holds_deletion(world, theirs):
+async def test_other_installation_with_a_longer_retention_suspends_deletion(
+    world, theirs
+):
     production = beside(world, 2, **theirs)
     world.set_limits(**SHORT)
 
@@ -232,7 +248,7 @@ async def test_other_installation_with_a_longer_retention_holds_deletion(world, 
     assert len(records(world)) == 2
 
 
-async def test_other_installation_holds_only_the_tenants_that_it_retains_longer(world):
+async def test_deletion_is_suspended_only_for_tenants_retained_longer_elsewhere(world):
     production = beside(world, 2, **SHORT)
     production.set_overrides(t=LONG)
     production.compactor.tools.policy.holds.update()
@@ -243,7 +259,9 @@ async def test_other_installation_holds_only_the_tenants_that_it_retains_longer(
     assert [len(world.lines_on_disk(tenant)) for tenant in "tu"] == [ALL, RECENT]
 
 
-async def test_installation_that_appears_within_the_delay_prevents_deletion(world):
+async def test_installation_that_appears_during_the_deletion_delay_prevents_deletion(
+    world,
+):
     world.set_limits(**SHORT)
     await world.run()
     production = beside(world, 2)
@@ -256,7 +274,9 @@ async def test_installation_that_appears_within_the_delay_prevents_deletion(worl
 
 
 @pytest.mark.parametrize("end", ["confirmed", "abandoned"])
-async def test_hold_ends_when_other_installation_is_confirmed_or_abandoned(world, end):
+async def test_deletion_resumes_on_confirmation_or_if_other_installation_is_abandoned(
+    world, end
+):
     beside(world, 2)
     world.set_limits(**SHORT)
     await world.run()
@@ -286,7 +306,9 @@ async def test_hold_ends_when_other_installation_is_confirmed_or_abandoned(world
         ({"retention_bytes": 5}, {}, True),
     ],
 )
-def test_rules_are_shorter_if_any_stream_may_lose_entries(ours, theirs, is_shorter):
+def test_retention_rules_count_as_shorter_if_any_stream_may_lose_entries(
+    ours, theirs, is_shorter
+):
     own, other = (
         ActiveRetentionRules(StaticOverrides(Limits.from_mapping(each)))()
         for each in (ours, theirs)

@@ -22,8 +22,14 @@ def crashing(store, monkeypatch, after):
 
 
 @pytest.mark.parametrize("is_lifted", [False, True])
-async def test_crash_after_each_change_loses_nothing(tmp_path, monkeypatch, is_lifted):
-    """Copies across midnight, a delete request, and a retention that may be lifted."""
+async def test_crash_after_any_put_or_delete_loses_no_entries(
+    tmp_path, monkeypatch, is_lifted
+):
+    """Crash while merging replicas, applying a delete request and expiring lines.
+
+    The replicas span midnight. With `is_lifted`, retention is switched off after the
+    first round.
+    """
     for after in count():
         world = World(tmp_path)
         for writer in ("i-0", "i-1"):

@@ -1,4 +1,4 @@
-"""Merges preserve all entries, deduplicated and filed under the day of each."""
+"""Merges keep every entry once, and store it under the day of its timestamp."""
 
 import errno
 import json
@@ -22,7 +22,7 @@ from loki_py.model.object_keys import day_of
 from loki_py.model.tombstones import Retention, StreamRetention
 
 
-async def test_replicas_that_flushed_differently_have_each_line_once(world):
+async def test_merge_deduplicates_replicas_that_flushed_at_different_points(world):
     for hour in range(4):
         world.flush(hour)
     flush(world.store, rows(0) + rows(1)[:7], now_ns=NOON, writer="i-1")
@@ -40,7 +40,7 @@ async def test_replicas_that_flushed_differently_have_each_line_once(world):
 
 
 async def test_entries_are_filed_by_timestamp_not_by_flush_time(world):
-    """Copies on both sides of midnight, and flushes with a clock that was wrong."""
+    """Duplicate entries span three days, and some are flushed with a wrong clock."""
     for days_off in (0, 1, -5, 400):
         found = rows(-13) + rows(11) + rows(13)
         flush(world.store, found, now_ns=NOON + days_off * DAY)
@@ -57,7 +57,7 @@ async def test_entries_are_filed_by_timestamp_not_by_flush_time(world):
     assert await world.rows() == before
 
 
-async def test_stray_timestamps_cost_a_pack_each_not_a_pass_for_each_day(world):
+async def test_entries_scattered_over_many_days_are_split_into_one_file_per_day(world):
     times = [-S, 0, NOON - 9_000 * DAY, *(NOON - day * DAY for day in range(40))]
     flush(world.store, [({"app": "a"}, at, "x") for at in times], now_ns=NOON)
     before = await world.rows()
@@ -69,8 +69,8 @@ async def test_stray_timestamps_cost_a_pack_each_not_a_pass_for_each_day(world):
     assert await world.run() == []
 
 
-async def test_todays_replica_copies_merge_at_once_and_other_files_in_tiers(world):
-    """A large file of the day is not rewritten for each small one."""
+async def test_todays_replica_files_merge_immediately_and_others_in_size_tiers(world):
+    """Today's large file is not rewritten whenever a small file arrives."""
     world.clock.time_ns = NOON + 11 * HOUR
     rng = random.Random(1)
     large = [({"app": "a"}, NOON - n * S, rng.randbytes(99).hex()) for n in range(3000)]
@@ -166,8 +166,10 @@ async def test_fully_expired_pack_is_dropped_without_being_read(world):
     assert len(world.lines_on_disk()) == 15
 
 
-async def test_full_disk_changes_nothing(world, monkeypatch):
-    """The packs that were written are deleted, and a later try succeeds."""
+async def test_merge_that_hits_a_full_disk_leaves_the_store_unchanged(
+    world, monkeypatch
+):
+    """The failed merge deletes the packs that it wrote, and a retry succeeds."""
     for hour in range(3):
         world.flush(hour, hour - 24)
     before, put = world.objects(), world.store.put

@@ -49,7 +49,9 @@ async def count_of(reader):
     return (await reader.select("t", ALL)).chunks_matched
 
 
-async def test_running_reader_follows_a_merge_that_is_undone(world):
+async def test_running_reader_sees_the_source_packs_again_after_a_merge_is_undone(
+    world,
+):
     world.flush(-72)
     world.flush(0)
     reader = StoreReader(world.store, world.clock)
@@ -64,8 +66,10 @@ async def test_running_reader_follows_a_merge_that_is_undone(world):
     reader.close()
 
 
-async def test_listing_that_misses_a_part_of_a_merge_is_repeated(world, monkeypatch):
-    """The listing passed the older day's folder before the merge wrote to it."""
+async def test_index_listing_is_repeated_if_it_misses_an_output_file_of_a_merge(
+    world, monkeypatch
+):
+    """This happens if a day's folder is listed just before the merge writes to it."""
     world.flush(-24, 0)
     before = await world.rows()
     await world.run()

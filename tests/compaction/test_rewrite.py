@@ -1,4 +1,4 @@
-"""Merging packs in any order: entries are deduplicated, sorted by service and time."""
+"""A merge deduplicates entries and sorts them by service and time, from any order."""
 
 import random
 from itertools import count, groupby
@@ -44,7 +44,7 @@ def merged(store, folder, *, pack_bytes=1 << 30):
 
 
 def entries_of(packs):
-    """Return the rows in order, with all their metadata in one place."""
+    """Return the packs' rows in order, each with all its metadata in one dict."""
     batches = (pack.run(row_read(selection_of(pack), Columns())) for pack in packs)
     return [(*row[:3], row[3] | row[4]) for batch in batches for row in rows_of(batch)]
 
@@ -57,7 +57,7 @@ def distinct(rows):
 
 
 def some_rows(rng, rows_count, *, hours):
-    """One large service, two small ones, and streams without a service."""
+    """Return rows of one large service, two small services, and no service."""
     services = rng.choices(["large", "b", "a", ""], [20, 2, 1, 1], k=rows_count)
     return [
         (
@@ -73,7 +73,10 @@ def some_rows(rng, rows_count, *, hours):
 @pytest.mark.parametrize("pass_bytes", [10**9, 100_000, 6_000])
 @pytest.mark.parametrize("run_bytes", [10**9, 30_000])
 def test_each_entry_is_written_once(tmp_path, monkeypatch, pass_bytes, run_bytes):
-    """Passes by service, by time and by stream; with and without temporary files."""
+    """The sizes split the merge into passes by service, by time or by stream.
+
+    Each case is sorted both in memory and through temporary files.
+    """
     monkeypatch.setattr(rewrite, "PASS_BYTES", pass_bytes)
     monkeypatch.setattr(rewrite, "READ_BYTES", 10_000)
     monkeypatch.setattr(external_sort, "RUN_BYTES", run_bytes)
@@ -99,7 +102,7 @@ def test_each_entry_is_written_once(tmp_path, monkeypatch, pass_bytes, run_bytes
 
 
 def test_memory_is_bounded_if_all_rows_come_in_one_burst(tmp_path, monkeypatch):
-    """The chunk table does not show how a stream's rows are distributed in time."""
+    """The merge cannot foresee a burst: a chunk has only its overall time range."""
     monkeypatch.setattr(rewrite, "READ_BYTES", 10_000)
     monkeypatch.setattr(external_sort, "RUN_BYTES", 50_000)
     monkeypatch.setattr(external_sort, "STEP_BYTES", 50_000)
@@ -140,7 +143,9 @@ def test_reading_one_hour_or_service_has_low_read_amplification(tmp_path, monkey
         assert 0 < part.line_bytes_max <= 3 * own_bytes
 
 
-def test_slices_do_not_multiply_the_chunks_of_many_small_streams(tmp_path, monkeypatch):
+def test_time_slicing_does_not_multiply_the_chunks_of_small_streams(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(merge, "SLICE_BYTES_MIN", 100)
     store = MemoryStore()
     rows = [({"pod": str(n)}, START + h * HOUR, "x" * 100)

@@ -9,7 +9,7 @@ from loki_py.index.files import PackRef
 
 
 def file_of(number, size_bytes, gap_ns=0):
-    """Each file begins where the one before ends, or `gap_ns` later."""
+    """Return file `number`, which starts `gap_ns` after the previous file ends."""
     key, start_ns = f"t/index/2023-11-14/{99 - number}", NOON + number * S
     pack = PackRef(key, size_bytes, 0, "")
     return FileSummary(key, (pack,), start_ns + gap_ns, start_ns + S, flushed_ns=number)
@@ -27,7 +27,9 @@ def test_closed_day_is_merged_in_the_order_of_its_flushes():
 
 
 @pytest.mark.parametrize(("gap_ns", "first"), [(0, []), (1, [0])])
-def test_merge_skips_over_a_large_file_only_if_no_timestamp_is_shared(gap_ns, first):
+def test_merge_skips_over_a_large_file_only_if_time_ranges_do_not_overlap(
+    gap_ns, first
+):
     later = list(range(2, 2 + TIER_FILES))
     files = [file_of(n, 10_000 if n == 1 else 10, gap_ns) for n in (0, 1, *later)]
 

@@ -97,7 +97,7 @@ async def test_idle_tenant_is_listed_at_most_four_times_an_hour(world, monkeypat
 
 
 async def test_expired_pattern_files_are_deleted_after_the_delay(world):
-    """Even if the tenant has no other objects."""
+    """This holds even if the tenant has no other objects."""
     for age in (3, 4):
         at_ns = NOON - age * DAY
         ulid = ulid_of(at_ns, bytes(10))
@@ -161,7 +161,9 @@ async def test_preview_shows_days_hidden_and_restored_by_the_size_limit(world):
 @pytest.mark.parametrize("is_merged", [False, True])
 @pytest.mark.parametrize("kind", ["index", "packs"])
 @pytest.mark.parametrize("is_lost", [False, True])
-async def test_each_finding_names_a_repair_that_works(world, is_merged, kind, is_lost):
+async def test_each_problem_that_verify_finds_comes_with_a_working_repair(
+    world, is_merged, kind, is_lost
+):
     world.flush(0)
     world.flush(-24, 1)
     if is_merged:
@@ -202,7 +204,7 @@ async def test_index_of_a_newer_release_is_reported_and_left_alone(world, monkey
 
 
 async def test_round_removes_the_files_of_a_merge_that_was_killed(world):
-    """They may contain lines that are deleted later, with no further merge due."""
+    """Such files may hold lines that are deleted later, even if no merge follows."""
     world.restart(scratch=world.space.folder)
     world.space.folder.mkdir(exist_ok=True)
     (leftover := world.space.folder / "20249.parquet").write_bytes(b"secret")

@@ -1,14 +1,18 @@
 #!/usr/bin/env python3
-"""Replays recorded responses of the reference implementation against a running server.
+"""Send recorded requests to a running server and compare its responses with Loki's.
 
     replay.py BASE_URL [--cases DIR_OR_FILE ...] [--no-push] [--category NAME] [--show N] [--json FILE] [--tenant ID]
 
 It pushes every file of push/ in order (JSON push bodies; *.otlp.json goes to /otlp/v1/logs), sends each recorded query and
 compares status and body. Exit status 0 when all agree, 1 otherwise. Standard library only.
 
-Compared: the HTTP status always; on success the whole `data` (without `stats`); streams and series as sets (unless the query
-sorts), values in order, numbers to 1e-7 relative; for volumes only the series (the reference estimates the bytes, differently from
-run to run; ours are the true bytes of lines and structured metadata); detected fields and labels without cardinalities; for errors only the status (matching messages are counted separately).
+What is compared:
+- The HTTP status, always. For errors nothing else; matching messages are counted separately.
+- On success, all of `data` except `stats`. Streams and series are compared as sets unless the query sorts them, values
+  in order, and numbers with a relative tolerance of 1e-7.
+- For volumes, only the series. Loki estimates the bytes, differently from run to run; we report the true bytes of lines
+  and structured metadata.
+- For detected fields and labels, everything except the cardinalities.
 """
 
 import argparse, json, math, sys, urllib.error, urllib.parse, urllib.request
@@ -92,7 +96,7 @@ def same_result(kind, a, b, ordered):
     if kind == "scalar":
         return (
             None if near(a[1], b[1]) else f"expected {a}, got {b}"
-        )  # the reference's timestamp is in ms by mistake
+        )  # timestamps are ignored: Loki's is in ms by mistake
     labels, vals = (
         ("stream", "values")
         if kind == "streams"

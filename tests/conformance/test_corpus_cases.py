@@ -32,7 +32,7 @@ def corpus_batch(folder=corpus.HERE):
     "case", CASES, ids=lambda case: f"{case['category']}-{case['id']}"
 )
 def test_result_matches_the_recording(case):
-    """Status, labels, lines and numbers are those of the reference."""
+    """Status, labels, lines and numbers are the same as Loki's."""
     got = comparison.engine_response(
         corpus_batch(), corpus.fragment_source_of, case["path"], case["params"]
     )
@@ -56,7 +56,7 @@ def test_result_on_unusual_data_matches_the_recording(case):
 
 
 def test_error_messages_match_the_recording():
-    """At least 95 % of the messages equal the reference's byte for byte."""
+    """At least 95 % of the messages equal Loki's byte for byte."""
     wrong = []
     errors = [case for case in CASES if case["status"] >= 400]
     for case in errors:

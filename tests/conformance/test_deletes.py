@@ -1,4 +1,4 @@
-"""Our routes against Loki's recorded responses for deletions and retention."""
+"""Our responses for deletions and retention match the responses recorded from Loki."""
 
 import json
 from pathlib import Path

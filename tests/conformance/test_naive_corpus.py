@@ -1,4 +1,4 @@
-"""The naive evaluator, which random tests trust, against the recorded corpus."""
+"""Check the naive evaluator, the oracle of the random tests, against Loki's results."""
 
 import comparison
 import corpus
@@ -12,7 +12,11 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 
 WRONG_RATIO_MAX = 0.05
-"""It has no messages for invalid values, and does not order ties across streams."""
+"""The fraction of cases in which the naive evaluator may differ from Loki.
+
+The evaluator has no error messages for invalid values, and does not order entries with
+equal timestamps across streams.
+"""
 
 REJECTED_BEFORE_EVALUATION = (
     "parse error",
@@ -66,7 +70,7 @@ def body_of(query_case, found):
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
 def test_naive_results_match_the_recording():
-    """Evaluating line by line gives the same results as the reference."""
+    """Evaluating line by line gives the same results as Loki."""
     entries = [Entry(*entry) for entry in corpus.entries()]
     cases = [
         case
@@ -83,7 +87,7 @@ def test_naive_results_match_the_recording():
         except QueryFailed as error:
             got = 400, str(error)
         query = case["params"]["query"]
-        # The reference returns 500 if a vector match is not unique.
+        # Loki returns 500 if a vector match is not unique.
         expected = min(case["status"], 400), case["body"]
         difference = same(expected, got, query, case["path"])
         if difference is not None:

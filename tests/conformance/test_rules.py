@@ -1,8 +1,8 @@
-"""Our routes against Loki's recorded responses for rules.
+"""Our responses for the rules API match the responses recorded from Loki.
 
 Where our response differs on purpose, the step lists it under `also`: we parse a body
-of any content type, allow replacing a group at the limit of groups, support HEAD on GET
-routes, and store `keep_firing_for`.
+of any content type, allow replacing a group when the tenant has the maximum number of
+groups, support HEAD on GET routes, and store `keep_firing_for`.
 """
 
 import asyncio

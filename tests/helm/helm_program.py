@@ -46,7 +46,10 @@ def rendered(values: Mapping[str, Any], release: str = "logs") -> list[Any]:
 
 
 def notes(values: Mapping[str, Any]) -> str:
-    """Return the release's notes, which `helm template` prints only as an object."""
+    """Return the rendered NOTES.txt.
+
+    `helm template` omits the notes, so a copy of the chart wraps them in a manifest.
+    """
     with tempfile.TemporaryDirectory() as folder:
         shutil.copytree(FOLDER, folder, dirs_exist_ok=True)
         Path(folder, "templates", "text.yaml").write_text(NOTES_AS_OBJECT)
@@ -71,7 +74,7 @@ def merged(base: Any, given: Mapping[str, Any]) -> Any:
 class _UniqueKeys(yaml.CSafeLoader):
     """A loader that rejects duplicate keys, as Kubernetes does."""
 
-    def construct_mapping(self, node, deep=False):  # noqa: FBT002 - of the base class
+    def construct_mapping(self, node, deep=False):  # noqa: FBT002 - inherited API
         keys = [self.construct_object(key, deep=deep) for key, _ in node.value]
         twice = {key for key in keys if keys.count(key) > 1}
         assert not twice, f"{twice} twice{node.start_mark}"

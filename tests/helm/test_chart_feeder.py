@@ -4,7 +4,7 @@ from chart_cases import chosen, named
 from test_chart_program import components, started
 
 
-def test_feeders_run_only_with_sources_and_get_their_own_credentials():
+def test_feeders_are_deployed_only_if_sources_are_set_and_get_own_credentials():
     [(config, _)] = started("feeder", "feeder")
     [(of_readers, _)] = started("feeder", "read")
 

@@ -62,7 +62,7 @@ class Kubernetes:
         self.api.post(path, json=item).raise_for_status()
 
     def pods(self, release):
-        """Return the release's pods by their unique ids."""
+        """Return a dict from UID to metadata for the release's pods."""
         params = {"labelSelector": f"app.kubernetes.io/instance={release}"}
         items = self.api.get(PODS, params=params).json()["items"]
         return {item["metadata"]["uid"]: item["metadata"] for item in items}
@@ -99,7 +99,7 @@ def kubernetes(tmp_path_factory):
             f"--etcd-servers=http://{etcd.endpoint}",
             "--bind-address=127.0.0.1",
             "--advertise-address=127.0.0.1",
-            "--endpoint-reconciler-type=none",  # it refuses loopback
+            "--endpoint-reconciler-type=none",  # the reconciler refuses loopback IPs
             f"--secure-port={port}",
             f"--tls-cert-file={certificate}",
             f"--tls-private-key-file={key}",
@@ -184,7 +184,7 @@ def test_readme_steps_for_growing_a_volume_keep_the_pods(kubernetes):
 
 @pytest.mark.parametrize("zones", [[], ZONES], ids=["plain", "zones"])
 @pytest.mark.parametrize("part", ["write", "singleBinary"])
-def test_scale_down_is_detected_by_exactly_the_removed_pods(
+def test_only_the_pods_that_a_scale_down_removes_detect_the_scale_down(
     kubernetes, tmp_path, monkeypatch, part, zones
 ):
     """The check runs with each pod's service account token, as it would on SIGTERM."""

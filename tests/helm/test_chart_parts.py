@@ -141,7 +141,7 @@ def test_network_policies_cover_all_pods_and_name_existing_ports():
         }
 
 
-def test_clients_reach_the_program_only_through_the_gateway():
+def test_network_policies_let_clients_reach_loki_py_only_through_the_gateway():
     policies = [
         named("single-gateway", "NetworkPolicy", f"logs-loki-py{part}")
         for part in ("", "-otlp")
@@ -213,7 +213,7 @@ def test_only_names_that_are_too_long_for_a_stateful_set_are_shortened():
 
 
 @each_set
-def test_notes_name_a_service_that_exists(name):
+def test_release_notes_name_only_services_that_exist(name):
     text = notes(VALUE_SETS[name])
 
     services = re.findall(r"http://([\w-]+)\.obs\.", text)

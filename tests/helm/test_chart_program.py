@@ -60,7 +60,7 @@ def components(name):
 
 
 @each_set
-def test_the_program_accepts_its_configuration(name):
+def test_loki_py_accepts_the_generated_configuration(name):
     for component in components(name):
         for config, _ in started(name, component):
             assert config.target == {"single-binary": "all"}.get(component, component)
@@ -71,7 +71,7 @@ def test_the_program_accepts_its_configuration(name):
 
 
 @each_set
-def test_the_program_accepts_its_overrides(name):
+def test_loki_py_accepts_the_generated_overrides(name):
     text = next(
         item["data"]["overrides.yaml"]
         for item in of_kind(name, "ConfigMap")
@@ -84,7 +84,7 @@ def test_the_program_accepts_its_overrides(name):
     assert set(tenants) == set(wanted)
 
 
-def test_one_process_keeps_everything_on_its_volume():
+def test_default_install_is_one_process_without_s3_or_etcd():
     [(config, ring)] = started("defaults", "single-binary")
 
     assert not config.common.storage.s3.bucket
@@ -93,7 +93,7 @@ def test_one_process_keeps_everything_on_its_volume():
     assert components("defaults") == ["single-binary"]
 
 
-def test_objects_go_to_the_bucket_with_credentials_from_the_secret():
+def test_s3_storage_is_configured_with_credentials_from_the_secret():
     [(config, _)] = started("single-s3", "single-binary")
 
     assert config.common.storage.s3.bucket == "logs"
@@ -113,7 +113,7 @@ def test_ingester_without_a_volume_flushes_on_shutdown():
 
 
 @each_set
-def test_only_cluster_writers_may_read_their_own_scale(name):
+def test_only_clustered_writers_may_read_their_stateful_sets_replica_count(name):
     roles = of_kind(name, "Role")
     allowed = [each for role in roles for each in role["rules"][0]["resourceNames"]]
     writers = []
@@ -127,13 +127,13 @@ def test_only_cluster_writers_may_read_their_own_scale(name):
         writers += [item["metadata"]["name"]] * reads_scale
 
     assert allowed == writers
-    assert "stateful_set" not in config_text(name)  # older pods read that file too
+    assert "stateful_set" not in config_text(name)  # older pods share this config
 
 
 @pytest.mark.parametrize(
     ("rbac", "reads_scale"), [({"create": False}, False), (None, True)]
 )
-def test_role_can_be_disabled_and_is_created_if_rbac_is_unset(rbac, reads_scale):
+def test_rbac_role_can_be_disabled_and_is_created_if_rbac_is_unset(rbac, reads_scale):
     text = str(rendered({**SCALABLE, "rbac": rbac}))
 
     for word in ("RoleBinding", "serviceAccountToken", "stateful_set"):

@@ -37,7 +37,7 @@ def test_a_workload_selects_its_own_pods_and_no_others(name):
 
 
 @each_set
-def test_services_budgets_and_policies_select_pods_that_exist(name):
+def test_services_disruption_budgets_and_network_policies_select_existing_pods(name):
     for item in of_kind(name, "Service"):
         assert chosen(name, {"matchLabels": item["spec"]["selector"]}), item
     for item in of_kind(name, "PodDisruptionBudget"):
@@ -80,7 +80,7 @@ def test_every_workload_has_a_disruption_budget(name):
 
 
 @each_set
-def test_probes_use_named_ports_and_only_readiness_uses_ready(name):
+def test_probes_use_named_ports_and_only_readiness_probes_use_the_ready_path(name):
     for item, container in containers(name):
         ports = {port["name"] for port in container["ports"]}
         for kind in ("livenessProbe", "readinessProbe"):
@@ -166,7 +166,7 @@ def test_secrets_are_referenced_but_never_created(name):
 
 
 @each_set
-def test_service_accounts_exist_unless_given(name):
+def test_chart_creates_the_service_account_unless_an_existing_one_is_named(name):
     accounts = {i["metadata"]["name"] for i in of_kind(name, "ServiceAccount")}
     used = {
         s["serviceAccountName"] for _, _, s in pods(name) if "serviceAccountName" in s

@@ -104,7 +104,7 @@ def test_chart_and_program_have_the_same_version():
     assert chart["version"] == tomllib.loads(project)["project"]["version"]
 
 
-def test_every_value_is_used():
+def test_every_top_level_value_is_used_by_a_template():
     text = "".join(path.read_text() for path in (FOLDER / "templates").iterdir())
 
     for key in VALUES:

@@ -62,7 +62,7 @@ def test_base_image_has_a_python_that_the_project_supports():
     assert minor >= int(least[1])
 
 
-def test_packages_come_from_the_lock_with_their_hashes():
+def test_packages_come_from_the_lock_file_with_their_hashes():
     runs = [rest for word, rest in BUILD if word == "RUN"]
     fetching = [run for run in runs if "--requirement requirements.lock" in run]
     lock = (ROOT / "requirements.lock").read_text()
@@ -74,7 +74,7 @@ def test_packages_come_from_the_lock_with_their_hashes():
     assert len(pins) == len(re.findall(r"^[^\s#]", lock, re.MULTILINE))
 
 
-def test_nothing_else_is_taken_from_the_package_index():
+def test_pip_install_never_uses_the_package_index():
     for run in (rest for word, rest in ALL if word == "RUN"):
         for command in run.split("&&"):
             if " install " in command and "pip" in command:
@@ -83,7 +83,7 @@ def test_nothing_else_is_taken_from_the_package_index():
     assert not [rest for word, rest in LAST if word == "RUN" and "pip" in rest]
 
 
-def test_the_lock_is_copied_before_the_code():
+def test_lock_file_is_copied_before_the_source_code():
     copies = [rest for word, rest in BUILD if word == "COPY"]
 
     assert copies[0] == "requirements.lock ./"
@@ -116,7 +116,7 @@ def test_tini_is_the_first_process_and_passes_signals_on():
     assert "rm -rf /var/lib/apt/lists/*" in installed
 
 
-def test_health_check_requests_ready():
+def test_health_check_requests_the_ready_endpoint():
     options, _, command = only(LAST, "HEALTHCHECK").partition("CMD ")
     program, flag, code = json.loads(command)
 
@@ -149,12 +149,12 @@ def test_image_has_a_config_file_at_the_same_path_as_lokis_image():
     assert not config.auth_enabled
 
 
-def test_assertions_stay_on():
+def test_image_does_not_disable_python_assertions():
     assert not [rest for word, rest in ALL if word == "ENV" and "OPTIMIZE" in rest]
 
 
 @pytest.mark.parametrize("word", ["ADD", "MAINTAINER", "ONBUILD", "SHELL"])
-def test_instruction_is_not_used(word):
+def test_dockerfile_avoids_discouraged_instructions(word):
     assert word not in {name for name, _ in ALL}
 
 

@@ -76,7 +76,7 @@ def test_oversized_stack_trace_is_split_into_several_entries(monkeypatch):
     assert [time for time, _ in found] == [ns(T, n) for n in range(len(found))]
 
 
-def test_records_with_other_lines_between_them():
+def test_json_records_may_be_mixed_with_stack_traces_and_text_lines():
     entries = [
         f'{{"time":"{T}Z","level":50}}\npanic: x\n\tmain.go:1',
         '{"msg":"no time"}',
@@ -105,13 +105,13 @@ def test_records_with_other_lines_between_them():
         (f"{T} nothing", None),
     ],
 )
-def test_level(line, level):
+def test_level_is_detected_in_common_log_formats(line, level):
     assert levels(line) == [level]
 
 
 @pytest.mark.usefixtures("_any_chunks")
 @pytest.mark.parametrize("runtime", ["docker", "cri"])
-def test_containers_partial_lines_and_stack_traces(runtime):
+def test_container_logs_have_partial_lines_and_stack_traces_joined(runtime):
     records = [
         ("stdout", "one ", True),
         ("stderr", "Traceback (most recent call last):", False),
@@ -141,7 +141,7 @@ def test_containers_partial_lines_and_stack_traces(runtime):
     assert {labels["service_name"] for labels, *_ in found} == {"cart"}
 
 
-def test_journal():
+def test_journald_fields_become_line_labels_and_metadata():
     own = {"__REALTIME_TIMESTAMP": "1700000000000001", "_HOSTNAME": "h", "_PID": "7"}
     records = [
         {**own, "MESSAGE": "no error", "PRIORITY": "6", "SYSLOG_IDENTIFIER": "cron"},
@@ -183,7 +183,7 @@ def test_journal():
         ("time\tlevel\tmsg\tuser id", '1700000000\tWARN\t"{M}"\t007', "utf-16"),
     ],
 )
-def test_csv_as_spreadsheets_save_it(monkeypatch, head, row, encoding):
+def test_csv_exported_by_spreadsheets_is_imported(monkeypatch, head, row, encoding):
     monkeypatch.setattr(unpacking, "CHUNK_BYTES", 400)
     message = 'a, "b";\né'
     rows = [row.format(T=T, M=message.replace('"', '""'))] * 30
@@ -194,7 +194,7 @@ def test_csv_as_spreadsheets_save_it(monkeypatch, head, row, encoding):
     assert {(m["user_id"], m["detected_level"]) for *_, m in found} == {("007", "warn")}
 
 
-def test_csv_without_a_message_and_with_bad_rows():
+def test_csv_without_a_message_column_yields_json_and_skips_rows_without_time():
     notes = Notes()
     text = f"when,status\n{T},200\n{T},500,more\nsoon,404\n{T},\n{T},201\n"
 
@@ -210,8 +210,8 @@ def test_csv_without_a_message_and_with_bad_rows():
 
 @pytest.mark.parametrize("packed", [lambda data: data, gzip.compress])
 @pytest.mark.parametrize("zone", [UTC, None])
-def test_parquet(packed, zone):
-    hour = 22 if zone else 23  # in Berlin
+def test_parquet_columns_become_timestamp_line_and_metadata(packed, zone):
+    hour = 22 if zone else 23  # a naive time is read as Berlin time
     table = pa.table(
         {
             "id": [2**63 - 1, None],
@@ -232,7 +232,7 @@ def test_parquet(packed, zone):
 
 
 @pytest.mark.parametrize("form", ["lines", "pretty", "framed", "single"])
-def test_otlp(form):
+def test_otlp_files_are_imported_from_json_and_protobuf(form):
     name = {"key": "service.name", "value": {"stringValue": "cart"}}
     record = {"timeUnixNano": str(ns(T)), "body": {"stringValue": "hi"}}
     logs = {"resource": {"attributes": [name]}, "scopeLogs": [{"logRecords": [record]}]}
@@ -289,7 +289,7 @@ def test_decompression_bomb_is_refused(monkeypatch, codec):
         timed(data)
 
 
-def test_long_line_is_skipped_and_an_endless_one_ends_the_file(monkeypatch):
+def test_long_line_is_skipped_and_an_endless_line_aborts_the_file(monkeypatch):
     monkeypatch.setattr(lines, "LINE_ABORT_BYTES", 1_000)
     notes = Notes()
     chunks = [b"a\nb", *[b"x" * 100] * 3, b"\nc\n", *[b"x" * 100] * 99]
@@ -317,7 +317,7 @@ def test_binary_files_are_rejected():
     ]
 
 
-def test_other_encodings():
+def test_non_utf8_text_is_decoded_or_causes_an_encoding_warning():
     line, notes = f"{T} größe", Notes()
 
     assert timed(line.encode("utf-16")) == [(ns(T), line)]
@@ -338,7 +338,7 @@ def test_other_encodings():
         ("/l/a.log", {"app": "cart"}, {"app": "cart"}),
     ],
 )
-def test_labels(name, given, wanted):
+def test_labels_come_from_the_file_name_and_the_options(name, given, wanted):
     assert decoded(f"{T} x", name=name, labels=given)[0][0] == {
         "filename": name,
         **wanted,
@@ -372,11 +372,11 @@ def test_malformed_csv_rows_keep_their_order_and_data(rows_after):
         "Level,Date and Time,Source\n" + "Error,3/13/2024 1:05:00 PM,Disk,x\n" * 2,
     ],
 )
-def test_csv_with_unusual_names_times_and_line_ends(data):
+def test_csv_with_unusual_headers_time_formats_or_line_endings_is_imported(data):
     assert timed(data, name="a.csv")[0] == (ns("2024-03-13T13:05:00"), "x")
 
 
-def test_short_json_file_with_a_truncated_record():
+def test_truncated_last_record_of_a_short_json_file_is_kept():
     data = '{"time":1700000000000,"msg":"a"}\n' * 3 + '{"time":17000'
 
     assert [time for time, _ in timed(data)] == [17 * 10**17 + n for n in range(4)]
@@ -388,7 +388,7 @@ def test_json_document_is_refused_with_a_jq_hint(start):
         decoded(start + '{"time": "2024-03-01T10:00:00Z"}]')
 
 
-def test_coloured_level_is_found_and_a_zone_name_is_a_warning():
+def test_ansi_coloured_level_is_detected_and_time_zone_name_causes_a_warning():
     notes, data = Notes(), "2024-03-01 10:00:00 PST \x1b[31mERROR\x1b[0m a\n"
 
     assert levels(data, zone=None, notes=notes) == ["error"]

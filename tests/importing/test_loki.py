@@ -54,7 +54,7 @@ def test_replica_copies_are_deduplicated_across_batches(tmp_path, monkeypatch):
     assert entries(unpacked(name, tmp_path)) == expected(name)
 
 
-def test_pending_delete_is_a_warning(tmp_path, capsys):
+def test_pending_delete_request_causes_a_warning(tmp_path, capsys):
     found = entries(unpacked("pending", tmp_path))
 
     assert set(found) > set(expected("pending"))
@@ -125,7 +125,7 @@ def test_unreadable_index_files_are_reported_and_other_days_read(tmp_path, capsy
     assert len(found.days) == 6
 
 
-def test_day_without_an_index_table_is_a_warning(tmp_path, capsys):
+def test_day_without_an_index_table_causes_a_warning(tmp_path, capsys):
     root = unpacked("v14", tmp_path / "bucket")
     sorted(root.glob("index/*"))[1].rename(tmp_path / "away")
 

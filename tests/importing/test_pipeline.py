@@ -79,7 +79,7 @@ def test_interrupted_import_resumes_unless_the_source_has_changed(tmp_path, vers
     assert list(tmp_path.iterdir()) == []
 
 
-def test_import_works_where_no_checkpoint_can_be_written(tmp_path):
+def test_import_works_even_if_no_checkpoint_can_be_written(tmp_path):
     (tmp_path / "file").touch()
 
     totals, _ = run(tmp_path / "file" / "folder", Store(), [item_of("a", 2)])

@@ -61,11 +61,11 @@ T = "2023-11-14T22:13:20"
         ('time="2023-11-14T22:13:20Z" level=info', 0),
     ],
 )
-def test_time_of_a_line(line, nanos):
+def test_timestamp_is_parsed_from_common_line_formats(line, nanos):
     assert timed(f"{line}\n") == [(ns(T, nanos), line)]
 
 
-def test_file_may_change_its_format():
+def test_timestamp_format_may_change_within_a_file():
     lines = ["Nov 14 22:13:20 a", "Nov 14 22:13:21 b", "2023-11-14T22:13:22+00:00 c"]
 
     assert [time for time, _ in timed("\n".join(lines))] == [
@@ -73,7 +73,7 @@ def test_file_may_change_its_format():
     ]
 
 
-def test_syslog_takes_its_years_from_the_file_or_the_option():
+def test_syslog_year_comes_from_the_modification_time_or_the_year_option():
     """The file was last changed in March 2024."""
     text = "Dec 31 23:59:59 a\nJan  1 00:00:00 b\nFeb 29 00:00:00 c\n"
     days = ["{}-12-31T23:59:59", "{}-01-01T00:00:00", "{}-02-29T00:00:00"]
@@ -84,7 +84,9 @@ def test_syslog_takes_its_years_from_the_file_or_the_option():
 
 
 @pytest.mark.parametrize("chunk_bytes", [30, 1 << 20])
-def test_hour_that_repeats_when_summer_time_ends(monkeypatch, chunk_bytes):
+def test_repeated_hour_at_the_end_of_dst_is_resolved_by_line_order(
+    monkeypatch, chunk_bytes
+):
     monkeypatch.setattr(unpacking, "CHUNK_BYTES", chunk_bytes)
     clocks = ["01:59", "02:10", "02:50", "02:05", "02:55", "03:00"]
     text = "".join(f"2023-10-29 {clock}:00 x\n" for clock in clocks)
@@ -127,7 +129,7 @@ def test_error_for_a_file_without_timestamps_names_the_options(text):
         timed(text)
 
 
-def test_options_override_the_guess():
+def test_time_options_override_timestamp_detection():
     record = json.dumps({"time": "2020-01-01T00:00:00Z", "a": {"b": f"{T}Z"}})
     odd = "x 2020-01-01 00:00:00 day 318 of 2023, 22h13m20"
 

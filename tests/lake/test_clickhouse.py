@@ -37,7 +37,9 @@ def rows_in(dsn, query):
         return client.query(query).result_rows
 
 
-async def test_retries_late_lines_and_deletes_converge(tmp_path):
+async def test_clickhouse_matches_the_store_after_retries_late_lines_and_deletes(
+    tmp_path,
+):
     world, dsn = LakeWorld(tmp_path), f"chdb://{tmp_path}/target"
 
     def lines(tenant="t"):
@@ -116,7 +118,7 @@ def test_target_that_is_down_is_reported_and_blocks_no_other(tmp_path):
         ("http://u:hush@{}/logs", False),
     ],
 )
-def test_dsn_determines_tls_on_any_port(dsn, is_encrypted):
+def test_dsn_determines_whether_tls_is_used_regardless_of_the_port(dsn, is_encrypted):
     first_bytes = []
 
     class Handler(socketserver.BaseRequestHandler):

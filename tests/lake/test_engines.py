@@ -39,7 +39,7 @@ COUNTS = expected_counts(ENTRIES)
 
 @pytest.fixture(scope="module")
 def server():
-    """A server with entries in three packs, as from replicas, and some deleted."""
+    """A server that got three replica-like flushes and then a delete request."""
     with Server(settings_of(**{"lake.flight_listen_port": free_port()})) as server:
         server.start()
         for tenant, start in (("bank", 2_990), ("shop", 0), ("shop", 1), ("shop", 2)):
@@ -58,21 +58,21 @@ def sql_of(server, *arguments):
     return run_sql("--data-dir", server.data, "--org-id", "shop", *arguments)
 
 
-def test_logql(server):
+def test_logql_returns_the_expected_counts(server):
     assert logql_counts(server) == COUNTS
 
 
-def test_pyiceberg_and_polars(server):
+def test_pyiceberg_and_polars_return_the_expected_counts(server):
     table = catalog_of(server).load_table("shop.logs")
 
     assert frame_counts(pl.from_arrow(table.scan().to_arrow())) == COUNTS
     assert frame_counts(pl.scan_iceberg(table).collect()) == COUNTS
 
 
-def test_chdb(server, monkeypatch):
+def test_chdb_returns_the_expected_counts(server, monkeypatch):
     import chdb
 
-    monkeypatch.chdir(server.data)  # it reads only below its working directory
+    monkeypatch.chdir(server.data)  # chDB reads only below its working directory
     found = chdb.query(
         "SELECT service_name, detected_level, intDiv(toUnixTimestamp(timestamp), 3600),"
         f" count() FROM icebergLocal('{server.data}/chunks/shop/lake/') GROUP BY ALL"
@@ -81,7 +81,7 @@ def test_chdb(server, monkeypatch):
     assert counts_of(csv.reader(io.StringIO(str(found)))) == COUNTS
 
 
-def test_sql_prints_csv(server):
+def test_sql_command_prints_csv(server):
     done = sql_of(
         server,
         "SELECT service_name, detected_level, epoch_ms(timestamp) // 3600000 AS hour,"
@@ -95,7 +95,7 @@ def test_sql_prints_csv(server):
     assert counts_of(rows) == COUNTS
 
 
-def test_sql_writes_parquet_and_reports_errors(server, tmp_path):
+def test_sql_command_writes_parquet_and_reports_errors(server, tmp_path):
     path = tmp_path / "logs.parquet"
 
     sql_of(server, "FROM logs", "-o", "parquet", "--file", path).check_returncode()
@@ -122,7 +122,7 @@ def test_tokens_see_only_their_tenants(server):
         catalog_of(server).load_table("shop.metrics")
 
 
-def test_changes_are_refused(server):
+def test_iceberg_catalog_is_read_only(server):
     catalog = catalog_of(server, "admin")
 
     with pytest.raises(ForbiddenError, match="read-only"):

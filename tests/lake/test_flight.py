@@ -114,7 +114,7 @@ def test_samples_match_the_http_api(server):
 
 
 @pytest.mark.slow
-def test_pushed_frame_is_validated_and_stored(server):
+def test_pushed_data_frame_is_validated_and_stored(server):
     count = 200_000
     frame = pl.select(n=pl.int_range(count)).with_columns(
         timestamp=pl.col("n") + MIDNIGHT,
@@ -186,7 +186,7 @@ def test_invalid_batch_is_refused(columns, labels, reason):
         decode_batch(pa.record_batch(columns), labels, decoded_bytes_max=1 << 20)
 
 
-def test_size_limit_applies_to_the_expanded_dictionary():
+def test_size_limit_applies_to_the_decoded_size_of_dictionary_columns():
     line = pa.DictionaryArray.from_arrays([0] * 100_000, ["x" * 1_000_000])
     batch = pa.record_batch({"timestamp": range(100_000), "line": line})
 

@@ -43,7 +43,7 @@ async def test_table_omits_duplicates_across_midnight_and_deleted_lines(world):
     assert lines_of(world.table()) == await stored_lines(world)
 
 
-async def test_unmerged_file_is_left_out_only_if_a_stream_overlaps(world):
+async def test_unmerged_pack_is_left_out_only_if_it_overlaps_another_in_a_stream(world):
     large = rows(24, count=8_000)
     flush(world.store, large, now_ns=NOON + DAY)
     flush(world.store, [({"app": "new"}, large[9][1], "other")], now_ns=NOON + DAY)
@@ -60,7 +60,7 @@ async def test_unmerged_file_is_left_out_only_if_a_stream_overlaps(world):
     assert world.table().properties[COMPLETE_PROPERTY] == "2023-11-15T12:01:00+00:00"
 
 
-async def test_time_and_service_prune_files(world):
+async def test_filters_on_time_and_service_prune_data_files(world):
     for hour, service in ((0, "cart"), (-24, "cart"), (-48, "search")):
         at_ns = NOON + hour * HOUR
         flush(world.store, [({"service_name": service}, at_ns, "x")], now_ns=at_ns)
@@ -73,7 +73,7 @@ async def test_time_and_service_prune_files(world):
     assert files_count("timestamp >= '2023-11-14T12:00:00+00:00'") == 1
 
 
-async def test_running_scan_survives_and_old_snapshots_expire_after_delay(world):
+async def test_old_snapshot_stays_readable_until_the_deletion_delay_has_passed(world):
     world.flush(0)
     await world.run()
     old = world.table()
@@ -92,7 +92,7 @@ async def test_running_scan_survives_and_old_snapshots_expire_after_delay(world)
     assert world.store.get(foreign)
 
 
-async def test_nothing_is_removed_while_deletion_is_held(world):
+async def test_no_snapshot_is_removed_while_deletion_is_suspended(world):
     for hour in (0, 1):
         world.flush(hour)
         await world.run()
@@ -104,7 +104,7 @@ async def test_nothing_is_removed_while_deletion_is_held(world):
     assert len(world.snapshots()) == 2
 
 
-async def test_expired_lines_leave_the_table_and_return_with_the_old_retention(world):
+async def test_expired_lines_leave_the_table_and_return_if_retention_is_lifted(world):
     world.flush(-72)
     await world.run()
     world.set_limits(retention_period="48h")
@@ -118,7 +118,7 @@ async def test_expired_lines_leave_the_table_and_return_with_the_old_retention(w
 
 
 async def test_crash_at_each_step_leaves_a_consistent_table(tmp_path):
-    """From the crash on, nothing more is written until the restart."""
+    """To simulate the crash, every later step fails too, until the restart."""
     for last in count():
         left = [10**6]
 
@@ -165,7 +165,7 @@ async def test_publish_failure_is_reported_and_deletion_continues(world, monkeyp
     assert len(world.lines_on_disk()) == 10
 
 
-async def test_unreadable_pack_is_left_out_until_it_is_back(world):
+async def test_missing_pack_is_left_out_of_the_table_until_it_is_restored(world):
     world.flush(0)
     world.flush(-24)
     backup = world.backup()
@@ -180,7 +180,7 @@ async def test_unreadable_pack_is_left_out_until_it_is_back(world):
     assert len(lines_of(world.table())) == 30
 
 
-async def test_columns_keep_their_names_and_meaning(world):
+async def test_metadata_columns_get_distinct_names_that_match_in_iceberg_and_sql(world):
     many = {f"name{n:03}": str(n) for n in range(105)}
     for day, metadata in enumerate([{"user": "a"}, {"User": "b", "line": "c"}, many]):
         at_ns = NOON - day * DAY
@@ -203,7 +203,7 @@ async def test_columns_keep_their_names_and_meaning(world):
     assert by_sql.column_names == world.table().schema().as_arrow().names
 
 
-def test_names_with_colliding_field_ids_get_no_column(monkeypatch):
+def test_metadata_names_with_colliding_field_ids_get_no_column(monkeypatch):
     monkeypatch.setattr(tables, "metadata_id_of", lambda n: metadata_id_of(n.upper()))
     layouts = tuple(tables.PackLayout({n: n}, has_rest=False) for n in ("a", "A", "b"))
 
@@ -232,6 +232,6 @@ async def test_packs_of_earlier_releases_are_rewritten(tmp_path, world, archive)
     assert current_state(world.store, "shop")[1].table.missing_ns is None
 
 
-def test_missing_library_says_how_to_install_it():
+def test_error_for_a_missing_library_says_how_to_install_it():
     with pytest.raises(ConfigInvalid, match=r"lake.enabled needs absent.*\[lake\]"):
         require_extra("absent", needed_by="lake.enabled")

@@ -64,7 +64,7 @@ def test_stored_alerts_are_matched_to_rules_by_name_and_labels():
 
 
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), float("-inf")])
-def test_alert_with_any_value_can_be_read(value):
+def test_stored_alert_with_a_nan_or_infinite_value_can_be_read(value):
     alerts = by_labels(replace(FIRING, value=value))
     data = encode_alerts(START_NS, [(PAGE, alerts, "")])
 
@@ -92,7 +92,7 @@ def test_restart_changes_no_alert():
     assert after_down(alerts, RESTART_NS // S) == alerts
 
 
-def test_longer_outage_does_not_count_as_pending_time():
+def test_outage_longer_than_a_restart_does_not_count_as_pending_time():
     pending = alert(1)
     [changed] = after_down(by_labels(pending), 1800).values()
     assert changed.active_ns == pending.active_ns + 1800 * S
@@ -108,7 +108,7 @@ def test_alert_stays_pending_for_the_grace_period_after_an_outage():
     [changed] = after_down(by_labels(nearly), 1800).values()
     assert changed.active_ns + FOR_20_M.for_ns == until_ns + 600 * S
 
-    # A `for` shorter than the grace period starts over.
+    # If `for` is shorter than the grace period, the pending time starts over.
     short = AlertPolicy(for_ns=60 * S)
     [changed] = after_down(by_labels(nearly), 1800, short).values()
     assert changed.active_ns == until_ns
@@ -133,7 +133,7 @@ def test_last_write_wins_and_older_objects_are_deleted():
     assert len(list(objects.list(prefix))) == 1
 
 
-def test_damaged_object_falls_back_to_the_previous_one():
+def test_previous_alert_state_is_read_if_the_newest_object_is_damaged():
     objects = MemoryStore()
     store = AlertStore(objects, "t/alerts/a/b/")
     store.write(encode_alerts(7, []), now_ns=START_NS)

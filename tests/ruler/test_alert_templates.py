@@ -15,7 +15,7 @@ SERIES = (("app", "shop"), ("path", "/a b?c=<d>"))
 
 
 def run_query(query):
-    """Return the query results that Loki had during the recording."""
+    """Return the results that Loki got for template queries during the recording."""
     if query == "up":
         raise QueryInvalid(
             "parse error at line 1, col 1: syntax error: unexpected IDENTIFIER"
@@ -63,7 +63,7 @@ def test_annotation_matches_loki(text, expected):
         ('{{ range query "x" | sortByLabel "app" }}{{ .Value }}{{ end }}', "2"),
     ],
 )
-def test_prometheus_template_functions(text, expected):
+def test_prometheus_template_functions_give_the_expected_output(text, expected):
     result = expanded(text)
 
     if expected is None:

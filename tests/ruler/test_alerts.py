@@ -28,14 +28,14 @@ def found(*labels, value=1.0):
 
 
 def run(policy, steps, before=None):
-    """Evaluate each (seconds, series found) step and return the final alerts."""
+    """Evaluate the rule at each (time in seconds, series) step; return the alerts."""
     alerts = before or {}
     for seconds, present in steps:
         alerts = after(alerts, present, policy, at_ns=START_NS + seconds * S)
     return alerts
 
 
-def test_alert_without_for_fires_at_once():
+def test_alert_without_a_for_duration_fires_immediately():
     [alert] = run(AlertPolicy(), [(0, found(SHOP))]).values()
 
     assert alert.state is AlertState.FIRING
@@ -62,7 +62,7 @@ def test_pending_alert_starts_anew_after_a_gap():
     assert run(FOR_10_S, steps)[SHOP].active_ns == START_NS + 9 * S
 
 
-def test_firing_alert_resolves_without_its_series_and_expires_later():
+def test_firing_alert_resolves_when_its_series_disappears_and_expires_later():
     steps = [(0, found(SHOP)), (5, [])]
     resolved = run(AlertPolicy(), steps)[SHOP]
     retained_s = 5 + RESOLVED_NS // S
@@ -86,7 +86,7 @@ def test_keep_firing_for_delays_resolution():
 
     assert run(policy, steps)[SHOP].state is AlertState.FIRING
     assert run(policy, [*steps, (15, [])])[SHOP].state is AlertState.RESOLVED
-    # If the series returns in between, the period starts over.
+    # If the series returns in between, the keep-firing period starts over.
     back = [*steps, (15, found(SHOP)), (20, []), (29, [])]
     assert run(policy, back)[SHOP].active_ns == START_NS
     assert run(policy, back)[SHOP].state is AlertState.FIRING
@@ -112,14 +112,14 @@ def test_alerts_with_equal_labels_are_refused():
         run(AlertPolicy(), [(0, found(SHOP, SHOP))])
 
 
-def test_longer_for_makes_a_firing_alert_pending_and_keeps_its_start():
+def test_raising_the_for_duration_makes_a_firing_alert_pending_again():
     before = run(AlertPolicy(), [(0, found(SHOP)), (20, found(SHOP))])
     longer = AlertPolicy(for_ns=60 * S)
 
     changed = under_policy(before, longer, as_of_ns=START_NS + 20 * S)
     assert changed[SHOP].state is AlertState.PENDING
     assert run(longer, [(60, found(SHOP))], changed)[SHOP].fired_ns == START_NS + 60 * S
-    # A `for` that has already elapsed changes nothing.
+    # A new `for` duration that has already elapsed changes nothing.
     assert under_policy(before, FOR_10_S, as_of_ns=START_NS + 20 * S) == before
 
 

@@ -99,7 +99,7 @@ def test_redirects_are_bounded(receiver, follows, count):
     assert len(receiver.received) == count
 
 
-def test_alerts_follow_redirects_too(receiver):
+def test_alertmanager_requests_follow_redirects(receiver):
     receiver.statuses, receiver.headers = [308], {"Location": "/new"}
     client = AlertmanagerClientConfig()
 
@@ -139,7 +139,7 @@ async def test_retry_after_is_honored(tmp_path, receiver, monkeypatch, status):
     assert max(pauses) == 30
 
 
-async def test_no_request_has_more_samples_than_allowed(tmp_path, receiver):
+async def test_no_request_exceeds_max_samples_per_send(tmp_path, receiver):
     queue = {"max_samples_per_send": 4, "batch_send_deadline": "50ms"}
     async with Writing(tmp_path, receiver.url, queue=queue) as writing:
         for first, end in ((0, 3), (3, 6), (6, 17)):
@@ -162,7 +162,7 @@ def test_proxy_gets_the_request_unless_the_host_is_exempt(receiver, other):
 
 
 def signature_of(received, signed):
-    """Return AWS's signature, version 4, of a request as it arrived."""
+    """Compute the AWS SigV4 signature of a request as it was received."""
     headers = {name.lower(): value for name, value in received.headers.items()}
     lines = [f"{name}:{headers[name]}" for name in signed.split(";")]
     body = hashlib.sha256(received.body).hexdigest()
@@ -178,7 +178,7 @@ def signature_of(received, signed):
     return key.hex()
 
 
-def test_sigv4_signs_what_is_sent(receiver):
+def test_sigv4_signature_matches_the_request_as_received(receiver):
     post(f"{receiver.url}/workspaces/w/remote_write?a=b", sigv4=KEYS)
 
     [received] = receiver.received
@@ -231,7 +231,7 @@ def test_oauth2_token_is_cached_until_it_expires_or_is_refused(receiver, other):
     }
 
 
-def test_refused_oauth2_client_drops_no_samples(receiver, other):
+def test_rejected_oauth2_credentials_raise_a_retryable_error(receiver, other):
     """The credentials are retried in the form body, as some providers require."""
     other.statuses = [401, 400]
     oauth2 = {"client_id": "me", "client_secret": "s", "token_url": other.url}

@@ -24,7 +24,7 @@ class World:
     """A fake query engine, notifier and remote writer.
 
     Attributes:
-        found: series by query, or an exception to raise.
+        found: for each query, the series to return or an exception to raise.
     """
 
     def __init__(self):
@@ -163,12 +163,12 @@ async def test_alert_of_a_rule_that_fails_is_not_resolved(world):
         await run.evaluate(T0 + minute * 60 * S)
 
     assert states(run) == [AlertState.FIRING]
-    # It is resent for as long as the outage tolerance (one hour).
+    # The alert is resent for as long as the outage tolerance (one hour).
     assert (world.notifications[-1].ends_ns - T0) // S == 3600 + 240
 
 
 def restarted(world, run, *rules, seconds=1):
-    """Return the group as a restarted process restores it from stored alerts."""
+    """Simulate a restart: return a new `GroupRun` with the stored alerts of `run`."""
     data = encode_alerts(T0, [(key, rule.alerts, "") for key, rule in run.by_id()])
     later = world.run(*rules)
     later.restore(decode_alerts(data), now_ns=T0 + seconds * S)

@@ -24,7 +24,7 @@ def recorded():
 
 
 def test_requests_match_loki():
-    """Newly firing, still firing, and resolved.
+    """Compare the requests for a newly firing, a still firing and a resolved alert.
 
     The group runs every 5 s, and an alert is resent at most every 15 s.
     """
@@ -56,7 +56,7 @@ def test_requests_match_loki():
     assert sent(60, requests[5][0]["annotations"], 40) == requests[5]
 
 
-def test_link_omits_the_data_source_if_none_is_configured():
+def test_explore_link_omits_the_data_source_if_none_is_configured():
     link = link_to("vector(1)", external_url="", datasource_uid="")
 
     assert link.startswith("/explore?left=%7B%22queries%22%3A%5B%7B%22expr%22%3A%22vec")
@@ -86,7 +86,7 @@ def test_failed_notification_is_requeued_unless_there_is_a_newer_one():
     assert queue.take() == [notice(1, 1), notice(2, 2)]
 
 
-def test_queue_drops_the_oldest():
+def test_full_queue_drops_the_oldest_notifications():
     queue = NotificationQueue(2)
 
     assert queue.add(map(notice, range(5))) == 3

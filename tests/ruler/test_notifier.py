@@ -77,7 +77,7 @@ async def until(condition):
 
 
 async def test_forgetting_a_tenant_removes_its_metrics(alertmanager):
-    """Its queued notifications are still sent."""
+    """The tenant's queued notifications are still sent."""
     async with Notifying(alertmanager.url) as notifying:
         await notifying.send(1)
         await notifying.notifier.forget("t")

@@ -56,7 +56,7 @@ def after(*steps):
         ),
     ],
 )
-def test_step_changes_labels(step, changes):
+def test_relabel_action_adds_changes_or_removes_labels(step, changes):
     expected = {**dict(LABELS), **changes}
 
     assert after(step) == {name: text for name, text in expected.items() if text}
@@ -79,7 +79,7 @@ def test_step_changes_labels(step, changes):
         ),
     ],
 )
-def test_step_keeps_or_drops(step, is_kept):
+def test_keep_and_drop_actions_filter_label_sets(step, is_kept):
     assert (after(step) is not None) == is_kept
 
 

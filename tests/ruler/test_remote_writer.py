@@ -113,7 +113,9 @@ async def test_samples_of_one_timestamp_are_sent_in_one_request(tmp_path, receiv
 
 
 @pytest.mark.parametrize("status", [500, 503, 429])
-async def test_failed_request_is_retried_before_the_next(tmp_path, receiver, status):
+async def test_failed_request_is_retried_before_later_samples_are_sent(
+    tmp_path, receiver, status
+):
     receiver.statuses = [status] * 3
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
@@ -127,7 +129,7 @@ async def test_failed_request_is_retried_before_the_next(tmp_path, receiver, sta
 
 
 async def test_samples_wait_on_disk_while_the_receiver_is_down(tmp_path, receiver):
-    """They also survive a kill of the process that queued them."""
+    """The samples also survive a kill of the process that queued them."""
     with HttpReceiver() as gone:
         pass
     away = Writing(tmp_path, gone.url)
@@ -152,7 +154,9 @@ async def test_other_files_in_the_folder_are_left_alone(tmp_path, receiver):
     assert len(list(folder.iterdir())) == 3
 
 
-async def test_samples_of_a_newer_release_are_left_alone(tmp_path, receiver):
+async def test_sample_files_written_by_a_newer_release_are_left_alone(
+    tmp_path, receiver
+):
     folder = tmp_path / "t" / "prom"
     folder.mkdir(parents=True)
     newer = b"".join(sample_files.encode_frame(2, [b"other"], seed=0))
@@ -227,7 +231,7 @@ async def test_samples_that_are_too_old_are_dropped(tmp_path, receiver):
         await until(lambda: arrived(receiver) == [2])
 
 
-async def test_oldest_samples_are_dropped_beyond_the_limit(
+async def test_oldest_samples_are_dropped_when_the_queue_exceeds_its_size_limit(
     tmp_path, receiver, monkeypatch
 ):
     monkeypatch.setattr(sample_files, "QUEUE_BYTES_MAX", 400)
@@ -276,7 +280,7 @@ async def test_write_relabel_configs_are_applied(tmp_path, receiver):
 async def test_invalid_or_drop_all_relabeling_does_not_fail_the_write(
     tmp_path, receiver
 ):
-    """Invalid configs are rejected at startup, but tenant overrides come later."""
+    """Startup rejects invalid relabeling, but a tenant override can add it later."""
     steps = [{"source_labels": ["a"], "regex": "("}]
     async with Writing(tmp_path, receiver.url, write_relabel_configs=steps) as writing:
         await writing.write(1)
@@ -300,7 +304,7 @@ def test_example_in_the_docs_matches_the_writer(tmp_path):
     assert files.closed[0].path.read_bytes() == example
 
 
-def test_samples_before_a_torn_end_are_read(tmp_path):
+def test_truncated_sample_file_yields_its_complete_batches(tmp_path):
     files = sample_files.SampleFiles(tmp_path, samples_max=100)
     files.start()
     for number in range(3):
@@ -315,7 +319,9 @@ def test_samples_before_a_torn_end_are_read(tmp_path):
         assert [part.at_ms for part in parts] == list(range(size * 3 // len(whole)))
 
 
-async def test_released_queue_sends_its_samples_and_is_cleaned_up(tmp_path, receiver):
+async def test_queue_of_a_released_tenant_is_drained_and_then_removed(
+    tmp_path, receiver
+):
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
         [queue] = writing.writer._queues.values()
@@ -331,7 +337,9 @@ async def test_released_queue_sends_its_samples_and_is_cleaned_up(tmp_path, rece
     assert arrived(receiver) == [1, 2]
 
 
-async def test_released_queue_stays_if_its_tenant_writes_again(tmp_path, receiver):
+async def test_queue_of_a_released_tenant_is_kept_if_the_tenant_writes_again(
+    tmp_path, receiver
+):
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
         writing.writer.release("t")

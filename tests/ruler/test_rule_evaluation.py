@@ -41,7 +41,7 @@ def test_more_series_than_the_limit_are_refused():
         recorded("a", {}, [(ONE, 1.0), (TWO, 1.0)], limit=1)
 
 
-def test_alerts_are_recorded_with_state_and_start():
+def test_alerts_are_recorded_as_series_with_their_state_and_start_time():
     rule = AlertRule("A", {"team": "{{ $labels.n }}"}, {}, AlertPolicy(for_ns=S))
     first = rule.evaluated({}, [(ONE, 7.0)], expander())
     second = rule.evaluated(first.alerts, [(ONE, 7.0)], expander(AT_NS + S))

@@ -27,7 +27,7 @@ def names(rules, tenant="t"):
     return [(each.namespace, each.group.name) for each in rules.groups(tenant)]
 
 
-def test_file_groups_are_listed_with_stored_groups(tmp_path, rules):
+def test_groups_from_files_are_listed_together_with_stored_groups(tmp_path, rules):
     """The directory may be created later; dotfiles are ignored."""
     rules.put("t", "stored", RuleGroup("two"), now_ns=0)
     assert names(rules) == [("stored", "two")]
@@ -43,8 +43,8 @@ def test_file_groups_are_listed_with_stored_groups(tmp_path, rules):
     assert rules.get("t", "stored", "two") == RuleGroup("two")
 
 
-def test_a_broken_file_harms_only_itself(tmp_path, rules):
-    """Its last valid contents stay in effect."""
+def test_invalid_rule_file_does_not_affect_other_files(tmp_path, rules):
+    """If a file becomes invalid, its last valid contents stay in effect."""
     write(tmp_path, "t/a", ONE)
     write(tmp_path, "t/b", "groups: [{name: ")
     write(tmp_path, "t/c", ONE.replace("vector(1)", "vector("))
@@ -59,7 +59,7 @@ def test_a_broken_file_harms_only_itself(tmp_path, rules):
     assert names(rules) == [("a", "other")]
 
 
-def test_files_are_not_changed_by_the_api(tmp_path, rules):
+def test_api_refuses_to_change_namespaces_that_come_from_files(tmp_path, rules):
     write(tmp_path, "t/a", ONE)
 
     for change in (

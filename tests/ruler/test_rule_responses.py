@@ -11,7 +11,9 @@ class SharedEchoQuerier:
         return SimpleNamespace(result=SimpleNamespace(data=request.shared))
 
 
-async def test_shared_ranges_are_freed_even_if_no_evaluation_follows(monkeypatch):
+async def test_data_shared_between_rules_is_freed_even_if_no_evaluation_follows(
+    monkeypatch,
+):
     monkeypatch.setattr(ruler, "SHARED_S", 0)
     queries = ruler.RuleQueries(SharedEchoQuerier())
 

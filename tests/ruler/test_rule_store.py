@@ -39,7 +39,7 @@ def names(rules, tenant="t"):
 
 
 def test_groups_are_listed_in_lokis_order(rules):
-    """Loki sorts by object key, which has the names in base64."""
+    """Loki sorts by object key, which contains the base64-encoded names."""
     for name in ("zeta", "first", "alpha", "Beta", "9", "10"):
         put(rules, name)
     put(rules, namespace="Zoo")
@@ -68,7 +68,7 @@ def test_number_of_retained_versions_is_bounded(objects, rules):
     assert rules.get("t", "ns", "g") == group(expr=str(VERSIONS_RETAINED + 2))
 
 
-def test_a_group_that_did_not_change_is_the_same_object(rules):
+def test_unchanged_group_is_returned_as_the_same_python_object(rules):
     """The ruler can then detect changes by identity."""
     put(rules, "a")
     put(rules, "b")
@@ -81,7 +81,7 @@ def test_a_group_that_did_not_change_is_the_same_object(rules):
 
 
 def test_delete_removes_all_versions(objects, rules):
-    """It returns whether anything existed."""
+    """The delete methods return whether there was anything to delete."""
     put(rules, "a")
     put(rules, "a", at=1)
     put(rules, "b")
@@ -97,8 +97,8 @@ def test_delete_removes_all_versions(objects, rules):
     assert rules.tenants() == []
 
 
-def test_a_damaged_group_leaves_the_others_alone(objects, rules):
-    """It can be replaced and deleted."""
+def test_damaged_group_does_not_affect_other_groups(objects, rules):
+    """The damaged group can be replaced."""
     put(rules, "a")
     put(rules, "b")
     [key, _] = objects.list("")
@@ -120,7 +120,7 @@ def test_names_may_be_long_and_of_any_characters(rules):
 
 
 def test_example_in_the_docs_matches_the_writer(objects, rules):
-    """Byte for byte."""
+    """The stored object equals the example byte for byte."""
     [example] = re.findall(r"```json\n(.*)\n```", (FORMATS / "rules.md").read_text())
     read = decode_group(example.encode())
     rules.put("t", read.namespace, read.group, now_ns=NOW)
@@ -128,8 +128,8 @@ def test_example_in_the_docs_matches_the_writer(objects, rules):
     assert [objects.get(key).decode() for key in objects.list("")] == [example]
 
 
-def test_other_versions_and_damaged_groups_are_refused():
-    """Missing fields default to empty."""
+def test_unknown_format_versions_and_damaged_groups_are_refused():
+    """Missing fields are not an error: they default to empty."""
     whole = msgspec.json.encode({"namespace": "ns", "group": {"name": "g"}})
 
     assert decode_group(whole) == NamedGroup("ns", RuleGroup("g"))

@@ -134,7 +134,9 @@ async def test_added_changed_and_deleted_groups_are_picked_up(rulers, world):
     assert metric(ruler, "rule_evaluations_total") == 0
 
 
-async def test_change_in_this_process_is_noticed_at_once(rulers, world):
+async def test_rule_change_in_this_process_is_applied_without_waiting_for_a_poll(
+    rulers, world
+):
     ruler = await rulers.start(world, poll_ns=3600 * S)
     rulers.put(RECORD)
     ruler.changed()
@@ -143,8 +145,10 @@ async def test_change_in_this_process_is_noticed_at_once(rulers, world):
 
 
 @pytest.mark.parametrize("tenants", [1, 3, 14, 200])
-async def test_idle_tenant_costs_few_listings(rulers, world, monkeypatch, tenants):
-    """Sixty polls are an hour by default; each tenant is still checked."""
+async def test_tenant_without_rules_causes_few_object_store_listings(
+    rulers, world, monkeypatch, tenants
+):
+    """Every tenant is still checked during 60 polls, which is an hour by default."""
     for number in range(tenants):
         rulers.objects.put(f"empty{number}/x", b"")
     ruler = await rulers.start(world, poll_ns=3600 * S)
@@ -177,7 +181,7 @@ async def test_tenant_with_rules_is_checked_in_each_poll(rulers, world, monkeypa
 
 
 async def test_failed_read_is_retried_before_the_next_poll(rulers, world, monkeypatch):
-    """A ruler may be notified only once, and the next poll is an hour later."""
+    """A change may be announced only once, and here the next poll is an hour away."""
     monkeypatch.setattr(services, "OWNERSHIP_CHECK_S", 0.01)
     ruler = await rulers.start(world, poll_ns=3600 * S)
     rulers.put(RECORD)
@@ -242,7 +246,9 @@ async def test_slow_group_delays_no_other_and_counts_missed_iterations(rulers, w
     await until(lambda: metric(ruler, "rule_group_iterations_missed_total") >= 2)
 
 
-async def test_group_that_changes_keeps_its_alerts_in_one_object(rulers, world):
+async def test_alert_state_stays_in_one_stored_object_across_group_changes(
+    rulers, world
+):
     rulers.put(ALERT)
     ruler = await rulers.start(world)
     for number in range(3):
@@ -277,7 +283,7 @@ async def test_crashed_group_is_restarted(rulers, world, monkeypatch):
     assert len(broken) == 1
 
 
-async def test_next_process_restores_alerts(rulers, world):
+async def test_new_ruler_process_restores_the_alerts_of_a_killed_ruler(rulers, world):
     """The first process is killed, so it has no graceful shutdown."""
     rulers.put(ALERT)
     first = await rulers.start(world)
@@ -333,7 +339,7 @@ async def test_moved_group_keeps_its_alerts_on_the_new_ruler(rulers, world):
         second.runs("t")[0].rules[0].alerts.values(),
     )
     assert after.fired_ns == before.starts_ns
-    # Its series continue: no stale markers were written.
+    # The group's series continue: no stale markers were written.
     assert all(None not in data.values() for _, data in world.samples)
 
 
@@ -418,7 +424,7 @@ def test_last_due_time_is_not_later_than_now():
     assert due == [3, 13, 13, 23]
 
 
-def test_alerts_of_a_newer_release_are_left_alone():
+def test_alert_state_written_by_a_newer_release_is_left_alone():
     objects, prefix = MemoryStore(), alerts_prefix("t", "ns", "g")
     AlertStore(objects, prefix).write(b'{"version":2,"at_ns":"other"}', now_ns=S)
     [newer] = objects.list("")

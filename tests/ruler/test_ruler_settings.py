@@ -57,7 +57,7 @@ def test_tenant_overrides_are_merged_key_by_key(ruler):
 
 
 def test_remote_write_can_be_disabled(ruler):
-    """Either globally or per tenant."""
+    """Remote write can be disabled globally or per tenant."""
     disabled = Limits.from_mapping({"ruler_remote_write_disabled": True})
     off = parse_config("ruler: {remote_write: {clients: {a: {url: b}}}}").ruler
 
@@ -88,7 +88,7 @@ def test_rules_directory_is_read_from_any_of_lokis_settings():
 
 
 def test_secrets_are_not_shown_in_errors():
-    """Not even those of a tenant."""
+    """This includes the secrets in per-tenant settings."""
     text = "{a: {authorization: {credentials: [s3cret]}}}"
     for bad in (
         f"ruler: {{remote_write: {{clients: {text}}}}}",

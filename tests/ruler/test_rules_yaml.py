@@ -89,7 +89,7 @@ def test_invalid_group_is_reported_with_its_line_number(text, message):
 
 
 def test_unknown_keys_are_errors_in_files_but_ignored_in_requests():
-    """This catches misspelled keys in files."""
+    """Rejecting unknown keys catches typos in rule files."""
     text = "groups:\n  - name: g\n    rules:\n      - fro: 5m\n"
 
     with pytest.raises(RulesUnreadable, match="line 4: unknown key 'fro'"):
@@ -97,7 +97,7 @@ def test_unknown_keys_are_errors_in_files_but_ignored_in_requests():
     assert read_group("name: g\ncolour: red") == RuleGroup("g")
 
 
-def test_a_file_is_printed_as_it_is_read():
+def test_printed_rule_file_parses_back_to_the_same_groups():
     groups = (RuleGroup("a"), read_group(FULL))
 
     text = print_namespaces(NamedGroup("groups", each) for each in groups)

@@ -19,7 +19,7 @@ class Store:
     """Answers every query with one series, which has values at some minutes.
 
     Attributes:
-        values: sample values by minute since START.
+        values: maps minutes since START to the sample's value.
         bad: minutes at which queries fail.
         queries_count: the number of queries received.
     """
@@ -55,7 +55,7 @@ async def tried(store, *, minutes=60, **rule):
 
 
 async def test_alerts_fire_and_are_resolved_as_they_would_have_been():
-    """Alerts that end before `for` has elapsed are only counted."""
+    """Alerts that end before `for` has elapsed are counted, but not listed."""
     store = Store({**dict.fromkeys(range(10, 20), 7.0), 30: 1.0, 59: 1.0, 60: 2.0})
     found = await tried(
         store,
@@ -83,8 +83,8 @@ async def test_alerts_fire_and_are_resolved_as_they_would_have_been():
     assert found.cost.lines_count == 10, "the evaluation that found most"
 
 
-async def test_only_evaluations_that_would_have_failed_fail():
-    """They are found by bisection."""
+async def test_trial_counts_only_the_evaluations_whose_queries_fail():
+    """The failing evaluations are found by bisecting the time range."""
     store = Store({0: 1.0, 60: 1.0}, bad={7, 41})
     found = await tried(store, record="a")
 
@@ -101,7 +101,7 @@ async def test_trial_gives_up_on_a_query_that_always_fails():
     assert store.queries_count <= trial.FAILURES_MAX * 2
 
 
-async def test_rule_with_a_log_query_fails_without_running_it():
+async def test_rule_with_a_log_query_fails_without_running_the_query():
     store = Store()
     found = await tried(store, alert="A", expr='{app="a"}')
 

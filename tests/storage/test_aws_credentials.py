@@ -82,7 +82,9 @@ def test_remote_write_signer_reloads_the_credentials_file(write_keys):
         assert f"Credential={key}/" in headers["Authorization"]
 
 
-def test_no_other_source_is_tried_while_the_file_is_gone(tmp_path, write_keys):
+def test_last_credentials_stay_in_use_while_the_credentials_file_is_missing(
+    tmp_path, write_keys
+):
     sessions = []
 
     def new_session():

@@ -115,7 +115,10 @@ def bucket(tmp_path_factory):
 
 
 def results_from_the_bucket(config, rounds=2, between=lambda: None, **settings):
-    """Query a server with an empty disk; return results per round and cache hits."""
+    """Query a server with an empty disk; return (results, cache hit count).
+
+    `results` has one item for each round of queries.
+    """
     with Server(settings_of(config, **settings)) as server:
         server.start()
         found = []
@@ -166,7 +169,7 @@ def test_processes_share_results_in_memcached(bucket, memcached):
     with contextlib.ExitStack() as stack:
         for _ in range(2):
             server = stack.enter_context(Server(settings))
-            server.start()  # meanwhile the results of the first are stored
+            server.start()  # meanwhile, the first server's results reach memcached
             with Api(server.port) as api:
                 data = api.query_range(METRICS[1], step="60s", **when).data()
             results.append(sorted(data["result"], key=str))
@@ -212,7 +215,7 @@ def test_results_are_the_same_when_memcached_is_corrupt_or_slow(bucket, memcache
             data[:200] + bytes(b ^ 1 for b in data[200:])
         )
     elif lie == "swapped":
-        # Insert bytes after the magic of every cached value.
+        # Insert bytes after the magic number of every cached value.
         proxy.faults.rewrite = lambda data: data.replace(b"LKC\x01", b"LKC\x01xyz")
     else:
         proxy.faults.delay_s = 0.08

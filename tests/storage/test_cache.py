@@ -39,7 +39,7 @@ OTHER = cache_key(object_key="b/packs/1", what="0+10")
 S_NS = 1_000_000_000
 
 
-def test_value_round_trips():
+def test_cache_value_round_trips_through_its_encoding():
     for payload in (b"", b"x", bytes(100_000)):
         assert decode_value(KEY, encode_value(KEY, payload)) == payload
 
@@ -50,7 +50,7 @@ def test_truncated_value_is_refused(cut):
 
 
 @pytest.mark.parametrize("at", range(FRAME_BYTES + 5))
-def test_changed_byte_is_refused(at):
+def test_cache_value_with_a_changed_byte_is_refused(at):
     value = bytearray(encode_value(KEY, b"12345"))
     value[at] ^= 0x20
 
@@ -63,11 +63,11 @@ def test_value_of_another_key_is_refused():
 
 
 @given(st.binary())
-def test_garbage_is_refused(value):
+def test_arbitrary_bytes_are_refused_as_a_cache_value(value):
     assert decode_value(KEY, value) is None
 
 
-def test_keys_differ_by_tenant_object_part_and_version():
+def test_cache_keys_differ_by_tenant_object_byte_range_and_version():
     keys = {
         cache_key(object_key="a/packs/1", what="0+10"),
         cache_key(object_key="b/packs/1", what="0+10"),
@@ -102,7 +102,7 @@ def test_embedded_cache_never_exceeds_its_bound():
     assert cache.size == 0
 
 
-def test_tiered_cache_copies_far_hits_into_the_near_cache():
+def test_tiered_cache_copies_second_tier_hits_into_the_first_tier():
     near, far = EmbeddedCache(1000), EmbeddedCache(1000)
     far.put_many({b"a": b"1"})
     cache = TieredCache(near, far)
@@ -128,7 +128,7 @@ class Liar:
 
 
 class CountingStore(MemoryStore):
-    """Counts what is read from it."""
+    """A store that records every read in `reads`."""
 
     def __init__(self):
         super().__init__()
@@ -204,7 +204,7 @@ def test_cached_pages_are_not_fetched_from_the_store_again():
     assert store.reads == [(100, 200), (0, 100), (300, 200)]
     hits = registry.get_sample_value("loki_cache_hits", {"name": "chunks"})
     fetched = registry.get_sample_value("loki_cache_fetched_keys", {"name": "chunks"})
-    assert (hits, fetched) == (6, 12)  # includes three lookups of the size
+    assert (hits, fetched) == (6, 12)  # includes three lookups of the object's size
 
 
 @pytest.mark.usefixtures("pages_of_100")
@@ -236,7 +236,7 @@ def test_any_reads_through_the_cache_match_the_store(reads, room):
         caching.PAGE_BYTES = before
 
 
-def test_breaker_opens_after_failures_in_a_row_and_closes_by_a_probe():
+def test_breaker_opens_on_consecutive_failures_and_closes_on_a_successful_probe():
     breaker = Breaker(failures_max=3, probe_ns=10 * S_NS)
     for _ in range(2):
         breaker.failed(now_ns=0)
@@ -287,7 +287,7 @@ def test_only_requested_ranges_that_are_not_buffered_are_fetched():
     assert file.read_at(1, 2510) == b""
 
 
-def test_short_response_is_an_error():
+def test_range_read_that_returns_too_few_bytes_is_an_error():
     file = RangeInput(lambda _offset, _length: b"x", size=10)
 
     with pytest.raises(TruncatedData, match="1 bytes of 10"):
@@ -295,7 +295,7 @@ def test_short_response_is_an_error():
 
 
 def test_ranges_are_read_by_several_threads_at_once():
-    """A slow range does not hold up another one of the same object."""
+    """A slow range read does not block other reads of the same object."""
     both = threading.Barrier(2, timeout=10)
 
     def fetch(offset, length):

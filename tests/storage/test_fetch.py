@@ -26,21 +26,21 @@ def pool():
 
 @given(st.lists(st.tuples(st.integers(0, 99), st.integers(1, 20))), st.integers(0, 9))
 @settings(max_examples=50, deadline=None)
-def test_every_range_lies_in_exactly_one_request(ranges, gap):
+def test_every_range_lies_in_exactly_one_coalesced_request(ranges, gap):
     requests = coalesce(ranges, gap_bytes_max=gap)
 
     for offset, length in ranges:
         assert sum(o <= offset and offset + length <= o + n for o, n in requests) == 1
 
 
-def test_only_close_ranges_are_joined_and_only_up_to_a_size():
+def test_only_nearby_ranges_are_coalesced_up_to_the_maximum_request_size():
     half = REQUEST_BYTES_MAX // 2
 
     assert coalesce([(20, 5), (0, 5), (7, 3)], gap_bytes_max=2) == [(0, 10), (20, 5)]
     assert len(coalesce((n * half, half) for n in range(4))) == 2
 
 
-def test_later_items_are_in_flight_while_the_first_is_awaited(pool):
+def test_prefetching_runs_later_reads_while_the_first_is_awaited(pool):
     together = threading.Barrier(4, timeout=30)
 
     def slow(offset, length):
@@ -68,6 +68,6 @@ def test_prefetching_stays_within_the_byte_limit(pool):
         assert max(offsets) <= 10 * n + 30
 
 
-def test_a_short_response_is_an_error(pool):
+def test_fetch_that_returns_too_few_bytes_is_an_error(pool):
     with pytest.raises(TruncatedData, match="6 bytes of 10"):
         Fetch(pool, read, [(250, 10)]).result()

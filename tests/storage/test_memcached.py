@@ -1,4 +1,4 @@
-"""Against a real memcached: reads stay correct when it is dead, slow or corrupt."""
+"""Reads stay correct when a real memcached server is dead, slow or corrupt."""
 
 import contextlib
 import socket
@@ -22,7 +22,7 @@ from loki_py.storage.caching import CachingStore
 
 pytestmark = pytest.mark.slow
 
-DATA = bytes(range(251)) * 4000  # 8 pages
+DATA = bytes(range(251)) * 4000  # 8 cache pages
 KEYS = [cache_key(object_key=f"t/packs/{number}", what="0") for number in range(40)]
 PROBE_NS = 50_000_000
 
@@ -96,7 +96,7 @@ def reads_are_right(cache, *, rounds=3):
         assert file.read_at(10, len(DATA) - 10) == DATA[-10:]
 
 
-def test_values_come_back_from_several_servers(server):
+def test_values_are_spread_over_several_servers_and_read_back(server):
     other = MemcachedServer()
     other.start()
     values = {key: encode_value(key, key * 1000) for key in KEYS}
@@ -119,7 +119,7 @@ def test_values_come_back_from_several_servers(server):
         lambda port: {"addresses": f"dns+127.0.0.1:{port}", "update_interval": "1ns"},
     ],
 )
-def test_servers_are_found_by_name(server, settings):
+def test_servers_are_discovered_through_dns(server, settings):
     with cache_at(**{"timeout": "2s"} | settings(server.port)) as cache:
 
         def works():
@@ -129,7 +129,7 @@ def test_servers_are_found_by_name(server, settings):
         eventually(works)
 
 
-def test_servers_stay_known_while_names_do_not_resolve(server, monkeypatch):
+def test_known_servers_stay_in_use_while_dns_lookups_fail(server, monkeypatch):
     settings = {"addresses": f"dns+127.0.0.1:{server.port}", "update_interval": "1ns"}
     with cache_at(timeout="2s", **settings) as cache:
         cache.put_many({KEYS[0]: b"x"})
@@ -142,7 +142,7 @@ def test_servers_stay_known_while_names_do_not_resolve(server, monkeypatch):
         assert cache.get_many(KEYS[:1]) == {KEYS[0]: b"x"}
 
 
-def test_reads_are_right_and_come_from_memcached(server):
+def test_reads_are_correct_and_hit_memcached(server):
     with cache_at(server.port, timeout="2s") as cache:
         reads_are_right(cache)
 
@@ -189,7 +189,7 @@ def test_frozen_server_opens_the_breaker_after_a_few_timeouts(server, waits):
         waits.clear()
         reads_are_right(cache, rounds=20)
 
-        # 20 rounds make 100 lookups; only the first few and the probes wait.
+        # 20 rounds make 100 lookups; only the first few and the breaker's probes wait.
         assert 0 < len(waits) < 50
         assert cache.is_open
         server.resume()
@@ -259,7 +259,7 @@ def test_restarted_server_is_used_at_once(server):
             assert not cache.test_registry.get_sample_value(requests, labels)
 
 
-def test_large_writes_may_exceed_the_timeout(server, proxy):
+def test_large_writes_succeed_even_if_they_take_longer_than_the_timeout(server, proxy):
     proxy.faults.delay_s = 0.02
     values = {key: bytes(900_000) for key in KEYS[:8]}
     with cache_at(proxy.port, timeout="50ms") as cache:
@@ -306,7 +306,7 @@ def test_reads_succeed_despite_corrupt_responses(server, proxy, lie):
 
 
 def test_value_of_another_tenant_is_refused(server):
-    """Every value of one tenant is replaced by an intact value of another."""
+    """One tenant's intact cache values are copied to another tenant's cache keys."""
     store = MemoryStore()
     store.put("a/packs/1", DATA)
     store.put("b/packs/1", DATA[::-1])

@@ -36,7 +36,7 @@ def test_object_comes_back_as_it_was_put(store, data):
     assert source.read_at(source.size(), 0) == data
 
 
-def test_file_is_copied_not_shared(store, tmp_path):
+def test_put_copies_the_source_file(store, tmp_path):
     """Changing the source file afterwards does not change the object."""
     source = tmp_path / "source"
     source.write_bytes(b"as it was")
@@ -63,7 +63,7 @@ def test_missing_object_is_not_found(store, verb, key):
         getattr(store, verb)(key)
 
 
-def test_foreign_file_names_are_not_listed(tmp_path):
+def test_files_whose_names_are_not_valid_keys_are_not_listed(tmp_path):
     store = make_filesystem_store(tmp_path)
     store.put("a/1", b"")
     for name in (b".Trash/x", b"a\\b/x", b"a/\xff", b"a/line\nbreak", b"lost+found/x"):
@@ -83,7 +83,7 @@ def test_random_access_reads_ranges(store):
     assert source.size() == 10
 
 
-def test_open_object_outlives_its_deletion(store):
+def test_open_object_stays_readable_after_it_is_deleted(store):
     store.put("key", b"0123456789")
     source = store.open_input("key")
     store.delete("key")
@@ -118,7 +118,7 @@ def test_list_is_ascending_and_exact_for_any_prefix(store, prefix):
 @pytest.mark.parametrize(
     ("prefix", "names"), [("", ["a", "b", "b-2", "c"]), ("b/", ["1", "2"]), ("d/", [])]
 )
-def test_folders_are_named_once_without_what_is_in_them(store, prefix, names):
+def test_folder_listing_returns_each_direct_subfolder_once(store, prefix, names):
     for key in ("c/1/x", "b/2/y", "b/2/x", "b/1/x", "b/file", "a/x", "b-2/x"):
         store.put(key, b"")
 
@@ -177,14 +177,16 @@ def test_put_that_hits_a_disk_error_leaves_nothing(tmp_path, monkeypatch, call):
     assert list((tmp_path / "deep/bucket" / UNFINISHED_FOLDER).iterdir()) == []
 
 
-def test_missing_source_file_is_not_a_missing_object(tmp_path):
+def test_put_of_a_missing_source_file_raises_unavailable(tmp_path):
     store = make_filesystem_store(tmp_path)
 
     with pytest.raises(Unavailable, match="no-such-file"):
         store.put("key", tmp_path / "no-such-file")
 
 
-def test_leftover_of_an_interrupted_put_is_invisible_and_removed(tmp_path):
+def test_temporary_file_of_an_interrupted_put_is_unlisted_and_removed_on_start(
+    tmp_path,
+):
     store = make_filesystem_store(tmp_path)
     leftover = tmp_path / "deep/bucket" / UNFINISHED_FOLDER / "0123"
     leftover.write_bytes(b"half an obj")
@@ -194,7 +196,9 @@ def test_leftover_of_an_interrupted_put_is_invisible_and_removed(tmp_path):
     assert not leftover.exists()
 
 
-def test_leftover_is_opened_for_writing_before_it_is_locked(tmp_path, monkeypatch):
+def test_leftover_temporary_file_is_opened_for_writing_before_it_is_locked(
+    tmp_path, monkeypatch
+):
     """NFS grants an exclusive lock only on a file that is open for writing."""
 
     def flock(file, operation):

@@ -9,12 +9,12 @@ from fakes.s3_servers import MotoServer, OldServer, RcloneServer
 from prometheus_client import CollectorRegistry
 from test_object_store import (  # noqa: F401
     test_deleted_object_is_gone_and_may_be_deleted_again,
-    test_file_is_copied_not_shared,
-    test_folders_are_named_once_without_what_is_in_them,
+    test_folder_listing_returns_each_direct_subfolder_once,
     test_list_is_ascending_and_exact_for_any_prefix,
     test_missing_object_is_not_found,
     test_object_comes_back_as_it_was_put,
-    test_open_object_outlives_its_deletion,
+    test_open_object_stays_readable_after_it_is_deleted,
+    test_put_copies_the_source_file,
     test_putting_the_same_bytes_again_is_harmless,
     test_random_access_reads_ranges,
 )
@@ -73,8 +73,8 @@ def opened(server, *, part_bytes=5 << 20, **settings):
 @pytest.mark.parametrize("name", ["rclone", "moto"])
 @pytest.mark.parametrize("put_checksum", ["crc32c", "md5", "none"])
 def test_large_file_is_uploaded_in_parts(servers, tmp_path, name, put_checksum):
-    """More than two parts, the last one short; reads cross part boundaries."""
-    data = bytes(range(251)) * 47_000  # 11.8 MB, no multiple of a part
+    """The upload has three parts, the last one short; a read spans two parts."""
+    data = bytes(range(251)) * 47_000  # 11.8 MB, not a multiple of the part size
     source = tmp_path / "pack"
     source.write_bytes(data)
     with opened(servers[name], put_checksum=put_checksum) as store:
@@ -91,8 +91,10 @@ def test_large_file_is_uploaded_in_parts(servers, tmp_path, name, put_checksum):
 
 
 @pytest.mark.parametrize("bytes_count", [10, 11_000_000])
-def test_server_that_refuses_checksums_gets_md5(tmp_path, bytes_count):
-    """The first upload detects this, whether it is single-part or multipart."""
+def test_uploads_fall_back_to_md5_if_the_server_refuses_other_checksums(
+    tmp_path, bytes_count
+):
+    """The first upload detects the refusal, whether it is single-part or multipart."""
     source = tmp_path / "pack"
     source.write_bytes(os.urandom(bytes_count))
     server = OldServer()
@@ -114,7 +116,7 @@ def test_server_that_refuses_checksums_gets_md5(tmp_path, bytes_count):
 @pytest.mark.parametrize(
     "key", ["a%2Fb/packs/x", "%2Ehidden/index/y", "t+1/a b=c&d", "ü/漢"]
 )
-def test_tenants_with_odd_names_keep_their_keys(servers, name, key):
+def test_keys_with_special_characters_round_trip(servers, name, key):
     with opened(servers[name]) as store:
         store.put(key, b"x")
 

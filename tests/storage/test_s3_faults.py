@@ -63,7 +63,7 @@ def often(seed, chance, *injected):
 
 
 @pytest.mark.parametrize("server_name", ["rclone", "moto"])
-def test_third_of_requests_failing_loses_nothing(request, server_name):
+def test_no_data_is_lost_if_30_percent_of_requests_fail(request, server_name):
     """30 % get a 503, are cut short, or succeed but lose their response."""
     server = request.getfixturevalue(server_name)
     with through_proxy(server, backoff_config=MANY_RETRIES) as (store, faults, _):
@@ -84,7 +84,7 @@ def test_third_of_requests_failing_loses_nothing(request, server_name):
 
 
 def test_large_upload_survives_failing_requests(moto, tmp_path):
-    """Parts are resent; a completion whose response is lost is recognised."""
+    """The first response to each step (create, upload part, complete) is lost."""
     data = DATA * 23
     source = tmp_path / "pack"
     source.write_bytes(data)
@@ -160,13 +160,13 @@ def test_outage_exhausts_the_shared_retry_budget(rclone):
             with pytest.raises(Unavailable):
                 store.get("t/1")
 
-        assert faults.requests - before < 180  # of 244; the budget refills over time
+        assert faults.requests - before < 180  # 244 without the budget, which refills
         assert registry.get_sample_value("loki_s3_retries_refused_total") >= 1
         faults.fault = lambda _number, _first: ""
         assert store.get("t/1") == b"x"
 
 
-def test_wrong_key_is_refused_at_the_start(rclone):
+def test_wrong_secret_key_fails_at_startup(rclone):
     config = rclone.config(secret_access_key="not-the-secret")
     store = S3Store(config, S3Metrics(CollectorRegistry()))
 
@@ -175,7 +175,7 @@ def test_wrong_key_is_refused_at_the_start(rclone):
     store.close()
 
 
-def test_missing_bucket_is_refused_at_the_start(moto):
+def test_missing_bucket_fails_at_startup(moto):
     store = S3Store(moto.config(), S3Metrics(CollectorRegistry()))
 
     with pytest.raises(Unavailable, match="NoSuchBucket"):
@@ -195,7 +195,7 @@ def test_unreachable_store_does_not_prevent_startup(rclone):
 
 
 def test_object_with_a_wrong_checksum_is_not_returned(moto):
-    """The checksum that came with the object is checked on whole reads."""
+    """The checksum in the object's metadata is verified when all of it is read."""
     config = moto.config(backoff_config={"max_retries": 0})
     client = new_client(config)
     client.create_bucket(Bucket=config.bucket)
@@ -225,7 +225,7 @@ def test_encryption_is_requested_with_every_upload(moto, tmp_path):
             assert response["SSEKMSKeyId"] == "alias/a"
 
 
-def test_range_of_an_object_deleted_meanwhile_is_not_found(rclone):
+def test_range_read_of_an_object_deleted_after_opening_raises_not_found(rclone):
     with through_proxy(rclone) as (store, _, _):
         store.put("t/1", DATA)
         file = store.open_input("t/1")
@@ -236,7 +236,7 @@ def test_range_of_an_object_deleted_meanwhile_is_not_found(rclone):
             file.read_at(10, 0)
 
 
-def test_open_input_prefetches_a_long_tail(rclone):
+def test_open_input_prefetches_the_requested_number_of_trailing_bytes(rclone):
     with through_proxy(rclone) as (store, _, _):
         store.put("t/1", DATA)
         file = store.open_input("t/1", len(DATA) - 1)

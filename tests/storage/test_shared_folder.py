@@ -42,7 +42,7 @@ def test_object_truncated_after_opening_raises_an_error(store, tmp_path):
         source.read_at(1000, 50)
 
 
-def test_reads_are_expected_to_block_after_a_page_cache_miss(store, monkeypatch):
+def test_store_reports_slow_reads_after_a_page_cache_miss(store, monkeypatch):
     source, waits = store.open_input("t/pack"), []
     hits = iter([False, *[True] * CACHED_READS_MIN, False])
     monkeypatch.setattr(filesystem, "is_cached", lambda *_: next(hits))

@@ -68,7 +68,7 @@ def search(page, text):
 
 
 class Reader:
-    """A browser window that records errors and fails the test when it is closed.
+    """A browser window that records errors; `close` fails the test if there are any.
 
     Attributes:
         errors: script errors, CSP violations and requests to other hosts.

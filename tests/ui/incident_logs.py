@@ -1,4 +1,4 @@
-"""The mixed workload with an incident in its last minutes, and how to select it."""
+"""Push benchmark logs that end with an incident, and select the incident in the UI."""
 
 from playwright.sync_api import expect
 from ui.conftest import push_json
@@ -8,7 +8,7 @@ from bench.incidents import scenario_of
 
 HOUR_NS = 3_600 * 10**9
 START_NS = 1_767_261_600 * 10**9
-"""Fixed, because the store's samples depend on timestamps."""
+"""The start of the logs; fixed, because the server's sampling depends on timestamps."""
 
 
 def push_incident(server, kind, *, megabytes, tenant="fake", **options):
@@ -24,7 +24,7 @@ def push_incident(server, kind, *, megabytes, tenant="fake", **options):
 
 
 def select_last_fifth(page):
-    """Drag over the bars of the incident."""
+    """Drag over the last fifth of the histogram, where the incident is."""
     expect(page.locator("#counts b")).to_be_visible()
     box = page.locator("#histogram svg").bounding_box()
     page.mouse.move(box["x"] + box["width"] * 0.805, box["y"] + 20)

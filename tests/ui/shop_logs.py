@@ -14,7 +14,7 @@ PATHS = ("/api/v1/cart", "/api/v1/orders", "/api/v2/search", "/api/v1/pay")
 
 
 def shop_streams(now_ns, *, lines_count=4_000, seed=7):
-    """Return [(labels, [(timestamp ns, line), …]), …] until `now_ns`."""
+    """Return [(labels, [(timestamp ns, line), …]), …], ending at `now_ns`."""
     rng = random.Random(seed)
     streams = {}
     for number in range(lines_count):

@@ -24,7 +24,7 @@ def store():
     ("kind", "shape", "seed"),
     [("exception", "logfmt", 4), ("pod", "plain", 5), ("route", "nested", 6)],
 )
-def test_the_cause_is_on_screen_within_three_clicks(
+def test_cause_of_an_incident_is_on_screen_within_three_clicks(
     open_page, store, kind, shape, seed
 ):
     scenario, hour = push_incident(
@@ -44,7 +44,7 @@ def test_the_cause_is_on_screen_within_three_clicks(
     assert services.count(scenario.incident.service) > len(services) / 2
 
 
-def test_store_with_only_old_lines_links_to_the_newest(open_page, store):
+def test_empty_time_range_links_to_the_newest_matching_line(open_page, store):
     old = [({"app": "archive"}, [(time.time_ns() - 400 * DAY_NS, "long ago")])]
     push(store, old, **{"X-Scope-OrgID": "old"})
     page = open_page(tenant="old")

@@ -35,7 +35,7 @@ def copied(page):
 
 
 def count_in(page):
-    """Return how many lines the query has."""
+    """Return the number of matching lines that the page reports."""
     return int(page.locator("#counts b").inner_text().replace(",", ""))
 
 
@@ -58,7 +58,7 @@ def test_word_search_finds_and_highlights_matches(open_page):
     expect(page.locator("#translation code")).to_have_text(state_of(page)["query"])
 
 
-def test_query_is_completed_and_its_errors_are_marked(open_page):
+def test_query_editor_offers_completions_and_marks_errors(open_page):
     page = open_page(query=SHOP)
     query_in(page).fill('{app="shop", pod=')
     options = page.locator("#completions li")
@@ -141,7 +141,7 @@ def test_queries_are_copied_as_commands_that_work(open_page):
     assert b"timeout" in found.stdout
 
 
-def test_fields_have_top_values_with_their_share(open_page):
+def test_fields_show_their_top_values_with_percentages(open_page):
     page = open_page(query=SHOP)
     page.locator(".field", has_text="status").locator("summary").click()
     values = page.locator(".field[data-name=status] .value")
@@ -193,7 +193,7 @@ def test_keyboard_shortcuts_open_a_line_and_its_context(open_page):
     expect(page.get_by_role("button", name="Lines", exact=True)).to_be_visible()
 
 
-def test_patterns_show_their_share_and_link_to_their_lines(open_page):
+def test_patterns_show_their_percentage_and_link_to_their_lines(open_page):
     page = open_page(query=SHOP, view="patterns")
     served = page.locator(".patterns tr", has_text="served").first
     expect(served).to_contain_text("%")
@@ -225,7 +225,7 @@ def test_downloads_have_every_line_and_csv_escapes_formulas(open_page, store):
     assert len(rows) == len(saved[".jsonl"].splitlines()) == len(lines)
 
 
-def test_an_expensive_query_is_confirmed_and_its_cost_is_shown(open_page):
+def test_expensive_query_needs_confirmation_and_shows_its_cost(open_page):
     page = open_page(query=SHOP)
     expect(page.locator("#cost")).to_contain_text("read")
     page.evaluate("localStorage.setItem('loki_py//dear', '1000')")
@@ -411,7 +411,7 @@ def test_a_refused_tail_names_the_likely_cause(browser, store):
     reader.close()
 
 
-def test_last_30_days_fit_the_default_limits(open_page):
+def test_views_of_the_last_30_days_stay_within_the_default_query_limits(open_page):
     page = open_page(query=SHOP, **{"from": "now-30d"})
     expect(page.locator("#counts b")).to_have_text(re.compile(r"3,\d\d\d"))
     expect(page.locator(".field").first).to_be_visible()

@@ -68,7 +68,7 @@ SEARCHES = {
     '{app="payments"} |= "card" timeout': "json",
     '{app="shop"} != "card" | logfmt | msg="odd" or took<1s': "fine odd",
 }
-"""Search text -> the keys of the `LINES` that it must find."""
+"""Maps each search text to the keys of the `LINES` that the search must find."""
 
 
 @pytest.fixture(scope="module")
@@ -105,7 +105,7 @@ def test_rows_begin_with_service_level_and_message(open_page):
         assert text in page.locator(".detail td.value").all_inner_texts()
 
 
-def test_rows_do_not_repeat_the_time_of_a_plain_line(open_page, store):
+def test_rows_hide_the_leading_timestamp_of_a_plain_text_line(open_page, store):
     line = "2026-01-01 10:00:00.123 | started"
     push(store, [({"app": "dated"}, [(time.time_ns() - 7_200 * 10**9, line)])])
     page = open_page(query='{app="dated"}', **{"from": "now-3h"})

@@ -47,7 +47,7 @@ def test_created_object_is_listed_once(message, wrap):
         in_sns({"Service": "Amazon S3", "Event": "s3:TestEvent"}),
     ],
 )
-def test_other_events_yield_no_objects(message):
+def test_events_other_than_object_creation_yield_no_objects(message):
     assert objects_of(message) == ()
 
 
@@ -72,6 +72,6 @@ def test_subscription_confirmation_yields_its_url():
     ],
     ids=lambda body: repr(body[:20]),
 )
-def test_other_bodies_are_refused(body):
+def test_malformed_notification_bodies_are_refused(body):
     with pytest.raises(ValidationFailed):
         notification_of(body)

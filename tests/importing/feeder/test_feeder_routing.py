@@ -1,4 +1,4 @@
-"""Only the configured objects are read, with the tenant and labels of their keys."""
+"""Only configured objects are read; an object's key gives its tenant and labels."""
 
 import dataclasses
 import json
@@ -50,7 +50,7 @@ def test_first_matching_source_gives_tenant_and_labels():
         ("loki", ["loki/anything", "/loki/a"], ["loki2/a", "a/index/b", "@a/b"]),
     ],
 )
-def test_our_own_objects_are_never_read(prefix, ours, others):
+def test_objects_that_loki_py_wrote_itself_are_never_imported(prefix, ours, others):
     store = "common.storage.s3.bucketnames=logs", f"common.storage.prefix='{prefix}'"
     config = config_of([{"bucket": "logs"}], *store)
 
@@ -58,7 +58,7 @@ def test_our_own_objects_are_never_read(prefix, ours, others):
     assert all(route_of(config, key) for key in others)
 
 
-def test_sources_have_the_options_and_defaults_of_the_import():
+def test_feeder_sources_have_the_same_options_and_defaults_as_file_imports():
     fields = FeederSource.model_fields
     options = route_of(config_of([{"bucket": "logs"}]), "a").options
 
@@ -67,7 +67,7 @@ def test_sources_have_the_options_and_defaults_of_the_import():
     assert set(get_args(fields["date_order"].annotation)) == set(DateOrder)
 
 
-def test_s3_settings_default_to_the_stores_unless_any_is_set():
+def test_feeder_uses_the_storage_s3_settings_unless_it_sets_any_of_its_own():
     store = "common.storage.s3.bucketnames=b", "common.storage.s3.region=ours"
 
     def s3_of(*assignments):

@@ -1,4 +1,4 @@
-"""One process imports from a real MinIO, and from moto's S3 through its SQS."""
+"""The feeder imports from a real MinIO, and from moto's S3 with SQS notifications."""
 
 import asyncio
 import gzip
@@ -63,7 +63,7 @@ def bucket(minio):
 
 @dataclass
 class Store:
-    """A running process."""
+    """A client for a loki_py instance that runs in the test's process."""
 
     http: httpx.AsyncClient
     services: dict
@@ -87,7 +87,7 @@ class Store:
         return response.raise_for_status().json()["data"]
 
     async def lines(self, tenant="fake"):
-        """Count the entries by the key of their object and their line."""
+        """Return the number of entries for each (source object key, line) pair."""
         query = '{service_name=~".+"}'
         found = await self.get("query_range", tenant, query=query, limit=5000)
         return Counter(
@@ -172,7 +172,7 @@ async def test_tenant_and_labels_come_from_the_key_for_any_format(tmp_path, buck
         assert "unsupported character" in status["quarantined"][0]["reason"]
 
 
-async def test_listing_imports_only_new_objects_even_in_our_own_bucket(
+async def test_listing_imports_only_new_objects_even_from_the_storage_bucket(
     tmp_path, bucket, monkeypatch
 ):
     monkeypatch.setattr("loki_py.importing.feeder.listing.RECEIPTS_MAX", 2)
@@ -188,7 +188,7 @@ async def test_listing_imports_only_new_objects_even_in_our_own_bucket(
     async with running(tmp_path, settings) as store:
         assert await store.list(bucket) == {"stored": 3}
         await store.http.post("/flush")
-        assert await store.list(bucket) == {"known": 1}  # beyond RECEIPTS_MAX
+        assert await store.list(bucket) == {"known": 1}  # 1 receipt over RECEIPTS_MAX
     monkeypatch.undo()
     bucket.put("a", text_of(" first", " second"))
     bucket.client.delete_object(Bucket=bucket.name, Key="b")
@@ -249,7 +249,7 @@ async def test_forbidden_object_is_imported_once_access_works(tmp_path, bucket):
         ClientError({"ResponseMetadata": {"HTTPStatusCode": 403}}, "GetObject"),
     ],
 )
-async def test_interrupted_object_is_not_acknowledged_and_resumes(
+async def test_interrupted_import_is_not_acknowledged_and_resumes_on_redelivery(
     tmp_path, bucket, monkeypatch, error
 ):
     count = 40_000
@@ -323,7 +323,7 @@ def queued(monkeypatch):
         moto.stop()
 
 
-async def test_message_is_deleted_only_after_its_lines_are_durable(
+async def test_sqs_message_is_deleted_only_after_the_objects_lines_are_durable(
     tmp_path, queued, monkeypatch
 ):
     bucket, queues, url = queued
