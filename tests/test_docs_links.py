@@ -44,7 +44,7 @@ def test_links_lead_to_existing_pages_and_headings(name):
 
 @pytest.mark.parametrize("name", PAGES)
 def test_source_files_that_a_page_names_exist(name):
-    """A page may leave out the first folders of a path."""
+    """A page may omit the leading directories of a path."""
     named = re.findall(r"`([\w/]+\.(?:py|c|h|js))\b", prose_of(ROOT / name))
 
     assert [

@@ -1,4 +1,4 @@
-"""docs/logql.md: every example is run, and every part of the language has one."""
+"""Run every example in docs/logql.md, and check that each LogQL feature has one."""
 
 import dataclasses
 import re
@@ -28,7 +28,7 @@ TWO_CELLS = re.compile(r"\| `(.+)` \| `(.*)` \|")
 
 
 def script_of(page):
-    """Return the page's blocks and table rows as one script."""
+    """Return the page's LogQL code blocks and example table rows as one test script."""
     parts = re.findall(r"```logql\n(.*?)```", page, re.DOTALL)
     rows = [row.groups() for row in map(ROW.fullmatch, page.split("\n")) if row]
     for example, result in rows:
@@ -101,7 +101,7 @@ def test_every_part_of_the_language_has_an_example():
 
 
 def test_every_template_function_has_an_example():
-    """Functions are found by name in the templates of the page."""
+    """A function counts as covered if its name occurs in a template on the page."""
     used = {
         word
         for template, _ in templates_of(PAGE)

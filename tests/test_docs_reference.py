@@ -58,7 +58,7 @@ def config_of(folder, *assignments):
 
 @pytest.fixture(scope="module")
 def metrics(tmp_path_factory):
-    """Return every metric as (type, labels, help), by its name."""
+    """Return a mapping from each metric name to its (type, labels, help text)."""
     folder = tmp_path_factory.mktemp("data")
     registries = []
     original = wiring.new_registry
@@ -99,7 +99,7 @@ def described(tmp_path_factory):
 
 
 def shown(value):
-    """Return a default as the page spells it."""
+    """Format a setting's default value as docs/configuration.md writes it."""
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, list):
@@ -124,7 +124,7 @@ def test_every_setting_is_documented_with_its_default_and_meaning():
     assert all(len(row) == 3 and row[2].endswith((".", ").")) for row in rows)
 
 
-def test_every_limit_is_used():
+def test_every_limit_setting_is_read_by_the_source_code():
     source = "\n".join(
         path.read_text()
         for path in (ROOT / "loki_py").rglob("*.py")
@@ -239,7 +239,7 @@ def test_examples_in_the_security_docs_are_valid_configurations():
         parse_config(config)
 
 
-def test_loki_limits_without_an_effect_are_listed_together():
+def test_configuration_page_lists_all_loki_limits_that_have_no_effect():
     text = (DOCS / "configuration.md").read_text()
     listed = re.search(r"Loki's other limits are read.*?\n\n", text, re.DOTALL).group()
     moved = {"per_tenant_override_config", "per_tenant_override_period"}

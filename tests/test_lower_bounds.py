@@ -30,7 +30,7 @@ TESTS = (
     "tests/e2e/test_stored_faults.py",
     "tests/cluster/transport",
 )
-"""Together they use every dependency that needs no other server."""
+"""Tests that together use every dependency that works without an external server."""
 
 
 def requirements():
@@ -45,7 +45,7 @@ def test_every_dependency_has_a_lower_bound():
 
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
-def test_store_works_with_the_lower_bounds(tmp_path):
+def test_store_works_with_the_oldest_allowed_dependency_versions(tmp_path):
     lowest = [
         re.sub(r">=([\d.]+)(,<[\d.]+)?", r"==\1", each) for each in requirements()
     ]

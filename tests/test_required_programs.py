@@ -1,4 +1,4 @@
-"""Tests whose program is missing are skipped with one summary, and fail in CI."""
+"""Tests that need a missing program are skipped and summarized, or fail in CI."""
 
 import re
 from pathlib import Path
@@ -13,7 +13,7 @@ def nothing_installed(monkeypatch):
 
 
 @pytest.mark.usefixtures("nothing_installed")
-def test_skipped_tests_end_in_one_summary(monkeypatch):
+def test_skips_for_missing_programs_are_summarized_with_install_commands(monkeypatch):
     monkeypatch.delenv("CI", raising=False)
     reasons = ["Skipped: runs with --nightly"]
     for name in ("etcd", "minio", "etcd"):

@@ -10,8 +10,8 @@ import pytest
 
 ROOT = Path(__file__).parent.parent / "loki_py"
 
-# The children of a package, from low to high. Each imports only lower ones; children in
-# the same row do not import each other.
+# The children of a package, from the lowest layer to the highest. A child may import
+# only from lower layers; children in the same layer do not import each other.
 LAYERS = {
     "": [
         ["errors"],
@@ -34,7 +34,7 @@ LAYERS = {
     "analysis": [["patterns"], ["insights"]],
 }
 
-# Everything is pure unless it, or a package that it is in, is listed here.
+# A module may do I/O only if the module or one of its parent packages is listed here.
 MAY_DO_IO = {
     "__main__", "app", "api", "cli", "client", "storage",
     "base.system", "base.runtime",
@@ -80,7 +80,7 @@ MAY_DO_IO = {
     "ruler.service", "ruler.store",
     "ruler.authorizers", "ruler.catalog", "ruler.endpoints", "ruler.trial",
 }  # fmt: skip
-# Pure code may import these although their packages do I/O.
+# Modules without I/O may import these modules, although their packages do I/O.
 PURE_EXCEPTIONS = {
     "storage.abc", "ring.kv.abc", "base.runtime.lru", "base.runtime.checkpoints",
     "base.runtime.generations",
@@ -137,7 +137,7 @@ def does_io(name):
 
 
 @pytest.mark.parametrize("package", LAYERS)
-def test_imports_point_down(package):
+def test_modules_import_only_from_lower_layers(package):
     """A child of the package imports only itself and children in lower layers."""
     rank = {name: rank for rank, row in enumerate(LAYERS[package]) for name in row}
     prefix = f"loki_py.{package}." if package else "loki_py."
@@ -157,14 +157,14 @@ def test_imports_point_down(package):
     assert wrong == []
 
 
-def test_contributing_shows_the_enforced_layers():
+def test_layer_diagram_in_contributing_md_matches_the_enforced_layers():
     text = (ROOT.parent / "CONTRIBUTING.md").read_text()
     diagram = re.search(r"```text\n(.+?)```", text, re.DOTALL)[1]
 
     assert [row.split() for row in diagram.splitlines()] == LAYERS[""][-2::-1]
 
 
-def test_no_modules_import_each_other():
+def test_there_are_no_import_cycles():
     """Imports inside functions and for type checks count too."""
 
     def module_of(imported):
@@ -202,8 +202,8 @@ def test_only_listed_modules_do_io():
     assert wrong == []
 
 
-def test_functions_fit_on_a_screen():
-    """A longer function has a second job."""
+def test_no_function_is_longer_than_50_lines():
+    """A longer function is a sign that it does more than one job."""
     long = [
         f"{name}:{node.lineno} {node.name}: {length} lines"
         for name, tree in modules().items()
@@ -216,7 +216,7 @@ def test_functions_fit_on_a_screen():
 
 
 def test_every_module_has_a_docstring():
-    """A file has one job, and its first sentence names it."""
+    """Each module has one job, which its docstring's first sentence states."""
     undocumented = [
         n for n, tree in modules().items() if tree.body and not ast.get_docstring(tree)
     ]

@@ -138,7 +138,7 @@ def push_body(streams):
 
 
 def until(fact: Callable[[], object], *, seconds: float = 30):
-    """Poll `fact` until its result is true and return it; fail on a timeout."""
+    """Poll `fact` and return its first truthy result; fail after `seconds`."""
     deadline = time.monotonic() + seconds
     while True:
         found = fact()
@@ -155,7 +155,7 @@ class Ledger:
     Attributes:
         sent: every (timestamp ns, line) that was ever sent.
         acked: the entries whose push returned 204.
-        refused: counts of the other response statuses.
+        refused: for each status other than 204, the number of pushes that got it.
     """
 
     sent: set[tuple[int, str]] = field(default_factory=set)

@@ -28,7 +28,7 @@ LINES = 200
 
 
 def streams_of(part):
-    """Return a push body's streams: logfmt, JSON, odd text, with metadata."""
+    """Return streams to push: logfmt, JSON and non-ASCII lines, with metadata."""
     streams = []
     for number, app in enumerate(APPS):
         values = []

@@ -7,7 +7,7 @@ PROGRAM is the `loki-py` of that release, installed with pyarrow 27. The directo
 
 - flushed and merged packs with data pages of version 2;
 - a pack in which one checksum covers parts of two column chunks;
-- a block file with unflushed entries whose number an older flush record mentions.
+- an unflushed block file that reuses a file number listed in an older flush record.
 """
 
 import json
@@ -32,7 +32,7 @@ SETTINGS = {
 
 
 def entries_of(app, start_ns, count):
-    """Return (labels, timestamp, line, metadata) of eight streams."""
+    """Return (labels, timestamp, line, metadata) tuples, spread over eight streams."""
     return [
         (
             {"app": app, "pod": f"p{i % 8}"},
@@ -44,7 +44,8 @@ def entries_of(app, start_ns, count):
     ]
 
 
-# The definition levels of `area` begin with the bytes of a dictionary's page header.
+# With these rows, the Parquet definition levels of the column `area` start with bytes
+# that look like the header of a dictionary page.
 CRATES = [
     (
         {"app": "depot"},
@@ -114,7 +115,11 @@ def write_packs(server):
 
 
 def write_stale_record(server):
-    """Get the newest block files deleted while another tenant retains the oldest."""
+    """Make the server reuse a block file number that a flush record still lists.
+
+    The newest block files get deleted, while another tenant's entries keep the oldest
+    file, and so the flush record, on disk.
+    """
     push(server, "quiet", QUIET)
     for entries in HISTORY:
         push(server, "busy", entries)

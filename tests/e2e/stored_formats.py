@@ -29,7 +29,7 @@ DAY_NS = 24 * HOUR_NS
 START_NS = 1_741_392_000 * NS_PER_S  # 2025-03-08, midnight UTC
 END_NS = START_NS + 2 * DAY_NS
 WRITTEN_NS = START_NS + DAY_NS + 12 * HOUR_NS
-"""The clock when the last part was pushed."""
+"""The server's time at the last push into the archive."""
 
 TENANTS = ("shop", "sized")
 LEVELS = ("info", "info", "warn", "info", "error")
@@ -104,7 +104,7 @@ def line_of(app, i):
 
 
 def push(server, tenant, start_ns, lines):
-    """Push `lines` lines of each of three streams, ten a second."""
+    """Push `lines` lines to each of three streams, with timestamps 0.1 s apart."""
     streams = [
         {
             "stream": {"app": app, "hour": str((start_ns - START_NS) // HOUR_NS)},
@@ -169,7 +169,11 @@ def requests():
 
 
 def responses_of(server):
-    """Return all responses without statistics; lines as their number and digest."""
+    """Return all query results, without statistics.
+
+    In the results of log queries, each stream's lines are replaced by their count and
+    digest.
+    """
     found = {}
     for tenant in TENANTS:
         for path, params in requests():
@@ -200,7 +204,7 @@ def alerts_of(server):
 
 
 def write_flushed(server, clock):
-    """Leave a merged day, a day of flushed packs, and the delete requests."""
+    """Store one day of merged packs, one day of flushed packs, and delete requests."""
     for hour in (9, 10):
         clock.set(START_NS + (hour + 1) * HOUR_NS)
         push(server, "shop", START_NS + hour * HOUR_NS, 3000)
@@ -212,7 +216,7 @@ def write_flushed(server, clock):
     server.restart()
     push(server, "sized", START_NS + 33 * HOUR_NS, 300)
     send(server, "shop", "POST", "/flush")
-    for _ in range(2):  # the first run finds that `sized` is beyond its limit
+    for _ in range(2):  # the first run finds tenant `sized` over its size limit
         compact(server)
     push(server, "shop", START_NS + 33 * HOUR_NS, 4000)
     send(server, "shop", "POST", "/flush")
@@ -223,7 +227,7 @@ def write_flushed(server, clock):
 
 
 def write_unflushed(server, clock):
-    """Leave a hot tier, an unflushed block file, a WAL, and the ruler's files."""
+    """Create a hot tier, an unflushed block file, a WAL, and the ruler's files."""
     server.settings["ingester.hot_tier_size"] = "2GB"
     server.restart()
     push(server, "shop", START_NS + 34 * HOUR_NS, 100)

@@ -15,13 +15,13 @@ def limited(size_bytes):
     return server
 
 
-def test_smallest_accepted_limit_is_enough_to_push_query_and_merge():
+def test_smallest_accepted_address_space_suffices_to_push_query_and_merge():
     stacks = machine.STACK_BYTES_PER_CORE * os.cpu_count()
     query = 'sum(count_over_time({a="b"} | json | n >= 10 [1h]))'
     with limited(machine.CODE_BYTES + stacks + machine.DATA_BYTES_MIN) as server:
         server.start()
         with Api(server.port) as api:
-            for count in (20, 20_000):  # the kernels' memory has to grow
+            for count in (20, 20_000):  # forces the compute kernels' memory to grow
                 now_ns = time.time_ns()
                 entries = [(now_ns + n, f'{{"n":{n}}}') for n in range(count)]
                 assert api.push([({"a": "b"}, entries)]).status == 204
@@ -31,7 +31,7 @@ def test_smallest_accepted_limit_is_enough_to_push_query_and_merge():
             assert api.total(query) == 20_000
 
 
-def test_smaller_limit_is_rejected_with_the_required_size():
+def test_too_small_address_space_fails_startup_and_names_the_required_size():
     needs = r"ulimit -v .* is 921600 KiB, but the server needs \d+ KiB"
     with limited(900 << 20) as server, pytest.raises(RuntimeError, match=needs):
         server.start()

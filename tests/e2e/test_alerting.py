@@ -1,4 +1,4 @@
-"""From a pushed line to an alert, with a real Alertmanager and a real Prometheus.
+"""Alerting and recording rules end to end, with a real Alertmanager and Prometheus.
 
 Every process is killed and restarted once.
 """
@@ -85,7 +85,7 @@ def push(server, line, app="shop"):
         assert response.status == 204
 
 
-def test_line_fires_an_alert_that_resolves_later(server, rules, alertmanager):
+def test_matching_line_fires_an_alert_that_resolves_later(server, rules, alertmanager):
     rules.put(
         "errors",
         Rule(
@@ -104,7 +104,9 @@ def test_line_fires_an_alert_that_resolves_later(server, rules, alertmanager):
     until(lambda: "Errors" not in alertmanager.alerts())
 
 
-def test_recorded_series_are_in_prometheus(server, rules, prometheus):
+def test_recording_rule_writes_its_series_to_prometheus_until_it_is_deleted(
+    server, rules, prometheus
+):
     push(server, "one line", app="pay")
     rules.put(
         "lines",
@@ -122,7 +124,7 @@ def test_recorded_series_are_in_prometheus(server, rules, prometheus):
 
 
 def test_alerts_and_samples_survive_kills(server, rules, alertmanager, prometheus):
-    """The server is killed between two evaluations, then both of its receivers."""
+    """The server is killed between evaluations, then Prometheus and Alertmanager."""
     rules.put(
         "kept",
         Rule(alert="Kept", expr="vector(1)", for_ns=2 * NS_PER_S),
@@ -148,7 +150,7 @@ def test_alerts_and_samples_survive_kills(server, rules, alertmanager, prometheu
         until(lambda: prometheus.series("clock"))
         refused = "loki_ruler_wal_prometheus_remote_storage_samples_failed_total"
         assert api.metric(refused) == 0
-    # The alert stayed active throughout, as one series, without a second `for`.
+    # The alert stayed active as one series, and did not wait out its `for` again.
     assert list(prometheus.series(since).values()) == [before]
     assert set(prometheus.points(since)) == {before}
     assert (

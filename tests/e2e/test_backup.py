@@ -9,7 +9,7 @@ from harness import Api, Ledger, Server, Writers, until
 from test_kill import BUSY, everything
 
 PARTS = ("wal", "blocks", "chunks")
-"""The order of docs/one-process.md, which is the order in which entries move."""
+"""Folders to copy, in the order in which entries move (see docs/one-process.md)."""
 ACKED_MIN = 5_000
 
 

@@ -1,6 +1,7 @@
 """Bad pushes get Loki's status and message, store nothing and do not harm the server.
 
-Source of the messages: Loki 65e30f8488, pkg/loghttp/push, pkg/validation, observed.
+The expected messages come from the source of Loki 65e30f8488 (pkg/loghttp/push and
+pkg/validation) and from its observed responses.
 """
 
 import gzip
@@ -39,7 +40,7 @@ def server():
 
 @pytest.fixture
 def api(server, request):
-    """An API whose tenant no other test uses."""
+    """Yield an API client for a tenant that no other test uses."""
     tenant = f"t{zlib.crc32(request.node.nodeid.encode())}"
     with Api(server.port, tenant) as api:
         yield api
@@ -137,7 +138,7 @@ def test_timestamp_that_is_not_whole_nanoseconds_is_refused(api, timestamp):
     check_nothing_stored(api)
 
 
-def test_one_bad_timestamp_among_good_ones_refuses_all(api):
+def test_one_invalid_timestamp_rejects_the_whole_push(api):
     values = [[str(NOW_NS + k), f"line {k}"] for k in range(2000)]
     values[1234][0] = "12a4567890123456789"
     body = {"streams": [{"stream": {"app": "a"}, "values": values}]}
@@ -219,7 +220,9 @@ REFUSED_ENTRIES = {
 @pytest.mark.parametrize(
     ("labels", "entry", "text"), REFUSED_ENTRIES.values(), ids=REFUSED_ENTRIES
 )
-def test_entry_that_breaks_a_rule_is_refused(api, labels, entry, text):
+def test_entry_that_fails_validation_is_refused_with_the_reason(
+    api, labels, entry, text
+):
     response = api.push([(labels, [entry])])
 
     assert response.status == 400, response
@@ -227,7 +230,7 @@ def test_entry_that_breaks_a_rule_is_refused(api, labels, entry, text):
     check_nothing_stored(api)
 
 
-def test_good_entries_beside_a_refused_one_are_stored(api):
+def test_valid_entry_is_stored_when_another_entry_of_the_push_is_refused(api):
     response = api.push([({"app": "a"}, [(NOW_NS, "x" * 300_000), (NOW_NS, "kept")])])
     found = api.lines('{app="a"}', start_ns=NOW_NS, end_ns=NOW_NS + 1)
 
@@ -419,8 +422,10 @@ BOMBS = {
 
 @pytest.mark.parametrize("encoding", BOMBS)
 @pytest.mark.parametrize("kind", [JSON, SNAPPY], ids=["json", "protobuf"])
-def test_decompression_bomb_stops_at_the_cap(server, api, encoding, kind):
-    """1 GiB from a few MB: memory grows by no more than the cap and its copies."""
+def test_decompression_bomb_is_refused_at_the_decompressed_size_limit(
+    server, api, encoding, kind
+):
+    """A few MB expand to 1 GiB; memory grows by less than three times the limit."""
     body = BOMBS[encoding]()
     before = memory_of(server.pid)["resident_mib_highest"]
 
@@ -436,7 +441,7 @@ def test_decompression_bomb_stops_at_the_cap(server, api, encoding, kind):
     check_nothing_stored(api)
 
 
-def test_snappy_bomb_stops_at_the_cap(server, api):
+def test_snappy_bomb_is_refused_without_a_large_allocation(server, api):
     body = bytes(cramjam.snappy.compress_raw(b" " * (128 * MIB)))
     before = memory_of(server.pid)["resident_mib_highest"]
 
@@ -467,7 +472,7 @@ KEYS = 10_000_000
 
 
 def keys():
-    """Return KEYS pairs of an object, "0000000":"v","0000001":"v",…"""
+    """Return KEYS members of a JSON object: "0000000":"v","0000001":"v",…"""
     pairs = np.tile(np.frombuffer(b'"0000000":"v",', np.uint8), (KEYS, 1))
     digits = np.frombuffer(b"0123456789abcdef", np.uint8)
     numbers = np.arange(KEYS)
@@ -492,7 +497,7 @@ def ten_million_keys():
 @pytest.mark.parametrize(
     ("status", "form"), TEN_MILLION_KEYS.values(), ids=TEN_MILLION_KEYS
 )
-def test_object_of_ten_million_keys_costs_a_few_copies_of_its_bytes(
+def test_json_object_with_ten_million_keys_needs_less_than_1_gib_of_memory(
     ten_million_keys, status, form
 ):
     """The 140 MB of JSON must not be decoded into a Python object for each key."""

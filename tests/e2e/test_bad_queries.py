@@ -1,7 +1,7 @@
 """Bad queries get a 400 with Loki's message, and the server keeps running.
 
-Source of the messages: Loki 65e30f8488, pkg/loghttp/params.go and pkg/logql/syntax,
-observed.
+The expected messages come from the source of Loki 65e30f8488 (pkg/loghttp/params.go and
+pkg/logql/syntax) and from its observed responses.
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""`bench/compare.py` lists the regressions between two installations, and no more."""
+"""`bench/compare.py` lists regressions between two installations, but not noise."""
 
 import argparse
 import json
@@ -29,13 +29,13 @@ def test_slowdown_counts_only_above_25_percent_and_above_noise():
     assert slower(old, new) == {"query b hot": 1.3}
 
 
-def test_a_lower_rate_is_slower():
+def test_lower_push_rate_counts_as_a_slowdown():
     fast, slow = ([{"measured": "most_pushes", "pushes_per_s": n}] for n in (200, 100))
 
     assert (slower(fast, slow), slower(slow, fast)) == ({"most_pushes": 2}, {})
 
 
-def test_a_wrong_result_counts_only_against_the_new_program():
+def test_wrong_result_is_reported_only_if_the_new_program_returned_it():
     right, wrong = [query("a", 9)], [query("a", 1, "3 values differ")]
     lost = [{"measured": "counts", "problem": "a line is missing"}]
 
@@ -46,7 +46,7 @@ def test_a_wrong_result_counts_only_against_the_new_program():
     assert compare.confirmed([[problem], []]) == [problem]
 
 
-def test_one_lucky_round_of_the_old_program_lists_nothing():
+def test_slowdown_is_not_reported_unless_every_round_shows_it():
     slow = {"case": "a", "figure": "seconds", "ratio": 2}
 
     assert compare.confirmed([[slow], [], [slow]]) == []
@@ -69,7 +69,7 @@ def test_suspected_slowdown_is_measured_again(monkeypatch, capsys, new_s, rounds
     assert [each["ratio"] for each in listed] == [2] * is_slower
 
 
-def test_sparse_workload_has_a_right_result_for_each_query():
+def test_month_workload_yields_a_valid_measurement_for_each_query():
     short = (*compare.WORKLOADS["month"], "--days=3", "--megabytes=2", "--repeat=1")
     program = compare.program_of(str(PROGRAM.parents[1]))
 

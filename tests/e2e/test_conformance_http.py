@@ -1,4 +1,4 @@
-"""The recorded corpora over HTTP: results do not depend on where lines are stored.
+"""Replay the conformance corpora over HTTP, with the lines in each storage state.
 
 The lines are in memory, flushed, or merged by the compactor after a restart.
 
@@ -30,7 +30,7 @@ SETTINGS = {
 
 
 def load_cases():
-    """Return the cases by tenant and category."""
+    """Return the test cases, grouped by (tenant, category)."""
     cases = defaultdict(list)
     for tenant, folder in CORPORA.items():
         for path in sorted((folder / "cases").glob("*.jsonl")):
@@ -91,7 +91,7 @@ def ask(url, tenant, case, monkeypatch):
 
 
 @pytest.mark.parametrize(("tenant", "category"), CASES)
-def test_responses_match_the_recording(url, tenant, category, monkeypatch):
+def test_responses_match_those_recorded_from_loki(url, tenant, category, monkeypatch):
     cases = CASES[tenant, category]
     differences = [
         f"{case['id']} {case['params']}: {why}"
@@ -105,7 +105,9 @@ def test_responses_match_the_recording(url, tenant, category, monkeypatch):
 
 
 @pytest.mark.parametrize("tenant", [replay.TENANT])
-def test_error_messages_match_the_recording(url, tenant, monkeypatch):
+def test_at_least_95_percent_of_error_messages_match_those_recorded_from_loki(
+    url, tenant, monkeypatch
+):
     cases = [case for (of, _), some in CASES.items() if of == tenant for case in some]
     failed = [case for case in cases if case["status"] >= 400]
     different = []

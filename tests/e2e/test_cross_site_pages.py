@@ -65,7 +65,7 @@ def test_cross_site_iframe_or_link_cannot_stop_or_flush_the_store(server):
         assert api.get("/ready").status == 200
 
 
-def test_a_push_without_a_preflight_is_not_stored(server):
+def test_cross_site_push_that_needs_no_cors_preflight_is_rejected(server):
     """Any page may send text/plain, though it cannot read the response."""
     body = proto_body([('{app="page"}', [(time.time_ns(), "x")])])
     length = (
@@ -99,7 +99,7 @@ def test_tail_accepts_only_same_origin_pages(server):
 
 
 def test_dns_rebinding_is_rejected_by_the_host_header(server):
-    """In this case browsers send no `Sec-Fetch-Site`, and no `Origin` with a GET."""
+    """With DNS rebinding, a browser GET has neither `Sec-Fetch-Site` nor `Origin`."""
     accept = "Accept: */*\r\n"
     labels = "GET /loki/api/v1/labels"
 

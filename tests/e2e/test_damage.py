@@ -53,7 +53,7 @@ WRITTEN = {
 
 @pytest.fixture(scope="module")
 def folders(tmp_path_factory):
-    """Data directories that a server left behind, one for each key of SETTINGS."""
+    """Return a data directory written by a real server, for each key of SETTINGS."""
     return {
         name: left_behind(name, tmp_path_factory.mktemp(name) / "left")
         for name in SETTINGS
@@ -94,7 +94,7 @@ def positions_of(path, rng, count):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_flipped_bit_is_noticed_and_the_rest_is_served(
+def test_flipped_bit_causes_no_silent_loss_and_intact_data_is_served(
     folders, tmp_path, nightly, kind
 ):
     name, pattern = KINDS[kind]
@@ -157,7 +157,7 @@ def pairs_of(response):
 def test_wal_truncated_in_its_last_record_keeps_earlier_records(
     folders, tmp_path, nightly
 ):
-    """A crash leaves such a torn tail, so the server starts and reports no damage."""
+    """A torn last record is normal after a crash, so it does not count as damage."""
     rng = random.Random(1)
     segment = max((folders["log"] / "data/wal").glob("*"), key=last_written)
     size = segment.stat().st_size

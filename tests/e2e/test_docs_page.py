@@ -9,7 +9,10 @@ from harness import Server
 
 PAGE_S_MAX = 300
 SCRIPTS_MS_MAX = 20_000
-"""In the page's virtual time, which pauses while it waits for the store."""
+"""The time limit for the page's scripts, in Chromium's virtual time.
+
+Virtual time pauses while the page waits for a response from the store.
+"""
 
 FLAGS = (
     "--headless",
@@ -53,7 +56,7 @@ def opened(url, folder):
     return done.stdout, console, by_page
 
 
-def test_description_of_the_api_needs_no_other_server(tmp_path):
+def test_api_docs_page_renders_without_requests_to_other_servers(tmp_path):
     """Every route is shown, nothing fails, and nothing is requested elsewhere."""
     with Server({}) as server:
         server.start()

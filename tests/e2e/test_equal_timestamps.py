@@ -1,4 +1,4 @@
-"""Lines of one stream and timestamp keep their order through flushes and merges."""
+"""A stream's lines with equal timestamps keep their order in flushes and merges."""
 
 import random
 import time

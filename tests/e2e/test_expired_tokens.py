@@ -158,7 +158,7 @@ def test_audit_log_names_refused_callers_and_logs_anonymous_ones_once(guarded):
     def lines():
         return guarded.audit.read_text()[before:].splitlines()
 
-    until(lambda: len(lines()) >= 3)  # the last is written after its response is sent
+    until(lambda: len(lines()) >= 3)  # records are written after the response
     records = [json.loads(line) for line in lines()]
     assert "guessed" not in guarded.audit.read_text()
     assert [(each["who"], each["route"], each["status"]) for each in records] == [

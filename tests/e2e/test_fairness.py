@@ -13,7 +13,7 @@ SCENARIOS = ("refused_pushes", "unfinished_pushes", "heavy_queries")
 
 @pytest.fixture(scope="module")
 def measured():
-    """The output of bench/fairness.py, by scenario."""
+    """Run bench/fairness.py; return a mapping from each scenario to its results."""
     options = f"--only={','.join(SCENARIOS)}", "--seconds=4", "--lines=300000"
     done = subprocess.run(
         [sys.executable, str(BENCH), *options], capture_output=True, check=True
@@ -24,5 +24,8 @@ def measured():
 
 @pytest.mark.parametrize("noise", SCENARIOS)
 def test_quiet_tenant_is_served_beside_a_noisy_one(measured, noise):
-    """Its small pushes and queries succeed; bench/fairness.py has their latency."""
+    """The quiet tenant's pushes and queries succeed; their latency is not checked.
+
+    bench/fairness.py reports the latency.
+    """
     assert measured[noise]["failed"] == 0

@@ -1,9 +1,9 @@
-"""MinIO's own events reach a real process, which is killed meanwhile."""
+"""A real server ingests objects from MinIO's bucket events, and is killed midway."""
 
 from bench.feeder import run
 
 
-def test_nothing_is_lost_or_stored_twice_by_kills_and_repeated_events(
+def test_feeder_stores_each_entry_once_despite_kills_and_repeated_events(
     tmp_path, nightly
 ):
     objects, kills = (1_000, 5) if nightly else (30, 1)

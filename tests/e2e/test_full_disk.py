@@ -16,7 +16,7 @@ BALLAST_MIB = 40
 
 @pytest.fixture
 def small_disk(tmp_path):
-    """A mounted file system of DISK_MIB, most of it taken by a file."""
+    """Mount a file system of DISK_MIB, and fill most of it with a ballast file."""
     folder = tmp_path / "disk"
     folder.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "tmpfs", str(folder)]

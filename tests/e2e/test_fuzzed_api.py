@@ -19,10 +19,10 @@ from loki_py.api.push.handler import PUSH_ROUTES
 from loki_py.api.push.otlp import OTLP_ROUTES
 
 EXAMPLES = 12
-"""Requests for each route and method: this many valid and this many invalid ones."""
+"""The number of valid requests, and of invalid requests, per route and method."""
 
 GUARDED_EXAMPLES = 2
-"""Requests for each route, method and token."""
+"""The number of requests per route, method and token when security is enabled."""
 
 CPU_S_MAX = 0.5
 """CPU time that the server may spend on one request."""
@@ -68,7 +68,7 @@ def test_generated_requests_get_documented_statuses(server, mode):
 def within_cpu_limit(pid, send):
     """Return the response; fail unless one of a few tries stays within CPU_S_MAX.
 
-    CPU time is measured because other programs affect only the latency. There are
+    CPU time is measured instead of latency, which other programs can affect. There are
     several tries because the process that merges packs may start at any time.
     """
     costs = []
@@ -108,7 +108,9 @@ LONG = {
 
 @pytest.mark.parametrize("query", LONG.values(), ids=LONG)
 @pytest.mark.parametrize("path", ["query_range", "format_query"])
-def test_long_queries_are_refused_before_they_cost_much(server, path, query):
+def test_very_long_query_is_refused_or_formatted_within_the_cpu_time_limit(
+    server, path, query
+):
     url = f"http://127.0.0.1:{server.port}/loki/api/v1/{path}"
 
     response = within_cpu_limit(
@@ -133,7 +135,7 @@ TOKENS = [
 
 @pytest.fixture(scope="module")
 def guarded():
-    """A server with security on."""
+    """Yield a server that requires tokens."""
     settings = {
         "security.enabled": "true",
         "security.tokens": json.dumps(TOKENS),

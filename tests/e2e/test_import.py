@@ -45,7 +45,9 @@ def count(port, selector):
         return sum(int(each["value"][1]) for each in found.data()["result"])
 
 
-def test_killed_import_resumes_and_a_second_one_adds_nothing(server, tmp_path):
+def test_killed_import_resumes_and_a_repeated_import_adds_no_duplicates(
+    server, tmp_path
+):
     logs, state = tmp_path / "logs", tmp_path / "state"
     logs.mkdir()
     # Every line occurs twice.
@@ -88,7 +90,7 @@ def test_killed_import_resumes_and_a_second_one_adds_nothing(server, tmp_path):
     assert count(server.port, shown["query"][0]) == LINES
 
 
-def test_dry_run_needs_no_store_and_shows_the_guesses(tmp_path):
+def test_dry_run_needs_no_server_and_shows_the_detected_format_and_times(tmp_path):
     (tmp_path / "a.log").write_text("2023/11/14 23:13:20 [crit] 1#1: x\n")
 
     found = run(
@@ -101,7 +103,9 @@ def test_dry_run_needs_no_store_and_shows_the_guesses(tmp_path):
     assert "2023-11-14T22:13:20Z [critical] 2023/11/14" in found.stdout
 
 
-def test_push_decompresses_applies_the_time_zone_and_prints_hints(server, tmp_path):
+def test_push_command_decompresses_applies_the_time_zone_and_prints_hints(
+    server, tmp_path
+):
     now = datetime.now(UTC).replace(microsecond=0)
     line = f"{now + timedelta(hours=9):%Y-%m-%d %H:%M:%S} x"
     path = tmp_path / "a.gz"

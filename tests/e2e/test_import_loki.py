@@ -54,7 +54,9 @@ def stored_entries(port, tenant, *, around_ns):
     )
 
 
-def test_importing_an_s3_bucket_twice_stores_every_tenant_once(server, tmp_path):
+def test_importing_an_s3_bucket_twice_stores_each_entry_once_for_all_tenants(
+    server, tmp_path
+):
     root, wanted = unpacked("v13-zstd-s3keys", tmp_path), expected("v13-zstd-s3keys")
     with minio_server.MinioServer(tmp_path / "minio") as minio:
         bucket, client = minio.new_bucket(), minio.client()
@@ -87,7 +89,7 @@ def test_import_under_another_tenant_name_adds_no_detected_level(server, tmp_pat
     assert stored_entries(server.port, "new", around_ns=wanted[0][2]) == wanted
 
 
-def test_tenants_are_never_mixed(tmp_path):
+def test_import_of_several_tenants_into_a_single_tenant_server_is_refused(tmp_path):
     root = unpacked("v12-gzip", tmp_path)
     with Server({}) as single:
         single.start()

@@ -1,4 +1,4 @@
-"""Insights of a real server: the mixed workload, its incidents, and awkward lines."""
+"""The insights API on a real server: benchmark data, incidents and unusual lines."""
 
 import itertools
 import json
@@ -56,7 +56,7 @@ def api(server, own_tenant):
 
 @pytest.fixture
 def command(server, own_tenant):
-    """Return a function that runs `loki-py` over the day and returns its lines."""
+    """Return a function that runs `loki-py` on the test day and returns its output."""
 
     def command(*arguments, start=START_NS):
         where = f"--addr={server.url}", f"--org-id={own_tenant}"
@@ -70,7 +70,7 @@ def command(server, own_tenant):
 
 @pytest.fixture(scope="module")
 def calm(server):
-    """Return the API of a tenant without an incident, and its entries."""
+    """Yield the API client, workload and entries of a tenant without an incident."""
     workload = Workload(**SIZE)
     with Api(server.port, "calm") as api:
         push_all(api, workload)
@@ -126,7 +126,7 @@ def test_cause_of_an_incident_ranks_first(api, kind, seed, shape):
     assert matched + dropped == found["selection"]["lines"]
 
 
-def test_nothing_stands_out_without_an_incident(calm):
+def test_no_changes_are_reported_without_an_incident(calm):
     found = insights(calm[0], "changes", start=END_NS - DAY_NS // 5).data()
 
     assert found["changes"] == []
@@ -153,7 +153,7 @@ def test_sampled_estimates_are_close_and_deterministic(calm):
     assert insights(api, "fields").data() == found
 
 
-def test_patterns_follow_the_filters_and_find_their_lines(calm):
+def test_patterns_respect_query_filters_and_suggest_filters_for_their_lines(calm):
     api, _, entries = calm
     query = f'{ALL} |= "reconnecting"'
 
@@ -185,7 +185,7 @@ def test_fields_combine_json_and_logfmt_and_keep_large_integers_exact(api):
     assert fields["took"]["percentiles"]["max"] == 1.5
 
 
-def test_stages_of_the_query_apply(api):
+def test_fields_are_computed_after_the_pipeline_stages_of_the_query(api):
     push(api, [json.dumps({"n": n % 4, "text": f"a=x{n % 2} b=y"}) for n in range(40)])
     query = ALL + ' | json | n < 3 | line_format "{{.text}}"'
 
@@ -234,7 +234,7 @@ def test_times_counters_and_identifiers_are_not_reported_as_changes(api):
     assert "disk <_> is full" in values
 
 
-def test_empty_ranges(api):
+def test_empty_time_range_or_baseline_gives_empty_results(api):
     assert insights(api, "fields").data()["fields"] == []
     assert insights(api, "patterns").data()["patterns"] == []
     push(api, ["only now"])
@@ -276,7 +276,7 @@ def test_tenants_are_isolated_unless_queried_together(server):
     ("tenant", "text"),
     [("small", "too many bytes"), ("short", "time range"), ("blocked", "by policy")],
 )
-def test_limits_of_queries_apply(server, tenant, text):
+def test_query_limits_also_apply_to_insights(server, tenant, text):
     with Api(server.port, tenant) as api:
         push(api, ["a secret line"] * 200)
 
@@ -286,7 +286,7 @@ def test_limits_of_queries_apply(server, tenant, text):
     assert text in response.text
 
 
-def test_lookback_limit_applies(server):
+def test_insights_ignore_lines_older_than_max_query_lookback(server):
     with Api(server.port, "recent") as api:
         now_ns, hour_ns = time.time_ns(), DAY_NS // 24
         pairs = [

@@ -11,9 +11,9 @@ SELECT = '{test="writers"}'
 ROUNDS = 10
 ROUNDS_NIGHTLY = 100
 ACKED_MIN = 5_000
-"""Lines to acknowledge before each interrupted flush."""
+"""The number of lines that must be acknowledged before each interrupted flush."""
 
-# Small, so that seals, merges, flushes and removals happen between two kills.
+# Small limits, so that seals, merges, flushes and file deletions happen between kills.
 BUSY = {
     "ingester.hot_tier_size": "2MB",
     "ingester.head_size": "256KB",
@@ -50,7 +50,7 @@ def test_killed_store_has_every_acknowledged_line_once():
     kill_rounds({}, ROUNDS // 2, seed=1)
 
 
-def test_killed_store_has_every_line_while_it_seals_and_flushes():
+def test_store_killed_while_sealing_and_flushing_keeps_every_line():
     kill_rounds(BUSY, ROUNDS // 2, seed=2)
 
 

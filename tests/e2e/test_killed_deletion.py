@@ -24,8 +24,12 @@ def compact(port):
             return
 
 
-def test_deleted_lines_never_come_back():
-    """Kills follow the delete request, the first new pack and the first removal."""
+def test_deleted_lines_stay_deleted_when_the_server_is_killed_mid_deletion():
+    """The server is killed three times.
+
+    The kills come after the delete request, after compaction writes its first new pack,
+    and after compaction removes the first old pack.
+    """
     start_ns = time.time_ns() - 60 * NS_PER_S
     with Server(SETTINGS) as server:
 

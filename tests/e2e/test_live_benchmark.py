@@ -13,7 +13,7 @@ SMALL = "--agents 3 --tenants 3 --seconds 2 --history 60 --settle 0 --phases pan
 
 
 def run(*options):
-    """Return the exit status, and the records by what they measured."""
+    """Run the benchmark; return its exit status and records, keyed by `measured`."""
     command = [sys.executable, live.__file__, *SMALL.split(), *options]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert not done.stderr
@@ -29,7 +29,7 @@ def test_tenant_with_one_agent_has_results_in_all_panels():
 
 
 def test_acknowledged_lines_that_were_not_stored_fail_the_run():
-    """Blocked ingestion has the status 260, which clients take for a success."""
+    """Blocked ingestion returns the status 260, which clients treat as a success."""
     blocked = "limits_config.block_ingestion_until=2100-01-01T00:00:00Z"
 
     status, records = run("--phases", "agents", "--set", blocked)

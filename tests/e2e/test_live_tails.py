@@ -129,7 +129,7 @@ def test_tail_closes_after_tail_max_duration():
             assert closed_by(tail) == (1011, "reached tail max duration limit")
 
 
-def test_tails_of_a_tenant_are_bounded():
+def test_tail_beyond_the_concurrent_tail_limit_is_refused():
     with Server({"limits_config.max_concurrent_tail_requests": "1"}) as server:
         server.start()
         with (
@@ -144,7 +144,7 @@ def test_tails_of_a_tenant_are_bounded():
 
 
 def test_idle_tails_add_little_cpu_time_to_pushes(server, api, nightly):
-    """An active tail still gets its lines beside the idle ones."""
+    """A tail with matching lines still receives them while the idle tails are open."""
     count = 1_000 if nightly else 200
 
     def cpu_s_of_pushes():
@@ -195,7 +195,7 @@ def test_paused_reader_is_notified_of_dropped_entries(server, api):
 
 
 def test_reader_that_never_reads_is_disconnected(server, api):
-    """Its socket is closed, and its buffered entries are discarded."""
+    """The reader's socket is closed, and its buffered entries are discarded."""
     with socket.socket() as stuck:
         stuck.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
         stuck.connect(("127.0.0.1", server.port))

@@ -1,4 +1,4 @@
-"""A store that runs for months: its resource use follows its data, not its uptime."""
+"""A store's resource use depends on its data, not on how long it has been running."""
 
 import json
 import time
@@ -19,7 +19,7 @@ HOT_FILES = 128
 
 SETTINGS = {
     "auth_enabled": "true",
-    # No machine crashes in this test; a flush still syncs its files.
+    # This test has no machine crash, so the WAL needs no fsync. Flushes still sync.
     "ingester.wal.sync": "never",
 }
 
@@ -46,7 +46,7 @@ class Costs:
 
 
 def cpu_ns_of(folder):
-    """Return the CPU time, which other processes hardly affect."""
+    """Return a process's CPU time, which other processes' load hardly affects."""
     tasks = (folder / "task").iterdir()
     return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks)
 
@@ -69,7 +69,7 @@ def flush_one(api, number):
 
 
 def newest_of(api, number, start_ns):
-    """Return the numbers of a tenant's newest lines since `start_ns`."""
+    """Return the sequence numbers in a tenant's newest lines since `start_ns`."""
     response = api.request(
         "GET",
         "/loki/api/v1/query_range",

@@ -32,7 +32,7 @@ def run(*arguments):
     return records
 
 
-def test_the_seed_decides_lines_and_field_names():
+def test_seed_determines_the_lines_and_field_names_of_the_workload():
     lines = entries(seed=1)["line"]
 
     assert lines.equals(entries(seed=1)["line"])
@@ -54,12 +54,12 @@ def test_an_incident_changes_only_its_service_and_time():
 
 
 @pytest.mark.parametrize("found", [{}, {"a": 1.001}, {"a": 1, "b": 0}])
-def test_a_missing_wrong_or_extra_value_is_a_difference(found):
+def test_result_comparison_reports_a_missing_wrong_or_extra_value(found):
     assert difference(found, {"a": 1})
     assert not difference({"a": 1 + 1e-12}, {"a": 1})
 
 
-def test_a_target_reports_its_worst_query_and_a_wrong_result_misses_it():
+def test_speed_target_reports_its_worst_query_and_counts_wrong_results_as_misses():
     def record(store, name, seconds, problem=""):
         state = "hot" if store == "this" else "disk"
         return {
@@ -79,7 +79,7 @@ def test_a_target_reports_its_worst_query_and_a_wrong_result_misses_it():
     assert (failed["worst"], failed["case"], failed["missed"]) == (0, "c, hot", 2)
 
 
-def test_every_query_is_right_on_disk():
+def test_every_benchmark_query_is_correct_on_hot_and_compacted_data():
     records = run("--megabytes=3", "--states=hot,compacted")
 
     queried = {(r["state"], r["name"]) for r in records if r.get("measured") == "query"}
@@ -89,7 +89,7 @@ def test_every_query_is_right_on_disk():
     assert written == {"json", "otlp"}
 
 
-def test_queries_that_are_derived_from_a_file_of_logs_are_right(tmp_path):
+def test_queries_generated_from_a_log_file_return_correct_results(tmp_path):
     workload, path = Workload(), tmp_path / "logs.jsonl.xz"
     rows = entries().select("stream", "timestamp_ns", "line", "trace_id").iter_rows()
     with lzma.open(path, "wt") as file:
@@ -115,14 +115,16 @@ def test_queries_that_are_derived_from_a_file_of_logs_are_right(tmp_path):
         ('{"labels":{},"ns":1,"line":""}', "line 1: no label service_name"),
     ],
 )
-def test_invalid_file_of_logs_is_named_with_its_line(tmp_path, text, error):
+def test_invalid_log_file_is_rejected_with_the_reason_and_line_number(
+    tmp_path, text, error
+):
     (tmp_path / "logs").write_text(text)
 
     with pytest.raises(SystemExit, match=error):
         RealLogs([tmp_path / "logs"], start_ns=0, span_ns=24 * HOUR_NS)
 
 
-def test_one_short_line_is_a_workload_too(tmp_path):
+def test_log_file_with_one_short_line_is_a_valid_workload(tmp_path):
     (tmp_path / "logs").write_text('{"labels":{"service_name":"a"},"ns":1,"line":"hi"}')
 
     logs = RealLogs([tmp_path / "logs"], start_ns=0, span_ns=24 * HOUR_NS)
@@ -132,7 +134,7 @@ def test_one_short_line_is_a_workload_too(tmp_path):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
-def test_every_query_is_right_in_every_state():
+def test_every_benchmark_query_is_correct_in_every_storage_state():
     require("minio")
 
     records = run("--megabytes=40")

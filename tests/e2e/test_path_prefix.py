@@ -10,7 +10,7 @@ from harness import Api, Server
 from websockets.sync.client import connect
 
 PREFIX = "/loki"
-"""The usual choice, and also how the API's own paths begin."""
+"""The most common prefix. The API's own paths also start with `/loki`."""
 
 
 @pytest.fixture(scope="module")
@@ -23,7 +23,7 @@ def api():
 
 
 @pytest.mark.parametrize("base", [PREFIX, ""])
-def test_pushed_line_is_queried_and_tailed(api, base):
+def test_push_query_and_tail_work_with_and_without_the_prefix(api, base):
     selector = f'{{base="x{base}"}}'
     stream = {"stream": {"base": f"x{base}"}, "values": [[str(time.time_ns()), "hi"]]}
     body, headers = (
@@ -51,7 +51,7 @@ def test_pages_load_their_files_from_below_the_prefix(api, page):
         assert api.get(path).status == 200
 
 
-def test_redirects_and_the_description_keep_the_prefix(api):
+def test_redirects_and_the_openapi_server_url_include_the_prefix(api):
     assert api.get(PREFIX, a="b").headers["location"] == f"{PREFIX}/?a=b"
     assert api.get(f"{PREFIX}/a/../config").headers["location"] == f"{PREFIX}/config"
     assert json.loads(api.get(f"{PREFIX}/openapi.json").text)["servers"] == [

@@ -1,4 +1,4 @@
-"""Only the store's user can read its files, and its group if that is configured."""
+"""The store's files are readable only by its user and, if configured, its group."""
 
 import os
 import stat
@@ -34,7 +34,7 @@ def test_other_users_cannot_read_the_files_of_a_store(
         "security.group_may_read": setting,
         "security.audit_file": str(tmp_path / "data" / "audit.jsonl"),
     }
-    (tmp_path / "data" / "wal").mkdir(parents=True)  # by an earlier version
+    (tmp_path / "data" / "wal").mkdir(parents=True)  # as an older release left it
     with Server(settings, directory=tmp_path) as server:
         server.start()
         with Api(server.port) as api:

@@ -37,7 +37,7 @@ def values(api):
     }
 
 
-def test_queries_are_counted_by_tenant_and_the_cache_saves_their_bytes(server):
+def test_scanned_bytes_are_counted_per_tenant_and_a_cache_hit_adds_none(server):
     query = 'sum(count_over_time({app="x"} |= "5" [1m]))'
     times = {"start": START_NS - 60 * NS_PER_S, "end": START_NS + 300 * NS_PER_S}
     with Api(server.port, "a") as api:
@@ -57,7 +57,7 @@ def test_queries_are_counted_by_tenant_and_the_cache_saves_their_bytes(server):
     assert found["query_memory_bytes"] == 0 < found["query_memory_limit_bytes"]
 
 
-def test_stored_bytes_are_those_of_the_live_packs(server):
+def test_stored_bytes_metric_equals_the_total_size_of_the_live_packs(server):
     with Api(server.port, "a") as api:
         before = set(server.data.glob("chunks/*/packs/*/*"))
         assert api.request("POST", "/compactor/run?closed=true").status == 200
@@ -69,8 +69,8 @@ def test_stored_bytes_are_those_of_the_live_packs(server):
         assert found[f"stored_bytes {tenant}"] == sum(p.stat().st_size for p in live)
 
 
-def test_a_stalled_process_shows_as_lag(server):
-    """It is stopped for 1.1 s, and a timer was due within the first 0.5 s."""
+def test_pausing_the_process_increases_the_event_loop_lag_metric(server):
+    """The process is paused for 1.1 s, and its lag timer is due within 0.5 s."""
     lag = "event_loop_lag_seconds"
     with Api(server.port, "a") as api:
         before = values(api)

@@ -1,4 +1,4 @@
-"""Real log files through `loki-py push`: counted like `wc` and `grep` count them."""
+"""Log files sent with `loki-py push` give the same counts as `wc` and `grep`."""
 
 import json
 import os
@@ -115,7 +115,7 @@ def lines_as_pushed(path):
     return text.removesuffix("\n").split("\n")
 
 
-def test_lines_and_filters_count_as_wc_and_grep_do(files):
+def test_line_and_filter_counts_match_those_of_wc_and_grep(files):
     expected = {path: expected_counts(path) for path in files}
     start_ns = time.time_ns() - 10**9
     with Server() as server:

@@ -114,14 +114,14 @@ def test_request_head_within_the_limits_is_accepted(server, sent):
     assert response_to(server, sent).startswith(b"HTTP/1.1 20")
 
 
-def test_very_long_query_is_accepted_by_get(api):
+def test_very_long_query_is_accepted_in_a_get_request(api):
     response = api.query_range('{a="b"} |= "' + "é" * 50_000 + '"')
 
     assert response.data()["result"] == []
 
 
 def test_trailers_are_not_treated_as_headers(server):
-    """A proxy that checks headers has not seen them."""
+    """A proxy that checks headers does not check trailers."""
     sent = in_chunks(trailers=TENANT, tenant=b"")
 
     assert response_to(server, sent).startswith(b"HTTP/1.1 401 ")
@@ -139,7 +139,7 @@ def test_trailers_are_not_treated_as_headers(server):
     ids=["Java and curl", "unknown", "a websocket by POST", "not by this hop"],
 )
 def test_upgrade_to_another_protocol_is_ignored(server, api, offer, is_chunked):
-    """The body is still read."""
+    """The request's body is still read and processed."""
     line = str(time.time_ns())
 
     response = response_to(server, pushed(line, offer, is_chunked=is_chunked))

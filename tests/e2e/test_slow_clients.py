@@ -19,7 +19,10 @@ HALF_A_BODY = (
     b'Content-Length: 1000\r\n\r\n{"streams":['
 )
 ONE_THREAD = {"querier.worker_threads": "1"}
-"""Queries run one at a time, so a response shows that earlier queries have ended."""
+"""Settings that make queries run one at a time.
+
+A response then proves that all earlier queries have ended.
+"""
 
 LINES = 60_000
 
@@ -38,7 +41,7 @@ def connected(server):
 
 
 def is_closed(client):
-    """Wait for the server to close the connection; return whether it sent nothing."""
+    """Block on a read; return whether the server closed without sending data."""
     with contextlib.suppress(ConnectionResetError):
         return client.recv(1) == b""
     return True
@@ -127,7 +130,7 @@ def test_requests_sent_byte_by_byte_time_out(sent):
 
 
 def test_blank_lines_do_not_keep_an_idle_connection_open():
-    """They are not part of a request, so they do not start the read timeout."""
+    """Blank lines are not part of a request, so they do not start the read timeout."""
     settings = {"server.http_server_idle_timeout": "1s"}
     with store(settings) as (server, _), connected(server) as client:
         client.sendall(b"GET /ready HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -158,7 +161,7 @@ def large_metric_query(api):
 
 @pytest.mark.parametrize("asked_for", [large_log_query, large_metric_query])
 def test_client_that_does_not_read_its_response_is_disconnected(asked_for):
-    """This frees the response's resources; other clients are not affected."""
+    """Disconnecting frees the response's resources; other clients are not affected."""
     with store({"server.http_server_write_timeout": "1s"}) as (server, api):
         target = "/loki/api/v1/query_range?" + urlencode(asked_for(api))
         with socket.socket() as client:

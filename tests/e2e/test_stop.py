@@ -10,7 +10,7 @@ from harness import Api, Ledger, Server, Writers, until
 
 SELECT = '{test="writers"}'
 ACKED_MIN = 1_000
-"""Lines to acknowledge before the store is stopped."""
+"""The number of lines that must be acknowledged before the store is stopped."""
 
 
 def test_stop_under_load_loses_nothing():
@@ -31,7 +31,7 @@ def test_stop_under_load_loses_nothing():
         ledger.check(found)
 
 
-def test_start_after_a_stop_replays_nothing():
+def test_start_after_a_graceful_stop_replays_no_wal_entries():
     with Server() as server:
         server.start()
         with Api(server.port) as api:
@@ -47,12 +47,12 @@ def test_start_after_a_stop_replays_nothing():
 
 @pytest.fixture
 def silent():
-    """The address of a server that accepts connections and never responds."""
+    """Yield the address of a server that accepts connections and never responds."""
     with socket.create_server(("127.0.0.1", 0), backlog=100) as listening:
         yield f"127.0.0.1:{listening.getsockname()[1]}"
 
 
-def test_stop_does_not_retry_a_silent_bucket(silent):
+def test_shutdown_does_not_keep_retrying_an_unresponsive_bucket(silent):
     s3 = {
         "bucketnames": "logs",
         "endpoint": f"http://{silent}",
@@ -86,7 +86,7 @@ threading.Thread(target=threading.Event().wait).start()
 """
 
 
-def test_stop_that_hangs_ends_once_it_makes_no_progress():
+def test_hanging_shutdown_is_aborted_once_it_stops_making_progress():
     done = subprocess.run(
         [sys.executable, "-c", HANGING], capture_output=True, text=True, timeout=60
     )

@@ -10,9 +10,10 @@ from stored import APPS, ARCHIVES, LINES, SETTINGS, TENANTS, push, responses_of
 
 @pytest.mark.parametrize("release", ["6e3e39f"])
 def test_data_of_an_earlier_version_gives_the_same_results(release, tmp_path):
-    """Checked on its WAL, block files and packs, after a flush, and after a merge.
+    """Results are checked on the old files, after a flush, and after a merge.
 
-    The merge also has to deduplicate the lines that a client sends again.
+    The old files are a WAL, block files and packs. The merge also has to deduplicate
+    the lines that a client sends again.
     """
     with tarfile.open(ARCHIVES / f"{release}.tar.gz") as stored:
         stored.extractall(tmp_path, filter="data")
@@ -31,7 +32,8 @@ def test_data_of_an_earlier_version_gives_the_same_results(release, tmp_path):
             response = api.request("POST", "/compactor/run", params={"closed": "true"})
         done = json.loads(response.body)
         assert {day["tenant"] for day in done["days"]} == set(TENANTS)
-        # The retry, and the block file whose flush record has only its number.
+        # The duplicates come from the repeated push, and from a block file that is
+        # flushed again because its old flush record identifies it only by number.
         assert {day["duplicates"] for day in done["days"]} == {2 * len(APPS) * LINES}
         assert {day["problem"] for day in done["days"]} == {""}
         assert done["set_aside"] == []

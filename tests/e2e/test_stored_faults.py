@@ -1,4 +1,7 @@
-"""Data of f25f94c5 is fully readable despite pyarrow 27 and a stale flush record."""
+"""Data that release f25f94c5 wrote, but could not read back, is fully readable.
+
+The data was written with pyarrow 27 and includes a stale flush record.
+"""
 
 import json
 import shutil
@@ -12,7 +15,7 @@ from stored_faults import ARCHIVE, SETTINGS, WRITTEN_NS, check_entries, flush
 from stored_formats import HOUR_NS, compact
 
 
-def test_entries_are_read_verified_and_merged(tmp_path):
+def test_data_that_an_old_release_could_not_read_is_read_verified_and_merged(tmp_path):
     with tarfile.open(ARCHIVE) as archive:
         archive.extractall(tmp_path, filter="data")
     old_packs = list(tmp_path.glob("data/chunks/shop/packs/*/*"))

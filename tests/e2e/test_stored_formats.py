@@ -45,7 +45,7 @@ def stored(release, tmp_path):
 
 
 @pytest.mark.parametrize("release", ["a370f99"])
-def test_archive_has_packs_with_every_optional_part(stored):
+def test_archived_packs_have_promoted_fields_rollups_and_bloom_filters(stored):
     kinds = set()
     for pack in stored.glob("data/chunks/shop/packs/*/*"):
         footer = pq.read_metadata(pack)
@@ -53,7 +53,7 @@ def test_archive_has_packs_with_every_optional_part(stored):
         if footer.num_row_groups > 1 and all(footer.metadata[part] for part in parts):
             kinds.add(json.loads(footer.metadata[parts[-1]])["in_grid"])
 
-    assert kinds == {True, False}  # the filters of a flush, and those of a merge
+    assert kinds == {True, False}  # Bloom filters of flushed and of merged packs
 
 
 def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
@@ -69,8 +69,9 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
             server.start()
             assert responses_of(server) == recorded["responses"]
             assert delete_requests(server, "shop") == recorded["deletes"]["shop"]
-            # The request that a size limit of a370f99 made is ignored, or it would hide
-            # later pushes. Its day stays hidden as long as the limit is exceeded.
+            # Release a370f99 enforced size limits through delete requests. Such a
+            # request is ignored, because it would hide later pushes. The day that it
+            # covers stays hidden as long as the size limit is exceeded.
             assert len(recorded["deletes"]["sized"]) == (release == "a370f99")
             assert delete_requests(server, "sized") == []
 

@@ -30,7 +30,7 @@ def push(server, numbers):
 
 
 def test_patterns_outlive_flush_stop_and_kill():
-    """Each line counts once, wherever its count is stored."""
+    """Each line is counted once, whether its pattern count is flushed or not."""
     start_ns = time.time_ns() - 60 * NS_PER_S
     with Server(SETTINGS) as server:
         server.start()

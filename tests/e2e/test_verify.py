@@ -70,7 +70,7 @@ def test_lines_that_expired_by_mistake_are_restored_and_verified(tmp_path):
     assert sorted(backup.rglob("*")) == files
 
 
-def test_damage_in_wal_and_blocks_is_found(tmp_path):
+def test_verify_finds_damage_in_the_wal_and_in_block_files(tmp_path):
     with Server(SETTINGS, directory=tmp_path) as server:
         server.start()
         push(server, "in a block file")
@@ -94,7 +94,9 @@ def test_damage_in_wal_and_blocks_is_found(tmp_path):
     assert "has unreadable bytes of the WAL" in quarantined.stdout
 
 
-def test_intact_record_that_cannot_be_decoded_is_not_called_damaged(tmp_path):
+def test_undecodable_wal_record_with_valid_checksums_is_not_reported_as_damage(
+    tmp_path,
+):
     header = SegmentHeader(1, 7, "ingester-0")
     record = encode_record(WalRecord(RecordKind.ENTRIES, [b"no entries"]), header)
     (tmp_path / "00000001.wal").write_bytes(b"".join([encode_header(header), *record]))

@@ -1,4 +1,4 @@
-"""A cluster of real processes over a real etcd: started, killed, frozen, healed.
+"""A cluster of real processes with a real etcd, which tests can kill and freeze.
 
 Processes share a directory as their object store. Writers push unique lines, retry
 as a normal client does, and record which lines were acknowledged.
@@ -71,7 +71,7 @@ class Node(Server):
         return self.settings["target"] in WITH_INGESTER
 
     def spawn(self) -> None:
-        """Start without waiting until it is ready."""
+        """Start the process without waiting until it is ready."""
         self.spawned_s = time.time()
         with contextlib.suppress(TimeoutError):
             self.start(ready_s_max=-1)
@@ -90,7 +90,7 @@ class Node(Server):
             return json.loads(api.request("GET", "/ring", headers=headers).body)
 
     def ring(self):
-        """Return the ring of ingesters as this process sees it, by name."""
+        """Return this process's view of the ingester ring, keyed by ingester name."""
         return {shard["id"]: shard for shard in self.status()["shards"]}
 
     def post_to_ring(self, **form: str) -> None:
@@ -109,7 +109,10 @@ class Node(Server):
         return self._reap()
 
     def sees(self, other: "Node") -> bool:
-        """Whether `other` is ACTIVE in this ring, with a heartbeat since its start."""
+        """Whether this node sees `other` as ACTIVE.
+
+        The last heartbeat of `other` must be newer than the start of its process.
+        """
         shard = self.ring().get(other.name)
         if shard is None or shard["state"] != "ACTIVE":
             return False
@@ -135,7 +138,7 @@ class Node(Server):
 
 
 class Cluster:
-    """etcd, and some processes that share it. A context manager."""
+    """A context manager for an etcd and the processes that share it."""
 
     def __init__(self, folder: Path, **settings: str) -> None:
         self.folder = folder
@@ -151,19 +154,19 @@ class Cluster:
         }
 
     def add(self, *names: str, target: str = "all", **settings: str) -> list[Node]:
-        """Start processes of one target; return when all processes see them."""
+        """Start processes with the same target, and wait for the cluster to settle."""
         nodes = [self.spawn(name, target=target, **settings) for name in names]
         self.settle()
         return nodes
 
     def spawn(self, name: str, *, target: str = "all", **settings: str) -> Node:
-        """Start a process, ready or not."""
+        """Add and start a process, without waiting until it is ready."""
         node = self.nodes[name] = Node(self, name, {**settings, "target": target})
         node.spawn()
         return node
 
     def restart(self, node: Node) -> None:
-        """Start a stopped process; return when all processes see it."""
+        """Start a stopped process, and wait for the cluster to settle."""
         node.spawn()
         self.settle()
 
@@ -210,7 +213,8 @@ class Load:
     """Threads that push to and query some processes until they are stopped.
 
     Attributes:
-        acked, sent: the (timestamp ns, line) pairs that were acknowledged, and sent.
+        sent: the (timestamp ns, line) pairs that were sent.
+        acked: the pairs that were acknowledged.
         pushes_s: how long each acknowledged attempt took.
         refused: statuses of attempts that were not acknowledged.
         reasons: error messages of pushes and queries that got a 500.
@@ -264,7 +268,7 @@ class Load:
             return set(self.acked)
 
     def found(self, node: Node) -> list[tuple[int, str]]:
-        """Return every line of this load that a process finds."""
+        """Query a process for all lines that this load has pushed."""
         with node.api() as api:
             end_ns = time.time_ns() + NS_PER_S
             return api.lines(self.selector, start_ns=self.start_ns, end_ns=end_ns)
@@ -374,7 +378,7 @@ def _lines(rng: random.Random, writer: int, test: str):
 
 
 def percentile(values, share: float) -> float:
-    """Return the value that this share of all do not exceed."""
+    """Return the quantile of `values` at `share`, a fraction from 0 to 1."""
     ordered = sorted(values)
     return ordered[min(int(len(ordered) * share), len(ordered) - 1)]
 
@@ -390,11 +394,11 @@ def check_found(load: Load, nodes) -> None:
         assert acknowledged - counts.keys() == set()
         assert counts.keys() - load.sent == set()
         found = f"{node.name} finds all {len(acknowledged)} acknowledged lines"
-        print(f"{found}, each once")  # noqa: T201  # the test's figures
+        print(f"{found}, each once")  # noqa: T201  # reports results in the test log
 
 
 def check_ring(nodes) -> None:
-    """Fail unless all see the same ring, and no token in it has two owners."""
+    """Assert that all nodes see the same ring, and that no token has two owners."""
     rings = [
         {name: tuple(shard["tokens"]) for name, shard in node.ring().items()}
         for node in nodes
@@ -418,4 +422,4 @@ def print_statistics(title: str, load: Load) -> None:
     if load.queries_s:
         figures["slowest query ms"] = round(max(load.queries_s) * 1000)
     lines = [f"\n{title}: {figures}", *load.reasons]
-    print("\n".join(lines))  # noqa: T201  # the test's figures
+    print("\n".join(lines))  # noqa: T201  # reports results in the test log

@@ -16,14 +16,18 @@ LINES_MAX = 1_000_000
 
 
 class Numbered:
-    """Pushes a line to each stream until it is acknowledged, then the next ones.
+    """Pushes numbered lines and checks query responses, in background threads.
+
+    Each push has one line per stream, and is retried until it is acknowledged.
 
     Attributes:
         writers, readers: the processes that get the requests, in turn.
         acked: every line below this number is acknowledged.
-        good, warned: counts of correct responses, and of those that warn of a loss.
+        good: the number of correct responses without a warning.
+        warned: the number of responses that warn that lines may be missing.
         wrong: descriptions of the incorrect responses that had the status 200.
-        failed, refused: the errors of queries and of pushes.
+        failed: the error messages of failed queries.
+        refused: the error messages of failed pushes.
     """
 
     def __init__(self, writers, readers=None, *, name="numbered"):
@@ -66,7 +70,7 @@ class Numbered:
         assert self.wrong == []
 
     def route(self, writers, readers):
-        """Finish the running requests, then switch targets, like a load balancer."""
+        """Wait for running requests, then send later requests to the given nodes."""
         with self._busy[self._push], self._busy[self._query]:
             self.writers, self.readers = list(writers), list(readers)
 

@@ -15,7 +15,7 @@ SETTINGS = {
 
 
 @pytest.mark.nightly
-def test_request_is_processed_once_no_ingester_has_the_text(tmp_path):
+def test_delete_request_is_processed_only_when_no_ingester_has_the_text(tmp_path):
     """The compactor waits for an ingester that is down, while pushes continue."""
     with Cluster(tmp_path, **SETTINGS) as cluster:
         for number in range(3):
@@ -46,7 +46,7 @@ def test_request_is_processed_once_no_ingester_has_the_text(tmp_path):
             lines = [(now_ns + n, f"user u{n} paid by card {SECRET}") for n in range(9)]
             assert api.push([({"app": "pay"}, lines)]).status == 204
         until(lambda: len(holders()) == 3 and patterns())
-        time.sleep(1)  # the request ends at a whole second
+        time.sleep(1)  # the delete request's time range ends at a whole second
         with reader.api() as api:
             request = {
                 "query": '{app="pay"} |~ "user u[0-9]"',

@@ -1,7 +1,8 @@
 """Operational events, handled as in docs/operations.md, with etcd, MinIO and memcached.
 
-A writer and a reader run throughout. Each test prints its figures as a JSON line. Times
-are the defaults, except where a test would only wait for a heartbeat timeout.
+A writer and a reader run throughout. Each test prints its measurements as a JSON line.
+Timeouts keep their defaults, except in tests that would only be waiting for a heartbeat
+to time out.
 """
 
 import contextlib
@@ -60,7 +61,7 @@ def new_cluster(tmp_path, servers):
 
 
 def started(cluster, count=3):
-    """Return a process for pushes and queries, and ingesters."""
+    """Start one distributor/querier process and `count` ingesters; return them."""
     front = cluster.spawn("front", target="distributor,querier")
     return front, cluster.add(*(f"write-{n}" for n in range(count)), target="ingester")
 
@@ -94,7 +95,7 @@ def report(event, load, whole_s=0.0):
         "refused_pushes": len(load.refused),
         "whole_s": round(whole_s, 1),
     }
-    print(f"\n{json.dumps(figures)}")  # noqa: T201  # the test's figures
+    print(f"\n{json.dumps(figures)}")  # noqa: T201  # reports results in the test log
     assert load.wrong == []
 
 
@@ -103,7 +104,7 @@ def assert_no_request_failed(load):
 
 
 @pytest.mark.parametrize("lost", ["disk", "wal", "old copy"])
-def test_ingester_returns_without_its_entries(new_cluster, lost):
+def test_ingester_that_restarts_without_its_entries_is_repaired(new_cluster, lost):
     cluster = new_cluster()
     front, (a, b, c) = started(cluster)
     with Numbered([front]) as load:
@@ -131,7 +132,7 @@ def test_ingester_returns_without_its_entries(new_cluster, lost):
     assert load.warned == 0
 
 
-def test_ingester_is_forgotten(new_cluster):
+def test_forgetting_a_dead_ingester_starts_a_repair_and_no_request_fails(new_cluster):
     cluster = new_cluster()
     front, (a, b, c, d) = started(cluster, 4)
     with Numbered([front]) as load:
@@ -147,7 +148,7 @@ def test_ingester_is_forgotten(new_cluster):
     assert_no_request_failed(load)
 
 
-def test_second_ingester_is_down_during_a_repair(new_cluster):
+def test_queries_fail_while_a_second_ingester_is_down_during_a_repair(new_cluster):
     cluster = new_cluster()
     front, (a, b, c) = started(cluster)
     with Numbered([front]) as load:
@@ -166,7 +167,7 @@ def test_second_ingester_is_down_during_a_repair(new_cluster):
     assert all("the lost disk of write-1 counts too" in text for text in load.failed)
 
 
-def test_two_disks_are_lost(new_cluster):
+def test_losing_two_disks_makes_queries_warn_of_possible_data_loss(new_cluster):
     cluster = new_cluster()
     front, (a, b, c) = started(cluster)
     with Numbered([front]) as load:
@@ -198,7 +199,9 @@ def test_two_disks_are_lost(new_cluster):
     ],
     ids=["factor from 1 to 3", "factor from 3 to 1", "zones turned on"],
 )
-def test_replication_is_changed(new_cluster, request, before, after):
+def test_rolling_change_of_replication_settings_keeps_results_correct(
+    new_cluster, request, before, after
+):
     cluster = new_cluster(**before)
     zones = "aabc" if ZONES in after else "abc"
     nodes = [cluster.spawn(f"all-{n}", **{ZONE: zone}) for n, zone in enumerate(zones)]
@@ -224,7 +227,9 @@ def test_replication_is_changed(new_cluster, request, before, after):
     assert load.failed[failed:] == []
 
 
-def test_ingester_address_is_reused_by_a_peer(new_cluster):
+def test_peer_at_the_address_of_a_dead_ingester_does_not_count_for_the_quorum(
+    new_cluster,
+):
     cluster = new_cluster()
     front, (a, b, c) = started(cluster)
     with Numbered([front]) as load:
@@ -246,8 +251,8 @@ def test_ingester_address_is_reused_by_a_peer(new_cluster):
     report("address reused by a peer, two of three down", load, whole_s)
 
 
-def test_ingester_address_is_reused_by_another_cluster(new_cluster):
-    """Its ingester has the same name, and even a copy of the same disk id."""
+def test_clusters_do_not_mix_data_when_one_reuses_an_address_of_the_other(new_cluster):
+    """The other cluster's ingester has the same name and disk id as our dead one."""
     ours, theirs = new_cluster("ours"), new_cluster("theirs")
     front, (_, b, _) = started(ours)
     with Numbered([front], name="ours") as load:
@@ -269,8 +274,10 @@ def test_ingester_address_is_reused_by_another_cluster(new_cluster):
 
 
 @pytest.mark.parametrize("zones", ["", "abc"])
-def test_writers_are_scaled(new_cluster, tmp_path, monkeypatch, zones):
-    """As Kubernetes does it: the replicas change, and pods start or get SIGTERM."""
+def test_scaling_writers_up_and_down_fails_no_request(
+    new_cluster, tmp_path, monkeypatch, zones
+):
+    """As in Kubernetes, the replica count changes, then pods start or get SIGTERM."""
     few, many = (1, 2) if zones else (3, 5)
     sets = {f"write-{zone}": zone for zone in zones} or {"write": ""}
     cluster = new_cluster(**({ZONES: "true", ZONE: "unzoned"} if zones else {}))
@@ -312,21 +319,21 @@ def test_writers_are_scaled(new_cluster, tmp_path, monkeypatch, zones):
             assert reader.ring().keys() == {node.name for node in stay}
             check_any_one_may_be_down(cluster, load, stay[:1])
             api.replicas = dict.fromkeys(sets, many)
-            cluster.heal()  # on the volumes that they had
+            cluster.heal()  # the removed pods restart on their old volumes
             load.wait_for_progress()
 
     report(f"scaled up, down and up{' with zones' if zones else ''}", load, whole_s)
     assert_no_request_failed(load)
 
 
-def test_etcd_is_full(new_cluster):
+def test_no_request_fails_while_etcd_is_over_its_space_quota(new_cluster):
     cluster = new_cluster(is_quick=True)
     front, ingesters = started(cluster)
     with Numbered([front]) as load:
         cluster.etcd.set_full(is_full=True)
         until(lambda: front.metric("loki_py_etcd_unwritable"))
         assert "etcd cannot be written" in front.status()["problems"][0]
-        until_s = time.monotonic() + 100  # three full reads of the ring
+        until_s = time.monotonic() + 100  # covers three full reads of the ring
         while time.monotonic() < until_s:
             load.wait_for_progress()
         assert {shard["state"] for shard in front.ring().values()} == {"ACTIVE"}
@@ -338,8 +345,8 @@ def test_etcd_is_full(new_cluster):
     assert_no_request_failed(load)
 
 
-def test_etcd_is_restored(new_cluster):
-    """Since the snapshot, two ingesters have left, one joined, and one has moved."""
+def test_no_request_fails_when_etcd_is_restored_from_an_old_snapshot(new_cluster):
+    """After the snapshot, two ingesters leave, one joins, and one changes its port."""
     cluster = new_cluster()
     front, (a, b, *gone) = started(cluster, 4)
     with Numbered([front]) as load:
@@ -374,7 +381,9 @@ def test_etcd_is_restored(new_cluster):
 
 
 @pytest.mark.parametrize("lost", ["leader", "quorum"])
-def test_three_member_etcd_loses_its_leader_or_quorum(new_cluster, tmp_path, lost):
+def test_no_request_fails_when_etcd_loses_its_leader_or_quorum(
+    new_cluster, tmp_path, lost
+):
     etcd = EtcdCluster(tmp_path / "etcd")
     cluster = new_cluster(is_quick=True, etcd=etcd)
     front, ingesters = started(cluster)
@@ -385,7 +394,7 @@ def test_three_member_etcd_loses_its_leader_or_quorum(new_cluster, tmp_path, los
             victims = [leader] if lost == "leader" else [leader, others[0]]
             for member in victims:
                 getattr(member, fault)()
-            until_s = time.monotonic() + 20  # more than twice the leases
+            until_s = time.monotonic() + 20  # more than twice the lease TTL
             while time.monotonic() < until_s:
                 load.wait_for_progress()
             assert bool(front.status()["problems"]) == (lost == "quorum")
@@ -398,7 +407,7 @@ def test_three_member_etcd_loses_its_leader_or_quorum(new_cluster, tmp_path, los
     assert_no_request_failed(load)
 
 
-def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
+def test_querier_cut_off_from_etcd_fails_queries_once_writers_are_added(new_cluster):
     cluster = new_cluster()
     front, _ = started(cluster)
     wire = Wire(cluster.etcd.port)
@@ -458,7 +467,7 @@ def upgrade(cluster, load, node):
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("order", ["012345", "543210", "305142"])
-def test_upgrade_in_any_order(new_cluster, released, order):
+def test_rolling_upgrade_in_any_order_fails_no_request(new_cluster, released, order):
     """After each step, all writers flush and the backend merges."""
     cluster = new_cluster(**{"ingester.hot_tier_size": "0"})
     nodes = start_last_release(cluster, released)
@@ -481,8 +490,10 @@ def test_upgrade_in_any_order(new_cluster, released, order):
     assert_no_request_failed(load)
 
 
-def test_disk_is_lost_during_an_upgrade(new_cluster, released):
-    """The readers and the other writers are still those of the last release."""
+def test_disk_lost_during_an_upgrade_is_repaired_and_no_request_fails(
+    new_cluster, released
+):
+    """The readers and the other writers still run the last release."""
     cluster = new_cluster()
     a, b, c, *readers, _ = start_last_release(cluster, released)
     with Numbered([b], readers) as load:

@@ -1,4 +1,4 @@
-"""Three ingesters, replication factor 3: killed, frozen, cut off, restarted."""
+"""Kills, freezes, restarts and an etcd outage, with 3 ingesters and 3 replicas."""
 
 import time
 
@@ -27,7 +27,7 @@ def running(tmp_path_factory):
 
 @pytest.fixture
 def cluster(running):
-    """Three healthy processes."""
+    """Return the shared cluster, with all three processes running again."""
     running.heal()
     return running
 
@@ -51,7 +51,7 @@ def test_killing_any_one_ingester_loses_nothing(cluster):
     print_statistics("one killed after the other", load)
     check_found(load, nodes)
     assert load.given_up == 0
-    # Only 500s count: a dead process gives the status 0, and a starting one 503.
+    # `reasons` records only 500s. A dead process shows as 0, a starting one as 503.
     assert load.reasons == []
 
 

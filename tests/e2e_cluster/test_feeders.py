@@ -23,7 +23,7 @@ def total_of(node):
     return sum(int(sample["value"][1]) for sample in response.data()["result"])
 
 
-def test_events_are_ingested_and_listings_move_to_the_surviving_feeder(tmp_path):
+def test_events_are_ingested_and_a_surviving_feeder_takes_over_bucket_listing(tmp_path):
     digest = hashlib.sha256(TOKEN.encode()).hexdigest()
     token = {"name": "minio", "sha256": digest, "scopes": ["write"], "tenants": ["*"]}
     with contextlib.ExitStack() as stack:

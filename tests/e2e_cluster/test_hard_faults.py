@@ -1,4 +1,4 @@
-"""Combined faults: all processes killed, etcd wiped, some leave while one dies."""
+"""Severe faults, such as killing all processes, wiping etcd, or a bucket outage."""
 
 import contextlib
 import http.client
@@ -33,7 +33,7 @@ SMALL_HEADS = {
 
 
 def test_killing_all_processes_at_once_loses_nothing(tmp_path, nightly):
-    """Each has its acknowledged entries on disk, whatever it was doing.
+    """Each process has its acknowledged entries on disk, whenever it is killed.
 
     In every other round etcd is killed too, as in a power failure.
     """
@@ -85,7 +85,7 @@ def test_ring_is_rebuilt_after_etcd_is_wiped(tmp_path):
 
 
 @pytest.mark.nightly
-def test_two_ingesters_leave_permanently_while_another_is_killed(tmp_path):
+def test_nothing_is_lost_when_two_ingesters_leave_while_a_third_is_killed(tmp_path):
     """Small chunks are handed over to the remaining ingesters; the rest is uploaded."""
     handover = {"ingester.handover_max_size": "64MB"}
     with Cluster(tmp_path, **handover) as cluster:
@@ -119,7 +119,7 @@ def test_two_ingesters_leave_permanently_while_another_is_killed(tmp_path):
 
 @pytest.mark.nightly
 def test_ingester_killed_while_leaving_restarts_with_its_data(tmp_path):
-    """Entries that it handed over exist on it and on its peers, but are found once."""
+    """Handed-over entries are on the ingester and its peers, but are returned once."""
     handover = {"ingester.handover_max_size": "64MB"}
     with Cluster(tmp_path, **handover) as cluster:
         stay = cluster.add(*NAMES)
@@ -168,7 +168,8 @@ def test_requests_fail_fast_with_one_ingester_frozen_and_one_killed(tmp_path):
         assert "missing ingester-1 (" in query.text
         assert "ingester-2 (" in query.text
         assert load.given_up == 0
-        # Twice the RPC timeout: a read that skipped suspects is retried with all.
+        # A query may take twice the RPC timeout: a read that skipped ingesters
+        # suspected to be down is retried with all ingesters.
         assert max(load.queries_s) < 5
         check_found(load, nodes)
 
@@ -238,7 +239,7 @@ def test_bucket_outage_loses_no_line(tmp_path):
 
 
 def accepts_pushes(node):
-    """Whether its disk has room again."""
+    """Return whether a push succeeds, which shows that the disks have room again."""
     line = [({"test": "room"}, [(time.time_ns(), "x")])]
     with node.api() as api:
         return api.push(line).status == 204

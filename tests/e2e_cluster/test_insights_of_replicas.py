@@ -9,7 +9,7 @@ LINES = 300
 
 
 @pytest.mark.nightly
-def test_replicas_in_memory_and_in_packs_count_once(tmp_path):
+def test_insights_count_replicated_entries_once_in_memory_and_in_packs(tmp_path):
     start_ns = time.time_ns() - 60 * NS_PER_S
     rows = [(start_ns + n, f"odd={n % 2} n={n}") for n in range(LINES)]
     with Cluster(tmp_path) as cluster:

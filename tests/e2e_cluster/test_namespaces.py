@@ -22,7 +22,7 @@ ANYWHERE = "0.0.0.0"
 
 @pytest.fixture
 def apart(tmp_path):
-    """Yield a cluster whose processes share no network but the link to peers."""
+    """Yield a cluster with each process in its own namespace, and the namespaces."""
     with contextlib.ExitStack() as stack:
         try:
             spaces = stack.enter_context(Namespaces(3))
@@ -61,7 +61,7 @@ def failures_at(node):
 
 
 def test_node_with_its_peer_link_down_loses_no_line(apart):
-    """It still reaches etcd and clients, but its peers cannot reach it."""
+    """The node still reaches etcd and clients, but its peers cannot reach it."""
     cluster, spaces = apart
     nodes = list(cluster.nodes.values())
     connected = nodes[:2]
@@ -74,7 +74,7 @@ def test_node_with_its_peer_link_down_loses_no_line(apart):
         check_found(load, connected)
         spaces.heal(2)
         load.wait_for_pushes()
-        with nodes[2].api() as api:  # it connects again after a back-off
+        with nodes[2].api() as api:  # the node reconnects after a backoff
             until(lambda: api.query_range(load.selector).status == 200)
 
     print_statistics("one whose link to peers is down", load)

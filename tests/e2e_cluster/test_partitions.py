@@ -20,7 +20,11 @@ FAR = "127.0.0.2"
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
-    """Yield a cluster, one node's wire to etcd, and the peers' wire to another node."""
+    """Yield a cluster and two links that can be cut.
+
+    The first link connects one node to etcd. The second carries the peers' calls to
+    another node.
+    """
     with Cluster(tmp_path_factory.mktemp("partitions")) as cluster:
         to_etcd, port = Wire(cluster.etcd.port), free_port()
         to_peer = Wire(port, host=FAR, port=port)
@@ -52,7 +56,7 @@ def failures_at(node):
 
 
 def test_node_cut_off_from_etcd_keeps_serving_and_rejoins_with_its_tokens(wires):
-    """The others work without it; all nodes find the pushes it accepts meanwhile."""
+    """Every node returns the lines that the cut-off node accepts during the outage."""
     cluster, wire, _ = wires
     nodes = list(cluster.nodes.values())
     connected, cut, other = nodes
@@ -60,7 +64,7 @@ def test_node_cut_off_from_etcd_keeps_serving_and_rejoins_with_its_tokens(wires)
     with Load(nodes) as load:
         load.wait_for_pushes()
         wire.cut()
-        # Its ring entry expired with its lease, but it is still known to hold data.
+        # The node's ring entry expires with its lease, but the node remains a holder.
         until(lambda: connected.ring()[cut.name]["tokens"] == [])
         assert connected.ring()[cut.name]["state"] == "UNHEALTHY"
         load.wait_for_pushes()
@@ -80,7 +84,7 @@ def test_node_cut_off_from_etcd_keeps_serving_and_rejoins_with_its_tokens(wires)
 
 
 def test_node_unreachable_by_peers_causes_no_delay_or_loss(wires):
-    """etcd reports it as healthy, yet no request waits for it."""
+    """etcd reports the node as healthy, yet no request waits for that node."""
     cluster, _, wire = wires
     nodes = list(cluster.nodes.values())
     connected = nodes[0]

@@ -23,7 +23,7 @@ NAMES = ("ingester-0", "ingester-1", "ingester-2")
 
 @contextlib.contextmanager
 def parts(folder):
-    """Yield three ingesters, a distributor and a querier."""
+    """Yield a cluster of three ingesters, a distributor and a querier."""
     with Cluster(folder, **{"pattern_ingester.enabled": "true"}) as cluster:
         for name in NAMES:
             cluster.spawn(name, target="ingester")
@@ -97,7 +97,7 @@ def _lines_of(tail, load):
 
 
 def test_patterns_of_replicas_are_counted_once(cluster):
-    """Three ingesters count each line; before and after a flush it is one line."""
+    """Three ingesters count each line; queries count it once, flushed or not."""
     distributor, querier = cluster.nodes["distributor-0"], cluster.nodes["querier-0"]
     start_ns = time.time_ns() - 60 * NS_PER_S
     streams = [
@@ -129,7 +129,7 @@ def test_patterns_of_replicas_are_counted_once(cluster):
 
 @pytest.mark.nightly
 def test_ingester_that_left_permanently_is_not_needed_for_queries(own_cluster):
-    """Its entries are in object storage before it is removed from the ring."""
+    """The ingester's entries are in object storage before it leaves the ring."""
     cluster = own_cluster
     ingesters = [cluster.nodes[name] for name in NAMES]
     distributor = cluster.nodes["distributor-0"]
@@ -153,7 +153,7 @@ def test_ingester_that_left_permanently_is_not_needed_for_queries(own_cluster):
 
 
 def test_queries_fail_until_dead_ingesters_are_forgotten(own_cluster):
-    """An expired ring entry still counts as missing; the operator must forget it."""
+    """An ingester counts as missing even after its ring entry has expired."""
     cluster = own_cluster
     querier = cluster.nodes["querier-0"]
     distributor = cluster.nodes["distributor-0"]
@@ -195,7 +195,7 @@ def _ring_without(node, victims):
 
 
 @pytest.mark.nightly
-def test_ingesters_join_and_leave_under_load(tmp_path):
+def test_ingesters_join_and_leave_under_load_without_losing_entries(tmp_path):
     """The cluster scales from three to five and back, without losing entries."""
     with Cluster(tmp_path) as cluster:
         stay = cluster.add(*NAMES)

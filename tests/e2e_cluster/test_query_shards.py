@@ -19,7 +19,7 @@ QUERY = 'sum by (app) (sum_over_time({app=~".+"} | logfmt | unwrap took [5m]))'
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """An ingester that keeps nothing it has flushed, and three queriers."""
+    """Yield a cluster of three queriers and one ingester without a hot tier."""
     settings = {
         "common.replication_factor": "1",
         "limits_config.tsdb_max_bytes_per_shard": "1KB",
@@ -37,7 +37,7 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def span(cluster):
-    """Twelve packs of one tenant; yields the time that they cover."""
+    """Write twelve packs for one tenant; return the time range that they cover."""
     end_ns = time.time_ns()
     start_ns = end_ns - HOUR_NS
     with cluster.nodes["writer"].api() as api:
@@ -76,9 +76,9 @@ def sum_of(series):
     return sum(float(value) for values in series.values() for _, value in values)
 
 
-def test_all_queriers_take_part(cluster, span):
+def test_large_query_is_sharded_across_all_queriers(cluster, span):
     one, other, _ = (cluster.nodes[f"querier-{number}"] for number in range(3))
-    # For 35 s after a flush, the ingester serves it and no pack is read.
+    # For 35 s after a flush, the ingester serves the flushed entries; no pack is read.
     until(lambda: run_query(one, span)[1] == 2, seconds=90)
     series, _ = run_query(one, span)
 
@@ -87,8 +87,8 @@ def test_all_queriers_take_part(cluster, span):
     assert run_query(other, span)[0] == series
 
 
-def test_compactors_share_the_days(cluster, span):
-    """Each tenant's day is merged by one of them, and query results do not change."""
+def test_compactors_divide_the_merges_among_themselves(cluster, span):
+    """Exactly one compactor merges each tenant's day; query results do not change."""
     querier = cluster.nodes["querier-0"]
     before, _ = run_query(querier, span)
     with cluster.nodes["writer"].api() as api:
@@ -129,7 +129,7 @@ def test_shards_of_a_lost_querier_are_evaluated_by_the_receiving_querier(cluster
 
 
 def test_index_rebuild_runs_only_when_no_writer_is_running(cluster, span):
-    """Until then the command fails and names the running writers."""
+    """While writers are running, the command fails and names them."""
     querier = cluster.nodes["querier-0"]
     series, _ = run_query(querier, span)
     with cluster.nodes["writer"].api() as api:

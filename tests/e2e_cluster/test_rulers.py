@@ -1,4 +1,4 @@
-"""Each rule group is owned by one ruler, and its alerts survive the loss of it."""
+"""Each rule group is owned by one ruler, and its alerts survive if that ruler dies."""
 
 import json
 
@@ -32,7 +32,7 @@ def evaluations(node):
 
 
 def test_alerts_keep_firing_when_their_ruler_is_killed(tmp_path, alertmanager):
-    """One ruler receives all groups, and each ruler learns at once which it owns."""
+    """All groups are posted to one ruler; each ruler learns at once which it owns."""
     settings = {
         "common.replication_factor": "1",
         "ruler.poll_interval": "1h",

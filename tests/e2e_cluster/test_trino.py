@@ -1,4 +1,7 @@
-"""Trino counts what LogQL counts: three replicas on MinIO, a delete, and kills."""
+"""Trino and LogQL return the same counts, despite replicas, deletes and kills.
+
+The cluster stores three replicas of each line on MinIO.
+"""
 
 import csv
 import io
@@ -34,7 +37,8 @@ SELECT service_name, detected_level, floor(to_unixtime("timestamp") / 3600), cou
 FROM loki.shop.logs GROUP BY 1, 2, 3
 """
 
-# Publishes only one pack, so the counts change if the snapshot is visible too early.
+# This script publishes a snapshot of only one pack, and kills itself at a given step.
+# If the snapshot becomes visible too early, the counts change.
 KILLED_PUBLISHER = """
 import dataclasses, os, sys
 from loki_py.app.environment import SYSTEM
@@ -56,7 +60,7 @@ write_snapshot(space, "shop", catalog, location, 0)
 
 
 def catalog_of(node, minio):
-    """The documented settings, with the addresses and keys of the test."""
+    """Return the Trino catalog from docs/lake.md, with this test's URLs and keys."""
     text = re.search(r"```properties\n(.+?)```", PAGE, re.DOTALL)[1]
     text = text.replace("http://localhost:3100", node.url)
     text = text.replace("TOKEN", secret_of("shop"))

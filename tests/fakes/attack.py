@@ -6,13 +6,13 @@ ALL_BITS = range(8)
 
 
 def cuts(data, *, start=0):
-    """Yield (length, data[:length]) for every cut from `start` to before the end."""
+    """Yield (length, data[:length]) for each length in [start, len(data))."""
     for length in range(start, len(data)):
         yield length, data[:length]
 
 
 def bit_flips(data, *, start=0, end=None, bits=ALL_BITS):
-    """Yield (position, changed data) for every bit of bytes [start, end)."""
+    """Yield (position, data with one bit flipped) for each bit in [start, end)."""
     for position in range(start, len(data) if end is None else end):
         for bit in bits:
             changed = bytearray(data)
@@ -29,7 +29,7 @@ def byte_flips(data, *, start=0, end=None):
 
 
 def assert_cuts_are_noticed(data, read, error, *, start=0):
-    """Assert that `read` raises `error` for `data` cut anywhere from `start` on."""
+    """Assert that `read` raises `error` for each truncation to >= `start` bytes."""
     for length, cut in cuts(data, start=start):
         if not _raises(error, read, cut):
             pytest.fail(f"cut at byte {length} of {len(data)} was not noticed")

@@ -1,4 +1,4 @@
-"""A compactor over a store in memory, with a clock and limits that a test changes."""
+"""A compactor on an in-memory store, with a clock and limits that tests can change."""
 
 import io
 from dataclasses import dataclass
@@ -31,7 +31,7 @@ CANCEL = HOUR
 
 
 def rows(hour, *, apps=3, count=5, extra=""):
-    """One line a second for each app, starting `hour` hours after NOON."""
+    """Return rows one second apart for each app, from `hour` hours after NOON."""
     return [
         ({"app": f"app{app}"}, NOON + hour * HOUR + n * S, f"{app} {n}{extra}")
         for app in range(apps)
@@ -41,7 +41,7 @@ def rows(hour, *, apps=3, count=5, extra=""):
 
 @dataclass
 class SettableClock:
-    """`advance` moves both clocks; `error_ns` skews only the wall clock."""
+    """`advance` moves wall and monotonic time; `error_ns` skews only wall time."""
 
     time_ns: int
     error_ns: int = 0
@@ -58,7 +58,7 @@ class SettableClock:
 
 @dataclass
 class InProcess:
-    """A `JobRunner` without a child process."""
+    """A `JobRunner` that runs jobs in the calling process."""
 
     space: Workspace
 
@@ -72,7 +72,7 @@ class InProcess:
 
 
 class Ingesters:
-    """`LocalCopies` that hold nothing."""
+    """A fake `LocalCopies` for ingesters that hold no entries."""
 
     def __init__(self):
         self.are_up = True
@@ -103,7 +103,7 @@ class World:
         self.set_limits()
         self.set_overrides()
         self.restart()
-        self.compactor.tools.policy.holds.update()  # as if it had run before
+        self.compactor.tools.policy.holds.update()  # simulate an earlier run
         self.restart()
 
     def restart(self, *, is_enabled=True, **options):
@@ -174,11 +174,11 @@ class World:
         return await self.compactor.run(closed=closed)
 
     async def settle(self):
-        """Run, and run again once the delay is over."""
+        """Run the compactor twice: now, and after the delete delay has passed."""
         return [*await self.run(), *await self.run(after=DELAY)]
 
     async def rows(self, tenant="t"):
-        """The rows in live packs, deduplicated; tombstones are not applied."""
+        """Return the rows in live packs, deduplicated; tombstones are not applied."""
         return await rows_stored(self.store, now_ns=self.clock.now_ns(), tenant=tenant)
 
     def objects(self, kind="", tenant="t"):
@@ -188,7 +188,7 @@ class World:
         return CheckedCatalog.of(self.store, tenant).catalog.live()
 
     def lines_on_disk(self, tenant="t"):
-        """The lines of all packs, hidden ones too."""
+        """Return the lines of all stored packs, including those hidden from queries."""
         packs = (
             io.BytesIO(self.store.get(key)) for key in self.objects("packs", tenant)
         )

@@ -11,8 +11,9 @@ class FakeDisk:
     """Writes to the real disk unless a fault is set.
 
     Attributes:
-        sync_error, write_error: raised by the next calls while they are set.
-        taken_max: the most bytes that one write stores; `write_error` is raised after.
+        sync_error, write_error: if set, raised by every sync or write, respectively.
+        taken_max: the most bytes that one write stores. If `write_error` is also set,
+            it is raised after those bytes are stored.
         gate: syncs block until this event is set.
         syncs: the number of successful syncs.
     """

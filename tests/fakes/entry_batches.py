@@ -31,7 +31,7 @@ def batch_of(rows, *, streams=None):
 
 
 def selected(batch, scan):
-    """Return bool[n]: whether each row of the batch matches the scan."""
+    """Return a mask of the batch's rows that match the scan."""
     wanted = np.array([selects(scan.matchers, labels) for labels in batch.streams])
     is_in_time = (batch.timestamp_ns >= scan.start_ns) & (
         batch.timestamp_ns < scan.end_ns
@@ -62,7 +62,7 @@ def rows_of(batch):
 
 
 def file_order(row):
-    """Return the key by which files sort a row of `rows_of`."""
+    """Return the sort key that stored files use, for a row from `rows_of`."""
     labels = LabelSet.of(row[0])
     return labels.fingerprint, labels.text, row[1]
 

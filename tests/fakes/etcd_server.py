@@ -1,4 +1,4 @@
-"""A real etcd in a folder of its own: started, stopped, killed, frozen, restored."""
+"""A real etcd that tests can start, stop, kill, freeze and restore."""
 
 import contextlib
 import json
@@ -15,7 +15,7 @@ from bench.ports import free_port
 
 
 class EtcdServer(Program):
-    """One member; its data outlives `kill` and a new `start`."""
+    """One etcd member, whose data survives `kill` followed by `start`."""
 
     def __init__(self, folder: Path, *extra: str, scheme: str = "http") -> None:
         self._binary = require("etcd")
@@ -54,7 +54,7 @@ class EtcdServer(Program):
         self.start()
 
     def set_full(self, *, is_full: bool) -> None:
-        """Raise or clear the alarm of a database that has reached its quota."""
+        """Raise or clear etcd's NOSPACE alarm, as if its database were over quota."""
         member = self.call("maintenance/status")["header"]["member_id"]
         action = "ACTIVATE" if is_full else "DEACTIVATE"
         self.call("maintenance/alarm", action=action, alarm="NOSPACE", memberID=member)
@@ -94,7 +94,7 @@ class EtcdServer(Program):
 
 
 class EtcdCluster:
-    """Three members."""
+    """An etcd cluster of three members."""
 
     def __init__(self, folder: Path) -> None:
         self.members = [EtcdServer(folder / str(number)) for number in range(3)]
@@ -114,7 +114,7 @@ class EtcdCluster:
         return all(member.is_running for member in self.members)
 
     def start(self) -> None:
-        """Start or resume the members that do not run."""
+        """Start the stopped members and resume the frozen members."""
         for member in self.members:
             (member.resume if member.is_running else member.start)()
 

@@ -11,7 +11,10 @@ WEBHOOK = "/feeder/events"
 
 
 class NotifyingMinio(MinioServer):
-    """Sends events to a port until each is acknowledged, with a token if given."""
+    """A MinIO that sends bucket events to a webhook on a local port.
+
+    It retries each event until it is acknowledged, and sends `token` if one is given.
+    """
 
     def __init__(self, folder: Path, webhook_port: int, token: str = "") -> None:
         super().__init__(folder)
@@ -40,7 +43,10 @@ class NotifyingMinio(MinioServer):
 
 
 def feeder_settings(store_settings: dict[str, str], *sources: dict) -> dict[str, str]:
-    """Return settings that read sources from the S3 of `MinioServer.settings`."""
+    """Return feeder settings that read `sources` from a MinIO server.
+
+    `store_settings` is the result of `MinioServer.settings` for that server.
+    """
     s3 = {
         key.replace("common.storage", "feeder"): value
         for key, value in store_settings.items()

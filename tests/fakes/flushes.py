@@ -15,7 +15,7 @@ from loki_py.querier.sources.packs import StoreReader
 
 
 def flush(store, rows, *, now_ns, tenant="t", writer="i-0", **how):
-    """Write `batch_of` rows as a pack; return the key of its index file."""
+    """Write rows in `batch_of` format as a pack; return its index file's key."""
     serial = sum(1 for _ in store.list("")) + 1
     ulid = ulid_of(now_ns, serial.to_bytes(10, "big"))
     batch, _ = sort_and_deduplicate(batch_of(rows))

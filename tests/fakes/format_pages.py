@@ -9,7 +9,7 @@ FORMATS = Path(__file__).parent.parent.parent / "docs" / "formats"
 def hex_example(page, name):
     """Return the bytes of the fenced block ```hex <name> of a page.
 
-    A line is hex digits, then optionally `|` and what the bytes mean.
+    Each line has hex digits, optionally followed by `|` and an explanation.
     """
     text = (FORMATS / page).read_text()
     fence = re.compile(rf"(?ms)^```hex {re.escape(name)}\n(.*?)^```$")

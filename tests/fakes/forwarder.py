@@ -9,7 +9,7 @@ CHUNK_BYTES = 1 << 16
 
 
 class Forwarder:
-    """Closes all connections when cut, and refuses new ones until it is opened."""
+    """`cut` closes all connections; new connections are refused until `open`."""
 
     def __init__(self, target_port: int) -> None:
         self._target_port = target_port

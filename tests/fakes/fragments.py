@@ -9,7 +9,7 @@ from loki_py.scan.fragments import BatchFragment
 
 @dataclass(frozen=True, slots=True)
 class Recorded(BatchFragment):
-    """Rows in memory; `reads` has the columns of each read."""
+    """An in-memory fragment that appends the columns of each read to `reads`."""
 
     reads: list = field(default_factory=list, compare=False)
 

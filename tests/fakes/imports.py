@@ -14,7 +14,7 @@ MODIFIED_NS = unix_ns_of(datetime(2024, 3, 10, tzinfo=UTC))
 
 
 def ns(text, nanos=0):
-    """Return the unix time of an ISO time in UTC."""
+    """Convert an ISO timestamp in UTC to Unix nanoseconds, and add `nanos`."""
     return unix_ns_of(datetime.fromisoformat(text).replace(tzinfo=UTC)) + nanos
 
 

@@ -14,7 +14,7 @@ from loki_py.scan.spec import NOTHING_SKIPPED
 
 
 def batch_of(rows, *, metadata=None):
-    """Return a batch of (labels text pairs, timestamp ns, line) rows."""
+    """Return a batch built from (labels, timestamp ns, line) rows."""
     streams, stream = [], []
     for labels, _, _ in rows:
         found = LabelSet.of(labels)

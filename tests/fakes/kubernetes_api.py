@@ -13,11 +13,11 @@ PATH = re.compile(r"/apis/apps/v1/namespaces/obs/statefulsets/([^/]+)/scale")
 
 
 class KubernetesApi:
-    """A server with TLS, and the files that a pod gets in `folder`.
+    """A fake API server with TLS; writes a pod's service account files to `folder`.
 
     Attributes:
-        replicas: by StatefulSet; others do not exist.
-        failures: statuses for the next requests.
+        replicas: the replica count of each StatefulSet; unlisted names get a 404.
+        failures: HTTP error statuses to return for the next requests.
     """
 
     def __init__(self, folder, **replicas):

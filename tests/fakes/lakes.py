@@ -1,4 +1,4 @@
-"""A store with a lake, the logs in it, and their counts as each engine sees them."""
+"""Helpers for lake tests: sample logs, and their counts from each query engine."""
 
 import hashlib
 import json
@@ -25,7 +25,7 @@ TOKENS = {"admin": ("*", "admin"), "shop": ("shop", "read"), "agent": ("shop", "
 
 
 class LakeWorld(World):
-    """A compactor that publishes tables, over a directory."""
+    """A compactor that publishes Iceberg tables to an object store in a directory."""
 
     def __init__(self, folder, at_step=lambda _: None):
         self.root = folder / "objects"
@@ -42,7 +42,7 @@ class LakeWorld(World):
         return snapshots_of(self.store, tenant)
 
     def table(self, tenant="t"):
-        """The current snapshot, as pyiceberg opens it."""
+        """Open the tenant's current snapshot with pyiceberg."""
         from pyiceberg.table import StaticTable
 
         key = key_of(
@@ -56,7 +56,11 @@ def lines_of(table):
 
 
 def entries_of(count=3_000):
-    """Three services across midnight; `status` is a field, in one also metadata."""
+    """Yield entries of three services, with timestamps on both sides of midnight.
+
+    `status` is a field of every line. In the `search` service it is also structured
+    metadata.
+    """
     for n in range(count):
         service = ("cart", "checkout", "search")[n % 3]
         level = ("info", "info", "warn", "info", "error")[n % 5]
@@ -69,7 +73,7 @@ def entries_of(count=3_000):
 
 
 def expected_counts(entries):
-    """Count by service, level and hour since 1970, without what `DELETED` matches."""
+    """Count entries by service, level and Unix hour, except matches of `DELETED`."""
     return Counter(
         (service, each.line.split()[0][6:], each.timestamp_ns // HOUR)
         for each in entries

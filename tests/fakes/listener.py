@@ -1,4 +1,4 @@
-"""Routes behind a `Front`, without the rest of a server process."""
+"""Serve API routes through a `Front`, without the rest of a server process."""
 
 from types import SimpleNamespace
 
@@ -8,7 +8,10 @@ from loki_py.api.server import ApiServer
 
 
 def new_server(routers, pushes, context, *, version, querier=(), **backends):
-    """Return a listener; `querier` and `backends` have the fields that it needs."""
+    """Return an ASGI application that serves the routers.
+
+    `querier` and `backends` supply the attributes of its stub querier and backends.
+    """
     backends = SimpleNamespace(querier=SimpleNamespace(**dict(querier)), **backends)
     server = ApiServer(routers, backends, pushes, context, version=version)
     return Front(lambda: server, pushes, context, early={}, sites=Sites())

@@ -55,7 +55,7 @@ def loaded(lines):
 
 
 def shown(result):
-    """Format a result as the lines of a script."""
+    """Format a query result as a test script writes its expected lines."""
     if isinstance(result, float):
         return [print_float(result)]
     found = []

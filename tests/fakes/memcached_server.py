@@ -1,4 +1,4 @@
-"""A real memcached: started, killed, frozen."""
+"""A real memcached that tests can start, kill and freeze."""
 
 from collections.abc import Sequence
 

@@ -20,7 +20,7 @@ from loki_py.ring.kv.abc import (
 )
 
 HISTORY_MAX = 10_000
-"""Changes kept for watches that start in the past."""
+"""The maximum number of changes kept for watches that start at a past revision."""
 
 
 @dataclass(slots=True)
@@ -46,7 +46,7 @@ class MemoryKv:
         self._leases: dict[int, _Lease] = {}
         self._lease_last = 0
         self._history: list[tuple[int, KvChange]] = []
-        self._wakeups: dict[asyncio.Event, str] = {}  # with the prefix of its watch
+        self._wakeups: dict[asyncio.Event, str] = {}  # values are the watched prefixes
         self._is_reachable = True
         self.is_full = False
 
@@ -213,7 +213,7 @@ class MemoryKv:
             self._history = [c for c in self._history if c[0] > self._compacted]
 
     def _wake(self, keys: Collection[str] | None = None) -> None:
-        """Wake the watches of these keys, or all."""
+        """Wake the watches that cover any of `keys`; all watches if it is None."""
         for wakeup, prefix in self._wakeups.items():
             if keys is None or any(key.startswith(prefix) for key in keys):
                 wakeup.set()

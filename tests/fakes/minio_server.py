@@ -20,7 +20,7 @@ REGION = "us-east-1"
 
 
 class MinioServer(Program):
-    """One server over a folder; its objects outlive `kill` and a new `start`."""
+    """A MinIO that stores its objects in a folder, so they survive a restart."""
 
     def __init__(self, folder: Path) -> None:
         self._binary = require("minio")
@@ -39,7 +39,7 @@ class MinioServer(Program):
         return f"127.0.0.1:{self.port}"
 
     def start(self) -> None:
-        """Start it, and return when it accepts writes."""
+        """Start the server, and return when it accepts writes."""
         self._process = start_listening(self._command)
         deadline_s = time.monotonic() + READY_S_MAX
         while not self._is_ready():
@@ -68,7 +68,7 @@ class MinioServer(Program):
         return name
 
     def settings(self, bucket: str, *, port: int | None = None) -> dict[str, str]:
-        """Return the store's settings for a bucket; `port` is that of a proxy."""
+        """Return loki-py settings for a bucket; pass `port` to go through a proxy."""
         s3 = {
             "bucketnames": bucket,
             "endpoint": f"127.0.0.1:{port or self.port}",

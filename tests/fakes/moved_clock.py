@@ -1,4 +1,4 @@
-"""A clock that a test moves, for running Python processes and their children.
+"""A fake clock for Python processes and their children, adjustable while they run.
 
 It affects only `time.time_ns` and `time.monotonic_ns`, which the store's clock calls.
 asyncio timers, gRPC deadlines and S3 request signatures use the real time, so this

@@ -1,7 +1,7 @@
-"""Network namespaces of Linux: one for each process, with links that can be cut.
+"""Linux network namespaces, one for each process, with links that can be cut.
 
-Each has two links: an outer one to the test process, and one to the peers over a
-private bridge. Needs root and iproute2.
+Each namespace has two links: an outer link to the test process, and a link to its peers
+over a private bridge. Needs root and iproute2.
 """
 
 import contextlib
@@ -19,7 +19,7 @@ class NotPossible(Exception):
 
 
 class Namespaces:
-    """Some namespaces, by number; a context manager."""
+    """A context manager that creates `count` namespaces, numbered from 0."""
 
     def __init__(self, count: int) -> None:
         self._count = count

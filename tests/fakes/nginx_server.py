@@ -16,7 +16,7 @@ from fakes.required import require
 def running_nginx(
     config: str, replacements: Mapping[str, str], folder: Path, port: int
 ) -> Iterator[None]:
-    """Run a configuration whose addresses and paths are replaced by a test's own."""
+    """Run nginx with `config`, after applying `replacements` (addresses, paths)."""
     for old, new in replacements.items():
         assert old in config, old
         config = config.replace(old, new)

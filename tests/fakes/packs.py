@@ -13,7 +13,7 @@ from loki_py.model.labels import labels_of_canonical
 
 
 def selection_of(pack, chunks=None, **time):
-    """Return the rows of some chunks, or of all."""
+    """Return a selection of the rows of `chunks`; by default, of the whole pack."""
     chunks = pack.footer.chunks if chunks is None else chunks
     texts, stream = np.unique(chunks["labels"].to_numpy(), return_inverse=True)
     streams = [labels_of_canonical(text) for text in texts]
@@ -24,7 +24,7 @@ def selection_of(pack, chunks=None, **time):
 
 @cache
 def released_packs():
-    """Return the packs of one tenant, of version 1 and then of version 2."""
+    """Return one tenant's archived packs: format version 1, then version 2."""
     return [*stored_packs("6e3e39f", "shop"), *stored_packs("a370f99", "shop")]
 
 

@@ -1,4 +1,4 @@
-"""Seeded lines for parsers: JSON and logfmt with odd keys and values, or damaged."""
+"""Seeded random parser input: JSON and logfmt with odd keys, values and damage."""
 
 KEYS = [
     *["a", "b", "c", "level", "a_b", "a.b", "a-b", "_entry"] * 3,
@@ -97,7 +97,7 @@ def damaged(rng, line):
 
 
 def lines_of(rng, count):
-    """Return lines of which most are JSON or logfmt, and four in ten are damaged."""
+    """Return random lines, mostly JSON or logfmt; about 40% are damaged."""
     lines = []
     for _ in range(count):
         line = rng.choice([json_object] * 5 + [logfmt_line] * 4 + [_any_value])(rng)

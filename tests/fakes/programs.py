@@ -64,7 +64,7 @@ def start_listening(
 
     Args:
         command_of: returns the command, and the port that it will listen on.
-        move: chooses other ports for the next attempt, if they may change.
+        move: chooses other ports before a retry; None if the ports must not change.
     """
     for number in range(STARTS_MAX):
         command, port = command_of()

@@ -16,7 +16,7 @@ RESPONSE_S_MAX = 10
 
 
 class WebProgram(Program):
-    """A server with an API in JSON; its data outlives `kill` and a new `start`."""
+    """A server with a JSON API, whose data survives `kill` followed by `start`."""
 
     binary: str
     config: str
@@ -81,7 +81,7 @@ class Prometheus(WebProgram):
     config = "{}\n"
 
     def series(self, query: str, *, at_s: float | None = None) -> dict[str, float]:
-        """Return the values that an instant query finds, by their labels in JSON."""
+        """Run an instant query; map each series' labels, as JSON, to its value."""
         time_s = time.time() if at_s is None else at_s
         response = self.get("/api/v1/query", query=query, time=str(time_s))
         found = response["data"]["result"] if response else []
@@ -91,7 +91,7 @@ class Prometheus(WebProgram):
         }
 
     def points(self, selector: str) -> list[float]:
-        """Return the values of all series of the last hour, in the order of time."""
+        """Return the last hour's values of all matching series, sorted by time."""
         response = self.get("/api/v1/query", query=f"{selector}[1h]")
         found = response["data"]["result"] if response else []
         points = sorted((float(t), float(v)) for one in found for t, v in one["values"])

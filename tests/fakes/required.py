@@ -47,7 +47,7 @@ def require(name: str) -> str:
 
 
 def summary(skip_reasons: Iterable[str]) -> list[str]:
-    """Return lines that say what to install; none if no program was missing."""
+    """Return lines that say what to install; empty if no program was missing."""
     named = (reason.removeprefix("Skipped: ") for reason in skip_reasons)
     names = [each.removesuffix(_MISSING) for each in named if each.endswith(_MISSING)]
     if not names:

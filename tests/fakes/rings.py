@@ -1,4 +1,4 @@
-"""Rings made for tests."""
+"""Builders of hash rings and their instances, for tests."""
 
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.ring.tokens import choose_tokens, peers_of
@@ -7,7 +7,10 @@ NS_PER_S = 1_000_000_000
 
 
 def instance(name, *, tokens=(), state=InstanceState.ACTIVE, zone="", seen_s=0):
-    """Return an instance that was seen at `seen_s` of contact time."""
+    """Return an instance whose last heartbeat was seen at `seen_s`.
+
+    The time is on the clock of `RingDesc`, which pauses while etcd is unreachable.
+    """
     return InstanceDesc(
         name,
         f"{name}:9095",

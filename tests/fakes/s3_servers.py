@@ -1,4 +1,7 @@
-"""S3 servers: rclone, which checks signatures; moto; moto without checksum support."""
+"""S3 servers for tests: rclone, moto, and a moto that rejects checksum headers.
+
+rclone checks request signatures.
+"""
 
 import http.client
 import os

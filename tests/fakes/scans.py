@@ -60,7 +60,10 @@ def run_leaf(
     stops_early=False,
     **how,
 ):
-    """Return the finished run; `how` is passed to `LeafScan`. Blocking."""
+    """Run a leaf to completion and return its `LeafRun`. Blocking.
+
+    `how` is passed to `LeafScan`.
+    """
     packs = [each for each in fragments if isinstance(each, PackFragment)]
     recent = [each for each in fragments if not isinstance(each, PackFragment)]
     leaf = LeafScan(scan, evaluator, evaluator if stops_early else None, **how)
@@ -72,7 +75,7 @@ def run_leaf(
 
 
 def batches_of(fragments, scan=ALL, stats=None, **how):
-    """Return the live entries of the fragments, each once. Blocking."""
+    """Return the fragments' entries, without duplicates or deleted rows. Blocking."""
     batches = Batches()
     (stats or ReadStats()).add(run_leaf(fragments, scan, batches, **how).stats)
     return batches.added

@@ -1,11 +1,11 @@
-"""Prefilters and line searches from plain strings."""
+"""Build prefilters and line searches from plain strings."""
 
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.scan.prefilter import LineNeedle, Prefilter
 
 
 def prefilter_with(*clauses):
-    """Return a prefilter that requires one string of each clause, in any case."""
+    """Return a case-insensitive prefilter that needs one string of each clause."""
     return Prefilter(tuple(LineNeedle(tuple(each)) for each in clauses))
 
 

@@ -1,4 +1,4 @@
-"""An ingester behind a real gRPC server of this process."""
+"""Serve an ingester through a real gRPC server in the test process."""
 
 import contextlib
 
@@ -18,7 +18,10 @@ from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
 async def served(
     ingester, *, client=None, tls=None, name="i-1", callee=None, stamp=None, **entry
 ):
-    """Yield a client of the ingester with that ring entry, over a real connection."""
+    """Serve the ingester over gRPC; yield a client for it, and the server.
+
+    `entry` sets fields of the ingester's ring entry, from which the client is built.
+    """
     calls = IngesterCalls(ingester, leaves=ServedLeaves())
     given = ServerConfig(
         grpc_listen_port=0,

@@ -1,4 +1,4 @@
-"""Templates over one entry, as tests and the naive evaluator run them."""
+"""Render a template for one entry, for tests and the naive evaluator."""
 
 import time
 
