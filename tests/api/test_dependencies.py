@@ -1,4 +1,4 @@
-"""The types that routes declare are those that their dependencies return."""
+"""The declared type of each FastAPI dependency matches its function's return type."""
 
 from typing import Annotated, get_args, get_origin, get_type_hints
 

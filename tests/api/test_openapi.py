@@ -27,7 +27,7 @@ async def get(app, path):
         return await client.get(path)
 
 
-async def test_description_names_every_route_once(app):
+async def test_openapi_lists_push_query_admin_and_docs_routes(app):
     described = (await get(app, "/openapi.json")).json()["paths"]
 
     assert {
@@ -51,7 +51,7 @@ async def test_every_route_has_a_description(app):
             assert operation["description"].endswith("."), path
 
 
-async def test_every_reason_for_skipping_is_described(app):
+async def test_openapi_describes_every_field_of_the_skipped_stats(app):
     """The schema has the same names as the responses, in the same order."""
     described = (await get(app, "/openapi.json")).json()["paths"]
     actual = stats_of(QueryCost())["skipped"]
@@ -83,7 +83,7 @@ async def test_route_description_has_methods_tenant_header_and_scope(app):
 
 
 async def test_docs_page_needs_no_external_server(app):
-    """Its inline script is allowed by its hash, and its files are served locally."""
+    """The CSP allows the inline script by hash, and all assets are served locally."""
     page = await get(app, "/docs")
     [script] = re.findall("<script>(.*?)</script>", page.text, re.DOTALL)
     digest = b64encode(sha256(script.encode()).digest()).decode()

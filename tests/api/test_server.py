@@ -179,7 +179,7 @@ async def test_push_without_content_type_is_refused(world):
     assert (response.status_code, response.text) == (400, "mime: no media type\n")
 
 
-async def test_unexpected_error_is_hidden(world):
+async def test_unexpected_error_returns_500_without_its_message(world):
     world.pushes.error = RuntimeError("secret")
 
     response = await world.client.post(PUSH, content=BODY, headers=JSON)
@@ -189,7 +189,7 @@ async def test_unexpected_error_is_hidden(world):
     assert "loki_panic_total 1.0" in (await world.client.get("/metrics")).text
 
 
-async def test_announced_body_over_its_cap_is_refused_unread():
+async def test_push_with_content_length_over_the_limit_is_refused():
     world = World(body_bytes_max=10)
 
     response = await world.client.post(PUSH, content=BODY, headers=JSON)
@@ -234,7 +234,7 @@ async def test_inflight_bytes_are_released_after_a_push(world, error):
     assert world.inflight.taken == 0
 
 
-async def test_tenant_comes_from_the_header_where_tenancy_is_on():
+async def test_tenant_comes_from_the_header_if_tenancy_is_on():
     world = World(auth=True)
 
     response = await world.client.post(
@@ -255,7 +255,7 @@ async def test_missing_tenant_is_unauthorised():
     assert (queried.status_code, queried.text) == (401, "no org id\n")
 
 
-async def test_tenant_header_is_ignored_where_tenancy_is_off(world):
+async def test_tenant_header_is_ignored_if_tenancy_is_off(world):
     await world.client.post(
         PUSH, content=BODY, headers={**JSON, "X-Scope-OrgID": "../x"}
     )
@@ -263,7 +263,7 @@ async def test_tenant_header_is_ignored_where_tenancy_is_off(world):
     assert world.pushes.pushed[0][0] == "fake"
 
 
-async def test_query_is_answered_in_lokis_shape(world):
+async def test_query_response_has_lokis_format(world):
     response = await world.client.get(
         "/loki/api/v1/query_range",
         params={"query": '{a="b"}', "limit": "7"},
@@ -321,14 +321,14 @@ async def test_query_error_body_is_the_bare_message(world, error, status, text):
 
 @pytest.mark.parametrize("path", ["labels", "label", "label/a/values", "series"])
 @pytest.mark.parametrize("method", ["GET", "POST"])
-async def test_metadata_routes_answer_both_methods(world, path, method):
+async def test_metadata_routes_accept_get_and_post(world, path, method):
     response = await world.client.request(method, f"/loki/api/v1/{path}")
 
     assert response.status_code == 200
     assert response.json()["status"] == "success"
 
 
-async def test_old_query_is_answered_in_its_old_shape(world):
+async def test_legacy_query_route_responds_in_the_legacy_format(world):
     response = await world.client.get(
         "/api/prom/query", params={"query": '{a="b"}', "regexp": "one"}
     )
@@ -368,7 +368,7 @@ async def test_wrong_method_gets_405_with_an_allow_header(world, method, path, a
 
 
 @pytest.mark.parametrize("path", ["/ready", "/metrics", "/loki/api/v1/labels"])
-async def test_head_is_answered_like_get(world, path):
+async def test_head_request_gets_the_same_status_and_headers_as_get(world, path):
     """Health checks such as `wget --spider` use HEAD."""
     get = await world.client.get(path)
     head = await world.client.head(path)
@@ -377,8 +377,8 @@ async def test_head_is_answered_like_get(world, path):
     assert head.headers.keys() == get.headers.keys()
 
 
-async def test_head_changes_nothing(world):
-    """The log level and the ring are changed by POST."""
+async def test_head_request_has_no_side_effects(world):
+    """Changing the log level or the ring requires a POST."""
     await world.client.head("/log_level?log_level=debug")
     await world.client.head("/ring?forget=ingester-0")
     refused = await world.client.head("/ingester/prepare_shutdown")
@@ -408,7 +408,7 @@ async def test_head_changes_nothing(world):
         ("GET", "/x/%2e%2e/ready", 301, "/ready"),
     ],
 )
-async def test_unclean_path_is_redirected_to_the_clean_one(
+async def test_unnormalized_path_is_redirected_to_the_normalized_path(
     world, method, path, status, where
 ):
     """A base URL that ends with a slash produces such paths."""
@@ -418,11 +418,11 @@ async def test_unclean_path_is_redirected_to_the_clean_one(
 
 
 @pytest.mark.parametrize("path", ["//nope", "//evil.example/ready", "/ready/"])
-async def test_unclean_path_is_not_redirected_to_an_unknown_route(world, path):
+async def test_unnormalized_path_is_not_redirected_to_an_unknown_route(world, path):
     assert (await world.client.get(f"http://test{path}")).status_code == 404
 
 
-async def test_push_to_an_unclean_path_is_accepted_without_a_redirect(world):
+async def test_push_to_an_unnormalized_path_is_accepted_without_a_redirect(world):
     """Few clients resend the body after a redirect."""
     response = await world.client.post(
         f"http://test/{PUSH}", content=BODY, headers=JSON
@@ -550,7 +550,7 @@ async def test_runtime_config_shows_tenant_overrides(world):
     assert defaults.text == "overrides: {}\n"
 
 
-async def test_flush_waits_for_the_flush(world):
+async def test_flush_route_responds_after_the_flush_has_finished(world):
     response = await world.client.post("/flush")
 
     assert response.status_code == 204
@@ -606,7 +606,7 @@ async def test_request_for_parquet_is_refused(world):
     assert response.text.startswith("support for Parquet encoded responses is disabled")
 
 
-async def test_ring_is_a_page_or_json(world):
+async def test_ring_route_returns_html_or_json_depending_on_accept(world):
     page = await world.client.get("/ring")
     as_json = await world.client.get("/ring", headers={"accept": "application/json"})
 
@@ -614,7 +614,7 @@ async def test_ring_is_a_page_or_json(world):
     assert as_json.json()["shards"][0]["id"] == "ingester-0"
 
 
-async def test_instance_is_forgotten_by_a_form(world):
+async def test_posting_the_forget_form_removes_an_instance_from_the_ring(world):
     response = await world.client.post(
         "/distributor/ring", data={"forget": "ingester-0"}
     )
@@ -637,7 +637,7 @@ async def test_ingester_shutdown_passes_its_parameters_on(world):
     assert world.shutdown.arguments == (False, False)
 
 
-async def test_shutdown_is_prepared_and_unprepared(world):
+async def test_prepare_shutdown_is_set_by_post_and_unset_by_delete(world):
     path = "/ingester/prepare_shutdown"
     before = await world.client.get(path)
     await world.client.post(path)

@@ -8,7 +8,7 @@ from loki_py.config.loader import parse_config
 
 
 async def test_token_that_is_invalid_in_a_cookie_is_not_stored(tmp_path):
-    """Without security no token is verified, but one could still break the header."""
+    """With security off, tokens are unverified and could break the cookie header."""
     config = parse_config("", assignments=[f"common.path_prefix={tmp_path}"])
     wired = wire(config, LogLevel())
     transport = httpx.ASGITransport(wired.app)

@@ -45,7 +45,7 @@ async def test_ui_is_404_when_disabled(tmp_path):
         assert (await client.get("/docs")).status_code == 200
 
 
-def test_ui_stays_small():
+def test_ui_files_stay_within_their_size_budget():
     """All files together fit the size budget for the first page load."""
     bodies = page_files().bodies
     modules = {name: body.decode() for name, body in bodies.items() if ".js" in name}
@@ -54,7 +54,7 @@ def test_ui_stays_small():
     assert [n for n, body in modules.items() if not body.startswith("/** ")] == []
 
 
-def test_ui_never_writes_markup():
+def test_ui_code_never_inserts_raw_html_or_calls_eval():
     """User data is inserted as text; the content security policy enforces it too."""
     unsafe_calls = re.compile(
         r"innerHTML|outerHTML|insertAdjacent|document\.write|eval\("

@@ -25,7 +25,7 @@ TIGHT = [
 
 
 def body_of(**apps):
-    """Return a push body; each keyword maps an app's lines to their age in hours."""
+    """Return a push body; each keyword argument is `app={line: age in hours}`."""
     now_ns = time.time_ns()
     return {
         "streams": [
@@ -59,7 +59,9 @@ async def test_backfill_neither_obeys_nor_consumes_live_push_limits(tmp_path):
         assert await store.lines() == ["c", "live", "new", "old", long]
 
 
-async def test_invalid_entries_are_counted_and_hidden_ones_reported(tmp_path):
+async def test_backfill_reports_refused_entries_and_entries_hidden_by_tombstones(
+    tmp_path,
+):
     limits = ["limits_config.max_line_size=10B", "limits_config.retention_period=24h"]
     async with Store(tmp_path, *limits) as store:
         deletion = await store.delete('{app="a"} |= "secret"')

@@ -20,7 +20,7 @@ async def until(condition):
 
 
 async def test_every_tenant_belongs_to_one_compactor():
-    """When one leaves, the remaining compactor takes over its tenants."""
+    """When a compactor leaves, the remaining compactor takes over all tenants."""
     clock = SystemClock()
     identity = OwnIdentity(MemoryKv(clock), "p/", f"{1:026}")
     rings = [

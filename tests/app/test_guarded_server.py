@@ -39,7 +39,7 @@ TAIL = '/loki/api/v1/tail?query={a="b"}'
 
 
 class Guarded:
-    """A running process, and a client of it."""
+    """A server with security enabled, and an HTTP client for it."""
 
     def __init__(self, folder, *, more=""):
         hashes = {
@@ -226,7 +226,7 @@ async def test_audit_log_includes_redacted_form_fields(guarded):
         ("POST", OTLP, "nobody", "anonymous"),
     ],
 )
-async def test_audit_log_names_a_known_caller_who_is_refused(
+async def test_audit_log_names_a_denied_caller_if_the_token_is_known(
     guarded, method, path, secret, who
 ):
     response = await guarded.request(method, path, secret, **{"X-Scope-OrgID": "b"})

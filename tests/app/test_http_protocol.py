@@ -93,7 +93,7 @@ class FakeWebSocketProtocol:
 
 
 async def unused_app(_scope, _receive, _send):
-    """A placeholder application; no test here reaches it."""
+    """A placeholder application; no test in this file calls it."""
 
 
 @pytest.fixture
@@ -185,7 +185,7 @@ def test_timers_are_cancelled_when_the_connection_is_lost(protocol, loop):
 async def test_newlines_after_a_response_do_not_keep_the_connection_open(
     protocol, loop, transport
 ):
-    """They do not restart the idle timer either."""
+    """Further newlines do not restart the idle timer."""
     protocol.data_received(REQUEST)
     protocol.cycle.response_complete = True
     protocol.on_response_complete()

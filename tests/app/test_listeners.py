@@ -73,7 +73,7 @@ async def test_both_listeners_serve_tls_until_sigterm(tmp_path):
 
 
 async def keep_alive_connection(port, context):
-    """Open a connection; return a function that sends a request over it.
+    """Open a connection; return a function that sends a request on the connection.
 
     The function returns the status, or None once the connection is closed.
     """
@@ -97,12 +97,12 @@ async def keep_alive_connection(port, context):
 
 async def until_closed(request):
     async with asyncio.timeout(30):
-        while await request() is not None:  # noqa: ASYNC110  # the server ends it
+        while await request() is not None:  # noqa: ASYNC110  # the server disconnects
             await asyncio.sleep(0.05)
 
 
 async def test_connection_closes_when_the_client_certificate_becomes_invalid(tmp_path):
-    """The certificate either expires, or its authority is no longer trusted."""
+    """The certificate either expires, or its CA is no longer trusted."""
     authority = Authority(tmp_path)
     cert, key = authority.issue("server")
     trusted = tmp_path / "clients.pem"

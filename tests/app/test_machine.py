@@ -27,8 +27,10 @@ GIB = 1 << 30
         pytest.param(32 * MIB, 1, 8 * GIB, 1, id="no room at all"),
     ],
 )
-def test_three_heads_fit_below_the_ceiling(head, ceiling, memory, expected):
-    """One is open, and two may wait for the disk."""
+def test_head_size_is_capped_at_a_third_of_the_memory_limit(
+    head, ceiling, memory, expected
+):
+    """One generation is open, and two sealed generations may wait to be written."""
     config = IngesterConfig(head_bytes_max=head, memory_bytes_max=ceiling)
 
     assert with_bounded_heads(config, memory).head_bytes_max == expected

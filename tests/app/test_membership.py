@@ -1,4 +1,8 @@
-"""Ingesters in a ring: their keys after each event, and how repairs finish."""
+"""Ring membership of ingesters: etcd keys after restarts and failures, and repairs.
+
+A repair starts when a holder's disk is lost. Its key becomes a repair marker, which
+every other holder signs after flushing. The last signature ends the repair.
+"""
 
 import asyncio
 import shutil
@@ -138,7 +142,7 @@ def world(tmp_path, monkeypatch):
     return World(tmp_path)
 
 
-async def test_members_share_the_cluster_id_and_restore_it(world):
+async def test_members_share_a_cluster_id_that_survives_the_loss_of_etcd_data(world):
     a, b = await world.start("ab")
     world.kv.restore()
     await b.lifecycler.beat()
@@ -149,7 +153,7 @@ async def test_members_share_the_cluster_id_and_restore_it(world):
     assert len({each.lifecycler.desc.disk_id for each in (a, b, c)}) == 3
 
 
-async def test_no_call_is_served_before_the_key_is_written(world):
+async def test_ingester_refuses_calls_until_its_holder_key_is_written(world):
     a = Process(world, "a")
     await a.lifecycler.beat()
     await a.reload()
@@ -202,7 +206,7 @@ async def test_lost_volume_is_repaired_when_all_others_have_flushed(world, lost)
     assert [each.ingester.flushes for each in (a, b, c)] == [1, 0, 1]
 
 
-async def test_disk_from_a_backup_is_repaired(world):
+async def test_disk_restored_from_a_backup_starts_a_repair(world):
     a, b = await world.start("ab")
     shutil.copytree(b.folder, world.folder / "backup")
     b.ingester.since_ns = 1
@@ -235,7 +239,7 @@ async def test_holder_that_leaves_permanently_need_not_sign_the_repair_marker(wo
     assert (c.ingester.is_closed, c.ingester.hot_bytes) == (True, 0)
 
 
-async def test_loss_of_two_disks_at_once_is_reported_until_accepted(world):
+async def test_loss_of_two_disks_is_warned_about_until_an_operator_accepts_it(world):
     a, b, _ = await world.start("abc")
     world.clock.advance(3_600 * 10**9)
     await a.lifecycler.beat()
@@ -278,7 +282,7 @@ async def test_losing_disks_of_one_zone_is_not_a_data_loss(world, zones, is_loss
     assert bool(await last.warnings()) is is_loss
 
 
-async def test_loss_begins_with_the_oldest_unflushed_entry(world):
+async def test_time_range_of_a_data_loss_starts_at_the_oldest_unflushed_entry(world):
     [a] = await world.start("a", factor=1)
     world.clock.advance(6 * REFRESH_NS)
     a.ingester.since_ns = world.clock.now_ns()
@@ -300,7 +304,7 @@ async def test_disk_id_write_is_retried_after_a_full_disk_even_without_pushes(wo
     assert (again.disk.id, list(await again.warnings())) == (a.disk.id, [])
 
 
-async def test_entries_of_a_lower_factor_are_flushed_before_the_new_one_applies(world):
+async def test_raised_replication_factor_applies_only_after_a_flush(world):
     await world.start("a", factor=1)
 
     [a] = await world.start("a", factor=3)
@@ -310,7 +314,7 @@ async def test_entries_of_a_lower_factor_are_flushed_before_the_new_one_applies(
     assert (await a.placement(), a.ingester.flushes) == (Placement(3), 1)
 
 
-async def test_push_with_a_lower_factor_is_recorded_before_it_is_accepted(world):
+async def test_lower_replication_factor_of_a_push_is_written_to_etcd_first(world):
     [a] = await world.start("a")
     world.kv.is_full = True
     with pytest.raises(KvUnavailable):
@@ -323,7 +327,7 @@ async def test_push_with_a_lower_factor_is_recorded_before_it_is_accepted(world)
     assert await a.placement() == Placement(1)
 
 
-async def test_push_with_a_lower_factor_during_the_flush_needs_another_flush(world):
+async def test_push_with_lower_replication_during_a_flush_needs_another_flush(world):
     [a] = await world.start("a")
     await a.holder.admit_push(Placement(1))
     a.repairer.flush = lambda _: a.holder.admit_push(Placement(1))
@@ -333,7 +337,7 @@ async def test_push_with_a_lower_factor_during_the_flush_needs_another_flush(wor
     assert await a.placement() == Placement(1)
 
 
-async def test_entries_that_no_key_describes_count_as_unreplicated(world):
+async def test_existing_entries_without_a_holder_key_count_as_unreplicated(world):
     """For example, the entries of a single process that joins a cluster."""
     [a] = await world.start("a", since_ns=0)
 
@@ -365,7 +369,7 @@ async def test_upgrade_needs_a_repair_only_if_the_disk_is_empty(world, was_membe
     assert world.earlier_release.flushes == (not was_member)
 
 
-async def test_process_that_was_replaced_does_not_take_its_key_back(world):
+async def test_replaced_ingester_does_not_reclaim_its_holder_key(world):
     first, _ = await world.start("ab")
     [second] = await world.start("a", disk="other")
     await first.reload()
@@ -378,7 +382,7 @@ async def test_process_that_was_replaced_does_not_take_its_key_back(world):
     assert len(await second.running_repairs()) == 1
 
 
-async def test_restored_store_learns_of_holders_and_markers_again(world):
+async def test_holders_and_repair_markers_are_rewritten_after_an_etcd_restore(world):
     a, b, _ = await world.start("abc")
     snapshot = world.kv.snapshot()
     await b.member.leave(permanently=True)
@@ -419,7 +423,9 @@ async def test_leave_with_a_failed_flush_keeps_the_holder_and_can_be_retried(wor
     assert not (await a.reload()).holders
 
 
-async def test_release_outlasts_a_short_outage_of_the_store(world, monkeypatch):
+async def test_deleting_the_holder_key_is_retried_during_a_short_etcd_outage(
+    world, monkeypatch
+):
     [a] = await world.start("a")
     world.kv.is_reachable = False
 
@@ -433,7 +439,7 @@ async def test_release_outlasts_a_short_outage_of_the_store(world, monkeypatch):
     assert not (await a.reload()).holders
 
 
-async def test_old_copy_that_leaves_before_it_has_joined_still_starts_a_repair(world):
+async def test_restored_backup_starts_a_repair_even_if_it_leaves_before_joining(world):
     a, b = await world.start("ab")
     shutil.copytree(b.folder, world.folder / "backup")
     b.ingester.since_ns = 1
@@ -492,7 +498,7 @@ async def test_entries_of_unknown_replication_are_flushed_once(world, event):
     assert a.ingester.flushes == 1
 
 
-async def test_start_during_an_outage_waits_for_others_to_write_their_keys_back(world):
+async def test_start_during_an_etcd_outage_waits_for_peers_to_rewrite_their_keys(world):
     a, _ = await world.start("ab")
     await a.reload()
     world.kv.restore()
@@ -512,7 +518,7 @@ async def test_start_during_an_outage_waits_for_others_to_write_their_keys_back(
     assert await a.running_repairs() == [("b", "new_disk", ("a",))]
 
 
-async def test_process_that_sees_a_restore_late_does_not_revive_departed_members(world):
+async def test_noticing_an_etcd_restore_late_does_not_revive_departed_members(world):
     a, b, late = await world.start("abc")
     for each in (a, late):
         await each.reload()
@@ -527,7 +533,7 @@ async def test_process_that_sees_a_restore_late_does_not_revive_departed_members
     assert set((await a.reload()).holders) == set(late.ring.holders) == {"a", "c"}
 
 
-async def test_instance_that_was_down_when_the_store_emptied_can_be_forgotten(world):
+async def test_instance_that_was_down_when_etcd_lost_its_data_can_be_forgotten(world):
     a, _ = await world.start("ab")
     await a.reload()
     world.kv.restore()

@@ -21,7 +21,11 @@ CHANGED_BY_GET = {
     "/ingester/shutdown",
     "/ingester/prepare_shutdown",
 }
-"""A GET of the last route changes nothing; its POST does, and nobody links to it."""
+"""The routes that other sites may not link to.
+
+`/ingester/prepare_shutdown` is included although its GET has no side effects: its POST
+has side effects, and nobody links to this route.
+"""
 
 EVIL = "https://evil.example"
 LINK = {
@@ -51,7 +55,7 @@ def new_client(tmp_path):
 
 
 async def refused(client, headers):
-    """Try every method on every route; return (all tried, those that got 403)."""
+    """Return all (method, path) pairs, and the pairs that are refused with 403."""
     paths = (await client.get("/openapi.json")).json()["paths"]
     tried = {(method, path) for path in paths for method in METHODS}
     assert len(tried) > 150
@@ -70,7 +74,7 @@ async def test_other_sites_are_refused_by_every_route(new_client, headers):
 
 
 async def test_cross_site_links_are_allowed_only_to_read_only_routes(tmp_path):
-    """A new route is refused until it is declared safe."""
+    """Links to a new route are refused until the route is declared safe."""
     wired = wired_in(tmp_path)
     await wired.lifecycle.start()
     tried, denied = await refused(client_of(wired), LINK)
@@ -84,7 +88,7 @@ async def test_cross_site_links_are_allowed_only_to_read_only_routes(tmp_path):
 
 
 @pytest.mark.parametrize("header", ["origin", "sec-fetch-site"])
-async def test_websockets_are_refused_to_other_sites(new_client, header):
+async def test_websockets_from_other_sites_are_refused(new_client, header):
     value = {"origin": b"https://evil.example", "sec-fetch-site": b"cross-site"}
     scope = {
         "type": "websocket",
@@ -129,7 +133,7 @@ async def test_host_is_not_checked_when_listening_on_all_interfaces(new_client):
 
 
 async def test_pages_can_not_be_framed(new_client):
-    """Otherwise another site could trick a user into pressing their buttons."""
+    """Otherwise another site could trick a user into pressing buttons on our pages."""
     for path in ("/ring", "/docs"):
         response = await new_client().get(path)
         assert response.headers["x-frame-options"] == "DENY"

@@ -19,14 +19,14 @@ API = "/loki/api/v1"
 
 
 class InProcessMerging(SystemEnvironment):
-    """Merges in process: starting another would take most of a short test's time."""
+    """Merges in this process; starting a subprocess would dominate the test's time."""
 
     def job_runner_of(self, config, instance_id):
         return InProcess(workspace_of(config, instance_id, self))
 
 
 class Store:
-    """A process on a data folder; it can be started repeatedly on the same folder."""
+    """An in-process server; a test can restart it on the same data folder."""
 
     def __init__(self, folder, *assignments):
         self.folder = folder
@@ -89,7 +89,7 @@ class Store:
         return sorted(line for p in packs for line in pl.read_parquet(p)["line"])
 
 
-async def test_deleted_lines_leave_the_disk_after_the_cancel_period(tmp_path):
+async def test_deleted_lines_are_removed_from_disk_after_the_cancel_period(tmp_path):
     """This includes lines that are flushed later, or after a restart."""
     settings = ["compactor.delete_request_cancel_period=1s"]
     async with Store(tmp_path, *settings) as store:
@@ -117,8 +117,8 @@ async def test_deleted_lines_leave_the_disk_after_the_cancel_period(tmp_path):
         assert await store.lines() == store.on_disk() == ["more", "plain"]
 
 
-async def test_expired_lines_leave_the_disk(tmp_path):
-    """Setting the retention period is sufficient."""
+async def test_expired_lines_are_removed_from_disk(tmp_path):
+    """Setting the retention period is enough to enable retention."""
     async with Store(tmp_path, "limits_config.retention_period=2h") as store:
         await store.push("a", old=3, new=1)
         assert await store.lines() == ["new"]
@@ -127,8 +127,8 @@ async def test_expired_lines_leave_the_disk(tmp_path):
         assert store.on_disk() == ["new"]
 
 
-async def test_forced_cancel_lifts_a_processed_request_for_later_pushes(tmp_path):
-    """Its lines, which were only in memory at the time, do not come back."""
+async def test_force_cancelled_delete_request_does_not_hide_later_pushes(tmp_path):
+    """Lines that were already deleted stay deleted, even if they were in memory."""
     settings = ["compactor.delete_request_cancel_period=0s"]
     async with Store(
         tmp_path, *settings, "compactor.retention_delete_delay=2h"
@@ -149,7 +149,9 @@ async def test_forced_cancel_lifts_a_processed_request_for_later_pushes(tmp_path
         assert await store.lines() == ["backfill"]
 
 
-async def test_plan_and_confirmation_over_http(tmp_path, monkeypatch):
+async def test_retention_after_a_clock_jump_waits_for_confirmation_over_http(
+    tmp_path, monkeypatch
+):
     async with Store(tmp_path, "limits_config.retention_period=744h") as store:
         await store.push("a", line=1)
         await store.call("POST", "/flush", 204)

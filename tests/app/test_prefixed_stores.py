@@ -31,7 +31,7 @@ def rclone(tmp_path_factory):
 
 @pytest.fixture(params=["directory", pytest.param("bucket", marks=pytest.mark.slow)])
 def shared(request, tmp_path):
-    """The settings of a new, empty store."""
+    """Return the settings for a new, empty object store that instances share."""
     if request.param == "directory":
         return [f"common.storage.filesystem.chunks_directory={tmp_path}/shared"]
     s3 = request.getfixturevalue("rclone").config()
@@ -49,7 +49,10 @@ def shared(request, tmp_path):
 
 @pytest.fixture
 def start(shared, tmp_path):
-    """Open the store as an instance would, and create its block directory."""
+    """Yield a function that opens the object store as the named instance would.
+
+    The function also creates that instance's block directory.
+    """
     opened = []
 
     def start(instance, *settings):
@@ -57,7 +60,7 @@ def start(shared, tmp_path):
         data.mkdir(exist_ok=True)
         own = [f"common.path_prefix={data}", f"common.instance_id={instance}"]
         config = parse_config("", assignments=[*shared, *own, *settings])
-        config = pickle.loads(pickle.dumps(config))  # as for the merge process
+        config = pickle.loads(pickle.dumps(config))  # as when sent to a subprocess
         wired = store_of(config, SYSTEM, CollectorRegistry())
         opened.append(wired)
         wired.open()
@@ -109,7 +112,7 @@ def test_upgraded_instance_keeps_what_it_stored_outside_the_prefix(start):
 
 
 @pytest.mark.parametrize("writers", [["a", "other"], ["other"]])
-def test_objects_of_several_or_unknown_writers_fail_startup(start, writers):
+def test_unprefixed_objects_written_by_other_instances_fail_startup(start, writers):
     for writer in writers:
         start("a").put(pack_of(writer), b"")
 
@@ -117,7 +120,7 @@ def test_objects_of_several_or_unknown_writers_fail_startup(start, writers):
         start("a", LOKI_PREFIX)
 
 
-def test_new_installation_never_adopts_objects_of_its_own_name(start):
+def test_new_installation_never_adopts_unprefixed_objects_with_its_id(start):
     start("a", LOKI_PREFIX)
     start("b").put(pack_of("a"), b"")
 
@@ -126,7 +129,7 @@ def test_new_installation_never_adopts_objects_of_its_own_name(start):
     assert list(start("a", "common.storage.prefix=prod").list("")) == []
 
 
-def test_moved_objects_are_used(start):
+def test_objects_moved_under_the_prefix_are_used(start):
     root = start("a")
     root.put(pack_of("other"), b"")
     root.put(f"prod/{pack_of('a')}", b"moved")

@@ -36,7 +36,7 @@ def test_retention_is_off_with_a_warning_when_started_as_loki(logged):
     assert lines == [("info", {}), ("warning", {"keys": keys})]
 
 
-def test_period_below_a_day_is_warned_about(logged):
+def test_retention_period_below_a_day_logs_a_warning(logged):
     lines = logged(overrides="overrides: {a: {retention_period: 6m}}")
 
     assert lines == [

@@ -1,4 +1,4 @@
-"""Range and instant queries agree at every step; rule trials rely on this."""
+"""Range and instant queries agree at every step; dry runs of rules rely on this."""
 
 import httpx
 import pytest
@@ -53,7 +53,7 @@ def labels_of(series):
 
 
 @pytest.mark.parametrize("query", QUERIES)
-async def test_ranges_and_instants_agree(client, query):
+async def test_range_query_equals_instant_queries_at_every_step(client, query):
     span = {"start": TIMES[0], "end": TIMES[-1], "step": "60s"}
     matrix = await result_of(client, "query_range", query=query, **span)
     found = {time_ns: {} for time_ns in TIMES}

@@ -121,7 +121,7 @@ async def test_aggregations_add_up_over_tenants(store):
         ('original___tenant_id__="mine"', {"b"}),
     ],
 )
-async def test_matchers_choose_among_the_tenants(store, matcher, tenants):
+async def test_matchers_on_the_tenant_label_select_tenants(store, matcher, tenants):
     found = await store.lines(f'{{app="x", {matcher}}}')
 
     assert {tenant for tenant, _ in found} == tenants
@@ -153,7 +153,7 @@ async def test_single_tenant_query_does_not_rename_labels(store):
 
 
 @pytest.mark.parametrize("path", ["patterns", "drilldown-limits", "tail"])
-async def test_other_routes_refuse_several_tenants(store, path):
+async def test_patterns_limits_and_tail_routes_refuse_several_tenants(store, path):
     response = await store.get(path, query='{app="x"}')
 
     assert (response.status_code, response.text) == (400, "multiple org IDs present")
@@ -176,7 +176,7 @@ async def test_several_tenants_are_refused_unless_turned_on(tmp_path):
     assert (response.status_code, response.text) == (400, "multiple org IDs present")
 
 
-def test_strictest_limits_apply():
+def test_multi_tenant_query_uses_the_strictest_value_of_each_limit():
     each = [
         Limits.from_mapping({"max_query_series": 7, "required_labels": ["a"]}),
         Limits.from_mapping({"max_query_range": "1h", "required_labels": ["b"]}),

@@ -1,4 +1,4 @@
-"""No process writes what another one in its cluster may be unable to read."""
+"""No process writes a format that other processes in its cluster may not support."""
 
 import pytest
 from fakes.flushes import flush, rows_stored

@@ -34,7 +34,10 @@ def test_command_line_does_not_import_server_dependencies():
 
 
 def test_plain_server_does_not_import_optional_dependencies():
-    """Clusters need gRPC, buckets boto3, caches pymemcache, signed tokens PyJWT."""
+    """Each of these libraries is imported only if its feature is configured.
+
+    gRPC is for clusters, boto3 for S3, pymemcache for caches and PyJWT for JWTs.
+    """
     modules = imported_by(
         "import loki_py.app.serve",
         "import loki_py.cli.settings",

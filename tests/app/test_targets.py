@@ -121,7 +121,7 @@ def test_retain_period_is_longer_on_a_network_directory(monkeypatch):
 
 
 def test_replicas_have_staggered_head_sizes():
-    """Each seals its head at a different size, slightly below the configured one."""
+    """Each replica seals its head at a different size, just below `head_size`."""
     config = config_of(*CLUSTER)
     sizes = {clustered(config, f"i-{n}").ingester.head_bytes_max for n in range(8)}
     configured = config.ingester.head_bytes_max

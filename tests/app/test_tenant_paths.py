@@ -50,7 +50,9 @@ async def push(client, tenant, timestamp_ns):
     )
 
 
-async def test_no_tenant_becomes_a_path_without_encoding(process, tmp_path):
+async def test_tenant_names_are_escaped_or_refused_before_use_in_paths(
+    process, tmp_path
+):
     client, folder = process
     now_ns = SystemClock().now_ns()
     accepted = [(await push(client, name, now_ns)).status_code for name in NASTY]
@@ -62,7 +64,7 @@ async def test_no_tenant_becomes_a_path_without_encoding(process, tmp_path):
     assert flushed.status_code == 204
     assert [path.name for path in tmp_path.iterdir()] == [folder.name]
     prefixes = {path.name for path in (folder / "chunks").iterdir()}
-    assert prefixes - {".unfinished", "@compactor"} == {  # these are the store's own
+    assert prefixes - {".unfinished", "@compactor"} == {  # not tenant folders
         "%2E..", "index", "%2Eunfinished", "%2E.a", "a..", "%2A", "%21%27%28%29",
         "packs", "-rf", "CON",
     }  # fmt: skip

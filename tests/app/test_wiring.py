@@ -54,7 +54,7 @@ def test_instance_id_is_sanitized_for_use_in_keys(configured, instance_id):
     assert instance_id_of(configured) == instance_id
 
 
-async def test_directory_is_for_one_process_at_a_time(tmp_path):
+async def test_data_directory_can_be_locked_by_only_one_process_at_a_time(tmp_path):
     first, second = DataLock(tmp_path), DataLock(tmp_path)
     await first.start()
 

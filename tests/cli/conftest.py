@@ -25,7 +25,7 @@ def run(monkeypatch, capsys):
 
 
 class FakeServer:
-    """Responds by path, and records the requests and pushes."""
+    """Returns a prepared response for each path; records the requests and pushes."""
 
     def __init__(self):
         self.responses = {}

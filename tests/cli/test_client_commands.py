@@ -21,7 +21,7 @@ STREAMS = data(
 )
 
 
-def test_query_prints_entries_and_notes(server, run):
+def test_query_prints_entries_to_stdout_and_details_to_stderr(server, run):
     server.responses["/loki/api/v1/query_range"] = STREAMS
 
     status, out, err = run("query", '{app="a"}', "--timezone", "UTC")
@@ -86,7 +86,7 @@ def test_labels_and_values_are_printed_one_per_line(server, run):
     assert run("labels", "a", "-q")[1] == ""
 
 
-def test_series_are_label_sets_or_a_table(server, run):
+def test_series_command_prints_label_sets_or_a_table(server, run):
     server.responses["/loki/api/v1/series"] = {
         "status": "success",
         "data": [{"b": "2", "a": "1"}, {"a": "1"}],
@@ -96,7 +96,7 @@ def test_series_are_label_sets_or_a_table(server, run):
     assert "Total Streams:  2" in run("series", "--analyze-labels", "-q")[1]
 
 
-def test_refused_query_is_status_1_and_one_line(server, run):
+def test_refused_query_exits_with_status_1_and_a_one_line_error(server, run):
     server.responses["/loki/api/v1/query_range"] = RequestFailed("no", status=400)
 
     status, out, err = run("query", "x", "-q")
@@ -122,7 +122,7 @@ def test_refused_query_is_status_1_and_one_line(server, run):
         ("serve", "--set", "nonsense=1"),
     ],
 )
-def test_wrong_command_is_status_2(run, arguments):
+def test_invalid_command_line_exits_with_status_2(run, arguments):
     assert run(*arguments)[0] == 2
 
 
@@ -273,7 +273,7 @@ def test_push_gives_up_if_the_server_stays_unreachable(server, run, tmp_path):
     assert len(server.requests) == 3
 
 
-def test_missing_file_is_status_1(run, tmp_path):
+def test_push_of_a_missing_file_exits_with_status_1(run, tmp_path):
     status, _, err = run("push", "--label", "app=a", tmp_path / "gone")
 
     assert status == 1
@@ -281,7 +281,9 @@ def test_missing_file_is_status_1(run, tmp_path):
 
 
 @pytest.mark.parametrize("zone", ["Local", "local", "UTC", "Europe/Berlin"])
-def test_times_are_shown_and_read_in_the_zone(server, run, monkeypatch, zone):
+def test_times_are_parsed_and_printed_in_the_given_time_zone(
+    server, run, monkeypatch, zone
+):
     monkeypatch.setenv("TZ", "UTC")
     server.responses["/loki/api/v1/query_range"] = STREAMS
     hour = 1 if "/" in zone else 0
@@ -297,7 +299,7 @@ def test_times_are_shown_and_read_in_the_zone(server, run, monkeypatch, zone):
 
 
 def test_options_may_precede_the_command(server, run):
-    """As with logcli."""
+    """logcli accepts this order too."""
     server.responses["/loki/api/v1/labels"] = {"data": ["app"]}
 
     status, out, err = run(

@@ -95,7 +95,7 @@ def test_invalid_connection_settings_are_refused_without_revealing_secrets(wrong
     assert refused.value.__cause__ is None
 
 
-def test_a_server_is_printed_without_secrets():
+def test_repr_of_connection_settings_contains_no_secrets():
     server = Server(
         f"http://me:{SECRET}@store",
         token=SECRET,

@@ -14,7 +14,7 @@ def commands():
     return typer.main.get_command(command_line()).commands
 
 
-def test_every_command_has_a_row():
+def test_every_command_is_listed_in_the_docs_table():
     table = PAGE.partition("| command |")[2].partition("\n\n")[0]
     named = {
         name

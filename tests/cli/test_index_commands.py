@@ -11,7 +11,7 @@ INDEX = "/loki/api/v1/index"
 FIELDS = "/loki/api/v1/detected_fields"
 
 
-def test_stats_are_four_figures(server, run):
+def test_stats_command_prints_bytes_chunks_streams_and_entries(server, run):
     server.responses[f"{INDEX}/stats"] = {
         "streams": 1,
         "chunks": 2,
@@ -34,7 +34,7 @@ def test_sizes_are_formatted_as_in_loki(size_bytes, text):
     assert decimal_size_text(size_bytes) == text
 
 
-def test_volumes_are_indented_json(server, run):
+def test_volume_command_sends_its_options_and_prints_json(server, run):
     server.responses[f"{INDEX}/volume"] = data("vector", [])
 
     _, out, _ = run("volume", "{}", "--targetLabels", "a", "--targetLabels=b", "-q")
@@ -54,7 +54,7 @@ def test_volume_range_sends_a_step(server, run):
     assert (params["step"], params["aggregateBy"]) == ("1m", "labels")
 
 
-def test_fields_are_sorted_with_their_types(server, run):
+def test_detected_fields_are_printed_sorted_with_type_and_cardinality(server, run):
     server.responses[FIELDS] = {
         "fields": [
             {"label": "b", "type": "int", "cardinality": 2, "parsers": ["json"]},

@@ -1,4 +1,4 @@
-"""Loki's command line, as used in images and service units, starts this store."""
+"""loki-py accepts Loki's command line, as used in container images and systemd."""
 
 import subprocess
 import sys
@@ -75,13 +75,13 @@ def test_our_own_command_lines_stay_as_they_are(line):
         ("serve -auth.enabled=maybe", "-auth.enabled is neither true nor false"),
     ],
 )
-def test_wrong_switches_are_named(line, message):
+def test_invalid_switch_is_named_in_the_error(line, message):
     with pytest.raises(ConfigInvalid, match=message):
         translated_arguments(line.split())
 
 
 def test_first_existing_config_file_is_used(monkeypatch, tmp_path):
-    """As in Loki, which tries two default files if none is given."""
+    """This matches Loki, which also tries two default files if no file is given."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "config.yaml").touch()
     start = ["serve", "--like-loki"]
@@ -100,7 +100,7 @@ def test_first_existing_config_file_is_used(monkeypatch, tmp_path):
     ]
 
 
-def test_own_options_all_exist_in_serve():
+def test_options_exempt_from_translation_all_exist_in_the_serve_command():
     serve = typer.main.get_command(command_line()).commands["serve"]
     names = {name.lstrip("-") for each in serve.params for name in each.opts}
 

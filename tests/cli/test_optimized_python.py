@@ -9,7 +9,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_server_refuses_to_start_without_assertions(tmp_path):
-    """`python -O` ends with status 2 and one line that says what to change."""
+    """Under `python -O`, the server exits with status 2 and a one-line hint."""
     command = [sys.executable, "-O", "-m", "loki_py", "serve", "--data-dir", tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30)
 

@@ -47,8 +47,8 @@ CASES = {
 
 
 @pytest.fixture
-def terminal(monkeypatch, capsys):  # noqa: ARG001  # capsys replaces the outputs
-    """Both outputs are a terminal, without colours."""
+def terminal(monkeypatch, capsys):  # noqa: ARG001  # capsys swaps the streams
+    """Make stdout and stderr look like a terminal, with colours turned off."""
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.setattr(type(sys.stdout), "isatty", lambda _: True)
 

@@ -46,7 +46,7 @@ def answering(monkeypatch) -> FakeStore:
 
 
 def streams_response(*streams):
-    """Return a response for the streams [(labels, [(ns, line, extra), …]), …]."""
+    """Return a query response; each stream is (labels, [(ns, line, metadata), …])."""
     return {
         "status": "success",
         "data": {

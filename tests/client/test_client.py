@@ -28,8 +28,8 @@ def client():
     return Client("http://store.invalid:3100", retries_max=2)
 
 
-def test_importing_the_client_imports_no_frame_library():
-    """A program that only logs should not pay for importing them."""
+def test_importing_the_client_imports_no_dataframe_library():
+    """A program that only sends logs should not pay for these slow imports."""
     program = (
         "import sys, loki_py.client;"
         "print(*{'pyarrow', 'polars', 'pandas', 'numpy', 'websockets', 'pydantic'}"
@@ -40,7 +40,7 @@ def test_importing_the_client_imports_no_frame_library():
     assert done.stdout.strip() == b"", done
 
 
-def test_entries_are_pushed_by_stream(store, client):
+def test_pushed_entries_are_grouped_by_stream(store, client):
     pushed = client.push(
         [
             Entry({"app": "a", "env": "x"}, "one", T),
@@ -89,7 +89,7 @@ def test_push_lines_omits_metadata_that_is_none(store, client):
     ]
 
 
-def test_lines_without_timestamps_get_distinct_ones(store, client):
+def test_lines_without_timestamps_are_given_distinct_timestamps(store, client):
     client.push_lines({"app": "a"}, ["same", "same"])
 
     first, second = (int(ns) for ns, _ in store.pushed[0]["values"])
@@ -102,7 +102,7 @@ def test_columns_of_unequal_lengths_are_refused(client):
 
 
 @pytest.mark.parametrize("convert", [pl.DataFrame, pa.table, "pandas"])
-def test_tables_of_every_library_are_pushed(store, client, convert):
+def test_polars_arrow_and_pandas_tables_can_be_pushed(store, client, convert):
     if convert == "pandas":
         convert = pytest.importorskip("pandas").DataFrame
     table = convert(
@@ -252,7 +252,7 @@ def test_entries_become_a_table_with_a_column_per_label(store, client):
     }
 
 
-def test_a_name_that_is_label_and_metadata_is_one_column(store, client):
+def test_label_and_metadata_with_the_same_name_share_one_column(store, client):
     extra = {"structuredMetadata": {"pod": "p"}}
     store.responses = [
         streams_response(
@@ -293,7 +293,9 @@ def test_entries_become_a_pandas_frame(store, client):
         ("vector", [{"metric": {}, "value": [1767225600.001, "+Inf"]}], float("inf")),
     ],
 )
-def test_samples_are_read_whatever_their_kind(store, client, kind, result, expected):
+def test_samples_are_parsed_from_vector_matrix_and_scalar_results(
+    store, client, kind, result, expected
+):
     store.responses = [samples_response(kind, result)]
 
     found = client.query_instant("1 + 1")
@@ -303,14 +305,14 @@ def test_samples_are_read_whatever_their_kind(store, client, kind, result, expec
     assert found.to_polars()["value"].to_list() == [expected]
 
 
-def test_metric_result_of_a_log_query_call_raises_wrong_kind(store, client):
+def test_query_method_raises_wrong_kind_for_a_metric_result(store, client):
     store.responses = [samples_response("matrix", [])]
 
     with pytest.raises(WrongKind, match="query_samples"):
         client.query("rate({}[1m])")
 
 
-def test_step_and_time_are_sent_exactly(store, client):
+def test_step_and_time_are_sent_without_rounding(store, client):
     store.responses = [samples_response("matrix", []), samples_response("vector", [])]
 
     client.query_samples("q", start=T, end=T + 9, step=timedelta(milliseconds=1500))
@@ -339,7 +341,7 @@ def test_series_sends_the_selector(store, client):
     assert store.requests[0][2]["match[]"] == '{app="a"}'
 
 
-def test_names_of_labels_are_encoded_into_paths(store, client):
+def test_label_name_is_percent_encoded_in_the_path(store, client):
     store.responses = [{"status": "success", "data": ["x"]}]
 
     assert client.label_values("a/b c") == ["x"]

@@ -1,4 +1,4 @@
-"""`docs/clients.md`: tests run its snippets, and its versions match the pinned ones."""
+"""`docs/clients.md` shows only tested snippets and pinned client versions."""
 
 import json
 import re
@@ -24,7 +24,7 @@ def test_snippets_are_parts_of_programs_that_tests_run(snippet):
     assert any(snippet in program.read_text() for program in PROGRAMS)
 
 
-def test_versions_are_the_ones_that_are_pinned():
+def test_documented_client_versions_match_the_pinned_versions():
     lock = "".join(path.read_text() for path in ROOT.glob("requirements*.lock"))
     pinned = dict(re.findall(r"(?m)^([\w-]+)==(\S+)", lock))
     pinned |= json.loads((FOLDER / "node" / "package.json").read_text())["dependencies"]
@@ -35,7 +35,7 @@ def test_versions_are_the_ones_that_are_pinned():
     assert documented == [(name, pinned[name]) for name, _ in documented]
 
 
-def test_the_lock_file_of_node_names_no_registry():
+def test_npm_lock_file_contains_no_registry_urls():
     lock = json.loads((FOLDER / "node" / "package-lock.json").read_text())
 
     assert all("resolved" not in package for package in lock["packages"].values())

@@ -58,7 +58,9 @@ def values(store):
     return [value for stream in store.pushed for value in stream["values"]]
 
 
-def test_records_are_lines_with_level_logger_and_extras(store, handler, logger):
+def test_record_is_pushed_with_level_logger_and_extras_as_metadata(
+    store, handler, logger
+):
     logger.warning("took %d ms", 7, extra={"order": 12})
     handler.flush()
 
@@ -69,7 +71,7 @@ def test_records_are_lines_with_level_logger_and_extras(store, handler, logger):
     assert handler.counts.sent == 1
 
 
-def test_exceptions_are_in_the_line(store, handler, logger):
+def test_traceback_is_appended_to_the_log_line(store, handler, logger):
     try:
         raise KeyError("missing")  # noqa: TRY301
     except KeyError:
@@ -126,7 +128,9 @@ def test_rejected_batch_is_dropped_and_reported(store, handler, logger, capsys):
     assert "log records are lost: entry too old" in capsys.readouterr().err
 
 
-def test_a_full_queue_drops_and_counts_and_does_not_wait(monkeypatch, logger, capsys):
+def test_full_queue_drops_and_counts_records_without_blocking(
+    monkeypatch, logger, capsys
+):
     store = BlockingStore(monkeypatch)
     bounds = Bounds(queue_entries_max=10, batch_entries_max=1, batch_s=0)
     handler = LokiHandler("http://store.invalid:3100", {"app": "a"}, bounds=bounds)
@@ -170,7 +174,9 @@ def test_close_counts_undelivered_if_the_store_is_down(store, handler, logger, c
     assert "no answer" in capsys.readouterr().err
 
 
-def test_record_after_close_is_sent_with_the_undelivered_ones(store, handler, logger):
+def test_record_logged_after_close_is_sent_along_with_undelivered_records(
+    store, handler, logger
+):
     store.responses = [RequestFailed("no answer")] * 1000
     logger.info("early")
     handler.close()
@@ -216,7 +222,7 @@ handlers=
         "logging.shutdown()",
     ],
 )
-def test_records_are_sent_through_reconfiguration_and_at_the_exit(configure):
+def test_records_are_sent_despite_logging_reconfiguration_and_at_exit(configure):
     with HttpReceiver() as receiver:
         command = [sys.executable, "-c", PROGRAM.format(configure), receiver.url]
         done = subprocess.run(command, capture_output=True, text=True, check=True)
@@ -281,13 +287,15 @@ def test_multiprocessing_children_send_their_records_on_exit(tmp_path):
     assert [value[1] for [value] in pushed] == ["fork", "forkserver", "spawn"]
 
 
-def test_record_does_not_wait_for_a_running_configuration(store, handler, logger):
+def test_handler_does_not_block_while_logging_is_being_reconfigured(
+    store, handler, logger
+):
     logger.info("first")
     handler.close()
     record = logging.makeLogRecord({"name": "shop", "msg": "meanwhile"})
     thread = threading.Thread(target=handler.handle, args=[record], daemon=True)
 
-    with logging._lock:  # as `dictConfig` holds it
+    with logging._lock:  # `dictConfig` holds this lock
         thread.start()
         thread.join(30)
         assert not thread.is_alive()
@@ -314,7 +322,7 @@ def test_a_record_that_cannot_be_formatted_does_not_fail_the_program(
 
 
 def test_a_child_process_sends_its_own_records(store, handler, logger):
-    """The thread does not survive a fork, and the child gets a queue of its own."""
+    """The sender thread does not survive a fork, and the child gets its own queue."""
     logger.info("parent")
     handler.flush()
     reading, writing = os.pipe()
@@ -332,6 +340,6 @@ def test_a_child_process_sends_its_own_records(store, handler, logger):
     os.close(reading)
 
 
-def test_a_stream_needs_a_label():
+def test_handler_without_labels_is_refused():
     with pytest.raises(ValueError, match="one label"):
         LokiHandler("http://store.invalid:3100", {})

@@ -83,7 +83,7 @@ def test_equal_entry_of_another_stream_is_not_a_duplicate():
     assert [page.stream for page in found] == [[0], [1]]
 
 
-def test_one_request_is_enough_where_the_page_is_not_full():
+def test_paging_stops_after_a_page_that_is_not_full():
     store = FakeStore(range(5))
 
     store.rows(batch=100)

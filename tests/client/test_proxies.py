@@ -33,7 +33,7 @@ class Proxy(socketserver.ThreadingTCPServer):
 
 
 class Handler(socketserver.StreamRequestHandler):
-    """One request."""
+    """Handles one request to the proxy."""
 
     def handle(self):
         head = iter(self.rfile.readline, b"\r\n")

@@ -66,7 +66,7 @@ def no_pauses(monkeypatch):
 
 @pytest.fixture(autouse=True)
 def stored(monkeypatch):
-    """The entries that range queries return: (ns, line) of one stream, in order."""
+    """Return the list that fake range queries read: ordered (ns, line) of a stream."""
     entries = []
 
     def respond(_, _method, path, *__):
@@ -143,7 +143,9 @@ async def test_tail_resumes_without_gaps_or_duplicates(store, stored, end):
     assert f"start={T + 1}&" in requests[1].path
 
 
-async def test_resume_with_a_low_entry_limit_misses_nothing(store, stored, monkeypatch):
+async def test_resumed_tail_misses_nothing_if_the_server_has_a_low_entry_limit(
+    store, stored, monkeypatch
+):
     client, scripts, _ = store
     scripts.append([line(1), (1011, "keepalive ping timeout")])
     scripts.append([line(90)])
@@ -163,7 +165,7 @@ async def test_resume_with_a_low_entry_limit_misses_nothing(store, stored, monke
 
 
 async def test_tail_interrupted_before_its_first_entry_misses_nothing(store, stored):
-    """More entries arrived meanwhile than the new connection's first frame holds."""
+    """The first frame after the reconnect lacks some entries from the outage."""
     client, scripts, _ = store
     scripts.append([(1011, "keepalive ping timeout")])
     scripts.append([line(3)])
@@ -185,7 +187,7 @@ async def test_tail_gives_up_if_the_store_keeps_closing(store):
     assert len(requests) == RECONNECTS_MAX + 1
 
 
-async def test_policy_violation_is_not_retried(store):
+async def test_tail_does_not_reconnect_after_close_code_1008(store):
     client, scripts, requests = store
     scripts.append([(1008, "not for you")])
 
@@ -218,7 +220,7 @@ async def test_unreachable_store_raises():
         await first(Client("http://127.0.0.1:1").tail("{}"), 1)
 
 
-async def test_closing_from_outside_ends_the_iteration(store):
+async def test_closing_the_tail_from_another_task_ends_the_iteration(store):
     client, scripts, _ = store
     scripts.append([line(1)])
     tail = client.tail('{app="a"}')
@@ -249,7 +251,7 @@ async def test_leaving_the_context_closes_the_connection(store):
 
 
 def rows(*marks):
-    """Return rows of (number, ns)."""
+    """Return `Rows` with one entry for each (line number, timestamp in ns) pair."""
     return Rows(
         streams=[{"app": "a"}],
         stream=[0] * len(marks),
@@ -258,7 +260,7 @@ def rows(*marks):
     )
 
 
-def test_overlap_counts_equal_entries_separately():
+def test_tail_deduplication_counts_identical_entries_separately():
     overlap = Overlap()
     assert len(overlap.fresh(rows((1, T), (1, T))).lines) == 2
     overlap.interrupt()
@@ -266,14 +268,14 @@ def test_overlap_counts_equal_entries_separately():
     assert len(overlap.fresh(rows((1, T), (1, T), (1, T))).lines) == 1
 
 
-def test_overlap_forgets_old_timestamps():
+def test_tail_deduplication_forgets_old_timestamps():
     overlap = Overlap()
     overlap.fresh(rows((1, T), (2, T + OVERLAP_NS + 1)))
 
     assert overlap.interrupt() == T + OVERLAP_NS + 1
 
 
-def test_overlap_remembers_a_bounded_number_of_entries(monkeypatch):
+def test_tail_deduplication_remembers_a_bounded_number_of_entries(monkeypatch):
     monkeypatch.setattr("loki_py.client.tail.OVERLAP_ENTRIES_MAX", 20)
     assert OVERLAP_ENTRIES_MAX > 20
     overlap = Overlap()

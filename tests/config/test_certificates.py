@@ -31,7 +31,7 @@ class Files:
         )
 
     def use(self, name):
-        """Replace the server's certificate with a new one."""
+        """Issue a new certificate and install it as the server's certificate."""
         cert, key = self.authority.issue(name)
         shutil.copy(cert, self.folder / "server.crt")
         shutil.copy(key, self.folder / "server.key")
@@ -41,7 +41,7 @@ class Files:
         shutil.copy(authority.file, self.folder / "clients.pem")
 
     def client(self, *, certificate=None):
-        """Return a client's context."""
+        """Return an SSL context for a client."""
         context = ssl.create_default_context(cafile=self.authority.file)
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if certificate is not None:
@@ -77,7 +77,7 @@ def test_new_files_are_used_by_the_next_handshake(tmp_path):
     assert serial_seen(certificates.context, files.client()) != first
 
 
-def test_unchanged_files_change_nothing(tmp_path):
+def test_reloading_unchanged_files_keeps_the_certificate(tmp_path):
     files = Files(tmp_path)
     certificates = ServerCertificates(files.config)
     first = serial_seen(certificates.context, files.client())

@@ -10,7 +10,7 @@ from loki_py.errors import ConfigInvalid
 HOUR_NS = 3_600_000_000_000
 
 
-def test_empty_text_means_every_default():
+def test_empty_config_gives_all_defaults():
     config = parse_config("")
 
     assert config.model_dump() == Config().model_dump()
@@ -20,7 +20,7 @@ def test_empty_text_means_every_default():
     assert config.ingester.wal.sync == "always"
 
 
-def test_loki_keys_become_values_with_units():
+def test_loki_durations_and_sizes_are_parsed_to_nanoseconds_and_bytes():
     config = parse_config(
         "ingester: {chunk_idle_period: 1h, head_size: 64MB, wal: {dir: /w}}\n"
         "limits_config: {max_line_size: 1MB}\n"
@@ -32,7 +32,7 @@ def test_loki_keys_become_values_with_units():
     assert config.limits.line_bytes_max == 1 << 20
 
 
-def test_directories_follow_the_path_prefix_unless_named():
+def test_directories_default_to_subfolders_of_the_path_prefix():
     config = parse_config("common: {path_prefix: /srv/loki/}")
 
     assert config.wal_directory == "/srv/loki/wal"
@@ -165,14 +165,14 @@ def test_hint_suggests_a_related_key_or_points_to_the_docs(text, hint):
         ("ingester: {flush_check_period: 0}", "flush_check_period: must not be 0"),
     ],
 )
-def test_wrong_value_is_named(text, message):
+def test_invalid_value_error_names_the_key_and_the_problem(text, message):
     with pytest.raises(ConfigInvalid) as caught:
         parse_config(text)
 
     assert message in str(caught.value)
 
 
-def test_assignments_win_over_the_text():
+def test_command_line_assignments_override_the_config_file():
     config = parse_config(
         "auth_enabled: false",
         assignments=["auth_enabled=true", "limits_config.max_query_series=7"],
@@ -210,7 +210,7 @@ def test_environment_value_with_special_characters_is_preserved(secret):
         assert password == secret
 
 
-def test_environment_may_hold_lists_sections_and_parts_of_the_file():
+def test_environment_variables_may_expand_to_lists_sections_and_yaml_lines():
     config = parse_config(
         "limits_config:\n  max_query_series: 7\n  ${MORE}\nserver: ${SERVER}\n${PART}\n"
         "common: {ring: {kvstore: {etcd: {endpoints: ${ETCD}}}}}",
@@ -279,7 +279,7 @@ def test_diff_shows_only_what_differs():
     assert shown == {"ingester": {"wal": {"sync": "never"}}}
 
 
-def test_defaults_ignore_what_is_configured():
+def test_dump_in_defaults_mode_ignores_configured_values():
     config = parse_config("auth_enabled: true")
 
     assert yaml.safe_load(print_config(config, mode="defaults")) == yaml.safe_load(

@@ -1,4 +1,4 @@
-"""The example files are valid, and the full one lists every key."""
+"""The example files are valid, and the full example lists every key."""
 
 from pathlib import Path
 
@@ -13,7 +13,7 @@ FOLDER = Path(__file__).parents[2] / "config"
 LIMITS = "limits_config."
 
 
-def test_full_example_is_the_defaults():
+def test_full_example_contains_only_default_values():
     config = parse_config((FOLDER / "loki-py.yaml").read_text())
 
     assert config.model_dump() == Config().model_dump()
@@ -30,14 +30,14 @@ def test_full_example_lists_every_key_except_limits():
 
 
 @pytest.mark.parametrize("name", ["tenants.yaml"])
-def test_other_examples_are_read(name):
+def test_multi_tenant_example_is_valid(name):
     config = parse_config((FOLDER / name).read_text(), environment={})
 
     assert config.auth_enabled
     assert config.common.path_prefix == "/var/lib/loki-py"
 
 
-def test_example_overrides_are_read():
+def test_overrides_example_is_valid():
     tenants = parse_overrides((FOLDER / "overrides.yaml").read_text(), Limits())
 
     assert tenants["team-a"].ingestion_rate_bytes == 50 << 20

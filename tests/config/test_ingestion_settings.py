@@ -17,13 +17,13 @@ from loki_py.config.units import HOUR_NS
         ("max_chunk_age: 24h, unordered_writes_window: 0", 0),
     ],
 )
-def test_window_is_half_of_max_chunk_age_unless_it_is_set(keys, hours):
+def test_unordered_writes_window_defaults_to_half_of_max_chunk_age(keys, hours):
     config = parse_config(f"ingester: {{{keys}}}")
 
     assert config.ingester.unordered_window_ns == hours * HOUR_NS
 
 
-def test_tenant_changes_single_keys_of_shard_streams():
+def test_tenant_override_of_shard_streams_inherits_the_unset_keys():
     text = "limits_config: {shard_streams: {desired_rate: 9B, logging_enabled: true}}"
     own = "{time_sharding_enabled: true, time_sharding_ignore_recent: 1h}"
 
@@ -48,7 +48,9 @@ def test_tenant_changes_single_keys_of_shard_streams():
         ),
     ],
 )
-def test_distributor_names_the_default_labels_of_otlp(default, own, labels):
+def test_distributor_config_sets_which_otlp_attributes_become_labels(
+    default, own, labels
+):
     key = "default_resource_attributes_as_index_labels"
     config = parse_config(f"distributor: {{otlp_config: {{{key}: {default}}}}}")
     given = OtlpRules.model_validate({"resource_attributes": own})

@@ -1,4 +1,4 @@
-"""Limits: Loki's names and units, strictly read."""
+"""Limits use Loki's names and units, and are parsed strictly."""
 
 import pytest
 
@@ -55,7 +55,7 @@ def test_defaults_match_loki():
     assert len(limits.log_level_fields) == 14
 
 
-def test_limits_print_to_a_mapping_that_reads_back():
+def test_limits_round_trip_through_a_mapping():
     limits = Limits.from_mapping(
         {
             "max_line_size": "1MB",
@@ -88,12 +88,12 @@ def test_limits_print_to_a_mapping_that_reads_back():
         ({"retention_stream": [{"period": "1h"}]}, "period: .* must be >= 24h was 1h"),
     ],
 )
-def test_a_wrong_limit_is_named(mapping, message):
+def test_invalid_limit_is_named_in_the_error(mapping, message):
     with pytest.raises(ValueError, match=message):
         Limits.from_mapping(mapping)
 
 
-def test_a_tenant_starts_from_the_defaults():
+def test_tenant_inherits_the_default_limits_that_it_does_not_override():
     defaults = Limits.from_mapping({"max_line_size": "1KB"})
 
     tenants = parse_overrides("overrides: {a: {ingestion_rate_mb: 0.5}}", defaults)

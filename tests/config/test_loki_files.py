@@ -1,4 +1,4 @@
-"""Loki's configuration files start this store, with warnings about differences."""
+"""loki-py accepts Loki's configuration files, and warns about differences."""
 
 import pytest
 
@@ -50,7 +50,7 @@ tracing: {enabled: false}
 
 
 def read(text, **more):
-    """Return the configuration, and the warning for each key that has one."""
+    """Return the parsed configuration and a dict that maps keys to their warnings."""
     warnings = {}
     config = parse_config(text, note=warnings.__setitem__, **more)
     return config, warnings
@@ -118,7 +118,7 @@ def test_every_loki_syntax_for_a_bucket_is_understood(storage, expected):
 
 
 @pytest.mark.parametrize("chosen", ["filesystem", "s3"])
-def test_schema_chooses_between_a_bucket_and_a_directory(chosen):
+def test_schema_config_selects_either_the_bucket_or_the_directory(chosen):
     text = "storage_config: {aws: {bucketnames: logs}, filesystem: {directory: /d}}"
 
     config, _ = read(text + SCHEMA % chosen)
@@ -160,12 +160,12 @@ def test_settings_that_are_unsafe_to_ignore_are_refused(text, message):
         read(text)
 
 
-def test_encryption_of_one_tenant_is_refused():
+def test_per_tenant_s3_encryption_key_is_refused():
     with pytest.raises(ValueError, match=r"overrides\.a: .*s3_sse_kms_key_id"):
         parse_overrides("overrides: {a: {s3_sse_kms_key_id: k}}", Limits())
 
 
-def test_unused_sections_of_other_stores_do_no_harm():
+def test_unused_sections_of_unsupported_stores_are_ignored():
     config, _ = read(
         SCHEMA % "filesystem" + "common: {storage: {gcs: {bucket_name: x}}}\n"
         "limits_config: {s3_sse_type: ''}\n"
@@ -198,7 +198,7 @@ def test_prefix_comes_from_the_storage_client_that_loki_would_use(text, given, p
     assert (storage.prefix, storage.former.prefix) == (prefix, "")
 
 
-def test_own_prefix_wins_and_has_no_former_location():
+def test_common_storage_prefix_overrides_lokis_prefixes_without_fallback():
     config, warnings = read(BOTH, assignments=["common.storage.prefix=own"])
 
     assert config.chunks_directory == "./data/chunks/own"
@@ -215,7 +215,9 @@ def test_own_prefix_wins_and_has_no_former_location():
         ("object_store: {named_stores: {filesystem: {second: {dir: /n}}}}", "", "/n"),
     ],
 )
-def test_named_store_inherits_nothing_from_the_unnamed_one(storage, bucket, directory):
+def test_named_store_inherits_no_settings_from_common_storage(
+    storage, bucket, directory
+):
     first = "common: {storage: {s3: {bucketnames: a, endpoint: 'first:9000'}}}\n"
 
     config, _ = read(first + f"storage_config: {{{storage}}}" + SCHEMA % "second")

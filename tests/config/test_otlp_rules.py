@@ -18,7 +18,7 @@ def test_defaults_make_labels_of_the_well_known_resource_attributes():
     assert rules.of_log("service.name") is OtlpAction.METADATA
 
 
-def test_first_rule_that_names_an_attribute_decides():
+def test_first_rule_that_matches_an_attribute_determines_its_action():
     rules = rules_of(
         {
             "resource_attributes": {
@@ -40,7 +40,7 @@ def test_first_rule_that_names_an_attribute_decides():
     assert rules.of_log("secrets") is OtlpAction.METADATA
 
 
-def test_rules_are_printed_as_they_are_read():
+def test_otlp_rules_round_trip_through_a_mapping():
     config = {
         "resource_attributes": {
             "ignore_defaults": True,
@@ -77,6 +77,6 @@ def test_rules_are_printed_as_they_are_read():
         ),
     ],
 )
-def test_wrong_rules_are_refused_by_name(config, reason):
+def test_invalid_rule_is_refused_and_named_in_the_error(config, reason):
     with pytest.raises(ValueError, match=reason):
         rules_of(config)

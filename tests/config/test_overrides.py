@@ -34,7 +34,7 @@ def path(tmp_path):
     return path
 
 
-def test_tenant_has_its_limits_and_others_the_defaults(path):
+def test_listed_tenant_gets_its_overrides_and_other_tenants_the_defaults(path):
     overrides, succeeded = overrides_of(path)
 
     overrides.load()
@@ -81,14 +81,14 @@ def test_bad_file_keeps_the_last_good_limits(path, text):
     assert time.time() - succeeded(timestamp_metric) < 60
 
 
-def test_missing_file_is_named(tmp_path):
+def test_missing_file_is_named_in_the_error(tmp_path):
     overrides, _ = overrides_of(tmp_path / "gone.yaml")
 
     with pytest.raises(ConfigInvalid, match=r"gone\.yaml"):
         overrides.load()
 
 
-def test_later_file_wins(path, tmp_path):
+def test_later_overrides_file_takes_precedence(path, tmp_path):
     second = tmp_path / "second.yaml"
     second.write_text("overrides: {t1: {max_query_series: 9}}")
     overrides, _ = overrides_of(path, second)
@@ -160,8 +160,8 @@ async def test_unusable_limits_are_refused_at_startup_and_on_reload(path):
         await overrides.start()
 
 
-async def test_limits_with_less_effect_than_in_loki_are_warned_about(path):
-    """One warning per limit, not per tenant; none for values that work as in Loki."""
+async def test_limits_that_have_less_effect_than_in_loki_log_a_warning(path):
+    """Each limit warns once, not per tenant; values that work as in Loki never warn."""
     path.write_text(
         "overrides:\n"
         "  t1: {cardinality_limit: 9, max_query_series: 7}\n"

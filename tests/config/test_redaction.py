@@ -74,7 +74,7 @@ CONFIGS = [
 
 
 @pytest.mark.parametrize("text", CONFIGS)
-def test_configuration_is_refused_without_its_secret(text):
+def test_error_for_an_invalid_config_does_not_reveal_the_secret(text):
     with pytest.raises(ConfigInvalid) as caught:
         parse_config(text)
 
@@ -82,7 +82,7 @@ def test_configuration_is_refused_without_its_secret(text):
 
 
 @pytest.mark.parametrize("text", TOKENS)
-def test_file_of_tokens_is_refused_without_its_secret(text):
+def test_error_for_an_invalid_tokens_file_does_not_reveal_the_secret(text):
     with pytest.raises(ConfigInvalid) as caught:
         parse_tokens(text)
 
@@ -100,8 +100,8 @@ def test_file_of_tokens_is_refused_without_its_secret(text):
         f"overrides: {{t: {{otlp_config: {SECRET}}}}}",
     ],
 )
-def test_overrides_are_refused_without_a_secret(text):
-    """For example, secrets in another file that was given by mistake."""
+def test_error_for_invalid_overrides_does_not_reveal_the_secret(text):
+    """A file with secrets may be configured as the overrides file by mistake."""
     with pytest.raises(ValueError, match=r"not a|should be") as caught:
         parse_overrides(text, Limits())
 
@@ -155,7 +155,7 @@ def test_values_in_errors_are_short_and_redacted(value, text):
     assert shown(value) == text
 
 
-def test_every_secret_key_is_in_a_secret_section():
+def test_every_secret_setting_is_in_a_section_that_errors_redact():
     secrets = [*secret_keys(Config, ""), *secret_keys(TokenConfig, "security.tokens.")]
 
     assert len(secrets) == 10

@@ -9,7 +9,7 @@ from loki_py.ring.settings import RingSettings
 ETCD = {"store": "etcd", "etcd": {"endpoints": ["a:2379", "b:2379"]}}
 
 
-def test_defaults_need_no_store():
+def test_default_ring_is_in_memory_and_needs_no_etcd():
     config = RingConfig()
 
     assert config.kvstore.store == "inmemory"
@@ -18,7 +18,7 @@ def test_defaults_need_no_store():
     assert settings.instance_key("i") == "collectors/ingester/instances/i"
 
 
-def test_keys_are_lokis():
+def test_ring_settings_use_lokis_key_names():
     config = RingConfig.model_validate(
         {
             "kvstore": {**ETCD, "prefix": "mine/"},

@@ -12,7 +12,7 @@ S3 = "common.storage.s3."
 CACHE = "chunk_store_config.chunk_cache_config."
 
 
-def test_keys_are_lokis():
+def test_storage_settings_use_lokis_key_names():
     text = """
 common:
   storage:

@@ -22,7 +22,7 @@ def test_duplicate_key_error_names_both_lines(parse):
 
 
 def test_number_and_equal_string_are_the_same_key():
-    """Tenant 29 is tenant "29"."""
+    """The YAML keys `29` and `"29"` name the same tenant."""
     with pytest.raises(ValueError, match=r"line 2, column 1: .* first in line 1"):
         parse_yaml("29: a\n'29': b")
 

@@ -83,7 +83,7 @@ def test_page_escapes_instance_names():
         ({"releases": (Release("1", {}, ("a",)), Release("<i>", {}, ()))}, "Mixed"),
     ],
 )
-def test_page_names_each_problem_as_text(status, text):
+def test_page_shows_each_cluster_problem_with_html_escaped(status, text):
     assert text in page(**status)
     assert "<i>" not in page(**status)
     assert text not in page()

@@ -72,8 +72,8 @@ async def test_rule_changes_need_admin_scope_and_are_audited(client_of, tmp_path
     ]
 
 
-async def test_group_posted_to_test_with_a_time_range_is_a_trial(client_of):
-    """Without a time range, it is stored in the namespace `test`, as in Loki."""
+async def test_post_to_namespace_test_with_a_time_range_is_a_dry_run(client_of):
+    """Without a time range, the rule group is stored in that namespace, as in Loki."""
     client = await client_of()
 
     trial = await client.post(f"{RULES}/test", params={"since": "5m"}, content=GROUP)
@@ -87,15 +87,15 @@ async def test_group_posted_to_test_with_a_time_range_is_a_trial(client_of):
     assert (await client.get(f"{RULES}/test/g")).status_code == 200
 
 
-async def test_rules_can_be_read_only(client_of):
+async def test_rules_are_read_only_if_enable_api_is_false(client_of):
     client = await client_of("ruler.enable_api=false")
 
     assert (await client.post(f"{RULES}/web", content=GROUP)).status_code == 405
     assert (await client.get(RULES)).status_code == 404
 
 
-async def test_bodies_are_refused_with_a_reason(client_of):
-    """A trial run reports the error's location; saving returns Loki's message."""
+async def test_invalid_rule_group_requests_are_refused_with_a_reason(client_of):
+    """A dry run reports the error's location; saving returns Loki's message."""
     client = await client_of()
     large = await client.post(f"{RULES}/a", content="#" * (GROUP_BYTES_MAX + 1))
     not_utf8 = await client.post(f"{RULES}/a", content=b"name: \xff")
@@ -118,7 +118,7 @@ async def test_bodies_are_refused_with_a_reason(client_of):
 
 
 async def test_changed_rules_are_evaluated_at_once(client_of):
-    """Long before `ruler.poll_interval` is over."""
+    """The ruler does not wait for `ruler.poll_interval` to elapse."""
     client = await client_of("ruler.evaluation_interval=1s")
     await client.post(f"{RULES}/a", content=GROUP)
     health = "unknown"

@@ -138,7 +138,7 @@ def test_tenant_header_is_ignored_without_tenancy():
         admit("reader", Access.READ, guard=guard)
 
 
-def test_password_of_basic_authentication_is_a_token():
+def test_basic_auth_password_is_used_as_the_token():
     given = base64.b64encode(b"someone:reader").decode()
 
     principal = guard_of().principal_of(f"Basic {given}")

@@ -41,7 +41,7 @@ async def wait_for_repeats(events, count):
 
 
 async def test_repeated_denials_of_one_caller_are_logged_as_a_count():
-    """They do not suppress the denials of other callers."""
+    """Denials of other callers are still logged immediately."""
     audit = AuditLog(clock=ManualClock(), repeats_s=0.01)
 
     with capture_logs() as events:
@@ -83,7 +83,7 @@ def test_query_string_is_redacted_and_truncated(query, kept):
     assert AdminCall(**{**CALL, "query": query}).query == kept
 
 
-def test_unwritable_audit_file_is_logged_with_the_call(tmp_path):
+def test_call_is_logged_with_an_error_if_the_audit_file_is_unwritable(tmp_path):
     audit = AuditLog(file=str(tmp_path / "no" / "file"), clock=ManualClock())
 
     with capture_logs() as events:

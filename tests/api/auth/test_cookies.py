@@ -20,11 +20,11 @@ def test_cookie_is_accepted_for_websockets_without_sec_fetch_site():
 
 @pytest.mark.parametrize("site", [b"same-site", b"cross-site"])
 def test_cookie_is_ignored_from_other_origins(site):
-    """Even from allowed origins, because they could then act as the user."""
+    """This includes allowed origins, which could otherwise act as the user."""
     assert authorization_of([COOKIE, (b"sec-fetch-site", site)]) == ""
 
 
-def test_a_header_wins_over_the_cookie():
+def test_authorization_header_takes_precedence_over_the_cookie():
     assert authorization_of([COOKIE, (b"authorization", b"Bearer own")]) == "Bearer own"
 
 

@@ -86,7 +86,7 @@ def test_same_origin_and_non_browser_requests_are_allowed(headers, method):
 
 
 def test_cross_site_links_are_allowed_to_read_only_routes():
-    """Frames, images and scripts are refused, because no user navigates to them."""
+    """Requests by frames, images and scripts are refused: no user initiates them."""
     allowed = [
         headers
         for headers in (LINK, LAN_LINK, FRAME, IMAGE, FETCH, NEIGHBOUR, SOCKET)
@@ -105,7 +105,7 @@ def test_configured_origins_are_allowed():
     assert not passes(sites, NEIGHBOUR)
 
 
-def test_refusal_names_the_compared_headers():
+def test_cross_site_error_quotes_the_origin_site_and_host_headers():
     raw = {name.encode(): value.encode() for name, value in FETCH.items()}
 
     with pytest.raises(AccessDenied) as refused:
@@ -130,7 +130,7 @@ LOCAL = Sites(checks_names=True, names=frozenset({"box.corp.example"}))
     ],
 )
 def test_local_host_names_are_allowed(host):
-    """Containers use a special name for their host."""
+    """This includes `host.docker.internal`, a container's name for its host."""
     assert passes(LOCAL, {"host": host, "accept-language": "en"})
 
 
@@ -149,5 +149,5 @@ def test_dns_rebinding_is_refused(host):
 
 
 def test_tls_proxy_may_forward_its_host_name():
-    """Browsers send `Sec-Fetch-Site` only where a certificate vouches for the name."""
+    """Browsers send `Sec-Fetch-Site` only if a certificate vouches for the name."""
     assert passes(LOCAL, OWN_FETCH | {"host": "logs.example"})

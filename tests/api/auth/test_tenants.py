@@ -1,4 +1,4 @@
-"""Tenant IDs: which are valid, and the errors for invalid ones."""
+"""Tenant IDs: which are valid, and the errors for invalid IDs."""
 
 import pytest
 
@@ -44,7 +44,7 @@ def test_invalid_tenants_are_refused(header, status, message):
     assert caught.value.status == status
 
 
-def test_only_the_tenant_name_is_cached():
+def test_tenant_cache_omits_the_suffix_after_the_colon():
     """The suffix after the colon may be long, and different in each request."""
     tenancy = Tenancy(enabled=True)
 
@@ -55,7 +55,7 @@ def test_only_the_tenant_name_is_cached():
 
 
 def test_repeated_header_with_different_values_is_refused():
-    """A proxy in front of the server might use the other value."""
+    """A proxy in front of the server might pick a different value than the server."""
     name = b"x-scope-orgid"
 
     assert only_value([(b"a", b"b")], name) == ""

@@ -26,7 +26,7 @@ CLAIMS = {
 
 
 class Provider:
-    """Signs tokens, and publishes its key."""
+    """A fake identity provider that signs tokens and writes its JWKS file."""
 
     def __init__(self, folder, key_id="k1"):
         self.file = folder / "jwks.json"
@@ -111,7 +111,7 @@ def test_wrong_claim_is_refused(provider, changes):
     assert caught.value.status == 401
 
 
-def test_token_of_another_key_is_refused(provider, tmp_path):
+def test_token_signed_with_another_key_is_refused(provider, tmp_path):
     (tmp_path / "other").mkdir()
     other = Provider(tmp_path / "other")
 

@@ -36,7 +36,7 @@ S = 1_000_000_000
         ("-1.e999", INT64_MIN),
     ],
 )
-def test_time_is_read(text, expected_ns):
+def test_time_is_parsed_from_unix_or_rfc3339_format(text, expected_ns):
     assert parse_time(text, default_ns=7) == expected_ns
 
 
@@ -63,7 +63,7 @@ def test_wrong_time_is_refused(text, message):
     assert str(caught.value) == message
 
 
-def test_time_of_many_digits_is_refused():
+def test_time_with_too_many_digits_is_refused():
     with pytest.raises(ValidationFailed, match="value out of range"):
         parse_time("9" * 10_000, default_ns=0)
 
@@ -79,7 +79,7 @@ def test_time_of_many_digits_is_refused():
         ("1y", 365 * 86_400 * S),
     ],
 )
-def test_duration_is_read(text, expected_ns):
+def test_duration_is_parsed_to_nanoseconds(text, expected_ns):
     assert parse_duration(text) == expected_ns
 
 
@@ -147,7 +147,7 @@ def test_wrong_limit_is_refused(text, message):
     assert str(caught.value) == message
 
 
-def test_tags_have_lower_case_names():
+def test_query_tags_are_parsed_with_lowercased_names():
     assert parse_tags("Source=grafana, b = c,odd,=x") == {
         "source": "grafana",
         "b": "c",

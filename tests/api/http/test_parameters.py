@@ -71,7 +71,7 @@ async def test_empty_parameter_is_treated_as_missing(api):
 
 
 async def test_since_counts_back_from_the_earlier_of_end_and_now(api):
-    """A future end does not move the start beyond now minus since."""
+    """If `end` is in the future, the start is the current time minus `since`."""
     past = await api.parsed_request(f"{RANGE}?query=x&since=10m&end=1767229000")
     future = await api.parsed_request(f"{RANGE}?query=x&since=10m&end=1767239200")
 
@@ -166,21 +166,23 @@ async def test_wrong_range_is_refused(api, query, message):
         ("interval=-1&step=0", "step"),
     ],
 )
-async def test_first_wrong_parameter_in_lokis_order_is_named(api, query, named):
+async def test_error_names_the_invalid_parameter_that_loki_checks_first(
+    api, query, named
+):
     assert named in (await api.send(f"{RANGE}?{query}")).text
 
 
-async def test_instant_time_error_names_no_parameter(api):
+async def test_invalid_time_error_of_an_instant_query_omits_the_parameter_name(api):
     response = await api.send("/loki/api/v1/query?time=bad")
 
     assert response.text == 'strconv.ParseInt: parsing "bad": invalid syntax'
 
 
-async def test_instant_defaults_to_now(api):
+async def test_instant_query_time_defaults_to_now(api):
     assert (await api.parsed_request("/loki/api/v1/query?query=x")).time_ns == NOW_NS
 
 
-async def test_labels_take_an_optional_selector(api):
+async def test_labels_route_takes_an_optional_selector(api):
     path = "/loki/api/v1/labels"
     with_query = await api.parsed_request(f"{path}?query=%7Ba%3D%22b%22%7D")
 
@@ -194,7 +196,7 @@ async def test_series_accepts_both_spellings_of_match_and_deduplicates(api):
     assert (await api.parsed_request(path)).selectors == ("b", "a")
 
 
-async def test_series_of_too_many_selectors_are_refused(api):
+async def test_series_request_with_too_many_selectors_is_refused(api):
     matchers = "&".join(f"match[]=%7Ba={number}%7D" for number in range(201))
 
     response = await api.send(f"/loki/api/v1/series?{matchers}")
@@ -202,7 +204,7 @@ async def test_series_of_too_many_selectors_are_refused(api):
     assert (response.status_code, response.text) == (400, "201 selectors; limit is 200")
 
 
-async def test_first_value_wins_and_form_overrides_url(api):
+async def test_repeated_parameter_uses_its_first_value_and_form_overrides_url(api):
     form = {"query": "body"}
     posted = await api.parsed_request(f"{RANGE}?limit=5&query=url", data=form)
     twice = await api.parsed_request(f"{RANGE}?limit=5&limit=7")
@@ -211,7 +213,7 @@ async def test_first_value_wins_and_form_overrides_url(api):
     assert twice.limit == 5
 
 
-async def test_form_may_hold_bytes_that_are_not_escaped(api):
+async def test_form_body_may_contain_unescaped_utf8(api):
     posted = await api.parsed_request(
         RANGE,
         content="query=ü".encode(),
@@ -222,7 +224,7 @@ async def test_form_may_hold_bytes_that_are_not_escaped(api):
 
 
 @pytest.mark.parametrize("query", ["query=%zz", "query=%"])
-async def test_broken_escape_is_refused(api, query):
+async def test_invalid_percent_escape_is_refused(api, query):
     response = await api.send(f"{RANGE}?{query}")
 
     assert response.status_code == 400

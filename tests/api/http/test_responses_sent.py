@@ -1,4 +1,4 @@
-"""Requests are logged and counted once the response is sent, abandoned or broken."""
+"""A request is logged and counted when its response ends, normally or not."""
 
 import asyncio
 
@@ -23,7 +23,7 @@ SECOND_NS = 10**9
 class StreamingServer:
     """A server whose only route streams three batches, a second apart.
 
-    If `body` is given, the route returns that instead.
+    If `body` is given, the route returns `body` instead.
     """
 
     def __init__(self, body=None):
@@ -55,8 +55,8 @@ class StreamingServer:
     async def request(self, *, leaves_after=-1, is_stuck=True):
         """Send one request; the client disconnects after `leaves_after` messages.
 
-        Sending then blocks if `is_stuck`. Otherwise it accepts every message, as a lost
-        connection does.
+        After the disconnect, `send` blocks if `is_stuck`. Otherwise `send` accepts
+        every message, as a lost connection does.
         """
 
         async def receive():
@@ -165,7 +165,7 @@ async def test_large_batch_is_sent_in_slices():
 
 
 @pytest.mark.parametrize("size", [0, 1, SLICE_BYTES_MAX])
-async def test_small_body_is_sent_at_once(size):
+async def test_small_body_is_sent_in_a_single_message(size):
     server = StreamingServer(bytes(size))
 
     await server.request()
@@ -177,7 +177,10 @@ async def test_small_body_is_sent_at_once(size):
 async def test_disconnect_before_the_last_slice_is_drained_is_reported_as_499(
     leaves_after,
 ):
-    """The messages are the start, three slices, and a wait for the last to drain."""
+    """The five messages are the headers, three slices and an empty slice.
+
+    Sending the empty slice waits until the third slice has drained.
+    """
     server = StreamingServer(bytes(3 * SLICE_BYTES_MAX))
 
     await server.request(leaves_after=leaves_after, is_stuck=False)

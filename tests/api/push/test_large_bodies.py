@@ -1,4 +1,4 @@
-"""Large push bodies are decoded in a worker process, with the same results."""
+"""Large push bodies are decoded in a worker process instead of the server process."""
 
 import gzip
 import json
@@ -32,13 +32,13 @@ def bodies():
 
 
 async def decoded(bodies, data, *, decoded_bytes_max=DECODED_MAX, **options):
-    """Return the entries of a body, and the bytes that it has reserved."""
+    """Return a body's entries and the number of in-flight bytes reserved for it."""
     caps = PushCaps(DECODED_MAX, decoded_bytes_max, BytesInFlight(DECODED_MAX), bodies)
     body = push_body_of(data, PushDecoder(), caps=caps, **{**FORMAT, **options})
     return DecodedPush(await body.decoded(), body.holding.bytes_reserved)
 
 
-async def test_a_small_body_needs_no_process(bodies):
+async def test_small_body_is_decoded_without_a_worker_process(bodies):
     result = await decoded(bodies, body_of(1_000_000))
 
     assert len(result.batch) == 1_000
@@ -46,7 +46,7 @@ async def test_a_small_body_needs_no_process(bodies):
 
 
 @pytest.mark.slow
-async def test_a_large_body_is_decoded_by_a_process(bodies):
+async def test_large_body_is_decoded_in_a_worker_process(bodies):
     """The result and the errors are the same as in the server process."""
     body = body_of(2 * SMALL_BYTES_MAX)
     result = await decoded(bodies, body)

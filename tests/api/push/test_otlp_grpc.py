@@ -77,7 +77,7 @@ def grpc_of(
 
 @contextlib.asynccontextmanager
 async def served(pushes, **options):
-    """Yield the address of a listener."""
+    """Run an OTLP gRPC listener and yield its address."""
     service = grpc_of(pushes, **options)
     await service.start()
     await service.listening()
@@ -88,7 +88,7 @@ async def served(pushes, **options):
 
 
 async def export(address, message, *, metadata=(TENANT,), **options):
-    """Return the code of a call, and its response or its status."""
+    """Call Export; return the status code's name and the response or error status."""
     if isinstance(message, ExportLogsServiceRequest):
         message = message.SerializeToString()
     async with grpc.aio.insecure_channel(address, **options) as channel:
@@ -165,7 +165,7 @@ async def test_unexpected_error_is_unavailable_and_hides_its_message():
     assert "secret" not in status.message
 
 
-async def test_partial_success_says_how_many_were_refused():
+async def test_partial_success_reports_the_number_of_rejected_records():
     """The client must not resend a request that was partly stored."""
     error = ValidationFailed("too old")
     error.entries_refused, error.entries_stored = 2, 1
@@ -178,7 +178,7 @@ async def test_partial_success_says_how_many_were_refused():
 
 
 @pytest.mark.parametrize("char", ["a", "%", "ü", "🚀", "\n"])
-async def test_long_message_is_truncated_to_fit_the_trailers(char):
+async def test_long_error_message_is_truncated_to_fit_the_trailers(char):
     """Bytes that are not printable ASCII are percent-encoded as three bytes."""
     async with served(Pushes(ValidationFailed(char * 100_000))) as address:
         code, status = await export(address, request_of("a"))
@@ -188,7 +188,7 @@ async def test_long_message_is_truncated_to_fit_the_trailers(char):
     assert status.message == char * ((2_048 - 9) // size) + "…"
 
 
-def test_message_that_fits_is_not_truncated():
+def test_error_message_that_fits_the_trailers_is_not_truncated():
     for text in ("", "a" * 2_048, "%" * 682 + "aa"):
         assert cut_for_trailers(text) == text
 
@@ -217,7 +217,7 @@ async def test_call_beyond_the_concurrency_limit_gets_a_retry_delay():
 
 
 async def test_one_tenant_cannot_use_all_call_slots(monkeypatch):
-    """This applies both to running calls and to calls that are being read."""
+    """This covers the slots for running calls and the slots for reading messages."""
     monkeypatch.setattr(otlp_grpc_server, "READS_MAX", 4)
     async with served(Pushes(), calls_max=16) as address:
         async with grpc.aio.insecure_channel(address) as idle:
@@ -249,7 +249,7 @@ async def test_message_beyond_the_cap_is_refused_before_and_after_decompression(
 
 
 async def test_caller_that_sends_nothing_times_out(monkeypatch):
-    """It gets a retryable status; other calls are served meanwhile."""
+    """The caller gets a retryable status; other calls are served meanwhile."""
     monkeypatch.setattr(otlp_grpc_server, "READ_S_MAX", 0.05)
     async with served(Pushes()) as address, grpc.aio.insecure_channel(address) as idle:
         calls = [idle.stream_unary(ROUTE)(metadata=(TENANT,)) for _ in range(20)]
@@ -358,7 +358,7 @@ async def test_mutual_tls_requires_a_client_certificate(tmp_path):
     assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-async def test_port_in_use_fails_startup_only_if_it_was_configured(capsys):
+async def test_port_in_use_fails_startup_only_if_the_port_was_set_explicitly(capsys):
     with socket.create_server(("127.0.0.1", 0)) as received:
         port = received.getsockname()[1]
         service = grpc_of(Pushes(), port=port)

@@ -1,4 +1,4 @@
-"""A push over the rate limit slows its own client, and fails no other."""
+"""A push over the rate limit delays its own client and makes no other push fail."""
 
 import gzip
 import json
@@ -27,7 +27,7 @@ def body_of(lines):
 
 
 @pytest.mark.parametrize(("size_mib", "delay_s"), [(8, 0.5), (100, 2)])
-async def test_refusal_is_delayed_by_its_size_and_holds_no_memory(
+async def test_rate_limit_error_is_delayed_by_push_size_without_holding_memory(
     monkeypatch, size_mib, delay_s
 ):
     error = IngestionRateExceeded("no", retry_after_ns=None, size_bytes=size_mib << 20)

@@ -56,7 +56,7 @@ def test_streams_are_grouped_with_their_values():
     )
 
 
-def test_categories_are_a_third_element():
+def test_categorized_labels_are_the_third_element_of_each_entry():
     categories = Categories(
         structured_metadata=((("trace", "x"),), ()),
         structured_metadata_index=np.array([0, 1]),
@@ -147,7 +147,7 @@ def test_empty_name_list_omits_the_data_field():
     assert encode_names(["a"]) == b'{"status":"success","data":["a"]}\n'
 
 
-def test_series_are_label_sets():
+def test_series_are_encoded_as_a_list_of_label_sets():
     body = encode_series([LabelSet.of({"a": "1"})])
 
     assert body == b'{"status":"success","data":[{"a":"1"}]}\n'

@@ -35,7 +35,9 @@ def data_of(sizes, *, categorised):
 @given(
     st.lists(st.integers(1, 7), max_size=6), st.integers(1, 9), st.booleans(), st.data()
 )
-def test_joined_batches_equal_the_response(sizes, batch_rows, categorised, data):
+def test_joined_batches_equal_the_response_encoded_at_once(
+    sizes, batch_rows, categorised, data
+):
     result = data_of(sizes, categorised=categorised)
     warnings = data.draw(st.sampled_from([(), ("<w>",)]))
 

@@ -91,14 +91,14 @@ def get_json(path, **parameters):
     return exchange.response.json(), [request for _, request in exchange.index.requests]
 
 
-def test_stats_are_a_bare_object():
+def test_index_stats_response_has_no_status_and_data_envelope():
     body, requests = get_json("index/stats", query="{}", start="1", end="2")
 
     assert body == {"streams": 1, "chunks": 2, "bytes": 3, "entries": 4}
     assert requests == [MetadataRequest(1 * S, 2 * S, ("{}",))]
 
 
-def test_volume_has_the_shape_of_a_query():
+def test_volume_response_has_the_format_of_a_query_response():
     body, requests = get_json("index/volume", query="{}", start="1", end="2")
 
     result = [{"metric": {"app": "<a>"}, "value": [2, "7"]}]
@@ -174,13 +174,13 @@ def test_detected_fields_include_parsers_and_json_paths():
     assert requests == [FieldsRequest("{}", S, 2 * S, 100, 9)]
 
 
-def test_values_of_a_field_are_a_list():
+def test_detected_field_values_route_returns_the_values_and_the_limit():
     body, _ = get_json("detected_field/f/values", query="{}")
 
     assert body == {"values": ["f"], "limit": 1000}
 
 
-def test_store_has_one_shard():
+def test_shards_route_returns_a_single_shard():
     body, _ = get_json("index/shards", query="{}", targetBytesPerShard="1MB")
 
     [shard] = body["shards"]

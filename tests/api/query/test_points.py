@@ -21,7 +21,7 @@ def matrix_of(values, present, start_ns, step_ns):
 
 
 def reference(matrix):
-    """Return the points of each series, one by one."""
+    """Return the JSON of each series' points, encoding one point at a time."""
     seconds = seconds_of(matrix.timestamp_ns)
     return [
         ",".join(
@@ -71,7 +71,7 @@ def test_points_match_the_reference_encoding_when_values_repeat(distinct, absent
 
 
 def test_matrix_labels_are_escaped():
-    """The points skip escaping, yet the JSON equals that of the generic encoder."""
+    """Points bypass the escaping step; the JSON still matches the generic encoder's."""
     matrix = Matrix.of_grid(
         [(("a", "<&>"),), ()],
         np.array([S, 2 * S]),

@@ -27,7 +27,7 @@ ACCEPT = {"type": "websocket.accept"}
 
 
 def entries(*rows, categories=None):
-    """Rows are (labels, nanoseconds after T, line)."""
+    """Build tail entries from rows of (labels, nanoseconds after T, line)."""
     labels = list(dict.fromkeys(row[0] for row in rows))
     return TailEntries(
         labels,
@@ -201,7 +201,7 @@ async def test_websocket_to_another_path_is_404(server):
     assert sent == refused(404, b"404 page not found\n")
 
 
-async def test_plain_http_request_gets_the_query_error_or_else_bad_request(server):
+async def test_request_without_upgrade_gets_400_with_the_query_error_if_any(server):
     async def get():
         transport = httpx.ASGITransport(server.app)
         async with httpx.AsyncClient(
@@ -216,7 +216,7 @@ async def test_plain_http_request_gets_the_query_error_or_else_bad_request(serve
     assert await get() == (400, "parse error")
 
 
-async def test_frames_are_sent_until_the_reader_leaves(server):
+async def test_frames_are_sent_until_the_client_disconnects(server):
     server.tails.to_send = [ONE, ONE]
     socket = server.socket()
     running = asyncio.ensure_future(socket.run())
@@ -292,7 +292,7 @@ async def test_tail_starts_an_hour_ago_by_default(server):
 
 
 def test_frame_keeps_the_order_of_entries():
-    """Adjacent entries of a stream share an object; entries are never reordered."""
+    """Adjacent entries of a stream share a JSON object; entries are never reordered."""
     frame = TailFrame(
         entries((A, 1, "<1>"), (A, 2, "2"), (B, 3, "3"), (A, 4, "4")),
         [Dropped(B, T)],
@@ -322,13 +322,13 @@ def test_categorized_frame_has_the_encoding_flag():
     ]
 
 
-def test_frame_of_dropped_entries_alone_has_no_streams():
+def test_frame_with_only_dropped_entries_has_an_empty_stream_list():
     decoded = json.loads(encode_frame(TailFrame(None, [Dropped(A, T)])))
 
     assert decoded["streams"] == []
 
 
-def test_legacy_frame_has_the_old_names():
+def test_legacy_frame_uses_the_legacy_field_names():
     frame = TailFrame(entries((A, 500_000_000, "x")), [Dropped(B, T)])
 
     assert json.loads(encode_legacy_frame(frame)) == {

@@ -1,4 +1,4 @@
-"""The buffers of a message, joined, equal Arrow's own serialization."""
+"""The concatenated buffers of an IPC message equal Arrow's own serialization."""
 
 import pyarrow as pa
 import pytest

@@ -30,7 +30,7 @@ ENCODERS = {
 
 
 @pytest.mark.parametrize("encoding", ENCODERS)
-def test_round_trip(encoding):
+def test_decompress_restores_the_data_for_every_encoding(encoding):
     body = ENCODERS[encoding](TEXT)
 
     assert decompress(body, encoding=encoding, decoded_bytes_max=CAP) == TEXT
@@ -42,14 +42,14 @@ def test_zlib_wrapped_deflate_is_understood_too():
     assert decompress(body, encoding="deflate", decoded_bytes_max=CAP) == TEXT
 
 
-def test_joined_gzip_members_are_one_body():
+def test_concatenated_gzip_members_are_all_decompressed():
     body = gzip.compress(TEXT) + gzip.compress(TEXT)
 
     assert decompress(body, encoding="gzip", decoded_bytes_max=CAP) == TEXT * 2
 
 
 @pytest.mark.parametrize("size", [0, 1, CAP - 64, CAP - 10, CAP, 2 * CAP - 1])
-def test_joined_zstd_frames_are_one_body(size):
+def test_concatenated_zstd_frames_are_all_decompressed(size):
     data = b"\xff" * size
     body = zstandard.compress(data[:7]) + zstandard.compress(data[7:])
 
@@ -86,7 +86,7 @@ def test_a_body_of_exactly_the_cap_passes_and_one_byte_more_does_not(encoding):
 
 
 @pytest.mark.parametrize("encoding", ["gzip", "deflate", "zstd"])
-def test_a_bomb_costs_no_more_than_the_cap(encoding):
+def test_memory_use_of_a_decompression_bomb_is_bounded(encoding):
     bomb = ENCODERS[encoding](bytes(16 << 20))
     tracemalloc.start()
 
@@ -111,7 +111,7 @@ def test_snappy_header_with_a_false_size_is_refused_before_allocation(claimed):
 
 
 @pytest.mark.parametrize("encoding", ["snappy", "gzip", "deflate", "zstd"])
-def test_a_body_cut_anywhere_is_refused(encoding):
+def test_body_truncated_at_any_offset_is_refused(encoding):
     body = ENCODERS[encoding](TEXT)
 
     for cut in range(1, len(body)):
@@ -125,6 +125,6 @@ def test_bytes_of_another_format_are_refused(encoding):
         decompress(b'{"streams":[]}', encoding=encoding, decoded_bytes_max=CAP)
 
 
-def test_an_unknown_encoding_is_named():
+def test_unknown_encoding_is_named_in_the_error():
     with pytest.raises(ValidationFailed, match='Content-Encoding "br" not supported'):
         decompress(b"", encoding="br", decoded_bytes_max=CAP)

@@ -24,7 +24,7 @@ with ThreadPoolExecutor(4) as pool:
 """
 
 
-def test_threads_decode_a_new_type_at_once(tmp_path):
+def test_concurrent_first_decoding_of_a_type_does_not_crash(tmp_path):
     done = subprocess.run([sys.executable, "-c", RACE], cwd=tmp_path, check=False)
 
     assert done.returncode == 0

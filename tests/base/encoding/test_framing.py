@@ -1,4 +1,4 @@
-"""Framing: every way a run of frames can be whole, torn or damaged."""
+"""Framing: reading sequences of frames that are intact, torn or damaged."""
 
 import pyarrow as pa
 import pytest
@@ -74,7 +74,7 @@ def test_frame_kind_and_offsets_round_trip():
 
 
 def test_payload_is_not_copied():
-    """A payload of a mapped file stays in the map."""
+    """The payload of a frame in a memory-mapped file points into the mapping."""
     data = pa.py_buffer(THREE)
     frame = decode_frame(data, 0, seed=SEED)
 
@@ -90,7 +90,7 @@ def test_torn_tail_keeps_the_frames_before_it(cut):
     assert tail.reason.endswith(f"{cut - THIRD_AT} remain")
 
 
-def test_every_cut_of_a_frame_is_noticed():
+def test_frame_truncated_at_any_offset_is_detected():
     assert_cuts_are_noticed(ONE, first_of, TruncatedData)
 
 
@@ -104,8 +104,8 @@ def test_frames_with_another_seed_are_rejected():
     assert payloads_in(THREE, seed=SEED + 1) == []
 
 
-def test_flipped_bit_costs_its_own_frame_only():
-    """Whichever bit of the second frame changes, the others are read."""
+def test_flipped_bit_loses_only_the_frame_that_contains_it():
+    """Whichever bit of the second frame changes, the other frames are read."""
     for _, changed in bit_flips(THREE, start=SECOND_AT, end=THIRD_AT):
         items = list(iter_frames_or_damage(changed, seed=SEED))
 
@@ -118,7 +118,7 @@ def test_flipped_bit_costs_its_own_frame_only():
         assert (damage.offset, damage.end, damage.torn) == (SECOND_AT, THIRD_AT, False)
 
 
-def test_spans_cover_the_bytes_for_every_cut_and_flip():
+def test_frames_and_damaged_ranges_cover_every_byte_of_corrupt_input():
     damaged = [data for _, data in bit_flips(THREE)] + [d for _, d in cuts(THREE)]
     for data in damaged:
         position = 0
@@ -128,7 +128,7 @@ def test_spans_cover_the_bytes_for_every_cut_and_flip():
         assert position == len(data)
 
 
-def test_cut_in_the_last_frame_is_torn_not_damaged():
+def test_truncated_last_frame_is_reported_as_torn_not_damaged():
     for length, data in cuts(THREE, start=THIRD_AT + 1):
         last = list(iter_frames_or_damage(data, seed=SEED))[-1]
 
@@ -136,21 +136,21 @@ def test_cut_in_the_last_frame_is_torn_not_damaged():
         assert (last.offset, last.end, last.torn) == (THIRD_AT, length, True)
 
 
-def test_zeros_at_the_end_are_torn():
-    """A file system may lengthen a file before its bytes arrive."""
+def test_trailing_zeros_are_reported_as_a_torn_write():
+    """A file system may extend a file before the new data reaches the disk."""
     *_, last = iter_frames_or_damage(THREE + bytes(4096), seed=SEED)
 
     assert last.torn
 
 
-def test_garbage_at_the_end_is_damage():
+def test_trailing_garbage_is_reported_as_damage():
     *_, last = iter_frames_or_damage(THREE + b"garbage!" * 8, seed=SEED)
 
     assert not last.torn
 
 
 def test_flipped_header_of_the_last_frame_is_damage_not_a_torn_write():
-    """An acknowledged frame that changed is never taken for an unfinished one."""
+    """A corrupted acknowledged frame is never mistaken for an unfinished write."""
     for _, changed in bit_flips(THREE, start=THIRD_AT):
         *_, last = iter_frames_or_damage(changed, seed=SEED)
 
@@ -165,7 +165,7 @@ def test_length_beyond_the_maximum_is_refused(monkeypatch):
 
 
 def test_search_finds_a_frame_after_much_garbage(monkeypatch):
-    """The search continues across steps and skips data that resembles a frame."""
+    """The search spans several windows and skips data that resembles a frame."""
     monkeypatch.setattr(framing, "_SEARCH_STEP_BYTES", 64)
     alike = frames_of(b"not of this file", seed=SEED + 1)
     garbage = (alike + b"\x01\x00\x00\x00\x01\x00\x00\x00" * 5) * 20

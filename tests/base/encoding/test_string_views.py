@@ -18,7 +18,7 @@ STRINGS = [
 
 
 def buffer_and_ranges(strings):
-    """Return a buffer of the strings with junk between, their starts and lengths."""
+    """Return (buffer, starts, lengths); junk separates the strings in the buffer."""
     raw = b"\x00junk"
     start = []
     for text in strings:
@@ -49,7 +49,7 @@ def test_strings_of_every_length_are_readable_through_views():
 
 
 @pytest.mark.parametrize("rows", [[], [5], [4, 0, 4, 3]])
-def test_taken_rows_share_the_bytes(rows):
+def test_take_shares_the_string_buffer_instead_of_copying(rows):
     """Rows are taken in the requested order, from a sliced column too."""
     batch = batch_of(column_of(["before", *STRINGS]).slice(1))
 
@@ -59,7 +59,7 @@ def test_taken_rows_share_the_bytes(rows):
     assert views.root_of(taken.line) is not None
 
 
-def test_columns_of_one_buffer_are_joined_into_one():
+def test_concatenating_columns_with_a_shared_buffer_keeps_that_buffer():
     """A shared buffer is referenced once; other columns keep their own buffers."""
     root, start, length = buffer_and_ranges(STRINGS)
     first = views.viewed_in(root, start[:3], length[:3])

@@ -1,4 +1,4 @@
-"""Text files in the encodings in which people save them."""
+"""Decoding of text files in common encodings and with common line endings."""
 
 import codecs
 
@@ -29,7 +29,7 @@ def test_text_is_the_same_however_it_was_saved(data):
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 1000])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
-def test_text_may_arrive_in_parts(size, encoding):
+def test_text_is_decoded_correctly_when_it_arrives_in_pieces(size, encoding):
     data = TEXT.encode(encoding)
     parts = [data[at : at + size] for at in range(0, len(data), size)]
 

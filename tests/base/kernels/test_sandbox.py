@@ -1,4 +1,4 @@
-"""The compiled kernels match their source and cannot access outside memory."""
+"""The WebAssembly kernels match their source and cannot leave their sandbox."""
 
 import gc
 import subprocess
@@ -27,7 +27,7 @@ def test_compiled_file_matches_the_source(tmp_path):
 
 
 def number_of(digit, *, spare_bytes=0):
-    """Return the output of a kernel that reads the digit."""
+    """Run a kernel that parses `digit` as a number, and return its output array."""
     view = b"\x01\0\0\0" + digit + bytes(11 + spare_bytes)
     return run(
         "scale_numbers", 1, view, 1, bytes(8), np.ones(1), Output(np.float64, 1)
@@ -35,7 +35,7 @@ def number_of(digit, *, spare_bytes=0):
 
 
 def test_out_of_bounds_access_raises_and_the_next_call_works():
-    """Runs in a subprocess, because chDB, loaded by other tests, handles SIGSEGV."""
+    """Runs in a subprocess: other tests load chDB, which takes over SIGSEGV."""
     command = [sys.executable, __file__]
 
     assert subprocess.run(command, capture_output=True).stdout == b"survived\n"
@@ -48,7 +48,7 @@ def access_out_of_bounds():
     assert number_of(b"2")[0] == 2
 
 
-def test_large_memory_is_not_retained_and_its_outputs_stay_valid(monkeypatch):
+def test_large_sandbox_memory_is_released_and_its_outputs_stay_valid(monkeypatch):
     monkeypatch.setattr(module, "RETAINED_BYTES_MAX", 4 << 20)
     count = number_of(b"2", spare_bytes=8 << 20)
 
@@ -59,7 +59,7 @@ def test_large_memory_is_not_retained_and_its_outputs_stay_valid(monkeypatch):
     assert module._of_thread[threading.get_ident()].size_bytes < 4 << 20
 
 
-def test_outputs_outlive_the_release_of_all_memories():
+def test_kernel_outputs_stay_valid_after_release_memories():
     count = number_of(b"2")
 
     module.release_memories()

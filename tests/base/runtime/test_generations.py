@@ -1,4 +1,4 @@
-"""The generation cache retains what is used, and stays within its bound."""
+"""`GenerationCache` keeps recently used values and stays within its size limit."""
 
 from loki_py.base.runtime.generations import GenerationCache
 

@@ -1,4 +1,4 @@
-"""Our own logs: their form, their level, and the events of libraries."""
+"""The server's own logs: formats, levels, and events logged by libraries."""
 
 import json
 import logging
@@ -72,7 +72,7 @@ def test_exception_is_logged_on_one_line(capsys):
     assert "TypeError" in output
 
 
-def test_throttle_lets_one_through_and_counts_the_others():
+def test_throttle_allows_one_event_per_period_and_counts_suppressed_events():
     throttle = Throttle(period_ns=10)
 
     assert [throttle.take(now_ns) for now_ns in (100, 101, 109, 110, 120)] == [
@@ -86,7 +86,7 @@ def test_throttle_lets_one_through_and_counts_the_others():
 
 @pytest.mark.parametrize("log_format", ["logfmt", "json"])
 def test_client_input_cannot_inject_log_lines(capsys, log_format):
-    """Nor can it send control sequences to the terminal that shows the log."""
+    """Client input cannot send control sequences to the log's terminal either."""
     configure_logs("info", log_format=log_format)
 
     logger_of("x").info("refused", tenant="a\r\nlevel=error\x1b[2J\x9b2J\u202eb\u2028")

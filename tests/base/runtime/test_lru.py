@@ -15,7 +15,7 @@ def test_least_recently_used_value_is_evicted_first():
     assert [cache.get(key) for key in "abc"] == [1, None, 3]
 
 
-def test_value_that_is_too_large_drops_only_the_one_it_replaces():
+def test_oversized_put_evicts_only_the_old_value_of_its_key():
     cache = Lru(10)
     cache.put("a", 1, 4)
     cache.put("b", 2, 4)
@@ -38,7 +38,7 @@ def test_idle_value_is_evicted_on_the_next_put(monkeypatch):
     assert [cache.get(key) for key in ("idle", "used", "new")] == [None, 2, 3]
 
 
-def test_evicted_values_are_reported_and_dropped_ones_are_returned():
+def test_eviction_calls_on_evict_but_drop_returns_the_value():
     evicted = []
     cache = Lru(2, on_evict=evicted.append)
     for key in "abc":

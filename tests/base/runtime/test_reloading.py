@@ -26,7 +26,7 @@ class FakeLoader:
             raise self.failure
 
     async def wait_for_reload(self):
-        """Wait for two more loads, so that the first one's result is reported."""
+        """Wait for two more loads; by then, the first load's result is reported."""
         for _ in range(2):
             self.called.clear()
             async with asyncio.timeout(5):

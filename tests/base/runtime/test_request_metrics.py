@@ -30,7 +30,7 @@ def test_requests_are_in_flight_until_they_succeed_or_fail():
     assert in_flight() == 0
 
 
-def test_events_are_counted_by_level_unless_they_are_dropped():
+def test_log_events_are_counted_by_level_unless_below_the_log_level():
     registry = new_registry("0")
     level = configure_logs("info")
     level.count = log_events_counter(registry)

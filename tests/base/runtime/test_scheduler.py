@@ -1,4 +1,4 @@
-"""Tenants share quotas, slots, threads and the CPU; time is a fake clock."""
+"""Fair sharing of quotas, slots, threads and CPU among tenants, on a fake clock."""
 
 import asyncio
 import os
@@ -31,7 +31,7 @@ def test_quota_always_leaves_something_for_the_next_tenant():
     assert reserved == [750, 187, 47, 12]
 
 
-def test_a_single_request_may_have_all_that_is_free():
+def test_only_request_of_a_tenant_may_take_all_free_quota():
     quota = Quota(100)
 
     assert quota.take("a", 40)
@@ -93,7 +93,7 @@ async def test_semaphore_limits_running_and_waiting_requests_per_tenant():
     assert (slots.waiting_count, slots.running_count, len(admitted)) == (0, 0, 4)
 
 
-def test_no_tenant_waits_for_a_thread_of_another():
+def test_busy_tenant_does_not_block_other_tenants_in_the_thread_pool():
     pool, release = FairThreadPool(8, each_max=2, name="test"), threading.Event()
     busy = [pool.of("a").submit(release.wait) for _ in range(9)]
 
@@ -124,7 +124,10 @@ def test_worker_started_by_another_worker_has_the_same_niceness():
 
 
 class FakeTime:
-    """A scheduler whose pauses advance a clock; "busy" has used the most CPU."""
+    """A scheduler whose pauses advance a fake clock.
+
+    At the start, the tenant "busy" has used the most CPU.
+    """
 
     def __init__(self):
         self.now_s = self.cpu_s = self.paused_s = 0.0
@@ -156,14 +159,16 @@ def fake():
         ("", "busy", 0),
     ],
 )
-def test_work_pauses_only_for_a_lighter_tenant(fake, young, working, paused_s):
+def test_work_pauses_only_for_a_tenant_that_has_used_less_cpu(
+    fake, young, working, paused_s
+):
     with Job(young, fake.scheduler):
         fake.scheduler.yield_to_lighter(working)
 
     assert fake.paused_s == paused_s
 
 
-def test_a_pause_ends_with_the_request(fake):
+def test_pause_ends_when_the_prioritized_request_finishes(fake):
     with Job("quiet", fake.scheduler) as job:
         fake.scheduler.changed.wait = lambda _: (
             fake.wait(0.001),

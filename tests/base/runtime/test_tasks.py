@@ -1,4 +1,4 @@
-"""`end_task` cancels and awaits a task, and propagates its failure."""
+"""`end_task` cancels and awaits a task, and re-raises the task's exception."""
 
 import asyncio
 import contextlib

@@ -5,7 +5,7 @@ import pytest
 from loki_py.base.system import folders
 
 
-def test_folders_left_by_a_killed_start_are_synced(tmp_path, monkeypatch):
+def test_existing_folders_and_their_parents_are_synced_too(tmp_path, monkeypatch):
     folder = tmp_path / "data" / "wal"
     folder.mkdir(parents=True)
     synced = []
@@ -16,7 +16,9 @@ def test_folders_left_by_a_killed_start_are_synced(tmp_path, monkeypatch):
     assert synced == [folder, *folder.parents]
 
 
-def test_only_a_folder_that_changed_must_be_synced(tmp_path, monkeypatch):
+def test_sync_error_is_raised_only_for_a_folder_that_got_a_new_entry(
+    tmp_path, monkeypatch
+):
     def sync_folder(path):
         if path == tmp_path:
             raise PermissionError(path)

@@ -1,4 +1,4 @@
-"""Without Linux-only system calls, as on macOS, the store works and is as durable."""
+"""The store works and stays durable without Linux-only system calls, as on macOS."""
 
 import errno
 import fcntl
@@ -56,7 +56,9 @@ def test_drive_cache_is_flushed_with_fullfsync_where_available(
         assert calls == expected
 
 
-def test_truncated_mapping_is_an_error_without_populate(tmp_path, monkeypatch):
+def test_truncation_of_a_mapped_file_is_detected_on_other_systems_too(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(system, "IS_LINUX", False)
     path = tmp_path / "file"
     path.write_bytes(bytes(1 << 16))
@@ -70,7 +72,7 @@ def test_truncated_mapping_is_an_error_without_populate(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("failure", [0, errno.EAGAIN, errno.ENOTSUP])
-def test_a_byte_is_cached_if_it_can_be_read_without_waiting(monkeypatch, failure):
+def test_is_cached_is_true_only_if_a_nonblocking_read_succeeds(monkeypatch, failure):
     def read(descriptor, buffers, offset, flags):
         assert (descriptor, offset, flags) == (3, 77, os.RWF_NOWAIT)
         if failure:

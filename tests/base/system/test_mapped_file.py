@@ -54,7 +54,7 @@ def test_check_of_a_truncated_range_raises_and_names_the_file(path):
 
 
 def test_truncation_is_detected_at_the_end_of_a_long_range(path):
-    """If a long range's pages are in memory, only its end is touched."""
+    """If all pages of a long range are cached, `check` reads only the last page."""
     path.write_bytes(DATA * 64)
     mapped = MappedFile(path)
     mapped.check(0, mapped.size_bytes)

@@ -23,7 +23,7 @@ def requests(monkeypatch):
     return requests
 
 
-def test_requests_are_made_listed_and_cancelled(run, requests):
+def test_delete_requests_are_created_listed_and_cancelled(run, requests):
     """Connection options may precede the command, as with logcli."""
     created = run("delete", "create", "{}", "--from=1700000000", "--to=1700000060")
     listed = run("--org-id=t", "delete", "list")

@@ -17,7 +17,9 @@ from loki_py.config.security_schema import parse_tokens
     ],
 )
 @pytest.mark.parametrize("name", ["grafana", "no", "a: {b}, 'c'"])
-def test_server_reads_the_line_that_is_printed(run, name, arguments, tenants, scopes):
+def test_printed_config_entry_is_valid_and_matches_the_printed_secret(
+    run, name, arguments, tenants, scopes
+):
     status, out, _ = run("token", name, *arguments)
 
     secret = out.splitlines()[1]

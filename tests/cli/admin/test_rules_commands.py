@@ -51,7 +51,7 @@ def changes(monkeypatch):
         yield changes
 
 
-def test_groups_are_loaded_once(run, file, changes):
+def test_loading_the_same_rule_file_again_changes_nothing(run, file, changes):
     """The namespace is named after the file."""
     first = run("rules", "load", str(file))
     second = run("rules", "load", str(file))
@@ -92,7 +92,7 @@ def test_output_of_get_can_be_loaded(run, tmp_path, file):
 
 
 def test_lint_reports_the_error_and_the_file(run, tmp_path, file):
-    """It needs no server."""
+    """The `lint` command needs no server."""
     bad = tmp_path / "bad.yaml"
     bad.write_text(FILE.replace("vector(1)", "vector("))
 

@@ -21,13 +21,13 @@ def test_nanoseconds_are_shown_as_times():
     assert line == "2026-01-01T00:00:00.000000001Z"
 
 
-def test_other_columns_start_a_new_table():
+def test_row_with_different_columns_starts_a_new_table():
     rows = [{"a": 1}, {"a": 2}, {"b": "x"}]
 
     assert list(aligned_lines(rows)) == ["a", "1", "2", "b", "x"]
 
 
-def test_rows_are_printed_before_the_last_is_known():
+def test_table_output_starts_before_all_rows_are_read():
     taken = 0
 
     def rows():
@@ -42,11 +42,11 @@ def test_rows_are_printed_before_the_last_is_known():
     assert taken == ROWS_MEASURED
 
 
-def test_no_rows_are_no_lines():
+def test_empty_table_prints_nothing():
     assert list(aligned_lines([])) == []
 
 
-def test_json_lines_are_objects():
+def test_each_row_is_printed_as_one_json_object():
     (line,) = json_lines([{"a": 1, "b": None}])
 
     assert json.loads(line) == {"a": 1, "b": None}

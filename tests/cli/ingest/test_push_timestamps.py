@@ -9,7 +9,7 @@ from loki_py.cli.ingest.push import BatchSize, LineClock, cut
 NOW_NS = 1_767_225_600_000_000_000
 
 
-def test_lines_without_times_are_a_nanosecond_apart_and_never_go_back():
+def test_lines_without_times_get_timestamps_increasing_by_one_nanosecond():
     clock = LineClock()
 
     first = clock.stamp(["a", "b"], now_ns=NOW_NS)
@@ -19,7 +19,7 @@ def test_lines_without_times_are_a_nanosecond_apart_and_never_go_back():
     assert second == [NOW_NS + 2]
 
 
-def test_time_is_the_first_group_of_the_pattern():
+def test_timestamp_is_read_from_the_first_capture_group():
     clock = LineClock(re.compile(r"ts=(\S+)"))
 
     stamps = clock.stamp(["x ts=2026-01-01T00:00:00Z y"], now_ns=0)
@@ -36,7 +36,7 @@ def test_lines_with_equal_times_get_distinct_increasing_timestamps():
     assert stamps == [NOW_NS, NOW_NS + 10**9, NOW_NS + 1, NOW_NS + 2]
 
 
-def test_line_without_a_time_follows_the_line_before():
+def test_line_without_a_time_gets_the_previous_timestamp_plus_1_ns():
     clock = LineClock(re.compile(r"^\d{10}"))
 
     stamps = clock.stamp(["1767225600 a", "  at b", "  at c"], now_ns=5)
@@ -56,7 +56,7 @@ def test_format_without_a_year_means_this_year():
     assert stamps == [NOW_NS + 10**9]
 
 
-def test_unreadable_time_is_named():
+def test_unparsable_time_is_quoted_in_the_error():
     with pytest.raises(ValueError, match="soon"):
         LineClock(re.compile("soon")).stamp(["soon"], now_ns=0)
 
@@ -81,5 +81,5 @@ def test_format_without_a_year_reads_february_29_in_a_leap_year():
     assert clock.stamp(["Feb 29 x"], now_ns=leap_day_ns + 5) == [leap_day_ns]
 
 
-def test_line_whose_optional_group_is_missing_has_no_time():
+def test_line_gets_the_current_time_if_the_capture_group_is_unmatched():
     assert LineClock(re.compile(r"^(\d+)?")).stamp(["x"], now_ns=NOW_NS) == [NOW_NS]

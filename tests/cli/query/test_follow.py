@@ -66,7 +66,11 @@ class FakeConnection:
 
 
 class FakeServer:
-    """Plays one script per connection: frames and a final error, or a refusal."""
+    """A tail server that follows one script per connection.
+
+    A script is a list of frames that may end in an error, or an exception that refuses
+    the connection.
+    """
 
     def __init__(self):
         self.connections = []
@@ -111,7 +115,7 @@ def server(monkeypatch):
     ],
 )
 def test_entries_are_printed_as_they_arrive(server, run, command):
-    """In the server's order, with all their labels."""
+    """Entries keep the server's order and are printed with all their labels."""
     other = stream((1, "two"), labels={"app": "b"})
     server.connections = [[frame(stream((2, "one"))), frame(other)]]
 
@@ -123,7 +127,7 @@ def test_entries_are_printed_as_they_arrive(server, run, command):
     )
 
 
-def test_options_become_parameters(server, run):
+def test_tail_options_are_sent_as_request_parameters(server, run):
     server.connections = [[]]
 
     run(
@@ -228,6 +232,6 @@ def test_dropped_entries_are_reported(server, run):
 @pytest.mark.parametrize(
     "arguments", [("--delay-for", 6), ("--output", "xml"), ("--limit", 0)]
 )
-def test_wrong_option_is_status_2(server, run, arguments):
+def test_invalid_option_exits_with_status_2(server, run, arguments):
     assert run("tail", "x", *arguments)[0] == 2
     assert server.urls == []

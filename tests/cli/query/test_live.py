@@ -52,7 +52,7 @@ def test_newest_entries_appear_between_the_counts_and_the_help_line():
 
 @pytest.mark.parametrize("width", [10, 30, 48, 60, 100, 200])
 @pytest.mark.parametrize("height", [1, 2, 3, 10])
-def test_every_size_is_filled_and_never_exceeded(width, height):
+def test_view_fills_the_terminal_height_and_never_exceeds_its_width(width, height):
     screen, console = screen_of(width, height)
     screen.show([row("日本語 wide 漢字 " * 30, level="warn")] * 20)
 

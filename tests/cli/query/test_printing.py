@@ -37,13 +37,13 @@ def test_default_output_has_time_differing_labels_and_line():
     assert notes == ['Common labels: {app="web"}']
 
 
-def test_raw_is_the_line_alone():
+def test_raw_output_contains_only_the_log_line():
     shown, _ = lines(mode="raw")
 
     assert shown == ["  first", "second"]
 
 
-def test_jsonl_has_every_digit_of_the_time():
+def test_jsonl_output_has_timestamps_with_full_precision():
     shown, _ = lines(mode="jsonl")
 
     assert shown[0] == (
@@ -58,21 +58,21 @@ def test_labels_can_be_left_out():
     assert shown == ["2026-01-01T00:00:00Z first", "2026-01-01T00:00:01Z second"]
 
 
-def test_only_named_labels_are_shown_even_common_ones():
+def test_only_included_labels_are_shown_even_if_common_to_all_streams():
     shown, notes = lines(labels_shown=["app"])
 
     assert shown[0] == '2026-01-01T00:00:00Z {app="web"} first'
     assert notes == ["Print only labels key: app"]
 
 
-def test_named_labels_are_hidden():
+def test_excluded_labels_are_hidden():
     shown, notes = lines(labels_hidden=["pod"], has_common_labels=True)
 
     assert shown[1] == '2026-01-01T00:00:01Z {app="web", env="dev"}  second'
     assert "Ignoring labels key: pod" in notes
 
 
-def test_labels_are_padded_to_a_wanted_width():
+def test_labels_are_padded_to_the_minimum_width():
     shown, _ = lines(label_width_min=30)
 
     assert shown[0].endswith(" first")
@@ -90,11 +90,11 @@ def test_empty_result_has_no_common_labels_and_no_lines():
     assert list(lines_of([], EntryStyle(), ())) == []
 
 
-def test_samples_are_indented_json():
+def test_samples_are_printed_as_indented_json():
     assert print_samples([{"value": [1, "2"]}]).startswith('[\n  {\n    "value": [')
 
 
-def test_stats_are_named_by_their_path():
+def test_stats_are_printed_with_their_dotted_json_path():
     cost = {"summary": {"execTime": 0.5, "shards": 0, "splits": 2}}
 
     shown = list(stats_lines(cost, EntryStyle()))
@@ -103,7 +103,7 @@ def test_stats_are_named_by_their_path():
 
 
 @pytest.mark.parametrize("mode", ["default", "jsonl", "raw"])
-def test_each_row_gives_one_string(mode):
+def test_every_output_mode_yields_one_string_per_entry(mode):
     shown, _ = lines(mode=mode)
 
     assert len(shown) == len(ROWS)

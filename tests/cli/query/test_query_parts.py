@@ -110,7 +110,7 @@ def test_existing_parts_are_overwritten_on_request(query, tmp_path):
     assert (tmp_path / NAMES[1]).read_text().split() == MINUTES[20:40][::-1]
 
 
-def test_failed_part_leaves_the_finished_parts(store, query, tmp_path):
+def test_finished_part_files_are_kept_if_another_part_fails(store, query, tmp_path):
     store.fails_at = 2_400
 
     status, _, err = query(*PARALLEL, "--part-path-prefix=x", "--forward")
@@ -120,7 +120,7 @@ def test_failed_part_leaves_the_finished_parts(store, query, tmp_path):
     assert names_in(tmp_path) == NAMES[:2]
 
 
-def test_without_files_every_entry_is_printed_once(query):
+def test_parallel_query_without_part_files_prints_every_entry_once(query):
     _, out, _ = query(*PARALLEL, "--limit=3")
 
     assert sorted(out, key=int) == MINUTES

@@ -46,7 +46,7 @@ def test_forward_keeps_the_input_order(run, stdin):
     assert out.split() == [str(number) for number in range(5_000)]
 
 
-def test_labels_come_from_the_pipeline(run, stdin):
+def test_labels_extracted_by_the_query_pipeline_are_printed(run, stdin):
     stdin(LINES)
 
     _, out, _ = run(
