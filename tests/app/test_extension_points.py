@@ -67,19 +67,21 @@ async def test_registered_store_is_used_and_counts_as_remote(tmp_path, monkeypat
     check_cluster(config)
 
 
-def test_two_stores_exclude_each_other():
+def test_configuring_two_object_stores_is_refused():
     with pytest.raises(ValidationError, match=r"bucketnames and trial.bucket are mutu"):
         TrialStorage(s3={"bucketnames": "a"}, trial={"bucket": "b"})
 
 
-def test_every_bucket_section_has_a_store():
+def test_every_bucket_config_section_has_a_registered_store():
     sections = (section for _, section in StorageConfig())
     schemes = {each.scheme for each in sections if isinstance(each, BucketConfig)}
 
     assert schemes == set(BUCKETS)
 
 
-async def test_registered_listener_is_started_and_checked(tmp_path):
+async def test_registered_listener_is_started_and_gets_health_and_security_checks(
+    tmp_path,
+):
     contexts = []
 
     def build(context):
@@ -103,7 +105,7 @@ async def test_registered_listener_is_started_and_checked(tmp_path):
     assert warned == ["server.grpc_listen_address"]
 
 
-async def test_listener_example_of_contributing_stores_lines(tmp_path):
+async def test_listener_example_in_contributing_md_stores_lines(tmp_path):
     text = (Path(__file__).parents[2] / "CONTRIBUTING.md").read_text()
     blocks = re.findall(r"```python\n(.+?)```", text, re.DOTALL)
     example = {}
