@@ -147,6 +147,9 @@ ANSWER = msgspec.json.Decoder(Answer)
 _TAIL_FRAME = msgspec.json.Decoder(_TailFrame)
 _PLAIN = msgspec.json.Decoder(list[_Plain] | None)
 _CATEGORIZED = msgspec.json.Decoder(list[_Categorized])
+_SECONDS_MAX = 1e11
+"""A larger time of a scalar is in milliseconds: Loki sends those, we send seconds."""
+
 _MATRIX = msgspec.json.Decoder(list[Series])
 _VECTOR = msgspec.json.Decoder(list[_VectorSeries])
 _LIST = msgspec.json.Decoder(_List)
@@ -208,9 +211,8 @@ def decode_samples(body: bytes) -> SampleAnswer:
             vector = _VECTOR.decode(result)
             series = [Series(found.metric, [found.value]) for found in vector]
         case "scalar":
-            # Loki sends a scalar's time in milliseconds instead of seconds.
-            at_ms, value = msgspec.json.decode(result, type=tuple[float, str])
-            series = [Series({}, [(at_ms / 1000, value)])]
+            at, value = msgspec.json.decode(result, type=tuple[float, str])
+            series = [Series({}, [(at / 1000 if at > _SECONDS_MAX else at, value)])]
         case kind:
             raise WrongKind(f"the result is {kind}; log queries are for query")
     return SampleAnswer(series, response.warnings)

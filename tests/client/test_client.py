@@ -289,7 +289,8 @@ def test_entries_become_a_pandas_frame(store, client):
     [
         ("vector", [{"metric": {"app": "a"}, "value": [1767225600.001, "2"]}], 2.0),
         ("matrix", [{"metric": {"app": "a"}, "values": [[1767225600.001, "2"]]}], 2.0),
-        ("scalar", [1767225600001, "2"], 2.0),
+        ("scalar", [1767225600.001, "2"], 2.0),
+        ("scalar", [1767225600001, "2"], 2.0),  # Loki sends milliseconds
         ("vector", [{"metric": {}, "value": [1767225600.001, "+Inf"]}], float("inf")),
     ],
 )
