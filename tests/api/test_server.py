@@ -214,6 +214,7 @@ async def test_chunked_body_over_its_cap_is_refused():
     response = await world.client.post(PUSH, content=chunks(), headers=JSON)
 
     assert response.status_code == 413
+    assert read == 2
 
 
 async def test_body_over_the_inflight_limit_is_refused():

@@ -109,7 +109,7 @@ async def test_listener_example_in_contributing_md_stores_lines(tmp_path):
     text = (Path(__file__).parents[2] / "CONTRIBUTING.md").read_text()
     blocks = re.findall(r"```python\n(.+?)```", text, re.DOTALL)
     example = {}
-    exec(dedent(blocks[-1]), example)  # noqa: S102
+    exec(dedent(blocks[-1]), example)
     contexts = []
     LISTENERS.append(Listener("trial", "server.grpc_listen_address", contexts.append))
     try:
@@ -127,7 +127,7 @@ async def test_listener_example_in_contributing_md_stores_lines(tmp_path):
     finally:
         await lifecycle.stop()
 
-    assert result.data.line.to_pylist() == ["two", "one"]
+    assert result.result.data.line.to_pylist() == ["two", "one"]
 
 
 def test_address_of_every_listener_is_a_setting():

@@ -25,10 +25,12 @@ class World:
 
     Attributes:
         found: for each query, the series to return or an exception to raise.
+        values: for each query, the value of its series; 1 by default.
     """
 
     def __init__(self):
         self.found = {}
+        self.values = {}
         self.queries = []
         self.notifications = []
         self.samples = []
@@ -40,7 +42,8 @@ class World:
         found = self.found.get(query, ())
         if isinstance(found, Exception):
             raise found
-        return Vector(list(found), at_ns, np.ones(len(found)))
+        values = np.full(len(found), self.values.get(query, 1.0))
+        return Vector(list(found), at_ns, values)
 
     async def send(self, tenant, notices):
         assert tenant == "t"
@@ -126,9 +129,10 @@ async def test_query_offset_shifts_the_query_but_not_the_sample_time(world):
 
 async def test_first_rule_wins_when_two_record_the_same_series(world):
     world.found = {"vector(1)": [SHOP], "vector(2)": [SHOP, PAY]}
+    world.values = {"vector(2)": 2.0}
     await world.run(RECORD, Rule(record="a:b", expr="vector(2)")).evaluate(T0)
 
-    assert list(world.samples[0][1]) == [named("a:b", SHOP), named("a:b", PAY)]
+    assert world.samples[0][1] == {named("a:b", SHOP): 1.0, named("a:b", PAY): 2.0}
 
 
 async def test_rule_labels_override_group_labels(world):

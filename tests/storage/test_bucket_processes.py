@@ -203,7 +203,7 @@ def test_results_are_the_same_when_memcached_is_unreachable(bucket):
     assert found == [reference]
 
 
-@pytest.mark.parametrize("lie", ["flipped", "swapped", "slow"])
+@pytest.mark.parametrize("lie", ["flipped", "inserted", "slow"])
 def test_results_are_the_same_when_memcached_is_corrupt_or_slow(bucket, memcached, lie):
     config, reference, _ = bucket
     proxy = FaultProxy(memcached.port)
@@ -214,7 +214,7 @@ def test_results_are_the_same_when_memcached_is_corrupt_or_slow(bucket, memcache
         proxy.faults.rewrite = lambda data: (
             data[:200] + bytes(b ^ 1 for b in data[200:])
         )
-    elif lie == "swapped":
+    elif lie == "inserted":
         # Insert bytes after the magic number of every cached value.
         proxy.faults.rewrite = lambda data: data.replace(b"LKC\x01", b"LKC\x01xyz")
     else:

@@ -56,6 +56,10 @@ def waits(monkeypatch):
     return timeouts
 
 
+def fail_to_resolve(*_args, **_kwargs):
+    raise socket.gaierror("no answer")
+
+
 @contextlib.contextmanager
 def cache_at(*ports, **settings):
     addresses = ",".join(f"127.0.0.1:{port}" for port in ports)
@@ -135,10 +139,7 @@ def test_known_servers_stay_in_use_while_dns_lookups_fail(server, monkeypatch):
         cache.put_many({KEYS[0]: b"x"})
         eventually(lambda: cache.get_many(KEYS[:1]))
 
-        def fail(*_args, **_kwargs):
-            raise socket.gaierror("no answer")
-
-        monkeypatch.setattr(cache_memcached, "_all_of", fail)
+        monkeypatch.setattr(cache_memcached, "_all_of", fail_to_resolve)
         assert cache.get_many(KEYS[:1]) == {KEYS[0]: b"x"}
 
 
@@ -177,7 +178,8 @@ def test_reads_succeed_if_the_server_is_unreachable():
         reads_are_right(cache)
 
 
-def test_reads_succeed_if_the_host_name_does_not_resolve():
+def test_reads_succeed_if_the_host_name_does_not_resolve(monkeypatch):
+    monkeypatch.setattr(socket, "getaddrinfo", fail_to_resolve)
     with cache_at(host="no-such-host.invalid") as cache:
         reads_are_right(cache)
 
