@@ -160,5 +160,5 @@ def test_mutual_tls_fails_without_a_client_certificate(mutual):
 
 
 def test_a_key_without_its_certificate_is_refused():
-    with pytest.raises(ValueError, match="needs the certificate"):
+    with pytest.raises(ValueError, match="without its certificate"):
         Client(key_file="x")

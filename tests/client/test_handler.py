@@ -160,7 +160,7 @@ def test_the_queue_is_bounded_in_bytes_too(monkeypatch, logger, capsys):
     assert handler.counts.dropped == 1
     store.release.set()
     handler.close()
-    assert "they come faster" in capsys.readouterr().err
+    assert "they arrive faster" in capsys.readouterr().err
 
 
 def test_close_counts_undelivered_if_the_store_is_down(store, handler, logger, capsys):

@@ -132,7 +132,7 @@ def test_clients_of_a_removed_authority_are_rejected(tmp_path):
 
 
 def test_certificate_without_its_key_is_refused():
-    with pytest.raises(ValueError, match="need each other"):
+    with pytest.raises(ValueError, match="must be set together"):
         ServerTlsConfig(cert_file="x")
 
 

@@ -66,7 +66,7 @@ def test_secrets_are_never_printed():
     ("assignments", "problem"),
     [
         ([S3 + "bucketnames='a,b'"], "one bucket"),
-        ([S3 + "access_key_id=x"], "need each other"),
+        ([S3 + "access_key_id=x"], "must be set together"),
         ([S3 + "sse.type=AES"], "SSE-S3"),
         ([S3 + "sse.kms_key_id=k"], "need type SSE-KMS"),
         ([S3 + "sse={type: SSE-KMS, kms_encryption_context: '['}"], "context"),
@@ -74,7 +74,7 @@ def test_secrets_are_never_printed():
         ([S3 + "http_config.dial_timeout=0s"], "must not be 0"),
         (
             [S3 + "bucketnames=a", "common.storage.filesystem.chunks_directory=/b"],
-            "exclude each other",
+            "mutually exclusive",
         ),
         ([CACHE + "memcached_client.addresses=host"], "not host:port"),
         ([CACHE + "memcached_client.timeout=0s"], "must not be 0"),

@@ -121,8 +121,8 @@ def test_error_names_each_instance_once_and_counts_missing_replicas():
 
     assert tracker.fail(a, InstanceLost("i0", "timed out")) is QuorumOutcome.LOST
     assert str(tracker.error()) == (
-        "2 of 2 streams were not stored by a quorum of 3 replicas, 1 of which the "
-        "ring does not have: i0: timed out"
+        "2 of 2 streams were not stored by a quorum of 3 replicas, 1 of them missing "
+        "from the ring: i0: timed out"
     )
 
 

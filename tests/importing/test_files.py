@@ -295,7 +295,7 @@ def test_long_line_is_skipped_and_an_endless_line_aborts_the_file(monkeypatch):
     chunks = [b"a\nb", *[b"x" * 100] * 3, b"\nc\n", *[b"x" * 100] * 99]
     found = []
 
-    with pytest.raises(Unreadable, match="line 4 has no end"):
+    with pytest.raises(Unreadable, match="line 4 has no newline"):
         found.extend(lines.lines_of(chunks, notes, line_bytes_max=200))
 
     assert [line for some in found for line in some] == ["a", "c"]

@@ -148,7 +148,7 @@ def test_corrupt_bytes_give_a_clear_error_even_if_checksums_pass(tmp_path, monke
     def unchecked(reader, size):
         return reader.take(size + 4)[:-4]
 
-    monkeypatch.setattr(loki_chunks.Reader, "checked", unchecked)
+    monkeypatch.setattr(loki_chunks.BigEndianReader, "checked", unchecked)
     root, rng, errors = unpacked("v14", tmp_path), random.Random(1), 0
     chunk = sorted((path.read_bytes() for path in chunks(root)), key=len)[2]
     index = gzip.decompress(min(root.glob("index/*/*.gz")).read_bytes())

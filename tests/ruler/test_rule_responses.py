@@ -19,4 +19,4 @@ async def test_data_shared_between_rules_is_freed_even_if_no_evaluation_follows(
 
     assert await queries.ask("t", "a", 1) is await queries.ask("t", "b", 1)
     await asyncio.sleep(0.01)
-    assert queries._shared == {}
+    assert queries._shared.values() == []

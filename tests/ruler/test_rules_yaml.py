@@ -76,7 +76,7 @@ def test_any_string_round_trips(text, name):
         ("- " * 100_000, "line 1: it is nested deeper than 50"),
         pytest.param(
             f"a: &a {'x' * 100_000}\nlabels: {MANY_ALIASES}",
-            "line 1: it stands for more than 8388608 bytes",
+            "line 1: aliases expand to more than 8388608 bytes",
             id="aliases",
         ),
     ],

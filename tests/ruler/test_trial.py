@@ -111,7 +111,7 @@ async def test_rule_with_a_log_query_fails_without_running_the_query():
 
 @pytest.mark.parametrize(
     ("minutes", "text"),
-    [(-1, "not evaluated in this time"), (11_001, "11002 times; limit is 11000")],
+    [(-1, "no evaluation falls in"), (11_001, "11002 times; limit is 11000")],
 )
 async def test_empty_or_too_long_time_range_is_refused(minutes, text):
     with pytest.raises(ValidationFailed, match=text):

@@ -61,7 +61,7 @@ async def test_producer_gets_an_error_if_the_reader_stalls():
     outbox = outbox_of(stalled_s=0.001)
     await asyncio.to_thread(outbox.take, PARTIAL)
 
-    with pytest.raises(ReaderStalled, match="read none for"):
+    with pytest.raises(ReaderStalled, match="has read nothing for"):
         await asyncio.to_thread(outbox.take, PARTIAL)
 
 

@@ -172,7 +172,7 @@ async def test_short_writes_are_continued(bench):
 async def test_disk_that_writes_zero_bytes_fails_instead_of_hanging(bench):
     await bench.append("kept")
     bench.disk.taken_max = 0
-    with pytest.raises(DurabilityFailed, match=r"took 0 of \d+ bytes"):
+    with pytest.raises(DurabilityFailed, match=r"accepted only 0 of \d+ bytes"):
         await bench.append("lost")
 
 

@@ -199,7 +199,7 @@ def test_long_key_with_many_nested_fields_is_rejected(monkeypatch):
     monkeypatch.setattr(bounds, "LABELS_BYTES_MAX", 8 << 20)
     line = json.dumps({"k" * 50_000: dict.fromkeys(range(5_000), 1)})
 
-    with pytest.raises(bounds.TemplatesTooLarge, match="parsers extract labels of"):
+    with pytest.raises(bounds.TemplatesTooLarge, match="bytes of labels from"):
         json_fields(pl.Series([line]))
 
 

@@ -36,7 +36,7 @@ def test_result_with_too_much_template_output_is_rejected(stages):
 
     assert len(run_query(query, ROWS, limit=10).line) == 10
     with pytest.raises(
-        LimitExceeded, match=f"of 64 lines, .* than {OUTPUT_BYTES_MAX} at"
+        LimitExceeded, match=f"for 64 lines, .* than {OUTPUT_BYTES_MAX} at"
     ):
         run_query(query, ROWS)
 
@@ -82,7 +82,7 @@ def test_bytes_copied_from_lines_into_labels_are_bounded(monkeypatch, parser):
     query = f'{{app="a"}} | {stages}'
 
     assert len(run_query(query, rows, limit=3).line) == 3
-    with pytest.raises(LimitExceeded, match="of 64 lines, which is more than 100000"):
+    with pytest.raises(LimitExceeded, match="from 64 lines, which is more than 100000"):
         run_query(query, rows)
     found = points(
         run_query(f"count(count_over_time({query} [2m]))", rows, start=63, end=63)
