@@ -1,4 +1,4 @@
-"""Shared by all tests: the --nightly option and the Hypothesis profiles."""
+"""Shared by all tests: the --nightly option, Hypothesis profiles and test order."""
 
 import gc
 
@@ -39,7 +39,12 @@ def pytest_collection():
         gc.enable()
 
 
+@pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items):
+    # Run files with slow tests first, so that parallel workers finish together.
+    slow_files = {item.path for item in items if item.get_closest_marker("slow")}
+    items.sort(key=lambda item: item.path not in slow_files)
+
     if config.getoption("--nightly"):
         for item in items:
             if hypothesis.is_hypothesis_test(item.obj):

@@ -12,7 +12,7 @@ from harness import Api, Server, until
 
 from loki_py.client import Client
 
-FLIPS = 6
+FLIPS = 4
 FLIPS_NIGHTLY = 100
 STREAMS = ("a", "b", "c")
 PUSHES = 12

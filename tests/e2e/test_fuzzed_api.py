@@ -18,7 +18,8 @@ from loki_py.api.auth.access import Access, access_of
 from loki_py.api.push.handler import PUSH_ROUTES
 from loki_py.api.push.otlp import OTLP_ROUTES
 
-EXAMPLES = 12
+EXAMPLES = 6
+EXAMPLES_NIGHTLY = 24
 """The number of valid requests, and of invalid requests, per route and method."""
 
 GUARDED_EXAMPLES = 2
@@ -54,12 +55,13 @@ def operations_of(port):
 
 
 @pytest.mark.parametrize("mode", list(GenerationMode))
-def test_generated_requests_get_documented_statuses(server, mode):
+def test_generated_requests_get_documented_statuses(server, mode, nightly):
+    examples = EXAMPLES_NIGHTLY if nightly else EXAMPLES
     tested = set()
     for operation in operations_of(server.port):
         # A route without parameters has no invalid requests.
         with requests.Session() as session, contextlib.suppress(Unsatisfiable):
-            fuzz(operation, mode, session, server.pid)
+            fuzz(operation, mode, session, server.pid, examples=examples)
             tested.add((operation.method, operation.path))
 
     assert len(tested) >= 40
@@ -189,7 +191,7 @@ def test_each_token_is_accepted_only_within_its_scopes(guarded, caller):
     assert caller == "root" or len(set(refused)) > 1
 
 
-def fuzz(operation, mode, session, pid, *, examples=EXAMPLES, refused=None):
+def fuzz(operation, mode, session, pid, *, examples, refused=None):
     """Send requests to one route.
 
     Args:

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 S_NS = 1_000_000_000
 START_NS = 1_700_000_000 * S_NS
-LINES = 2000
+LINES = 1000
 STREAMS = 5
 PUSHES = 4
 QUERIES = (

@@ -16,6 +16,7 @@ from loki_py.base.kernels.sandbox import Output, run
 ROOT = Path(__file__).parents[3]
 
 
+@pytest.mark.slow
 def test_compiled_file_matches_the_source(tmp_path):
     compiled = tmp_path / "kernels.wasm"
     subprocess.run([ROOT / "scripts" / "kernels", compiled], check=True)

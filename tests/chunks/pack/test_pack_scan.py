@@ -170,6 +170,7 @@ def assert_read_as_if_alone(parts, columns, word=""):
         assert own.line_bytes == (alone.total_line_bytes() if columns.line else 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_decoding_packs_together_equals_decoding_each_alone(seed):
     rng = random.Random(seed)
@@ -185,6 +186,7 @@ def test_decoding_packs_together_equals_decoding_each_alone(seed):
         assert_read_as_if_alone(parts, replace(columns, line=False))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metadata", [None, frozenset()])
 def test_packs_of_all_versions_can_be_decoded_together(pack, metadata):
     packs = [each for each in (*released_packs(), pack) for _ in range(2)]

@@ -125,6 +125,7 @@ def plan_for(query):
     return plan_of(parse(query), start_ns=START, end_ns=START + 60 * S, step_ns=30 * S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "part_bytes"), [(0, 1), (1, 1 << 20)])
 def test_results_from_promoted_fields_equal_those_from_lines(
     seed, part_bytes, monkeypatch

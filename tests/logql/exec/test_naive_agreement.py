@@ -100,6 +100,7 @@ def run_check(check, count):
     limits(given(random_sources)(check))()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", [check_log_query, check_metric_query])
 def test_engine_agrees_with_the_naive_evaluator(check):
     """500 random queries over random entries."""

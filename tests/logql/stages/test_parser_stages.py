@@ -39,6 +39,7 @@ def entries_of(rng):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pipeline", PIPELINES)
 def test_full_and_partial_extraction_agree_with_the_naive_evaluator(
     pipeline, monkeypatch
