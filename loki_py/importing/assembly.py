@@ -120,7 +120,10 @@ def _joined(rows: pl.DataFrame) -> pl.DataFrame:
 
 
 def _is_overflowing(sizes: Ints, continues: np.ndarray) -> np.ndarray:
-    """Return the rows at which an entry crosses a multiple of ENTRY_BYTES_MAX."""
+    """Return a mask of the lines at which a multi-line entry must be split.
+
+    An entry is split whenever its size so far passes a multiple of ENTRY_BYTES_MAX.
+    """
     before = np.cumsum(sizes) - sizes
     within = before - np.maximum.accumulate(np.where(continues, 0, before))
     found: np.ndarray = np.diff(within // ENTRY_BYTES_MAX, prepend=0) > 0

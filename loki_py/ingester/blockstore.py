@@ -352,7 +352,7 @@ class BlockStore:
         ]
 
     def note_read(self, count: int) -> None:
-        """Count bytes read through memory maps, to keep resident memory small."""
+        """Count bytes read through memory maps; past a limit, release their pages."""
         self._mapped_bytes += count
         if self._mapped_bytes >= MAPPED_BYTES_KEPT:
             self._mapped_bytes = 0

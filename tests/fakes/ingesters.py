@@ -120,7 +120,7 @@ class FakeTail:
     """A tail of a FakeIngester; it delivers the batches passed to `deliver`."""
 
     def __init__(self, ingester, tenant, matchers):
-        self.requests = (tenant, tuple(matchers))
+        self.request = (tenant, tuple(matchers))
         self.closed = False
         self._ingester = ingester
         self._queue = asyncio.Queue()

@@ -29,7 +29,7 @@ async def head(tmp_path):
         yield fragment, Scope(np.ones(1, np.bool_), (before, after))
 
 
-async def test_scope_outside_the_scan_leaves_no_fragment(head):
+async def test_restricting_a_fragment_to_a_scope_without_rows_returns_none(head):
     fragment, scope = head
 
     assert fragment.restrict(scope) is None

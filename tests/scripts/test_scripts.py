@@ -45,7 +45,7 @@ def test_script_query_returns_the_expected_result(entries, numbers, query, expec
 
 
 @pytest.mark.parametrize("query", sorted({case.values[2] for case in CASES}))
-def test_printed_script_query_parses_to_the_same_tree(query):
+def test_query_parses_to_the_same_tree_after_it_is_printed(query):
     """The canonical and the pretty form both parse to the same tree."""
     try:
         expr = parse(query)

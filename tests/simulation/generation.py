@@ -1,4 +1,7 @@
-"""Generate a history from a seed, which also picks settings, cluster and step kinds."""
+"""Generate a random history (the steps of one simulation) from a seed.
+
+The seed also picks the settings, the cluster's size, and which kinds of steps occur.
+"""
 
 import random
 

@@ -37,8 +37,8 @@ class PrefixListing:
     """The running or last listing of a prefix.
 
     Attributes:
-        listed: the number of listed objects that belong to the prefix's sources.
-        outcomes: counts for the objects that had no receipt.
+        listed: the number of listed objects that match a configured source.
+        outcomes: the number of objects with each outcome, of those not yet imported.
     """
 
     started_ns: int

@@ -94,7 +94,10 @@ def label_hashes(frame: Frame, names: Sequence[str]) -> Hashes:
 
 
 def all_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
-    """Return the distinct label sets, errors included, and each row's index in them."""
+    """Return the distinct label sets, and each row's index in them.
+
+    The label sets include `__error__` and `__error_details__`.
+    """
     return series_of(frame, None)
 
 

@@ -65,7 +65,7 @@ class Cells:
         return np.bincount(self.name, minlength=len(self.names))
 
     def positions_of(self, name: str) -> Positions:
-        """Return which cells have the name."""
+        """Return the positions of the cells that hold values of the label `name`."""
         number = self.numbers.get(name, len(self.names))
         return np.flatnonzero(self.name == number)
 

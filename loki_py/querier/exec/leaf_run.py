@@ -189,7 +189,11 @@ class LeafRun:
         return int(ROWS_MARGIN * limit * per_match)
 
     def _is_enough(self, bound: int) -> bool:
-        """Return whether no task from this bound on can change the result."""
+        """Return whether the remaining tasks can no longer change the result.
+
+        `bound` is the first timestamp that they may have, in scan order. It is
+        negated if the scan goes from newest to oldest.
+        """
         stop = self.leaf.early_stop
         bound_ns = -bound if self.leaf.scan.newest_first else bound
         return stop is not None and stop.enough(bound_ns)

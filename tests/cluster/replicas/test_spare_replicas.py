@@ -101,7 +101,7 @@ async def test_all_replicas_are_queried_while_they_retain_flushed_entries():
     assert later == [3, 2]
 
 
-async def test_hanging_replica_is_not_awaited_even_if_packs_are_covered():
+async def test_hanging_replica_is_not_awaited_even_if_hot_tiers_hold_packs():
     ring = RecordingRing(3)
     for ingester in ring.ingesters.values():
         ingester.packs_covered = frozenset({"packs/1"})

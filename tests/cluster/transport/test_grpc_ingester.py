@@ -421,7 +421,7 @@ async def test_tail_delivers_entries_over_grpc():
             while not ingester.tails[0].closed:  # noqa: ASYNC110  # no event for it
                 await asyncio.sleep(0.001)
 
-    assert ingester.tails[0].asked == ("t", EVERY_APP)
+    assert ingester.tails[0].request == ("t", EVERY_APP)
     assert [rows_of(b) for c in arrivals[:2] for b in c.batches] == [
         rows_of(one),
         rows_of(two),
