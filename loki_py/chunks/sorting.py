@@ -168,7 +168,8 @@ def _later_equals(
 
     Args:
         order: the rows of the batch in file order; None if already sorted.
-        same: bool[n - 1], whether positions i and i + 1 are in the same group.
+        same: bool[n - 1], whether positions i and i + 1 are in the same group, that is,
+            have the same stream and timestamp.
     """
     group = np.concatenate(([0], np.cumsum(~same)))
     tied = np.concatenate((same, [False]))

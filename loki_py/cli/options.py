@@ -33,7 +33,7 @@ def argument(text: str, metavar: str | None = None) -> Any:
 
 @contextmanager
 def usage_errors(text: str = "{}") -> Iterator[None]:
-    """Raise an invalid value as a usage error; `{}` in `text` becomes the message."""
+    """Turn errors about bad values into usage errors; `{}` in `text` is the error."""
     try:
         yield
     except (ValueError, LookupError, re.error) as error:
@@ -146,7 +146,8 @@ def move_leading_options(arguments: Sequence[str], group: Any) -> list[str]:
     takes_value: dict[str, bool] = {}
     for each in (_parameters_of(_global_options) | _parameters_of(group)).values():
         kind, declared = get_args(each.annotation)
-        names = declared.default, *declared.param_decls  # `default` is the first name
+        # Typer stores the first positional argument, here a name, in `default`.
+        names = declared.default, *declared.param_decls
         takes_value |= dict.fromkeys(names, kind is not bool)
     moved: list[str] = []
     rest = list(arguments)

@@ -148,7 +148,10 @@ _TAIL_FRAME = msgspec.json.Decoder(_TailFrame)
 _PLAIN = msgspec.json.Decoder(list[_Plain] | None)
 _CATEGORIZED = msgspec.json.Decoder(list[_Categorized])
 _SECONDS_MAX = 1e11
-"""A larger time of a scalar is in milliseconds: Loki sends those, we send seconds."""
+"""A scalar result's timestamp above this is taken to be in milliseconds.
+
+Loki sends that timestamp in milliseconds; loki_py sends it in seconds.
+"""
 
 _MATRIX = msgspec.json.Decoder(list[Series])
 _VECTOR = msgspec.json.Decoder(list[_VectorSeries])

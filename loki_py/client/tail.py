@@ -227,7 +227,8 @@ class Tail:
             async for message in connection:
                 rows, dropped = decode_tail_frame(message)
                 if self._missed_from_ns is not None:
-                    # The first frame shows that the tail now follows new entries.
+                    # The first frame proves that the new connection is subscribed, so
+                    # fetching the missed entries now leaves no gap.
                     async for missed in self._missed(self._missed_from_ns):
                         yield Frame(missed, [])
                     self._overlap.interrupt()

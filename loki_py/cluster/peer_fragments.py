@@ -29,7 +29,9 @@ class PeerFragment(Fragment):
     def evaluate(
         self, fragments: Sequence[Self], query: LeafSpec, stats: ReadStats
     ) -> Sequence[object]:
-        """Return a leaf's partial results over fragments with this call key.
+        """Evaluate a query leaf remotely on fragments that share our `call_key`.
+
+        Returns the partial results.
 
         Raises: Unavailable.
         """

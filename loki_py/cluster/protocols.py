@@ -74,7 +74,7 @@ class Selection:
         are_digests_cached: whether `range_digests` is cheap enough to call on the event
             loop.
         ingesters_count: how many ingesters responded.
-        skipped: chunks that the ingester has but that are in no fragment.
+        skipped: how many of the ingester's chunks were not selected, by reason.
     """
 
     fragments: Sequence[Fragment]

@@ -1,4 +1,4 @@
-/* Count timestamps by series and bucket (logql/exec/time_counts.py).
+/* Count timestamps by series and time bucket (logql/exec/time_counts.py).
  *
  * Each (series, bucket) pair usually gets one output cell. If another pair evicts it from the hash
  * table (`slots`), it gets a further cell later; the caller sums the cells of a pair. */

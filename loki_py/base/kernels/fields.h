@@ -6,7 +6,7 @@
 
 #include "json.h"
 
-/* fields.py has the details of each error, in this order. */
+/* `_ERROR_DETAILS` in logql/stages/fields.py lists the error messages in the same order. */
 enum error {
     OK,
     NOT_JSON,
@@ -177,8 +177,8 @@ static inline bool needs_underscore(const u8 *path_end, struct span key) {
     return size_of(key) && (path_end != job.path || is_digit(*key.at));
 }
 
-/* Append a plain or narrowed key to `job.path`, which ends at `to`; return the new end.
- * Characters other than letters and digits become `_`. */
+/* Append a key to `job.path`, which ends at `to`; return the new end. The key must be plain (see
+ * `plain_end`) or a result of `narrowed`. Characters other than letters and digits become `_`. */
 static inline u8 *append_key(u8 *to, struct span key) {
     if (needs_underscore(to, key))
         *to++ = '_';

@@ -34,7 +34,7 @@ static inline u32 bits_at(const u8 *at, u8 byte) {
     return bits_of(equal(at, all(byte))) | bits_of(equal(at + STEP, all(byte))) << STEP;
 }
 
-/* Set the bits from each opening quote up to its closing quote. */
+/* Given a bitmask of quotes, return a bitmask from each opening quote up to its closing quote. */
 static inline u32 between(u32 quotes) {
     for (u32 shift = 1; shift < 32; shift *= 2)
         quotes ^= quotes << shift;
@@ -200,7 +200,7 @@ for_each_member(struct span rest, u8 *path_end, u32 depth,
 
 /* ---- `| json`: extract every scalar, named by the path of keys that leads to it. */
 
-/* If `job.steps` is not empty, read only objects whose path is a prefix of a step's text. */
+/* Whether the current object's path is a prefix of a name in `job.steps`; true if it has none. */
 static bool is_worth_reading(const u8 *path_end) {
     u32 size = path_end - job.path;
     for (const struct step *step = job.steps; step->kind != END; step++)
@@ -312,7 +312,7 @@ static bool follow(struct span *rest, const struct step *step) {
     return go_to_member(rest, job.step_text + step->number, step->size);
 }
 
-/* Objects are copied as they are; arrays lose their escapes, as in Loki. */
+/* Write a value as text: strings and, as in Loki, arrays are unescaped; objects are not. */
 static u8 *write_any(value found) {
     switch (*found.at) {
     case '"': return write_unescaped(content_of(found));

@@ -17,12 +17,12 @@ struct keys {
 
 static u32 recent[1 << (32 - RECENT_SHIFT)];
 
-/* Scratch for one block of n-grams and its margins. */
+/* Scratch for BLOCK n-grams plus MARGIN on each side. A rank is a hash of an n-gram's start. */
 static u16 rank[WIDE], window[WIDE + 2 * LANES];
 
 static void forget_keys(void) {
     for (u32 slot = 0; slot < sizeof recent / sizeof *recent; slot++)
-        recent[slot] = ~slot << RECENT_SHIFT; /* a key that never maps to this slot */
+        recent[slot] = ~slot << RECENT_SHIFT; /* empty: no key of this slot has this value */
 }
 
 static inline u32 *add_key(u32 *to, u32 key) {
@@ -144,7 +144,7 @@ KERNEL(value_keys, struct pairs)(struct pairs *pairs) {
     enum { SEEN = 256 };
     u64 seen[SEEN], name = 0;
     for (u32 slot = 0; slot < SEEN; slot++)
-        seen[slot] = slot + 1; /* a hash that never maps to this slot */
+        seen[slot] = slot + 1; /* empty: no hash of this slot has this value */
     u32 *to = pairs->key;
     for (u32 row = 0; row < pairs->values.count; row++) {
         if (row < pairs->names.count)
@@ -170,7 +170,7 @@ struct filter {
 
 enum { BITS_PER_KEY = 4, SEEN_SHIFT = 11 };
 
-/* Undercounts if keys collide in the bitmap: by 2 % for the keys of a full row group. */
+/* Count distinct keys in a bitmap. Collisions make the count 2 % too low for a full row group. */
 static u32 distinct_count(const u32 *key, u32 count) {
     static u32 seen[1 << (32 - SEEN_SHIFT - 5)];
     __builtin_memset(seen, 0, sizeof seen);

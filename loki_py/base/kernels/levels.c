@@ -5,7 +5,7 @@
  * precedence. If that gives no level, the first standalone level word is used. */
 #include "json.h"
 
-/* A list of words, each preceded by a size byte and a code byte; size 0 ends the list. */
+/* Words, each preceded by a size byte and a result byte (such as its level); size 0 ends them. */
 typedef const u8 *words;
 
 struct levels {

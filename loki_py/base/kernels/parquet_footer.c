@@ -37,7 +37,7 @@ static u32 element(struct cursor *in) {
     return children;
 }
 
-/* The elements are a tree in preorder. */
+/* Record the top-level columns of the schema, whose elements list a tree in preorder. */
 static void schema(struct cursor *in, const struct footer *out) {
     enum type type;
     u64 left = list(in, &type) - 1;

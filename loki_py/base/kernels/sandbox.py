@@ -65,7 +65,8 @@ class Sandbox:
         self._bytes = memoryview(b"")
         for each in self._exports.values():
             if isinstance(each, wasmtime.Func):
-                # Skip the type lookup on each call; it releases the GIL six times.
+                # wasmtime looks up the function's type on each call, which releases
+                # the GIL six times. Replace that lookup with a constant.
                 vars(each)["type"] = lambda _: _NO_VALUES
         if size_bytes:
             self._grow(size_bytes)
@@ -186,9 +187,11 @@ def _is_address_space_limited() -> bool:
 def compiled() -> tuple[wasmtime.Engine, wasmtime.Module]:
     """Compile the kernels for this machine, once per process."""
     config = wasmtime.Config()
-    config.parallel_compilation = False  # would leave threads, each with a heap
+    # Parallel compilation would leave threads behind, each with its own heap.
+    config.parallel_compilation = False
     if _is_address_space_limited():
-        # By default a memory reserves 4 GiB of addresses, which saves bounds checks.
+        # By default each WebAssembly memory reserves 4 GiB of address space to avoid
+        # bounds checks. That would count against `ulimit -v`, so reserve none.
         config.memory_reservation = 0
         config.memory_reservation_for_growth = 0
         config.memory_guard_size = _PAGE_BYTES

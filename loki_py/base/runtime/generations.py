@@ -8,7 +8,7 @@ K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 
 GENERATION_S = 300
-"""The maximum age of a cache generation, so that entries of ended streams expire."""
+"""The maximum age of a cache generation, so that keys no longer in use expire."""
 
 
 class GenerationCache(Generic[K, V]):

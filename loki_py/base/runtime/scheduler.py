@@ -33,7 +33,7 @@ T = TypeVar("T")
 HELD_PER_FREE = 3
 
 TENANTS_AT_ONCE = 8
-"""The number of busy tenants that pools are sized for; further ones share the rest."""
+"""The total size of a pool of threads or slots, as a multiple of one tenant's limit."""
 
 WORKER_NICENESS = 5
 """The niceness added to worker threads.
@@ -73,8 +73,8 @@ class Quota:
         """Take the amount if the tenant may have it; return whether it was taken.
 
         Args:
-            own: how much the calling request already holds. A tenant's only
-                request may have all that is free.
+            own: how much the calling request already holds. If the tenant holds nothing
+                else, HELD_PER_FREE does not apply: it may take all that is free.
         """
         held = self._held.get(tenant, 0)
         free = self.total - self.taken - amount
@@ -197,7 +197,8 @@ class Scheduler:
         cpu_s: Callable[[], float] = time.thread_time,
     ) -> None:
         self.now_s, self._cpu_s = now_s, cpu_s
-        self._lock = threading.RLock()  # taken directly, as `Condition` is slower
+        # Methods acquire this lock directly; going through `changed` is slower.
+        self._lock = threading.RLock()
         self.changed = threading.Condition(self._lock)
         self._priority_until_s: dict[Job, float] = {}
         self._usage_s: dict[str, float] = {}
@@ -235,7 +236,7 @@ class Scheduler:
             return
         with suppress(RuntimeError):
             asyncio.get_running_loop()
-            return  # the request that we would pause for needs this thread
+            return  # never pause the event loop: the new request needs it too
         self.charge(tenant)
 
         def is_lighter(job: Job) -> bool:

@@ -42,7 +42,8 @@ def sync_file(descriptor: int) -> None:
         try:
             fcntl.fcntl(descriptor, full_sync)
         except OSError as error:
-            if error.errno not in _UNSUPPORTED:  # as on some network file systems
+            # Some network file systems do not support F_FULLFSYNC; use fsync there.
+            if error.errno not in _UNSUPPORTED:
                 raise
         else:
             return
@@ -103,7 +104,7 @@ def lower_thread_priority(niceness: int) -> None:
 def cgroup_memory_limits(root: Path) -> list[int]:
     """Return the memory limits of our cgroup and of its ancestors, if any.
 
-    A container may see its own cgroup as the root.
+    The root cgroup is included, because a container may see its own cgroup as the root.
     """
     limits = []
     groups = dict(line.split(":", 2)[1:] for line in _lines(root / "proc/self/cgroup"))

@@ -18,7 +18,7 @@ from loki_py.base.system.linux import read_pages, release_pages
 from loki_py.errors import CorruptData, TruncatedData
 
 _VISITED_BYTES_MAX = 192 << 10
-"""Up to this many bytes, touching the pages is faster than calling mincore."""
+"""Up to this size, `check` probes every page; asking `mincore` first is slower."""
 
 TRUSTED_S = 60
 """How long verified checksums stay valid, unless the file is modified."""
@@ -70,11 +70,11 @@ class MappedFile:
         unmap.atexit = False  # threads may still read
 
     def buffer(self) -> "pa.Buffer":
-        """Return the whole file as a buffer; caching it would create a cycle."""
+        """Return the whole file as a buffer; not cached, to avoid a reference cycle."""
         return pa.foreign_buffer(self._address, self.size_bytes, self)
 
     def check(self, offset: int, length: int) -> None:
-        """Make the kernel page in these bytes.
+        """Check that these bytes are readable, by having the OS load their pages.
 
         Raises: CorruptData if they cannot be read.
         """

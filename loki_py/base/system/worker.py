@@ -104,7 +104,7 @@ def serve(handler_of: Callable[[Any], Callable[[Any], object]]) -> None:
     try:
         handle = handler_of(_read(requests))
         while True:
-            # No variable holds a request or a response while the process is idle.
+            # Use no variables, so that request and response are freed before waiting.
             _write(responses, _outcome_of(handle, _read(requests)))
     except (EOFError, BrokenPipeError):  # the parent has ended
         os._exit(0)
@@ -139,7 +139,7 @@ def _read(pipe: IO[bytes]) -> object:
 def _read_exactly(pipe: IO[bytes], size: int) -> memoryview:
     import numpy as np  # noqa: PLC0415  # a child first configures its allocators
 
-    # Unlike a bytearray it is not zeroed, which would hold the GIL.
+    # Use `np.empty`: a bytearray would be zeroed first, while holding the GIL.
     buffer = np.empty(size, np.uint8).data
     left = buffer
     while left:

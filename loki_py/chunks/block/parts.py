@@ -32,8 +32,9 @@ BY_BLOCK = PartSize("rows", 0)
 SPAN_ROWS_MIN = 12
 """The minimum average length at which spans of adjacent rows are read as slices.
 
-With shorter spans, a call for each span would cost too much, so the rows are gathered
-individually and their lines are not searched.
+The length is in rows. With shorter spans, a call for each span would cost too much, so
+the rows are gathered individually, without first searching their lines for the query's
+strings.
 """
 
 Spans: TypeAlias = list[tuple[int, slice]]

@@ -143,8 +143,8 @@ class Sections:
         ):
             lines = self.section(FrameKind.LINES, block, state)
         elif self._partly_verified.get(offset) == state:
-            # The second read verifies the whole section, so that later reads need no
-            # verification. If that fails, the part may still be intact.
+            # An earlier read verified only some runs. Now verify the whole section, so
+            # that later reads need not. If that fails, our runs may still be intact.
             with suppress(CorruptData):
                 lines = self.section(FrameKind.LINES, block, state)
         if lines is not None:

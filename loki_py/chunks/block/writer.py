@@ -190,7 +190,7 @@ def _runs_of(
     batch: EntryBatch, stream_starts: _Ints, block_starts: _Ints, *, block_first: int
 ) -> "pa.RecordBatch":
     """Return the runs table: one row for each stream in each block."""
-    # Both arrays are sorted, so merging them is quicker than `np.union1d`.
+    # Both arrays are sorted, so a stable sort only merges them; `np.union1d` is slower.
     starts = np.sort(np.concatenate((stream_starts, block_starts)), kind="stable")
     starts = starts[np.append(True, starts[1:] != starts[:-1])]
     rows = np.diff(np.append(starts, len(batch)))

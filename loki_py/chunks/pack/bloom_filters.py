@@ -4,7 +4,7 @@ N-grams have `GRAM_BYTES` bytes and ignore case. Only some are indexed. The choi
 depends only on the surrounding bytes, so the same n-grams are chosen in a search string
 (a *needle*) and in every line that contains the needle:
 
-- each n-gram has a rank, a number made of its first four bytes;
+- each n-gram has a *rank*, a 16-bit hash of its first four bytes;
 - an n-gram is indexed if its rank is below 4,096, or the lowest of 7 consecutive ones.
 
 So every needle of 12 bytes has an indexed n-gram, as do many shorter ones. The lines of
@@ -206,7 +206,10 @@ class _LabelKeys:
 
 @dataclass(frozen=True, slots=True)
 class BloomQuery:
-    """A scan's prefilter as Bloom filter keys; in each tuple, one item must match."""
+    """A scan's prefilter as Bloom filter keys.
+
+    Each tuple in `lines` and `labels` is a *clause*: one of its items must match.
+    """
 
     lines: Sequence[tuple[_StringKeys, ...]]
     labels: Sequence[tuple[_LabelKeys, ...]]

@@ -44,7 +44,8 @@ def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
             counts[block.interval_ns] += int(table.columns.entries.sum())
     except (pa.ArrowException, OSError, LookupError, ValueError) as error:
         raise Undecodable(f"{type(error).__name__}: {error}") from error
-    # Rollups of version 2, which have no fixed interval, leave out quiet streams.
+    # The rollups of each interval must count every entry. Version 2 rollups (interval
+    # 0) are exempt, because they may leave out streams with few entries.
     for interval_ns, count in counts.items():
         if interval_ns and count != footer.rows:
             raise Undecodable(f"its rollups count {count} of {footer.rows} entries")

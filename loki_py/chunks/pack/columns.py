@@ -56,7 +56,8 @@ class PackColumns:
     def __init__(
         self, metadata_names: Sequence[str], *, has_rest: bool, has_fields: bool = False
     ) -> None:
-        if has_rest:  # rollups need these as columns, even if a batch's map has them
+        # Rollups need ROLLUP_NAMES as columns, even if they are in `metadata_rest`.
+        if has_rest:
             metadata_names = [*dict.fromkeys((*metadata_names, *ROLLUP_NAMES))]
         self.metadata = metadata_columns_of(metadata_names)
         self._has_rest = has_rest or len(metadata_names) > len(self.metadata)
@@ -91,7 +92,8 @@ class PackColumns:
             dictionary_pagesize_limit=DICTIONARY_BYTES_MAX,
             column_encoding=_ENCODINGS,
             write_statistics=["stream", "timestamp", SERVICE],
-            store_schema=False,  # readers would get dictionaries
+            # With the Arrow schema stored, readers would get dictionary-typed labels.
+            store_schema=False,
             data_page_size=_DATA_PAGE_BYTES,
             write_batch_size=_WRITE_BATCH_ROWS,
             **PARQUET_OPTIONS,

@@ -23,7 +23,10 @@ ROW_GROUP_BYTES = 1 << 20
 """The target size of a row group, counting its lines and a fraction of its metadata."""
 
 MERGED_ROW_GROUP_BYTES = 1_280 << 10
-"""The target size of a row group in merged packs; real logs compress 1 % better."""
+"""The target size of a row group in merged packs.
+
+Real logs compress 1 % better at this size than at ROW_GROUP_BYTES.
+"""
 
 ROW_GROUP_ROWS_MAX = 1 << 16
 """The maximum number of rows in a row group, however short its lines are."""

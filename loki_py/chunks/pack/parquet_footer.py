@@ -107,7 +107,7 @@ class ParquetFooter:
             head = _parsed([text[:start], _structs(0), text[end:]])
             stored = (head.metadata or {}).items()
             self.values = {key.decode(): value.decode() for key, value in stored}
-            # Its attribute `schema` would make a reference cycle.
+            # Avoid `head.schema`, which would create a reference cycle.
             fields = pq.ParquetSchema(head).to_arrow_schema()
             self._columns = {c.name: c for c in _columns_of(fields, text, parts)}
         except (pa.ArrowException, OSError, ValueError) as error:
@@ -206,7 +206,7 @@ class Excerpt(NamedTuple):
             for _, length, start, end, _ in chunks:
                 parts += text[start:end], _DATA_OFFSET, _number(offset), 2 * _STOP
                 offset += length
-            # Readers do not use the first number, the size before compression.
+            # Write 0 as the row group's uncompressed size, which readers do not use.
             parts += _I64, _number(0), _I64, _number(rows), _STOP
         return parts
 

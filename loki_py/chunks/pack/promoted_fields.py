@@ -19,7 +19,10 @@ from loki_py.model.batch import EntryBatch, bytes_of, total_bytes_of, value_byte
 from loki_py.scan.line_fields import LineParser, ParsedLines
 
 FIELDS_SHARE = 0.05
-"""Size budget of promoted fields (by entropy), as a share of the compressed lines."""
+"""The size limit of all promoted fields, as a share of the lines' compressed size.
+
+The size of a field is estimated from the entropy of its values.
+"""
 
 UNPARSED_SHARE = 0.1
 """The maximum share of unparsable line bytes in a row group with promoted fields.

@@ -159,7 +159,8 @@ def field_columns_of(
     place = {name: at for at, name in enumerate(selection.footer.parquet.column_names)}
 
     def columns_of(layout: PromotedColumns) -> FieldColumns:
-        # Version 2 packs can differ in column order; such packs are decoded separately.
+        # Sort the pairs in file order. Version 2 packs can differ in column order; they
+        # then get unequal `FieldColumns`, and so are decoded separately.
         pairs = [(name, layout.columns.get(name)) for name in sorted(names)]
         pairs.sort(key=lambda pair: place.get(pair[1] or "", -1))
         return FieldColumns(tuple(pairs), layout.unparsed)

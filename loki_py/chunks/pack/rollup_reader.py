@@ -31,7 +31,7 @@ SAMPLED_SLOTS = 128
 """How many time slots are tested against a query's steps to choose the resolution."""
 
 _PACK_SHIFT = 40
-"""The bit position at which a pack's number is added to make row numbers unique."""
+"""Row numbers become unique across packs by adding `pack number << _PACK_SHIFT`."""
 
 _Mask: TypeAlias = npt.NDArray[np.bool_]
 Excluded: TypeAlias = Callable[[StreamRuns], _Mask]

@@ -49,7 +49,10 @@ class _Groups(NamedTuple):
 def _summed(
     starts_run: _Mask, slot: Rows, kind: Rows, sums: Sequence[Rows]
 ) -> tuple[_Groups, _Mask]:
-    """Sum by run, slot and kind; also return a mask of the sums that begin a run."""
+    """Add up `sums` by run, time slot and kind (the values of ROLLUP_NAMES).
+
+    Also returns a mask of the resulting rollups that are the first of their run.
+    """
     is_first = starts_run.copy()
     is_first[1:] |= slot[1:] != slot[:-1]
     kinds = int(kind.max()) + 1

@@ -203,7 +203,8 @@ class PackSelection:
 
     def split(self, line_bytes_max: int) -> "list[PackSelection]":
         """Split into selections of whole row groups, of about this many line bytes."""
-        # Row groups with short lines may be large because of their metadata.
+        # Give each row group a minimum size, to limit their number per selection: one
+        # with short lines may still be large because of its metadata.
         least = -(-line_bytes_max // PART_ROW_GROUPS_MAX)
         sizes = np.maximum(self.footer.line_bytes[self.row_groups], least)
         if sizes.sum() <= line_bytes_max:

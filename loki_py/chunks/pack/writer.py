@@ -317,7 +317,8 @@ class _CheckedSink:
         """Forward the buffered bytes, with a checksum for each data page.
 
         Headers and dictionaries share their page's checksum, to keep the footer small.
-        If pages are not recognized, readers only fetch more than they need.
+        Pages are recognized by their headers' first bytes. A mistake there is harmless:
+        readers just fetch more than they need.
         """
         ranges: list[bytes] = []
         parts: list[bytes] = []

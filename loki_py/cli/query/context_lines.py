@@ -115,7 +115,8 @@ def _context_of(
     tied = list(_rows(client, selector, instant)) if match.labels else []
     if not tied:
         return match, [match]
-    # The query may have changed the line, or dropped some of the stream's labels.
+    # Take the closest entry, not an equal one: the query may have changed the line, or
+    # dropped some of the stream's labels.
     stored = min(tied, key=lambda r: (r.line != match.line, r.labels != match.labels))
     tied = [row for row in tied if row.labels == stored.labels]
     position = tied.index(stored)

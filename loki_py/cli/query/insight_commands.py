@@ -25,7 +25,10 @@ TEXT_CHARS_MAX = 200
 
 Item = Mapping[str, Any]
 _Rows = Callable[[Item, str], Iterator[str]]
-"""Formats one item of a response as lines; the `str` is "~" for estimated figures."""
+"""Formats one item of a response as lines.
+
+The second argument marks figures: "~" if they are estimated from a sample, else "".
+"""
 
 _ESCAPES = str.maketrans({"\n": r"\n", "\r": r"\r", "\t": r"\t"})
 

@@ -47,7 +47,7 @@ class Replica:
 
 
 def are_few(fragments: Sequence[Fragment]) -> bool:
-    """Return whether assigning the fragments is cheaper than a handover to a thread."""
+    """Return whether assigning these to replicas is cheap enough for the event loop."""
     return sum(len(fragment.streams) for fragment in fragments) <= INLINE_RUNS_MAX
 
 
