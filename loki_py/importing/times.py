@@ -35,7 +35,9 @@ FILE_TIME = "file"
 SAMPLE_ROWS = 1_000
 
 _OFFSET_STEP_S = 900  # zones change their offset only at multiples of 15 minutes
-_STEP_BACK_S = 600  # a larger step back in the repeated hour is the DST change
+# When summer time ends, an hour repeats. If times within that hour jump back by more
+# than this, the clocks were set back; a smaller jump is just a late line.
+_STEP_BACK_S = 600
 _ORDERS = {
     DateOrder.DMY: ("day", "month", "year"),
     DateOrder.MDY: ("month", "day", "year"),
@@ -58,7 +60,7 @@ class TimeReader:
 
     Attributes:
         readings: the formats to try, in order, each on the rows that have no time yet.
-        used: what was assumed about year and zone, for a dry run.
+        used: the assumed year and time zone, as text for the report of a dry run.
     """
 
     readings: Sequence[_TimeCandidate]
@@ -134,7 +136,8 @@ class TimeReader:
                 break
             rows, texts = rows[is_left], texts.filter(is_left)
             if reading is self.readings[0]:
-                # Most unmatched rows are stack traces, so rule them out in one pass.
+                # Most rows that the first format misses are stack traces. One search
+                # for all other formats at once excludes those rows from further tries.
                 is_left = texts.str.contains(
                     _any_of(tuple(self.readings[1:]))
                 ).to_numpy()
@@ -199,7 +202,8 @@ class TimeReader:
             self._last_month = int(month[-1]), int(years[-1])
             return years
         self.used["year"] = "in the year before the file was last changed (--year)"
-        last_day = self.modified_ns // DAY_NS + 1  # a zone may be a day ahead
+        # Add a day, because the file's local date may be ahead of the UTC date.
+        last_day = self.modified_ns // DAY_NS + 1
         last_year = (datetime.fromtimestamp(0, UTC) + timedelta(days=last_day)).year
         years = np.full(len(month), last_year)
         for _ in range(8):  # the last 29th of February may be up to 8 years back
@@ -238,7 +242,7 @@ class TimeReader:
         rows: list[dict[str, Any]] = []
         for text in texts.drop_nulls().unique().to_list():
             try:
-                # A leap year stands in, so that the 29th of February is read.
+                # If the format has no year, use a leap year so that 29 February parses.
                 given = (text, layout) if has_year else (f"2000 {text}", f"%Y {layout}")
                 found = datetime.strptime(*given)  # noqa: DTZ007  # the zone comes later
             except ValueError:
@@ -282,8 +286,9 @@ def _best_format(texts: pl.Series, *, is_field: bool) -> tuple[TimeFormat, str] 
             is_sure = each.is_distinct and pattern == each.at_start and not is_field
             share_min = 0.0 if is_sure else 0.5 if each.is_distinct or is_field else 0.8
             if len(places) > share_min * len(texts):
-                # Match counts are rounded; in a tie, the earlier position wins. Stack
-                # traces may quote times, so matches at the start of a line count twice.
+                # The score is the share of matching strings, rounded to tenths. In a
+                # tie, the pattern that matches further left wins. Stack traces may
+                # quote times, so distinctive formats count twice at a line's start.
                 tenths = min(round(10 * (1 + is_sure) * len(places) / len(texts)), 10)
                 is_later = pattern != each.at_start
                 scored.append(

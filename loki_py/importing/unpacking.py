@@ -66,7 +66,8 @@ def unpacked(chunks: _Chunks, notes: Notes) -> _Chunks:
     names = []
     for _ in range(LAYERS_MAX):
         head = b""
-        # Text that comes slowly through a pipe must not wait for more.
+        # Read enough bytes to detect compression, but stop at a newline, so that a
+        # short line from a slow pipe is not held back.
         for chunk in chunks:
             head += chunk
             if len(head) >= _MAGIC_BYTES or b"\n" in head:

@@ -246,7 +246,10 @@ class ChunkSelection:
     def _clip_to_time(
         self, batch: _ChunkBatch, totals: _Rows, is_inside: _Mask, is_skipped: _Mask
     ) -> _Rows:
-        """Recount the packs that are only partly in the range; mark their series."""
+        """Recompute the totals of packs that are only partly in the time range.
+
+        The series of their selected chunks are set in the mask `self.series`.
+        """
         overlaps = (totals[_THROUGH] >= self._start_ns) & (totals[_FROM] < self._end_ns)
         totals[_CHUNKS] *= overlaps
         for packs in _true_runs(overlaps & ~is_inside):
@@ -261,11 +264,15 @@ class ChunkSelection:
         return totals
 
     def _mark_series(self, batch: _ChunkBatch, is_whole: _Mask) -> None:
-        """Mark the series of packs whose matching chunks are all selected."""
+        """Set in `self.series` the series of the packs in the mask `is_whole`.
+
+        These are the packs whose matching chunks are all selected.
+        """
         if is_whole.all():
             self.series[batch.all_series] = True
             return
-        # Most streams are long-lived, so the first packs usually have all series.
+        # Scan in steps, and stop once every series is set. Most streams are long-lived,
+        # so the first packs usually have all series.
         step = max(2 * len(batch.all_series), _SCANNED_CHUNKS_MIN)
         for packs in _true_runs(is_whole):
             series = batch.series[batch.starts[packs.start] : batch.starts[packs.stop]]

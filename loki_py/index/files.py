@@ -112,7 +112,8 @@ class MergeRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         late_requests: like `requests`, but for delete requests that had already been
             processed before this merge.
         retention, now_ns: entries expired under these rules at `now_ns` were dropped.
-        size_limit: the setting that caused all entries to be dropped, or "".
+        size_limit: the name of the storage size limit for which all entries of the
+            packs were dropped; "" if that was not the reason.
     """
 
     packs: tuple[str, ...] = ()

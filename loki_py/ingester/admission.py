@@ -146,7 +146,8 @@ def admit(
     push = Admission(tenant, batch, table)
     _resolve_streams(push, rules, now_ns=now_ns)
     limits = rules.limits
-    # Loki shards a stream before it hits the rate limit, unless that limit is lower.
+    # Loki splits a busy stream into shards, so that it never hits the per-stream rate
+    # limit. We therefore skip that limit, unless it is below the rate for sharding.
     is_sharded = 0 < limits.shard_streams.busy_rate_bytes <= limits.stream_rate_bytes
     if limits.stream_rate_bytes and not (is_sharded or rules.is_backfill):
         _check_rates(push, limits, now_ns=now_ns)
@@ -288,7 +289,7 @@ def _check_window(push: Admission, window_ns: int) -> None:
     batch_oldest_ns = int(batch.timestamp_ns.min())
     if batch_oldest_ns >= max(batch_newest_ns, int(newest_ns.max())) - window_ns:
         return
-    # Entries of streams that were refused have no ref of their own.
+    # Check only the rows that were kept so far: a refused stream has no valid ref.
     rows = slice(None) if push.keep is None else np.flatnonzero(push.keep)
     floor_ns = np.full(len(batch), NEVER_NS)
     floor_ns[rows] = -window_ns + _newest_before(

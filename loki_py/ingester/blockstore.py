@@ -112,7 +112,8 @@ class BlockStore:
         self.records: dict[str, FlushRecord] = {}
         self.missing: tuple[str, ...] = ()
         self._folder = folder
-        self._generations: dict[str, Sequence[int]] = {}  # of all records, by ulid
+        # The generations of each flush's block files, keyed by the flush's ULID.
+        self._generations: dict[str, Sequence[int]] = {}
         self._unused: dict[int, LocalFile] = {}  # removed from `files`, still on disk
         self._mapped_bytes = 0
 
@@ -218,7 +219,7 @@ class BlockStore:
         return dropped
 
     def next_generation(self) -> int:
-        """Return a generation number that no file has reached, quarantined or not."""
+        """Return a generation number above those of all files, even quarantined."""
         names = (path.name for path in self._folder.glob(f"*{BLOCKS_SUFFIX}*"))
         numbers = [name[:_GENERATION_DIGITS] for name in names]
         return max([0, *self.files, *map(int, filter(str.isdecimal, numbers))]) + 1
@@ -326,8 +327,8 @@ class BlockStore:
     def _delete(self, ulids: Iterable[str]) -> None:
         """Delete the unused files, then the flush records with these ULIDs. Blocking.
 
-        A crash in between leaves a record without its files. That only means that the
-        remaining parts of that flush must not be used.
+        A crash in between leaves a record without its files. That is harmless: at the
+        next start, `settle_records` drops the remaining parts of that flush.
         """
         unused = list(self._unused.values())
         for local in unused:

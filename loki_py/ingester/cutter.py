@@ -203,7 +203,7 @@ class Cutter:
             ) from None
 
     async def _run(self) -> None:
-        """Cut until stopped, and then wait for a thread that is still writing."""
+        """Cut sealed generations until stopped; a cut in progress is completed."""
         while not self._stopping:
             await self._sealed.wait()
             self._sealed.clear()

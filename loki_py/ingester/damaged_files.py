@@ -39,7 +39,8 @@ class DamagedFiles:
         self._quarantine = wal_folder / QUARANTINE_FOLDER
         self._clock = clock
         self._delay_ns = delay_ns
-        self._marked_ns: dict[Path, int] = {}  # monotonic
+        # When each file's delay began, on the monotonic clock.
+        self._marked_ns: dict[Path, int] = {}
         self._lock = threading.Lock()
 
     def __bool__(self) -> bool:
@@ -94,7 +95,9 @@ class DamagedFiles:
                     continue
                 if path.exists():
                     size_bytes = path.stat().st_size
-                    write_durably(path, [])  # not in place: it may be a hard link
+                    # Replace the file instead of truncating it: it may be a hard link,
+                    # and truncating would empty the linked file too.
+                    write_durably(path, [])
                     log.warning(
                         "damaged file emptied",
                         path=str(path),

@@ -30,10 +30,11 @@ log = logger_of("ingester")
 
 @dataclass(slots=True)
 class _Fence:
-    """The progress of one eviction, which repeated calls identify by its token.
+    """The progress of one eviction, across all `evict` calls with the same token.
 
     Attributes:
-        generation: the first generation that began after the token's first call.
+        generation: the first generation that began after the first of these calls. Only
+            the files of earlier generations are evicted.
     """
 
     generation: int

@@ -71,7 +71,8 @@ class FlushScheduler:
         self._metrics = metrics
         self._on_flushed = on_flushed
         self._one_at_a_time = asyncio.Lock()
-        self._waiting_ns: dict[str, int] = {}  # monotonic, by tenant
+        # By tenant: since when its unflushed files have waited, on the monotonic clock.
+        self._waiting_ns: dict[str, int] = {}
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -133,7 +134,7 @@ class FlushScheduler:
             return FlushReason.FULL
         if now_ns - self._state.appended_ns[tenant] > config.chunk_idle_ns:
             return FlushReason.IDLE
-        # The monotonic clock counts too, in case the wall clock was set back.
+        # Measure the age on both clocks, in case the wall clock was set back.
         monotonic_ns = self._clock.monotonic_ns()
         age_ns = max(
             now_ns - min(local.created_ns for local in files),

@@ -253,8 +253,9 @@ class _BlockMerge:
 def pack_bytes_max(free_bytes: int) -> int:
     """Return how many uncompressed bytes a pack may hold, given the free disk space.
 
-    Half of the free space is safe even if the lines do not compress. So a disk that
-    filled up during an outage of the object store can still be flushed.
+    A pack is written to the local disk first. Limited to half of the free space, it
+    fits there even if its lines do not compress. So a disk that filled up during an
+    outage of the object store can still be flushed.
     """
     if free_bytes < FREE_BYTES_MIN:
         return PACK_BYTES_MIN

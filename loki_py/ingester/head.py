@@ -20,7 +20,8 @@ from loki_py.model.runs import run_starts
 SECTION_BYTES = 2 << 20
 """The size at which a head section is closed.
 
-A dashboard refresh rereads only the open section.
+Query results for closed sections are cached, so a dashboard refresh rereads only the
+open section.
 """
 
 LONG_BYTES = 512 << 10

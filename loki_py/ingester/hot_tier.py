@@ -54,9 +54,10 @@ class HotTier:
         self._config = config
         self._clock = clock
         self._index_lag_ns = index_lag_ns
-        self._seen_ns: dict[str, int] = {}  # monotonic, by the ulid of the flush
-        self._replaced: set[str] = set()  # ulids
-        self._evicted: set[int] = set()  # generations
+        # When each flush entered the hot tier, on the monotonic clock; keyed by ULID.
+        self._seen_ns: dict[str, int] = {}
+        self._replaced: set[str] = set()  # ULIDs of flushes whose packs were replaced
+        self._evicted: set[int] = set()  # generations of the files to evict
         self._deleting = asyncio.Lock()
 
     def size_bytes(self) -> int:

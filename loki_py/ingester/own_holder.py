@@ -73,7 +73,7 @@ class OwnHolder:
         self._holding: Holding | None = None
         self._doubts = self._doubts_flushed = 0
         self._is_released = False
-        self._refresh_ns = 0  # monotonic
+        self._refresh_ns = 0  # when the next refresh is due, on the monotonic clock
         self._writing = asyncio.Lock()
 
     @property
@@ -198,7 +198,9 @@ class OwnHolder:
     async def _release(self) -> None:
         async with self._writing:
             if self._holding is None and self._lifecycler.is_registered:
-                await self._write(self._first_key)  # the key may be for another disk
+                # The stored key may belong to a previous disk. Claim it first, so that
+                # the loss of that disk is recorded for repair.
+                await self._write(self._first_key)
             self._is_released = True
             await self._ring.writes.release(self._lifecycler.desc)
 
@@ -226,7 +228,8 @@ class OwnHolder:
         if former is not None and cause is None:
             self._doubts += former.holding is None
             before = former.holding or Holding(self._configured, former.registered_ns)
-            # Replicas that were in different zones may now share a zone.
+            # If our zone has changed, we may now share it with another replica, so the
+            # stored entries no longer count as spread across zones.
             is_in_zone = self._configured.zone_aware and former.zone == own.zone
             now = Placement(self._configured.replication_factor, is_in_zone)
             holding = Holding(before.placement.weakest(now), before.since_ns, serial)

@@ -166,7 +166,8 @@ class DigestCache:
         rows = len(head)
         cached = self._cached.get(key)
         if cached is not None and cached[0] > rows:
-            # A later query has already cached digests with more rows than we need.
+            # The cached digests come from a newer snapshot and include rows that ours
+            # lacks, so they cannot be used.
             return added([range_digests_of(batch) for batch in _after(head, 0)])
         counted, digests = cached or (0, added([]))
         if counted == rows:

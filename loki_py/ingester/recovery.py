@@ -21,9 +21,10 @@ from loki_py.ingester.wal.segment_file import delete_covered, is_covered
 from loki_py.model.batch import EntryBatch
 
 UNCUT_HEADS_MAX = 2
-"""Replay splits a WAL segment across generations at this multiple of the head limit.
+"""The multiple of `head_bytes_max` at which replay seals a generation mid-segment.
 
-A segment that large was written with different settings.
+Normally replay seals only between WAL segments. A segment large enough to reach this
+limit was written with different settings.
 """
 
 _UNKNOWN = np.iinfo(np.uint32).max

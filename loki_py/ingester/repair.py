@@ -64,7 +64,9 @@ class Repairer(TaskService):
             return
         markers = {name: each for name, each in keys.items() if each.repair}
         if any(repairs.signed(each, (), keys) != each for each in markers.values()):
-            await self.ring.writes.sign(markers, ())  # some holder has left meanwhile
+            # A marker waits for a holder that has left. Signing with no signers updates
+            # the marker, so that it stops waiting for that holder.
+            await self.ring.writes.sign(markers, ())
         waiting = {n for m in markers.values() for n in repairs.waiting_for(m, keys)}
         doubts = holder.doubts if holder and holder.needs_flush else None
         if doubts is None and not self._instances_to_sign_for(waiting):

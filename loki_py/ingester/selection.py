@@ -89,7 +89,10 @@ class HeadFragment(Fragment):
     def read_timestamps(
         self, columns: Columns, stats: ReadStats
     ) -> Sequence[TimeRuns] | None:
-        """Return each wanted row as its own run; sorting them would cost more."""
+        """Return the timestamps of the wanted rows, as runs of one row each.
+
+        Sorting the rows by stream would give longer runs, but cost more than it saves.
+        """
         batches = (projected(batch, columns) for batch in self.section.batches)
         if any(batch.metadata or batch.metadata_rest is not None for batch in batches):
             return None

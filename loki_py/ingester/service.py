@@ -284,8 +284,8 @@ class Ingester:
     async def _release_streams(self, tenant: str) -> None:
         """Flush a tenant and drop it from the hot tier, so that idle streams are freed.
 
-        The flush is skipped if few streams are unflushed, as on a retry that only waits
-        for the hot tier.
+        The flush is skipped if few streams are unflushed. That is so on a retry, when
+        an earlier call has flushed but the hot tier has not dropped the files yet.
         """
         unflushed = [head.refs() for _, head in self._state.heads_of(tenant)]
         unflushed += [f.parts[tenant].refs for f in self._blocks.unflushed(tenant)]

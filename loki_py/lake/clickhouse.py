@@ -64,11 +64,12 @@ PARTITION BY (Tenant, Day)
 ORDER BY (ServiceName, TimestampTime, Timestamp)
 """
 
-# All rows of a MergeTree part share their day and digest, so only its first is read.
+# All rows of a MergeTree part have the same day and digest, so this query reads only
+# the first row of each part.
 _DIGESTS = f"""
 SELECT toString(Day), groupUniqArray(Digest) FROM {TABLE}
 WHERE Tenant = %(tenant)s AND _part_offset = 0 GROUP BY Day
-"""  # noqa: S608  # a constant
+"""  # noqa: S608  # only the constant TABLE is interpolated
 
 _NO = frozenset({"false", "0", "no", "off"})
 _PARTITION = "PARTITION (%(tenant)s, %(day)s)"

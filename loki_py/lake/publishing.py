@@ -35,8 +35,10 @@ class Published(NamedTuple):
     """The current snapshot of a tenant.
 
     Attributes:
-        outdated: the packs that must be rewritten to enter the table.
-        is_final: whether the same index would give the same table again.
+        outdated: the packs that the table omits until they are rewritten in a newer
+            format.
+        is_final: False if a pack could not be read, so that a retry with the same index
+            may give a different table.
     """
 
     name: str
@@ -114,7 +116,8 @@ class Publisher:
         flushed_ns -= flushed_ns % HOUR_NS
         inputs = digest_of([inputs_of(live), str(flushed_ns), *catalog.damaged])
         known, last = self._published.get(tenant, ("", None))
-        # Another compactor may have published an older state since our last snapshot.
+        # Check that our last snapshot is still the current one: another compactor may
+        # have published an older state of the table since.
         is_current = last and committed(snapshots)[-1:] == [last.name]
         if not (last and is_current and last.is_final and known == inputs):
             last = self.jobs.run(

@@ -93,7 +93,8 @@ def connect(
     if folder == location:
         database.register_filesystem(_Packs(store, table))
         folder = f"{_PROTOCOL}://"
-    # A column name's meaning varies between packs, so each layout is read separately.
+    # The same column name may hold different metadata in different packs, so the packs
+    # of each `PackLayout` get their own SELECT.
     paths: dict[str, list[str]] = {}
     for day in table.days.values():
         selected = [_columns_of(table, layout) for layout in day.layouts]

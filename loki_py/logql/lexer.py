@@ -59,8 +59,8 @@ class Token:
         kind: the token's type, spelled as in error messages.
         value: text of an IDENTIFIER, STRING, NUMBER or FLAG; ns of a DURATION
             or RANGE; bytes of a BYTES; "" otherwise.
-        line, column: where error messages place it; line 0 where the token was
-            completed by looking ahead.
+        line, column: the position that error messages report. The line is 0 if the
+            lexer had to look ahead to recognize the token, as for `!=`.
     """
 
     kind: str

@@ -11,15 +11,15 @@ _PROGRAM_BYTES_MAX = 4 << 20
 
 _EXPENSIVE_PROGRAM_BYTES_MAX = 16 << 10
 _EXPENSIVE_CHARS_MAX = 1_000
-"""The maximum length of a too costly expression that is still compiled.
+"""An expression above WEIGHT_MAX is still compiled if it is at most this long.
 
 It is compiled only to get RE2's error message, which takes up to 15 ms.
 """
 
 _TOO_LARGE = "expression too large"
 
-# Maps RE2's C++ error messages to Go's. The part of the pattern that they quote differs
-# in only one case.
+# Maps RE2's C++ error messages to Go's. Both quote the same part of the pattern, except
+# for a lookbehind; `_message` handles that case.
 _GO_REASONS = {
     "missing )": "missing closing )",
     "missing ]": "missing closing ]",

@@ -33,7 +33,10 @@ _TOKEN = re.compile(
 )
 _ONCE_OR_MORE = re.compile(r"\+|\{0*[1-9]")
 _FOLDED = re.compile(r"[ksKS]|[^\x00-\x7f]")
-"""Letters with non-ASCII case folding."""
+"""Characters that may match a non-ASCII character when case is ignored.
+
+Besides non-ASCII characters, these are `k` (the Kelvin sign) and `s` (the long s).
+"""
 
 
 def required_strings(stage: ast.LineFilter) -> list[Clause]:
@@ -144,7 +147,7 @@ def _joined(alternatives: Sequence[list[Clause]]) -> list[Clause]:
 
 
 def _without_folded(clauses: Iterable[Clause]) -> list[Clause]:
-    """Return the longest substrings that have no letter with non-ASCII case folding."""
+    """Shorten each string to its longest substring without a `_FOLDED` character."""
     return [
         tuple(max(_FOLDED.split(text), key=len) for text in strings)
         for strings in clauses

@@ -366,7 +366,8 @@ class Log:
         """
         with self._changed:
             refs = sorted(self._released)
-            # The writer thread may not have created the files of these segments yet.
+            # Segments with unwritten appends stay marked for the next call, because the
+            # writer thread may not have created their files yet.
             pending = {item.header.number for item in (*self._in_flight, *self._queue)}
         delete_covered(self._folder, refs)
         with self._changed:

@@ -110,7 +110,10 @@ def _top_of(table: StepTable, node: ast.VectorAggregation) -> StepTable:
 def _lowest_ranks(
     cell: Ints, fields: Fields, *, k: int, bound: int
 ) -> tuple[Ints, Fields]:
-    """Keep the k lowest ranks of each cell; all ranks are below `bound`."""
+    """Keep the k best-ranked points of each cell (one group at one step).
+
+    `fields[0]` is each point's rank by value: 0 is the best, and all are below `bound`.
+    """
     cell, rank = np.divmod(np.sort(cell * bound + fields[0].astype(np.int64)), bound)
     keep = np.ones(len(cell), np.bool_)
     keep[k:] = cell[k:] != cell[: max(len(cell) - k, 0)]

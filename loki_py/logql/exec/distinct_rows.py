@@ -45,7 +45,9 @@ class DistinctRows:
             codes = [(rows, len(rows))]
         first, group = combined(codes, len(batch))
         np.minimum.at(first, group, rows)
-        order = first.argsort()  # so that the first error is that of the first row
+        # Order the groups by their first row, so that a pipeline reports the same first
+        # error as it would for the ungrouped rows.
+        order = first.argsort()
         some, group = batch.take(first[order]), order.argsort()[group]
         plain = {n: c.cast(pa.large_string()) for n, c in (some.fields or {}).items()}
         return cls(replace(some, fields=plain), group)

@@ -184,7 +184,10 @@ class Frame:
             bounds.check_labels(self.count_labels(), lines=len(self))
 
     def count_labels(self) -> int:
-        """Return the size of parsed labels in bytes; only an upper bound if small."""
+        """Return the size of the parsed labels in bytes.
+
+        Up to _RECOUNT_BYTES_MIN, the upper bound `labels_bytes` is returned instead.
+        """
         if self.labels_bytes > _RECOUNT_BYTES_MIN:
             sizes = (values.str.len_bytes().sum() for values in self.columns.values())
             sparse_bytes = sum(cells.size_bytes for cells in self.sparse)
@@ -276,7 +279,7 @@ _EMPTY, _FALSE = pl.Series([""]), pl.Series([False])
 def present_in(values: pl.Series) -> Mask:
     if not values.null_count():
         return np.ones(len(values), np.bool_)
-    # Six times as fast as `is_not_null`, which plans a query.
+    # Six times as fast as Polars' `is_not_null`, which builds a query plan per call.
     return ~null_mask_of(values.to_arrow(compat_level=pl.CompatLevel.newest()))
 
 

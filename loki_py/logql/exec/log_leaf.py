@@ -93,7 +93,8 @@ class LogEvaluator:
         self._filtering = filtering(query.stages)
         _, stages = split_line_filters(query.stages)
         hints = hints_of(query.stages, grouping=None)
-        # Without stages, the result takes its lines from the batches.
+        # If no stages remain, the pipeline needs no lines: the result then takes them
+        # directly from the batches.
         self._whole = Pipeline(
             stages, Wants(labels=None, line=bool(stages), hints=hints)
         )
@@ -192,7 +193,8 @@ class LogEvaluator:
     def finish(self) -> Streams:
         if self._held_rows > self.limit:
             self._trim_to_limit()
-        # Arrival order breaks timestamp ties, and the newest fragment was read first.
+        # Arrival order breaks timestamp ties. A backward query read the newest fragment
+        # first, so its batches are reversed to restore that order.
         held = self._held if self._forward else self._held[::-1]
         if not held:
             none = _NO_ROWS.timestamp_ns
@@ -369,7 +371,8 @@ def with_used_streams(batch: EntryBatch) -> EntryBatch:
 
 def _filtering_stages(stages: Sequence[ast.Stage]) -> Sequence[ast.Stage]:
     """Return the leading stages that decide which lines survive."""
-    # A parser applies label filters, at any position, to the labels it extracts.
+    # A parser tests the labels that it extracts against the query's label filters,
+    # wherever those are in the pipeline. With such a filter, parsers drop rows too.
     parsers_filter = any(isinstance(s, ast.LabelFilterStage) for s in stages)
     places = [
         place

@@ -118,9 +118,12 @@ class _Samples(NamedTuple):
     """The pipeline's output for one batch.
 
     Attributes:
-        block, ranks: the samples with their timestamps; see `Summary.block_of`.
+        block: the samples with their timestamps; see `Summary.block_of`.
+        ranks: each sample's stream hash, which orders samples with equal timestamps;
+            meaningful only if `Summary.ranks` is set.
         rows, matched: the row of each sample, and the rows that survived the pipeline.
-        budgeted_bytes: the size of the label sets if a template set a label, else 0.
+        budgeted_bytes: the bytes to charge to the budget for template output: the size
+            of the label sets if a template set a label, else 0.
         failure, failed_row: the error of the first sample that has one, and its row.
     """
 

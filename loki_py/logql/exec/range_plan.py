@@ -193,7 +193,8 @@ def _pipeline(aggregation: ast.RangeAggregation, also: frozenset[str]) -> Pipeli
     names = None
     if grouping is not None and not grouping.without:
         names = frozenset(grouping.labels)
-    # Hints affect what parsers extract, so they must be based on Loki's grouping.
+    # Hints affect what parsers extract. To match Loki, they are computed before `names`
+    # is narrowed to the labels that a `ProjectedRange` shows.
     hints = hints_of(stages, grouping=names, also=also)
     if isinstance(aggregation, ProjectedRange) and aggregation.merges:
         shown = aggregation.shown
@@ -216,7 +217,8 @@ def scan_of(
         start_ns=windows.start_ns,
         end_ns=windows.end_ns,
         columns=evaluator.columns,
-        # If timestamps are equal, the sample that is added last counts as later.
+        # Of samples with equal timestamps, the one added last counts as later. So
+        # functions that depend on that order must scan the oldest fragments first.
         newest_first=not evaluator.is_ordered,
         prefilter=prefilter_of(query.stages),
         fields=evaluator.fields,

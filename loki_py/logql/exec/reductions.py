@@ -22,8 +22,8 @@ class Reduction:
     """An associative summary of samples.
 
     Attributes:
-        begin: maps (values, timestamps, ranks among samples of equal time) to the
-            states of single samples.
+        begin: maps (values, timestamps, ranks) to the states of single samples. A rank
+            is a number that orders samples with equal timestamps.
         fold: maps (group of each state, number of groups, states in time order) to
             the state of each group.
         combine: merges earlier and later states, element by element.
@@ -95,7 +95,7 @@ SUM = Reduction(lambda values, _, __: (_ones(values), values), _sums, _added)
 
 
 def _extreme(ufunc: np.ufunc) -> Reduction:
-    """Return the reduction by np.fmin or np.fmax; NaN is ignored next to a number."""
+    """Return the reduction by np.fmin or np.fmax; NaN only if all values are NaN."""
 
     def fold(group: Ints, count: int, fields: Fields) -> Fields:
         best = np.full(count, np.nan)

@@ -26,9 +26,10 @@ from loki_py.logql.stages.label_cells import Cells
 from loki_py.model.results import Labels
 
 _ROWS_PER_GROUP = 16
-"""The minimum rows per stream group for using the stream table's cached groups.
+"""The rows per group that a frame needs on average to use `StreamTable.groups`.
 
-The cached groups may include label sets that no row has.
+That method returns the cached groups of all streams, even groups that no row is in, so
+it is wasteful for a frame with few rows.
 """
 
 _DENSE_NAMES_MAX = 4

@@ -75,7 +75,11 @@ def hash_field(hashes: Hashes) -> Floats:
 
 
 class WindowRuns(NamedTuple):
-    """Runs of steps whose windows hold the same samples or states [lows, highs)."""
+    """Runs of consecutive steps whose windows hold the same samples or states.
+
+    Each array has one element per run. A run has `length` steps from `start` on, and
+    its samples or states are those at the positions [lows, highs).
+    """
 
     series: Ints
     start: Ints

@@ -15,9 +15,10 @@ _CELL_NUMBERS = 3
 """The number of integers that the kernel outputs per cell: series, bucket, count."""
 
 _COPIED_PER_RUN_MAX = 16
-"""The maximum number of per-stream table elements copied to the kernel, per run.
+"""Limits the size of the lookup arrays that map a run's stream to its series.
 
-If the tables are larger, each run's series is looked up before the call instead.
+The arrays are copied to the kernel only if they have at most this many elements per
+run. Otherwise each run's series is looked up before the kernel is called.
 """
 
 

@@ -14,7 +14,10 @@ _EXPANDED_MAX = 1_000_000
 """The maximum samples sorted at once; a sample counts once for each of its windows."""
 
 _OVERLAP_MAX = 16
-"""The maximum average number of windows per sample for sorting each window alone."""
+"""Each window is sorted separately if a sample is in at most this many, on average.
+
+If windows overlap more, `_quantiles_by_rank` is used, which sorts all samples once.
+"""
 
 _EXTRAPOLATION = 1.1
 """The maximum distance for extrapolating to a window's edge, in mean sample gaps."""
@@ -46,7 +49,7 @@ def quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Float
 def _quantiles_by_sorting(
     quantile: float, values: Floats, lows: Ints, counts: Ints
 ) -> Floats:
-    """Return the quantiles of windows of similar size, sorted as rows of a table."""
+    """Return the quantiles of similarly sized windows, sorting each as a matrix row."""
     columns, rows = np.arange(counts.max()), np.arange(len(lows))
     table = values.take(lows[:, None] + columns, mode="clip")
     table[columns >= counts[:, None]] = np.inf
@@ -76,6 +79,7 @@ def _quantiles_by_rank(
 def _chosen(rank: Ints, lows: Ints, highs: Ints, places: Ints) -> Ints:
     """Return the k-th smallest rank of each run, where `places` has each run's k.
 
+    A rank is a sample's position in sorted order; a run is `rank[low:high]`.
     This is a wavelet matrix: ranks are partitioned by one bit at a time, highest
     first, for all runs at once. It takes O((samples + runs) log samples).
     """
@@ -94,14 +98,17 @@ def _chosen(rank: Ints, lows: Ints, highs: Ints, places: Ints) -> Ints:
 
 
 def _places(quantile: float, counts: Ints) -> tuple[Ints, Ints, Floats]:
-    """Return the ranks just below and above a quantile, and the upper rank's weight."""
+    """Return the positions in sorted order just below and above a quantile.
+
+    The third result is the weight of the upper value when interpolating between them.
+    """
     rank = quantile * (counts - 1)
     lower = np.floor(rank).astype(np.int64)
     return lower, np.minimum(lower + 1, counts - 1), rank - lower
 
 
 def _between(below: Floats, above: Floats, weight: Floats) -> Floats:
-    with np.errstate(invalid="ignore"):  # an infinity with weight 0
+    with np.errstate(invalid="ignore"):  # Inf times a weight of 0 would warn
         result: Floats = below * (1 - weight) + above * weight
     return result
 

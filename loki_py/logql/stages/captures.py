@@ -26,7 +26,7 @@ def regexp(stage: ast.RegexpParser, wants: Wants) -> Apply:
     names = [name for name in groups if is_wanted_stem(name, wants)]
 
     def apply(frame: Frame) -> None:
-        # Matching is much cheaper than capturing.
+        # Find the matching lines first, because that is much cheaper than capturing.
         matched = search.found_in(frame.lines)
         lines = frame.lines.filter(pl.Series(matched))
         columns = search.groups_of(lines, names)

@@ -48,7 +48,10 @@ Longer durations need more digits than a float has, and use the exact parser.
 """
 
 _RELATIVE_TOLERANCE = 1e-15
-"""The relative error up to which a product is rounded to the nearest integer."""
+"""The relative error that float arithmetic may leave in a duration (number * unit).
+
+A duration this close to a whole nanosecond is rounded to it; others are rounded down.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -264,7 +264,8 @@ class _LineSlice(NamedTuple):
         if not len(size):
             return cls(views, [])
         end = start + size
-        # The difference is unsigned, so it is also large where lines go backwards.
+        # If a line starts before the previous one ends, the unsigned difference wraps
+        # around to a large gap, so a new byte range begins there too.
         breaks = (start[1:] - end[:-1] > _GAP_BYTES_MAX) | (buffer[1:] != buffer[:-1])
         edges = np.flatnonzero(np.concatenate([[True], breaks, [True]]))
         if len(edges) > 2 + len(size) // _RANGE_ROWS_MIN:
@@ -330,7 +331,8 @@ class _FieldCollector:
         self._names = "".join(f"{name}\0" for name in names).encode()
         self._names_count = len(names)
         self._names_max = _NAMES_FIRST
-        # Only `json_paths` can output the same bytes of a line in several values.
+        # How often a line's bytes may occur in the output, for sizing its buffer. Only
+        # `json_paths` can output the same bytes in several values.
         self._copies = len(names) if kernel == "json_paths" else 1
         self._rows = 0
         self._columns: list[list[npt.NDArray[Any]]] = []
