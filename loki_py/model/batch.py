@@ -24,7 +24,7 @@ LEVEL_NAMES = ("detected_level", "level")
 """The metadata names of the log level; they are the first to get their own columns."""
 
 VIEW_BYTES = 16
-"""The size of a string view, which points to a line that is read in place."""
+"""The size of an Arrow string view, which points to a line instead of copying it."""
 
 REST_TYPE = pa.map_(pa.large_string(), pa.large_string())
 
@@ -47,8 +47,8 @@ class EntryBatch:
         streams: the label sets that the rows refer to; rows need not cover all.
         stream: uint32[n], the position of each row's stream in `streams`.
         timestamp_ns: int64[n].
-        line: large_string[n], or string_view[n] if lines were requested in place;
-            None if lines were not loaded.
+        line: large_string[n], or string_view[n] if the scan allows zero-copy views of
+            the stored lines; None if lines were not loaded.
         metadata: maps up to METADATA_COLUMNS_MAX names to nullable large_string[n].
             Null means that the entry lacks the name. So does "", which entries written
             by earlier versions may have.

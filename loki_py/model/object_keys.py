@@ -60,7 +60,7 @@ def index_key(tenant: str, *, now_ns: int, ulid: str, writer: str) -> str:
 
 
 def pattern_key(tenant: str, *, about_ns: int, ulid: str, writer: str) -> str:
-    """Return the key of an object with patterns of the day of `about_ns`."""
+    """Return the key for an object of log patterns, under the day of `about_ns`."""
     return ObjectKey(tenant, "patterns", day_of(about_ns), ulid, writer).text
 
 

@@ -1,7 +1,7 @@
 """Query results: the engine's output, before it is encoded or merged.
 
-Rows and points stay columns; labels are few and are plain tuples. A result's
-labels may hold empty values: a parser stage can set a label to "".
+Log rows and metric points are stored as columns. Label sets are few, so they are plain
+tuples. A result's labels may hold empty values: a parser can set a label to "".
 """
 
 from collections.abc import Sequence

@@ -20,7 +20,8 @@ class Rollups:
 
     Attributes:
         stream: position in the scan's streams.
-        min_ns: a timestamp that is in the same query bucket as all the group's entries.
+        min_ns: a timestamp that falls into the same time bucket of the query as all the
+            group's entries.
         kind: the group's combination of metadata values, as a row index into `kinds`.
         kinds: a table of the combinations that occur, with a column per metadata name.
         entries, line_bytes, metadata_bytes: the sums.

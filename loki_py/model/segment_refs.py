@@ -6,9 +6,9 @@ from typing import NamedTuple
 class SegmentRef(NamedTuple):
     """The first `size_bytes` bytes of one segment.
 
-    Numbers are reused after files are lost, so the random seed in the segment's
-    header is part of its identity. The size matters because a backup can hold only the
-    beginning of a segment.
+    Segment numbers are reused after files are lost, so the random seed in the segment's
+    header is part of its identity. The size matters because a backup may have captured
+    just the beginning of a segment.
 
     Attributes:
         crc: set only for a damaged segment: the checksum of all its bytes, to tell it

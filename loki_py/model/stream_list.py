@@ -18,7 +18,8 @@ import pyarrow.compute as pc
 from loki_py.model.labels import LabelSet
 
 LISTED_MIN = 10_000
-"""With at least this many streams, sources return a `StreamList` without dicts."""
+"""With at least this many streams, the index and ingesters return a `StreamList`, which
+provides label columns without building a dict for each stream."""
 
 SEARCHED_MIN = 256
 """With at least this many streams, a regex extracts a label from the label texts.
@@ -106,7 +107,7 @@ class _ListOfObjects(StreamList):
                 column = _from_texts(self._streams, name)
             elif name in self.names:
                 column = _from_dicts(self._streams, name)
-            else:  # parsers look up every field of their lines
+            else:  # a frequent case: parsers look up each field name as a stream label
                 column = LabelColumn(np.full(len(self), MISSING), _NO_VALUES)
             # Two threads may race here, harmlessly: their columns are equal.
             self._coded[name] = column

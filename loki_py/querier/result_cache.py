@@ -130,7 +130,8 @@ class LeafResults:
         now_s: when the query started.
         shift: the offset from this query's bucket numbers to the cached bucket numbers;
             0 if samples have timestamps instead of buckets.
-        inside: the half-open range of buckets, or timestamps, that the windows cover.
+        inside: the half-open range of buckets, or timestamps, that the query's range
+            aggregation reads.
     """
 
     near: Cache
@@ -142,7 +143,8 @@ class LeafResults:
     inside: tuple[int, int]
 
     def key_of(self, fragment_key: str) -> bytes:
-        # Results expire at different times, so few fragments are read again at once.
+        # The key changes every RESULT_AGE_S_MAX, which expires the result. The checksum
+        # staggers these changes, so that few fragments are read again at once.
         age = (self.now_s + crc32(fragment_key.encode())) // RESULT_AGE_S_MAX
         return cache_key(object_key=fragment_key, what=f"{age} {self.plan}")
 

@@ -76,7 +76,8 @@ class Repair(msgspec.Struct, frozen=True):
     Attributes:
         cause: why the entries are lost; a key of `repairs.CAUSES`, used in messages.
         waiting: the holders that have yet to flush what they had at `began_ns`.
-        lost_with: if not empty, the lost holders that together may have been a quorum.
+        lost_with: the lost holders that together may have had all copies of an
+            acknowledged entry; empty if there is no such risk.
     """
 
     cause: str

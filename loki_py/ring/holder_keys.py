@@ -1,8 +1,9 @@
 """Change the holder keys and repair markers of a ring, each time in one transaction.
 
 A change is computed from freshly read keys, and is written only if the keys that it
-touches are unchanged. A new marker also writes the epoch key, so that if two disks are
-lost at once, the second marker takes the first into account.
+touches are unchanged. Every new marker also writes one shared key, the epoch key. So if
+two disks are lost at once, the second change conflicts, and its retry takes the first
+marker into account.
 """
 
 from collections.abc import Callable, Collection, Mapping

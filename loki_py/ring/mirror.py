@@ -3,8 +3,9 @@
 Trouble in the store must not look like the death of instances:
 
 - Ages are measured in *contact time*, which advances only when a heartbeat arrives. So
-  it pauses while the store is unreachable or rejects writes. A long silence counts only
-  in part, because delayed heartbeats may still arrive.
+  it pauses while the store is unreachable or rejects writes. A gap between two
+  heartbeats adds at most half the heartbeat timeout, because delayed heartbeats may
+  still arrive.
 - Instances whose entries vanish during or right after an outage get time to register
   again, because the outage alone may have ended their leases. A paused etcd leader that
   resumes can also end leases. So in a ring whose instances announce that they are
@@ -207,7 +208,7 @@ class RingMirror:
         self.away()
         self._pass_time(has_heartbeat=False)
         self._revisions, self.refused = {}, {}
-        # An instance writes its leased entry again by itself.
+        # Leased entries need no correction: each instance rewrites its own.
         self._outdated = set() if self._settings.is_leased else set(self._instances)
         for name, entry in found.items():
             stored, known = self._decoded(name, entry), self._instances.get(name)
@@ -221,9 +222,10 @@ class RingMirror:
     def _is_current(self, stored: InstanceDesc, known: InstanceDesc | None) -> bool:
         if known is not None:
             return stored.heartbeat_ns >= known.heartbeat_ns
-        # An unknown key written before our last contact had been deleted by then. Clock
-        # skew is harmless here: a live instance rewrites its keys, and a repair marker
-        # is always kept, since repeating a repair does no harm.
+        # If a key is older than our last contact with the store and we do not know it,
+        # it was deleted, and the rollback brought it back. Clock skew is harmless in
+        # this comparison: a live instance rewrites its keys, and a repair marker is
+        # always kept, since repeating a repair does no harm.
         return stored.heartbeat_ns > self.heard_ns or stored.repair is not None
 
     def _decoded(self, name: str, entry: KvEntry) -> InstanceDesc | None:

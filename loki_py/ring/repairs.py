@@ -37,7 +37,10 @@ def holders_in(keys: Keys) -> dict[str, InstanceDesc]:
 
 
 def waiting_for(marker: InstanceDesc, holders: Collection[str]) -> tuple[str, ...]:
-    """Return the holders yet to sign; a holder without a key has flushed everything."""
+    """Return the holders that have yet to flush and sign the marker.
+
+    Those not in `holders` are left out: they have no key, so they have flushed.
+    """
     assert marker.repair is not None
     return tuple(name for name in marker.repair.waiting if name in holders)
 
@@ -79,7 +82,8 @@ def marker_of(
 ) -> InstanceDesc:
     """Return the marker that takes the place of a holder's key."""
     name = lost.instance_id
-    # Earlier losses count if they relied on copies that this holder had not flushed.
+    # Combine this loss with earlier ones whose repairs still wait for this holder to
+    # flush: it may have had the remaining copies of their entries.
     earlier = [m for m in keys.values() if m.repair and name in m.repair.waiting]
     together = [lost, *earlier]
     lost_with: tuple[str, ...] = ()

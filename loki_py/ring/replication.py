@@ -101,7 +101,8 @@ def read_set(
 def _serves_entries_of(instance: InstanceDesc, holder: InstanceDesc | None) -> bool:
     """Whether a process serves the entries that its holder key represents."""
     if holder is not None and (holder.disk_id or instance.disk_id):
-        # A process writes its holder key after checking its disk, and before joining.
+        # A process rewrites the holder key after checking its disk, and before joining.
+        # So equal start times show that this process has checked its disk.
         return holder.started_ns == instance.started_ns
     return instance.state is not InstanceState.PENDING
 

@@ -53,8 +53,8 @@ class Views:
     def is_outdated(self, stamp: str, *, now_ns: int) -> bool:
         """Return whether a stamp lacks a change that we have known for LAG_NS_MAX.
 
-        No lag is allowed behind the first view that we loaded, because the changes in
-        that view may be of any age.
+        A stamp older than the first version of the keys that we loaded is outdated at
+        once, because the changes in that version may be of any age.
         """
         views = self._views
         while len(views) > 1 and views[1].seen_ns <= now_ns - LAG_NS_MAX:

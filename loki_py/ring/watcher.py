@@ -84,7 +84,7 @@ class RingWatcher(TaskService):
 
     @property
     def is_settling(self) -> bool:
-        """Whether our only state comes from a store that has just recovered."""
+        """Whether we started in a store outage that ended less than SETTLE_NS ago."""
         settled_ns = self._settled_ns
         return settled_ns is not None and self._clock.monotonic_ns() < settled_ns
 

@@ -1,6 +1,8 @@
 """Persists the alerts of groups in the object store, so that they survive restarts.
 
-    <tenant>/alerts/<namespace>/<group>/<ulid>.json     as in `store`; the newest wins
+    <tenant>/alerts/<namespace>/<group>/<ulid>.json     the newest object wins
+
+The layout is that of the rule groups in `ruler.store`.
 
 Blocking; called on worker threads. If two rulers evaluate a group at the same time,
 each writes its own object. Either object is valid, because each holds the state after a

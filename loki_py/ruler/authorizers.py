@@ -139,7 +139,7 @@ class OAuth2:
         return True
 
     def _fetch(self) -> bytes:
-        """Request a token with basic auth; if rejected, put the secret in the form."""
+        """Request a token with basic auth; if refused, send the secret in the body."""
         config, (target, secret) = self._config, self._target_of()
         form = {"grant_type": "client_credentials", **config.endpoint_params}
         if config.scopes:

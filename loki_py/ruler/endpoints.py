@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
 from typing import Any, Protocol
 from urllib.parse import urljoin
-from urllib.request import (  # type: ignore[attr-defined]  # the stubs lack one
+from urllib.request import (  # type: ignore[attr-defined]  # a name has no stub
     getproxies_environment,
     proxy_bypass_environment,
 )

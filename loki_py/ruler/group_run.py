@@ -108,7 +108,8 @@ class GroupRun:
         self.evaluated_ns = self.duration_ns = self.samples_count = 0
         self.clock, self._config = evaluator.clock, evaluator.config
         self._evaluator = evaluator
-        self._former_series: frozenset[Labels] = frozenset()  # before a group edit
+        # The series that the group recorded before its rules were edited.
+        self._former_series: frozenset[Labels] = frozenset()
 
     @property
     def interval_ns(self) -> int:

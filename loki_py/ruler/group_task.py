@@ -62,7 +62,8 @@ class GroupTask:
         self._store, self._slots, self._metrics = store, slots, metrics
         self._clock = run.clock
         self._marks = partial(run.marks, with_health=has_peers)
-        # The last stored `GroupRun.marks` and their time; None as marks forces a write.
+        # The value of `GroupRun.marks` when the alerts were last stored, and that time.
+        # None in place of the value forces the next write.
         self._stored: tuple[object, int] = frozenset(), 0
         self._store_failed = False
         self._label = run.tenant, ";".join(run.named.place)

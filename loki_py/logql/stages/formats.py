@@ -57,8 +57,8 @@ class TemplatePart:
     """A sequence of template nodes that can be evaluated on its own.
 
     Attributes:
-        names: the labels that they read; None for any.
-        functions: the functions that they call.
+        names: the labels that the nodes read; None if they may read any label.
+        functions: the functions that the nodes call.
     """
 
     body: tuple[nodes.Node, ...]
@@ -85,7 +85,10 @@ class TemplatePart:
 
     @property
     def field(self) -> str | None:
-        """The label (or LINE_FUNCTION) that the part just prints; otherwise None."""
+        """The label's name if the whole part is `{{.name}}`.
+
+        LINE_FUNCTION if the whole part is `{{__line__}}`; None for any other part.
+        """
         match self.body:
             case (nodes.Action(nodes.Pipe(_, (nodes.Command(_, (only,)),), ())),):
                 if only == nodes.Function(only.at, LINE_FUNCTION):
@@ -202,7 +205,9 @@ class FrameTemplate:
                 values
             ), None
         times, inverse = frame.timestamp_ns, None
-        if TIME_FUNCTION not in part.functions:  # timestamps rarely repeat
+        # Render each distinct input only once. That does not pay off if the part reads
+        # the timestamp, because timestamps rarely repeat.
+        if TIME_FUNCTION not in part.functions:
             first, inverse = combined(list(map(codes_of, columns.values())), len(frame))
             at = pl.Series(first)
             columns = {name: values[at] for name, values in columns.items()}
@@ -228,7 +233,7 @@ class FrameTemplate:
 
 
 def _columns_read(part: TemplatePart, frame: Frame) -> dict[str, pl.Series]:
-    """Return the labels that a part reads, and the lines as LINE_FUNCTION."""
+    """Return the columns that a part reads, by label; LINE_FUNCTION keys the lines."""
     names = part.names
     if names is None:
         names = frozenset([*frame.names(), ERROR, ERROR_DETAILS])

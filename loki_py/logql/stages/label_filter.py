@@ -78,10 +78,11 @@ def test_of(node: ast.LabelFilter) -> Test:
 
 
 def early_test_of(node: ast.LabelFilter) -> Test | None:
-    """Return a test that drops no row that the filter keeps, and sets no errors.
+    """Return a version of the filter that is safe to run earlier in the pipeline.
 
-    Return None if there is no such test: the filter may pass a row because of an error
-    that is set later.
+    That test keeps every row that the filter keeps, and sets no errors. Return None for
+    `and`, `or` and IP filters, which may pass a row because of an error that is set
+    later.
     """
     match node:
         case ast.AndFilter() | ast.OrFilter() | ast.IpFilter():

@@ -81,7 +81,7 @@ def json(stage: ast.JsonParser, wants: Wants) -> Apply:
 
 
 def logfmt(stage: ast.LogfmtParser, wants: Wants) -> Apply:
-    """Set a label for each pair of a line, or for each named key."""
+    """Set a label for each key=value in a line, or only for the keys in the query."""
     if wants.hints.required == frozenset():
         return lambda _: None
     if stage.extractions:
@@ -198,7 +198,7 @@ def _set_errors(
 
 
 def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
-    """Set a label for each path, unless the line does not even start like JSON."""
+    """Compile `| json a="path"`; lines that do not start like JSON get no labels."""
     paths = {
         one.name: one.path
         for one in stage.extractions
@@ -218,7 +218,7 @@ def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
 
 
 def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
-    """Set a label for each named key, to the key's last value in the line."""
+    """Compile `| logfmt a="key"`; if a line repeats the key, its last value wins."""
     keys = {o.name: o.key for o in stage.extractions if is_wanted_stem(o.name, wants)}
     # Keys that are not valid label names can never match, so they are left out.
     names = sorted({key for key in keys.values() if key.isidentifier()})

@@ -58,7 +58,8 @@ class Pipeline:
         self.by_line = self.extracts_all or any(each.is_slow for each in effects)
         self._reads_line = wants.line
         names = wants.labels
-        # Metadata is needed too: a name collision renames a parsed label.
+        # Also load the metadata with these names: a parsed label is renamed if the
+        # entry has metadata of the same name.
         self._metadata = None
         if names is not None:
             self._metadata = metadata_sources(names - {ERROR, ERROR_DETAILS})
@@ -93,7 +94,11 @@ class Pipeline:
         return frame
 
     def _passing(self, batch: EntryBatch) -> tuple[pl.Series, Rows | None]:
-        """Return the lines that pass leading filters, and their rows (None: all)."""
+        """Run the leading line filters; return the passing lines and their row numbers.
+
+        The row numbers may be None, which stands for all rows. If nothing reads the
+        lines afterwards, the last filter is applied only to the row numbers.
+        """
         lines, rows = pl.Series(batch.line), None
         tests = [test for found, test in self._line_tests if found != batch.found]
         for test in tests:

@@ -114,7 +114,9 @@ class PromotedFields:
         if wants.hints.required == frozenset():
             exposed = frozenset()
         parsers = {JSON if isinstance(stage, ast.JsonParser) else LOGFMT}
-        if runs_both and not reads_errors(wants):  # `| json` fails on logfmt lines
+        # `| json` sets an error on logfmt lines. So their promoted fields can replace
+        # `| json | logfmt` only if the query ignores errors.
+        if runs_both and not reads_errors(wants):
             parsers.add(LOGFMT)
         return cls(frozenset(parsers), exposed, wants, runs_both)
 
@@ -146,7 +148,7 @@ class QueryFields:
     def needed_of(
         self, streams: Sequence[LabelSet], stream: StreamIndex
     ) -> frozenset[str]:
-        """Return the needed fields, except for labels that all the streams have."""
+        """Return the needed field names, minus the stream labels that every row has."""
         table = self.tables.of(streams)
         return frozenset(
             name

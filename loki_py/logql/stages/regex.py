@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from loki_py.logql.exec.frame import Mask, or_empty, true_in
 
-# The tokens that mean the same in both engines, after translation.
+# The tokens that mean the same in RE2 and, once translated, in Rust's engine.
 # Everything else, such as \pN, \Q…\E, \C, nested classes or set operations in
 # a class, goes to RE2.
 _TOKEN = re.compile(
@@ -75,7 +75,7 @@ def _translated(kind: str, text: str) -> str | None:
     match kind:
         case "class":
             body = re.sub(r"\\([dws])", lambda m: _PERL[m[1]], text)
-            # Inside a class a "]" that comes first is a literal in both.
+            # A "]" at the start of a class is a literal in both RE2 and Rust.
             return None if "&&" in body or "~~" in body else body
         case "perl":
             inverted = "^" if text[1].isupper() else ""
@@ -102,7 +102,7 @@ class Regex:
             try:
                 found = values.str.contains(self._trimmed, strict=True)
             except pl.exceptions.ComputeError:
-                # The engines differ in how large a compiled pattern may be.
+                # Rust's size limit for patterns differs from RE2's; fall back to RE2.
                 self._rust = self._trimmed = None
             else:
                 return true_in(found)
@@ -131,7 +131,7 @@ def _capturing_only(pattern: str, names: Sequence[str]) -> str:
 
     def rewritten(token: re.Match[str]) -> str:
         if token["open"] is None:
-            # `\C` matches one byte, and so could cut a character in two.
+            # `\C` matches one byte and could split a character; match a whole one.
             return "(?s:.)" if token.group() == r"\C" else token.group()
         return f"(?P<{token['name']}>" if token["name"] in names else "(?:"
 

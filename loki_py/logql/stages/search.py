@@ -30,7 +30,8 @@ SLICE_BYTES = 4 << 20
 """About this many bytes are searched per call, so their copy stays in the CPU cache."""
 
 COMMON_RATIO = 0.5
-"""The share of matching lines at which a needle counts as common and is dropped."""
+"""A search string is no longer used once it occurs in this fraction of the searched
+lines."""
 
 
 @dataclass(slots=True)
@@ -42,7 +43,7 @@ class _KernelNeedle:
         label: set if the string is the value of this parsed label. Lines with a
             backslash or U+FFFD then pass too, since they may encode the value
             differently.
-        found: see `Hits`.
+        found: a string that every matching line is known to contain, or "".
         case_bit: CASE_BIT if case is ignored, else 0.
     """
 
@@ -117,7 +118,11 @@ def _slices(spans: Sequence[Span]) -> Iterator[list[Span]]:
 
 
 class LiteralSearch:
-    """A `scan.line_search.LineSearch` for the longest needle that is not common."""
+    """Searches lines for the longest string that a query's filters require.
+
+    Strings that turn out to occur in too many lines (COMMON_RATIO) are skipped.
+    Implements `scan.line_search.LineSearch`.
+    """
 
     def __init__(self, prefilter: Prefilter) -> None:
         pairs = [*(("", text) for text in prefilter.literals), *prefilter.parsed]

@@ -79,7 +79,7 @@ class Effects:
     Attributes:
         reads_labels: the labels whose values it uses.
         reads_entry: whether it uses the line or the timestamp.
-        writes_labels: with PARTS_OF_LINE, the stage counts as a parser.
+        writes_labels: what it may put into labels; PARTS_OF_LINE marks a parser.
         alters_labels: whether it may change or remove a label that is already set.
         drops_rows: whether it filters rows; applying `Hints.filters` does not count.
         is_slow: whether it may take long per line, so that batches must be small.

@@ -1,4 +1,4 @@
-"""`| unwrap`: a label's value as the sample."""
+"""`| unwrap`: convert a label's value to the sample value of a metric query."""
 
 from collections.abc import Callable
 

@@ -250,7 +250,8 @@ def _time_of(values: dict[str, str], zone: tzinfo) -> GoTime:
         hour = hour % 12 + 12 * (values["half"].lower() == "pm")
     fraction = values.get("fraction", "")[1:10].ljust(9, "0")
     try:
-        # Go's default is the year 0, which datetime does not have.
+        # Without a year, Go uses the year 0, which datetime lacks. So use the year 1,
+        # and subtract 366 days below.
         zone = _zone_of(values.get("offset"), zone)
         clock = hour, number("minute", 0), number("second", 0)
         when = datetime(year or 1, month, number("day", 1), *clock, tzinfo=zone)

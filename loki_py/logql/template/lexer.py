@@ -44,7 +44,7 @@ class TemplateToken:
 _BLANKS = " \t\r\n"
 _LEFT = re.compile(r"\{\{(-[ \t\r\n])?(/\*)?")
 _RIGHT = re.compile(r"\}\}|[ \t\r\n]-\}\}[ \t\r\n]*")
-"""Delimiters of actions, with the marks that trim the text beside them."""
+"""The delimiters `{{` and `}}`, including the `-` that trims adjacent whitespace."""
 
 # The tokens inside an action, by kind. A blank before `-}}` is part of the delimiter.
 _INSIDE = re.compile(
@@ -69,7 +69,7 @@ _UNCLOSED = {
     '"': "unterminated quoted string",
     "'": "unterminated character constant",
 }
-"""Errors for characters that are valid only as the beginning of a longer item."""
+"""The error for an incomplete token, such as an unclosed string, by first character."""
 
 _WORDS = {"true": "bool", "false": "bool", "nil": "nil"}
 _WORDS |= dict.fromkeys(KEYWORDS, "keyword")

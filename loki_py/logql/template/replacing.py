@@ -1,7 +1,7 @@
 """Count and replace the matches of a regular expression, in bounded size and time.
 
-A match costs about 8 µs in Python and 0.1 µs in Arrow, whose call costs 50 µs. Both use
-RE2. Short strings are handled in Python, and long strings in Arrow.
+A match costs about 8 µs in Python and 0.1 µs in Arrow, but each call into Arrow adds
+50 µs. So short strings are handled in Python, and long strings in Arrow. Both use RE2.
 """
 
 import re
@@ -50,8 +50,9 @@ def regexp_replaced(pattern: str, text: str, new: str, *, expands: bool = True) 
     regexp, text = _compiled(pattern), valid(text)
     parts = replacement_of(new, regexp) if expands else [new]
     if len(text) * len(parts) > _SHORT_CHARS_MAX:
-        # Upper bound: one match per character, each emitting all literals; and a
-        # group's matches together are no longer than the input.
+        # An upper bound on the output size. At worst, every position matches and emits
+        # the literal text of `new`. Each group reference in `new` adds at most the size
+        # of the input, over all matches together.
         most = (size_of(text) + 1) * (size_of(new) + 1)
         if len(text) >= MATCHES_MAX or most > TEXT_BYTES_MAX:
             _check_size(pattern, text, parts)

@@ -56,14 +56,14 @@ def substring(start: int, end: int, text: str) -> str:
 def lowered(text: str) -> str:
     """Return the text in lower case, mapping each character separately."""
     lower = text.lower()
-    # A sigma's lower case depends on its neighbours.
+    # `str.lower` chooses a sigma's form by its neighbours, so it cannot be used then.
     if len(lower) == len(text) and "\u03a3" not in text:
         return lower
     return "".join(_LOWER.get(char) or char.lower() for char in text)
 
 
 def uppered(text: str) -> str:
-    """Return the text in upper case, except characters that would become several."""
+    """Return the text in upper case, never expanding a character (as in ß to SS)."""
     upper = text.upper()
     if len(upper) == len(text):
         return upper

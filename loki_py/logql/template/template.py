@@ -373,7 +373,7 @@ class Execution:
         for name, values in reversed(self._variables):
             if name == variable.name:
                 return values
-        # Declared in a branch that was not taken.
+        # The variable was declared in a branch that was not taken.
         raise self._failure(variable, f"undefined variable: {variable}")
 
     def _path(self, path: nodes.Path, arguments: Sequence[_Argument]) -> Column:
@@ -455,7 +455,8 @@ class Execution:
         """Return the arguments' values, checked against the signature.
 
         Args:
-            node: the error position for a piped value that no operand precedes.
+            node: where an error about a piped value is reported if the call has no
+                other argument.
         """
         columns = []
         for position, argument in enumerate(arguments):

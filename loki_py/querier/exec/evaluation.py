@@ -135,8 +135,8 @@ class Evaluation:
             target_rows = (
                 len(batch) * BATCH_NS // max(time.thread_time_ns() - began_ns, 1)
             )
-            # Each batch has a fixed cost too, so at most halve the size after a slow
-            # batch.
+            # After a slow batch, shrink the next by at most half: part of the time is a
+            # fixed cost per batch, which a smaller batch does not save.
             least = max(BATCH_ROWS_MIN, self._batch_rows // 2)
             self._batch_rows = max(least, min(target_rows, BATCH_ROWS_MAX))
             start = end

@@ -5,7 +5,7 @@ One thread coordinates, and tasks pass through two bounded windows:
     queue -> fetching (I/O threads) -> evaluating (a thread per core) -> add
 
 So dozens of requests are in flight while every core computes. If the leaf may stop
-early, both windows start small and grow with each task until the limit is reached. Data
+early, both windows start small and grow with each task, up to their maximum sizes. Data
 in the page cache is not prefetched: the evaluating thread reads it.
 """
 
@@ -33,7 +33,8 @@ FETCHING_FIRST = 8
 """The initial number of concurrent fetches for a leaf that may stop early."""
 
 TRIAL_TASKS = 4
-"""After this many tasks, a leaf that may stop early starts to open packs ahead."""
+"""A leaf that may stop early runs this many tasks before it starts to open packs in
+advance."""
 
 ROWS_MARGIN = 2
 """A leaf that may stop early plans tasks for this multiple of the rows that it expects
@@ -174,7 +175,7 @@ class LeafRun:
 
     @property
     def _progress(self) -> tuple[int, int]:
-        """The limit of a leaf that stops early, and the rows that have matched."""
+        """The log query's line limit, and how many rows have matched so far."""
         stop = self.leaf.early_stop
         assert stop is not None
         return stop.limit, stop.rows_matched
@@ -225,14 +226,14 @@ class LeafRun:
         )
 
     def _falls_short(self, starting: Sequence[StartedTask]) -> bool:
-        """Return whether the running tasks probably have too few rows for the limit."""
+        """Return whether running tasks will probably not reach the query's `limit`."""
         limit, matched = self._progress
         started = chain(starting, *(each.group for each in self._evaluating))
         rows = sum(each.task.fragment.rows_max for each in started)
         return matched + rows * (matched + 1) / (self._rows_scanned + 1) < limit
 
     def _start_fetching(self) -> bool:
-        """Move the next task into the window, if it should start now."""
+        """Start to fetch or plan the next queued item; return False if it must wait."""
         is_idle = not (self._fetching or self._evaluating)
         if not is_idle and self._is_enough(self._queue.bound):
             return False
@@ -325,7 +326,7 @@ class LeafRun:
         fetches = (each.fetch for each in self._fetching)
         for future in filter(None, (*fetches, *(e.future for e in self._evaluating))):
             future.cancel()
-        # An error's traceback would keep the fetched bytes alive.
+        # Drop the tasks, or an error's traceback would keep their fetched bytes alive.
         self._fetching.clear()
         self._evaluating.clear()
 

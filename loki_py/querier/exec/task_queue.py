@@ -68,7 +68,7 @@ class TaskQueue:
         self._packs_ahead = PACKS_AHEAD_FIRST if leaf.stops_early else PACKS_AHEAD_MAX
 
     def add_tasks(self, tasks: Iterable[_Queued], *, are_recent: bool = False) -> None:
-        """Add tasks; on equal bounds, ingester tasks count as newer than pack tasks."""
+        """Add tasks; at equal timestamps, ingester tasks count as newer than packs."""
         follows = are_recent and not self._leaf.scan.newest_first
         for task in tasks:
             bound = self._leaf.bound_of(task.fragment)

@@ -131,7 +131,7 @@ def _tables_of(sample: Streams) -> Iterator[pl.DataFrame]:
 
 
 def _table_of(frame: Frame, categories: Categories) -> pl.DataFrame:
-    """Return each line's metadata and the fields parsed by the query or by us."""
+    """Return each line's metadata, its parsed labels and its JSON or logfmt fields."""
     as_json = parsed_by(JSON, frame, np.ones(len(frame), np.bool_))
     failed = as_json.has_error()
     as_json.filter(~failed)

@@ -20,9 +20,11 @@ soon."""
 
 
 def coalesced(tasks: Sequence[ScanTask], *, stops_early: bool) -> list[ScanTask]:
-    """Return the same work in fewer tasks; every REMOTE task is then a group.
+    """Return the same work in fewer tasks.
 
-    A peer reads a group with several threads, and stops early by itself.
+    Every returned REMOTE task has a `FragmentGroup`, even for a single fragment. REMOTE
+    tasks are joined even if the scan may stop early, because the other process reads a
+    group with several threads and stops early by itself.
     """
     found: list[ScanTask] = []
     alike: dict[Hashable, list[ScanTask]] = {}

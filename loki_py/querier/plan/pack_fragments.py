@@ -37,12 +37,13 @@ COLUMN_GAP_BYTES_MAX = 1 << 20
 save a request. A request costs about as much as this many bytes."""
 
 GAP_BYTES_MAX = 16 << 10
-"""The largest gap of any other kind, such as pruned row groups, that is fetched to save
-a request. It is small so that pruning pays off."""
+"""The largest gap between needed byte ranges that is fetched to save a request, where
+COLUMN_GAP_BYTES_MAX does not apply, as for pruned row groups. It is small so that
+pruning pays off."""
 
 FILTER_READ_RATIO = 1.5
-"""The read of a row filter's columns may grow by this factor to include the other
-columns, which saves a second read."""
+"""With a row filter, its columns are fetched first and the scan's other columns later.
+One read fetches all of them if it is at most this many times the filter's read."""
 
 
 class PackReader(Protocol):
@@ -273,9 +274,9 @@ class RowGroups(Fragment):
         )
 
     def first_read(self, columns: Columns) -> PackRead[Any]:
-        """Return the read of the row filter's columns; without a filter, `columns`.
+        """Return what to fetch first: the row filter's columns, or else `columns`.
 
-        The filter's read includes the other columns if they add little to it, or are
+        With a filter, `columns` are fetched along with it if they add few bytes, or are
         only timestamps and some metadata: a second request would cost more.
         """
         if columns not in self._reads:

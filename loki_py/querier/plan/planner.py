@@ -52,7 +52,8 @@ start of a log query, and in a scan that would otherwise have work for only one
 thread."""
 
 LEADING_GROWTH = 8
-"""If a pack's leading rows did not suffice, the next split grows by this factor."""
+"""A scan that may stop early reads a pack in portions. Each portion aims for at least
+this many times the rows of the previous one."""
 
 COMPARED_PACKS_MAX = 1_024
 COMPARED_PACKS_EARLY_MAX = 64
@@ -215,7 +216,7 @@ class Planner:
 
     def _row_groups_task(self, groups: RowGroups) -> ScanTask:
         scan, task = self._leaf.scan, self._task_of(groups)
-        # A delete predicate or a hash needs the lines, not fields derived from them.
+        # Delete predicates and duplicate hashes need the lines, not promoted fields.
         fields = None if task.has_filters else scan.fields
         # In a multi-tenant query, the row filter would see the stored labels, which
         # lack `__tenant_id__`.
@@ -255,10 +256,11 @@ class Planner:
         )
 
     def _around_overlaps(self, fragment: Fragment) -> list[Fragment]:
-        """Split a local fragment into a middle without overlaps, and its edges.
+        """Split a local fragment by time, around the longest span that has no overlap.
 
-        Late entries make neighbouring files overlap a little. The middle can still be
-        cached, or counted without its lines.
+        Late entries make neighbouring files overlap a little in time. The span without
+        overlap needs no duplicate filter, so it can still be cached, or counted without
+        its lines.
         """
         is_worthwhile = self._leaf.cache or not self._leaf.scan.columns.line
         gap = None

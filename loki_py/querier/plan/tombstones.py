@@ -1,7 +1,7 @@
 """The planning step for deleted and expired entries.
 
 Chunks that tombstones cover completely are dropped. Partly covered tasks read their
-rows and filter them; a delete request's predicate needs whole entries.
+rows and filter them; they read all columns if a delete request has a predicate.
 """
 
 from collections.abc import Iterator, Sequence

@@ -39,7 +39,7 @@ class Selected:
     Attributes:
         tenants: the fragments of each tenant of the query.
         chunks_matched: chunks that matched, of all sources.
-        streams_matched: streams that matched, in the source that has the most.
+        streams_matched: the largest number of matching streams in any one source.
         line_bytes: line bytes of the chunks in object storage.
         missing: descriptions of data that could not be read.
         gone: descriptions of data that is permanently lost. Responses report it as a

@@ -57,8 +57,8 @@ def tenants_of(
 class TenantLabels:
     """Adds the label `__tenant_id__` to the label sets of one tenant.
 
-    Each source has one list of label sets, which is converted once. Two threads that
-    need it at the same time may both convert it.
+    The fragments of an ingester or of the store share one list of label sets, so each
+    converted list is cached. Two threads that need a list at once may both convert it.
     """
 
     tenant: str
@@ -70,7 +70,7 @@ class TenantLabels:
         """Return the converted list; the same input always gives the same object."""
         known = self._lists.get(id(streams))
         if known is None:
-            # We keep the source's list too, so that its id stays unique.
+            # Cache the input list too, so that no other object can reuse its id().
             converted = [labels_of(self.tenant, labels) for labels in streams]
             known = self._lists.setdefault(id(streams), (streams, converted))
         return known[1]

@@ -47,9 +47,9 @@ than this, so every entry is found in an ingester or in the index."""
 
 DAY_NS = 86_400_000_000_000
 AHEAD_NS = DAY_NS
-"""A read also fetches the index files stored up to this long before its start, plus the
-time by which entries may be ahead of the clock. The margin is needed because earlier
-releases stored files under the day of writing."""
+"""A read also fetches the index files of days before its start, going back this long
+plus the time by which entries may be ahead of the clock. The margin is needed because
+earlier releases stored a file under the day of writing, not of its newest entry."""
 
 LISTINGS_MAX = 3
 """Listing attempts per refresh, in case a compactor changes the index concurrently."""
@@ -106,9 +106,9 @@ class TenantIndex:
         """Add an index file; files are decoded one at a time to limit memory use.
 
         Args:
-            is_replaced: whether a newer file replaces this file. If so, only its links
-                are read, so that the files it replaced stay hidden and its packs stay
-                known.
+            is_replaced: whether a newer file replaces this file. If so, only its
+                references to other files are read, so that the files it replaced stay
+                hidden and its packs stay known.
         """
         with self.writing:
             if is_replaced:

@@ -166,7 +166,7 @@ class StoreReader:
             try:
                 return self.footer(ref, cost).digests
             except DataUnreadable:
-                return None  # reported if the scan gets to this pack
+                return None  # the error is reported later, if the scan reads this pack
 
         is_cached = all(self._packs.get(ref.key) for ref in refs)
         return self._map(digests_of, refs, stats, concurrently=not is_cached)

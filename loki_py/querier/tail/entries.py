@@ -29,7 +29,7 @@ def in_order(streams: Streams) -> TailEntries:
     entries = TailEntries(
         streams.labels, index, streams.timestamp_ns, streams.line, streams.categories
     )
-    # Entries of a stream with the same time are in reverse order, too.
+    # Also reverse the order of a stream's entries that have equal timestamps.
     rows = np.arange(len(index))
     return entries.take(np.lexsort((-rows, index, streams.timestamp_ns)))
 

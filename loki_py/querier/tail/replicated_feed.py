@@ -146,7 +146,8 @@ class _ReplicatedSubscription:
 
     def _tracker(self) -> ReadTracker:
         feed = self._feed
-        instances = replace(feed.ring.read_set(), lost=())  # these get no new entries
+        # Ignore ingesters whose data was lost: they receive no new entries.
+        instances = replace(feed.ring.read_set(), lost=())
         tracker = ReadTracker(instances, feed.replication_factor, feed.zone_aware)
         for instance in tracker.instances.queried:
             name = instance.instance_id

@@ -160,7 +160,8 @@ class EtcdKv:
         request = rpc.LeaseKeepAliveRequest(ID=lease)
 
         async def call(channel: Any, metadata: Metadata) -> Any:
-            # `stream.write` would never return if the channel closes as it connects.
+            # Pass the request up front, because `stream.write` would never return if
+            # the channel closes as it connects.
             stream = rpc.LeaseStub(channel).LeaseKeepAlive(
                 [request], timeout=self._timeout_s, metadata=metadata
             )
