@@ -51,7 +51,8 @@ class DiskShare:
         roots, device, total = self._roots(), _device_of(self.objects), 0
         for parent, folders, names in os.walk(root):
             folders[:] = [name for name in folders if Path(parent, name) not in roots]
-            # On an overlay file system, a file's device differs from its folder's.
+            # Check the folder's device, not each file's: on an overlay file system, a
+            # file reports a different device than its folder.
             for name in names if _device_of(Path(parent)) == device else ():
                 with suppress(FileNotFoundError):  # deleted since it was listed
                     total += Path(parent, name).lstat().st_size

@@ -77,7 +77,7 @@ class Holds:
     installations: Installations
     _record: StoreRecord | None = None
     _trusted: tuple[int, int] = (0, 0)  # last trusted wall time and its monotonic time
-    _doubted_ns: int | None = None  # monotonic time when the clock began to differ
+    _doubted_ns: int | None = None  # monotonic time when trust in the clock was lost
     _started_ns: int = 0
 
     def __post_init__(self) -> None:
@@ -149,7 +149,10 @@ class Holds:
         return ""
 
     def notice(self) -> str:
-        """Return why deletion is suspended or retention lags the clock; else ""."""
+        """Return why deletion is suspended, or why retention ignores the wall clock.
+
+        Returns "" if neither is the case.
+        """
         if self._record is None or self.reason() or self._gap_ns() <= NEAR_NS:
             return self.reason()
         return (

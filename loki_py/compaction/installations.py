@@ -1,4 +1,4 @@
-"""Detect retention that is shorter than it was, or than another installation's.
+"""Detect that our retention became shorter, or is below another installation's.
 
 Each installation records its rules in the object store (docs/formats/compactor.md):
 
@@ -188,7 +188,7 @@ class Installations:
         raise Unavailable(f"the records below {PREFIX} keep changing")
 
     def _read(self, now_ns: int) -> _StoredRecords:
-        """Raises: ObjectNotFound, Unavailable."""
+        """List and read the records once. Raises: ObjectNotFound, Unavailable."""
         keys = list(filter(_KEY.fullmatch, self.store.list(PREFIX)))
         ours = [key for key in keys if key.endswith(f"-{self.own_id}.json")]
         abandoned = {key for key in keys if now_ns - _made_ns_of(key) > ABANDONED_NS}

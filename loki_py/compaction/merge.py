@@ -23,13 +23,15 @@ SLICES_NS = tuple(60 * MINUTE_NS * hours for hours in (1, 2, 3, 4, 6, 8, 12, 24)
 """The possible lengths of a time slice; each divides a day evenly."""
 
 SHORT_SLICES_NS = tuple(MINUTE_NS * minutes for minutes in (15, 5, 1))
-"""Slice lengths for services in which a single stream would fill a pass."""
+"""Shorter slice lengths, for a service whose largest stream would otherwise exceed
+PASS_BYTES within one slice."""
 
 SLICE_BYTES_MIN = 192 << 10
 """Minimum average line bytes per slice. Smaller row groups would compress badly."""
 
 CHUNK_BYTES_MIN = 8 << 10
-"""Minimum average line bytes for each chunk that slicing adds to the index."""
+"""Each slice boundary that a stream crosses adds a chunk to the index. A service must
+have at least this many bytes of lines per added chunk."""
 
 PASS_BYTES = 512 << 20
 """Approximate uncompressed size of a pass."""
@@ -146,9 +148,10 @@ class MergeOrder:
                 yield Pass(ranks[part.start : part.stop], *span)
 
     def _slice_lengths(self) -> Rows:
-        """Return for each service the shortest slice length that leaves enough data.
+        """Return the length of each service's time slices.
 
-        See SLICE_BYTES_MIN, CHUNK_BYTES_MIN and SHORT_SLICES_NS.
+        It is the shortest of SLICES_NS that satisfies SLICE_BYTES_MIN and
+        CHUNK_BYTES_MIN, or else a day. For very large streams, see SHORT_SLICES_NS.
         """
         chunks, count = self._chunks, len(self._service)
         oldest, newest = _extents(

@@ -64,7 +64,8 @@ class MergeJob:
     def day(self) -> str:
         """The day folder for the merge's last index file, which hides the sources.
 
-        Every reader of a source also reads this folder.
+        It is the day of the newest entry. Queries list all days from their start on, so
+        a query that finds a source file also finds the file that hides it.
         """
         return day_of(max(file.newest_ns for file in self.files))
 
@@ -277,7 +278,8 @@ class _Uploads:
         store, job = self.space.store, self.job
         try:
             listed = set(keys_of(store, job.tenant, "index"))
-            # Another compactor may have found and indexed them during a long merge.
+            # During a long merge, another compactor may have indexed the uploaded
+            # packs. Packs that are indexed must stay.
             new, _ = summarize(self.space, listed.difference(job.known))
             for key in sorted(set(self.keys) - pack_keys_of(new)):
                 remove_object(store, key, Reason.FAILED_WRITE)

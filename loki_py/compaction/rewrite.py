@@ -230,7 +230,8 @@ def _chunks_of(inputs: Sequence[_Input], merge: Merge) -> InputChunks:
             )
         )
     chunks = pl.concat(frames)
-    # Replicas hold the same lines, so scale each stream down to its largest replica.
+    # Replicas hold the same lines. To estimate a stream's line bytes without
+    # duplicates, scale them down to those of the writer that has the most.
     chunks = chunks.with_columns(own=pl.col("bytes").sum().over("stream", "writer"))
     share = (pl.col("own").max() / (pl.col("bytes").sum() + 1)).over("stream")
     columns = chunks.select(

@@ -44,7 +44,8 @@ def groups_of(
     files = sorted(files, key=lambda f: (f.flushed_ns, f.oldest_ns, f.newest_ns, f.key))
     misplaced = {file.key for file in files if not file.is_in_place}
     groups = list(_runs(files, misplaced))
-    # A day that gets entries from misplaced files waits, or it would be merged twice.
+    # Merging the misplaced files adds entries to the days that they span. Those days
+    # are not merged yet, or they would be merged twice.
     spans = [(file.oldest_ns, file.newest_ns) for group in groups for file in group]
     days: dict[str, list[FileSummary]] = {}
     for file in files:

@@ -108,7 +108,7 @@ class Compactor:
         await asyncio.to_thread(self.tools.jobs.close)
 
     def held(self) -> list[str]:
-        """Return why deletion is suspended or lags behind."""
+        """Return why deletion is suspended, or why retention ignores the wall clock."""
         notice = self.tools.policy.holds.notice()
         return list(dict.fromkeys(filter(None, [notice, *self._reasons()])))
 

@@ -142,7 +142,9 @@ class TenantCompactor:
         # Delete requests whose entries the ingesters no longer hold, each with the
         # unindexed packs that may contain those entries.
         self._evicted: dict[DeleteRequest, set[str]] = {}
-        self._tried: dict[str, tuple[Due, bool]] = {}  # per file: (due, no match)
+        # By index file key: the tombstones that a merge last tried on the file, and
+        # whether the file is known to have no entry that matches them.
+        self._tried: dict[str, tuple[Due, bool]] = {}
         self._outdated: Collection[str] = ()
         self._scrubbed: tuple[Tombstones, int] | None = None
         self._merge_ages = AgeClock[str](tools.clock)
@@ -177,8 +179,11 @@ class TenantCompactor:
         # Ingesters must flush the entries to be deleted before we list the packs.
         evicted = [r for r in self._due.unprocessed if await self._evict(r)]
         await asyncio.to_thread(self.refresh)
-        # Nearly every listing catches a flush that has written its pack but not yet its
-        # index file. Packs that appear after the first listing hold only later pushes.
+        # A request is not processed until the packs that may hold its entries are
+        # indexed. Waiting for all packs could take forever, since nearly every listing
+        # catches a flush between writing its pack and its index file. So a request
+        # waits only for the packs of the first listing after its eviction; newer packs
+        # hold only later pushes.
         strays = set(self.catalog.unindexed())
         self._evicted = {r: strays & self._evicted.get(r, strays) for r in evicted}
         await asyncio.to_thread(self._index_strays, report)

@@ -19,8 +19,8 @@ WARN_BEFORE_S = 14 * DAY_S
 """How long before a certificate's expiry the daily warnings begin."""
 
 WARN_LIFE_SHARE = 4
-"""Warnings also wait until the remaining time is at most the lifetime divided by this
-number, because some certificates last only hours."""
+"""No warning is logged while more than 1/WARN_LIFE_SHARE of a certificate's lifetime is
+left, because some certificates last only hours."""
 
 _log = logger_of("certificates")
 

@@ -54,7 +54,7 @@ from loki_py.config.yaml_text import parse_yaml
 
 ONLY_0 = "only 0 has an effect here"
 _ONLY_0 = ("max_query_parallelism", "tsdb_max_query_parallelism")
-"""The limits for which the warning `ONLY_0` is logged if they are set to non-zero."""
+"""The limits for which only the value 0 has an effect; other values log a warning."""
 
 # A larger number would overflow when it is converted to bytes.
 _MEBIBYTES_MAX = sys.float_info.max / MIB

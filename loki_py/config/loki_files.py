@@ -37,7 +37,7 @@ _MOVED = {
         "frontend.max_outstanding_per_tenant"
     ),
 }
-"""Maps Loki's keys to our equivalent keys; on a conflict, the more specific wins."""
+"""Maps Loki's keys to our equivalents; if two set the same key, the later one wins."""
 
 _NO_COMPONENT = "this store has no such component, and needs none"
 _ONE_STORE = "rules set through the API are stored where common.storage says"

@@ -71,11 +71,14 @@ MOVED = {
         for section in ("common.storage", "storage_config")
     },
 }
-"""Maps Loki's keys to our equivalent keys; on a conflict, the more specific wins."""
+"""Maps Loki's keys to our equivalents; if two set the same key, the later one wins."""
 
 
 def set_store_choice(values: Values, given: Iterable[tuple[str, Any]]) -> None:
-    """Apply the command-line keys that affect what `move` does."""
+    """Set the command-line keys that choose the storage client or the store.
+
+    They must be set before `move`, which renames keys according to that choice.
+    """
     for key, value in given:
         if key.startswith((_THANOS, "schema_config")):
             assign(values, key, value)
@@ -141,7 +144,10 @@ def _use_named_store(values: Values, note: Note) -> bool:
 
 
 def _named(values: Values, name: object) -> Iterator[tuple[str, str, Any]]:
-    """Yield section, kind and settings of each store in use that has this name."""
+    """Yield section, kind and settings of each named store that is called `name`.
+
+    Stores of the client family that `use_thanos_objstore` turns off are skipped.
+    """
     thanos = value_of(find(values, _THANOS))
     for section, unused_if in (
         ("storage_config.object_store", False),

@@ -86,8 +86,8 @@ class ServerConfig(Section):
         http_path_prefix: every route is also served below this path.
         admin_listen_address: the address of a separate listener for the admin routes,
             which the main listener then does not serve. Empty disables it.
-        http_allowed_origins: other sites whose pages may send requests, and names under
-            which browsers reach us.
+        http_allowed_origins: other sites whose pages may send requests. Their host
+            names also pass the check of the `Host` header against DNS rebinding.
     """
 
     http_listen_address: str = "127.0.0.1"

@@ -13,7 +13,8 @@ from loki_py.config.redaction import WrongValue, kind_of, shown, without_credent
 SECRET_SECTIONS = (
     "security", "common.storage", "common.ring", "chunk_store_config", "ruler",
     "feeder.s3",
-    # These are in the limits, whose errors lack the prefix `limits_config`.
+    # Two sections of the limits. Errors about limits name their keys without the prefix
+    # `limits_config`.
     "ruler_alertmanager_config", "ruler_remote_write_config",
 )  # fmt: skip
 

@@ -87,8 +87,9 @@ class DeleteStore:
         live = self._live(tenant)
         if len(live) >= REQUESTS_MAX:
             raise LimitExceeded(f"{len(live)} delete requests; limit is {REQUESTS_MAX}")
-        # Keys must also order requests within one millisecond. But a request from a
-        # clock that was far ahead must not push later requests into the future.
+        # The new key sorts after the existing ones, even within one millisecond. Keys
+        # from `bound` on are ignored: they come from a clock that was far ahead, and
+        # would push the keys of all later requests into the future.
         bound = f"{prefix_of(tenant, 'deletes')}{new_ulid(now_ns + _ORDER_NS)}"
         ulid = new_ulid(now_ns, after=max((k for k in live if k < bound), default=""))
         request = DeleteRequest(

@@ -150,7 +150,11 @@ class Backfill:
     def _prepare(
         self, tenant: str, part: EntryBatch, limits: Limits, tombstones: Tombstones
     ) -> tuple[EntryBatch, Refusals, dict[str, int]]:
-        """Return the entries to store, the refusals and the hidden counts. Blocking."""
+        """Return the entries to store, the refusals, and counts of hidden entries.
+
+        The counts say how many entries each delete request, or retention, will hide
+        from queries. Blocking.
+        """
         [prepared] = self._preparation.prepare(
             JoinedBatch.of(part), [tenant], limits, self._clock.now_ns()
         )

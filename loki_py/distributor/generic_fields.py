@@ -97,7 +97,7 @@ def _new_parsers(sources: Sequence[str]) -> list[Pipeline]:
 
 
 def _path_of(source: str) -> str | None:
-    """Return a field's JSON path: `a.b` is nested in an object, `a-b` is a key.
+    """Return a name's JSON path: `a.b` is `b` within `a`, but `a-b` is a single key.
 
     Returns None if the source cannot be written as a path.
     """
@@ -125,7 +125,10 @@ def _text_of(values: pl.Series) -> Strings:
 
 
 def _known(batch: EntryBatch, sources: Sequence[str]) -> list[Strings]:
-    """Return a column for each source found as a label, then for each in metadata."""
+    """Return the values of the names in `sources`, as far as they need no parsing.
+
+    There is a column for each name that is a label, then for each that is metadata.
+    """
     stream = pa.array(batch.stream)
     found = []
     for source in sources:

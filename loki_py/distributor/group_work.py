@@ -126,7 +126,9 @@ class GroupWork:
                 outcomes.append(PushOutcome(error))
                 total_bytes += PART_BYTES_MAX // FAILED_BODIES_MAX
                 continue
-            if plain is None:  # too large; the attempt used up this group's budget
+            # The body is too large for a group. Trying to decompress it was enough work
+            # for one group, so the remaining pushes wait for the next.
+            if plain is None:
                 return self._completed(
                     [*outcomes, PushOutcome(None)], joinable.values()
                 )

@@ -22,7 +22,8 @@ from typing import Generic, TypeVar
 GROUP_PUSHES_MAX = 256
 
 WAIT_S_MAX = 0.02
-"""The maximum time that a busy client's push is held back to fill its group."""
+"""The longest wait for more pushes to join a group, unless its clients had been idle;
+see FEW_PUSHES."""
 
 ENOUGH_PUSHES, ENOUGH_BYTES = 12, 256 << 10
 """A group with this many pushes or bytes starts without waiting for more.

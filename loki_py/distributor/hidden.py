@@ -29,8 +29,8 @@ from loki_py.model.tombstones import Tombstone, Tombstones
 LATE_NS = 10 * NS_PER_S
 """Only pushes with entries older than this trigger a listing of delete requests.
 
-A delete request's range never ends in the future, so the request can hide newer entries
-only right after it was created.
+A delete request's range never ends in the future, so only a request created within this
+time could hide a younger entry.
 """
 
 RETRY_NS = MINUTE_NS
@@ -38,7 +38,8 @@ RETRY_NS = MINUTE_NS
 
 WAITING_BYTES_MAX = 32 << 20
 PUSH_BYTES_MIN = 4 << 10
-"""The memory limit for unchecked pushes, and the least that a push counts toward it."""
+"""The pushes that wait to be checked may take WAITING_BYTES_MAX in total. Each counts
+as at least PUSH_BYTES_MIN."""
 
 LOG_NS = 5 * MINUTE_NS
 """The minimum time between warnings about one tenant's delete request or retention."""

@@ -58,10 +58,10 @@ class _TokenBucket:
 class RateLimiter:
     """Token buckets that fill at the tenant's rate up to its burst.
 
-    A push is accepted or refused as a whole. A refusal is not used to refuse other
-    bodies before decoding, because the size of a body says nothing about the size of
-    its lines. With the strategy `global`, the rate is divided among the distributors,
-    but the burst is not.
+    A push is accepted or refused as a whole. Only the retry of a refused body can be
+    refused before decoding; other bodies are decoded first, because the size of a body
+    says nothing about the size of its lines. With the strategy `global`, the rate is
+    divided among the distributors, but the burst is not.
     """
 
     def __init__(self) -> None:

@@ -32,7 +32,7 @@ from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.lookup import ReplicaTable, Tokens
 
 TOKENS_MAX = 100_000
-"""The number of streams per generation of the token cache."""
+"""How many streams fill one of the two dictionaries of the ring token cache."""
 
 STOP_S_MAX = 5.0
 _log = logger_of("distributor")

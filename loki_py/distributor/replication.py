@@ -165,7 +165,7 @@ class QuorumTracker:
         )
 
     def _short_of_quorum(self, more: Counts | int) -> int:
-        """Count the streams that lack a quorum even with this many more responses."""
+        """Count the streams that `more` further responses could not store or reject."""
         is_decided = (self._acked + more >= self._needed) | self._is_rejected(more)
         return int(np.count_nonzero(~is_decided & self._routes.present))
 

@@ -22,9 +22,9 @@ SEVERITY_NUMBER = "severity_number"
 EVERY_POLICY = "*"
 
 STREAMS_MAX = 100_000
-"""The number of label sets per cache generation.
+"""How many label sets fill one of the two dictionaries of a `GenerationCache`.
 
-Each set of limits has its own cache with two generations.
+Each `Limits` object has its own such cache.
 """
 TABLES_MAX = 64
 """The maximum number of distinct sets of limits that have a label set cache."""
@@ -63,8 +63,8 @@ class ResolvedStream:
 class StreamResolver:
     """Computes the `ResolvedStream` of each pushed label set, and caches it.
 
-    Within one call of `resolve`, equal label sets resolve to the same object. The cache
-    holds at most TABLES_MAX tables of two generations each.
+    Within one call of `resolve`, equal label sets resolve to the same object. There is
+    a separate cache for each `Limits` object, up to TABLES_MAX caches.
 
     Args:
         clock: returns seconds.

@@ -75,7 +75,9 @@ def _entries_of(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
                     entries.filter(waits).drop("is_last").with_columns(is_new=False)
                 )
                 yield _trimmed(entries.filter(~waits))
-    except Unreadable:  # after an I/O error the next run reads the whole entry
+    except Unreadable:
+        # The rest is unreadable for good, so yield the pending entries. After an I/O
+        # error they are left out instead, because the next run can read them whole.
         yield _trimmed(pending)
         raise
     yield _trimmed(pending)

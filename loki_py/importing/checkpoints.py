@@ -5,7 +5,10 @@ drops. So the file is not synced, and an import continues if it cannot write the
 The file is removed when the import ends, because the next import may go to a new, empty
 store.
 
-    file := (version-hash SPACE (entries | "all") NEWLINE)*      the last line wins
+    file := (source-hash SPACE (count | "all") NEWLINE)*
+
+`source-hash` covers the tenant, name and version of a source, and `count` is the number
+of its entries that are stored. The last line for a source wins.
 
 Blocking.
 """

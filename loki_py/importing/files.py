@@ -68,7 +68,8 @@ def _labels_of(source: Source, options: FileOptions) -> dict[str, str]:
     labels = {"filename": source.name}
     if _SERVICE_LABELS.isdisjoint(name for name, v in options.labels.items() if v):
         *folders, name = source.name.split("/")
-        # Kubernetes calls each container's file `0.log`.
+        # Use the folder's name if the file name has only numbers and extensions, like
+        # the `0.log` that Kubernetes gives each container.
         stem = _ENDINGS.sub("", f"-{name}")[1:] or next(reversed(folders), "")
         labels["service_name"] = stem
     return labels
@@ -81,7 +82,8 @@ def _text_frames(
     chunks = in_utf8(chunks, options.encoding)
     start = next(filter(None, chunks), b"")
     chunks = chain([start], chunks)
-    if start.count(b"\r") > 1 and b"\n" not in start:  # as Excel for Mac may end rows
+    # Excel for Mac may end rows with a carriage return alone.
+    if start.count(b"\r") > 1 and b"\n" not in start:
         start = start.replace(b"\r", b"\n")
         chunks = (chunk.replace(b"\r", b"\n") for chunk in chunks)
     if options.format is Format.AUTO:

@@ -32,7 +32,8 @@ _IN_TEXT = (
     r"|^[-0-9]{5,10} [0-9:.]{12} +[0-9]+ +[0-9]+ ([VDIWEF]) "
     # Error logs of nginx and Apache.
     r"|\[(?:[a-z_0-9]*:)?(emerg|alert|crit|error|warn|notice|info|debug|trace)[1-8]?\]"
-    # The standard levels are included so that they win if they come first.
+    # Upper-case words. Levels that the store detects itself are listed too, so that
+    # `INFO` wins over a word such as `NOTICE` later in the line.
     r"|(?:(?-u:\b)|\x1b\[[0-9;]*m)(TRACE|DEBUG|INFO|WARN(?:ING)?|ERROR|FATAL|CRITICAL"
     r"|SEVERE|NOTICE|CRIT|EMERG|FINE(?:R|ST)?)(?-u:\b)"
 )

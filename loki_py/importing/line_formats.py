@@ -56,7 +56,8 @@ _STACK_TRACE = (
     r"|During handling of the above |The above exception was |goroutine [0-9]+ \["
     r"|created by |[\w.$]+(?:Exception|Error|Throwable)(?::|$)|[\w./*()-]+\(.*\)$)"
 )
-"""Matches stack trace lines, in formats where every line has its own timestamp."""
+"""Matches stack trace lines by their text. It is needed if every line gets a timestamp,
+since a missing timestamp then cannot mark the lines that continue an entry."""
 
 Decode = Callable[[pl.Series], pl.DataFrame]
 
@@ -171,7 +172,8 @@ def _format_of(sample: pl.Series, file: LineFile) -> Format:
             return kind
     if file.options.time_regex:
         return Format.TEXT
-    # Stack traces between the records may be most of the lines.
+    # Choose the format with the largest share of lines, even without a majority: most
+    # lines may belong to stack traces between the records.
     timed = TimeReader.of_distinct_formats(FileOptions(), 0).read(sample) != NO_TIME
     shares = {
         Format.TEXT: float(timed.mean()),
@@ -203,10 +205,12 @@ def _text_decoder(sample: pl.Series, file: LineFile) -> Decode:
         times = reader.read(texts_of(lines))
         file.notes.recognized["time"] = str(reader)
         continues = times == NO_TIME
-        if not reader.readings and not continues.any():  # all have the file's mtime
+        # If every line got the file's mtime, only its text can mark a continuation.
+        if not reader.readings and not continues.any():
             continues = lines.str.contains(_STACK_TRACE).to_numpy()
         elif (is_indented := lines.str.contains(r"^\s").to_numpy()).mean() < 0.99:
-            continues |= is_indented  # a time in a stack trace begins no entry
+            # An indented line continues its entry, even if it contains a timestamp.
+            continues |= is_indented
         times = np.where(continues & (np.arange(len(lines)) > 0), NO_TIME, times)
         frame = _frame_of(lines, times, continues)
         return frame.with_columns(levels_of_text(lines).alias(LEVEL))

@@ -90,10 +90,11 @@ def _too_large() -> Unreadable:
 
 
 def objects_of(source: str, *, s3_endpoint: str = "") -> LokiObjects:
-    """Return a directory or an `s3://` prefix; raises OSError."""
+    """Return the objects of a directory or of an `s3://` prefix; raises OSError."""
     if source.startswith(S3_SCHEME):
         return _S3Prefix(source, s3_endpoint)
-    chunks = Path(source, "chunks").expanduser()  # below Loki's `path_prefix`
+    # If `source` is Loki's `path_prefix`, the objects are in its folder `chunks`.
+    chunks = Path(source, "chunks").expanduser()
     return _DirectoryObjects(str(chunks) if (chunks / "index").is_dir() else source)
 
 

@@ -23,7 +23,7 @@ DOWNLOADS_MAX = 8
 
 BATCH_BYTES = 4 << 20
 BATCH_CHUNKS_MAX = 1_000
-"""A batch ends when it reaches either limit."""
+"""A batch ends when it reaches BATCH_BYTES or BATCH_CHUNKS_MAX."""
 
 _DERIVED_STREAM_LABELS = "__aggregated_metric__", "__pattern__"
 """Labels that mark the streams that Loki derives from other streams."""

@@ -60,7 +60,9 @@ def batches_of(
                 now_ns=modified_ns,
             ).batch
         except RequestRejected as error:
-            if error.status != 422:  # it has no logs, but perhaps metrics or traces
+            # 422 means that the request has no logs. That is not reported, because it
+            # may hold metrics or traces.
+            if error.status != 422:
                 notes.skip(1, f"request {number} is not OTLP: {error}")
             continue
         pairs = ({**dict(each.pairs), **labels} for each in batch.streams)

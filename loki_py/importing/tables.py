@@ -241,7 +241,8 @@ def _plain(column: "pa.Array") -> pl.Series:
         return pl.Series(
             [(each and encode(each)) or None for each in values], dtype=pl.String
         )
-    if pa.types.is_floating(column.type):  # without an exponent, for unix times
+    # Floats may be unix times, so Polars prints them: it uses no exponent for those.
+    if pa.types.is_floating(column.type):
         return pl.Series(column).cast(pl.Float64).cast(pl.String)
     try:
         return pl.Series(column.cast(pa.large_string()))

@@ -162,7 +162,8 @@ def _decoded(desc: ColumnDesc, data: memoryview, rows: int) -> _Column:
 
 def _floats(column: _Column) -> _Column:
     if column.strides == (0,):
-        # Keep the broadcast: summaries aggregate a constant without reading each row.
+        # The column is one value broadcast to all rows. Keep it that way, so that
+        # aggregations can use the value without reading each row.
         one = column[:1].astype(np.float64)
         return np.broadcast_to(one[0], len(column))
     return column.astype(np.float64, copy=False)

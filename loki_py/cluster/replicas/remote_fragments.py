@@ -136,7 +136,8 @@ class RemoteFragment(PeerFragment):
 
     @property
     def origin(self) -> str:
-        # Fragments of one scope contain no duplicates: the other process removes them.
+        # The peer removes duplicates among the fragments of a scope. They all get the
+        # same origin, because only different origins are checked for duplicates.
         name = "share" if self.scope else self.desc.origin
         return f"{self.selection.peer.instance_id}/{name}"
 

@@ -57,7 +57,8 @@ SESSIONS_MAX = 4_096
 IDLE_S_MAX = 120
 
 SCOPES_MAX = 4
-"""Maximum number of scopes that a session caches; a reader needs two."""
+"""Maximum number of scopes that a session caches. A reader needs two: one for the time
+ranges in which the replicas are equal, and one for those in which they differ."""
 
 READ_THREADS = 2
 """The number of reading threads per tenant."""
@@ -118,7 +119,8 @@ class Session:
         if not 0 <= number < len(self.fragments):
             raise CorruptData(f"session has no fragment {number}")
         fragment, duplicates = scoped.fragments.get(number), scoped.duplicates
-        if fragment is None:  # a reader's bounds may be wider than ours
+        # A reader may ask for a fragment that turns out to have no rows in the scope.
+        if fragment is None:
             return no_rows(self.streams, columns)
         if duplicates and duplicates.overlaps.touch(fragment):
             whole = fragment.read(columns.whole(), stats)
@@ -243,7 +245,8 @@ class ReadCalls:
         """Return a hash of each row that `read` would send when asked for lines."""
         session = self._session_of(request.tenant, request.session)
         scoped = await self._scoped(session, request.share, bits)
-        # The cost is not counted, because the entries are only compared.
+        # The read statistics are discarded, because these entries are only hashed to
+        # compare replicas.
         read = partial(session.read, scoped, request.unit, Columns(), ReadStats())
         async with self._reads.slot(request.tenant):
             found = await self._run(request.tenant, lambda: digests_of(read()))

@@ -117,7 +117,9 @@ class ReplicatedSource:
         if not covered:
             self._flushed.drop(tenant)
         elif not wait_for_all:
-            # Query all ingesters for the packs they hold, to avoid reading them twice.
+            # Some hot tier covers packs of this tenant. Select again and wait for all
+            # ingesters, to learn every covered pack and not read it from the bucket
+            # too.
             self._flushed.put(tenant, True)
             return await self.select(tenant, scan)
         holding = [each for each in found if each.fragments]

@@ -4,9 +4,10 @@ from typing import TypeAlias
 
 CALLS = "calls"
 CALLS_VERSION = 3
-"""The name under which a ring entry advertises this protocol, and its newest version.
-From version 2 on, the callee checks that a call is addressed to its identity. Older
-processes do not serve the gRPC service of those versions."""
+"""The newest version of this protocol, which a ring entry advertises under `CALLS`.
+From version 2 on, the callee checks that a call is addressed to its identity. The
+version is part of the gRPC service name, so a process that lacks this check cannot
+serve such a call."""
 
 PUSH_MANY_VERSION = 3
 

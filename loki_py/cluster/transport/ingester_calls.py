@@ -183,7 +183,8 @@ class IngesterCalls(ReadCalls):
             end_ns=request.end_ns,
             token=request.token,
         )
-        # A flush that outlasts the deadline continues, so that a later call succeeds.
+        # Eviction may have to flush. The shield lets it go on after the call's
+        # deadline, so that the caller's next attempt can succeed.
         return encode_message(wire.CopiesResponse(await asyncio.shield(work)))
 
     async def drop_copies(

@@ -52,6 +52,7 @@ class _InstanceClient:
 
     Attributes:
         process: address, identity and start time of the instance, and our certificate.
+            The client is replaced when any of them changes.
     """
 
     process: tuple[str, str, int, _Files]

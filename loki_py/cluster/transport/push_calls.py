@@ -38,7 +38,7 @@ class PushCalls:
 
     def __init__(self, instance_id: str, call: Call, *, message_bytes_max: int) -> None:
         self._instance_id, self._call = instance_id, call
-        # Reserve half of the message size for the header, which is enough.
+        # The pushes fill at most half of a message, which leaves room for its header.
         self._bytes_max = min(CALL_BYTES_MAX, message_bytes_max // 2)
         self._waiting: list[_Waiting] = []
         self._tasks = Tasks()

@@ -89,7 +89,8 @@ class Buckets:
         except SourceDenied as error:
             if not offset:
                 raise
-            # Decoders treat Unreadable as the end, and would store half an entry.
+            # SourceDenied is an Unreadable, which decoders treat as the end of the
+            # file. In the middle of an object, they would store half an entry.
             raise Unavailable(str(error)) from error
 
 

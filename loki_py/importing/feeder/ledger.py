@@ -101,7 +101,8 @@ class Ledger:
         return sum(1 for _ in self.store.list(_QUARANTINE))
 
     def quarantine(self, record: Quarantined) -> None:
-        self.release(record.ref, Reason.REPLACED)  # keys are never overwritten
+        # Delete any earlier record first, because objects are never overwritten.
+        self.release(record.ref, Reason.REPLACED)
         key = _QUARANTINE + digest_of(*record.ref)
         self.store.put(key, msgspec.json.encode(record))
 

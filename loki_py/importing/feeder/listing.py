@@ -38,7 +38,7 @@ class PrefixListing:
 
     Attributes:
         listed: the number of listed objects that match a configured source.
-        outcomes: the number of objects with each outcome, of those not yet imported.
+        outcomes: counts of import outcomes, for the listed objects that had no receipt.
     """
 
     started_ns: int

@@ -162,8 +162,8 @@ class ObjectReader:
         except LokiError:
             raise
         except (Exception, pl.exceptions.PanicException) as error:
-            # Decoding would fail again, and the object's event would block later
-            # events.
+            # Raise Unreadable, so that the object is quarantined. A retry would fail
+            # again, and the object's event would block later events.
             _log.exception("decoding failed", object=str(version.ref))
             raise Unreadable(f"decoding failed: {error!r}") from error
 

@@ -72,7 +72,8 @@ class Router:
     def route_of(self, ref: ObjectRef) -> Route | None:
         """Return how to import an object; None if it must not be read."""
         parts = ref.key.split("/")
-        # Proxies and some servers resolve dots, which could lead out of the prefix.
+        # Proxies and some servers resolve `.` and `..` in a key, so such a key could
+        # name an object outside the configured prefix.
         if not parts[-1] or {".", ".."} & set(parts) or self._is_ours(ref):
             return None
         for pattern, route in self._routes:
@@ -103,7 +104,8 @@ class Router:
                     return True
             elif parts[0].startswith("@") or _OWN_FOLDERS.intersection(parts[1:-1][:1]):
                 return True
-        return parts_of_key("/".join(parts[-4:])) is not None  # such as in a backup
+        # Keys that end like ours also count, such as those in a backup of our store.
+        return parts_of_key("/".join(parts[-4:])) is not None
 
 
 def _options_of(source: FeederSource) -> FileOptions:
