@@ -408,7 +408,7 @@ async def test_read_of_a_damaged_block_fails_with_an_error_that_names_the_block(
 
 
 async def test_many_medium_pushes_are_merged_in_bounded_work(tmp_path):
-    """Batches that cannot be merged any further are left as they are."""
+    """A head merges its short batches, and skips those that are already long enough."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         for second in range(70):

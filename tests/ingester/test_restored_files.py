@@ -180,7 +180,11 @@ async def test_queries_warn_of_a_damaged_wal_until_the_quarantine_is_emptied(tmp
 async def test_block_file_that_a_flush_found_damaged_can_be_restored(
     tmp_path, is_running
 ):
-    """Another tenant's entries keep the file on disk, along with any flush record."""
+    """The damaged file stays on disk because it also holds another tenant's entries.
+
+    Any flush record of the file stays too, and must not make the restored copy count as
+    flushed.
+    """
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await push(rig, ingester, "precious")

@@ -162,7 +162,7 @@ def test_only_lines_in_the_time_range_are_searched(tmp_path, times):
 
 
 def test_blocks_without_a_row_in_the_time_range_yield_no_rows(tmp_path):
-    """A run records only time bounds, so a range within them may contain no entry."""
+    """A time range may fall between a run's first and last entry and be empty."""
     (whole,) = fragments_of(tmp_path)
     cut = replace(whole, part=replace(whole.part, min_ns=9_000, is_cut=True))
 
@@ -182,7 +182,7 @@ def test_search_without_a_match_returns_an_empty_batch(tmp_path):
     assert stats.blocks_without == stats.blocks_searched
 
 
-def test_string_in_almost_every_line_is_not_searched_again(tmp_path):
+def test_search_is_abandoned_for_a_string_that_is_in_almost_every_line(tmp_path):
     (fragment,) = fragments_of(tmp_path)
     stats = ReadStats()
     search = search_for("some line")

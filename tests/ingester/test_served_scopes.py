@@ -1,4 +1,4 @@
-"""A reader in another process may restrict a head to a scope without rows."""
+"""Remote reads of a head fragment that is restricted to times outside its scan."""
 
 import asyncio
 from dataclasses import replace
@@ -45,6 +45,6 @@ async def test_remote_read_with_a_scope_outside_the_scan_returns_no_rows(head):
     assert (len(batch), len(digests)) == (0, 0)
 
 
-async def test_fragment_that_the_session_never_had_is_an_error(head):
+async def test_remote_read_of_an_unknown_fragment_number_is_an_error(head):
     with pytest.raises(InstanceLost, match="session has no fragment 1"):
         await asyncio.to_thread(replace(head[0], number=1).read, Columns(), ReadStats())

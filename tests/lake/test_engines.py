@@ -39,7 +39,7 @@ COUNTS = expected_counts(ENTRIES)
 
 @pytest.fixture(scope="module")
 def server():
-    """A server that got three replica-like flushes and then a delete request."""
+    """A server with three flushes of nearly the same entries, then a delete request."""
     with Server(settings_of(**{"lake.flight_listen_port": free_port()})) as server:
         server.start()
         for tenant, start in (("bank", 2_990), ("shop", 0), ("shop", 1), ("shop", 2)):

@@ -146,7 +146,7 @@ def test_is_negative_is_true_for_exactly_the_negated_line_filters():
     assert negative == {"!=", "!~", "!>"}
 
 
-def test_sort_of_a_number_and_sum_of_a_scaled_range_are_accepted():
+def test_sort_of_a_number_and_sum_of_a_number_times_a_rate_are_accepted():
     """An aggregation needs a selector in some operand; `sort` accepts anything."""
     assert print_expr(parse("sort(1)")) == "sort(1)"
     assert parse('sum(2 * rate({a="b"}[1m]))')

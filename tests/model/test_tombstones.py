@@ -123,7 +123,10 @@ def test_adjacent_deletions_cover_a_run_together():
 
 
 def test_tombstones_outside_the_time_range_are_left_out():
-    """Irrelevant tombstones cost a query nothing, and equal sets compare equal."""
+    """The result compares equal to a `Tombstones` that never had the irrelevant ones.
+
+    So tombstones outside a query's time range cost the query nothing.
+    """
     tombstone = Tombstone(equal("app", "api"), 10, 20)
     tombstones = Tombstones((tombstone,), Retention(50), now_ns=55)
 

@@ -66,7 +66,7 @@ VECTOR = {
 
 
 def quantile(q, values):
-    """Return the linear interpolation between the two samples around the rank."""
+    """Return the q-quantile, interpolating linearly between the two nearest values."""
     if not 0 <= q <= 1:
         return math.inf if q > 1 else -math.inf
     ordered = sorted(values, key=lambda value: (not math.isnan(value), value))

@@ -86,7 +86,7 @@ class Evaluation:
         }
 
     def sampled(self, node):
-        """Return (time, labels, value, row) of every entry that is a sample."""
+        """Return (time, labels, value, row) for each entry that yields a sample."""
         if node not in self.samples:
             rows = (
                 Row(entry)

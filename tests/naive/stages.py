@@ -28,7 +28,8 @@ def passes(row, stages, *, ahead=True):
     """Run the stages over a row; return whether it survives.
 
     Args:
-        ahead: whether parsers apply the label filters of all stages early.
+        ahead: whether a parser tests the labels that it extracts against the label
+            filters of the whole pipeline, without waiting for the filters' own stages.
     """
     return all(apply(row, stage, stages if ahead else ()) for stage in stages)
 
@@ -90,7 +91,7 @@ def parse(row, stage, stages):
         stopped = error
     for name, value in new.items():
         row.set(name, value)
-    # A filter anywhere in the query already applies to the labels extracted here.
+    # Test each newly extracted label now, wherever its filter is in the pipeline.
     for name, test in first_filters(stages).items():
         if name in new and not has_expressions and not label_passes(row, test):
             return False

@@ -54,7 +54,7 @@ def test_lines_that_are_not_json_are_parsed_as_logfmt():
     }
 
 
-def test_metadata_has_no_parser_and_parsed_labels_are_included():
+def test_metadata_is_a_field_without_a_parser_and_parsed_labels_are_fields_too():
     streams = sample("plain", metadata=(("trace", "7"),), parsed=(("own", "1.5"),))
 
     found = fields_of(streams, count_max=10)

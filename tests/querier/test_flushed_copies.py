@@ -75,7 +75,9 @@ async def result_of(store, query):
 
 
 @pytest.mark.parametrize("query", QUERIES)
-async def test_only_one_of_equal_replicas_is_read_despite_pack_boundaries(query):
+async def test_one_of_equal_replicas_is_read_even_if_their_packs_are_split_differently(
+    query,
+):
     expected, one = await result_of(store_of(ROWS), query)
 
     found, three = await result_of(store_of(ROWS, ROWS, ROWS), query)
@@ -147,7 +149,10 @@ async def test_damaged_replica_pack_fails_only_the_queries_that_read_it():
 async def test_limit_is_exact_over_differing_replicas_on_real_threads(
     seed, monkeypatch
 ):
-    """Tasks deduplicate entries in any order, and some task results are never used."""
+    """No entry is lost or repeated, although tasks drop duplicates in any order.
+
+    The query stops at its limit, so the results of some tasks are never used.
+    """
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 40)
     monkeypatch.setattr(planner_module, "TASK_LINE_BYTES", 2_000)
     rng = random.Random(seed)

@@ -56,7 +56,9 @@ def reader(bucket):
     reader.close()
 
 
-async def test_recent_read_fetches_index_files_of_two_days(bucket, reader):
+async def test_read_of_the_last_hour_fetches_the_index_files_of_only_two_days(
+    bucket, reader
+):
     found = await reader.select("t", scan(start=-3600))
 
     assert len(found.fragments) == 1

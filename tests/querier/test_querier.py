@@ -160,7 +160,7 @@ class UnlistedStore(FakeStore):
         return await super().select(tenant, scan, **options)
 
 
-async def test_index_is_listed_during_ingester_calls_and_read_after_them(make):
+async def test_index_is_listed_while_ingesters_are_called_and_searched_afterwards(make):
     store = UnlistedStore()
 
     class WaitingIngester(FakeIngester):

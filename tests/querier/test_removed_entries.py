@@ -87,7 +87,7 @@ async def test_a_deletion_hides_entries_at_once():
     assert await setup.lines(Columns(line=False, metadata=frozenset())) == 2
 
 
-async def test_delete_with_a_line_filter_applies_to_scans_without_lines():
+async def test_delete_with_a_line_filter_applies_to_scans_that_request_no_lines():
     """Such a scan reads the lines to filter them, but does not return them."""
     setup = Setup()
     setup.delete('{app=~".+"} |= "secret"')

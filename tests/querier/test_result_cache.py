@@ -149,7 +149,7 @@ async def test_refreshed_dashboard_query_reuses_cached_fragment_results(querier,
 
 
 async def test_cached_fragment_results_expire_after_a_day(querier):
-    """Rereading detects damaged data, however often a dashboard is refreshed."""
+    """Expiry forces a reread, so a constantly refreshed query still detects damage."""
     clock = ManualClock(NOW)
     cached, request = querier(clock=clock), ranged(QUERIES[0])
     _, read = await result_of(cached, request)

@@ -44,7 +44,7 @@ def test_every_querier_gets_packs_regardless_of_the_pack_names(count):
         assert sum(map(len, found.values())) < count
 
 
-def test_a_shard_exceeds_its_bound_only_if_no_querier_had_room_for_a_pack():
+def test_shard_exceeds_the_load_limit_only_if_a_pack_fits_on_no_querier():
     for seed in range(300):
         sizes = random.Random(seed).choices([1, 30, 100, 900], k=10)
         found = shards(packs_of(seed, sizes), tsdb_max_bytes_per_shard="1B")

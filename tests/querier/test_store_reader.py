@@ -458,7 +458,7 @@ async def test_row_groups_without_the_literal_are_not_read(bucket, reader, monke
     ("text", "rows"), [("line 1234 of", 1), ("nowhere", 0), ("of many", 4000)]
 )
 async def test_search_returns_only_lines_with_the_literal(bucket, reader, text, rows):
-    """A Bloom filter may match falsely; the search runs before rows are built."""
+    """The search removes a Bloom filter's false positives, before building rows."""
     batch = entries(4000, streams=STREAMS[:1])
     bucket.flush(batch)
     search = search_for(text)
@@ -625,7 +625,7 @@ async def test_row_groups_that_are_pruned_are_not_fetched(bucket, reader, monkey
 async def test_a_search_without_hits_soon_stops_splitting_its_tasks(
     bucket, reader, monkeypatch
 ):
-    """Each split costs a request, which pays off only if the limit is reached soon."""
+    """Smaller tasks cost more requests; that pays off only if a query stops early."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
     monkeypatch.setattr(planner, "TASK_LINE_BYTES", 8_000)
     bucket.flush(entries(2_000))

@@ -256,7 +256,7 @@ async def test_busy_tail_also_ends_after_the_maximum_duration(executor):
             await asyncio.wait_for(anext(frames), 5)
 
 
-async def test_metric_query_ends_the_tail_after_it_opens(executor):
+async def test_tail_of_a_metric_query_opens_and_then_ends_with_an_error(executor):
     setup = Setup(executor, BACKLOG)
     async with setup.frames(f"rate({ALL}[1m])") as frames:
         with pytest.raises(TailEnded, match=r"^only log selector is supported$"):

@@ -72,7 +72,7 @@ async def test_holder_without_a_ring_entry_counts_as_missing(kv, ring):
 
 
 async def test_restarting_holder_is_listed_as_missing_only_once(kv, ring):
-    """A PENDING instance with tokens already counts as missing."""
+    """Both its holder key and its PENDING ring entry with tokens mark it as missing."""
     await claim(kv, "a")
     pending = instance("a", tokens=[1], state=InstanceState.PENDING)
     await register(kv, pending)

@@ -56,7 +56,7 @@ def test_encoded_entry_matches_the_documented_example():
     assert decode_instance(example.encode()) == ONE
 
 
-def test_documented_repair_marker_is_read_and_written_unchanged():
+def test_ring_marker_example_in_the_docs_decodes_and_encodes_to_the_same_bytes():
     page = (FORMATS / "ring.md").read_text()
     example = page.partition("```json ring-marker\n")[2].partition("\n```")[0].encode()
 

@@ -221,7 +221,7 @@ def test_entries_of_a_restored_store_do_not_replace_newer_mirrored_entries(bump)
     assert ring.corrections() == [("left", None)]
 
 
-def test_holder_key_corrections_stay_pending_until_the_store_is_updated():
+def test_writes_that_fix_rolled_back_holder_keys_are_listed_until_they_are_made():
     ring = restored(SETTINGS.of_holders)
 
     ring.load(after_s=30)
@@ -230,7 +230,7 @@ def test_holder_key_corrections_stay_pending_until_the_store_is_updated():
     assert ring.corrections() == []
 
 
-def test_unknown_repair_marker_in_a_restored_store_is_retained():
+def test_deleted_repair_marker_is_kept_if_restoring_the_store_brings_it_back():
     ring = Mirrored("a", settings=SETTINGS.of_holders)
     ring.mirror.apply([ring.put("b~1", repair=Repair("forgotten", 0, ("a",)))])
     snapshot = ring.revision, dict(ring.entries)

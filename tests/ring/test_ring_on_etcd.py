@@ -254,7 +254,7 @@ async def test_frozen_etcd_blocks_no_call_beyond_its_deadline(cluster, etcd):
 async def test_closing_the_connection_fails_calls_that_are_still_connecting(
     cluster, etcd
 ):
-    """A keep-alive that kept waiting would stop the heartbeats permanently."""
+    """A lease renewal that never returned would stop the heartbeats permanently."""
     kv = cluster.store()
     etcd.pause()
     calls = kv.keep_alive(1), kv.read("/a"), anext(kv.watch("/a", after_revision=1))

@@ -24,8 +24,8 @@ def test_reader_that_lacks_a_change_is_rejected_after_the_allowed_lag(is_unreach
     assert ours.is_outdated(stamp, now_ns=LAG_NS_MAX)
 
 
-def test_ingester_that_has_just_started_allows_no_lag():
-    """The change that the reader lacks may be hours old."""
+def test_ingester_that_has_just_started_rejects_an_outdated_reader_at_once():
+    """It cannot know how old a change is that the reader lacks: it may be hours old."""
     stamp, ours = views_of("a").stamp(is_unreachable=False), Views()
     ours.note("b", 20, now_ns=0)
 
@@ -52,5 +52,5 @@ def test_outdated_reader_without_etcd_is_rejected_even_if_revisions_were_reset()
 
 
 @pytest.mark.parametrize("stamp", ["", "b", "b@", "b@x", "b@-1"])
-def test_invalid_stamp_is_outdated(stamp):
+def test_reader_whose_view_of_the_holder_keys_is_malformed_counts_as_outdated(stamp):
     assert views_of("a").is_outdated(stamp, now_ns=0)

@@ -319,7 +319,7 @@ def test_truncated_sample_file_yields_its_complete_batches(tmp_path):
         assert [part.at_ms for part in parts] == list(range(size * 3 // len(whole)))
 
 
-async def test_queue_of_a_released_tenant_is_drained_and_then_removed(
+async def test_queue_of_a_tenant_no_longer_served_is_drained_and_then_removed(
     tmp_path, receiver
 ):
     async with Writing(tmp_path, receiver.url) as writing:
@@ -337,7 +337,7 @@ async def test_queue_of_a_released_tenant_is_drained_and_then_removed(
     assert arrived(receiver) == [1, 2]
 
 
-async def test_queue_of_a_released_tenant_is_kept_if_the_tenant_writes_again(
+async def test_queue_that_is_due_for_removal_is_kept_if_its_tenant_writes_again(
     tmp_path, receiver
 ):
     async with Writing(tmp_path, receiver.url) as writing:

@@ -181,7 +181,7 @@ async def test_tenant_with_rules_is_checked_in_each_poll(rulers, world, monkeypa
 
 
 async def test_failed_read_is_retried_before_the_next_poll(rulers, world, monkeypatch):
-    """A change may be announced only once, and here the next poll is an hour away."""
+    """The ruler is told of a rule change only once, and the next poll is in an hour."""
     monkeypatch.setattr(services, "OWNERSHIP_CHECK_S", 0.01)
     ruler = await rulers.start(world, poll_ns=3600 * S)
     rulers.put(RECORD)
@@ -418,7 +418,7 @@ async def test_evaluation_continues_while_the_store_is_down(rulers, world, monke
     assert len(ruler.runs("t")) == 1
 
 
-def test_last_due_time_is_not_later_than_now():
+def test_last_due_ns_is_the_latest_scheduled_evaluation_at_or_before_now():
     due = [last_due_ns(now, interval_ns=10, offset_ns=3) for now in (12, 13, 14, 23)]
 
     assert due == [3, 13, 13, 23]

@@ -83,7 +83,7 @@ async def test_alerts_fire_and_are_resolved_as_they_would_have_been():
     assert found.cost.lines_count == 10, "the evaluation that found most"
 
 
-async def test_trial_counts_only_the_evaluations_whose_queries_fail():
+async def test_only_the_evaluations_whose_queries_fail_are_counted_as_failed():
     """The failing evaluations are found by bisecting the time range."""
     store = Store({0: 1.0, 60: 1.0}, bad={7, 41})
     found = await tried(store, record="a")

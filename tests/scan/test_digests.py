@@ -35,7 +35,7 @@ TABLE = st.dictionaries(
 def test_key_does_not_depend_on_which_metadata_names_have_columns(
     table, column_names, start
 ):
-    """Replicas may differ in which metadata names get a column and which the map.
+    """A metadata name may be a column on one replica, in `metadata_rest` on another.
 
     The split depends on the order in which a replica saw the names.
     """

@@ -114,8 +114,8 @@ def test_overlapping_fragments_return_each_entry_once(sources, cut, newest_first
 
 @given(sources=st.lists(source, min_size=2, max_size=4))
 @settings(max_examples=50, deadline=None)
-def test_count_without_lines_counts_each_entry_once(sources):
-    """Lines that a query does not need still distinguish entries."""
+def test_scan_that_requests_no_lines_still_returns_each_entry_once(sources):
+    """Entries that differ only in their line are not duplicates, even for a count."""
     fragments = [
         fragment_of(sorted(entries), origin=str(number), kind=kind)
         for number, (entries, _, _, kind) in enumerate(sources)
@@ -142,8 +142,8 @@ def test_ranges_that_touch_at_one_timestamp_overlap():
     assert [entry[1] for entry in read_all([early, late])] == [1, 5, 9]
 
 
-def test_fragments_of_different_times_are_not_compared_by_stream():
-    """A query over many days would spend most of its time comparing streams."""
+def test_streams_of_fragments_are_not_compared_if_their_time_ranges_are_disjoint():
+    """Otherwise a query over many days would spend most of its time comparing them."""
 
     class WithoutRuns(Recorded):
         runs = None

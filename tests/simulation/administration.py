@@ -19,7 +19,10 @@ def flush(world, _rng, *, node, everywhere=0):
 
 @step(4, share=0.7, node=NODES, closed=("false", "true"))
 def compact(world, _rng, *, node, closed):
-    """Compact on `node` and all higher-numbered nodes; `closed` also merges today."""
+    """Run compaction on `node` and all higher-numbered nodes.
+
+    With `closed`, today's packs are merged too, as if the day were over.
+    """
     first = world.serving(node, "compactor")
     for each in world.members("compactor"):
         if each.is_running and each.number >= first.number:

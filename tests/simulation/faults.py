@@ -254,7 +254,8 @@ def tolerate(world, rng, *, node, fault, seconds=0):
     cause = causes.get(fault, partial(restart, node=chosen.number, how=fault))
     world.in_background(partial(cause, world, rng, seconds=TOLERATED_S_MAX))
     SCHEDULER.sleep(seconds + 1)
-    world.is_calm = True  # as far as clients of the other nodes can tell
+    # Clients of the other nodes must not notice the fault, so no request may fail.
+    world.is_calm = True
     for other in world.members():
         options = {"node": other.number, "tenant": "large"}
         if other is not chosen and other.has("distributor"):

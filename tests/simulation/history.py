@@ -67,7 +67,8 @@ class Step:
 
     Attributes:
         then_ms: the delay from this step's start until the next step starts; -1 waits
-            for this step to end.
+            for this step to end, but at most `runs.STEP_S_MAX` seconds. An exclusive
+            step ignores this and always runs to its end.
     """
 
     name: str

@@ -25,7 +25,9 @@ def finish(world: World) -> None:
     """Let time pass until all pending flushes, merges and deletions are done."""
     rng = random.Random(world.setup.seed)
     for node in world.members():
-        if node.disk.has_failed:  # docs/deletion.md: only a restart removes leftovers
+        # A temporary file that a failing disk could not delete stays until the next
+        # start; see docs/deletion.md.
+        if node.disk.has_failed:
             world.disturb()
             node.end("stop")
     recover(world, rng)

@@ -153,8 +153,9 @@ def restore_disk(world, _rng, *, node, how):
             _note_restored_process(world, chosen.backup)
             return
         world.note_lost_disk(chosen)
-        # The cluster cannot tell a very recent backup, or one followed by etcd faults,
-        # from the original disk; see "Known limitations" in docs/operations.md.
+        # The cluster mistakes a restored backup for the original disk if the backup is
+        # very recent or etcd had faults since. So tell the ring to forget the node; see
+        # "Known limitations" in docs/operations.md.
         if is_recent or _etcd_faults_of(world) > chosen.backup.etcd_faults:
             _forget(world, chosen)
 

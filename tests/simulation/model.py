@@ -130,7 +130,11 @@ class SizeLimit(Rule):
 
 @dataclass(eq=False)
 class Absence(Rule):
-    """Entries that may be missing for a while without a warning, as documented."""
+    """A rule that lets entries be missing for a while, without a warning.
+
+    It models the documented effects of an unmounted volume, a lost index file, or a
+    restore of the object store.
+    """
 
     entries: set[Entry]
     destroys: bool = field(default=False, kw_only=True)

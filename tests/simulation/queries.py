@@ -224,7 +224,8 @@ class MetricQuery:
             if self.function in UNWRAPPING and entry.parser != self.filter.parser:
                 continue
             labels = tuple((n, v) for n in by if (v := self.filter.label(entry, n)))
-            first_step = -(-entry.timestamp_ns // self.step_ns)  # (t - range, t]
+            # Round up, because the window of the step at time t is (t - range, t].
+            first_step = -(-entry.timestamp_ns // self.step_ns)
             for step in range(first_step, first_step + self.range_steps):
                 if self.start_ns <= step * self.step_ns <= self.end_ns:
                     samples[labels, step * self.step_ns].append(value_of(entry))

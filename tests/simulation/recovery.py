@@ -151,7 +151,8 @@ def _forget_ended_rules(world: World) -> None:
         wait_for_index(world)
     for tenant, rule in ended:
         is_ripe = (undone_s - rule.since_s) * 1e9 >= world.config.compactor.grace_ns
-        if isinstance(rule, DeleteRequest):  # processing skips the delete delay
+        # A processed delete request may have destroyed entries before the delete delay.
+        if isinstance(rule, DeleteRequest):
             is_ripe = bool(rule.id) and (is_ripe or was_processed(world, tenant, rule))
         tenant.forget(rule, has_destroyed=rule.destroys and is_ripe)
 

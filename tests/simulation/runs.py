@@ -42,7 +42,7 @@ from loki_py.errors import CorruptData, LokiError
 
 FIRST_DAY_NS = 1_749_513_600 * SECOND_NS  # 2025-06-10
 STEP_S_MAX = 2.0
-"""The longest time that the next step waits for a non-exclusive step to end."""
+"""The longest wait for a non-exclusive step to end, if its `then_ms` is -1."""
 
 REAL_S_MAX = 300
 """The real-time limit of a run; a run that takes longer is assumed to hang."""
@@ -192,7 +192,10 @@ class _Work:
 
 
 def constant_of(path: str) -> tuple[object, str]:
-    """Return the module and name of a threshold. Raises: ValueError."""
+    """Return the module and name of the `loki_py` constant at a dotted path.
+
+    Raises: ValueError if there is no such constant.
+    """
     module, _, name = path.rpartition(".")
     with contextlib.suppress(ImportError):
         if hasattr(found := importlib.import_module(f"loki_py.{module}"), name):

@@ -173,7 +173,10 @@ class World:
         return [node for node in found if not component or node.has(component)]
 
     def member(self, number: int, component: str = "") -> Node:
-        """Return the first member from node `number` on that runs the component."""
+        """Return the first member numbered `number` or higher that runs the component.
+
+        If there is none, return the lowest-numbered member that runs it.
+        """
         return _from(number, self.members(component))
 
     def serving(self, number: int, component: str = "") -> Node:

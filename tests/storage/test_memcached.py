@@ -308,7 +308,7 @@ def test_reads_succeed_despite_corrupt_responses(server, proxy, lie):
 
 
 def test_value_of_another_tenant_is_refused(server):
-    """One tenant's intact cache values are copied to another tenant's cache keys."""
+    """The test copies one tenant's intact cache values to another tenant's keys."""
     store = MemoryStore()
     store.put("a/packs/1", DATA)
     store.put("b/packs/1", DATA[::-1])

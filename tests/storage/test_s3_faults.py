@@ -160,7 +160,9 @@ def test_outage_exhausts_the_shared_retry_budget(rclone):
             with pytest.raises(Unavailable):
                 store.get("t/1")
 
-        assert faults.requests - before < 180  # 244 without the budget, which refills
+        # Without a budget there would be 244 requests. The budget refills, so the
+        # exact number varies.
+        assert faults.requests - before < 180
         assert registry.get_sample_value("loki_s3_retries_refused_total") >= 1
         faults.fault = lambda _number, _first: ""
         assert store.get("t/1") == b"x"

@@ -20,7 +20,7 @@ QUERY_LIMITS = {
     "limits_config.max_query_length": "30d1h",
     "limits_config.max_query_series": "500",
 }
-"""The default limits, restored because `Server` raises them."""
+"""The default query limits; the test helper `Server` otherwise sets higher ones."""
 expect.set_options(timeout=RESPONSE_MS_MAX)
 
 

@@ -469,7 +469,7 @@ def test_opened_line_is_restored_from_the_url(open_page):
 
     page.reload()
     expect(page.locator(".open .head p")).to_have_text(text)
-    # In newest-first order the line is far beyond the first page.
+    # The line also opens in newest-first order, where it is far beyond the first page.
     page = open_page(query=SHOP, open=state_of(page)["open"])
     expect(page.locator(".open .head p")).to_have_text(text)
 

@@ -79,7 +79,7 @@ def test_unknown_fields_are_ignored():
 
 
 def test_matchers_are_sent_as_name_operator_and_value():
-    """Matchers are model classes; changing their fields must not change the format."""
+    """`Matcher` is encoded directly, so renaming its fields would change the format."""
     matcher = Matcher("a", MatchType.REGEXP, "b")
     assert matcher.matches("b")
 

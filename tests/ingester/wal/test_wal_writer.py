@@ -67,7 +67,7 @@ def test_failed_interval_sync_abandons_the_segment(tmp_path):
     assert bench.writer.is_backing_off()
 
 
-def test_sync_mode_never_still_syncs_the_header_but_nothing_else(tmp_path):
+def test_only_the_header_is_synced_if_the_sync_mode_is_never(tmp_path):
     bench = WriterBench(tmp_path, "never")
     for _ in range(3):
         bench.write()

@@ -144,7 +144,7 @@ def test_instant_log_query_is_refused():
 
 
 def test_unfiltered_count_does_not_read_lines():
-    """A count by a label reads only the metadata that is named like that label."""
+    """`sum by (app)` reads only the metadata named `app`, and no other metadata."""
     expr = parse('sum by (app) (rate({app="a"}[1m]))')
 
     (leaf,) = plan_of(expr, start_ns=0, end_ns=1).leaves

@@ -311,7 +311,10 @@ def test_aggregation_whose_groups_have_too_many_points_is_refused(monkeypatch):
 
 
 def test_too_many_series_are_rejected_before_all_slices_are_computed():
-    """Clients recognize the series limit error, so it precedes the point limit."""
+    """If the series and point limits are exceeded, the series limit is reported.
+
+    That is the error that clients recognize.
+    """
     expr, tables = parse(RATE), iter([*many(1_000, VALUES_MAX)])
     leaves = {expr: SlicedTable(lambda: tables)}
 
@@ -345,7 +348,11 @@ def test_label_sets_merged_by_an_aggregation_count_once_for_the_series_limit():
 def test_stddev_and_stdvar_of_one_series_are_zero_even_if_it_is_not_finite(
     function, value
 ):
-    """Two non-finite series give NaN, as does a window with one non-finite sample."""
+    """Other non-finite inputs give NaN.
+
+    These are a group of two such series, and the `_over_time` function of one such
+    sample.
+    """
     rows = batch([({"app": "a", "pod": pod}, 1, f"v={value}") for pod in "12"])
     inner = f"last_over_time({SAMPLES} [5s])"
 

@@ -23,7 +23,7 @@ STREAMS = tuple(
 
 
 def runs_of(streams, times, unused=0):
-    """Return one run per stream, from a source that numbers streams differently."""
+    """Return one run of timestamps per stream, with the streams numbered in reverse."""
     numbers = np.append(np.arange(len(streams))[::-1], np.full(unused, -1))
     numbers, rows = numbers.astype(np.uint32), np.array(list(map(len, times)))
     arrays = [np.array(each, np.int64) for each in times]

@@ -137,8 +137,8 @@ def test_quantiles_are_exact_with_few_or_many_windows(samples, quantile, many):
 
 
 @pytest.mark.parametrize("longest", [3, 60])
-def test_sum_of_a_run_is_not_affected_by_values_outside_it(longest):
-    """A huge or infinite value affects only the runs that contain it."""
+def test_sum_of_an_array_slice_is_not_affected_by_values_outside_the_slice(longest):
+    """A huge or infinite value affects only the sums of the slices that contain it."""
     rng = np.random.default_rng(7)
     values = rng.integers(0, 100, 300).astype(float)
     values[[20, 150]] = 1e17, np.inf
@@ -181,7 +181,7 @@ def test_scan_covers_the_windows_and_nothing_else():
 
 
 def test_absent_over_time_is_one_for_empty_windows():
-    """A label is in the result if it has exactly one matcher and that uses `=`."""
+    """The result has each label that the selector names exactly once, and with `=`."""
     rows = batch([(A, 10, "x")])
 
     got = points(run_query('absent_over_time({app="a"}[5s])', rows, end=20, step=5))

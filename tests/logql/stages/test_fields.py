@@ -195,7 +195,7 @@ def test_json_lines_with_20000_distinct_keys_are_parsed():
 
 
 def test_long_key_with_many_nested_fields_is_rejected(monkeypatch):
-    """The name of each nested field repeats the enclosing keys."""
+    """Each nested field's name repeats the long key, so the labels get too large."""
     monkeypatch.setattr(bounds, "LABELS_BYTES_MAX", 8 << 20)
     line = json.dumps({"k" * 50_000: dict.fromkeys(range(5_000), 1)})
 

@@ -1,4 +1,7 @@
-"""A new stage that declares no effects disables optimizations, so it works."""
+"""A stage that does not declare its `Effects` still gives correct results.
+
+Such an *undeclared* stage disables the optimizations that depend on its effects.
+"""
 
 from dataclasses import dataclass, replace
 from typing import get_args

@@ -69,7 +69,7 @@ def test_full_and_partial_extraction_agree_with_the_naive_evaluator(
 def test_second_parser_reads_only_the_wanted_field_and_only_where_it_is_missing(
     monkeypatch,
 ):
-    """Grafana's Logs Drilldown sends such a query for each field."""
+    """Grafana's Logs Drilldown sends a `| json | logfmt` query for each field."""
     calls = []
 
     def record(function):

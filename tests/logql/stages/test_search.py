@@ -108,7 +108,10 @@ def test_tenant_id_filter_is_not_searched_for_in_lines():
     ],
 )
 def test_search_keeps_every_line_that_passes_the_pipeline(pipeline, is_searched):
-    """Later filters narrow the search too, unless an earlier stage generates text."""
+    """The bulk search also uses the strings of filters that follow other stages.
+
+    It cannot do so after a stage that generates text, such as `line_format`.
+    """
     lines = [
         *("user=ann", "user=bob n=1", "n=1 user=ann", "user=a\x1b[0mnn", '{"n":1}'),
         *('{"user":"\\u0061nn"}', '{"who":{"name":"ann"}}', '{"who":{"name":"bob"}}'),

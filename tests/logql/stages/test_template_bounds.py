@@ -31,7 +31,7 @@ def small_bound(monkeypatch):
     ],
 )
 def test_result_with_too_much_template_output_is_rejected(stages):
-    """Each line's output is short; the error gives the line count and the limit."""
+    """Only the total output is too long; the error gives the line count and limit."""
     query = f'{{app="a"}} | {stages}'
 
     assert len(run_query(query, ROWS, limit=10).line) == 10

@@ -31,7 +31,7 @@ async def test_watch_ends_when_the_store_becomes_unreachable():
         await anext(watch)
 
 
-async def test_history_is_bounded(monkeypatch):
+async def test_number_of_remembered_changes_is_bounded(monkeypatch):
     monkeypatch.setattr(memory, "HISTORY_MAX", 100)
     kv = MemoryKv(ManualClock())
     for _ in range(101):

@@ -110,7 +110,8 @@ class Scheduler:
         self.failure: BaseException | None = None
         self._events: list[tuple[float, int, Any, int]] = []
         self._numbers = itertools.count()
-        self._fibers: set[Fiber] = set()  # keeps suspended fibers from being unwound
+        # Holds references, since freeing a suspended fiber runs its `finally` blocks.
+        self._fibers: set[Fiber] = set()
         self._idents = itertools.count(1)
         self._free_idents: list[int] = []
 
