@@ -198,7 +198,8 @@ class Notifier:
         """Stop the queues of a tenant that has no groups here any more."""
         for url, queue in self._queues.pop(tenant, {}).items():
             await queue.stop()
-            if url not in self._queues.get(tenant, ()):  # the tenant may be back
+            # Keep the metrics if the tenant got a new queue while this one stopped.
+            if url not in self._queues.get(tenant, ()):
                 self._metrics.forget(*queue.label)
 
     def _with_final_labels(

@@ -59,7 +59,7 @@ class Receiver:
             try:
                 endpoint.post(body, headers)
             finally:
-                if self._is_closed:  # nobody waited for this response
+                if self._is_closed:  # `close` was called during this request
                     endpoint.close()
 
         await in_own_thread(send, name="ruler-send")

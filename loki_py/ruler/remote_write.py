@@ -40,8 +40,8 @@ SHUTDOWN_SEND_S = 2.0
 """How long sending may continue at shutdown; the next process sends the rest."""
 
 SPLITS_MAX, SPLITS_MIN = 16, 4
-"""How many times a rejected request may be halved. The lower limit applies if the
-receiver accepted nothing of the previous request."""
+"""Maximum total splits of a rejected request and of its halves. SPLITS_MIN applies if
+the receiver accepted nothing of the previous request; otherwise SPLITS_MAX."""
 
 _HEADERS = {
     "Content-Type": "application/x-protobuf",
@@ -267,6 +267,7 @@ class _Queue:
                 self._splits = SPLITS_MAX
             else:
                 # After hours of downtime, a receiver may reject all samples as too old.
+                # Splitting does not help then, so split the next request less often.
                 self._splits = SPLITS_MIN
 
     async def _send(self, parts: Sequence[SampleBatch]) -> bool:

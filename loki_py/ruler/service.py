@@ -35,7 +35,7 @@ OWNERSHIP_CHECK_S = 5.0
 
 IDLE_POLLS = 15
 """A tenant without rules is checked once in this many polls, because each check is a
-listing of the object store. Changes through the API are announced anyway."""
+listing of the object store. A change through the API triggers its own poll."""
 
 _log = logger_of("ruler")
 
@@ -129,7 +129,7 @@ class Ruler:
                     )
                 self._reconcile(polled)
             except (LokiError, OSError) as error:
-                self._notified.add("")  # try again soon
+                self._notified.add("")  # "" stands for all tenants: poll again soon
                 _log.warning("rules cannot be read", error=str(error))
             except Exception:  # noqa: BLE001  # running groups continue
                 _log.exception("unexpected error while polling rules")
@@ -142,8 +142,9 @@ class Ruler:
     def _due_tenants(self, *, of_all: bool) -> set[str]:
         """Return the tenants to poll: those with rule files, new ones, and those due.
 
-        The fewer tenants there are, the less often the list of tenants is refreshed, to
-        keep the cost per tenant low. Blocking.
+        Each tenant in the object store is due once in IDLE_POLLS polls, or at once if
+        `of_all` is set. Listing the tenants is a request too; it is repeated less often
+        if there are few tenants, to keep the requests per tenant low. Blocking.
 
         Raises: Unavailable.
         """

@@ -188,7 +188,11 @@ def times_of(interval_ns: int, *, start_ns: int, end_ns: int) -> range:
 
 
 def _size_of(found: Sequence[Sample] | str) -> float:
-    """Estimate from a query's result how much it had to read, for ranking only."""
+    """Return the sum of a result's positive values, or -1 for an error message.
+
+    The sum estimates how much the query had to read. It is used only to choose the
+    evaluation whose cost is measured.
+    """
     if isinstance(found, str):
         return -1
     return sum(value for _, value in found if value > 0)

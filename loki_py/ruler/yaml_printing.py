@@ -112,7 +112,7 @@ class _Dumper(yaml.SafeDumper):
 
     def analyze_scalar(self, scalar: str) -> ScalarAnalysis:
         analysis: ScalarAnalysis = super().analyze_scalar(scalar)
-        if "\t" in scalar:  # allowed in blocks
+        if "\t" in scalar:  # a tab must not rule out the block style (`|`)
             without_tabs = super().analyze_scalar(scalar.replace("\t", "x"))
             analysis.allow_block = without_tabs.allow_block
         return analysis

@@ -226,7 +226,7 @@ class _Reader:
         merged: dict[str, Node] = {}
         for key, value in node.value:
             if key.tag == _PLAIN and key.value == "<<":
-                # Earlier sources take precedence.
+                # If `<<` merges several mappings, the earlier ones take precedence.
                 sources = value.value if isinstance(value, SequenceNode) else [value]
                 for source in sources:
                     merged = {**self._mapping(source), **merged}

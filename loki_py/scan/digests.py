@@ -100,7 +100,7 @@ def _pairs_of(batch: EntryBatch) -> "_Keys | None":
     name_keys = _hashes(pl.Series([*batch.metadata], dtype=pl.String))
     for name_key, column in zip(name_keys, batch.metadata.values(), strict=True):
         rows: slice | npt.NDArray[np.intp] = slice(None)
-        if column.null_count:  # most names are in few rows
+        if column.null_count:  # skip nulls; most metadata columns are sparse
             rows = np.flatnonzero(~null_mask_of(column))
         values = pl.Series(pl.from_arrow(column.drop_null()))
         total[rows] += _mixed(np.atleast_1d(name_key), _hashes(values))

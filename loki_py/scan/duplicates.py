@@ -60,7 +60,8 @@ class DuplicateFilter:
         rows = np.flatnonzero(self.overlaps.touched(batch.streams, runs))
         if not len(rows):
             return batch
-        if 2 * len(rows) > len(batch):  # hashing all rows costs less than a copy
+        # If most rows are needed, hashing all is cheaper than copying those rows first.
+        if 2 * len(rows) > len(batch):
             digests = digests_of(batch).take(rows)
         else:
             digests = digests_of(batch.take(rows))

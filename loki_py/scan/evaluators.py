@@ -32,8 +32,9 @@ class Shortcuts(Generic[Partial]):
 
     Attributes:
         from_times: from the timestamps of each stream alone.
-        from_runs: from the line bytes in a fragment's metadata; returns None if they
-            are not enough. `map` then gets the rows without their lines.
+        from_runs: from a fragment's `run_bytes`, the total line size of each run.
+            Returns None if these totals do not determine the result; `map` then gets
+            the rows without their lines.
         from_rollups: from the sums that are stored in packs.
         of_parts: takes a batch and the exclusive end row of each slice of it, and
             returns a partial result for each slice. This lets small tasks share a

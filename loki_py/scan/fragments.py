@@ -43,7 +43,7 @@ class Fragment(ABC):
     @property
     @abstractmethod
     def streams(self) -> Sequence[LabelSet]:
-        """The label sets that the positions in `stream` columns refer to."""
+        """The label sets; the `stream` column of each batch indexes this list."""
 
     @property
     @abstractmethod

@@ -26,7 +26,7 @@ class ParsedLines(Protocol):
 
     @property
     def failed(self) -> npt.NDArray[np.bool_]:
-        """A mask of the lines with a parse error; their fields cannot replace them."""
+        """A mask of the lines with a parse error; queries must read these in full."""
         ...
 
     @property

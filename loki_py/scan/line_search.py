@@ -23,7 +23,9 @@ Span: TypeAlias = tuple[int, Rows]
 
 
 Terms: TypeAlias = tuple[bytes, int, int, bool]
-"""The fields of `struct terms` in `base/kernels/search.c`."""
+"""What the search kernel looks for: the strings (each after a size byte), their total
+size, the bit that ignores case, and whether lines with escapes are hits too. See
+`struct terms` in `base/kernels/search.c`."""
 
 
 class Hits(NamedTuple):
@@ -48,7 +50,7 @@ class Needle(Protocol):
 
     @property
     def found(self) -> str:
-        """See `Hits`."""
+        """A string that every line with a hit is known to contain; may be empty."""
         ...
 
     def note_hits(self, hits_count: int, rows_count: int) -> None:

@@ -118,7 +118,7 @@ class Overlaps:
         return found
 
     def touch(self, fragment: Fragment) -> bool:
-        """Return whether any run of the fragment is `touched`."""
+        """Return whether the fragment may have an entry that another origin has too."""
         bounds = np.array([[fragment.min_ns], [fragment.max_ns]])
         return bool(
             self._times.meet(*bounds)[0]
@@ -126,7 +126,11 @@ class Overlaps:
         )
 
     def widest_gap(self, fragment: Fragment) -> tuple[int, int] | None:
-        """Return the half-open range without overlap that covers most of a fragment."""
+        """Return the gap between overlaps that covers most of a fragment's time range.
+
+        A gap is a half-open time range in which no two origins overlap. Returns None if
+        no gap reaches into the fragment.
+        """
         starts = np.append(FIRST_NS, np.minimum(self._times.max_ns, END_NS - 1) + 1)
         ends = np.append(self._times.min_ns, END_NS)
         bounds = fragment.min_ns, fragment.max_ns + 1

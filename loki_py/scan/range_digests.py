@@ -26,7 +26,8 @@ SHIFT_MAX = 43
 """The shift of the longest slice: 2^43 ns, or 2.4 hours."""
 
 DIGESTS_MAX = 4_096
-"""Maximum number of digests for one selection, unless there are more streams."""
+"""Maximum number of digests for the streams that one scan selects. Each stream needs a
+digest, so the limit is exceeded if there are more streams than this."""
 
 _Ints = npt.NDArray[np.int64]
 _Sums = npt.NDArray[np.uint64]

@@ -48,10 +48,11 @@ class Scope:
     def span_within(
         self, span: tuple[int, int], min_ns: int, max_ns: int
     ) -> tuple[int, int]:
-        """Narrow `span` to each end of `hull` that cuts into [min_ns, max_ns].
+        """Narrow a fragment's time range `span` to the start and end of this scope.
 
-        The span is part of a cache key. An end of `hull` may move with each query, so
-        it must not affect the key while it is outside [min_ns, max_ns].
+        The fragment's entries lie in [min_ns, max_ns]. An end of `span` is replaced
+        only if the scope's end cuts off a part of that interval. The reason is that
+        `span` is part of a cache key, and the scope's ends may move with each query.
         """
         start_ns, end_ns = self.hull
         return (

@@ -217,7 +217,8 @@ class MemcachedCache:
 
     def _put(self, values: Mapping[str, bytes]) -> None:
         for server, names in self._spread(values, may_block=True):
-            if server.breaker.is_open:  # only reads are used as probes
+            # Skip a failed server; only reads test whether it has recovered.
+            if server.breaker.is_open:
                 self._metrics.dropped_writes.inc(len(names))
                 continue
             own = {name: values[name] for name in names}

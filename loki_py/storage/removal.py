@@ -23,13 +23,14 @@ class Reason(Enum):
     EXPIRED = "expired"
     """The object has expired entries; its unexpired entries are in newer objects."""
     SIZE_LIMIT = "size_limit"
-    """The object is from the oldest days of a tenant or disk over its size limit."""
+    """A tenant or disk is over its size limit; the object is from its oldest days."""
     DELETE_REQUEST = "delete_request"
     """A user requested the deletion; any other content is in newer objects."""
     FAILED_WRITE = "failed_write"
     """The caller wrote the object for an operation that is known to have failed."""
     SOURCE_GONE = "source_gone"
-    """The object is the feeder's record of a source that is gone or no longer read."""
+    """The object is the feeder's record of a log file that it imports from a bucket,
+    and that file is gone or no longer read."""
 
 
 def remove_object(

@@ -60,8 +60,9 @@ LIST_KEYS_MAX = 1_000
 RETRIES_LEFT_MAX = 100
 """The retry budget that all requests share.
 
-Each retry uses one token; a successful request returns its tokens plus one. So an
-occasional error is always retried, and a store that is down gets few requests.
+Each retry takes one from the budget; a request that succeeds puts back what it took,
+plus one. So an occasional error is always retried, and a store that is down gets few
+requests.
 """
 
 CHECKSUM_NAME = "crc32c"

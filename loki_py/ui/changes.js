@@ -12,7 +12,7 @@ import { msOf, rangeName } from "./time.js";
 const EXAMPLE_CHARS_MAX = 400;
 const SERVICES_MAX = 3;
 
-/** Draw the ranked changes of a query's lines.
+/** Draw what became more frequent in a query's lines, compared with the time before the range.
  * @param {HTMLElement} host
  * @param {TimeRange} range
  */

@@ -73,7 +73,7 @@ async function save(query, { fromMs, toMs }, { end, print }) {
     while (page.entries.length) {
       count += page.entries.length;
       progress.textContent = `${countOf(count)} lines`;
-      // The browser keeps finished parts on disk, not in memory.
+      // Make a Blob of each page, because the browser can keep Blobs on disk instead of in memory.
       parts.push(new Blob(print(page.entries, saved)));
       if (page.isLast || page.entries.length < range.limit / 2) break;
       page = await linesAfter(page.entries, query, range, controller.signal);

@@ -7,7 +7,8 @@ import { go } from "./state.js";
 import { clockOf, dayOf, msOf, nsOf } from "./time.js";
 import { drawWelcome } from "./welcome.js";
 
-/** The length of a search window, which is the server's default limit on a query's range. */
+/** Older lines are searched for in time windows of this length, which is the server's default
+ * limit on a query's range. */
 const WINDOW_MS = 30 * 864e5;
 const WINDOWS_MAX = 305; // 25 years
 const WINDOWS_AT_ONCE = 4;

@@ -229,7 +229,8 @@ export class LineList {
     const { scrollTop, clientHeight } = this.host;
     const count = this.entries.length;
     const ends = [this.#heights.at(scrollTop), this.#heights.at(scrollTop + clientHeight)];
-    // After a jump, draw only the visible rows; the overscan follows in the next frame.
+    // After scrolling far, draw only the visible rows. The extra rows above and below them (the
+    // overscan) follow in the next frame.
     const isJump = count > 0 && !ends.some((at) => this.#rows.has(at));
     const overscan = isJump ? 0 : OVERSCAN_ROWS;
     const [first, last] = [

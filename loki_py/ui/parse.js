@@ -7,7 +7,7 @@ const PARSED_CHARS_MAX = 200_000;
 const DEPTH_MAX = 20;
 const MESSAGES = [/^(msg|message|_msg|_m)$/i, /^(event|log|body|text)$/i];
 const ERRORS = /(^|_)(err|error|exception|cause|reason|stack|stack_?trace)$/i;
-/** Names of time fields, which summaries omit because time and level have their own columns. */
+/** Names of time fields. A line's summary omits them, because the time has its own column. */
 const TIMES = /^_?(t|ts|time|timestamp|logged_at)$/i;
 const LEADING_TIME =
   /^(\d{4}[-/]\d\d[-/]\d\d[T ]|[A-Z][a-z]{2} [ \d]\d )\d\d:\d\d:\d\d([.,]\d+)?(Z|[+-]\d\d:?\d\d)?\s[\s|]*(?=\S)/;

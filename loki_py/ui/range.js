@@ -23,7 +23,7 @@ export function showRange() {
   byId("refresh").textContent = `↻ ${state.refresh}`.trim();
 }
 
-/** Show the range between two timestamps. */
+/** Set the page's time range to these two timestamps. */
 export const goTo = (fromMs, toMs) => go({ from: String(fromMs), to: String(toMs) });
 
 /** Shift the range back (-1) or forward (1) by half its length. */

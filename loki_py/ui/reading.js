@@ -135,7 +135,9 @@ function loadOnScroll(signal) {
 const resultKey = ({ tenant, query, from, to, view, order, sort }) =>
   JSON.stringify([tenant, query, from, to, view, order, sort]);
 
-/** Save the list's lines and position before the context view opens; `before` is their state. */
+/** Save the list's lines and position before the context view opens.
+ *
+ * `before` is the UI state for which these lines were loaded. */
 export function rememberPosition(before) {
   saved = paging && { key: resultKey(before), position: list.position() };
 }

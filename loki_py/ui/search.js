@@ -104,7 +104,8 @@ function fieldFor(term, fields) {
     named(name === "service" ? "service_name" : ""),
   ].find((each) => each.length);
   if (!found) return isComparison(term) ? { name, source: "parsed" } : null;
-  // A name can be a label of some services and a field of others.
+  // A name can be a label of some services and a field of others. Prefer the parsed field,
+  // because a filter after the parsers also sees labels and metadata.
   return (
     found.find(({ source }) => source === "parsed") ??
     found.find(({ source }) => source !== "label") ??
@@ -113,7 +114,8 @@ function fieldFor(term, fields) {
 }
 
 function lineFilter({ text, name, op, value, isNegated }) {
-  // Match `name:value` as JSON or logfmt text, to find fields too rare to be in the field sample.
+  // Match `name:value` as JSON or logfmt text. Field names are known only from a sample of lines,
+  // so `name` may be a rare field that the sample missed.
   const isPair = op === ":" || op === "=";
   const source = isPair ? `${escaped(name)}"?\\s*[:=]\\s*"?${escaped(value)}` : escaped(text);
   if (!isPair && text.toLowerCase() === text.toUpperCase()) {

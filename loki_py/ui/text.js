@@ -82,7 +82,7 @@ function drawEscaped(place, text) {
     const code = found[0].codePointAt(0);
     const hex = code.toString(16).toUpperCase();
     const shown = code < 256 ? `\\x${hex.padStart(2, "0")}` : `U+${hex}`;
-    // The style sheet renders this as a real line break in wrapped rows.
+    // The style sheet renders a newline's `span.break` as a real line break in wrapped rows.
     const mark = code === 10 ? el("span.break", el("span", "\n")) : el("span.unseen", shown);
     const isCrLf = code === 13 && text[found.index + 1] === "\n";
     place.append(text.slice(start, found.index), isCrLf ? "" : mark);

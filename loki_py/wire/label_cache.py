@@ -7,7 +7,7 @@ from loki_py.base.runtime.generations import GenerationCache
 from loki_py.model.labels import LabelSet
 
 KEYS_MAX = 100_000
-"""The maximum number of keys per cache generation; the cache has two generations."""
+"""The maximum number of keys in each of the cache's two tables, young and old."""
 PAIRS_MAX = 20_000
 """The maximum number of label pairs that are interned for label sets to share."""
 KEY_BYTES_MAX = 4096

@@ -30,7 +30,9 @@ _HEAD = struct.Struct("<2sHI")
 _ENCODER = msgspec.json.Encoder()
 
 PLANS = "2"
-"""The version of plans and partial results; it changes with the meaning of either.
+"""The version of the query plans and partial results that processes exchange.
+
+It must change whenever the meaning of a plan or of a partial result changes.
 Peers with the same version can evaluate queries for each other."""
 
 Header = TypeVar("Header", bound=msgspec.Struct)
@@ -353,7 +355,7 @@ class TailUpdate(msgspec.Struct):
 
     Attributes:
         dropped: how many entries were dropped because the queue was full.
-        is_dropped: whether the batch lists dropped entries.
+        is_dropped: whether the message reports dropped entries instead of new ones.
     """
 
     batch_bytes: int

@@ -9,9 +9,9 @@ import pyarrow.compute as pc
 from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, Rows
 
 _CELLS_MAX = 1 << 16
-"""The maximum number of values for which several columns share one `take` call.
+"""The maximum number of values (columns times rows) built by one shared `take` call.
 
-Short columns are batched because each call is expensive.
+Each call to Arrow's `take` is expensive, so several short columns are built together.
 """
 
 
@@ -30,7 +30,8 @@ def metadata_columns(
     if not len(names):
         return {}, None
     encoded = names.dictionary_encode()
-    # Codes of one byte are sorted in a single pass.
+    # Number the names with one byte each, which numpy sorts in a single pass. All names
+    # that get no column share the last number.
     codes = np.minimum(encoded.indices.to_numpy(), METADATA_COLUMNS_MAX).astype(
         np.uint8
     )
@@ -49,7 +50,8 @@ def metadata_columns(
         return columns, None
     overflow = order[edges[-1] :]
     keys = rows.astype(np.int64) * len(encoded.dictionary) + encoded.indices.to_numpy()
-    overflow = overflow[::-1]  # `unique` keeps the first of equal keys
+    # `unique` keeps the first of equal keys, so reverse to let the last value win.
+    overflow = overflow[::-1]
     overflow = overflow[np.unique(keys[overflow], return_index=True)[1]]
     offsets = np.searchsorted(rows[overflow], np.arange(count + 1))
     index = pa.array(overflow)

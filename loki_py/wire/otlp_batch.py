@@ -1,7 +1,7 @@
 """Turn columns of OpenTelemetry log records into entries.
 
-If a metadata name occurs several times, the order of precedence is: the scope, the
-resource, the record's own field, the record's last attribute of that name.
+If a metadata name occurs several times, the first of these wins: the instrumentation
+scope, the resource, the record's own field, the record's last attribute of that name.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -82,7 +82,7 @@ class Attributes:
 
 @dataclass(frozen=True, slots=True)
 class OtlpScope:
-    """The log records of one scope, in the decoder's representation.
+    """The log records of one instrumentation scope, in the decoder's representation.
 
     Attributes:
         resource: position among the resources of the request.

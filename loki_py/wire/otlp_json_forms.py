@@ -227,15 +227,16 @@ _USUAL_NAMES = {
     )
     if name != usual
 }
-# In JSON, only a member's name has this form: within a string, quotes are escaped.
+# Matches a snake_case name in quotes, followed by a colon. It cannot match inside a
+# JSON string, because quotes are escaped there.
 _ORIGINAL_NAME = re.compile(rb'(?<!\\)"(' + b"|".join(_USUAL_NAMES) + rb')"[ \t\r\n]*:')
 
 
 def with_usual_names(body: bytes) -> bytes:
     """Convert the snake_case names of the .proto files to lowerCamelCase.
 
-    Most unusual bodies differ only in their field names, so after this conversion they
-    need not be read value by value.
+    Most bodies that msgspec cannot decode directly fail only because of these names.
+    After the conversion, they need not be read value by value.
     """
     return _ORIGINAL_NAME.sub(lambda found: _USUAL_NAMES[found[1]], body)
 

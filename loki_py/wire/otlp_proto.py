@@ -60,7 +60,8 @@ _ITEM_BYTES = (256, 256, 48, 16)
 The estimates size the output buffers of the first decoding attempt.
 """
 _GROWTH_BYTES = 24
-"""The most extra bytes that a number, or a record's ids, need as strings."""
+"""The most bytes by which a number, or a record's trace and span ids, grow when they
+are converted from protobuf to text."""
 
 _MALFORMED, _WRONG_WIRE_TYPE, _NOT_A_RECORD, _WRONG_ID_SIZE, _TOO_MANY = 1, 3, 4, 5, 6
 _NUMBERS = ("severity_number", "dropped_attributes_count", "flags")
@@ -189,7 +190,7 @@ def _value_of(message: Any) -> Any:
 
 
 class _RecordColumns(NamedTuple):
-    """The kernel's output for n records; see `struct otlp`."""
+    """The kernel's output for n records; see `struct otlp` in `push_otlp.c`."""
 
     resources: list[list[int]]
     scopes: list[list[int]]

@@ -49,7 +49,7 @@ from loki_py.wire.messages import (
 )
 
 MESSAGE_BYTES = 2 << 20
-"""Approximate line and metadata bytes of one message."""
+"""A batch is split into messages with about this many bytes of lines and metadata."""
 
 _SCHEMAS_CACHED_MAX = 256
 _RUN_COLUMNS = {"min_ns": "i8", "max_ns": "i8", "stream": "u4"}

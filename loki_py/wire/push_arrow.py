@@ -42,7 +42,8 @@ def decode_batch(
         raise ValidationFailed(f"invalid batch: {error}") from None
     if times.null_count or texts[_LINE].null_count():
         raise ValidationFailed("some rows have no timestamp or no line")
-    # Dictionaries and views can repeat a long string, so count before it is copied.
+    # In Arrow's dictionary and view columns, many rows can share one long string. So
+    # check the total size before the string is copied for each row.
     size_bytes = sum(
         int(each.str.len_bytes().cast(pl.Int64).sum())
         + (0 if name == _LINE else len(name) * each.count())

@@ -167,7 +167,7 @@ class JsonDecoder:
         try:
             labels = self._labels.decode(key or b"{}") or {}
         except msgspec.ValidationError:
-            # Loki uses the raw text of any value.
+            # A label value is not a string. Like Loki, use its JSON text as the value.
             loose = self._loose_labels.decode(key)
             labels = {name: _text_of(value) for name, value in loose.items()}
         return labels_of_json(labels)

@@ -16,7 +16,8 @@ T = TypeVar("T")
 
 _FIRST_HALF, _SECOND_HALF = 1, 2
 _HALVES = np.zeros(256, np.uint8)
-"""Maps the digit after `\\ud` to the half of a surrogate pair that the escape is."""
+"""Maps the hex digit after `\\ud` in a JSON escape to _FIRST_HALF or _SECOND_HALF of a
+surrogate pair, or to 0 if the escape is not a surrogate."""
 _HALVES[list(b"89abAB")] = _FIRST_HALF
 _HALVES[list(b"cdefCDEF")] = _SECOND_HALF
 _IS_HEX = np.isin(np.arange(256), list(b"0123456789abcdefABCDEF"))

@@ -236,7 +236,9 @@ async def test_websocket_connection_has_no_timeout(protocol, loop):
     assert loop.pending == []
 
 
-async def test_request_scope_has_the_idle_time_of_its_connection(protocol, loop):
+async def test_asgi_scope_says_how_long_the_connection_was_idle_before_the_request(
+    protocol, loop
+):
     protocol.data_received(REQUEST)
     first = protocol.scope
     protocol.cycle.response_complete = True

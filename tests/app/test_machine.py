@@ -30,7 +30,7 @@ GIB = 1 << 30
 def test_head_size_is_capped_at_a_third_of_the_memory_limit(
     head, ceiling, memory, expected
 ):
-    """One generation is open, and two sealed generations may wait to be written."""
+    """Memory must hold three generations: the open one and two waiting to be cut."""
     config = IngesterConfig(head_bytes_max=head, memory_bytes_max=ceiling)
 
     assert with_bounded_heads(config, memory).head_bytes_max == expected

@@ -314,7 +314,7 @@ async def test_raised_replication_factor_applies_only_after_a_flush(world):
     assert (await a.placement(), a.ingester.flushes) == (Placement(3), 1)
 
 
-async def test_lower_replication_factor_of_a_push_is_written_to_etcd_first(world):
+async def test_push_with_fewer_replicas_is_admitted_only_after_etcd_records_that(world):
     [a] = await world.start("a")
     world.kv.is_full = True
     with pytest.raises(KvUnavailable):
@@ -327,7 +327,9 @@ async def test_lower_replication_factor_of_a_push_is_written_to_etcd_first(world
     assert await a.placement() == Placement(1)
 
 
-async def test_push_with_lower_replication_during_a_flush_needs_another_flush(world):
+async def test_push_with_fewer_replicas_during_a_flush_keeps_the_recorded_factor_low(
+    world,
+):
     [a] = await world.start("a")
     await a.holder.admit_push(Placement(1))
     a.repairer.flush = lambda _: a.holder.admit_push(Placement(1))
@@ -344,7 +346,7 @@ async def test_existing_entries_without_a_holder_key_count_as_unreplicated(world
     assert await a.placement() == Placement(1)
 
 
-async def test_entries_written_in_another_zone_count_as_not_zone_aware(world):
+async def test_restart_in_another_zone_marks_the_held_entries_as_not_zone_aware(world):
     await world.start("a", zone="x")
 
     [a] = await world.start("a", zone="y")
@@ -353,7 +355,9 @@ async def test_entries_written_in_another_zone_count_as_not_zone_aware(world):
 
 
 @pytest.mark.parametrize("was_member", [True, False])
-async def test_upgrade_needs_a_repair_only_if_the_disk_is_empty(world, was_member):
+async def test_upgraded_ingester_starts_a_repair_only_if_its_disk_is_new_to_the_ring(
+    world, was_member
+):
     for name in "ab":
         await world.add_earlier_release(name)
     a = Process(world, "a")
@@ -439,7 +443,9 @@ async def test_deleting_the_holder_key_is_retried_during_a_short_etcd_outage(
     assert not (await a.reload()).holders
 
 
-async def test_restored_backup_starts_a_repair_even_if_it_leaves_before_joining(world):
+async def test_ingester_on_a_restored_disk_starts_a_repair_even_if_it_never_joins(
+    world,
+):
     a, b = await world.start("ab")
     shutil.copytree(b.folder, world.folder / "backup")
     b.ingester.since_ns = 1
@@ -466,7 +472,9 @@ async def test_pod_is_not_ready_while_its_lost_disk_is_repaired(world):
     assert b.member.reason_not_ready() is None
 
 
-async def test_process_without_an_ingester_repairs_on_behalf_of_earlier_releases(world):
+async def test_non_ingester_ends_a_repair_by_flushing_ingesters_of_an_older_release(
+    world,
+):
     for name in "ab":
         await world.add_earlier_release(name)
     reader = Process(world, "reader")

@@ -120,7 +120,7 @@ def test_unprefixed_objects_written_by_other_instances_fail_startup(start, write
         start("a", LOKI_PREFIX)
 
 
-def test_new_installation_never_adopts_unprefixed_objects_with_its_id(start):
+def test_new_prefixed_instance_never_uses_unprefixed_packs_named_with_its_id(start):
     start("a", LOKI_PREFIX)
     start("b").put(pack_of("a"), b"")
 

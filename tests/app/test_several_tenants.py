@@ -146,7 +146,7 @@ async def test_stats_and_volume_cover_all_requested_tenants(store):
     assert int(volume["data"]["result"][0]["value"][1]) >= 10
 
 
-async def test_single_tenant_query_does_not_rename_labels(store):
+async def test_single_tenant_query_keeps_a_stored_label_named_tenant_id(store):
     response = await store.get("series", tenant="b", **{"match[]": '{app="x"}'})
 
     assert response.json()["data"][0]["__tenant_id__"] == "mine"

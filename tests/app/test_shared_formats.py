@@ -25,7 +25,7 @@ NEGOTIATED = {"calls"}
 """Formats whose writers check `InstanceDesc.reads` before they choose a version."""
 
 
-def test_format_newer_than_the_oldest_supported_release_is_negotiated():
+def test_writers_negotiate_each_format_that_the_oldest_release_cannot_read():
     """If this fails, see "A new version of a shared format" in CONTRIBUTING.md."""
     newer = {name for name in READS if READS[name] > READ_BY_F25F94C5.get(name, 0)}
 

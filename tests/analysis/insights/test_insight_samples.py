@@ -65,7 +65,7 @@ def test_lines_of_one_timestamp_are_sampled_evenly(sampled):
     assert np.bincount(numbers * 4 // LINES) == pytest.approx([50] * 4, abs=20)
 
 
-def test_rare_errors_are_all_sampled_with_their_own_weight(sampled):
+def test_rare_errors_are_all_sampled_and_their_count_is_not_scaled_up(sampled):
     sample = sampled(
         [*steady(), *((NOW + n, f"lost {n}", "error") for n in range(1, 8))]
     )
@@ -120,7 +120,7 @@ def test_words_with_many_values_become_wildcards_and_rare_messages_stay(sampled)
     ]
 
 
-def test_unique_keys_per_line_are_stored_sparsely(sampled):
+def test_sample_size_stays_linear_when_each_line_has_a_new_field_name(sampled):
     sample = sampled(steady('{{"key_{0}":"v","n":{0}}}'), size=LINES)
 
     assert len(sample.cells) == 4 * LINES

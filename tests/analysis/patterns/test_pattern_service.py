@@ -142,7 +142,9 @@ def test_idle_patterns_are_evicted_and_memory_is_bounded(monkeypatch):
     assert (len(table), table.samples_count) == (0, 0)
 
 
-def test_lines_beyond_the_sample_limit_are_not_counted(monkeypatch):
+def test_lines_that_need_a_new_count_in_a_full_pattern_table_are_not_counted(
+    monkeypatch,
+):
     monkeypatch.setattr(table_module, "SAMPLES_MAX", 2)
     table = PatternTable()
     table.add(
@@ -362,7 +364,7 @@ async def test_damaged_counts_on_the_local_disk_are_dropped():
 
 
 async def test_slow_lines_reduce_the_sampling_rate(monkeypatch):
-    """The excess CPU time is recovered by skipping later lines."""
+    """After lines took more CPU time than their budget, later lines are skipped."""
     monkeypatch.setattr(service_module, "LINE_S", 1e-12)
     patterns = Patterns()
     await patterns.push(lines(10))

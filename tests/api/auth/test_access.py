@@ -113,7 +113,7 @@ def test_routes_without_tenant_need_a_token_for_all_tenants():
 
 
 def test_metrics_scope_grants_only_metrics():
-    """A token that may read the logs of all tenants may read metrics too."""
+    """Also checks that a token for reading all tenants' logs may read metrics."""
     for secret in ("prometheus", "root"):
         assert admit(secret, Access.METRICS, has_tenant=False) == (secret, "")
     for secret in ("reader", "half"):
@@ -184,7 +184,9 @@ def test_open_routes_need_no_credentials():
         ("/a/route/nobody/thought/of", False, Access.ADMIN),
     ],
 )
-def test_default_access_depends_on_path_and_tenant(path, has_tenant, access):
+def test_access_that_a_route_needs_follows_from_its_path_and_use_of_a_tenant(
+    path, has_tenant, access
+):
     assert access_of(path, has_tenant=has_tenant) is access
 
 

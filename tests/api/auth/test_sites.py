@@ -149,5 +149,9 @@ def test_dns_rebinding_is_refused(host):
 
 
 def test_tls_proxy_may_forward_its_host_name():
-    """Browsers send `Sec-Fetch-Site` only if a certificate vouches for the name."""
+    """Any `Host` is accepted if the request has `Sec-Fetch-Site`.
+
+    Browsers send that header only to localhost or over https, where a certificate
+    vouches for the host name.
+    """
     assert passes(LOCAL, OWN_FETCH | {"host": "logs.example"})

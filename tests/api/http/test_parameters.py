@@ -190,7 +190,7 @@ async def test_labels_route_takes_an_optional_selector(api):
     assert (await api.parsed_request(path)).selectors == ()
 
 
-async def test_series_accepts_both_spellings_of_match_and_deduplicates(api):
+async def test_series_accepts_match_with_or_without_brackets_and_drops_duplicates(api):
     path = "/loki/api/v1/series?match[]=a&match=b&match[]=b"
 
     assert (await api.parsed_request(path)).selectors == ("b", "a")

@@ -179,7 +179,7 @@ async def test_partial_success_reports_the_number_of_rejected_records():
 
 @pytest.mark.parametrize("char", ["a", "%", "ü", "🚀", "\n"])
 async def test_long_error_message_is_truncated_to_fit_the_trailers(char):
-    """Bytes that are not printable ASCII are percent-encoded as three bytes."""
+    """In gRPC trailers, a byte that is not printable ASCII takes three (`%XX`)."""
     async with served(Pushes(ValidationFailed(char * 100_000))) as address:
         code, status = await export(address, request_of("a"))
 

@@ -27,7 +27,7 @@ def body_of(lines):
 
 
 @pytest.mark.parametrize(("size_mib", "delay_s"), [(8, 0.5), (100, 2)])
-async def test_rate_limit_error_is_delayed_by_push_size_without_holding_memory(
+async def test_rate_limited_push_frees_its_memory_then_waits_longer_the_larger_it_is(
     monkeypatch, size_mib, delay_s
 ):
     error = IngestionRateExceeded("no", retry_after_ns=None, size_bytes=size_mib << 20)

@@ -71,7 +71,7 @@ def test_points_match_the_reference_encoding_when_values_repeat(distinct, absent
 
 
 def test_matrix_labels_are_escaped():
-    """Points bypass the escaping step; the JSON still matches the generic encoder's."""
+    """`<`, `&` and `>` in labels are escaped, although points skip that step."""
     matrix = Matrix.of_grid(
         [(("a", "<&>"),), ()],
         np.array([S, 2 * S]),

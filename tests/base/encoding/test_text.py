@@ -49,7 +49,7 @@ def test_first_line_of_a_pipe_is_not_held_back():
 @pytest.mark.parametrize(
     ("data", "encoding"), [(b"a\x81b", "cp1252"), ("a\0".encode("utf-16")[:-1], "")]
 )
-def test_bytes_invalid_in_their_encoding_yield_invalid_utf8(data, encoding):
+def test_undecodable_bytes_stay_invalid_after_conversion_to_utf8(data, encoding):
     with pytest.raises(UnicodeDecodeError):
         b"".join(in_utf8([data], encoding)).decode()
 

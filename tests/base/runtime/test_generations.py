@@ -3,7 +3,7 @@
 from loki_py.base.runtime.generations import GenerationCache
 
 
-def test_only_used_values_survive_two_generations():
+def test_value_is_dropped_after_two_cache_rotations_unless_it_is_read_in_between():
     cache = GenerationCache(keys_max=2)
     cache.put("used", 1)
     cache.put("unused", 2)

@@ -74,7 +74,7 @@ async def test_failed_stop_does_not_keep_others_running():
     assert events[3:] == ["stop c", "stop b", "stop a"]
 
 
-def test_new_process_is_not_ready_and_counts_its_services():
+def test_unstarted_process_is_not_ready_and_reports_how_many_services_are_new():
     lifecycle = lifecycle_of([])
 
     assert lifecycle.reason_not_ready() == "Some services are not Running:\nNew: 3\n"

@@ -31,7 +31,7 @@ def test_quota_always_leaves_something_for_the_next_tenant():
     assert reserved == [750, 187, 47, 12]
 
 
-def test_only_request_of_a_tenant_may_take_all_free_quota():
+def test_tenant_with_a_single_request_may_take_all_free_quota():
     quota = Quota(100)
 
     assert quota.take("a", 40)

@@ -16,7 +16,7 @@ def test_existing_folders_and_their_parents_are_synced_too(tmp_path, monkeypatch
     assert synced == [folder, *folder.parents]
 
 
-def test_sync_error_is_raised_only_for_a_folder_that_got_a_new_entry(
+def test_failed_sync_of_a_parent_raises_only_if_a_folder_was_just_made_in_it(
     tmp_path, monkeypatch
 ):
     def sync_folder(path):
