@@ -121,7 +121,7 @@ class Agents:
         return [(pod.labels, each) for pod, each in entries.items()]
 
     def _label(self, name: str) -> str:
-        """Return the name under which a label is stored."""
+        """Return a label's name in queries; OTLP pushes store it under another name."""
         is_otlp = self._form == "otlp"
         return RESOURCE_ATTRIBUTES[name].replace(".", "_") if is_otlp else name
 

@@ -7,7 +7,8 @@
     cluster.py --parts ring       the time to look up the replicas of 1,000 streams
 
 Needs etcd (Debian: etcd-server) unless only the ring is measured. Prints one JSON line
-for each measurement, with the highest acceptable value. fsync stays on.
+for each measurement; its `bound` fields are the highest acceptable values. The servers
+run with fsync enabled.
 """
 
 import argparse

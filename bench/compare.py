@@ -53,7 +53,10 @@ FIGURES = {
     "most_panels": ("panels_per_s",),
     "most_pushes": ("pushes_per_s",),
 }
-"""The figures to compare for each kind of record. Higher is better only for rates."""
+"""The figures to compare in each kind of JSON record that the benchmarks print.
+
+Lower is better, except for the rates (`*_per_s`).
+"""
 
 Figures = dict[tuple[str, str], float]
 """Measured values, keyed by (case, figure name); NaN if the result was wrong."""
@@ -108,7 +111,8 @@ def measured(workload: Sequence[str], program: Path, seed: int) -> Figures:
     command = [sys.executable, Path(__file__).with_name(script), *options]
     command += [f"--seed={seed}", f"--program={program}"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    # Status 1 may also mean a wrong result, which the records describe.
+    # Status 1 with an empty stderr is not a crash: it means that a query result was
+    # wrong, which the script's JSON output reports.
     if done.returncode and (done.stderr or done.returncode != 1):
         sys.exit(f"{script} failed with {program}:\n{done.stderr[-3000:]}")
     return figures_of([*map(json.loads, done.stdout.splitlines())])
@@ -118,7 +122,8 @@ def compare(name: str, workload: Sequence[str], args: argparse.Namespace) -> boo
     """Print what became slower in one workload; return whether anything did."""
     programs, rounds = [args.old, args.new], []
     while len(rounds) < ROUNDS_MAX and (not rounds or confirmed(rounds)):
-        order = (1, 0) if len(rounds) % 2 else (0, 1)  # the machine's speed may drift
+        # Alternate which program runs first, because the machine's speed may drift.
+        order = (1, 0) if len(rounds) % 2 else (0, 1)
         found = {at: measured(workload, programs[at], args.seed) for at in order}
         rounds.append([*slower_of(found[0], found[1])])
     slower = confirmed(rounds)

@@ -301,7 +301,8 @@ def main() -> None:
     parser.add_argument("--program", type=Path, help="the loki-py that is measured")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")
     args = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # also stops the server
+    # Exit through the `with` blocks on SIGTERM, so that the server is stopped too.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     workload = workload_until(
         time.time_ns(), lines_count=args.lines, streams_count=args.streams
     )

@@ -44,7 +44,7 @@ def key_of(number: int) -> str:
 
 
 def lines_of(number: int, count: int) -> list[str]:
-    """Return an object's lines; every other line repeats within and across objects."""
+    """Return an object's lines; half are unique, half repeat in every object."""
     return [
         f"2024-03-01T10:{at // 20 % 60:02}:00Z level=info "
         + (f"object={number} line={at}" if at % 2 else "msg=heartbeat")
@@ -123,7 +123,8 @@ def run(folder: Path, *, objects: int, lines: int, kills: int, seed: int) -> lis
             if life <= kills:
                 server.kill()
                 server.start()
-                # MinIO is about to send some of these events too.
+                # Send the events of the objects around the kill. MinIO is about to send
+                # some of them too, so the feeder gets duplicates.
                 near = range(max(done - 10, 0), min(done + 10, objects))
                 repeats.append(pool.submit(repeat, server, bucket, near))
         seconds = time.perf_counter() - began_s

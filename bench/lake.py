@@ -1,4 +1,6 @@
-"""Time reading a day into Polars via Flight and JSON, and publishing a lake snapshot.
+"""Time two lake features: exporting a day of logs, and publishing an Iceberg snapshot.
+
+The day is read into Polars, once through Arrow Flight and once through the JSON API.
 
 The data is the mixed workload, compacted. The snapshot lists 10,000 packs, all hard
 links to that day's pack. Prints a JSON line for each measurement.

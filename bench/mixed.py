@@ -163,7 +163,9 @@ def measure_disk(run: Run) -> None:
 def measure_gil(run: Run, store: Store) -> None:
     """Repeat the scans while py-spy samples whether any thread holds the GIL.
 
-    A thread keeps the GIL while it waits for a core, so busy time includes such waits.
+    Reports `held_s`, the time that the GIL was held, and `busy_s`, the total time that
+    threads ran or waited for a core. The waits count because a thread keeps the GIL
+    during them.
     """
     py_spy = shutil.which("py-spy")
     if py_spy is None:
@@ -178,13 +180,15 @@ def measure_gil(run: Run, store: Store) -> None:
         try:
             for query in run.queries:
                 if query.kind == "scan":
-                    with contextlib.suppress(RuntimeError, OSError):  # already reported
+                    # A failure was already reported when the query was timed.
+                    with contextlib.suppress(RuntimeError, OSError):
                         store.send(query)
         finally:
             after = runnable_s_of(store.pid)
             sampler.send_signal(signal.SIGINT)
         counts = re.search(r"Samples: (\d+) Errors: (\d+)", sampler.stdout.read())
-    # py-spy counts an error if a stack changes while being read, so the GIL was held.
+    # py-spy counts an error if a stack changes while being read. Only a thread that
+    # holds the GIL changes its stack, so errors count as samples with the GIL held.
     if counts:
         held_s = sum(map(int, counts.groups())) / GIL_SAMPLES_PER_S
         busy_s = sum(s - before.get(thread, 0) for thread, s in after.items())

@@ -41,7 +41,9 @@ class Lines:
 
 @dataclass(frozen=True)
 class Samples:
-    """A metric query's result: a value per group and step, with a one-step range.
+    """A metric query's result: a value for each group of entries and each step.
+
+    The query's range, such as `[5m]`, must equal its step.
 
     Attributes:
         by: maps each label of the result to a column of the events.

@@ -152,8 +152,9 @@ def main() -> None:
 
             with ThreadPoolExecutor(16) as threads:
                 list(threads.map(put, range(options.groups)))
-            # Rulers seldom poll a tenant that had no rules, so store one more group
-            # through the API, which notifies them.
+            # The groups were written directly to the store, and rulers seldom poll a
+            # tenant that had no rules. So store one more group through the API, which
+            # makes the rulers read the tenant's groups at once.
             with Api(server.port) as api:
                 stored = api.request("POST", RULES_PATH, body=ONE_MORE_GROUP)
             assert stored.status == 202

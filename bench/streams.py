@@ -189,7 +189,8 @@ def main() -> None:
     parser.add_argument("--body-streams", type=int, default=5_000)
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")
     args = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # also stops the server
+    # Exit through the `with` blocks on SIGTERM, so that the server is stopped too.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     rounds = Rounds(
         args.streams,
         min(args.body_streams, args.streams),

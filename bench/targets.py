@@ -25,7 +25,8 @@ LOKI_STATES = {
 }
 """Maps each of our storage states to the Loki state that it is compared with.
 
-`s3_replicas` is absent because Loki stores only one copy here.
+`s3_replicas`, which has three copies of each entry, is absent because the benchmark
+runs Loki with only one copy.
 """
 
 PRUNED = ("id_in_metadata", "errors_of_one_hour", "errors_of_one_service")

@@ -128,7 +128,8 @@ def main() -> None:
     parser.add_argument("--minute-s", type=float, default=60)
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")
     args = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # also stops the server
+    # Exit through the `with` blocks on SIGTERM, so that the server is stopped too.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     ages = {
         key: f"{max(1, round(seconds * args.minute_s / 60))}s"
         for key, seconds in AGES_S.items()

@@ -197,7 +197,10 @@ class Workload:
             )
 
     def batches(self, lines_max: int = 50_000) -> Iterator[EntryBatch]:
-        """Yield all entries as decoded push batches, so without `detected_level`."""
+        """Yield all entries as batches, like pushes that were only decoded.
+
+        They lack `detected_level`, which the distributor adds after decoding.
+        """
         streams = [LabelSet(tuple(sorted(each.items()))) for each in self.streams]
         for frame in self.frames():
             for part in frame.iter_slices(lines_max):

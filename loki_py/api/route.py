@@ -146,7 +146,8 @@ class LokiRoute(APIRoute):
                     _log.exception("request failed", route=self.gate.name)
                 response = response_of(failure)
                 if request.headers.get("sec-fetch-mode") == "cors":
-                    # A browser would prompt for a password on requests of the web UI.
+                    # This header would make the browser show its own password dialog
+                    # when a request of the web UI is refused.
                     del response.headers["www-authenticate"]
             if response.headers.get("content-type", "").startswith("text/html"):
                 response.headers.setdefault("x-frame-options", "DENY")

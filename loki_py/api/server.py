@@ -45,7 +45,7 @@ class ApiServer:
         self._api = LokiApi(
             title="loki_py",
             version=version,
-            # `include_router` would build each route a second time.
+            # Pass the routes directly; `include_router` would build each one again.
             routes=routes,
             redirect_slashes=False,
             openapi_url=None,

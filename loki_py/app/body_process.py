@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from loki_py.app.memory import keep_freed_memory
 from loki_py.base.system.worker import serve
 
-if TYPE_CHECKING:  # it imports pyarrow, which must come after `keep_freed_memory`
+# `wire.bodies` imports pyarrow, which must not load before `keep_freed_memory` has run.
+if TYPE_CHECKING:
     from loki_py.wire.bodies import Decoder
 
 _Request: TypeAlias = "tuple[type[Decoder], memoryview, dict[str, Any]]"

@@ -114,7 +114,8 @@ class Cluster:
         config, own = self._config, self._own
         shared = self.identity, self._clock
         listed = replace(own, tokens_count=0)
-        # Processes without data may share an instance id, but each needs a ring entry.
+        # Processes without data may share an instance id, but each needs its own entry
+        # in the ring of all processes, so append a unique suffix.
         process_id = f"{own.instance_id}~{new_ulid(self._clock.now_ns())}"
         process = replace(listed, instance_id=process_id)
         self._processes = Member.of(config, "member", process, *shared)
@@ -166,7 +167,8 @@ class Cluster:
         """Return the services that start before any component.
 
         Args:
-            roles: the components of this process, which start their own rings.
+            roles: the components of this process. Each starts its own ring, so the
+                result omits the watchers of those rings.
         """
         services: dict[str, Service] = {
             "kv": Hooks(self._open_disk, self.kv.close),
@@ -199,7 +201,8 @@ class Cluster:
         self._grpc.calls.append(calls)
         own: Service = self._queriers
         if self._ingester is None:
-            # An ingester on the same machine may need the default port.
+            # An ingester on the same machine may need the default gRPC port. So listen
+            # and join the ring only if a port is set explicitly; otherwise just watch.
             own = self._queriers.watcher
             if "grpc_listen_port" in self._config.server.model_fields_set:
                 own = QuerierMembership(self._queriers, self._grpc)

@@ -61,7 +61,7 @@ def backfill_of(
     metrics: DistributorMetrics,
     live: Distributor | None = None,
 ) -> Backfill:
-    """Return the write path for old entries, which yields to pushes to `live`."""
+    """Return the write path for old entries; it slows down while `live` gets pushes."""
     return Backfill(
         ingesters.backfill_sink,
         overrides=base.overrides,

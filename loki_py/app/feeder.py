@@ -23,7 +23,8 @@ def feeder_component(
     Args:
         backfill: the distributor's backfill path; None without a distributor.
     """
-    # A start without sources needs neither the decoders nor boto3.
+    # Import here, so that a process without feeder sources starts without loading the
+    # decoders and boto3.
     # ruff: disable[PLC0415]
     from loki_py.importing.feeder.ledger import Ledger
     from loki_py.importing.feeder.listing import Lister

@@ -44,7 +44,8 @@ def choose_store(
         return configured
     own = instance_id_of(config.common.instance_id)
     writers: set[str] = set()
-    with suppress(StoreRefused):  # if we may not list it, we did not write to it
+    # If we may not list the former location, its objects cannot be ours.
+    with suppress(StoreRefused):
         for writer in _writers(former):
             writers.add(writer)
             if writer not in {own, ""}:

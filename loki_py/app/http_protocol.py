@@ -72,7 +72,9 @@ class HttpProtocol(HttpToolsProtocol):
     _responded_s: float | None = None
     _is_refused = False
     _overhead_bytes = 0
-    """Bytes received since the last headers ended, minus twice the body bytes."""
+    """The received bytes that count towards `HEADERS_BYTES_MAX`: headers, trailers and
+    chunk framing. It is reset after a request's headers and after its body. Each part
+    of the body subtracts twice its size, so framing may grow with the body."""
 
     def __init__(self, timeouts: ClientTimeouts, **settings: Any) -> None:
         super().__init__(**settings)
@@ -134,7 +136,9 @@ class HttpProtocol(HttpToolsProtocol):
 
     def on_headers_complete(self) -> None:
         """Start handling the request, unless its headers exceed a limit."""
-        if self._overhead_bytes > HEADERS_BYTES_MAX:  # may include body bytes
+        # The counter may include body bytes that arrived with the headers, so measure
+        # the headers themselves before refusing.
+        if self._overhead_bytes > HEADERS_BYTES_MAX:
             self._check_head(sum(len(n) + len(v) + 4 for n, v in self.headers))
         if len(self.headers) > HEADERS_MAX:
             raise _TooLarge(f"{len(self.headers)} headers; limit is {HEADERS_MAX}")
@@ -146,7 +150,8 @@ class HttpProtocol(HttpToolsProtocol):
         if len(address) > PARSED_BYTES_MAX:
             self.scope["query_string"] = address.partition(b"?")[2]
             self.url = address
-        # Trailers are appended to this list unchecked, so detach it from the request.
+        # The parser appends trailers to `self.headers`. Start a new list, so that they
+        # do not become unchecked headers of the request.
         self.headers = []
 
     def on_body(self, body: bytes) -> None:
@@ -250,7 +255,9 @@ class HttpProtocol(HttpToolsProtocol):
         cycle = self.cycle
         if cycle is not None and not cycle.response_complete:
             if cycle.response_started or not cycle.more_body:
-                self.transport.abort()  # the client would mismatch the error response
+                # Another response is due or partly sent, and the client would take our
+                # error for that response.
+                self.transport.abort()
                 return
             cycle.disconnected = True
             cycle.message_event.set()
@@ -293,7 +300,10 @@ class HttpProtocol(HttpToolsProtocol):
         self.transport.abort()
 
     def _cancel_cert_expiry(self) -> None:
-        """Cancel the certificate expiry timer; a tail has its own deadline."""
+        """Cancel the timer that closes the connection when its certificate expires.
+
+        A websocket needs no such timer, because every tail has a maximum duration.
+        """
         if self._cert_expiry_timer is not None:
             self._cert_expiry_timer.cancel()
             self._cert_expiry_timer = None

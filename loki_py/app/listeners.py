@@ -7,7 +7,8 @@ from loki_py.api.push.otlp_grpc_listener import OTLP_GRPC
 def _flight(context: ListenerContext) -> Listening | None:
     """Return the Arrow Flight listener, or None if it is disabled.
 
-    This is not in `api.lake.flight`, because that module loads a second gRPC library.
+    This function is not in `api.lake.flight`, because that module loads a second gRPC
+    library and so must be imported only if Flight is enabled.
     """
     config, querier, pushes = context.config, context.querier, context.pushes
     if not (config.lake.flight_listen_port and (querier or pushes)):

@@ -20,7 +20,8 @@ the default lifetime of the NFS directory cache (the mount option `acdirmax`).""
 HEAD_STAGGER_MAX = 0.3
 """The largest fraction by which an instance's heads are smaller than configured."""
 
-_WILDCARDS = {"", "0.0.0.0", "::"}  # noqa: S104  # compared with, not bound to
+# Listen addresses that mean "all interfaces"; they are only compared here, never bound.
+_WILDCARDS = {"", "0.0.0.0", "::"}  # noqa: S104
 
 
 def is_clustered(config: Config) -> bool:

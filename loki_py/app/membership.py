@@ -50,7 +50,8 @@ class IngesterMembership:
         successors: ingesters that get our small chunks when we leave permanently; if
             None, small chunks are uploaded too.
         blocks_rollouts: whether to report not ready during the repair that follows the
-            loss of our disk. Kubernetes stops the next pod as soon as we are ready.
+            loss of our disk. That pauses a rolling restart, in which Kubernetes stops
+            the next pod as soon as we are ready.
     """
 
     ring: DataRing
@@ -97,7 +98,8 @@ class IngesterMembership:
         self.ingester.close_to_pushes()
         await self.ingester.flush(self.successors)
         await asyncio.sleep(self.index_s)
-        await self.ingester.shrink_hot_tier(0)  # later deletes could not reach the tier
+        # Empty the hot tier: once we have left, delete requests cannot reach its files.
+        await self.ingester.shrink_hot_tier(0)
         await self.holder.release()
         self._holds_nothing = True
         await self.lifecycler.give_up_tokens()

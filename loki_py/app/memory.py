@@ -16,11 +16,12 @@ _HEAP_ALLOCATION_BYTES_MAX = 32 << 20
 _TRIM_BYTES = 64 << 20
 
 _ENVIRONMENT = {
-    # Arrow's own allocator keeps free memory for each thread, where trimming misses it.
+    # Arrow's own allocator keeps free memory for each thread, which
+    # `give_back_free_memory` cannot release.
     "ARROW_DEFAULT_MEMORY_POOL": "system",
-    # A huge page is cleared as a whole: 2 MiB for a buffer of 1 MiB.
+    # No huge pages: the kernel would zero a whole 2 MiB page for a buffer of 1 MiB.
     "MIMALLOC_ALLOW_THP": "0",
-    # Pages that are released immediately must be cleared again on their next use.
+    # Keep freed pages for 1,000 ms; once released, they are zeroed again on reuse.
     "MIMALLOC_PURGE_DELAY": "1000",
     # numpy starts a busy-waiting thread per core for linear algebra, which we never do.
     "OPENBLAS_NUM_THREADS": "1",

@@ -20,17 +20,19 @@ NICENESS = 10
 pushes. At 19, the merge would starve on a busy machine."""
 
 ENVIRONMENT = {
-    # Each library would start a thread for every core.
+    # By default, each of these libraries starts a thread for every core.
     "POLARS_MAX_THREADS": "1",
     "OMP_NUM_THREADS": "1",
-    # Each row group reuses the memory of the previous one, so Arrow releases none.
+    # Make Arrow keep all freed memory, so that each row group can reuse the memory of
+    # the previous one.
     "ARROW_DEFAULT_MEMORY_POOL": "mimalloc",
     "MIMALLOC_PURGE_DELAY": "-1",
 }
 
 
 def _handler_of(settings: "tuple[Config, str]") -> Callable[[_Job], object]:
-    from loki_py.app.environment import SYSTEM  # noqa: PLC0415  # after ENVIRONMENT
+    # Import late: libraries read the variables of ENVIRONMENT when they are loaded.
+    from loki_py.app.environment import SYSTEM  # noqa: PLC0415
     from loki_py.base.runtime.logs import configure_logs  # noqa: PLC0415
 
     config, instance_id = settings
@@ -54,7 +56,8 @@ def workspace_of(
     config: "Config", instance_id: str, environment: "Environment"
 ) -> "Workspace":
     """Open the configured object store and return a compaction workspace for it."""
-    from prometheus_client import CollectorRegistry  # noqa: PLC0415  # after ENVIRONMENT
+    # Import late: libraries read the variables of ENVIRONMENT when they are loaded.
+    from prometheus_client import CollectorRegistry  # noqa: PLC0415
 
     from loki_py.app.stores import store_of  # noqa: PLC0415
     from loki_py.compaction.workspace import Workspace  # noqa: PLC0415

@@ -88,7 +88,8 @@ class ReadPath:
 
     async def _stop(self) -> None:
         for close in (self.executor.close, self.reader.close):
-            await asyncio.to_thread(close)  # `close` may wait for the event loop
+            # Use a thread, because `close` waits for work that may need the event loop.
+            await asyncio.to_thread(close)
 
 
 def querier_component(

@@ -51,14 +51,19 @@ when their number grows, which does not happen under a steady load. But a few ol
 objects in a reference cycle can hold a lot of Arrow memory."""
 
 TRIM_CPU_S = 0.2
-"""The CPU time after which free memory is released; else the heap would not shrink."""
+"""Free memory is returned to the system once the process has used this much CPU time
+since the last release. Without these releases the heap would never shrink."""
 
 QUIET_CORES = 0.1
 TRIM_DELAY_S_MAX = 60
-"""The longest time that releasing free memory waits for a second in which the process
-uses less than QUIET_CORES. A busier process would allocate the memory again at once."""
+"""The longest interval between two releases of free memory to the system.
 
-_AT_LOCALHOST = {"", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104  # not bound
+Until then, a release waits for a second in which the process uses less than QUIET_CORES
+cores, because a busier process would allocate the memory again at once.
+"""
+
+# Listen addresses that `localhost` reaches; they are only compared here, never bound.
+_AT_LOCALHOST = {"", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104
 
 _log = logger_of("server")
 

@@ -33,8 +33,9 @@ class _Scale(msgspec.Struct):
 def is_scaled_away(config: StatefulSetConfig, pod_name: str) -> bool:
     """Return whether the pod's ordinal is beyond its StatefulSet's replica count.
 
-    If the request to Kubernetes fails, the result is True: a needless flush costs a
-    minute, but entries on an unmounted volume cannot be queried.
+    If so, the pod will not be restarted, and its ingester must flush. The result is
+    also True if the request to Kubernetes fails: a needless flush costs a minute, but
+    entries left on the volume of a removed pod cannot be queried.
     """
     host = os.environ.get("KUBERNETES_SERVICE_HOST")
     ordinal = re.search(r"-(\d+)$", pod_name)

@@ -110,7 +110,8 @@ def _uncached(
     def choose() -> ObjectStore:
         chosen = choose_store(config, configured, former)
         if chosen is former and isinstance(former, FilesystemStore):
-            former.start()  # this writes to the directory, so it must follow the choice
+            # Starting writes to the directory, so do it only if that store is chosen.
+            former.start()
         return chosen
 
     deferred = DeferredStore(choose)
@@ -121,7 +122,8 @@ def _uncached(
         if not isinstance(former, FilesystemStore):
             with suppress(Unavailable):  # we may lack permission for the old bucket
                 former.start()
-        # If a bucket is unreachable, the choice is made on the first successful call.
+        # Choose between the configured and the former store now. If a bucket is
+        # unreachable, the choice is left to the first successful call of the store.
         if all(bucket.was_reachable for bucket in buckets):
             deferred.chosen()
 

@@ -260,7 +260,8 @@ def _front_of(
     server = process.config.server
 
     def routes() -> "ApiServer":
-        from loki_py.app.routes import server_of  # noqa: PLC0415  # see `api.front`
+        # Import late, because loading FastAPI would slow startup; see `api.front`.
+        from loki_py.app.routes import server_of  # noqa: PLC0415
 
         return server_of(has, backends, pushes, context, is_first=is_first)
 

@@ -26,11 +26,15 @@ SCORE_MIN = 20.0
 
 RATIO_MIN = 1.5
 SCOPED_DISCOUNT = 1.2
-"""Scores within a scope are divided by this, so that an unscoped change wins a tie."""
+"""The divisor of scores that are computed within a scope, such as the error lines.
+
+If a feature scores equally well over all lines, that simpler explanation wins.
+"""
 
 SCOPE_ROWS_MIN = 20
-"""The minimum number of baseline lines in a scope. With fewer, all baseline lines that
-have the scope's field are used for comparison."""
+"""The minimum number of sampled baseline lines that must meet a scope's condition, such
+as `duration > 2s`. With fewer, the scope is compared with all baseline lines that have
+the condition's field (here `duration`)."""
 
 OVERLAP_MIN = 0.8
 """Features whose lines overlap at least this much (Jaccard index) are one change."""
@@ -59,8 +63,9 @@ class _Change:
     """A feature that stands out, and its rows in both samples.
 
     Attributes:
-        affected: among the selection's lines that have both the feature and the scope's
-            field, the share that is in the scope.
+        affected: the share of the feature's lines in the selection that meet the
+            scope's condition, such as the share of one pod's lines that are errors.
+            Lines without the condition's field are not counted.
     """
 
     score: float
@@ -193,11 +198,12 @@ class _Comparison:
         return [self._cause_first(members) for _, _, members in groups]
 
     def _cause_first(self, members: list[_Change]) -> list[_Change]:
-        """Put the likeliest cause first in a group, and give it the group's score.
+        """Put the likeliest cause first in a group, and give it the group's top score.
 
-        `pod=…` among the errors says where the fault is, while `status=503` on the same
-        lines is only a symptom. But if the top-ranked feature is absent from the
-        baseline, it stays first.
+        That is the change with the highest `affected`. For example, `pod=…` among the
+        errors says where the fault is, while `status=503` on the same lines is only a
+        symptom. But if the top-ranked feature is absent from the baseline, it stays
+        first.
         """
         best = members[0]
         is_new = best.rows.max() < self._selected

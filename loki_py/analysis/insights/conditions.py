@@ -41,7 +41,7 @@ class Condition:
 
 
 def parser_stages(parsers: Collection[str]) -> str:
-    """Return stages that run the parsers and accept lines of other formats."""
+    """Return LogQL stages that run the parsers, and drop their error labels."""
     stages = [f"| {parser}" for parser in sorted(parsers)]
     return " ".join([*stages, "| drop __error__, __error_details__"]) if stages else ""
 

@@ -121,7 +121,10 @@ def _values(field: SampledField) -> Iterator[pl.DataFrame]:
 
 
 def _texts(field: SampledField) -> Iterator[pl.DataFrame]:
-    """Yield the templates of sentences with variable words, such as error messages."""
+    """Yield features for a field that holds sentences, such as error messages.
+
+    Each feature is a template: a sentence in which words with digits are wildcards.
+    """
     cells = field.cells.filter(pl.col("value").str.contains(" ", literal=True))
     if len(cells):
         cells = cells.with_columns(template=masked(cells["value"]))

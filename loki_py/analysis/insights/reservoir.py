@@ -94,7 +94,10 @@ class Reservoir:
         return self._shrink((self._size, self._size))
 
     def finish(self) -> Candidates:
-        """Return the sample; up to half is errors, or more if other lines are few."""
+        """Return the final sample of at most `size` rows.
+
+        Error lines take at most half of `size`, plus any room that other lines leave.
+        """
         others, errors = self._matched.tolist()
         errors = min(errors, max(self._size // 2, self._size - others))
         return self._shrink((self._size - errors, errors))

@@ -28,11 +28,12 @@ from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.scan.spec import Scan
 
 READ_BYTES_MAX = 1 << 30
-"""Maximum bytes of lines that are read in full; of a larger time range, only short
-windows spread over the range are read."""
+"""A query that selects at most this many bytes of lines is scanned in full. If it
+selects more, only short time windows, spread over its range, are scanned."""
 
 WIDENING = 8
-"""Windows grow by this factor until they hold enough matching lines."""
+"""If the scanned time windows hold too few matching lines to fill the sample, the scan
+is repeated with windows that are this many times as long."""
 
 BASELINE_FACTOR = 4
 """The default baseline is this many times as long as the selection."""
@@ -189,7 +190,10 @@ class InsightQuerier:
         scan: Scan,
         size: int | None,
     ) -> tuple[Candidates, int]:
-        """Return the drawn rows and the scan's bytes; without a size, read nothing."""
+        """Sample up to `size` rows per stratum; also return the scan's estimated bytes.
+
+        If `size` is None, no rows are read, and only the estimate is useful.
+        """
 
         async def attempt(
             context: QueryContext,

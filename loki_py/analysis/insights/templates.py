@@ -19,7 +19,8 @@ TEXT_CHARS_MAX = 400
 """Strings are grouped by at most this many leading characters."""
 
 VARIANTS_MAX = 3
-"""A word with more values than this can become a wildcard."""
+"""A word position becomes a wildcard only if the strings of a group have more than this
+many different words there."""
 
 # Templates mark a variable word and a truncated tail with private-use characters.
 _WORD_MARK, _REST_MARK = "\U0010fffc", "\U0010fffd"

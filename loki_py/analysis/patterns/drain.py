@@ -52,7 +52,8 @@ class Drain:
 
     def __init__(self) -> None:
         self._roots: dict[tuple[str, ...], _Node] = {}
-        # Least recently seen first, each with the branches that lead to its leaf.
+        # Maps each cluster to the branch keys that lead to its leaf of the tree. The
+        # least recently seen cluster comes first.
         self._seen: dict[LineCluster, Sequence[str]] = {}
 
     def __len__(self) -> int:
@@ -109,7 +110,11 @@ def _branch_of(node: _Node, text: str) -> str:
 def _most_similar(
     clusters: Sequence[LineCluster], tokens: Tokens
 ) -> LineCluster | None:
-    """Return the cluster with the most equal tokens; ties go to most wildcards."""
+    """Return the cluster that shares the most tokens with a line.
+
+    Of equally good clusters, the one with the most wildcards wins. The result is None
+    if no cluster reaches `SIMILARITY_MIN`.
+    """
     texts, fixed_count = tokens.texts, tokens.fixed_count
     best: tuple[int, int] = (0, -1)
     found = None

@@ -84,7 +84,7 @@ class OneInstance:
 
 @dataclass(frozen=True, slots=True)
 class PatternQuerier:
-    """Serves pattern queries of all tenants; tombstones are optional."""
+    """Serves pattern queries of all tenants; hides what `tombstones` cover, if set."""
 
     sources: PatternSources
     store: PatternStore

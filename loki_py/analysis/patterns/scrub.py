@@ -52,7 +52,7 @@ class PatternScrubber:
     def scrub(self, tenant: str, tombstones: Tombstones, *, before_ns: int = 0) -> None:
         """Remove every pattern that may have counted a removed line.
 
-        Retention applies to days that have expired as a whole.
+        Retention removes patterns only from days that have expired completely.
 
         Args:
             before_ns: days that end by this time are removed to meet a size limit.
@@ -79,8 +79,9 @@ class PatternScrubber:
             return
         unknown: list[str] = []
         days = self._days(tenant)
-        # Earlier releases wrote files that also contain the strings of the other days
-        # in the same write. So those other days' files must be scrubbed too.
+        # One write stores a file per day. In files from earlier releases, each of these
+        # files also contains the pattern texts of the others. So if a delete request
+        # affects one file, all files of the same write must be scrubbed.
         writes = {
             _write_of(key)
             for start_ns, keys in days.items()
@@ -161,7 +162,8 @@ class PatternScrubber:
 def _of_day(tombstones: Tombstones, start_ns: int) -> Tombstones:
     """Return the tombstones that apply to one day.
 
-    The result changes only when more of the day's data is to be removed.
+    The result changes only when more of the day's data is to be removed, not whenever
+    the clock advances. The scrubber relies on that to skip days that it found clean.
     """
     end_ns, retention = start_ns + DAY_NS, tombstones.retention
     periods_ns = [retention.period_ns, *(rule.period_ns for rule in retention.streams)]

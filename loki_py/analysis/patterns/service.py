@@ -85,7 +85,8 @@ class PatternService:
     Args:
         unstored: buffers counts on the local disk until they are stored.
         writer: the name of this instance.
-        left_out: called with the number of lines that no sample represents.
+        left_out: called with the number of pushed lines that go uncounted, for example
+            because the pattern thread is too busy to sample their batch.
     """
 
     def __init__(

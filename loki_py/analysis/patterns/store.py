@@ -114,7 +114,8 @@ def decode_pattern_file(data: "pa.Buffer | bytes") -> PatternFile:
 
 
 DAYS_WRITTEN_MAX = 40
-"""Maximum days per write, newest first; counts of older days are dropped."""
+"""Counts are stored as one file per day. If they span more days than this, the counts
+of the oldest days are dropped."""
 
 DAYS_READ_MAX = 62
 FILES_READ_MAX = 20_000

@@ -96,7 +96,7 @@ def _words(text: str) -> Tokens:
 
 
 def _json_message(line: str) -> Tokens | None:
-    """Return the words of the message, with a wildcard on either side of its field."""
+    """Tokenize a JSON line's message field; the JSON around it becomes wildcards."""
     found = _MESSAGE.search(line)
     if found is None:
         return None
@@ -135,8 +135,8 @@ def _logfmt(line: str) -> Tokens | None:
     """Tokenize the values of a logfmt line; None unless it has only key=value pairs."""
     spans: list[tuple[int, int, bool]] = []
     at = 0
-    # Each pair must begin where the previous pair ends, because searching for the next
-    # pair takes time quadratic in the length of a word.
+    # Use `match`, not `search`, so each pair must begin where the previous one ends. A
+    # search would retry at every character of a word, which takes quadratic time.
     while (pair := _PAIR.match(line, at)) is not None:
         at = pair.end()
         if pair[2]:

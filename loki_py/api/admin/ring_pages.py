@@ -123,9 +123,11 @@ def ring_html(
     heartbeat_ns_max: int,
     now_ns: int,
 ) -> str:
-    """Return the page. Its buttons post `forget` or `accept` to the page itself.
+    """Return the HTML status page of a ring.
 
-    ACTIVE instances have no button, because they would register again.
+    Its buttons post to the page's own URL: `forget` removes an instance from the ring,
+    and `accept` acknowledges a data loss. ACTIVE instances have no `forget` button,
+    because they would register again.
     """
     members = list(_members_of(ring, heartbeat_ns_max))
     count = f"{len(members)} instance{'' if len(members) == 1 else 's'}"

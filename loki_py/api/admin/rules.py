@@ -209,7 +209,7 @@ async def _text_of(request: LokiRequest) -> str:
 
 async def _listing_of(groups: Sequence[NamedGroup], labels: str) -> Response:
     """Return a YAML response with the groups, filtered by `labels`."""
-    # Printing a thousand groups takes half a second.
+    # Use a thread, because printing a thousand groups as YAML takes half a second.
     return _yaml(
         await asyncio.to_thread(print_namespaces, _filter_by_labels(labels, groups))
     )

@@ -4,8 +4,8 @@ Any page can make its visitor's browser send requests to us. Such requests have
 headers that browsers add and pages cannot change. Requests without these headers, as
 scripts and agents send them, are not checked.
 
-The check comes before routing, so it covers every route. A link from another site is
-followed only if a GET of its target has no side effects.
+The check comes before routing, so it covers every route. A request that comes from a
+link on another site is served only if a GET of its path has no side effects.
 """
 
 import re
@@ -81,7 +81,8 @@ class Sites:
         if origin in self.origins:
             return
         site = headers.get(b"sec-fetch-site")
-        # Browsers send `Sec-Fetch-Site` only over https or to localhost.
+        # Browsers send `Sec-Fetch-Site` only over https or to localhost. Without it,
+        # the request may come from DNS rebinding, so check the name in `Host`.
         if site is None and self.checks_names and not self._is_ours(host):
             raise AccessDenied(
                 f"Host is '{host}', which is not a name of this machine; "

@@ -80,7 +80,8 @@ class Tenancy:
         if header in self._known:
             return header
         tenant = parse_tenant(header)
-        # Cache the name, not the header, because the part after a colon may be long.
+        # A header may be `name:suffix`. The suffix is ignored and may be long, so cache
+        # only the name.
         if len(self._known) < TENANTS_CACHED_MAX:
             self._known.add(tenant)
         return tenant

@@ -26,7 +26,8 @@ ALGORITHMS = (
     *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     *("ES256", "ES384", "ES512", "EdDSA"),
 )
-"""The accepted JWT algorithms; all are asymmetric, so our keys cannot sign tokens."""
+"""The accepted JWT algorithms. All are asymmetric, so the public keys that we verify
+tokens with cannot be used to forge tokens."""
 
 TOKENS_CACHED_MAX = 10_000
 """The maximum number of verified JWTs cached until expiry; verifying takes 0.1 ms."""

@@ -33,7 +33,8 @@ def with_path_prefix(
             await _redirect_to_folder(scope, send)
             return
         inner = path[len(prefix) :] if path.startswith(f"{prefix}/") else None
-        # Do not strip a prefix such as /loki from a route such as /loki/api/v1/push.
+        # Keep the path if it is a route only with the prefix left in. For example, the
+        # prefix /loki must not turn /loki/api/v1/push into /api/v1/push.
         if inner is None or (not await has_route(inner) and await has_route(path)):
             await app(scope, receive, send)
             return

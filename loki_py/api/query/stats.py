@@ -77,7 +77,7 @@ _SKIPPED = {
         "otherMetadata": ("rows_filtered", "Not read: their metadata does not match."),
     },
 }
-"""Maps each key of `stats.skipped` to its source attribute and its description.
+"""Maps each key of `stats.skipped` to (attribute that holds its count, description).
 
 The attributes under `chunks` belong to `Skipped`; all others belong to `ReadStats`.
 """

@@ -51,7 +51,7 @@ def viewed(views: Views, root: "pa.Buffer") -> "pa.StringViewArray":
 
 
 def root_of(values: "pa.StringViewArray") -> "pa.Buffer | None":
-    """Return the column's data buffer; None if it has nulls, or not exactly one."""
+    """Return the column's only data buffer; None if it has 0 or several, or nulls."""
     buffers = values.buffers()
     return (
         buffers[-1] if len(buffers) == _ONE_BUFFER and not values.null_count else None

@@ -23,7 +23,10 @@ START_BYTES = 4
 
 
 def _invalid(error: UnicodeError) -> tuple[str, int]:
-    """Return the character that `surrogateescape` encodes as the invalid byte 0xff."""
+    """Handle a decoding error so that the bad bytes stay invalid in UTF-8 output.
+
+    They are replaced by the character that `surrogateescape` encodes as the byte 0xff.
+    """
     assert isinstance(error, UnicodeDecodeError)
     return "\udcff", error.end
 
