@@ -100,7 +100,7 @@ def test_first_existing_config_file_is_used(monkeypatch, tmp_path):
     ]
 
 
-def test_options_exempt_from_translation_all_exist_in_the_serve_command():
+def test_options_never_treated_as_loki_switches_all_exist_in_the_serve_command():
     serve = typer.main.get_command(command_line()).commands["serve"]
     names = {name.lstrip("-") for each in serve.params for name in each.opts}
 

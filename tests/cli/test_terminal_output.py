@@ -47,8 +47,11 @@ CASES = {
 
 
 @pytest.fixture
-def terminal(monkeypatch, capsys):  # noqa: ARG001  # capsys swaps the streams
-    """Make stdout and stderr look like a terminal, with colours turned off."""
+def terminal(monkeypatch, capsys):  # noqa: ARG001  # capsys is needed for its setup
+    """Make stdout and stderr look like a terminal, with colours turned off.
+
+    `capsys` must be set up first, because it replaces the objects patched here.
+    """
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.setattr(type(sys.stdout), "isatty", lambda _: True)
 

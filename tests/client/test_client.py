@@ -131,7 +131,7 @@ def test_non_string_label_columns_are_pushed_as_strings(store, client, kind):
     assert store.pushed[0]["stream"] == {"app": "7"}
 
 
-def test_a_table_with_a_missing_line_is_refused(client):
+def test_table_with_a_null_in_its_line_column_is_refused(client):
     frame = pl.DataFrame({"timestamp": [T, T], "line": ["one", None]})
 
     with pytest.raises(ValueError, match="1 rows have no line"):

@@ -163,7 +163,9 @@ def test_the_queue_is_bounded_in_bytes_too(monkeypatch, logger, capsys):
     assert "they arrive faster" in capsys.readouterr().err
 
 
-def test_close_counts_undelivered_if_the_store_is_down(store, handler, logger, capsys):
+def test_close_counts_queued_records_as_undelivered_if_the_store_is_down(
+    store, handler, logger, capsys
+):
     store.responses = [RequestFailed("no answer")] * 1000
     logger.info("one")
     logger.info("two")

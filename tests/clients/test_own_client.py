@@ -153,7 +153,9 @@ async def test_tail_resumes_after_the_store_was_killed(fresh_server):
         client.push([Entry({"app": "shop"}, lines[0])])
         async with asyncio.timeout(WAIT_S_MAX), client.tail('{app="shop"}') as tail:
             async for entry in tail:
-                if not found:  # a tail shows only `limit` lines from before it connects
+                # Start writing only once the tail is connected: of the lines pushed
+                # before that, it would show at most `limit`.
+                if not found:
                     writer.start()
                 found.append(entry.line)
                 if found[-1] == lines[-1]:

@@ -261,7 +261,9 @@ async def test_delete_request_is_not_processed_while_copies_may_remain(world, ob
     assert world.states() == ["processed"]
 
 
-async def test_delete_request_completes_although_every_listing_races_a_flush(world):
+async def test_delete_request_completes_although_each_round_sees_a_flush_in_progress(
+    world,
+):
     world.flush(0)
     world.delete('{app="app1"} |= "3"')
     states = []
@@ -310,7 +312,10 @@ async def test_cancelling_a_processed_delete_request_restores_only_later_pushes(
 async def test_lines_restored_from_an_incremental_backup_are_retained(
     world, cause, is_merged_again
 ):
-    """The backup is updated every round, so it includes the files that hid lines."""
+    """The backup also has the index files that hid the deleted or expired lines.
+
+    That is because new objects are added to it after every compaction round.
+    """
     backup = {}
 
     async def run(**options):

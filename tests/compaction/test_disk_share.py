@@ -52,7 +52,7 @@ def test_files_count_once_wherever_their_folders_are(folders):
 
 
 @pytest.mark.parametrize("objects", ["volume", "link"])
-def test_disk_limit_applies_to_the_pack_volume_if_packs_have_their_own(objects):
+def test_disk_limit_applies_to_the_pack_volume_if_it_is_a_separate_disk(objects):
     Path("volume").mkdir()
     Path("link").symlink_to("volume")
 

@@ -317,7 +317,7 @@ def test_retention_rules_count_as_shorter_if_any_stream_may_lose_entries(
     assert own.is_shorter_than(other, "t") == is_shorter
 
 
-def test_disk_share_limit_counts_as_shorter_retention():
+def test_retention_with_a_disk_usage_limit_counts_as_shorter_than_without():
     limited, unlimited = (
         ActiveRetentionRules(StaticOverrides(), share)() for share in (0.5, 0)
     )

@@ -69,7 +69,9 @@ async def test_entries_scattered_over_many_days_are_split_into_one_file_per_day(
     assert await world.run() == []
 
 
-async def test_todays_replica_files_merge_immediately_and_others_in_size_tiers(world):
+async def test_todays_files_merge_at_once_if_they_are_replicas_and_else_by_size_tier(
+    world,
+):
     """Today's large file is not rewritten whenever a small file arrives."""
     world.clock.time_ns = NOON + 11 * HOUR
     rng = random.Random(1)

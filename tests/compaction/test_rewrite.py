@@ -73,9 +73,9 @@ def some_rows(rng, rows_count, *, hours):
 @pytest.mark.parametrize("pass_bytes", [10**9, 100_000, 6_000])
 @pytest.mark.parametrize("run_bytes", [10**9, 30_000])
 def test_each_entry_is_written_once(tmp_path, monkeypatch, pass_bytes, run_bytes):
-    """The sizes split the merge into passes by service, by time or by stream.
+    """A small `pass_bytes` splits the merge into passes by service, time or stream.
 
-    Each case is sorted both in memory and through temporary files.
+    `run_bytes` decides whether rows are sorted in memory or through temporary files.
     """
     monkeypatch.setattr(rewrite, "PASS_BYTES", pass_bytes)
     monkeypatch.setattr(rewrite, "READ_BYTES", 10_000)

@@ -204,7 +204,10 @@ async def test_index_of_a_newer_release_is_reported_and_left_alone(world, monkey
 
 
 async def test_round_removes_the_files_of_a_merge_that_was_killed(world):
-    """Such files may hold lines that are deleted later, even if no merge follows."""
+    """Cleanup of these temporary files cannot wait for the next merge.
+
+    That merge may never come, and the files may hold lines that a user deletes later.
+    """
     world.restart(scratch=world.space.folder)
     world.space.folder.mkdir(exist_ok=True)
     (leftover := world.space.folder / "20249.parquet").write_bytes(b"secret")

@@ -236,7 +236,7 @@ def test_error_at_an_unexpanded_variable_suggests_expand_env():
         parse_config("server: {log_level: '${LEVEL}'}")
 
 
-def test_switch_values_are_not_parsed_as_yaml():
+def test_values_of_loki_command_line_switches_are_not_parsed_as_yaml():
     config = parse_config(
         "no_auth_tenant: a",
         switches=[("no_auth_tenant", "b #c: d"), ("server.http_listen_port", "5")],

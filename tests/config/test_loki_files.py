@@ -277,7 +277,7 @@ def test_overrides_may_hold_limits_that_only_loki_has():
 
 
 def test_loki_switches_map_to_our_keys():
-    """Almost every key that has the same name as in Loki has a switch."""
+    """Loki's command-line switches can set almost every key that we share with Loki."""
     reached = {switch.key for switch in switches().values()}
 
     assert switches()["log.level"].key == "server.log_level"

@@ -87,7 +87,8 @@ def test_naive_results_match_the_recording():
         except QueryFailed as error:
             got = 400, str(error)
         query = case["params"]["query"]
-        # Loki returns 500 if a vector match is not unique.
+        # Count Loki's 500 for a vector match that is not unique as a 400, the status
+        # given above to every failure of the naive evaluator.
         expected = min(case["status"], 400), case["body"]
         difference = same(expected, got, query, case["path"])
         if difference is not None:

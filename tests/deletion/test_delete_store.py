@@ -109,7 +109,9 @@ def test_a_request_file_round_trips_and_a_broken_one_is_rejected(requests):
             decode_request(broken)
 
 
-def test_request_dated_in_the_future_does_not_shift_later_timestamps(requests):
+def test_future_dated_request_does_not_shift_the_creation_time_of_the_next_one(
+    requests,
+):
     create(requests, at=365 * 86_400)
 
     later = create(requests, at=5)

@@ -65,11 +65,11 @@ def test_fields_that_no_entry_has_add_no_column():
 
 
 @pytest.mark.parametrize("source", ["user-id", "a b", "[", ""])
-def test_source_that_is_not_a_valid_path_is_used_as_a_key(source):
+def test_source_field_that_is_not_a_valid_json_path_is_used_as_a_literal_key(source):
     assert found(batch_of(f'{{"{source}":1}}'), f=[source]) == {"f": ["1"]}
 
 
-def test_source_that_cannot_be_written_as_a_path_is_not_found():
+def test_source_field_with_a_double_quote_in_its_name_is_not_found():
     assert found(batch_of('{"q\\"":1}'), f=['q"']) == {}
 
 

@@ -155,7 +155,7 @@ def test_batch_of_a_tenant_contains_no_names_or_bytes_of_another():
 
 
 @pytest.mark.parametrize("cut", range(1, 70, 3))
-def test_two_halves_of_a_body_are_not_read_as_one(cut):
+def test_two_pushes_that_each_hold_half_of_a_json_body_are_both_refused(cut):
     data = json.dumps(
         {"streams": [{"stream": {"app": "a"}, "values": [[str(NOW_NS), "line"]]}]}
     ).encode()
@@ -223,7 +223,7 @@ def attribute(name, value="x"):
     return {"key": name, "value": {"stringValue": value}}
 
 
-def test_severity_of_another_tenant_does_not_replace_an_attribute():
+def test_otlp_severity_text_attribute_is_kept_if_another_push_has_a_severity():
     labelled = [{"action": "index_label", "attributes": ["severity_text"]}]
     rules = OtlpRules.model_validate(
         {"severity_text_as_label": True, "log_attributes": labelled}

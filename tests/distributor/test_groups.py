@@ -78,7 +78,10 @@ def long_wait(monkeypatch):
 async def test_push_group_is_processed_once_it_has_enough_pushes_or_bytes(
     clients, count, size_bytes
 ):
-    """Half of the pushes in progress fill a group, so a lone client never waits."""
+    """A group also has enough pushes once half of the concurrent clients are in it.
+
+    So a lone client never waits.
+    """
     recorder, pushes = Recorder(), [f"t{n}" for n in range(count)]
 
     with recorder.with_clients(clients):
@@ -87,7 +90,7 @@ async def test_push_group_is_processed_once_it_has_enough_pushes_or_bytes(
     assert recorder.seen == [pushes]
 
 
-async def test_push_of_an_idle_client_waits_longer_for_its_group_to_fill():
+async def test_push_of_a_previously_idle_client_waits_longer_for_its_group_to_fill():
     recorder, pushes = Recorder(), [f"t{n}" for n in range(FEW_PUSHES)]
 
     with recorder.with_clients(2):
@@ -113,7 +116,9 @@ async def test_push_of_a_busy_client_ends_the_wait_of_idle_clients():
     [(1, 1e6, {}), (2, 0.05, {}), (2, 1e6, {"wait_s_max": 0.01})],
     ids=["alone", "share of the idle time", "setting"],
 )
-async def test_wait_of_an_idle_client_is_bounded(clients, idle_s, options):
+async def test_push_of_a_previously_idle_client_waits_a_bounded_time_for_its_group(
+    clients, idle_s, options
+):
     recorder = Recorder(**options)
 
     with recorder.with_clients(clients):

@@ -65,7 +65,7 @@ def pairs_of(batch, row):
         ([("a.b", "1"), ("a_b", "2")], {"detected_level": "unknown", "a_b": "1"}),
     ],
 )
-def test_levels_and_repeated_names_do_not_depend_on_the_number_of_names(
+def test_levels_and_repeated_names_resolve_alike_for_any_count_of_metadata_names(
     count, pairs, expected
 ):
     batch = stored(pushed(count, pairs))

@@ -117,7 +117,7 @@ async def test_unexpected_client_error_counts_as_a_failure_of_that_instance():
     assert await cluster.push() == PushResult()
 
 
-def test_cached_tokens_equal_computed_tokens():
+def test_cached_ring_tokens_of_streams_equal_computed_ones():
     streams = [LabelSet.of(labels) for labels in STREAMS]
     cache = TokenCache()
     wanted = [token_of("t", labels) for labels in streams]

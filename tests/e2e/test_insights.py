@@ -15,7 +15,8 @@ from bench.incidents import KINDS, rank_of, scenario_of
 from bench.workload import DAY_NS, Workload
 
 ALL = '{service_name=~".+"}'
-START_NS = 1_735_689_600 * NS_PER_S  # fixed, because samples depend on timestamps
+# A fixed day keeps the tests repeatable: which lines are sampled depends on timestamps.
+START_NS = 1_735_689_600 * NS_PER_S
 END_NS = START_NS + DAY_NS
 DAY = {"start": START_NS, "end": END_NS}
 SIZE = {"megabytes": 5, "start_ns": START_NS}

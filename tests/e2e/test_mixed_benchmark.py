@@ -59,7 +59,7 @@ def test_result_comparison_reports_a_missing_wrong_or_extra_value(found):
     assert not difference({"a": 1 + 1e-12}, {"a": 1})
 
 
-def test_speed_target_reports_its_worst_query_and_counts_wrong_results_as_misses():
+def test_speed_target_names_its_worst_query_and_is_missed_by_a_wrong_result():
     def record(store, name, seconds, problem=""):
         state = "hot" if store == "this" else "disk"
         return {

@@ -70,7 +70,10 @@ def test_stored_bytes_metric_equals_the_total_size_of_the_live_packs(server):
 
 
 def test_pausing_the_process_increases_the_event_loop_lag_metric(server):
-    """The process is paused for 1.1 s, and its lag timer is due within 0.5 s."""
+    """The timer that measures lag is due within 0.5 s.
+
+    A pause of 1.1 s therefore makes it more than 0.5 s late.
+    """
     lag = "event_loop_lag_seconds"
     with Api(server.port, "a") as api:
         before = values(api)

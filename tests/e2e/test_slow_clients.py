@@ -102,7 +102,7 @@ def test_clients_that_send_slowly_leave_the_others_unharmed(nightly):
     ],
 )
 def test_stalled_requests_time_out(sent, setting):
-    """Tails do not time out, although their clients send nothing."""
+    """A tail that is open meanwhile is not closed, although its client is silent."""
     with store({setting: "1s"}) as (server, api):
         query = urlencode({"query": '{app="a"}'})
         address = f"ws://127.0.0.1:{server.port}/loki/api/v1/tail?{query}"

@@ -77,7 +77,9 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
 
             push(server, "shop", START_NS + 9 * HOUR_NS, 100)  # a client's retry
             send(server, "shop", "POST", "/flush")
-            for _ in range(8):  # past the cancel period, then the delete delay
+            # Compact over six hours, to outlast the cancel period of delete requests
+            # and then the delay before replaced objects are deleted.
+            for _ in range(8):
                 clock.advance(HOUR_NS * 3 // 4)
                 done = json.loads(compact(server).body)
                 assert [day for day in done["days"] if day["problem"]] == []

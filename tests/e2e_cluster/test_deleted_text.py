@@ -46,7 +46,9 @@ def test_delete_request_is_processed_only_when_no_ingester_has_the_text(tmp_path
             lines = [(now_ns + n, f"user u{n} paid by card {SECRET}") for n in range(9)]
             assert api.push([({"app": "pay"}, lines)]).status == 204
         until(lambda: len(holders()) == 3 and patterns())
-        time.sleep(1)  # the delete request's time range ends at a whole second
+        # The delete request's time range ends at a whole second, so wait for the next
+        # one to make it cover the pushed lines.
+        time.sleep(1)
         with reader.api() as api:
             request = {
                 "query": '{app="pay"} |~ "user u[0-9]"',

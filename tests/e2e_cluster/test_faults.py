@@ -51,7 +51,8 @@ def test_killing_any_one_ingester_loses_nothing(cluster):
     print_statistics("one killed after the other", load)
     check_found(load, nodes)
     assert load.given_up == 0
-    # `reasons` records only 500s. A dead process shows as 0, a starting one as 503.
+    # No request got a 500, the only status that `reasons` records. Requests to a dead
+    # process count as status 0, and those to a starting process get 503.
     assert load.reasons == []
 
 

@@ -46,7 +46,8 @@ def apart(tmp_path):
                 },
             )
             node.prefix = spaces.prefix(number)
-            # The test connects to 127.0.0.1, as it does without namespaces.
+            # Forward the API port, so that the test can reach the node at 127.0.0.1
+            # as it does without namespaces.
             to_api = Wire(node.port, port=node.port, target_host=spaces.inside(number))
             stack.callback(to_api.stop)
             node.spawn()

@@ -117,7 +117,9 @@ def members_of(api):
     return [shard["id"] for shard in ring["shards"] if shard["state"] == "ACTIVE"]
 
 
-def test_shards_of_a_lost_querier_are_evaluated_by_the_receiving_querier(cluster, span):
+def test_shards_of_a_lost_querier_are_evaluated_by_the_one_that_got_the_query(
+    cluster, span
+):
     one, _, lost = (cluster.nodes[f"querier-{number}"] for number in range(3))
     series, _ = run_query(one, span)
     lost.kill()
@@ -151,7 +153,8 @@ def test_index_rebuild_runs_only_when_no_writer_is_running(cluster, span):
     assert refused.returncode != 0
     assert "ingester writer" in refused.stderr
     assert rebuilt.returncode == 0, rebuilt.stderr
-    # One line for each tenant and day; after midnight the first tenant may have two.
+    # The command prints one line for each tenant and day. Shortly after midnight, the
+    # first tenant's packs may belong to two days.
     folders = (cluster.folder / "chunks").glob("*/packs/*")
     days = sorted((folder.parts[-3], folder.name) for folder in folders)
     assert {tenant for tenant, _ in days} == set(TENANTS)

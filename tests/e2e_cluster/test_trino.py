@@ -115,7 +115,8 @@ def test_trino_counts_each_line_once(tmp_path, monkeypatch):
         assignments = [f"{key}={value}" for key, value in store.items()]
         with Cluster(tmp_path, **settings) as cluster:
             nodes = cluster.add("a", "b", "c")
-            # Trino sends a token but no tenant, so its querier has security enabled.
+            # Trino sends a token but no X-Scope-OrgID header. So the querier that it
+            # uses has security enabled, and the token grants access to the tenant.
             reader = cluster.spawn("r", target="read", **security)
             reader.wait_ready()
             with client_of(nodes[0]) as client:

@@ -100,7 +100,8 @@ class MinioServer(Program):
             "MINIO_BROWSER=off",
             "MINIO_CALLHOME_ENABLE=off",
             "MINIO_SCANNER_SPEED=slowest",
-            "MINIO_CI_CD=on",  # allows the root disk, and preallocates less memory
+            # Allows data on the root file system, and preallocates less memory.
+            "MINIO_CI_CD=on",
             self._binary,
             "server",
             "--quiet",

@@ -187,7 +187,10 @@ def test_readme_steps_for_growing_a_volume_keep_the_pods(kubernetes):
 def test_only_the_pods_that_a_scale_down_removes_detect_the_scale_down(
     kubernetes, tmp_path, monkeypatch, part, zones
 ):
-    """The check runs with each pod's service account token, as it would on SIGTERM."""
+    """On SIGTERM, an ingester asks Kubernetes whether it is being scaled away.
+
+    The test runs that check on behalf of each pod, with its service account's token.
+    """
     release = f"fewer-{part.lower()}-{len(zones)}"
     base = merged(SCALABLE if part == "write" else CLUSTER, {"ring": {"zones": zones}})
     many, few = (2, 1) if zones else (5, 3)

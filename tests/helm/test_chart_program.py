@@ -127,7 +127,8 @@ def test_only_clustered_writers_may_read_their_stateful_sets_replica_count(name)
         writers += [item["metadata"]["name"]] * reads_scale
 
     assert allowed == writers
-    assert "stateful_set" not in config_text(name)  # older pods share this config
+    # Pods of an earlier release read the same ConfigMap, and would reject this key.
+    assert "stateful_set" not in config_text(name)
 
 
 @pytest.mark.parametrize(

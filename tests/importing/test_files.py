@@ -58,7 +58,7 @@ def test_stack_traces_are_joined_and_identical_lines_are_all_kept(end):
     assert found == [(ns(T, n), line) for n, line in zip(nanos, entries, strict=True)]
 
 
-def test_without_joining_each_line_is_an_entry():
+def test_each_line_of_a_stack_trace_is_an_entry_if_joining_is_disabled():
     found = timed(TRACE, joins_lines=False)
 
     assert [line for _, line in found] == [x for x in TRACE.split("\n") if x]

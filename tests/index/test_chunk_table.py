@@ -118,7 +118,10 @@ def test_selected_pack_ref_has_the_fields_of_its_index_row():
 
 
 def test_skipped_packs_are_left_out_and_their_chunks_counted():
-    """Even in skipped packs, chunks can count as `outside_time` or `other_streams`."""
+    """Matching chunks of packs in `skip` count as `held`.
+
+    Their other chunks count as `outside_time` or `other_streams`, as in any pack.
+    """
     table = table_of(
         file_of([pack_of("p1", [(A, 0, 1), (B, 0, 1)]), pack_of("p2", [(A, 2, 3)])]),
         file_of([pack_of("p3", [(A, 0, 1), (A, 90, 99)])]),
@@ -177,7 +180,7 @@ def test_file_added_twice_counts_once():
     assert len(table.select([], **ALL_TIME)) == 1
 
 
-def test_batches_are_merged_when_they_exceed_the_limit(monkeypatch):
+def test_chunk_table_merges_its_batches_when_there_are_too_many(monkeypatch):
     monkeypatch.setattr(chunk_table, "BATCHES_MAX", 4)
     files = [file_of([pack_of(f"p{i}", [(A, i, i), (B, i, i)])]) for i in range(20)]
     table = table_of(*files)

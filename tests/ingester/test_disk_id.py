@@ -1,4 +1,8 @@
-"""A disk keeps its id, and the ingester knows the age of its unflushed entries."""
+"""A disk keeps its id, and the ingester knows the age of its unflushed entries.
+
+The serial number stored with the id grows while the ingester runs, so that a disk
+restored from a backup can be detected.
+"""
 
 import pytest
 from test_ingester_service import SECOND, IngesterRig
@@ -15,7 +19,7 @@ def opened(folder, new_id):
     return disk
 
 
-def test_id_and_serial_outlast_a_restart(tmp_path):
+def test_disk_id_and_its_serial_number_survive_a_restart(tmp_path):
     first = opened(tmp_path, FIRST)
     first.advance()
 

@@ -43,7 +43,7 @@ def test_failed_sync_leaves_no_file(tmp_path, what):
 
 @pytest.mark.parametrize(("what", "left"), [("sync", b"old"), ("sync_names", b"new")])
 def test_failed_replacement_leaves_either_the_old_or_the_new_file(tmp_path, what, left):
-    """Without its id, a disk would count as lost at the next start."""
+    """Without its `disk-id` file, a disk would count as lost at the next start."""
     (path := tmp_path / "disk-id").write_bytes(b"old")
 
     def refuse(_):

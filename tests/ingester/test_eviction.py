@@ -31,7 +31,10 @@ def files_with_secret(rig):
 async def test_evicted_line_is_flushed_and_removed_from_all_local_files(
     tmp_path, where
 ):
-    """A tenant that shares the file is flushed too, regardless of the retain period."""
+    """Another tenant with entries in the same file is flushed too.
+
+    The file is deleted even if `chunk_retain_ns` has not passed since the flush.
+    """
     rig = IngesterRig(
         tmp_path, chunk_retain_ns=0 if where == "dropped part" else DAY_NS
     )
@@ -183,7 +186,9 @@ async def test_block_file_of_a_newer_release_fails_startup_and_is_left_untouched
     assert list(path.parent.iterdir()) == [path]
 
 
-async def test_dropped_copies_stay_dropped_and_unflushed_entries_remain(tmp_path):
+async def test_drop_copies_deletes_only_flushed_entries_and_outlasts_a_restart(
+    tmp_path,
+):
     rig = IngesterRig(tmp_path)
     end_ns = rig.clock.time_ns + 10 * SECOND
     async with rig.ingester() as ingester:

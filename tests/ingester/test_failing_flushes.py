@@ -109,7 +109,10 @@ async def test_flush_continues_in_memory_when_the_disk_fills_up(
 
 @pytest.mark.parametrize("is_cut", [False, True], ids=["changed", "cut"])
 async def test_damaged_block_does_not_block_other_flushes(tmp_path, is_cut):
-    """Retries cannot succeed, and entries waiting for the block would fill the disk."""
+    """The flush leaves out the damaged block file, and queries report it as missing.
+
+    Retrying could never succeed, and later entries would fill the disk meanwhile.
+    """
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         await ingester.push("t", rig.batch((0, 1, "a needle in the hay")))

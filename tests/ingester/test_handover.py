@@ -123,7 +123,10 @@ async def test_chunk_size_is_summed_over_all_block_files(tmp_path):
 async def test_chunks_that_the_receivers_reject_are_uploaded_entirely(
     tmp_path, refuses_from
 ):
-    """Even entries that were already accepted are uploaded; the other chunk is not."""
+    """The upload includes entries that were accepted before the chunk was rejected.
+
+    The chunk of the other stream is accepted, and so is not uploaded.
+    """
     rig = IngesterRig(tmp_path)
     successors = FakeSuccessors(refused=(A,), refuses_from=refuses_from)
     async with rig.ingester() as ingester:

@@ -121,7 +121,11 @@ def test_only_closed_sections_have_cache_keys_and_the_keys_are_stable():
 
 
 def test_scope_changes_the_cache_key_only_of_a_partly_covered_section():
-    """Replicas differ in their newest seconds, so each refresh has a new scope."""
+    """Sections wholly inside the scope keep their key, so cached results stay usable.
+
+    This matters because replicas differ in their newest seconds, which gives a query a
+    new scope each time that it is repeated.
+    """
     first, second, _ = in_order(9).fragments()
     scope = Scope(np.ones(APPS, np.bool_), ((FIRST_NS, 55),))
 

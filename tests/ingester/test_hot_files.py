@@ -42,7 +42,9 @@ def entries_flushed(rig):
     return sum(file.chunks["entries"].sum() for file in files)
 
 
-async def test_dropped_entries_are_not_flushed_again_after_a_restart(tmp_path):
+async def test_entries_dropped_from_the_hot_tier_are_not_flushed_again_after_a_restart(
+    tmp_path,
+):
     """The block file is retained because it also holds another tenant's entries."""
     rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
     async with rig.ingester() as ingester:

@@ -92,7 +92,10 @@ async def test_digests_reflect_the_time_of_the_selection(tmp_path):
 
 
 async def test_digests_count_as_cached_until_the_next_push(tmp_path, monkeypatch):
-    """Cached digests are returned without a thread, unless there are too many."""
+    """`are_digests_cached` means that digests can be returned on the event loop.
+
+    It is False if there are more than INLINE_DIGESTS_MAX, even if they are cached.
+    """
     is_cached = []
 
     async def record_cache_state(ingester):
@@ -150,7 +153,7 @@ async def test_only_streams_of_the_scan_have_digests(tmp_path, monkeypatch, few_
     assert in_head == in_file == expected_digests([row for row in ROWS if row[0] == B])
 
 
-async def test_only_slices_of_the_scan_have_digests(tmp_path):
+async def test_only_time_slices_that_overlap_the_scan_have_digests(tmp_path):
     """A slice that the scan partly covers is counted whole, as on every replica."""
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS))

@@ -193,7 +193,7 @@ def test_file_with_wrong_magic_bytes_is_refused():
         opened(b"PAR1" * 4 + SMALL[blocks.PREAMBLE_BYTES :])
 
 
-def test_section_of_another_file_is_refused():
+def test_bytes_copied_from_another_block_file_fail_the_checksum():
     """Checksums are seeded per file, so bytes of another file do not verify."""
     other = b"".join(
         bytes(b)

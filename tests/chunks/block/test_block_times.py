@@ -44,7 +44,8 @@ def test_selection_across_several_blocks_returns_the_rows_of_the_time_range(
 ):
     """The rows are read both as timestamp runs and as full entries.
 
-    `alone_max` switches between the per-run and the vectorised code paths.
+    `alone_max` sets two thresholds that choose the code path: whether runs are bisected
+    one by one or all at once, and whether rows are sliced or gathered.
     """
     file = BlockFile(pa.py_buffer(file_of(rows, block_bytes)))
     span = range(start_ns, start_ns + length)
@@ -96,7 +97,7 @@ def test_timestamp_checksum_is_verified_on_every_read():
         times_of(file, part)
 
 
-def test_times_returns_none_if_requested_metadata_is_present():
+def test_timestamp_only_read_returns_none_if_the_rows_have_requested_metadata():
     data = file_of([({"app": "a"}, 1, "x", {"trace": "1"})], 1000)
     file = BlockFile(pa.py_buffer(data))
     [part] = file.select("t", None, **ALL_TIME)

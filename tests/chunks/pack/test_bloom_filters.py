@@ -158,7 +158,11 @@ def test_metadata_value_is_found_in_its_row_group_and_few_others():
 
 
 def test_filters_of_released_packs_have_no_false_negatives():
-    """Flushed v2 packs chose n-grams differently; released filters omit metadata."""
+    """Bloom filters that earlier releases wrote differ from the current ones.
+
+    They do not cover metadata values, and flushed version 2 packs chose their n-grams
+    by position (`in_grid`).
+    """
     source, skipping = random.Random(4), set()
     for pack in released_packs():
         whole = selection_of(pack)

@@ -326,7 +326,7 @@ def test_flipped_bit_in_a_row_group_affects_only_that_group(nightly):
                 served.append(None)
         refused = [i for i, rows in enumerate(served) if rows is None]
         assert len(refused) <= 1, f"flip in byte {position}"
-        # Columns that batches do not need (stream, labels) may have changed.
+        # No read fails if the flip is in a column that is not read (stream, labels).
         assert [r for r in served if r is not None] == [
             r for i, r in enumerate(expected) if i not in refused
         ]

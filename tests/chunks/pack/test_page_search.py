@@ -81,7 +81,7 @@ def test_pages_with_nulls_are_left_to_pyarrow():
 
 
 def test_corrupt_pages_are_searched_or_declined_without_a_crash():
-    """Such short pages are stored uncompressed, so any part of one can be mutated."""
+    """The test page is too short to be compressed, so a change can hit any field."""
     rng = random.Random(0)
     lines = [rng.choice(["é7", rng.randbytes(4).hex()]) for _ in range(8)]
     footer, data = written(lines, write_statistics=False)

@@ -157,7 +157,10 @@ def test_results_from_promoted_fields_equal_those_from_lines(
 
 
 def test_map_parts_gives_the_same_results_as_mapping_each_row_range_alone(monkeypatch):
-    """Each row range is cached separately. An error in any range fails all of them."""
+    """`map_parts` gives one result per row range, so that each can be cached alone.
+
+    If one range has an error, that error is the result of every range.
+    """
     monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
     monkeypatch.setattr(range_leaf, "_WIDE_ROWS_MAX", 500)
     rows = sorted_batch(rows_of(2))

@@ -27,7 +27,7 @@ def lines(**options):
     return list(lines_of(ROWS, style, common)), list(notes_of(style, common))
 
 
-def test_default_output_has_time_differing_labels_and_line():
+def test_default_output_shows_the_time_the_labels_that_differ_and_the_line():
     shown, notes = lines()
 
     assert shown == [

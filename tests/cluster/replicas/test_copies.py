@@ -87,7 +87,9 @@ async def test_all_ingesters_drop_block_files_that_are_old_or_replaced(cluster, 
 
 
 @pytest.mark.parametrize("fault", ["missing", "unreachable", "ring"])
-async def test_eviction_returns_false_if_an_ingester_may_be_missed(cluster, fault):
+async def test_eviction_returns_false_unless_it_is_sure_to_reach_every_ingester(
+    cluster, fault
+):
     await cluster.evict()
     cluster.clock.advance(LAG_NS)
     if fault == "missing":

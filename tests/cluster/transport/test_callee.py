@@ -92,7 +92,10 @@ async def test_caller_with_a_current_ring_may_read():
 async def test_server_of_an_old_release_rejects_calls_addressed_to_a_newer_one(
     monkeypatch,
 ):
-    """An old server cannot check that a call is addressed to its own identity."""
+    """An old server cannot check that it is the process a call is meant for.
+
+    So it must reject calls that require this check.
+    """
     earlier = SimpleNamespace(**vars(names) | {"CALLS_VERSION": 1})
     monkeypatch.setattr(grpc_server, "names", earlier)
 

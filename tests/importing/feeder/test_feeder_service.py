@@ -172,7 +172,7 @@ async def test_tenant_and_labels_come_from_the_key_for_any_format(tmp_path, buck
         assert "unsupported character" in status["quarantined"][0]["reason"]
 
 
-async def test_listing_imports_only_new_objects_even_from_the_storage_bucket(
+async def test_bucket_listing_skips_imported_objects_and_the_stores_own_files(
     tmp_path, bucket, monkeypatch
 ):
     monkeypatch.setattr("loki_py.importing.feeder.listing.RECEIPTS_MAX", 2)
@@ -188,7 +188,9 @@ async def test_listing_imports_only_new_objects_even_from_the_storage_bucket(
     async with running(tmp_path, settings) as store:
         assert await store.list(bucket) == {"stored": 3}
         await store.http.post("/flush")
-        assert await store.list(bucket) == {"known": 1}  # 1 receipt over RECEIPTS_MAX
+        # The listing skips the two objects whose receipts fit in memory (RECEIPTS_MAX).
+        # The third receipt is looked up separately, and its object counts as "known".
+        assert await store.list(bucket) == {"known": 1}
     monkeypatch.undo()
     bucket.put("a", text_of(" first", " second"))
     bucket.client.delete_object(Bucket=bucket.name, Key="b")
