@@ -59,7 +59,7 @@ def _window(log_range: ast.LogRange) -> str:
 
 
 def _unwrap(unwrap: ast.Unwrap) -> str:
-    """Return `| unwrap bytes(size) | filter`."""
+    """Print an unwrap clause, such as `| unwrap bytes(size) | status > 200`."""
     label = unwrap.label
     if unwrap.conversion is not None:
         label = f"{unwrap.conversion.value}({label})"

@@ -3,7 +3,9 @@
 Format (docs/formats/samples.md):
 
     <folder>/<number>.open                      samples are still added
-    <folder>/<number>-<count>-<time>.samples    complete: samples, newest time in ms
+    <folder>/<number>-<count>-<time>.samples    complete
+
+`<count>` is the number of samples, and `<time>` their newest timestamp in ms.
 
     file    := frame*                  frames as in `base.encoding.framing`, seed 0
     payload := time:u64le count:u32le request:u8[*]

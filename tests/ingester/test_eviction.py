@@ -28,7 +28,7 @@ def files_with_secret(rig):
 
 
 @pytest.mark.parametrize("where", ["head", "block file", "hot tier", "dropped part"])
-async def test_evicted_line_is_flushed_and_removed_from_all_local_files(
+async def test_evict_flushes_a_line_and_then_removes_it_from_all_local_files(
     tmp_path, where
 ):
     """Another tenant with entries in the same file is flushed too.

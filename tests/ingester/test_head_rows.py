@@ -95,7 +95,9 @@ def test_read_with_a_limit_returns_only_the_newest_or_oldest_rows(newest_first, 
 
 
 @pytest.mark.parametrize("newest_first", [False, True])
-def test_sections_sort_in_order_of_arrival_in_spite_of_late_rows(newest_first):
+def test_time_bounds_of_sections_ascend_in_arrival_order_despite_late_rows(
+    newest_first,
+):
     rng, filled = random.Random(1), Filled()
     for _ in range(30):
         filled.push([(app, rng.randrange(1000), "line", None) for app in range(APPS)])

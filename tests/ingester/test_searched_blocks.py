@@ -27,7 +27,7 @@ STREAMS = tuple(
     )
 )
 ROWS = 5000
-"""The number of rows per stream; large enough that blocks are searched."""
+"""Rows per stream; enough that readers search a block's lines in bulk for a string."""
 
 
 def line_of(stream, row):

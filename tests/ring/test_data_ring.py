@@ -90,7 +90,7 @@ async def test_released_holder_is_not_missing(kv, ring):
     assert ring.read_set().missing == ()
 
 
-async def test_forgotten_instance_is_not_missing(kv, ring):
+async def test_read_quorum_no_longer_expects_a_forgotten_instance(kv, ring):
     await claim(kv, "a")
     await register(kv, instance("a", tokens=[1]))
     await until(lambda: ring.holders and ring.ring.instances)

@@ -243,7 +243,7 @@ def test_deleted_repair_marker_is_kept_if_restoring_the_store_brings_it_back():
     assert (ring.names(), ring.corrections()) == (["a", "b~1"], [])
 
 
-def test_entry_of_a_newer_version_is_reported_and_the_old_entry_retained():
+def test_ring_entry_in_an_unknown_format_is_reported_and_the_old_value_kept():
     ring = Mirrored("a")
 
     ring.mirror.apply([ring.put_bytes("a", b'{"version":7}')])

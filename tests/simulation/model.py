@@ -170,13 +170,15 @@ class TenantModel:
     Attributes:
         clocks_ns: returns the earliest and the latest time that a process may be using.
         sent: all pushed entries, keyed by their `Row`, in order of first push.
-        safe: acknowledged entries that no rule has destroyed and that were not written
-            off after a disk loss.
+        safe: acknowledged entries that must still exist. It excludes those that
+            retention or a delete request has destroyed, and those that may be gone
+            after a disk loss.
         at_risk: entries that were sent before more disks were lost than is tolerated.
         unflushed_at_loss: the `at_risk` entries that may be lost permanently. The other
             `at_risk` entries were flushed, and may be missing only until every querier
             has listed the bucket again.
-        lifted: ended delete requests, which restoring a data directory would revive.
+        lifted: delete requests that no longer apply, but would apply again if a data
+            directory were restored.
     """
 
     name: str

@@ -247,7 +247,10 @@ def _named(condition: Condition) -> dict[str, str]:
 
 
 def _g_of(counts: Rows, exposure: Floats) -> Floats:
-    """Return each feature's G statistic over the strata in which it has grown.
+    """Return for each feature, such as a field's value, how significantly it grew.
+
+    The result is the G statistic, summed over the strata (separately sampled groups of
+    lines) in which the feature is more frequent than in the baseline.
 
     Args:
         counts: sampled lines by feature, side (selection or baseline) and stratum.

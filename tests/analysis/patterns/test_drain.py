@@ -146,7 +146,7 @@ def similar_lines(rng):
 
 @pytest.mark.parametrize("seed", range(4))
 def test_every_pattern_matches_all_its_lines(seed):
-    """Checked with the LogQL `|>` filter, however general the pattern became."""
+    """The LogQL filter `|> pattern` passes each line that the pattern was made from."""
     rng, checked = random.Random(seed), 0
     for _ in range(40):
         tree, lines_of = Drain(), {}

@@ -160,7 +160,7 @@ async def test_chunks_skipped_by_all_replicas_are_counted_once():
     assert found.skipped == Skipped(outside_time=6, other_streams=2)
 
 
-async def test_chunks_of_unread_equal_replicas_count_as_skipped():
+async def test_query_stats_report_the_chunks_of_redundant_replicas_as_skipped():
     """Only one replica is read; each unread replica adds its two chunks as skipped."""
     cluster = Cluster()
     batch = batch_of([(APP, 1, "a"), ({"app": "b"}, 2, "b")])

@@ -28,7 +28,7 @@ def bytes_of(buffers):
     return b"".join(bytes(memoryview(buffer)) for buffer in buffers)
 
 
-def test_series_example_matches_the_writer():
+def test_series_record_shown_in_the_docs_equals_the_writers_output():
     """Arrow's own metadata is not compared, because pyarrow chooses its bytes."""
     record = encode_series("acme", np.zeros(1, np.uint32), [API.text])
     example = hex_example("wal.md", "wal-series")
@@ -42,7 +42,7 @@ def test_series_example_matches_the_writer():
 
 
 @pytest.mark.parametrize("name", ["wal-series", "wal-old-series"])
-def test_series_example_is_read(name):
+def test_series_record_shown_in_the_docs_decodes_to_the_described_values(name):
     example = hex_example("wal.md", name)
     if name == "wal-old-series":
         example = encode_header(HEADER) + example
@@ -54,7 +54,7 @@ def test_series_example_is_read(name):
     assert series.labels == [API.text]
 
 
-def test_entries_example_is_read():
+def test_entries_record_shown_in_the_docs_decodes_to_the_described_values():
     segment = encode_header(HEADER) + hex_example("wal.md", "wal-entries")
     (frame,) = iter_records_or_damage(segment)
     entries = decode(frame)
@@ -66,7 +66,7 @@ def test_entries_example_is_read():
     assert entries.line.to_pylist() == ["hi"]
 
 
-def test_entries_example_matches_the_writer():
+def test_entries_record_shown_in_the_docs_equals_the_writers_output():
     """Arrow's own metadata is not compared, because pyarrow chooses its bytes."""
     batch = EntryBatch(
         (API,),
