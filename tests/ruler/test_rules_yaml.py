@@ -72,7 +72,6 @@ def test_any_string_round_trips(text, name):
         ("labels: *a", "line 1: found undefined alias 'a'"),
         ("{a: b}: c", "line 1: a key is not a string"),
         ("labels: &a {<<: *a}", "a YAML alias is recursive"),
-        ("a: " + "[" * 100_000, "line 1: it is nested deeper than 50"),
         ("- " * 100_000, "line 1: it is nested deeper than 50"),
         pytest.param(
             f"a: &a {'x' * 100_000}\nlabels: {MANY_ALIASES}",
@@ -86,6 +85,12 @@ def test_invalid_group_is_reported_with_its_line_number(text, message):
         read_group(text)
 
     assert str(caught.value) == message
+
+
+def test_deeply_nested_brackets_are_refused():
+    """Newer versions of PyYAML refuse them first, with a message of their own."""
+    with pytest.raises(RulesUnreadable, match=r"^line 1: .*(nested deeper|nesting)"):
+        read_group("a: " + "[" * 100_000)
 
 
 def test_unknown_keys_are_errors_in_files_but_ignored_in_requests():
