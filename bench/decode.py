@@ -142,7 +142,7 @@ def main() -> None:
         report_push("100x1", push_of(100, 1), runner.run)
     source = random.Random(1)
     names = Limits().log_level_fields
-    detector = LevelDetector(names, json_depth_max=2)
+    detector = LevelDetector(names, json_depth_max=2, is_extended=True)
     for kind, line_of in LINES.items():
         for count in (5000, 100):
             lines = [line_of(source) for _ in range(count)]

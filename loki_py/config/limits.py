@@ -212,6 +212,7 @@ class Limits(Section):
     # Pushing: discovery and blocking.
     discover_service_name: StringList = _SERVICE_LABELS
     discover_log_levels: bool = True
+    extended_level_detection: bool = True
     log_level_fields: StringList = _LEVEL_FIELDS
     log_level_json_depth_max: NonNegativeInt = Field(
         2, alias="log_level_from_json_max_depth"

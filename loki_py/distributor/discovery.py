@@ -31,7 +31,7 @@ class LevelDiscovery:
     _DETECTORS_MAX = 64
 
     def __init__(self) -> None:
-        self._detectors: dict[tuple[tuple[str, ...], int], LevelDetector] = {}
+        self._detectors: dict[tuple[tuple[str, ...], int, bool], LevelDetector] = {}
         self._levels = pa.array(LEVELS, pa.large_string())
 
     def with_levels(
@@ -84,12 +84,15 @@ class LevelDiscovery:
         return pc.coalesce(*sources)
 
     def _detector(self, limits: Limits) -> LevelDetector:
-        key = (limits.log_level_fields, limits.log_level_json_depth_max)
+        names, depth_max = limits.log_level_fields, limits.log_level_json_depth_max
+        key = (names, depth_max, limits.extended_level_detection)
         detector = self._detectors.get(key)
         if detector is None:
             if len(self._detectors) >= self._DETECTORS_MAX:
                 self._detectors.clear()
-            detector = LevelDetector(key[0], json_depth_max=key[1])
+            detector = LevelDetector(
+                names, json_depth_max=depth_max, is_extended=key[2]
+            )
             self._detectors[key] = detector
         return detector
 

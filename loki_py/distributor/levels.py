@@ -10,18 +10,18 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.base.kernels.sandbox import Output, run
-from loki_py.distributor.level_words import (
-    AFTER_WORD,
-    BEFORE_WORD,
-    CODE_OF_VALUE,
-    CODE_OF_WORD,
-)
+from loki_py.distributor import level_words as words
 from loki_py.model.batch import bytes_of, offsets_of
 
 _WORD_BYTES_MAX = 255
 """The maximum length of a level field's name; longer names are ignored."""
 _RANK_MAX = 254
 _DEPTH_MAX = 2**32 - 1
+
+# These three are also defined in `levels.c`.
+_NUMBERS_COUNT = 64
+_LEVEL_KEY = 0x80
+_ONLY_SET_OFF = 0x80
 
 
 class LevelDetector:
@@ -30,19 +30,24 @@ class LevelDetector:
     Args:
         names: the fields that hold a level, the most important first.
         json_depth_max: how many levels of JSON objects are searched; 0 is unlimited.
+        is_extended: also apply the rules that Loki does not have.
     """
 
-    def __init__(self, names: Sequence[str], *, json_depth_max: int) -> None:
-        folded = dict.fromkeys(name.lower().encode() for name in names)
+    def __init__(
+        self, names: Sequence[str], *, json_depth_max: int, is_extended: bool
+    ) -> None:
+        more = words.EXTENDED_FIELDS if is_extended else ()
+        folded = dict.fromkeys(name.lower().encode() for name in (*names, *more))
         ranked = {name: min(rank, _RANK_MAX) for rank, name in enumerate(folded)}
-        self._depth_max = json_depth_max or _DEPTH_MAX
-        self._lists = [
-            _encode_words({name.encode(): 0 for name in names}),
+        values = words.EXTENDED_CODE_OF_VALUE if is_extended else words.CODE_OF_VALUE
+        self._arguments = [
+            json_depth_max or _DEPTH_MAX,
+            int(is_extended),
+            _encode_words({name.encode(): _LEVEL_KEY for name in names}),
+            _encode_words(_EXTENDED_KEYS if is_extended else {}),
             _encode_words(ranked),
-            _VALUES,
-            _WORDS,
-            _BEFORE,
-            _AFTER,
+            _encode_words(values),
+            *_TABLES,
         ]
 
     def codes_of(self, line: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
@@ -50,7 +55,7 @@ class LevelDetector:
         text, offsets = bytes_of(line), offsets_of(line)
         _, code = run(
             "find_levels",
-            *(text, offsets, len(line), self._depth_max, *self._lists),
+            *(text, offsets, len(line), *self._arguments),
             *(Output(np.uint8, len(text)), Output(np.uint8, len(line))),
         )
         return code.copy()
@@ -71,7 +76,24 @@ def _set_of(members: Iterable[int]) -> bytes:
     return bytes(byte in members for byte in range(256))
 
 
-_VALUES = _encode_words(CODE_OF_VALUE)
-_WORDS = _encode_words(CODE_OF_WORD)
-_BEFORE = _set_of(BEFORE_WORD)
-_AFTER = _set_of(AFTER_WORD)
+_EXTENDED_KEYS = {name.encode(): _LEVEL_KEY for name in words.EXTENDED_JSON_FIELDS} | {
+    name.encode(): 1 << number
+    for number, scale in enumerate(words.EXTENDED_SCALES)
+    for name in scale.fields
+}
+_TABLES = (
+    _encode_words(words.CODE_OF_WORD),
+    _encode_words(
+        {
+            word: code | _ONLY_SET_OFF * (word not in words.EXTENDED_WORDS)
+            for word, code in words.EXTENDED_CODE_OF_VALUE.items()
+        }
+    ),
+    _set_of(words.BEFORE_WORD),
+    _set_of(words.AFTER_WORD),
+    bytes(
+        words.LEVELS.index(scale.levels.get(number, "unknown"))
+        for scale in words.EXTENDED_SCALES
+        for number in range(_NUMBERS_COUNT)
+    ),
+)

@@ -513,6 +513,15 @@ def test_level_in_labels_or_metadata_overrides_the_line(labels, metadata, level)
     assert store.ingester.levels() == [level]
 
 
+@pytest.mark.parametrize(("is_extended", "level"), [(True, "warn"), (False, "error")])
+def test_tenant_gets_the_levels_of_loki_without_extended_detection(is_extended, level):
+    store = Store(extended_level_detection=is_extended)
+
+    store.push(({"app": "a"}, [(NOW_NS, "W0102 15:04:05.000 1 a.go:1] no error")]))
+
+    assert store.ingester.levels() == [level]
+
+
 def test_no_level_is_discovered_if_the_tenant_disables_it():
     store = Store(discover_log_levels=False)
 

@@ -13,7 +13,7 @@ from loki_py.distributor.level_words import (
 )
 from loki_py.distributor.levels import LevelDetector
 
-DETECTOR = LevelDetector(NAMES, json_depth_max=2)
+DETECTOR = LevelDetector(NAMES, json_depth_max=2, is_extended=False)
 
 
 def levels_of(lines, detector=DETECTOR):
@@ -61,6 +61,64 @@ CASES = [
 def test_level_is_detected_in_logfmt_json_and_plain_lines(line, level):
     assert level_of(line) == level
     assert levels_of([line]) == [level]
+
+
+EXTENDED = LevelDetector(NAMES, json_depth_max=2, is_extended=True)
+EXTENDED_CASES = [
+    ('level=error msg="redis command INFO timed out"', "error"),
+    ('msg="no error" level=notice', "info"),
+    ('msg="no error" loglevel=D', "debug"),
+    ('{"msg":"no error","levelname":"INFO"}', "info"),
+    ('{"s":"W","msg":"no error"}', "warn"),
+    ('{"levelname":"INFO","level":"error"}', "error"),
+    ('{"msg":"no error","level":"info"}\npanic: x', "info"),
+    ('{"level":60,"msg":"debug"}', "fatal"),
+    ('{"level":"30","hostname":"a"}', "info"),
+    ('{"level":20,"levelname":"INFO","msg":"x"}', "info"),
+    ('{"level":300,"msg":"x"}', "unknown"),
+    ('{"level":30}', "unknown"),
+    ('{"level":4,"short_message":"x"}', "warn"),
+    ('{"Level":4,"ProviderName":"x"}', "info"),
+    ('{"level":4,"msg":"x"}', "unknown"),
+    ('{"player":{"level":50},"msg":"x"}', "unknown"),
+    ("<11>Nov 14 22:13:20 host no info", "error"),
+    ("<999> x", "unknown"),
+    ("W1114 22:13:20.000007 1 a.go:1] no error", "warn"),
+    ("11-14 22:13:20.811  1702  2395 D x", "debug"),
+    ("11-14 22:13:20.811 E/Tag(1): x", "error"),
+    ("2023/11/14 22:13:20 [crit] 1#1: an ERROR", "critical"),
+    ("[Tue Nov 14 22:13:20 2023] [ssl:emerg] x", "fatal"),
+    ("[core:trace3] x", "trace"),
+    ("12:00 INFO a SEVERE case", "info"),
+    ("12:00 SEVERE no info", "error"),
+    ("production.INFO: no error", "info"),
+    ("12:00 [I] retry after error", "info"),
+    ("a[i] A[E] LOG FAIL: x", "unknown"),
+    ("12:00 [7] LOG:  select error", "info"),
+    ("fail: Shop.Orders[0]", "error"),
+    ("production.ALERT: x", "critical"),
+    ("\x1b[1;31merror\x1b[0m x", "error"),
+    ("an ALERT was sent, a notice too", "unknown"),
+    ("GET /DEBUG/x LOG_INFO INFO2", "unknown"),
+    ("x" * 200 + " SEVERE", "unknown"),
+]
+
+
+@pytest.mark.parametrize(("line", "level"), EXTENDED_CASES)
+def test_extended_rules_find_the_level_that_the_line_states(line, level):
+    assert levels_of([line], EXTENDED) == [level]
+
+
+def test_extended_rules_give_a_cut_off_line_the_same_level_alone_and_in_a_batch():
+    """No rule looks into the next line, which here continues the cut-off one."""
+    halves = [
+        half
+        for line, _ in EXTENDED_CASES
+        for at in range(min(len(line), 50))
+        for half in (line[:at], line[at:])
+    ]
+
+    assert levels_of(halves, EXTENDED) == [levels_of([h], EXTENDED)[0] for h in halves]
 
 
 def test_lines_of_one_batch_do_not_affect_each_other():
@@ -144,7 +202,9 @@ def test_deeply_nested_json_line_gets_the_level_unknown():
 
 
 def test_level_is_read_from_the_fields_that_the_tenant_configures():
-    detector = LevelDetector(["how_bad_is_it_this_time", "x"], json_depth_max=0)
+    detector = LevelDetector(
+        ["how_bad_is_it_this_time", "x"], json_depth_max=0, is_extended=False
+    )
     lines = ["how_bad_is_it_this_time=err", "x=wrn", '{"x":"dbg"}', "level=inf"]
 
     assert levels_of(lines, detector) == ["error", "warn", "debug", "unknown"]

@@ -1,8 +1,14 @@
 /* Detect the log level of each line, from a field or a word (distributor/levels.py).
  *
- * A line within braces is JSON: the first level key with a string value is used. In other
- * lines, a field `name=value` outside quotes is used; earlier names in the list take
- * precedence. If that gives no level, the first standalone level word is used. */
+ * Loki's rules: a line within braces is JSON, and the first level key with a string value is
+ * used. In other lines, a field `name=value` outside quotes is used; earlier names in the list
+ * take precedence. If that gives no level, the first standalone level word is used.
+ *
+ * The extended rules add to each step:
+ * - Fields have more names and values. A number in JSON counts if no field names the level, and
+ *   another key identifies the number's scale. A JSON line may be followed by a stack trace.
+ * - If no field gives a level, the header of syslog, klog or logcat does.
+ * - Near the line's start, more words count if they are in capitals, in colour or set off. */
 #include "json.h"
 
 /* Words, each preceded by a size byte and a result byte (such as its level); size 0 ends them. */
@@ -11,16 +17,22 @@ typedef const u8 *words;
 struct levels {
     const u8 *text;
     const i64 *line; /* count + 1 offsets; `text` begins at the first of them */
-    u32 count, json_depth_max;
-    words json_names, names, values, texts;
+    u32 count, json_depth_max, is_extended;
+    words json_names, more_json_names; /* results: LEVEL_KEY, or the bit of a scale */
+    words names, values, texts, marked_texts;
     const u8 *before, *behind; /* lookup tables: may a byte precede, or follow, a level word? */
+    const u8 *scales; /* NUMBERS_COUNT levels for each scale; the first is syslog's */
     u8 *key; /* scratch space of the same size as `text` */
     u8 *code;
 };
 
-enum { UNKNOWN };
+enum { UNKNOWN, NUMBERS_COUNT = 64, LEVEL_KEY = 0x80, ONLY_SET_OFF = 0x80, HEAD_BYTES = 200 };
 
-static inline u8 lower(u8 byte) { return byte >= 'A' && byte <= 'Z' ? byte | 0x20 : byte; }
+static inline bool is_digit(u8 byte) { return byte >= '0' && byte <= '9'; }
+
+static inline bool is_capital(u8 byte) { return byte >= 'A' && byte <= 'Z'; }
+
+static inline u8 lower(u8 byte) { return is_capital(byte) ? byte | 0x20 : byte; }
 
 static inline bool spells(const u8 *at, const u8 *word, u32 size, bool any_case) {
     for (u32 i = 0; i < size; i++)
@@ -42,18 +54,37 @@ static u8 level_of_value(const struct levels *levels, const u8 *at, const u8 *en
     return found ? found[1] : UNKNOWN;
 }
 
-static u64 json_name_sizes; /* bit (n % 64) is set if a level key has n bytes */
+/* Read up to three digits; without any, `*number` is left unchanged. */
+static const u8 *past_number(const u8 *at, u32 *number) {
+    for (u32 i = 0; i < 3 && is_digit(*at); i++)
+        *number = (i ? *number * 10 : 0) + *at++ - '0';
+    return at;
+}
 
-static bool is_level_key(const struct levels *levels, const u8 *at, const u8 *end) {
+/* For each first byte of a known key, modulo 32: bit (n % 64) is set if such a key has n bytes. */
+static u64 json_name_sizes[32];
+
+/* The list entry of the JSON key at `at`, or NULL. */
+static words find_key(const struct levels *levels, const u8 *at, bool *is_configured) {
     u8 *to = levels->key;
-    const u8 *behind = copy_text(at, &to);
-    return behind && behind <= end && json_name_sizes >> (to - levels->key) % 64 & 1
-        && find(levels->json_names, levels->key, to - levels->key, false);
+    if (!copy_text(at, &to) || !(json_name_sizes[*levels->key % 32] >> (to - levels->key) % 64 & 1))
+        return NULL;
+    words found = find(levels->json_names, levels->key, to - levels->key, false);
+    *is_configured = found;
+    return found ? found : find(levels->more_json_names, levels->key, to - levels->key, true);
+}
+
+static u8 level_of_number(const struct levels *levels, u32 number, u8 scales) {
+    for (const u8 *scale = levels->scales; scales; scales >>= 1, scale += NUMBERS_COUNT)
+        if (scales & 1 && number < NUMBERS_COUNT && scale[number])
+            return scale[number];
+    return UNKNOWN;
 }
 
 static u8 level_in_json(const struct levels *levels, const u8 *at, const u8 *end) {
-    u32 objects = 0, lists = 0;
-    while (at < end) {
+    u32 objects = 0, lists = 0, number = NUMBERS_COUNT;
+    u8 named = UNKNOWN, scales = 0;
+    while (at && at < end) {
         const u8 *text = at;
         switch (*at++) {
         case '{': objects++; break;
@@ -62,19 +93,26 @@ static u8 level_in_json(const struct levels *levels, const u8 *at, const u8 *end
         case ']': lists--; break;
         case '"':
             at = past_text(text);
-            if (!at || at > end)
-                return UNKNOWN;
-            const u8 *value = expect(at, ':');
+            const u8 *value = at && at <= end ? expect(at, ':') : NULL;
             if (!value || lists || objects > levels->json_depth_max)
                 break;
             at = value = past_space(value);
-            if (*value != '"' || !is_level_key(levels, text, end))
+            bool is_configured;
+            words key = find_key(levels, text, &is_configured);
+            if (!key || key[1] != LEVEL_KEY || value >= end) {
+                scales |= key && objects == 1 ? key[1] & ~LEVEL_KEY : 0;
                 break;
+            }
             u8 *to = levels->key;
-            return copy_text(value, &to) ? level_of_value(levels, levels->key, to) : UNKNOWN;
+            u8 code = copy_text(value, &to) ? level_of_value(levels, levels->key, to) : UNKNOWN;
+            if (is_configured && *value == '"' && (code || !levels->is_extended))
+                return code;
+            named = named ? named : code;
+            if (is_configured && objects == 1 && number == NUMBERS_COUNT)
+                past_number(value + (*value == '"'), &number);
         }
     }
-    return UNKNOWN;
+    return named ? named : level_of_number(levels, number, scales);
 }
 
 static u8 level_in_fields(const struct levels *levels, const u8 *first, const u8 *end) {
@@ -115,21 +153,125 @@ static u8 level_in_fields(const struct levels *levels, const u8 *first, const u8
     return level_of_value(levels, found, value);
 }
 
+/* The headers of klog and logcat. `0` stands for a digit, `9` for one or more digits, a space for
+ * one or more spaces, and `L` for the letter of the level. */
+static const char *const HEADERS[] = {
+    "L0009 00:00:", "9-9 9:9:9.9 9 9 L ", "9-9-9 9:9:9.9 9 9 L ", "9-9 9:9:9.9 L/",
+};
+
+/* The position of the level's letter, or NULL if the line does not begin with this header. */
+static const u8 *letter_in_header(const char *header, const u8 *at, const u8 *end) {
+    const u8 *letter = NULL;
+    for (; *header; header++, at++) {
+        bool wants_digit = *header == '0' || *header == '9';
+        if (at >= end
+            || !(wants_digit ? is_digit(*at) : *header == 'L' ? is_capital(*at) : *at == *header))
+            return NULL;
+        letter = *header == 'L' ? at : letter;
+        while (*header == '9' ? is_digit(at[1]) : *header == ' ' && at[1] == ' ')
+            at++;
+    }
+    return letter;
+}
+
+static u8 level_in_header(const struct levels *levels, const u8 *first, const u8 *end) {
+    u32 priority = UINT32_MAX;
+    const u8 *close = *first == '<' ? past_number(first + 1, &priority) : end;
+    if (close < end && *close == '>' && priority < 24 * 8) /* facility * 8 + severity */
+        return levels->scales[priority % 8];
+    for (u32 i = 0; i < sizeof HEADERS / sizeof *HEADERS; i++) {
+        const u8 *letter = letter_in_header(HEADERS[i], first, end);
+        if (letter)
+            return level_of_value(levels, letter, letter + 1);
+    }
+    return UNKNOWN;
+}
+
 /* Marks the letter pairs that begin a level word, so most positions need no full comparison. */
-static bool begins_word[32 * 32];
+static bool begins_word[32 * 32], begins_marked_word[32 * 32];
 
 static inline u32 pair_at(const u8 *at) { return at[0] % 32 * 32 + at[1] % 32; }
 
-static u8 level_in_text(const struct levels *levels, const u8 *first, const u8 *end) {
+/* Find the first standalone level word; `*found` becomes its position, or the line's end. */
+static u8 level_of_word(const struct levels *levels, const u8 *first, const u8 *end,
+                        const u8 **found) {
     for (const u8 *at = first; at < end; at++) {
         if (!(begins_word[pair_at(at)] & (levels->before[at[-1]] | (at == first))))
             continue;
+        *found = at;
         for (words word = levels->texts; *word; word += 2 + *word)
             if (end - at >= *word && spells(at, word + 2, *word, true)
                 && (at + *word == end || levels->behind[at[*word]]))
                 return word[1];
     }
+    *found = end;
     return UNKNOWN;
+}
+
+static inline bool is_letter(u8 byte) { return is_capital(byte & ~0x20); }
+
+/* Whether the byte makes an adjacent word part of a name or a path. */
+static inline bool continues_name(u8 byte) {
+    return is_letter(byte) || is_digit(byte) || byte == '_' || byte == '/' || byte >= 0x80;
+}
+
+/* Whether an escape sequence that sets a colour ends before `at`. */
+static bool follows_colour(const u8 *first, const u8 *at) {
+    if (at == first || *--at != 'm')
+        return false;
+    while (at > first && (is_digit(at[-1]) || at[-1] == ';'))
+        at--;
+    return at - first >= 2 && at[-1] == '[' && at[-2] == 0x1b;
+}
+
+/* Whether the word from `at` to `behind` is set off as programs set off a level. */
+static bool is_set_off(const u8 *first, const u8 *at, const u8 *behind, const u8 *end,
+                       bool is_capitals) {
+    u8 before = at > first ? at[-1] : 0;
+    const u8 *close = behind + (behind < end && is_digit(*behind)); /* `[core:trace3]` */
+    if (close >= end)
+        return false;
+    if (behind - at == 1) /* `[W]`, but not `a[i]` or `A[I]` */
+        return is_capitals && before == '[' && *behind == ']' && (at - 1 == first || at[-2] == ' ');
+    if (*behind == ':') /* .NET's `fail:`, Monolog's `app.ALERT:`, PostgreSQL's `LOG:  ` */
+        return at == first
+            || (is_capitals
+                && (before == '.' || (end - behind > 2 && behind[1] == ' ' && behind[2] == ' ')));
+    return before == '<' ? *close == '>' : (before == '[' || before == ':') && *close == ']';
+}
+
+/* Find the first level word before `limit` that is in capitals, in colour, or set off. */
+static u8 level_of_marked_word(const struct levels *levels, const u8 *first, const u8 *limit,
+                               const u8 *end) {
+    for (const u8 *at = first; at < limit; at++) {
+        if (!begins_marked_word[pair_at(at)])
+            continue;
+        bool is_coloured = follows_colour(first, at), is_capitals = true;
+        if (at > first && continues_name(at[-1]) && !is_coloured)
+            continue;
+        const u8 *behind = at;
+        for (; behind < end && is_letter(*behind); behind++)
+            is_capitals &= is_capital(*behind);
+        bool is_apart = is_set_off(first, at, behind, end, is_capitals);
+        bool stands_alone = behind == end || !continues_name(*behind);
+        if (!is_apart && !(stands_alone && (is_capitals || is_coloured)))
+            continue;
+        words word = find(levels->marked_texts, at, behind - at, true);
+        if (word && (is_apart || !(word[1] & ONLY_SET_OFF)))
+            return word[1] & ~ONLY_SET_OFF;
+    }
+    return UNKNOWN;
+}
+
+static u8 level_in_text(const struct levels *levels, const u8 *first, const u8 *end) {
+    u8 stated = levels->is_extended ? level_in_header(levels, first, end) : UNKNOWN;
+    if (stated)
+        return stated;
+    const u8 *at;
+    u8 code = level_of_word(levels, first, end, &at);
+    if (levels->is_extended)
+        stated = level_of_marked_word(levels, first, first + least(at - first, HEAD_BYTES), end);
+    return stated ? stated : code;
 }
 
 static inline bool is_space(u8 byte) { return byte == ' ' || (byte >= '\t' && byte <= '\r'); }
@@ -142,17 +284,32 @@ static bool is_json(const u8 *first, const u8 *end) {
     return end - first > 1 && *first == '{' && end[-1] == '}';
 }
 
+static u8 level_of_line(const struct levels *levels, const u8 *first, const u8 *end) {
+    const u8 *json_end = end;
+    if (levels->is_extended && *first == '{' && !is_json(first, end))
+        for (json_end = first; json_end < end && *json_end != '\n';)
+            json_end++;
+    u8 code = is_json(first, json_end) ? level_in_json(levels, first, json_end)
+                                       : level_in_fields(levels, first, end);
+    return code ? code : level_in_text(levels, first, end);
+}
+
+static void add_json_names(words names) {
+    for (; *names; names += 2 + *names)
+        json_name_sizes[names[2] % 32] |= 1ull << *names % 64;
+}
+
 KERNEL(find_levels, struct levels)(struct levels *levels) {
     for (words word = levels->texts; *word; word += 2 + *word)
         begins_word[pair_at(word + 2)] = true;
-    json_name_sizes = 0;
-    for (words name = levels->json_names; *name; name += 2 + *name)
-        json_name_sizes |= 1ull << *name % 64;
+    for (words word = levels->marked_texts; *word; word += 2 + *word)
+        begins_marked_word[pair_at((u8[]){word[2], *word > 1 ? word[3] : ']'})] = true;
+    __builtin_memset(json_name_sizes, 0, sizeof json_name_sizes);
+    add_json_names(levels->json_names);
+    add_json_names(levels->more_json_names);
     for (u32 row = 0; row < levels->count; row++) {
         const u8 *first = levels->text + (levels->line[row] - levels->line[0]);
         const u8 *end = first + (levels->line[row + 1] - levels->line[row]);
-        u8 code = is_json(first, end) ? level_in_json(levels, first, end)
-                                      : level_in_fields(levels, first, end);
-        levels->code[row] = code ? code : level_in_text(levels, first, end);
+        levels->code[row] = level_of_line(levels, first, end);
     }
 }
