@@ -2,7 +2,8 @@
 
 A chunk's key is `tenant/fingerprint/from:through:checksum`, in hex. Up to schema v11, a
 colon instead of a slash follows the fingerprint. On a filesystem, the part after the
-last slash is base64-encoded; up to v11, the whole key is.
+last slash is base64-encoded; up to v11, the whole key is. Loki's `chunk_delimiter`,
+which is `-` on Azure by default, replaces the colons.
 """
 
 import base64
@@ -11,6 +12,7 @@ import errno
 import os
 import re
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Protocol
 
@@ -21,8 +23,13 @@ from loki_py.importing.sources import S3_SCHEME, open_object, s3_client, s3_erro
 
 OBJECT_BYTES_MAX = 1 << 30
 
+KEYS_SEARCHED_MAX = 100
+"""How many of a tenant's objects are listed to find the delimiter in their keys."""
+
 _KEY = re.compile(
-    "([^/]+)/([0-9a-f]{1,16})[/:]([0-9a-f]{1,12}):([0-9a-f]{1,12}):([0-9a-f]{1,8})"
+    r"(?P<tenant>[^/]+)/(?P<fingerprint>[0-9a-f]{1,16})(?:/|[^0-9a-f/]{1,8})"
+    r"(?P<first>[0-9a-f]{1,12})(?P<delimiter>[^0-9a-f/]{1,8})"
+    r"(?P<through>[0-9a-f]{1,12})(?P=delimiter)(?P<checksum>[0-9a-f]{1,8})"
 )
 _ABSENT = {errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG}
 
@@ -104,13 +111,14 @@ class ChunkReader:
     def __init__(self, objects: LokiObjects) -> None:
         self._objects = objects
         self._form = 0
+        self._delimiters: dict[str, str] = {}
 
     def read(self, tenant: str, ref: ChunkRef) -> bytes:
         """Return the object; may be called on several threads.
 
         Raises: Unreadable if it is missing or damaged; OSError.
         """
-        keys = keys_of(tenant, ref)
+        keys = keys_of(tenant, ref, self._delimiter_of(tenant))
         for form in dict.fromkeys([self._form, *range(len(keys))]):
             try:
                 data = self._objects.read(keys[form])
@@ -124,13 +132,21 @@ class ChunkReader:
             return data
         raise Unreadable("it is missing")
 
+    def _delimiter_of(self, tenant: str) -> str:
+        if tenant not in self._delimiters:
+            keys = islice(self._objects.sizes(f"{tenant}/"), KEYS_SEARCHED_MAX)
+            found = next(filter(None, (_KEY.fullmatch(key) for key, _ in keys)), None)
+            self._delimiters[tenant] = found["delimiter"] if found else ":"
+        return self._delimiters[tenant]
 
-def keys_of(tenant: str, ref: ChunkRef) -> tuple[str, ...]:
+
+def keys_of(tenant: str, ref: ChunkRef, delimiter: str = ":") -> tuple[str, ...]:
     """Return the keys that a chunk may have; the first is Loki's current format."""
     stream = f"{tenant}/{ref.fingerprint:x}"
     last = f"{ref.from_ms:x}:{ref.through_ms:x}:{ref.checksum:x}"
     old = f"{stream}:{last}"
-    return f"{stream}/{last}", f"{stream}/{_base64_of(last)}", old, _base64_of(old)
+    keys = f"{stream}/{last}", f"{stream}/{_base64_of(last)}", old, _base64_of(old)
+    return *keys, *(key.replace(":", delimiter) for key in keys[::2])
 
 
 def chunk_of_key(key: str, size_bytes: int) -> tuple[str, ChunkRef] | None:
@@ -138,8 +154,11 @@ def chunk_of_key(key: str, size_bytes: int) -> tuple[str, ChunkRef] | None:
     folder, slash, last = key.rpartition("/")
     for plain in (key, folder + slash + _text_of(last), _text_of(key)):
         if found := _KEY.fullmatch(plain):
-            fingerprint, first, through, crc = (int(n, 16) for n in found.groups()[1:])
-            return found[1], ChunkRef(fingerprint, first, through, crc, size_bytes)
+            numbers = found.group("fingerprint", "first", "through", "checksum")
+            fingerprint, first, through, crc = (int(n, 16) for n in numbers)
+            return found["tenant"], ChunkRef(
+                fingerprint, first, through, crc, size_bytes
+            )
     return None
 
 
