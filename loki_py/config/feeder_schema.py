@@ -67,7 +67,7 @@ class FeederSource(Section):
     labels: Mapping[str, str] = {}
     format: Literal[
         "auto", "text", "logfmt", "json", "csv", "parquet", "otlp", "docker", "cri",
-        "journal",
+        "journal", "w3c",
     ] = "auto"  # fmt: skip
     encoding: Annotated[str, AfterValidator(_check_encoding)] = ""
     timezone: Annotated[str, AfterValidator(_check_zone)] = "UTC"

@@ -1,11 +1,11 @@
 """Turn logs that exist elsewhere into batches of entries, and backfill them.
 
 Every import is source → decoder → `EntryBatch` → backfill. Decoding is deterministic,
-so a repeated import only sends duplicates, which the store drops.
+so a repeated import only sends duplicates, which the store drops. What a decoder
+guesses from a file's start, it checks against the rest (decision 22).
 
-Reading order: `pipeline` (what all imports share), `checkpoints`; `sources`,
-`unpacking`, `files` (which decoder a file gets), `options`. Lines: `lines`,
-`time_formats`, `times`, `levels`, `line_formats`, `assembly`. Others: `tables`,
-`otlp_files`. Loki's buckets: `loki_reader`, `loki_index`, `loki_chunks`, `loki_bucket`,
-`loki_catalog`, `loki_days`.
+Reading order: `pipeline` (what all imports share), `checkpoints`, `options`, `notes`;
+`sources`, `pipes`, `docker`; `files`, `unpacking`, `archives`; `content` (which decoder
+a file gets), the packages `formats` and `times`, `assembly`. Loki's buckets:
+`loki_reader`, `loki_index`, `loki_chunks`, `loki_bucket`, `loki_catalog`, `loki_days`.
 """

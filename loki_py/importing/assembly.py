@@ -8,7 +8,8 @@ Decoders deliver frames with the columns
     is_partial  the line is incomplete and continues in the next row (optional)
     label:NAME, metadata:NAME   text, or null
 
-Rows continue only entries with the same labels.
+Rows continue only entries with the same labels. An entry is complete once a frame has
+not continued it; so an empty frame, which is a pipe's pause, completes all.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -18,8 +19,9 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
-from loki_py.importing.options import Unreadable
-from loki_py.importing.times import Ints
+from loki_py.importing.notes import LineCounts, Skip
+from loki_py.importing.options import Contradiction, Unreadable
+from loki_py.importing.times.stamps import Ints
 from loki_py.model.batch import (
     EntryBatch,
     offsets_of,
@@ -40,55 +42,74 @@ evicted."""
 
 
 def batches_of(
-    frames: Iterable[pl.DataFrame], labels: Mapping[str, str], given: Mapping[str, str]
+    frames: Iterable[pl.DataFrame],
+    labels: Mapping[str, str],
+    given: Mapping[str, str],
+    counts: LineCounts,
+    *,
+    is_live: bool,
 ) -> Iterator[EntryBatch]:
-    """Yield the entries of one source.
+    """Yield the entries of one source, and add their rows to `counts`.
 
     Args:
         labels: default labels; a label column overrides them.
         given: labels that override the columns; "" removes a label.
+        is_live: the source is a pipe, which cannot be read again.
 
     Raises: any error of `frames`, after yielding the entries before that point.
     """
     times = DistinctTimes()
-    for entries in _entries_of(frames):
+    for found in _entries_of(frames, is_live=is_live):
+        entries = _trimmed(found, counts) if "rows_count" in found.columns else found
+        counts.entries += len(entries)
         if len(entries):
             yield _batch_of(
                 entries, times.apart(entries["time"].to_numpy()), labels, given
             )
 
 
-def _entries_of(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
+def _entries_of(
+    frames: Iterable[pl.DataFrame], *, is_live: bool
+) -> Iterator[pl.DataFrame]:
     """Yield complete entries; each stream's last entry waits for the next frame."""
     pending = pl.DataFrame()
     try:
         for frame in frames:
-            if "continues" not in frame.columns:
+            if len(frame) and "continues" not in frame.columns:
                 yield frame
-            elif len(frame):
+            elif len(frame) or len(pending):
+                new = frame.with_columns(is_new=True, rows_count=pl.lit(1, pl.Int64))
                 if "is_partial" not in frame.columns:
-                    frame = frame.with_columns(is_partial=False)  # noqa: PLW2901
-                new = frame.with_columns(is_new=True)
-                entries = _joined(pl.concat([pending, new], how="diagonal"))
+                    new = new.with_columns(is_partial=False)
+                rows = [each for each in (pending, new.head(len(frame))) if len(each)]
+                entries = _joined(pl.concat(rows, how="diagonal"))
                 waits = entries["is_last"] & (entries["is_new"] | entries["is_partial"])
                 pending = (
                     entries.filter(waits).drop("is_last").with_columns(is_new=False)
                 )
-                yield _trimmed(entries.filter(~waits))
-    except Unreadable:
-        # The rest is unreadable for good, so yield the pending entries. After an I/O
-        # error they are left out instead, because the next run can read them whole.
-        yield _trimmed(pending)
+                yield entries.filter(~waits)
+    except Unreadable as error:
+        # After an I/O error or a contradiction, another run can read the pending
+        # entries whole, so they are left out. Otherwise the rest is unreadable for
+        # good.
+        if is_live or not isinstance(error, Contradiction):
+            yield pending
         raise
-    yield _trimmed(pending)
+    yield pending
 
 
-def _trimmed(entries: pl.DataFrame) -> pl.DataFrame:
+def _trimmed(entries: pl.DataFrame, counts: LineCounts) -> pl.DataFrame:
     """Strip trailing blank lines from entries, and drop entries that become empty."""
-    if entries.is_empty():
-        return entries
-    line = pl.col("line")
-    return entries.with_columns(line.str.strip_chars_end("\n")).filter(line != "")
+    lines, rows = (
+        entries["line"].str.strip_chars_end("\n"),
+        entries["rows_count"].to_numpy(),
+    )
+    stripped = (entries["line"].str.len_bytes() - lines.str.len_bytes()).to_numpy()
+    is_empty = (lines == "").to_numpy()
+    empty = np.where(is_empty, rows, np.minimum(stripped, rows - 1))
+    counts.skipped[Skip.EMPTY] += int(empty.sum())
+    counts.joined += int((rows - empty - ~is_empty).sum())
+    return entries.with_columns(line=lines).filter(~is_empty)
 
 
 def _joined(rows: pl.DataFrame) -> pl.DataFrame:
@@ -118,6 +139,7 @@ def _joined(rows: pl.DataFrame) -> pl.DataFrame:
         is_partial=rows["is_partial"].gather(ends - 1),
         is_new=rows["is_new"].gather(ends - 1),
         is_last=is_last,
+        rows_count=np.add.reduceat(rows["rows_count"].to_numpy(), starts),
     )
 
 

@@ -16,7 +16,8 @@ from loki_py.importing.loki_bucket import ChunkReader, keys_of
 from loki_py.importing.loki_catalog import DayChunks
 from loki_py.importing.loki_chunks import batch_of_chunk
 from loki_py.importing.loki_index import ChunkRef
-from loki_py.importing.options import Notes, Unreadable
+from loki_py.importing.notes import Notes
+from loki_py.importing.options import Unreadable
 from loki_py.model.batch import EntryBatch, concat
 
 DOWNLOADS_MAX = 8
@@ -83,7 +84,7 @@ def _chunks_of(
         try:
             batch = batch_of_chunk(download.result())
         except Unreadable as error:
-            notes.skip(0, f"chunk {keys_of(day.tenant, ref)[0]}: {error}")
+            notes.fail(f"chunk {keys_of(day.tenant, ref)[0]}: {error}")
             continue
         times = batch.timestamp_ns
         batch = batch.filter((day.start_ns <= times) & (times < day.end_ns))

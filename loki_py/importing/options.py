@@ -1,4 +1,4 @@
-"""The user's options for importing files, and a decoder's notes on a file. Pure."""
+"""The user's options for importing files, and the errors of decoders. Pure."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -11,8 +11,9 @@ RATIO_MAX = 200
 """The default limit on the decompression ratio. Real logs reach 100 at most; a higher
 ratio suggests a decompression bomb."""
 
-PROBLEMS_MAX = 10
-"""Maximum problems, and warnings, reported per source; further ones are dropped."""
+DECODER_VERSION = 2
+"""Raise it when a file may give other entries than before. Checkpoints count entries,
+so those of another version are ignored."""
 
 
 class Format(StrEnum):
@@ -26,6 +27,7 @@ class Format(StrEnum):
     DOCKER = "docker"
     CRI = "cri"
     JOURNAL = "journal"
+    W3C = "w3c"
 
 
 class DateOrder(StrEnum):
@@ -74,30 +76,13 @@ class NotALog(Unreadable):
     """A source is binary. It is skipped, which is not a failure."""
 
 
-@dataclass(slots=True)
-class Notes:
-    """What a decoder reports about its source.
+class NoTimeFound(Unreadable):
+    """A source has no timestamps. In a folder or an archive, it is skipped."""
 
-    Attributes:
-        recognized: what the decoder detected, such as format and time; shown by a dry
-            run.
-        read_bytes: bytes read from the source, before decompression.
-        skipped: entries that were left out.
-        problems: error messages; any of them makes the import fail at the end.
-        warnings: about data that was imported, but perhaps not as intended.
-    """
 
-    recognized: dict[str, str] = field(default_factory=dict)
-    read_bytes: int = 0
-    skipped: int = 0
-    problems: list[str] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
+class Contradiction(Unreadable):
+    """A line does not fit what was detected; the message names it, and an option."""
 
-    def skip(self, count: int, why: str) -> None:
-        self.skipped += count
-        if len(self.problems) < PROBLEMS_MAX:
-            self.problems.append(why)
 
-    def warn(self, message: str) -> None:
-        if message not in self.warnings and len(self.warnings) < PROBLEMS_MAX:
-            self.warnings.append(message)
+class DecoderFailed(Unreadable):
+    """A decoder raised an unexpected error, which is the cause of this one."""

@@ -3,6 +3,7 @@
 Owns a few threads during `Import.run`. Blocking.
 """
 
+import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -11,7 +12,9 @@ from typing import Protocol
 
 import numpy as np
 
-from loki_py.importing.options import NotALog, Notes, Unreadable
+from loki_py.config.units import NS_PER_S
+from loki_py.importing.notes import LineCounts, Notes
+from loki_py.importing.options import NotALog, Unreadable
 from loki_py.model.backfill import BackfillResult
 from loki_py.model.batch import EntryBatch
 
@@ -21,6 +24,9 @@ REQUESTS_MAX = 2
 REQUEST_BYTES = 2 << 20
 REQUEST_ROWS_MAX = 50_000
 """Maximum bytes and rows per request; a larger batch is split."""
+
+_FUTURE_NS = 600 * NS_PER_S
+"""By default, the store refuses entries that are further ahead than this."""
 
 Sink = Callable[[str, EntryBatch], BackfillResult]
 """Stores a tenant's entries durably, or raises; "" is the connection's tenant."""
@@ -35,6 +41,7 @@ class ImportItem:
         version: differs if the source, or how it is decoded, has changed.
         batches: decodes the source, yielding the same batches on every call; raises
             Unreadable or OSError.
+        is_live: it is a pipe, which may stay open, and cannot be read again.
     """
 
     name: str
@@ -42,6 +49,7 @@ class ImportItem:
     size_bytes: int
     batches: Callable[[Notes], Iterable[EntryBatch]]
     tenant: str = ""
+    is_live: bool = False
 
 
 class ImportProgress(Protocol):
@@ -62,18 +70,21 @@ class Totals:
         read: entries that were decoded or skipped in this run.
         resumed: how many of the `read` entries an earlier run had already stored.
         skipped: entries that a decoder left out.
-        failed, binary, finished_before: numbers of sources.
-        bounds_ns: the lowest and highest timestamp of the entries read.
+        failed, not_logs, finished_before, in_machine_zone: numbers of sources.
+        bounds_ns: the lowest and highest timestamp of the entries read, except those
+            from the future.
         shared_labels: the label pairs that all streams have in common.
     """
 
     result: BackfillResult = field(default_factory=BackfillResult)
+    lines: LineCounts = field(default_factory=LineCounts)
     read: int = 0
     resumed: int = 0
     skipped: int = 0
     sources: int = 0
     failed: int = 0
-    binary: int = 0
+    not_logs: int = 0
+    in_machine_zone: int = 0
     finished_before: int = 0
     done_bytes: int = 0
     bounds_ns: tuple[int, int] | None = None
@@ -81,13 +92,22 @@ class Totals:
 
     def add(self, batch: EntryBatch) -> None:
         self.read += len(batch)
-        times = np.append(batch.timestamp_ns, self.bounds_ns or batch.timestamp_ns[:1])
-        self.bounds_ns = int(times.min()), int(times.max())
+        times = batch.timestamp_ns[batch.timestamp_ns < time.time_ns() + _FUTURE_NS]
+        if len(times):
+            times = np.append(times, self.bounds_ns or times[:1])
+            self.bounds_ns = int(times.min()), int(times.max())
         for labels in batch.streams:
             shared = self.shared_labels
             self.shared_labels = set(labels.pairs) & (
                 set(labels.pairs) if shared is None else shared
             )
+
+    def add_notes(self, notes: Notes) -> None:
+        """Count what the decoders of a finished source report."""
+        self.read += notes.lost
+        self.skipped += notes.lost
+        self.lines.add(notes.lines)
+        self.in_machine_zone += notes.uses_machine_zone
 
 
 @dataclass(slots=True)
@@ -97,12 +117,15 @@ class Import:
     Attributes:
         report: called with a source and an error or warning message.
         on_progress: called with the total bytes read so far.
+        is_stopped: returns whether a signal has ended the pipes. What they delivered is
+            still stored; any other source then raises KeyboardInterrupt.
     """
 
     sink: Sink
     progress: ImportProgress
     report: Callable[[ImportItem, str], None]
     on_progress: Callable[[int], None] = lambda _: None
+    is_stopped: Callable[[], bool] = lambda: False
     totals: Totals = field(default_factory=Totals)
 
     def run(self, items: Iterable[ImportItem]) -> Totals:
@@ -122,7 +145,7 @@ class Import:
         """Decode the source from its start, and send the entries after `stored`."""
         totals, notes, result = self.totals, Notes(), BackfillResult()
         sent: deque[tuple[Future[BackfillResult], int]] = deque()
-        position = 0
+        position, reported = 0, set[str]()
 
         def wait_for(count: int) -> None:
             while len(sent) > count:
@@ -130,7 +153,7 @@ class Import:
                 result.add(future.result())
                 # Once entries were refused or skipped, another run may number the
                 # entries differently.
-                if not result.refused and not notes.problems:
+                if not (result.refused or notes.problems or item.is_live):
                     self.progress.note(item, end)
 
         try:
@@ -142,30 +165,43 @@ class Import:
                 else:
                     wait_for(REQUESTS_MAX - 1)
                     sent.append((pool.submit(self.sink, item.tenant, batch), position))
+                if item.is_live and batch.total_line_bytes() < REQUEST_BYTES / 4:
+                    # The next batch may be hours away, so report any trouble now.
+                    wait_for(0)
+                    self._report(item, notes, result, reported)
                 self.on_progress(totals.done_bytes + notes.read_bytes)
             wait_for(0)
         finally:
             totals.result.add(result)
-        totals.read += notes.skipped
-        totals.skipped += notes.skipped
-        for message in (*notes.warnings, *notes.problems, *result.errors):
-            self.report(item, message)
+        totals.add_notes(notes)
+        self._report(item, notes, result, reported)
         if notes.problems or result.refused:
             totals.failed += 1
         else:
             self.progress.note(item, None)
 
+    def _report(
+        self, item: ImportItem, notes: Notes, result: BackfillResult, reported: set[str]
+    ) -> None:
+        """Report the messages that are not in `reported`, and add them to it."""
+        messages = {**notes.messages, **{error: error for error in result.errors}}
+        for key in (key for key in messages if key not in reported):
+            self.report(item, messages[key])
+        reported.update(messages)
+
     def _parts(self, item: ImportItem, notes: Notes) -> Iterator[EntryBatch]:
         try:
             for batch in item.batches(notes):
+                if self.is_stopped() and not item.is_live:
+                    raise KeyboardInterrupt
                 yield from parts_of(batch)
         except NotALog as error:
-            self.totals.binary += 1
-            notes.warnings.append(f"skipped: {error}")
+            self.totals.not_logs += 1
+            notes.warn(f"skipped: {error}")
         except Unreadable as error:
-            notes.problems.append(str(error))
+            notes.fail(str(error))
         except OSError as error:
-            notes.problems.append(str(error.strerror or error))
+            notes.fail(str(error.strerror or error))
 
 
 def parts_of(batch: EntryBatch) -> Iterator[EntryBatch]:

@@ -5,17 +5,22 @@ import errno
 import glob
 import os
 import stat
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, cast
 
 from loki_py.config.units import unix_ns_of
+from loki_py.importing import docker
 from loki_py.importing.options import Unreadable
+from loki_py.importing.pipes import Pipe
 
 S3_SCHEME = "s3://"
+
+_STDIN = "/dev/stdin"
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,16 +31,27 @@ class Source:
         name: its absolute path, or its `s3://` address.
         size_bytes: 0 for a pipe.
         open: returns a reader; opening and reading raise OSError.
+        service: the default `service_name`; "" derives it from `name`.
+        is_in_folder: the user named a folder or a prefix, not this file.
+        is_live: it is a pipe; see `pipes.Pipe`.
     """
 
     name: str
     size_bytes: int
     modified_ns: int
     open: Callable[[], BinaryIO]
+    service: str = ""
+    is_in_folder: bool = False
+    is_live: bool = False
 
 
-def sources_of(paths: Iterable[str], *, s3_endpoint: str = "") -> list[Source]:
+def sources_of(
+    paths: Iterable[str], stop: threading.Event, *, s3_endpoint: str = ""
+) -> list[Source]:
     """Return the sources that the paths name, deduplicated; folders are recursive.
+
+    Args:
+        stop: ends the pipes.
 
     Raises: Unreadable if an argument names nothing, or a folder cannot be listed.
     """
@@ -43,7 +59,7 @@ def sources_of(paths: Iterable[str], *, s3_endpoint: str = "") -> list[Source]:
     for path in paths:
         try:
             is_s3 = path.startswith(S3_SCHEME)
-            own = list(_objects(path, s3_endpoint) if is_s3 else _files(path))
+            own = list(_objects(path, s3_endpoint) if is_s3 else _files(path, stop))
         except OSError as error:
             where = error.filename or path
             raise Unreadable(f"{where}: {error.strerror or error}") from None
@@ -114,24 +130,36 @@ def _objects(address: str, endpoint: str) -> Iterator[Source]:
                         each["Size"],
                         unix_ns_of(each["LastModified"]),
                         partial(open_object, client, bucket, key),
+                        is_in_folder=key != prefix,
                     )
 
 
-def _files(pattern: str) -> Iterator[Source]:
+def _files(pattern: str, stop: threading.Event) -> Iterator[Source]:
     if pattern == "-":
-        yield _source_of("/dev/stdin")
+        is_file = stat.S_ISREG(os.fstat(0).st_mode)
+        yield (
+            _file_at(_STDIN) if is_file else _pipe_of(_STDIN, partial(os.dup, 0), stop)
+        )
         return
     pattern = os.path.expanduser(pattern)  # noqa: PTH111  # it may be a glob
     matches = glob.iglob(pattern, recursive=True)  # noqa: PTH207  # it may be absolute
     for path in [pattern] if os.path.lexists(pattern) else sorted(matches):
         if Path(path).is_dir():
             yield from _below(path)
-        elif path == pattern or Path(path).is_file():  # globs do not match pipes
-            yield _source_of(path)
+        elif Path(path).is_file():
+            yield _file_at(path)
+        elif path == pattern:  # globs do not match pipes
+            Path(path).stat()  # raises for a broken link
+            yield _pipe_of(
+                path, partial(os.open, path, os.O_RDONLY | os.O_NONBLOCK), stop
+            )
 
 
 def _below(folder: str) -> Iterator[Source]:
-    """Yield the files below a folder, skipping hidden ones and symlinks to folders."""
+    """Yield the files below a folder, except hidden ones and Docker's settings.
+
+    Links to folders are not followed.
+    """
 
     def on_listing_error(error: OSError) -> None:
         name = str(error.filename)
@@ -146,17 +174,34 @@ def _below(folder: str) -> Iterator[Source]:
         folders[:] = sorted(name for name in folders if not name.startswith("."))
         for name in sorted(names):
             path = Path(parent, name)
-            if not name.startswith(".") and path.is_file():
-                yield _source_of(str(path))
+            if (
+                not name.startswith(".")
+                and path.is_file()
+                and not docker.is_setting(path)
+            ):
+                yield replace(_file_at(str(path)), is_in_folder=True)
     yield from failed
 
 
-def _source_of(name: str) -> Source:
-    path = Path(os.path.abspath(name))  # noqa: PTH100  # links keep their names
-    found = path.stat()
-    is_file = stat.S_ISREG(found.st_mode)
-    modified_ns = found.st_mtime_ns if is_file else time.time_ns()
-    # The name becomes a label, so bytes that are not UTF-8 are replaced.
-    shown = os.fsencode(path).decode(errors="replace")
-    size_bytes = found.st_size if is_file else 0
-    return Source(shown, size_bytes, modified_ns, lambda: path.open("rb"))
+def _file_at(name: str) -> Source:
+    path = Path(name)
+    found, service = path.stat(), docker.container_name_of(path)
+    return Source(
+        _label_of(name),
+        found.st_size,
+        found.st_mtime_ns,
+        lambda: path.open("rb"),
+        service,
+    )
+
+
+def _pipe_of(name: str, descriptor: Callable[[], int], stop: threading.Event) -> Source:
+    def open_pipe() -> BinaryIO:
+        return cast("BinaryIO", Pipe(descriptor(), stop))
+
+    return Source(_label_of(name), 0, time.time_ns(), open_pipe, is_live=True)
+
+
+def _label_of(path: str) -> str:
+    """Return the absolute path as valid text; links keep their names."""
+    return os.fsencode(os.path.abspath(path)).decode(errors="replace")  # noqa: PTH100

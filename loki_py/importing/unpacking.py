@@ -1,6 +1,6 @@
 """Read a stream in fixed-size chunks, detecting and undoing any compression.
 
-Blocking, but opens nothing.
+An empty chunk means that a pipe has paused. Blocking, but opens nothing.
 """
 
 import bz2
@@ -8,12 +8,14 @@ import lzma
 import re
 import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator
+from dataclasses import dataclass
 from itertools import chain
 from typing import Any, BinaryIO
 
 import zstandard
 
-from loki_py.importing.options import Notes, Unreadable
+from loki_py.importing.notes import Notes
+from loki_py.importing.options import Unreadable
 
 CHUNK_BYTES = 1_500_000
 """The size of a chunk; encoded as JSON, its lines make a request of about 2 MB."""
@@ -27,34 +29,51 @@ WINDOW_BYTES_MAX = 128 << 20
 LAYERS_MAX = 2
 """Maximum layers of compression; a rotated file is sometimes compressed twice."""
 
-_READ_BYTES = 64 << 10
+READ_BYTES = 64 << 10
 _FEED_BYTES = 1 << 10  # zstd unpacks this to 32 MiB at most
 _MAGIC_BYTES = 10
 
 _Chunks = Iterator[bytes]
 
 
-def chunks_of(file: BinaryIO, notes: Notes, *, ratio_max: int) -> _Chunks:
-    """Yield the content in chunks of CHUNK_BYTES, whatever the sizes of the reads.
+class TooCompressed(Unreadable):
+    """A source unpacks to more than its limit."""
+
+
+@dataclass(slots=True)
+class RatioLimit:
+    """Limits the unpacked bytes of a source by those that were read from it."""
+
+    notes: Notes
+    ratio_max: int
+    _unpacked_bytes: int = 0
+
+    def add(self, size_bytes: int) -> None:
+        """Raises: TooCompressed."""
+        self._unpacked_bytes += size_bytes
+        read_bytes = self.notes.read_bytes
+        bytes_max = max(RATIO_FROM_BYTES, self.ratio_max * read_bytes)
+        if self.ratio_max and self._unpacked_bytes > bytes_max:
+            raise TooCompressed(
+                f"{read_bytes:,} bytes unpack to more than {self.ratio_max} times as "
+                "many, like a decompression bomb; if it is a log, raise --max-ratio"
+            )
+
+
+def reads_of(file: BinaryIO, notes: Notes) -> _Chunks:
+    """Yield and count what the file's `read` returns; None, a pause, becomes b""."""
+    while (data := file.read(READ_BYTES)) != b"":
+        notes.read_bytes += len(data or b"")
+        yield data or b""
+
+
+def chunks_of(reads: _Chunks, notes: Notes, limit: RatioLimit) -> _Chunks:
+    """Yield the content in chunks of CHUNK_BYTES; a pause or the end cuts one short.
 
     Raises: Unreadable, after yielding all that could be unpacked; OSError.
     """
-
-    def read() -> _Chunks:
-        while data := file.read(_READ_BYTES):
-            notes.read_bytes += len(data)
-            yield data
-
-    total_bytes = 0
-    for chunk in _resized(unpacked(read(), notes), CHUNK_BYTES):
-        total_bytes += len(chunk)
-        if ratio_max and total_bytes > max(
-            RATIO_FROM_BYTES, ratio_max * notes.read_bytes
-        ):
-            raise Unreadable(
-                f"{notes.read_bytes:,} bytes unpack to more than {ratio_max} times as "
-                "many, like a decompression bomb; if it is a log, raise --max-ratio"
-            )
+    for chunk in _resized(unpacked(reads, notes), CHUNK_BYTES):
+        limit.add(len(chunk))
         yield chunk
 
 
@@ -72,14 +91,14 @@ def unpacked(chunks: _Chunks, notes: Notes) -> _Chunks:
             head += chunk
             if len(head) >= _MAGIC_BYTES or b"\n" in head:
                 break
-        chunks = chain([head], chunks)
+        chunks = chain([head] if head else [], chunks)
         name = next((n for n, (magic, _) in _CODECS.items() if magic.match(head)), None)
         if name is None:
             break
         names.append(name)
         notes.recognized["compression"] = ", ".join(names)
         chunks = _streams(name, chunks)
-    yield from filter(None, chunks)
+    yield from chunks
 
 
 def _streams(name: str, chunks: _Chunks) -> _Chunks:
@@ -88,6 +107,7 @@ def _streams(name: str, chunks: _Chunks) -> _Chunks:
     try:
         for chunk in chunks:
             data = chunk
+            yield from () if chunk else [b""]
             # Zeros may pad the end of a stream.
             while data := data if decoder else data.lstrip(b"\0"):
                 decoder = decoder or new()
@@ -111,11 +131,11 @@ def _decoded(decoder: Any, data: bytes) -> Generator[bytes, None, bytes]:
                 found, data = decoder.decompress(data, CHUNK_BYTES), b""
             except OSError as error:
                 raise _Bzip2Error(error) from None
-            yield found
+            yield from [found] if found else ()
         return decoder.unused_data
     # zlib and zstd decoders get little input at a time, which bounds their output.
     for at in range(0, len(data), _FEED_BYTES):
-        yield decoder.decompress(data[at : at + _FEED_BYTES])
+        yield from filter(None, [decoder.decompress(data[at : at + _FEED_BYTES])])
         if decoder.eof:
             return bytes(decoder.unused_data) + data[at + _FEED_BYTES :]
     return b""
@@ -126,6 +146,9 @@ def _resized(chunks: Iterable[bytes], size: int) -> _Chunks:
     try:
         for chunk in chunks:
             buffered += chunk
+            if not chunk:
+                yield bytes(buffered)
+                buffered.clear()
             while len(buffered) >= size:
                 yield bytes(memoryview(buffered)[:size])
                 del buffered[:size]

@@ -80,7 +80,8 @@ def test_killed_import_resumes_and_a_repeated_import_adds_no_duplicates(
         server.port, state, "import", "files", logs / "big.log.gz", "-l", "env=old"
     )
 
-    counts, _, link = again.stdout.splitlines()
+    counts, lines, _, link = again.stdout.splitlines()
+    assert lines.startswith(f"lines: {LINES} read, {LINES} begin an entry, 0 joined")
     assert (again.returncode, counts) == (
         0,
         f"{LINES} entries read, {LINES} stored, 0 skipped",
@@ -88,6 +89,23 @@ def test_killed_import_resumes_and_a_repeated_import_adds_no_duplicates(
     shown = urllib.parse.parse_qs(urllib.parse.urlsplit(link).query)
     assert shown["from"] == ["2020-09-13T12:26:40Z"]
     assert count(server.port, shown["query"][0]) == LINES
+
+
+def test_open_pipe_is_stored_as_it_arrives_and_sigterm_loses_nothing(server, tmp_path):
+    arguments = command(server.port, "import", "files", "-", "-l", "app=piped")
+    environment = os.environ | {"XDG_STATE_HOME": str(tmp_path)}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+
+    with subprocess.Popen(arguments, env=environment, bufsize=0, **pipes) as process:
+        process.stdin.write(b"%d old\n%d first\n" % (START_S - 90 * 86_400, START_S))
+        until(lambda: count(server.port, '{app="piped"}') == 1)
+        process.stdin.write(b"%d second\n%d without an end" % (START_S, START_S))
+        process.terminate()
+        link = process.stdout.read().decode().splitlines()[-1]
+
+    assert (process.returncode, count(server.port, '{app="piped"}')) == (0, 3)
+    shown = urllib.parse.parse_qs(urllib.parse.urlsplit(link).query)
+    assert shown["from"] == ["2020-08-16T12:26:40Z"], "the last 28 days"
 
 
 def test_dry_run_needs_no_server_and_shows_the_detected_format_and_times(tmp_path):

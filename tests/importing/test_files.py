@@ -6,7 +6,6 @@ import io
 import json
 import lzma
 import random
-import tarfile
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
@@ -14,15 +13,17 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import zstandard
-from fakes.imports import decoded, levels, ns, timed
+from fakes.imports import decoded, levels, messages, ns, timed
 from google.protobuf.json_format import ParseDict
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
 )
 
-from loki_py.importing import assembly, lines, unpacking
+from loki_py.importing import assembly, unpacking
 from loki_py.importing.files import batches_of
-from loki_py.importing.options import FileOptions, NotALog, Notes, Unreadable
+from loki_py.importing.formats import lines
+from loki_py.importing.notes import Notes
+from loki_py.importing.options import FileOptions, NotALog, Unreadable
 from loki_py.importing.sources import Source
 
 T = "2023-11-14T22:13:20"
@@ -90,25 +91,6 @@ def test_json_records_may_be_mixed_with_stack_traces_and_text_lines():
     )
 
 
-@pytest.mark.parametrize(
-    ("line", "level"),
-    [
-        (f'{{"time":"{T}","level":30}}', "info"),
-        (f'{{"time":"{T}","level":60,"msg":"debug"}}', "fatal"),
-        (f'{{"time":"{T}","severity":"NOTICE"}}', "info"),
-        ("2023/11/14 22:13:20 [crit] 1#1: an ERROR", "critical"),
-        ("[Tue Nov 14 22:13:20 2023] [ssl:emerg] x", "fatal"),
-        ("W1114 22:13:20.000007 1 a.go:1] no error", "warn"),
-        ("11-14 22:13:20.811  1702  2395 D x", "debug"),
-        ("<11>Nov 14 22:13:20 host x", "error"),
-        (f"{T} INFO a SEVERE case", "info"),
-        (f"{T} nothing", None),
-    ],
-)
-def test_level_is_detected_in_common_log_formats(line, level):
-    assert levels(line) == [level]
-
-
 @pytest.mark.usefixtures("_any_chunks")
 @pytest.mark.parametrize("runtime", ["docker", "cri"])
 def test_container_logs_have_partial_lines_and_stack_traces_joined(runtime):
@@ -137,7 +119,6 @@ def test_container_logs_have_partial_lines_and_stack_traces_joined(runtime):
         (ns(T, 10**6), "stderr", "\n".join(r[1] for r in records if r[0] == "stderr")),
         (ns(T, 6 * 10**6), "stdout", '{"level":50}'),
     ]
-    assert max(found, key=lambda row: row[1])[3] == {"detected_level": "error"}
     assert {labels["service_name"] for labels, *_ in found} == {"cart"}
 
 
@@ -202,10 +183,8 @@ def test_csv_without_a_message_column_yields_json_and_skips_rows_without_time():
 
     statuses = [json.loads(line)["status"] for _, line in found]
     assert statuses == ["200", "500,more", None, "201"]
-    assert (notes.skipped, notes.problems) == (
-        1,
-        ["rows without a time: 1, such as 'soon'"],
-    )
+    assert notes.problems == ["line 4: skipped: it has no time in when"]
+    assert notes.warnings[0].startswith("line 3: it does not have the 2 fields")
 
 
 @pytest.mark.parametrize("packed", [lambda data: data, gzip.compress])
@@ -298,15 +277,12 @@ def test_long_line_is_skipped_and_an_endless_line_aborts_the_file(monkeypatch):
     with pytest.raises(Unreadable, match="line 4 has no newline"):
         found.extend(lines.lines_of(chunks, notes, line_bytes_max=200))
 
-    assert [line for some in found for line in some] == ["a", "c"]
-    assert notes.problems == ["line 2 has 301 bytes; the limit is 200"]
+    assert [line for some in found for line in some["line"]] == ["a", "c"]
+    assert notes.problems == ["line 2: skipped: it is longer than 200 bytes"]
 
 
 def test_binary_files_are_rejected():
-    archive = io.BytesIO()
-    with tarfile.open(fileobj=archive, mode="w:gz") as tar:
-        tar.addfile(tarfile.TarInfo("a.log"))
-    samples = [random.Random(1).randbytes(5_000), bytes(5_000), archive.getvalue()]
+    samples = [random.Random(1).randbytes(5_000), bytes(5_000)]
 
     for data in samples:
         with pytest.raises(NotALog):
@@ -382,14 +358,131 @@ def test_truncated_last_record_of_a_short_json_file_is_kept():
     assert [time for time, _ in timed(data)] == [17 * 10**17 + n for n in range(4)]
 
 
-@pytest.mark.parametrize("start", ["[\n  ", '{"Records": ['])
-def test_json_document_is_refused_with_a_jq_hint(start):
-    with pytest.raises(Unreadable, match="jq -c"):
-        decoded(start + '{"time": "2024-03-01T10:00:00Z"}]')
+@pytest.mark.parametrize("above", [f"{T},100 ERROR disk is full\n", ""])
+def test_text_with_commas_and_a_line_like_a_header_is_not_csv(above):
+    lines = [f"{T},120 INFO job {n}" for n in range(30)]
+    query = f"{T},110 INFO slow query:\n" * bool(above) + "SELECT id, timestamp"
+
+    found = timed(above + "\n".join([query, *lines]))
+
+    assert [line for _, line in found] == [*above.splitlines(), query, *lines]
 
 
-def test_ansi_coloured_level_is_detected_and_time_zone_name_causes_a_warning():
-    notes, data = Notes(), "2024-03-01 10:00:00 PST \x1b[31mERROR\x1b[0m a\n"
+@pytest.mark.parametrize(
+    ("head", "rows", "wanted"),
+    [
+        ("Level,LevelDisplayName", ["4,Information", "2,Error"], ["info", "error"]),
+        ("Level,ProviderName", ["4,Disk", "2,Disk"], ["info", "error"]),
+        ("level,facility", ["4,1", "6,1"], ["warn", "info"]),
+        ("level,hostname", ["30,a", "50,a"], ["info", "error"]),
+        ("level,x", ["4,a", "30,a"], ["unknown", "unknown"]),
+        ("EntryType,x", ["Warning,a", "SEVERE,a"], ["warn", "error"]),
+    ],
+)
+def test_level_column_is_read_by_its_names_or_by_the_scale_of_its_numbers(
+    head, rows, wanted
+):
+    text = f"time,message,{head}\n" + "".join(f"{T},no error,{row}\n" for row in rows)
 
-    assert levels(data, zone=None, notes=notes) == ["error"]
-    assert "--timezone" in notes.warnings[0]
+    assert levels(text) == wanted
+    assert ("--level-field" in messages(text)) == ("unknown" in wanted)
+
+
+def test_level_field_option_names_the_field_and_warns_about_the_scale():
+    text = f'{{"time":"{T}","a":{{"prio":3}},"level":"info"}}'
+
+    assert levels(text, level_field="a.prio") == ["error"]
+    assert "syslog" in messages(text, level_field="a.prio")
+
+
+def test_line_with_a_padded_level_does_not_continue_the_entry_of_a_container():
+    lines = ["ERROR a", " INFO b"]
+
+    found = timed("".join(f"{T}Z stdout F {line}\n" for line in lines))
+
+    assert [line for _, line in found] == lines
+
+
+@pytest.mark.usefixtures("_any_chunks")
+def test_w3c_columns_become_metadata_and_follow_a_changed_header():
+    rows = ['2023-11-14 22:13:20 /a "x y"', "22:13:21\t-\t200"]
+    text = (
+        f"#Software: IIS\n#Fields: date time cs-uri cs(Agent)\n{rows[0]}\n\n"
+        f"#Date: 2023-11-14 22:00:00\n#Fields: time cs-uri sc-status\n{rows[1]}\n"
+    )
+    notes = Notes()
+
+    found = decoded(text, notes=notes, zone=ZoneInfo("Europe/Berlin"))
+
+    assert [row[1:] for row in found] == [
+        (ns(T), rows[0], {"cs_uri": "/a", "cs_Agent_": "x y"}),
+        (ns(T, 10**9), rows[1], {"sc_status": "200"}),
+    ]
+    assert str(notes.lines).endswith("5 skipped (1 empty, 4 in headers)")
+
+
+def test_flow_log_is_read_by_the_names_in_its_first_line():
+    row = "2 1500000000 1700000000 1700000060 OK"
+
+    [(_, time, line, metadata)] = decoded(f"version bytes start end status\n{row}\n")
+
+    assert (time, line, metadata["bytes"]) == (ns(T), row, "1500000000")
+
+
+@pytest.mark.usefixtures("_any_chunks")
+@pytest.mark.parametrize(
+    ("text", "counts"),
+    [
+        (
+            f"\n{T} a\n b\n\n c\n\n{T} d",
+            "7 read, 2 begin an entry, 3 joined to one, 2 skipped (2 empty)",
+        ),
+        (
+            f'title\ntime,message\n{T},"a\nb"\n\nsoon,c\n{T},d',
+            (
+                "7 read, 2 begin an entry, 1 joined to one, 4 skipped "
+                "(1 empty, 2 in headers, 1 without a time)"
+            ),
+        ),
+    ],
+)
+def test_every_line_is_counted_as_an_entry_or_joined_or_skipped(text, counts):
+    notes = Notes()
+
+    decoded(text, name="a.csv" if "title" in text else "a.log", notes=notes)
+
+    assert str(notes.lines) == counts
+
+
+def test_columns_whose_names_are_equal_as_labels_all_become_metadata():
+    [row] = decoded(f"time,message,名前,部署,a-b,a_b\n{T},x,1,2,3,4\n")
+
+    assert row[3] == {"column_3": "1", "column_4": "2", "a_b": "3", "a_b_6": "4"}
+
+
+def test_csv_quote_that_swallows_rows_gives_a_warning():
+    text = f'time,message\n{T},"oops\n{T},b\n{T},"c"\n{T},"at\n{T} too"\n'
+
+    assert messages(text, name="a.csv").startswith("line 2: a quoted field")
+
+
+@pytest.mark.usefixtures("_any_chunks")
+def test_csv_field_of_many_lines_stays_whole_after_a_quote_within_another_field():
+    long = "a\n" * 100 + "z"
+    text = f'time,message,^a$\n{T},5" disk,1\n' + f'{T},"{long}",1\n' * 3
+
+    assert [line for _, line in timed(text, name="a.csv")] == ['5" disk', *[long] * 3]
+
+
+def test_parquet_time_may_have_an_offset_as_its_zone():
+    file = io.BytesIO()
+    pq.write_table(
+        pa.table({"t": pa.array([ns(T)], pa.timestamp("ns", "+05:30"))}), file
+    )
+
+    assert timed(file.getvalue())[0][0] == ns(T)
+
+
+def test_unexpected_error_of_a_library_fails_only_that_source():
+    with pytest.raises(Unreadable, match=r"decoding failed.*BOM"):
+        timed(f"{T} a".encode("utf-16-le"), encoding="utf-16")

@@ -13,7 +13,8 @@ from loki_py.importing import loki_chunks, loki_days
 from loki_py.importing.loki_bucket import chunk_of_key
 from loki_py.importing.loki_catalog import ImportSelection
 from loki_py.importing.loki_index import chunks_of_index
-from loki_py.importing.options import Notes, Unreadable
+from loki_py.importing.notes import Notes
+from loki_py.importing.options import Unreadable
 
 
 def find(root, *, index_prefix="index", **selection):
@@ -69,6 +70,18 @@ def test_chunks_only_import_needs_no_index(name, tmp_path):
     with pytest.raises(Unreadable, match="--chunks-only"):
         entries(root)
     assert entries(root, index_prefix=None) == expected(name)
+
+
+@pytest.mark.parametrize("delimiter", ["-", "__"])
+@pytest.mark.parametrize("index_prefix", ["index", None])
+def test_chunks_are_found_if_loki_replaced_the_colons_in_their_keys(
+    delimiter, index_prefix, tmp_path
+):
+    root = unpacked("v13-zstd-s3keys", tmp_path)
+    for path in chunks(root):
+        path.rename(path.with_name(path.name.replace(":", delimiter)))
+
+    assert entries(root, index_prefix=index_prefix) == expected("v13-zstd-s3keys")
 
 
 def test_chunks_only_import_restores_deleted_lines_with_a_warning(tmp_path, capsys):

@@ -1,13 +1,16 @@
 """An import continues after a bad source, and resumes after an interruption."""
 
 import gzip
+from threading import Event
 
 import pytest
 from fakes.entry_batches import batch_of, entry_rows, rows_of
 from hypothesis import given, settings
 
 from loki_py.importing.checkpoints import Checkpoints
-from loki_py.importing.options import NotALog, Unreadable
+from loki_py.importing.files import batches_of
+from loki_py.importing.notes import Notes
+from loki_py.importing.options import FileOptions, NotALog, NoTimeFound, Unreadable
 from loki_py.importing.pipeline import Import, ImportItem
 from loki_py.importing.sources import sources_of
 from loki_py.model.backfill import BackfillResult
@@ -57,7 +60,7 @@ def test_bad_sources_are_reported_and_the_rest_is_imported(tmp_path):
 
     assert sorted(store.lines) == ["a0", "d0", "d1"]
     assert messages == ["a: cut off", "b: skipped: binary", "c: Permission denied"]
-    assert (totals.read, totals.result.stored, totals.failed, totals.binary) == (
+    assert (totals.read, totals.result.stored, totals.failed, totals.not_logs) == (
         3,
         3,
         2,
@@ -93,12 +96,48 @@ def test_folders_and_globs_yield_each_file_once(tmp_path):
         (tmp_path / name).write_bytes(gzip.compress(b""))
     arguments = [f"{tmp_path}/**/*.gz", f"{tmp_path}/sub/b[1].log.gz", str(tmp_path)]
 
-    assert [each.name for each in sources_of(arguments)] == [
+    assert [each.name for each in sources_of(arguments, Event())] == [
         f"{tmp_path}/sub/b[1].log.gz",
         f"{tmp_path}/a.log",
     ]
     with pytest.raises(Unreadable, match=r"\*\.txt: there is no file"):
-        sources_of([f"{tmp_path}/*.txt"])
+        sources_of([f"{tmp_path}/*.txt"], Event())
+
+
+def labelled_entries(path):
+    return [
+        (labels["service_name"], line)
+        for source in sources_of([str(path)], Event())
+        for batch in batches_of(source, FileOptions(), Notes())
+        for labels, _, line, *_ in rows_of(batch)
+    ]
+
+
+def test_file_without_times_is_skipped_in_a_folder_but_fails_if_it_is_named(tmp_path):
+    (tmp_path / "README").write_text("no time\n")
+
+    with pytest.raises(NotALog, match="no time"):
+        labelled_entries(tmp_path)
+    with pytest.raises(NoTimeFound):
+        labelled_entries(tmp_path / "README")
+
+
+@pytest.mark.parametrize(
+    ("settings", "service"), [('{"Name":"/web"', None), ('{"Name":"/web"}', "web")]
+)
+def test_docker_log_is_named_after_its_container_and_the_settings_are_not_imported(
+    tmp_path, settings, service
+):
+    container, time = "0f" * 32, "2024-03-01T10:00:00Z"
+    (folder := tmp_path / container).mkdir()
+    (folder / "config.v2.json").write_text(
+        settings.replace("{", f'{{"Created":"{time}",')
+    )
+    (folder / f"{container}-json.log.1").write_text(
+        f'{{"log":"hi\\n","stream":"stdout","time":"{time}"}}\n'
+    )
+
+    assert labelled_entries(tmp_path) == [(service or container, "hi")]
 
 
 @settings(max_examples=30)

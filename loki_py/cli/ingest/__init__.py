@@ -1,5 +1,5 @@
 """The commands that send logs.
 
 `push` sends lines as they are read. `import_commands` imports existing logs, using
-`importer` and `loki_import`.
+`importer`, `import_preview` and `loki_import`.
 """

@@ -2,6 +2,7 @@
 
 import io
 import sys
+import threading
 from dataclasses import dataclass
 from functools import partial
 from typing import Annotated
@@ -22,10 +23,20 @@ from loki_py.cli.options import (
     usage_errors,
     zone_of,
 )
-from loki_py.importing.options import RATIO_MAX, DateOrder, FileOptions, Format
+from loki_py.importing.options import (
+    DECODER_VERSION,
+    RATIO_MAX,
+    DateOrder,
+    FileOptions,
+    Format,
+)
 
 DryRun = Annotated[
-    bool, option("Show the detected format and the first entries.", "--dry-run")
+    bool,
+    option(
+        "Store nothing; show the format, the first entries and all warnings.",
+        "--dry-run",
+    ),
 ]
 Restart = Annotated[bool, option("Do not resume an interrupted import.", "--restart")]
 S3Endpoint = Annotated[str, option("Endpoint of an S3 service other than AWS.")]
@@ -99,7 +110,8 @@ class FormatOptions:
 
 def files(
     paths: Annotated[
-        list[str], argument("Files, folders, globs, s3://bucket/prefix, or -.", "PATH…")
+        list[str],
+        argument("Files, archives, folders, globs, s3://bucket/prefix, or -.", "PATH…"),
     ],
     *,
     label: Labels = None,
@@ -112,24 +124,27 @@ def files(
     connection: Connection,
 ) -> None:
     """Import log files of any age, each entry with its own time and level."""
-    from loki_py.cli.ingest import importer  # noqa: PLC0415  # quick start
+    from loki_py.cli.ingest import import_preview, importer  # noqa: PLC0415  # quick start
     from loki_py.importing.files import batches_of  # noqa: PLC0415
     from loki_py.importing.pipeline import ImportItem  # noqa: PLC0415
     from loki_py.importing.sources import sources_of  # noqa: PLC0415
 
-    options = guesses.options(labels_of(label), timezone)
+    options, stop = guesses.options(labels_of(label), timezone), threading.Event()
     items = [
         ImportItem(
             source.name,
-            f"{source.size_bytes} {source.modified_ns} {options}",
+            f"{DECODER_VERSION} {source.size_bytes} {source.modified_ns} {options}",
             source.size_bytes,
             partial(batches_of, source, options),
+            is_live=source.is_live,
         )
-        for source in sources_of(paths, s3_endpoint=s3_endpoint)
+        for source in sources_of(paths, stop, s3_endpoint=s3_endpoint)
     ]
     if dry_run:
-        raise typer.Exit(importer.preview(items))
-    status = importer.run_import(items, connection, quiet=quiet, resumes=not restart)
+        raise typer.Exit(import_preview.preview(items))
+    status = importer.run_import(
+        items, connection, quiet=quiet, resumes=not restart, stop=stop
+    )
     raise typer.Exit(status)
 
 

@@ -2,11 +2,12 @@
 
 import contextlib
 import json
+import signal
 import sys
+import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import islice
 from urllib.parse import urlencode
 
 from rich.console import Console
@@ -14,16 +15,15 @@ from rich.progress import DownloadColumn, Progress, TransferSpeedColumn
 
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.cli.connection import Connection
-from loki_py.cli.terminal import say, shown
+from loki_py.cli.terminal import say
 from loki_py.client.bodies import JSON_HEADERS
 from loki_py.client.connection import Connections, RequestFailed
-from loki_py.config.units import NS_PER_S, print_time
+from loki_py.config.units import DAY_NS, NS_PER_S, print_time
 from loki_py.errors import ValidationFailed
 from loki_py.importing.checkpoints import Checkpoints, default_folder
-from loki_py.importing.options import NotALog, Notes, Unreadable
 from loki_py.importing.pipeline import Import, ImportItem, Totals
 from loki_py.model.backfill import BACKFILL_PATH, RETENTION, VERBATIM, BackfillResult
-from loki_py.model.batch import EntryBatch, joined
+from loki_py.model.batch import EntryBatch
 from loki_py.wire.push_encoding import encode_push
 
 RETRIES = 10
@@ -31,8 +31,11 @@ RETRIES = 10
 PROGRESS_S = 10
 """The interval between progress lines if there is no terminal for a progress bar."""
 
-PREVIEW_ENTRIES = 3
-PREVIEW_CHARS = 300
+LINKS_MAX = 3
+
+LINK_DAYS_MAX = 28
+"""The link shows at most the last days of an import, because a store with default
+limits refuses queries over more than 30."""
 
 _NO_ENTRIES = b'{"streams":[{"stream":{"job":"import"},"values":[]}]}'
 
@@ -86,8 +89,12 @@ def run_import(
     quiet: bool,
     resumes: bool,
     is_verbatim: bool = False,
+    stop: threading.Event | None = None,
 ) -> int:
     """Import the items and print the counts; return the exit status.
+
+    Args:
+        stop: ends the items that are pipes; if there are any, a signal sets it.
 
     Raises: RequestFailed if the store cannot be reached or rejects the whole import.
     """
@@ -98,37 +105,39 @@ def run_import(
     command = json.dumps(
         [client.server.url, connection.org_id, [i.name for i in items]]
     )
+    stop, has_pipes = stop or threading.Event(), any(item.is_live for item in items)
     with (
+        _stopping_on_signals(stop) if has_pipes else contextlib.nullcontext(),
         contextlib.closing(client),
         Checkpoints(default_folder(), command, resumes=resumes) as checkpoints,
         _progress(sum(item.size_bytes for item in items), quiet=quiet) as on_progress,
     ):
         sink.check_tenants_separate({item.tenant for item in items} - {""})
         report = lambda item, message: say(f"{item.name}: {message}")  # noqa: E731
-        totals = Import(sink, checkpoints, report, on_progress).run(items)
+        totals = Import(sink, checkpoints, report, on_progress, stop.is_set).run(items)
     tenants = sorted({item.tenant or connection.org_id for item in items})
     for line in _summary_of(totals, client.server.url, tenants):
         print(line)
     return 1 if totals.failed else 0
 
 
-def preview(items: Sequence[ImportItem]) -> int:
-    """Print the detected format and the first entries; return the exit status."""
-    status = 0
-    for item in items:
-        notes, entries = Notes(), []
-        try:
-            entries = _first_entries(item, notes)
-        except NotALog as error:
-            notes.warnings.append(f"skipped: {error}")
-        except (Unreadable, OSError) as error:
-            notes.problems.append(str(error))
-        facts = [f"{topic}: {value}" for topic, value in notes.recognized.items()]
-        print(shown(item.name))
-        for line in (*facts, *entries, *notes.warnings, *notes.problems):
-            print(shown(f"  {line}"))
-        status |= bool(notes.problems)
-    return status
+@contextlib.contextmanager
+def _stopping_on_signals(stop: threading.Event) -> Iterator[None]:
+    """Let SIGTERM or Ctrl-C set the event; a second signal acts as usual."""
+
+    def restore() -> None:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+    def on_signal(*_: object) -> None:
+        restore()
+        stop.set()
+
+    before = {n: signal.signal(n, on_signal) for n in (signal.SIGTERM, signal.SIGINT)}
+    try:
+        yield
+    finally:
+        restore()
 
 
 def _check_reachable(client: Connections) -> None:
@@ -138,22 +147,6 @@ def _check_reachable(client: Connections) -> None:
     except RequestFailed as error:
         if not error.status:
             raise
-
-
-def _first_entries(item: ImportItem, notes: Notes) -> list[str]:
-    # Read two batches: a decoder emits a file's last entry in a separate batch.
-    if not (batches := list(islice(item.batches(notes), 2))):
-        return ["no entries"]
-    batch = joined(batches)
-    assert batch.line is not None
-    lines = [f"labels: {batch.streams[batch.stream[0]]}"]
-    levels = batch.metadata.get("detected_level")
-    for row in range(min(len(batch), PREVIEW_ENTRIES)):
-        when = print_time(int(batch.timestamp_ns[row]), fraction=True)
-        level = levels[row].as_py() if levels is not None else None
-        text = batch.line[row].as_py()[:PREVIEW_CHARS].replace("\n", "\n      ")
-        lines.append(f"  {when} {f'[{level}] ' if level else ''}{text}")
-    return lines
 
 
 @contextlib.contextmanager
@@ -173,7 +166,7 @@ def _progress(total_bytes: int, *, quiet: bool) -> Iterator[Callable[[int], None
 
     def show(done_bytes: int) -> None:
         nonlocal next_s
-        if not quiet and time.monotonic() >= next_s:
+        if total_bytes and not quiet and time.monotonic() >= next_s:
             next_s = time.monotonic() + PROGRESS_S
             say(f"{done_bytes / 1e6:,.0f} of {total_bytes / 1e6:,.0f} MB read")
 
@@ -186,13 +179,20 @@ def _summary_of(totals: Totals, url: str, tenants: Sequence[str]) -> Iterator[st
         f"{totals.read} entries read, {result.stored + totals.resumed} stored, "
         f"{totals.skipped + result.refused} skipped"
     )
+    if totals.lines.read:
+        yield f"lines: {totals.lines}"
     counts = {
         "with errors": totals.failed,
-        "skipped as binary": totals.binary,
+        "skipped as binary or without times": totals.not_logs,
         "finished by an interrupted run": totals.finished_before,
     }
     more = "".join(f", {count} {what}" for what, count in counts.items() if count)
     yield f"sources: {totals.sources}{more}"
+    if totals.in_machine_zone:
+        yield (
+            f"zone: times without an offset were read in this machine's zone, "
+            f"{time.strftime('%Z')} (--timezone)"
+        )
     if totals.resumed:
         yield f"resumed: an interrupted run had stored {totals.resumed} of the entries"
     for cause, count in result.hidden.items():
@@ -204,9 +204,13 @@ def _summary_of(totals: Totals, url: str, tenants: Sequence[str]) -> Iterator[st
                 f"`loki-py delete cancel --force {cause}` and import again"
             )
     if totals.bounds_ns is not None and result.stored + totals.resumed:
-        yield from (
-            _link_of(totals, url, tenant) for tenant in tenants[:PREVIEW_ENTRIES]
-        )
+        first_ns, last_ns = totals.bounds_ns
+        if last_ns - first_ns > LINK_DAYS_MAX * DAY_NS:
+            yield (
+                f"the entries begin on {print_time(first_ns)[:10]}; the link shows "
+                f"their last {LINK_DAYS_MAX} days"
+            )
+        yield from (_link_of(totals, url, tenant) for tenant in tenants[:LINKS_MAX])
 
 
 def _link_of(totals: Totals, url: str, tenant: str) -> str:
@@ -218,7 +222,7 @@ def _link_of(totals: Totals, url: str, tenant: str) -> str:
     state = {
         "tenant": tenant,
         "query": matchers and f"{{{matchers}}}",
-        "from": print_time(first_ns),
+        "from": print_time(max(first_ns, last_ns - LINK_DAYS_MAX * DAY_NS)),
         "to": print_time(last_ns + NS_PER_S),
     }
     return f"{url.rstrip('/')}/?{urlencode({k: v for k, v in state.items() if v})}"

@@ -34,7 +34,8 @@ from loki_py.client.bodies import JSON_HEADERS, PUSH, encode_push, key_of
 from loki_py.client.connection import Connections, RequestFailed
 from loki_py.config.units import unix_ns_of
 from loki_py.errors import ValidationFailed
-from loki_py.importing.options import Notes, Unreadable
+from loki_py.importing.notes import Notes
+from loki_py.importing.options import Unreadable
 from loki_py.importing.unpacking import unpacked
 
 KNOWN_TIMESTAMPS_MAX = 1_000_000

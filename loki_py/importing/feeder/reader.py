@@ -1,22 +1,21 @@
 """Import one object, and record the outcome in the ledger. Blocking."""
 
-import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import BinaryIO, cast
 
-import polars as pl
 import pyarrow as pa
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.errors import LokiError, ObjectNotFound, RequestRejected
+from loki_py.errors import ObjectNotFound, RequestRejected
 from loki_py.importing.feeder.buckets import Buckets, ObjectFile, SourceDenied, Version
 from loki_py.importing.feeder.events import ObjectRef
 from loki_py.importing.feeder.ledger import Ledger, Quarantined, digest_of, receipt_of
 from loki_py.importing.feeder.routing import Route
 from loki_py.importing.files import batches_of
-from loki_py.importing.options import Notes, Unreadable
+from loki_py.importing.notes import Notes
+from loki_py.importing.options import DECODER_VERSION, DecoderFailed, Unreadable
 from loki_py.importing.pipeline import Sink, parts_of
 from loki_py.importing.sources import Source
 from loki_py.model.backfill import BackfillResult
@@ -31,8 +30,6 @@ CHECKPOINT_BYTES = 16 << 20
 """Bytes of lines that are stored between two checkpoints."""
 
 REASON_CHARS_MAX = 1_000
-
-_CSV_ENDING = re.compile(r"(?i)\.[ct]sv(\.\w+)?$")
 
 _log = logger_of("feeder")
 
@@ -119,7 +116,9 @@ class ObjectReader:
         """
         ref, route, result = reading.ref, reading.route, reading.result
         check_tenant(route.tenant)
-        attempt = digest_of(version.etag, str(version.modified_ns), repr(route))
+        attempt = digest_of(
+            version.etag, f"{version.modified_ns} {DECODER_VERSION}", repr(route)
+        )
         result.stored = resumed = self.ledger.checkpoint(ref, attempt)
         position = unsaved_bytes = 0
         for part in self._parts(reading, version):
@@ -131,41 +130,34 @@ class ObjectReader:
             if unsaved_bytes >= CHECKPOINT_BYTES and not result.refused:
                 self.ledger.set_checkpoint(ref, attempt, position)
                 unsaved_bytes = 0
-        for warning in reading.notes.warnings:
-            _log.warning(warning, object=str(ref))
         if result.hidden:
             _log.warning("entries are hidden", object=str(ref), by=result.hidden)
         if reading.notes.problems or result.refused:
             raise Unreadable("; ".join([*reading.notes.problems, *result.errors]))
 
     def _parts(self, reading: ObjectProgress, version: Version) -> Iterator[EntryBatch]:
-        """Yield the entries, each with the name of its object."""
-        bucket, key = version.ref
-        # Decoders name the service after the file, or after its folder if the file name
-        # is only an extension. So this source name makes the bucket the default
-        # service, instead of creating a service for each object.
+        """Yield the entries, each with the address of its object or archive member."""
+        # The bucket is the default service, so that objects share a stream.
         source = Source(
-            f"{bucket}/{'.csv' if _CSV_ENDING.search(key) else ''}",
+            str(version.ref),
             version.size_bytes,
             version.modified_ns,
             lambda: cast("BinaryIO", ObjectFile(self.buckets, version)),
+            service=version.ref.bucket,
         )
-        name = pa.scalar(str(version.ref), pa.large_string())
         try:
             for batch in batches_of(source, reading.route.options, reading.notes):
+                address = "/".join(filter(None, [source.name, reading.notes.member]))
+                name = pa.scalar(address, pa.large_string())
                 keep = list(batch.metadata)[: METADATA_COLUMNS_MAX - 1]
                 for part in parts_of(batch):
                     yield with_names_in_rest(
                         part.with_metadata(OBJECT_METADATA, pa.repeat(name, len(part))),
                         keep=[*keep, OBJECT_METADATA],
                     )
-        except LokiError:
+        except DecoderFailed:
+            _log.exception("decoding failed", object=source.name)
             raise
-        except (Exception, pl.exceptions.PanicException) as error:
-            # Raise Unreadable, so that the object is quarantined. A retry would fail
-            # again, and the object's event would block later events.
-            _log.exception("decoding failed", object=str(version.ref))
-            raise Unreadable(f"decoding failed: {error!r}") from error
 
     def _quarantine(
         self,

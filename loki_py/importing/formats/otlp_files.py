@@ -1,19 +1,20 @@
 """Decode OTLP files, as the OpenTelemetry Collector's file exporter writes them.
 
 The exporter writes either JSON with one request per line, or length-prefixed protobuf
-requests. A file may also be a single request. Pure.
+requests. A file may also be a single request.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import chain
 
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import RequestRejected
 from loki_py.importing.assembly import DistinctTimes
-from loki_py.importing.lines import lines_of
-from loki_py.importing.options import Notes, Unreadable
+from loki_py.importing.formats.lines import lines_of
+from loki_py.importing.notes import Notes, Skip
+from loki_py.importing.options import Unreadable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.wire.otlp import JSON_TYPE, PROTO_TYPE, OtlpDecoder
@@ -36,17 +37,21 @@ def is_otlp(head: bytes) -> bool:
 
 
 def batches_of(
-    chunks: Iterator[bytes], labels: Mapping[str, str], modified_ns: int, notes: Notes
+    chunks: Iterator[bytes],
+    labels: Mapping[str, str],
+    modified_ns: Callable[[], int],
+    notes: Notes,
 ) -> Iterator[EntryBatch]:
     """Yield the entries that a push to `/otlp/v1/logs` with default rules produces.
 
     Args:
         labels: added to each resource's labels; an empty value removes a label.
-        modified_ns: the time of records that have none.
+        modified_ns: returns the time of records that have none.
 
     Raises: Unreadable.
     """
     head, decoder, times = next(chunks, b""), OtlpDecoder(), DistinctTimes()
+    notes.unit = "request"
     is_json = head.lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"{")
     is_json = is_json and not _PROTO.match(head)
     for number, body in enumerate(_requests(head, chunks, notes, is_json=is_json), 1):
@@ -57,14 +62,17 @@ def batches_of(
                 content_encoding="zstd" if body.startswith(b"\x28\xb5\x2f\xfd") else "",
                 decoded_bytes_max=REQUEST_BYTES_MAX,
                 rules=OtlpRules(),
-                now_ns=modified_ns,
+                now_ns=modified_ns(),
             ).batch
         except RequestRejected as error:
             # 422 means that the request has no logs. That is not reported, because it
             # may hold metrics or traces.
             if error.status != 422:
-                notes.skip(1, f"request {number} is not OTLP: {error}")
+                notes.lines.read += 1
+                notes.lose([number], Skip.INVALID, f"it is not OTLP: {error}")
             continue
+        notes.lines.read += len(batch)
+        notes.lines.entries += len(batch)
         pairs = ({**dict(each.pairs), **labels} for each in batch.streams)
         streams = [LabelSet.of({k: v for k, v in own.items() if v}) for own in pairs]
         yield replace(
@@ -86,7 +94,8 @@ def _requests(
     first_line, has_end, _ = head.lstrip().partition(b"\n")
     if is_json and (not has_end or first_line.rstrip().endswith(b"}")):
         for lines in lines_of(chunks, notes, line_bytes_max=REQUEST_BYTES_MAX):
-            yield from (line.encode() for line in lines if line.strip())
+            notes.lines.read -= len(lines)  # their records are counted instead
+            yield from (line.encode() for line in lines["line"] if line.strip())
     elif _is_framed(head):
         yield from _framed(chunks)
     else:
