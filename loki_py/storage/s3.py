@@ -75,16 +75,22 @@ _NOT_FOUND = frozenset({"NoSuchKey", "404", "NotFound"})
 _REFUSED = frozenset(
     {"AccessDenied", "InvalidAccessKeyId", "NoSuchBucket", "SignatureDoesNotMatch"}
 )
-_BUSY = frozenset(
+BUSY_CODES = frozenset(
     {
         "BadDigest",
+        "KMS.ThrottlingException",
         "OperationAborted",
+        "RequestLimitExceeded",
+        "RequestThrottled",
         "RequestTimeout",
         "RequestTimeoutException",
+        "SlowDown",
         "Throttling",
         "ThrottlingException",
+        "TooManyRequestsException",
     }
 )
+"""Errors that a retry may overcome, whatever their HTTP status."""
 _NOT_IMPLEMENTED = "NotImplemented"
 _NO_RESPONSE = (BotoCoreError, HTTPError, OSError, TruncatedData)
 _SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25)
@@ -394,7 +400,7 @@ class _Retries:
             with self._lock:
                 self._left = min(self._left + attempts, RETRIES_LEFT_MAX)
             return None
-        is_busy = status >= 500 or status in {0, 408, 429} or code in _BUSY
+        is_busy = status >= 500 or status in {0, 408, 429} or code in BUSY_CODES
         pause_s = None
         if is_busy and code != _NOT_IMPLEMENTED:
             pause_s = self.pause_s(f"S3.{name}", attempts)

@@ -4,7 +4,7 @@ Owns a thread for each object that is being read. Used on one event loop.
 """
 
 import asyncio
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
@@ -31,6 +31,7 @@ from loki_py.importing.feeder.events import ObjectRef, notification_of
 from loki_py.importing.feeder.ledger import Ledger, Quarantined
 from loki_py.importing.feeder.reader import ObjectOutcome, ObjectProgress, ObjectReader
 from loki_py.importing.feeder.routing import Route, Router
+from loki_py.importing.notes import LineCounts, Notes
 from loki_py.model.backfill import BackfillResult
 from loki_py.model.batch import EntryBatch
 from loki_py.storage.removal import Reason
@@ -50,6 +51,9 @@ STOP_S_MAX = 5.0
 RETRY_OBJECTS_MAX = 100
 """The number of quarantined objects that a retry loads at a time."""
 
+WARNINGS_MAX = 100
+"""The status shows the warnings of this many objects, the newest."""
+
 _log = logger_of("feeder")
 
 
@@ -65,6 +69,9 @@ class FeederMetrics:
             "objects_total",
             "Objects: stored, known, ignored, gone, quarantined or failed.",
             "outcome",
+        )
+        self.warned = new.counter(
+            "warned_objects_total", "Objects whose import gave warnings."
         )
         self.entries = new.counter("entries_total", "Entries that were stored.")
         self.bytes = new.counter("read_bytes_total", "Bytes read from source buckets.")
@@ -87,6 +94,8 @@ class Feeder:
         buckets: set once the service has started.
         readings: the objects that are being read.
         outcomes: object counts since startup.
+        lines: what became of the lines of those objects, except the failed ones.
+        warnings: the last objects that had any, with their warnings.
         last_error: the error of the last object that failed.
     """
 
@@ -112,6 +121,8 @@ class Feeder:
         self._is_stopping = False
         self.readings: dict[ObjectRef, ObjectProgress] = {}
         self.outcomes = Counter[ObjectOutcome]()
+        self.lines = LineCounts()
+        self.warnings = deque[tuple[ObjectRef, list[str]]](maxlen=WARNINGS_MAX)
         self.last_error = ""
 
     async def start(self) -> None:
@@ -230,7 +241,7 @@ class Feeder:
             self.readings[ref] = reading
             try:
                 read = partial(self._read_at_low_priority, reading, is_retry=is_retry)
-                return await in_own_thread(read, name="feeder")
+                outcome = await in_own_thread(read, name="feeder")
             except Exception as error:  # noqa: BLE001  # continue with the others
                 report = (
                     _log.warning if isinstance(error, LokiError) else _log.exception
@@ -240,6 +251,17 @@ class Feeder:
                 return ObjectOutcome.FAILED
             finally:
                 del self.readings[ref]
+        self._record(ref, reading.notes)
+        return outcome
+
+    def _record(self, ref: ObjectRef, notes: Notes) -> None:
+        self.lines.add(notes.lines)
+        if warnings := notes.warnings:
+            self.warnings.append((ref, warnings))
+            self.metrics.warned.inc()
+            _log.warning(
+                "object has warnings", object=str(ref), warnings="; ".join(warnings)
+            )
 
     def _read_at_low_priority(
         self, reading: ObjectProgress, *, is_retry: bool

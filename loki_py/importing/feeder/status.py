@@ -9,6 +9,7 @@ from loki_py.importing.feeder.listing import Lister
 from loki_py.importing.feeder.reader import ObjectOutcome
 from loki_py.importing.feeder.service import Feeder
 from loki_py.importing.feeder.sqs import SqsConsumer
+from loki_py.importing.notes import Skip
 
 QUARANTINED_SHOWN_MAX = 100
 
@@ -41,6 +42,18 @@ class FeederParts:
             "listings": [
                 {"prefix": str(prefix), **msgspec.to_builtins(listing)}
                 for prefix, listing in self.lister.listings.items()
+            ],
+            "lines": {
+                "read": feeder.lines.read,
+                "entries": feeder.lines.entries,
+                "joined": feeder.lines.joined,
+                "skipped": {
+                    why.name.lower(): feeder.lines.skipped[why] for why in Skip
+                },
+            },
+            "warnings": [
+                {"object": str(ref), "warnings": warnings}
+                for ref, warnings in reversed(feeder.warnings)
             ],
             "last_error": feeder.last_error,
             "sqs_error": self.queue.error if self.queue else "",

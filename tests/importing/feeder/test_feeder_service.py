@@ -5,6 +5,7 @@ import gzip
 import io
 import json
 import time
+import zipfile
 from collections import Counter
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
@@ -238,7 +239,8 @@ async def test_forbidden_object_is_imported_once_access_works(tmp_path, bucket):
     wrong = {"feeder.s3.secret_access_key": "wrong"}
     async with running(tmp_path, settings | wrong) as store:
         assert await store.notify(bucket, "a") == 204
-        assert "403" in (await store.status())["quarantined"][0]["reason"]
+        [record] = (await store.status())["quarantined"]
+        assert "SignatureDoesNotMatch" in record["reason"]
     async with running(tmp_path, settings) as store:
         assert await store.list(bucket) == {"stored": 1}
         assert (await store.status())["quarantined_count"] == 0
@@ -281,6 +283,74 @@ async def test_interrupted_import_is_not_acknowledged_and_resumes_on_redelivery(
         [total] = (await store.get("query", query=query, time=DAY["end"]))["result"]
         assert total["value"][1] == str(count)
         assert not list(tmp_path.glob("chunks/@feeder/partial/*/*"))
+
+
+@pytest.mark.parametrize("code", ["RequestTimeout", "ThrottlingException"])
+async def test_event_is_not_acknowledged_while_s3_is_busy(
+    tmp_path, bucket, monkeypatch, code
+):
+    bucket.put("a", text_of(" line"))
+    monkeypatch.setattr(buckets, "TRIES_MAX", 1)
+
+    def busy(model, **_):
+        # The response to HEAD has no body, and so no code.
+        error = {"Code": "400" if model.name == "HeadObject" else code}
+        raise ClientError(
+            {"Error": error, "ResponseMetadata": {"HTTPStatusCode": 400}}, model.name
+        )
+
+    async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
+        events = store.services["feeder"].buckets.client.meta.events
+        for operations in ("before-call.s3", "before-call.s3.GetObject"):
+            events.register(operations, busy)
+            assert await store.notify(bucket, "a") == 503
+            events.unregister(operations, busy)
+
+        assert (await store.status())["quarantined"] == []
+        assert await store.notify(bucket, "a") == 204
+        assert await store.lines() == {("a", " line"): 1}
+
+
+async def test_only_objects_stored_with_gzip_encoding_are_requested_with_it(
+    tmp_path, bucket
+):
+    bucket.put("plain", text_of(" line"))
+    body = gzip.compress(text_of(" line"))
+    bucket.client.put_object(
+        Bucket=bucket.name, Key="packed", Body=body, ContentEncoding="gzip"
+    )
+    accepted = {}
+
+    def record(request, **_):
+        accepted[request.url.rpartition("/")[2]] = request.headers.get(
+            "Accept-Encoding"
+        )
+
+    async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
+        events = store.services["feeder"].buckets.client.meta.events
+        events.register_last("before-send.s3", record)
+        assert await store.notify(bucket, "plain", "packed") == 204
+
+        assert await store.lines() == {("plain", " line"): 1, ("packed", " line"): 1}
+        assert accepted == {"plain": None, "packed": "gzip"}
+
+
+async def test_status_has_the_warnings_and_line_counts_of_an_archive(tmp_path, bucket):
+    data = io.BytesIO()
+    with zipfile.ZipFile(data, "w") as archive:
+        archive.writestr("1.log", text_of(" same"))
+        archive.writestr("2.log", text_of(" same") + b"2024-02-30 10:00:00 x\n\n")
+    bucket.put("a.zip", data.getvalue())
+    async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
+        assert await store.notify(bucket, "a.zip") == 204
+
+        status = await store.status()
+        assert {key for key, _ in await store.lines()} == {"a.zip/1.log", "a.zip/2.log"}
+    [warned], lines = status["warnings"], status["lines"]
+    assert warned["object"] == f"s3://{bucket.name}/a.zip"
+    assert warned["warnings"][0].startswith("2.log: line 2: it seems to have a time")
+    assert (lines["read"], lines["entries"], lines["joined"]) == (4, 2, 1)
+    assert lines["skipped"]["empty"] == 1
 
 
 async def test_webhook_without_sources_returns_404_naming_the_setting(tmp_path):
