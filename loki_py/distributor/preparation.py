@@ -51,9 +51,10 @@ _RULES = (
     "allow_structured_metadata", "block_ingestion_policy_until_ns",
     "block_ingestion_status_code", "block_ingestion_until_ns", "creation_grace_ns",
     "discover_generic_fields", "discover_log_levels", "discover_service_name",
-    "enforced_labels", "increment_duplicate_timestamp", "label_name_bytes_max",
-    "label_names_max", "label_value_bytes_max", "line_bytes_max", "log_level_fields",
-    "log_level_json_depth_max", "metadata_bytes_max", "metadata_names_max",
+    "enforced_labels", "extended_level_detection", "increment_duplicate_timestamp",
+    "label_name_bytes_max", "label_names_max", "label_value_bytes_max",
+    "line_bytes_max", "log_level_fields", "log_level_json_depth_max",
+    "metadata_bytes_max", "metadata_names_max",
     "policy_enforced_labels", "policy_stream_mapping", "reject_old_samples",
     "sample_age_ns_max", "truncate_identifier", "truncate_lines",
 )  # fmt: skip

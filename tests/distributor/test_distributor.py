@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import re
+from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
@@ -12,6 +14,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import Discard, PushResult
 from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.distributor import preparation
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.preparation import PART_ROWS_MAX
 from loki_py.distributor.service import Distributor
@@ -520,6 +523,18 @@ def test_tenant_gets_the_levels_of_loki_without_extended_detection(is_extended, 
     store.push(({"app": "a"}, [(NOW_NS, "W0102 15:04:05.000 1 a.go:1] no error")]))
 
     assert store.ingester.levels() == [level]
+
+
+def test_every_limit_that_preparation_reads_is_among_those_it_gets():
+    """A limit that `_RULES` lacks would silently have its default value."""
+    folder = Path(preparation.__file__).parent
+    modules = ("preparation", "validation", "discovery", "streams")
+    source = "".join((folder / f"{name}.py").read_text() for name in modules)
+
+    read = set(re.findall(r"\blimits\.(\w+)", source)) & set(Limits.model_fields)
+
+    assert "discover_log_levels" in read
+    assert read - set(preparation._RULES) == set()
 
 
 def test_no_level_is_discovered_if_the_tenant_disables_it():

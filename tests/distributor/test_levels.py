@@ -72,6 +72,8 @@ EXTENDED_CASES = [
     ('{"s":"W","msg":"no error"}', "warn"),
     ('{"levelname":"INFO","level":"error"}', "error"),
     ('{"msg":"no error","level":"info"}\npanic: x', "info"),
+    ('12:00 {"msg":"no error","level":"info"}', "info"),
+    ('12:00 ERROR got {"level":"info"}', "error"),
     ('{"level":60,"msg":"debug"}', "fatal"),
     ('{"level":"30","hostname":"a"}', "info"),
     ('{"level":20,"levelname":"INFO","msg":"x"}', "info"),

@@ -6,7 +6,8 @@
  *
  * The extended rules add to each step:
  * - Fields have more names and values. A number in JSON counts if no field names the level, and
- *   another key identifies the number's scale. A JSON line may be followed by a stack trace.
+ *   another key identifies the number's scale. A header may precede JSON, or a stack trace
+ *   follow it.
  * - If no field gives a level, the header of syslog, klog or logcat does.
  * - Near the line's start, more words count if they are in capitals, in colour or set off. */
 #include "json.h"
@@ -284,13 +285,26 @@ static bool is_json(const u8 *first, const u8 *end) {
     return end - first > 1 && *first == '{' && end[-1] == '}';
 }
 
+/* The level of JSON that follows a header without one, such as a time; else UNKNOWN. */
+static u8 level_after_header(const struct levels *levels, const u8 *first, const u8 *end) {
+    const u8 *brace = first, *limit = first + least(end - first, HEAD_BYTES);
+    while (brace < limit && *brace != '{')
+        brace++;
+    if (brace == limit || brace[1] != '"' || level_in_text(levels, first, brace))
+        return UNKNOWN;
+    return level_in_json(levels, brace, end);
+}
+
 static u8 level_of_line(const struct levels *levels, const u8 *first, const u8 *end) {
     const u8 *json_end = end;
     if (levels->is_extended && *first == '{' && !is_json(first, end))
         for (json_end = first; json_end < end && *json_end != '\n';)
             json_end++;
-    u8 code = is_json(first, json_end) ? level_in_json(levels, first, json_end)
-                                       : level_in_fields(levels, first, end);
+    u8 code;
+    if (is_json(first, json_end))
+        code = level_in_json(levels, first, json_end);
+    else if (!(code = level_in_fields(levels, first, end)) && levels->is_extended)
+        code = end > first && end[-1] == '}' ? level_after_header(levels, first, end) : UNKNOWN;
     return code ? code : level_in_text(levels, first, end);
 }
 
