@@ -1,6 +1,7 @@
 """Read the files of zip and tar archives, without extracting them. Blocking."""
 
 import re
+import stat
 import tarfile
 import zipfile
 import zlib
@@ -23,7 +24,7 @@ HEADER_BYTES_MAX = 1 << 20
 _ZIP = re.compile(rb"PK\x03\x04|PK\x05\x06\0{8}")
 _TAR = re.compile(rb".{257}ustar(?:\x0000|  \0)", re.DOTALL)
 _DOCUMENT_PARTS = {"[Content_Types].xml", "mimetype", "META-INF/MANIFEST.MF"}
-_ENCRYPTED = 0x1
+_ENCRYPTED, _UTF8_NAME = 0x1, 0x800
 _DAMAGE = (
     tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError,
     NotImplementedError, UnicodeDecodeError, RecursionError,
@@ -78,10 +79,19 @@ def zip_members(
                 own_ns = (
                     int(datetime(*info.date_time, tzinfo=zone).timestamp()) * NS_PER_S
                 )
-            if not info.is_dir():
+            if not info.is_dir() and not stat.S_ISLNK(info.external_attr >> 16):
                 end_bytes = info.header_offset + info.compress_size
                 chunks = partial(_zip_chunks, archive, info)
-                yield Member(_name_of(info.filename), own_ns, end_bytes, chunks)
+                yield Member(_zip_name_of(info), own_ns, end_bytes, chunks)
+
+
+def _zip_name_of(info: zipfile.ZipInfo) -> str:
+    name = info.filename
+    # `zip` on Unix writes UTF-8 without the flag that says so.
+    if not info.flag_bits & _UTF8_NAME:
+        with suppress(UnicodeError):
+            name = name.encode("cp437").decode()
+    return _name_of(name)
 
 
 def _zip_chunks(archive: zipfile.ZipFile, info: zipfile.ZipInfo) -> Iterator[bytes]:
@@ -114,7 +124,9 @@ def tar_members(chunks: Iterator[bytes]) -> Iterator[Member]:
                 )
         # `tarfile` takes a damaged or missing header for the archive's end.
         if not stream.has_only_zeros_after(archive.offset):
-            raise Unreadable("its tar data is damaged or cut off")
+            raise Unreadable(
+                "its tar data is damaged or cut off, or more follows its end"
+            )
 
 
 def _tar_chunks(archive: tarfile.TarFile, info: tarfile.TarInfo) -> Iterator[bytes]:

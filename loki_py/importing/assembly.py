@@ -19,6 +19,7 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
+from loki_py.config.units import HOUR_NS
 from loki_py.importing.notes import LineCounts, Skip
 from loki_py.importing.options import Contradiction, Unreadable
 from loki_py.importing.times.stamps import Ints
@@ -35,6 +36,9 @@ LEVEL = f"{METADATA}detected_level"
 ENTRY_BYTES_MAX = 100_000
 """The size at which a stack trace continues in a new entry, so that entries stay below
 `max_line_size`."""
+
+PARTIAL_NS_MAX = HOUR_NS
+"""A partial line is not continued after this long; its writer has probably died."""
 
 TIMES_MAX = 250_000
 """Maximum timestamps that `DistinctTimes` tracks; the least recently seen are
@@ -121,6 +125,7 @@ def _joined(rows: pl.DataFrame) -> pl.DataFrame:
         is_first[1:] = np.diff(rows.select(pl.struct(keys).rle_id()).to_series()) > 0
     is_first[0] = True
     is_glued = np.append(False, rows["is_partial"].to_numpy()[:-1]) & ~is_first
+    is_glued &= (rows["time"].diff().abs() < PARTIAL_NS_MAX).fill_null(True).to_numpy()
     continues = is_glued | (rows["continues"].to_numpy() & ~is_first)
     rows = rows.with_columns(pl.col("time").forward_fill(), continues=False)
     if not continues.any():

@@ -122,3 +122,11 @@ def test_zip_member_whose_unpacking_cannot_be_limited_is_reported():
 def test_spreadsheet_or_archive_without_logs_is_skipped(name):
     with pytest.raises(NotALog):
         decoded(as_zip({name: b"no time"}))
+
+
+def test_zip_name_in_utf8_is_read_without_the_flag_for_it():
+    [(labels, *_)] = decoded(
+        as_zip({"__.log": LINE}).replace(b"__.log", "ü.log".encode())
+    )
+
+    assert labels["service_name"] == "ü"

@@ -28,11 +28,13 @@ ACCESS = '{} - bob [14/Nov/2023:22:{:02}:00 +0000] "GET /?t=2020-01-01T00:00:00"
         [f'{{"ts":"{iso(0)}Z"}}', f"INFO {at(1)} b", f'{{"ts":"{iso(2)}Z"}}'],
         [f"{at(0)} a", "Nov 14 22:01:00 host b", "14/11/2023 22:02:00 c"],
         [f"Started GET /{n} at {at(n)}\n  Rendered\nCompleted\nOK" for n in range(3)],
+        [f"{1_699_999_200_000 + n * 60_000} a\nb\nc" for n in range(3)],
         [f"# Time: {iso(n)}\n# User\nSELECT\nWHERE t < '{at(n)}';" for n in range(3)],
     ],
     ids=[
         "padded level", "padded process id", "access and error lines", "named program",
-        "records in text", "text in records", "three formats", "sentences", "slow log",
+        "records in text", "text in records", "three formats", "sentences",
+        "few unix times", "slow log",
     ],
 )  # fmt: skip
 def test_each_line_with_its_own_time_begins_an_entry_without_a_warning(entries):
@@ -51,6 +53,7 @@ def test_each_line_with_its_own_time_begins_an_entry_without_a_warning(entries):
     [
         "ValueError: {} is too late",
         "billing.Expired: {} is too late",
+        "DETAIL:  Key (t)=({}) already exists.",
         "[parameters: ('{}', 7)]",
         "    {} INFO in a dump",
     ],
@@ -106,3 +109,10 @@ def test_blocks_between_empty_lines_get_the_time_of_their_first_line(start):
 def test_one_date_does_not_make_a_log_of_a_file_whose_lines_have_none(text):
     with pytest.raises(NoTimeFound):
         timed(text)
+
+
+def test_time_in_a_url_does_not_hide_the_time_that_follows_it():
+    paths = ["/", "/", "/?since=2020-01-01T00:00:00Z", "/"]
+    text = "".join(f'Started GET "{p}" at {at(n)}\nOK\n' for n, p in enumerate(paths))
+
+    assert seconds(text) == [iso(n) for n in range(4)]

@@ -427,6 +427,7 @@ def test_flow_log_is_read_by_the_names_in_its_first_line():
     [(_, time, line, metadata)] = decoded(f"version bytes start end status\n{row}\n")
 
     assert (time, line, metadata["bytes"]) == (ns(T), row, "1500000000")
+    assert decoded("version account-id start end log-status\n") == []
 
 
 @pytest.mark.usefixtures("_any_chunks")
@@ -486,3 +487,9 @@ def test_parquet_time_may_have_an_offset_as_its_zone():
 def test_unexpected_error_of_a_library_fails_only_that_source():
     with pytest.raises(Unreadable, match=r"decoding failed.*BOM"):
         timed(f"{T} a".encode("utf-16-le"), encoding="utf-16")
+
+
+def test_partial_line_is_not_continued_by_a_line_of_the_next_day():
+    text = f"{T}Z stdout P a\n2023-11-15T22:13:20Z stdout F b\n"
+
+    assert [line for _, line in timed(text)] == ["a", "b"]

@@ -29,12 +29,19 @@ DOCUMENTS = {
         ),
         JsonLayout(key=b"hits"),
     ),
+    "response": (
+        f'{{"message":"ok","data":[{",".join(LINES)}]}}',
+        JsonLayout(key=b"data"),
+    ),
     "two arrays": (
         f'{{"errors":[{LINES[0]}],"ids":[1],"r":{{"events":[{LINES[1]}]}}}}',
         JsonLayout(key=b"errors"),
     ),
     "several wrappers": (
-        "".join(f'{{"group":"a","logEvents":[{line}]}}' for line in LINES),
+        "".join(
+            f'{{"filters":{filters},"logEvents":[{line}]}}'
+            for filters, line in zip(["[]", '["f"]'], LINES, strict=True)
+        ),
         JsonLayout(key=b"logEvents"),
     ),
 }

@@ -16,8 +16,7 @@ _LATE_NS = MINUTE_NS
 """How far a line may be out of order, and still fit between its neighbours."""
 _OTHER_ZONE_NS = 26 * HOUR_NS
 _GAP_NS = 30 * DAY_NS
-"""A line with only one neighbour fits if it is on the open side, up to this far
-away."""
+"""How far a line may be from its only neighbour, on the side that has none."""
 
 
 class Role(IntEnum):
@@ -46,7 +45,7 @@ class Boundaries:
         """Return for each line the time of a sure entry near it; None without any."""
         before, after = self._around(roles, times)
         near: Ints = np.where(before == NO_TIME, after, before)
-        near = np.where(near == NO_TIME, times, near)
+        near = np.where(near == NO_TIME, times, near)  # the only sure entry itself
         return None if (near == NO_TIME).any() else near
 
     def starts_of(self, roles: Ints, times: Ints, numbers: Ints) -> Mask:
@@ -58,39 +57,33 @@ class Boundaries:
         is_inner = (roles == Role.INNER) | (roles == Role.UNREAD)
         # A line is within an entry of several lines if a line without a time has come
         # since the last sure entry.
-        is_within = _last_of(np.append(self._is_within, is_inner)) > _last_of(
-            np.append(not self._is_within, is_sure)
-        )
-        is_within = is_within[:-1]
+        is_within = (
+            _last_of(np.append(self._is_within, is_inner))
+            > _last_of(np.append(not self._is_within, is_sure))
+        )[:-1]
         distances_ns = self._distances_ns(roles, times)
         fits, is_far = distances_ns <= _LATE_NS, distances_ns > _OTHER_ZONE_NS
         is_likely, is_possible = roles == Role.LIKELY, roles == Role.POSSIBLE
-        starts: Mask = (
-            is_sure | (is_likely & (fits | ~is_within)) | (is_possible & fits)
-        )
-        notes = self.file.notes
-        notes.warn_about(
-            numbers[
-                ((is_likely | is_possible) & ~starts) | ((roles == Role.MENTION) & fits)
-            ],
+        starts: Mask = is_sure | (is_likely & ~is_within)
+        starts |= (is_likely | is_possible) & fits
+        may_start = is_likely | is_possible | ((roles == Role.MENTION) & fits)
+        may_continue = (is_far & (is_within | ~is_sure)) | (is_possible & is_within)
+        last_start = _last_of(starts)
+        follows_entry = (last_start >= 0) | (self._last_ns != NO_TIME)
+        self.file.notes.warn_about(
+            numbers[may_start & ~starts & follows_entry],
             "it has a time, but was joined to the entry before it; if it is an entry, "
             "name its time with --time-regex",
         )
-        notes.warn_about(
-            numbers[
-                starts & ((is_far & (is_within | ~is_sure)) | (is_possible & is_within))
-            ],
+        self.file.notes.warn_about(
+            numbers[may_continue & starts],
             "it begins an entry at its own time, but may be a part of the entry before "
             "it; --time-regex names the time of entries",
         )
         self._check_untimed(roles, starts, numbers)
-        if starts.any():
-            self._last_ns = int(times[starts][-1])
-        last_start = np.flatnonzero(starts)[-1:]
-        after_last = is_inner[last_start[0] :] if len(last_start) else is_inner
-        self._is_within = bool(after_last.any()) or (
-            self._is_within and not starts.any()
-        )
+        if (last := last_start[-1]) >= 0:
+            self._last_ns, self._is_within = int(times[last]), False
+        self._is_within |= bool(is_inner[last + 1 :].any())
         starts[roles == Role.TIMELESS_RECORD] = True
         return starts
 

@@ -33,7 +33,8 @@ KEYS_TRIED_MAX = 8
 _IN_ARRAY = 2  # as in `json_records.c`
 _ARRAY_START = re.compile(rb'\s*\[\s*(?:\{\s*"|\]\s*$)')
 _OBJECT_START = re.compile(rb'\s*\{\s*"')
-_ARRAY_KEY = re.compile(rb'"([\w.@$-]{1,64})"\s*:\s*\[\s*[{\]]')
+_ARRAY_KEY = re.compile(rb'"([\w.@$-]{1,64})"\s*:\s*\[\s*(?:(\{)|\])')
+"""Matches an array of objects, or an empty one; the second group tells them apart."""
 _RECORD_FIELDS = ("message", "msg", "level", "severity")
 _WRAPPER_KEYS = ("records", "events", "logevents", "logs", "entries", "results")
 """Under these keys, an array holds the records even if its object has a time."""
@@ -113,16 +114,17 @@ class _Splitter:
         data, key = self.rest + chunk, self.layout.key
         # Passed on as a line, an oversized record is skipped like any long line.
         is_final = is_last or len(data) > LINE_BYTES_MAX
+        flags = int(is_final), int(self.layout.splits_arrays)
+        outputs = Output(np.uint8, 2 * len(data)), Output(np.uint32, 5)
         out, progress = run(
             "split_json_records",
-            *(
-                data,
-                len(data),
-                self.place,
-                int(is_final),
-                int(self.layout.splits_arrays),
-            ),
-            *(len(key), key, Output(np.uint8, 2 * len(data)), Output(np.uint32, 5)),
+            data,
+            len(data),
+            self.place,
+            *flags,
+            len(key),
+            key,
+            *outputs,
         )
         self.place, read_bytes, written_bytes, is_rewritten, is_invalid = (
             progress.tolist()
@@ -153,12 +155,21 @@ def _lines_of(data: bytes) -> pl.Series:
 
 def _records_key(head: bytes, documents: pl.Series, file: FileContext) -> bytes:
     """Return the key of the array with the records; b"" if the objects are records."""
-    keys = [*dict.fromkeys(_ARRAY_KEY.findall(documents[0].encode()))]
+    arrays = _ARRAY_KEY.findall(documents[0].encode())
+    # Try empty arrays last; later objects may have something else in them.
+    keys = [
+        *dict.fromkeys(key for key, _ in sorted(arrays, key=lambda each: not each[1]))
+    ]
     if not keys:
         return b""
     outer, notes = JSON.columns_of(documents), file.notes
     has_time = _has_time(documents, file)
-    if named_first(outer.names, _RECORD_FIELDS) or (has_time and len(documents) > 1):
+    signs = [
+        has_time,
+        len(documents) > 1,
+        bool(named_first(outer.names, _RECORD_FIELDS)),
+    ]
+    if sum(signs) > 1:  # an API's response may have one of these signs of a record
         return b""
     for at, key in enumerate(keys[:KEYS_TRIED_MAX]):
         name, lines = key.decode(), _sample_of(head, JsonLayout(key=key))

@@ -69,7 +69,7 @@ _UP_TO_TWO_WORDS = rf"^{_FIELDS}(?:{_WORD}[\s|]{_FIELDS})?{_WORD}(?:[\s|]{_FIELD
 _LABEL = rf"^\W*(?:{_WORD} +){{0,3}}{_WORD} ?: +$"
 _RULES = (
     (Place.START, rf"^{AT_START}$"),
-    (Place.IN_VALUE, rf"""(?:[\s:,;=(\[]['"]|[^=]=|{LETTER}\()$"""),
+    (Place.IN_VALUE, rf"""(?:[\s:,;=(\[]['"]|[^=]=\(?|{LETTER}\()$"""),
     (Place.IN_SENTENCE, ENDS_WITH_PREPOSITION),
     (Place.AFTER_FIELDS, rf"^{_FIELDS}$|{_ACCESS_LOG}"),
     (Place.IN_SENTENCE, rf": +{_WORD} +$"),

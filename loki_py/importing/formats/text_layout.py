@@ -31,8 +31,7 @@ from loki_py.importing.times.stamps import (
 DISTINCT_FORMATS = tuple(form for form in FORMATS if form.is_distinct)
 
 _HEADER_LINES_MAX = 5
-"""If a time occurs only once in the sample, and after words, at most this many lines
-may precede it."""
+"""If few lines have a time, at most this many may precede the first of them."""
 
 _KINDS_TRIED_MAX = 20
 """Maximum kinds of lines that are tried as the first line of blocks."""
@@ -197,10 +196,14 @@ def _numeric_times(
         return None
     best = _most_common(stamps, ["place"])
     is_first = best["place"][0] == Place.START
-    if len(stamps) <= outer_count * (0.5 if is_first else 0.8):
+    form = FORMATS[best["form"][0]]
+    # At the start of lines, a few suffice if they look like a log's times.
+    is_log = is_first and written.is_empty() and best["row"][0] <= _HEADER_LINES_MAX
+    is_log = is_log and len(best) > 2 and is_ordered(rough_seconds(form, best))
+    if not is_log and len(stamps) <= outer_count * (0.5 if is_first else 0.8):
         return None
     # Ten digits may be an id; with a fraction, or as a date, they hardly are.
-    is_sure = best["has_fraction"].all() or FORMATS[best["form"][0]] is not UNIX_TIME
+    is_sure = best["has_fraction"].all() or form is not UNIX_TIME
     if written.is_empty():
         is_sure |= is_first or best["prefix"].str.contains(_TIME_KEY).all()
     elif _precede_and_agree(best, written):

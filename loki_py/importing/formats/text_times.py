@@ -21,6 +21,7 @@ from loki_py.importing.times.formats import FORMATS, SEARCH_CHARS
 from loki_py.importing.times.reader import TimeReader
 from loki_py.importing.times.stamps import NO_TIME, UNKNOWN_MONTH, Ints, Mask
 
+_VALUE = r'=[^\s"]+'
 _IS_DISTINCT = np.array([form.is_distinct for form in FORMATS])
 
 
@@ -133,6 +134,12 @@ class TextTimes:
         layout = self.layout
         assert layout is not None
         stamps = placed(layout.form, heads, np.arange(len(heads)))
+        if Place.START < layout.place < Place.IN_VALUE:
+            # A time in a URL may precede the line's own, so search again without it.
+            is_value = pl.col("place") == Place.IN_VALUE
+            if len(rows := stamps.filter(is_value)["row"].to_numpy()):
+                again = placed(layout.form, heads.str.replace_all(_VALUE, ""), rows)
+                stamps = pl.concat([stamps.filter(~is_value), again]).sort("row")
         is_first = ~pl.col("prefix").str.contains(CLOCK)
         return stamps.filter((pl.col("place") <= layout.place_max) & is_first)
 

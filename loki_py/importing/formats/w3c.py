@@ -66,6 +66,8 @@ def has_names_line(sample: pl.Series, file: FileContext) -> bool:
         or min(map(rank_of, names)) == NameRank.OTHER
     ):
         return False
+    if rows.is_empty():  # a flow log without traffic, unless it is a sentence
+        return sum("-" in name for name in names) > 1
     has_width = rows.str.count_matches(_VALUE[" "]) == len(names)
     return int(has_width.sum()) > 0.9 * len(rows) and bool(
         candidates_of(_columns_of(rows, names), file, rank_max=NameRank.TIMELIKE)

@@ -62,8 +62,8 @@ _HALF = (
 _OFFSET = r"(?:\+|--?)(?:0[0-9]|1[0-4]):?(?:00|30|45)|[+-][0-9]:(?:00|30|45)"
 _AREAS = "Africa|America|Asia|Atlantic|Australia|Canada|Etc|Europe|Indian|Pacific|US"
 _SURE_ZONE = (
-    rf"Z| ?(?:{_OFFSET})|[+-][01][0-9]| ?(?:UTC|GMT)(?: ?(?:{_OFFSET})|[+-][01]?[0-9])?"
-    rf"| (?:{_AREAS})/[A-Za-z0-9_/+-]+"
+    rf"Z| ?(?:{_OFFSET})|[+-][01][0-9]| (?:{_AREAS})/[A-Za-z0-9_/+-]+"
+    rf"|(?: \(| )?(?:UTC|GMT)(?: ?(?:{_OFFSET})|[+-][01]?[0-9])?"
 )
 _OTHER_NAMES = "|".join(sorted(name for name in ZONE_ABBREVIATIONS if name[-1] != "T"))
 # PostgreSQL writes hours after a space, and Db2 writes minutes, such as `+060`.

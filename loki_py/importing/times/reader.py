@@ -31,9 +31,12 @@ _YEAR_STEP_S = 330 * DAY_S
 """A step of this size between dates without a year is really a small one, between dates
 that were placed in different years."""
 
-_STEP_BACK_S = 30 * DAY_S
-"""A step back of this size between dates without a year may be one into the next
-year."""
+_STEP_BACK_S = 2 * DAY_S
+"""A step back of this size suggests that the dates have begun to mean something
+else."""
+
+_ORDERED_LINES = 100
+"""After this many lines without such a step, a file counts as ordered."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +72,8 @@ class TimeReader:
         self._lacks_year = self._has_24_hours = False
         self._last_s: int | None = None
         self._newest_s = NO_TIME
-        self._trend = 0
+        self._trend = self._ordered_count = 0
+        self._trusts_half = True if is_field else None
         self._half_day_steps: list[int] = []
 
     @property
@@ -195,15 +199,15 @@ class TimeReader:
         self, stamps: pl.DataFrame, days: Ints, numbers: Ints
     ) -> LocalTimes:
         """Combine dates and times of day, and check the steps between them."""
-        clock_s = stamps["clock_s"].to_numpy()
+        clock_s = self._clocks_s(stamps, numbers)
         seconds = days * DAY_S + clock_s
         before_s = np.append(self._last_s or seconds[0], seconds[:-1])
         steps_s = seconds - before_s
         self._last_s = int(seconds[-1])
         self._trend += int(np.sign(steps_s).sum())
         direction = 1 if self._trend >= 0 else -1
-        if self._lacks_year and self._is_main:
-            self._check_years(steps_s * direction, numbers)
+        if self._is_main:
+            self._check_steps(steps_s * direction, numbers)
         is_hour_of_12 = (clock_s >= HOUR_S) & (clock_s < 13 * HOUR_S)
         self._has_24_hours |= stamps["has_half"].any() or not is_hour_of_12.all()
         if not self._has_24_hours and not self._half_day_steps:
@@ -211,18 +215,42 @@ class TimeReader:
             self._half_day_steps = numbers[is_back][:1].tolist()
         return LocalTimes(seconds, numbers, direction)
 
-    def _check_years(self, steps_s: Ints, numbers: Ints) -> None:
-        advice = "give the year of the first line with --year"
-        if len(wraps := numbers[np.abs(steps_s) > _YEAR_STEP_S]):
+    def _clocks_s(self, stamps: pl.DataFrame, numbers: Ints) -> Ints:
+        """Return the times of day; `PM` begins the message if most times lack it."""
+        clock_s, half_s = (stamps[name].to_numpy() for name in ("clock_s", "half_s"))
+        if self._trusts_half is None:
+            self._trusts_half = int(stamps["has_half"].sum()) >= len(stamps) / 2
+        if self._trusts_half:
+            return clock_s
+        self._notes.warn_about(
+            numbers[half_s != 0],
+            "AM or PM after the time was ignored, because most times of the file have "
+            "24 hours; --time-regex and --time-format name the format",
+        )
+        as_written_s: Ints = clock_s - half_s
+        return as_written_s
+
+    def _check_steps(self, steps_s: Ints, numbers: Ints) -> None:
+        """Check the steps between times, which are positive in the file's direction."""
+        if self._lacks_year and len(wraps := numbers[np.abs(steps_s) > _YEAR_STEP_S]):
             raise self._notes.contradiction(
                 wraps[0],
-                f"its dates have no year, and do not fit "
-                f"into the year before the file was last changed; {advice}",
+                "its dates have no year, and do not fit into the year before the file "
+                "was last changed; give the year of the first line with --year",
             )
-        self._notes.warn_about(
-            numbers[steps_s < -_STEP_BACK_S],
-            f"the date goes back by months; if the file spans several years, {advice}",
-        )
+        back = np.flatnonzero(steps_s < -_STEP_BACK_S)
+        if self._lacks_year:
+            cause = "if the file spans several years, give the first with --year"
+        elif len(self.form.orders) > 1:
+            cause = "the order of day and month may have changed"
+        else:
+            cause = "the lines before it were in order, so its time may be another one"
+            # Exports are often not sorted at all.
+            back = back[:1][self._ordered_count + back[:1] >= _ORDERED_LINES]
+        self._notes.warn_about(numbers[back], f"the date goes back by days; {cause}")
+        self._ordered_count += len(steps_s)
+        if (steps_s < -_STEP_BACK_S).any():
+            self._ordered_count = 0
 
 
 def _date_text(stamps: pl.DataFrame, row: int) -> str:

@@ -6,7 +6,8 @@
     prefix, rest          the text before the timestamp, and two characters after it
     first, middle, last   the date's parts, as in `formats`; `last` is -1 without a year
     clock_s, nanos        the time of day, and its fraction of a second
-    has_half, has_fraction
+    has_half, half_s      whether AM or PM follows, and what that has added to `clock_s`
+    has_fraction
     zone, doubtful_zone   text or null
     is_valid              whether the date exists in some order, and the time of day too
 
@@ -143,7 +144,7 @@ def _of_date(months: pl.Series) -> dict[str, pl.Expr]:
     half = pl.coalesce("half", "early_half")
     has_half = half.is_not_null() & (hour <= 12)
     is_afternoon = half.str.contains(_AFTERNOON).cast(pl.Int64)
-    hour = pl.when(has_half).then(hour % 12 + 12 * is_afternoon).otherwise(hour)
+    added = pl.when(has_half).then(hour % 12 + 12 * is_afternoon - hour).otherwise(0)
     fraction = pl.coalesce(pl.col("millis").str.zfill(3), "fraction")
     is_version = (
         pl.col("minute").str.len_bytes().eq_missing(1) & pl.col("second").is_null()
@@ -158,9 +159,10 @@ def _of_date(months: pl.Series) -> dict[str, pl.Expr]:
         .cast(pl.Int64, strict=False)
         .fill_null(UNKNOWN_MONTH),
         "last": _number("last", NO_YEAR),
-        "clock_s": hour * HOUR_S + minute * 60 + second,
+        "clock_s": (hour + added) * HOUR_S + minute * 60 + second,
         "nanos": fraction.str.pad_end(9, "0").str.head(9).cast(pl.Int64).fill_null(0),
         "has_half": has_half,
+        "half_s": added * HOUR_S,
         "has_fraction": fraction.is_not_null(),
         "is_valid": (hour < 24) & (minute < 60) & (second < 61) & ~is_version,
     }
@@ -178,6 +180,7 @@ def _of_unix_time() -> dict[str, pl.Expr]:
         "clock_s": unix_ns // NS_PER_S,
         "nanos": unix_ns % NS_PER_S,
         "has_half": pl.lit(False),
+        "half_s": pl.lit(0, pl.Int64),
         "has_fraction": digits.str.len_bytes() > 10,
         "is_valid": pl.lit(True),
     }
