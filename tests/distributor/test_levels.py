@@ -102,7 +102,9 @@ EXTENDED_CASES = [
     ("\x1b[1;31merror\x1b[0m x", "error"),
     ("an ALERT was sent, a notice too", "unknown"),
     ("GET /DEBUG/x LOG_INFO INFO2", "unknown"),
-    ("x" * 200 + " SEVERE", "unknown"),
+    ("x" * 200 + " SEVERE x", "unknown"),
+    ("health check: FINE", "unknown"),
+    ('{"level": "INF', "unknown"),
 ]
 
 

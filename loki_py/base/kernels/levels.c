@@ -9,7 +9,8 @@
  *   another key identifies the number's scale. A header may precede JSON, or a stack trace
  *   follow it.
  * - If no field gives a level, the header of syslog, klog or logcat does.
- * - Near the line's start, more words count if they are in capitals, in colour or set off. */
+ * - Near the line's start, more words count if they are in capitals, in colour or set off.
+ *   A level precedes its message, so a word that ends the line does not count. */
 #include "json.h"
 
 /* Words, each preceded by a size byte and a result byte (such as its level); size 0 ends them. */
@@ -254,7 +255,7 @@ static u8 level_of_marked_word(const struct levels *levels, const u8 *first, con
         for (; behind < end && is_letter(*behind); behind++)
             is_capitals &= is_capital(*behind);
         bool is_apart = is_set_off(first, at, behind, end, is_capitals);
-        bool stands_alone = behind == end || !continues_name(*behind);
+        bool stands_alone = behind < end && !continues_name(*behind);
         if (!is_apart && !(stands_alone && (is_capitals || is_coloured)))
             continue;
         words word = find(levels->marked_texts, at, behind - at, true);
