@@ -4,17 +4,18 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TypeAlias
-
-import numpy as np
-import numpy.typing as npt
+from typing import TYPE_CHECKING, TypeAlias
 
 from loki_py.importing.options import Contradiction
+
+if TYPE_CHECKING:  # the client commands import this module, and must start quickly
+    import numpy as np
+    import numpy.typing as npt
 
 MESSAGES_MAX = 10
 """Maximum problems, and warnings, shown per source; further ones are only counted."""
 
-LineNumbers: TypeAlias = Sequence[int] | npt.NDArray[np.int64]
+LineNumbers: TypeAlias = "Sequence[int] | npt.NDArray[np.int64]"
 
 
 class Skip(StrEnum):
