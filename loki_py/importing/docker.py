@@ -6,6 +6,8 @@ from pathlib import Path, PurePath
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import decoder_of
+
 SETTINGS_BYTES_MAX = 4 << 20
 
 _SETTINGS = "config.v2.json"
@@ -24,7 +26,7 @@ def container_name_of(log: Path) -> str:
         if _LOG.fullmatch(real.name) and settings.is_file():
             with settings.open("rb") as file:
                 data = file.read(SETTINGS_BYTES_MAX)
-            return msgspec.json.decode(data, type=_Settings).name.removeprefix("/")
+            return decoder_of(_Settings).decode(data).name.removeprefix("/")
     return ""
 
 
