@@ -110,7 +110,7 @@ def _problem_of(world: World) -> str:
     members = world.members()
     for node in members:
         if not node.is_ready:
-            return f"{node} is not ready"
+            return f"{node} is not ready (reserved: {node.is_reserved}; {node.server})"
     if not world.setup.is_cluster:
         return ""
     ingesters = {(node.name, "ACTIVE") for node in world.members("ingester")}

@@ -107,7 +107,7 @@ class Server:
         self.changed = Signal()
         self.has_stopped_cleanly = False
         self._config, self._around = config, around
-        self._wired = None
+        self._wired = self._start_error = None
         # The running requests; a tail's value is the event that closes its websocket.
         self._requests: dict[asyncio.Task, asyncio.Event | None] = {}
         self._stopping = asyncio.Event()
@@ -151,6 +151,19 @@ class Server:
         wired = self._wired
         return (
             self.is_listening and bool(wired) and not wired.lifecycle.reason_not_ready()
+        )
+
+    def __str__(self) -> str:
+        """Describe the state of the process, for the report of a failure."""
+        if self._wired is None:
+            return f"not wired; error at start: {self._start_error!r}"
+        lifecycle = self._wired.lifecycle
+        states = ", ".join(
+            f"{n} {state.value}" for n, state in lifecycle.states.items()
+        )
+        return (
+            f"alive: {self.process.is_alive}; error at start: {self._start_error!r}; "
+            f"/ready: {lifecycle.reason_not_ready()!r}; services: {states}"
         )
 
     def request(
@@ -219,11 +232,16 @@ class Server:
     # The life cycle.
 
     async def _run(self) -> None:
-        wired = self._wired = wire(self._config, LogLevel(), self)
+        try:
+            wired = self._wired = wire(self._config, LogLevel(), self)
+        except (LokiError, OSError) as error:  # a real process would exit too
+            self._start_error = error
+            self._exit()
         starting = asyncio.create_task(wired.lifecycle.start())
         stopping = asyncio.create_task(self._stopping.wait())
         await asyncio.wait({starting, stopping}, return_when=asyncio.FIRST_COMPLETED)
-        has_started = starting.done() and not starting.exception()
+        self._start_error = starting.exception() if starting.done() else None
+        has_started = starting.done() and not self._start_error
         if has_started:
             await stopping
         self._stopping.set()
