@@ -13,7 +13,7 @@ from loki_py.importing.options import Unreadable
 CAUSES = {
     "the order of day and month|order of day": r"%d/%m/%Y|%m/%d/%Y|%y/%m/%d",
     "name of the month|no date that can be read|no time was found|cannot be": "MON",
-    "the hour repeats": r"^(?!.*(%z|%Z|EPOCH)).*(Berlin|Los_Angeles)",
+    "the hour repeats": r"^(?!.*(%z|%Z|EPOCH)).*(Berlin|Los_Angeles|Adelaide)",
     "may not be that of the entries": "EPOCH",
 }
 """Maps each message that is acceptable to the logs in which it is."""
@@ -45,7 +45,12 @@ def outcome_of(seed):
 
 @pytest.mark.parametrize(
     "seeds",
-    [range(60), pytest.param(range(60, 3_000), marks=pytest.mark.nightly)],
+    [
+        range(60),
+        pytest.param(
+            range(60, 3_000), marks=[pytest.mark.nightly, pytest.mark.timeout(1_800)]
+        ),
+    ],
     ids=str,
 )
 def test_events_have_their_time_text_and_level_or_a_message_names_the_cause(seeds):
