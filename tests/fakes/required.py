@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 TOOLS = Path(__file__).parents[2] / ".venv" / "tools" / "bin"
-"""Where `scripts/programs` installs programs from conda-forge."""
+"""Where `scripts/programs` installs programs from conda-forge and npm."""
 
 DEBIAN = {
     "cc": "gcc",
@@ -21,6 +21,7 @@ DEBIAN = {
     "openssl": "openssl",
     "prometheus": "prometheus",
     "prometheus-alertmanager": "prometheus-alertmanager",
+    "redis-server": "redis-server",
     "syslog-ng": "syslog-ng-core syslog-ng-mod-http",
 }
 CONDA_FORGE = {
@@ -31,12 +32,15 @@ CONDA_FORGE = {
     "nginx": "nginx",
     "trino-server": "trino-server",
 }
+NPM = {"azurite-blob": "azurite"}
 _MISSING = " is not installed"
 
 
 def require(name: str) -> str:
     """Return the path of a program. Call it in the thread of the test or fixture."""
-    assert name in DEBIAN | CONDA_FORGE, f"add {name} here and to scripts/programs"
+    assert name in DEBIAN | CONDA_FORGE | NPM, (
+        f"add {name} here and to scripts/programs"
+    )
     folders = [*os.get_exec_path(), "/usr/sbin", str(TOOLS)]
     path = shutil.which(name, path=os.pathsep.join(folders))
     if path is not None:
@@ -67,4 +71,6 @@ def _commands(names: list[str]) -> list[str]:
         commands.append(
             f"with micromamba on PATH, scripts/test installs {' '.join(packages)}"
         )
+    if packages := [NPM[name] for name in names if name in NPM]:
+        commands.append(f"with npm on PATH, scripts/test installs {' '.join(packages)}")
     return commands
