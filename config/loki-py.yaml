@@ -115,6 +115,32 @@ common:
         min_period: 100ms
         max_period: 3s
         max_retries: 5
+    # Or one of these; see docs/storage.md.
+    azure:
+      container_name: ""
+      environment: AzureGlobal
+      account_name: ""
+      account_key: ""
+      connection_string: ""
+      endpoint_suffix: ""
+      active_directory_endpoint: ""
+      use_managed_identity: false
+      user_assigned_id: ""
+      use_federated_token: false
+      use_service_principal: false
+      client_id: ""
+      client_secret: ""
+      tenant_id: ""
+      request_timeout: 30s
+      max_retries: 5
+      min_retry_delay: 100ms
+      max_retry_delay: 3s
+    gcs:
+      bucket_name: ""
+      service_account: ""
+      endpoint: ""
+      request_timeout: 30s
+      max_retries: 5
 
 distributor:
   max_recv_msg_size: 100MB          # a push body as received
@@ -255,6 +281,29 @@ feeder:
     session_token: ""
     s3forcepathstyle: false
     insecure: false
+  azure:                            # if nothing is set here, common.storage.azure
+    environment: AzureGlobal
+    account_name: ""
+    account_key: ""
+    connection_string: ""
+    endpoint_suffix: ""
+    active_directory_endpoint: ""
+    use_managed_identity: false
+    user_assigned_id: ""
+    use_federated_token: false
+    use_service_principal: false
+    client_id: ""
+    client_secret: ""
+    tenant_id: ""
+    request_timeout: 30s
+    max_retries: 5
+    min_retry_delay: 100ms
+    max_retry_delay: 3s
+  gcs:                              # if nothing is set here, common.storage.gcs
+    service_account: ""
+    endpoint: ""
+    request_timeout: 30s
+    max_retries: 5
   sqs:
     queue_url: ""
     visibility_timeout: 1m
@@ -263,7 +312,7 @@ feeder:
 ui:
   enabled: true
 
-# Caches for objects read from S3. Local files are not cached.
+# Caches for objects read from a bucket. Local files are not cached.
 chunk_store_config:
   chunk_cache_config:
     memcached_client:
@@ -274,6 +323,18 @@ chunk_store_config:
       max_idle_conns: 16
       update_interval: 1m           # names are looked up again after this
       max_item_size: 1MB            # larger values are not stored
+    redis:                          # Redis or Valkey, instead of memcached
+      endpoint: ""
+      master_name: ""
+      timeout: 500ms
+      expiration: 1h
+      db: 0
+      pool_size: 16
+      username: ""
+      password: ""
+      tls_enabled: false
+      tls_insecure_skip_verify: false
+      route_randomly: false
     embedded_cache:
       enabled: false                # in the memory of this process, before memcached
       max_size_mb: 100

@@ -24,8 +24,22 @@ GRAFANA = DOCS / "grafana"
 LIMITS = "limits_config."
 SUFFIXES = {"counter": "_total", "info": "_info"}
 
-# Together, these two configurations register every metric.
+# Together, these configurations register every metric.
 SINGLE_PROCESS = ()
+AZURE = (
+    (
+        "common.storage.azure.connection_string="
+        "AccountName=a;AccountKey=aw==;BlobEndpoint=http://127.0.0.1:1/a"
+    ),
+)
+GCS = (
+    "common.storage.gcs.bucket_name=b",
+    "common.storage.gcs.endpoint=http://127.0.0.1:1",
+    (
+        """common.storage.gcs.service_account='{"disable_oauth": true, """
+        """"client_email": "", "private_key": "", "private_key_id": ""}'"""
+    ),
+)
 CLUSTERED = (
     "common.ring.kvstore.store=etcd",
     "common.ring.kvstore.etcd.endpoints=[127.0.0.1:1]",
@@ -69,7 +83,7 @@ def metrics(tmp_path_factory):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(wiring, "new_registry", recording_new_registry)
-        for assignments in (SINGLE_PROCESS, CLUSTERED):
+        for assignments in (SINGLE_PROCESS, CLUSTERED, AZURE, GCS):
             wiring.wire(config_of(folder, *assignments), LogLevel())
     return {
         each._name + SUFFIXES.get(each._type, ""): (

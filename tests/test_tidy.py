@@ -67,7 +67,8 @@ MAY_DO_IO = {
     "importing.checkpoints", "importing.content", "importing.docker", "importing.files",
     "importing.archives", "importing.pipeline", "importing.pipes",
     "importing.loki_bucket", "importing.loki_catalog", "importing.loki_days",
-    "importing.sources",
+    "importing.remote", "importing.sources",
+    "importing.feeder.cloud_buckets", "importing.feeder.s3_buckets",
     "importing.feeder.buckets", "importing.feeder.ledger", "importing.feeder.listing",
     "importing.feeder.reader", "importing.feeder.service", "importing.feeder.sqs",
     "importing.feeder.status",
@@ -87,9 +88,9 @@ PURE_EXCEPTIONS = {
     "base.runtime.generations",
 }  # fmt: skip
 IO_MODULES = {
-    "aetcd", "asyncio", "boto3", "concurrent", "grpc", "httpx", "mmap", "os", "pathlib",
-    "pymemcache", "random", "secrets", "shutil", "socket", "subprocess", "tempfile",
-    "threading", "time",
+    "aetcd", "asyncio", "boto3", "concurrent", "grpc", "httpx", "mmap", "obstore",
+    "os", "pathlib", "pymemcache", "random", "redis", "secrets", "shutil", "socket",
+    "subprocess", "tempfile", "threading", "time",
 }  # fmt: skip
 IO_CALLS = {"open", "now", "utcnow", "today", "read_table", "memory_map"}
 ALLOWED_IMPORTS = {

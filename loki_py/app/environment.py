@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.app.machine import memory_bytes
 from loki_py.base.runtime.clock import Clock, SystemClock
+from loki_py.base.system.extras import require_extra
 from loki_py.compaction.process import JobRunner, MergeProcess
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
@@ -39,7 +40,8 @@ class Environment(Protocol):
         self, places: Sequence[StorageConfig], registry: CollectorRegistry
     ) -> Sequence[Bucket]: ...
 
-    def memcached_of(self, config: Config, metrics: CacheMetrics) -> SharedCache: ...
+    def shared_cache_of(self, config: Config, metrics: CacheMetrics) -> SharedCache:
+        """Return memcached, or else Redis. Raises: ConfigInvalid."""
 
     def kv_of(self, config: Config) -> KvStore: ...
 
@@ -67,11 +69,19 @@ class SystemEnvironment:
     ) -> Sequence[Bucket]:
         return list(buckets_of(places, registry))
 
-    def memcached_of(self, config: Config, metrics: CacheMetrics) -> SharedCache:
-        from loki_py.storage.cache_memcached import MemcachedCache
+    def shared_cache_of(self, config: Config, metrics: CacheMetrics) -> SharedCache:
+        from loki_py.storage.cache_memcached import memcached_backend
+        from loki_py.storage.cache_remote import RemoteCache
 
-        own, prefix = config.chunk_store.cache.memcached, config.common.storage.prefix
-        return MemcachedCache(own, self.clock, metrics, namespace=prefix)
+        caches, prefix = config.chunk_store.cache, config.common.storage.prefix
+        if caches.memcached.is_enabled:
+            backend = memcached_backend(caches.memcached, metrics)
+        else:
+            require_extra("redis", "redis", needed_by="chunk_cache_config.redis")
+            from loki_py.storage.cache_redis import redis_backend
+
+            backend = redis_backend(caches.redis, metrics)
+        return RemoteCache(backend, self.clock, metrics, namespace=prefix)
 
     def kv_of(self, config: Config) -> KvStore:
         from loki_py.ring.kv.etcd import EtcdKv

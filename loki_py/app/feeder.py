@@ -1,6 +1,6 @@
 """Construct the feeder of a process."""
 
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from loki_py.app.base import Base, Component
@@ -8,10 +8,14 @@ from loki_py.app.deletion import Deletion
 from loki_py.app.distributor import backfill_of
 from loki_py.app.ingester import Ingesters
 from loki_py.base.runtime.lifecycle import Service
+from loki_py.config.schema import Config
+from loki_py.config.sections import Section
+from loki_py.config.storage_schema import AzureAccount, GcsAccount
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.metrics import DistributorMetrics
 
 if TYPE_CHECKING:
+    from loki_py.importing.feeder.buckets import SourceBuckets
     from loki_py.importing.feeder.status import FeederParts
 
 
@@ -32,7 +36,6 @@ def feeder_component(
     from loki_py.importing.feeder.service import Feeder, FeederMetrics
     from loki_py.importing.feeder.sqs import SqsConsumer
     from loki_py.importing.feeder.status import FeederParts
-    from loki_py.storage.s3 import new_client
     # ruff: enable[PLC0415]
 
     config, own, cluster = base.config, base.config.feeder, ingesters.cluster
@@ -44,7 +47,7 @@ def feeder_component(
         Router(own.sources, config.common.storage, config.no_auth_tenant),
         Ledger(base.store.store),
         FeederMetrics(base.registry),
-        new_client=partial(new_client, s3),
+        new_clients=partial(_source_clients, config),
         push=backfill.push,
         concurrency=own.concurrency,
     )
@@ -59,3 +62,30 @@ def feeder_component(
     if own.sqs.queue_url:
         services["feeder-sqs"] = queue = SqsConsumer(feeder, own.sqs, s3)
     return Component(FeederParts(feeder, lister, queue), services)
+
+
+def _source_clients(config: Config) -> "dict[str, SourceBuckets]":
+    """Return the client for each source bucket. Raises: ConfigInvalid, Unavailable."""
+    # ruff: disable[PLC0415]
+    from loki_py.importing.feeder.cloud_buckets import CloudBucket
+    from loki_py.importing.feeder.s3_buckets import S3Buckets
+    from loki_py.storage.cloud_client import CloudClient
+    from loki_py.storage.s3 import new_client
+    # ruff: enable[PLC0415]
+
+    def is_default(section: Section) -> bool:
+        return dict(section) == dict(type(section)())
+
+    own, store = config.feeder, config.common.storage
+    accounts: dict[str, AzureAccount | GcsAccount] = {
+        "az": store.azure if is_default(own.azure) else own.azure,
+        "gs": store.gcs if is_default(own.gcs) else own.gcs,
+    }
+    s3 = cache(lambda: S3Buckets(new_client(own.s3.instead_of(store.s3))))
+    clients: dict[str, SourceBuckets] = {}
+    for bucket in {each.bucket for each in own.sources}:
+        scheme, _, name = bucket.rpartition("://")
+        clients[bucket] = (
+            CloudBucket(CloudClient(accounts[scheme], name)) if scheme else s3()
+        )
+    return clients

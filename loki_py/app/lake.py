@@ -5,8 +5,8 @@ from functools import partial
 from prometheus_client import Counter
 
 from loki_py.app.base import Base
+from loki_py.base.system.extras import require_extra
 from loki_py.compaction.process import JobRunner
-from loki_py.lake.extra import require_extra
 from loki_py.lake.publishing import Publisher
 from loki_py.lake.sink import Sink
 
@@ -19,9 +19,9 @@ def tables_of(
     Raises: ConfigInvalid if an optional library is missing.
     """
     config = base.config
-    require_extra("pyiceberg", needed_by="lake.enabled")
+    require_extra("lake", "pyiceberg", needed_by="lake.enabled")
     if config.lake.clickhouse:
-        require_extra("clickhouse_connect", needed_by="lake.clickhouse")
+        require_extra("lake", "clickhouse_connect", needed_by="lake.clickhouse")
     new_runner = partial(base.environment.job_runner_of, config, base.instance_id)
     sinks = [
         Sink(dsn.get_secret_value(), new_runner(), failures)

@@ -34,7 +34,8 @@ def check_cluster(config: Config) -> None:
     if not storage.remote and not storage.filesystem.chunks_directory:
         raise ConfigInvalid(
             "a cluster needs an object store that all its processes share: set "
-            "common.storage.s3, or common.storage.filesystem.chunks_directory to a "
+            "common.storage.s3, .azure or .gcs, or "
+            "common.storage.filesystem.chunks_directory to a "
             "directory that all of them have"
         )
     if not config.server.grpc_listen_port:

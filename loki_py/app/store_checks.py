@@ -110,7 +110,8 @@ def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredSto
     if is_local and not Path(config.chunks_directory).is_dir():
         raise ConfigInvalid(
             f"there is no store in {config.chunks_directory}; name the server's "
-            "directory with --data-dir, or its configuration with --config"
+            "directory with --data-dir, its bucket with --bucket, or its configuration "
+            "with --config"
         )
     # Do not open a local store: opening cleans it up, and it may be a read-only backup.
     return _store_of(config, opened=not is_local)

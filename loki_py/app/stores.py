@@ -1,6 +1,7 @@
 """Construct the object store and its caches, as the settings say."""
 
 import asyncio
+import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -14,9 +15,15 @@ from loki_py.app.former_store import choose_store, mark_if_new
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
-from loki_py.errors import Unavailable
+from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.storage.abc import Bucket, ObjectStore
-from loki_py.storage.cache import Cache, CacheMetrics, EmbeddedCache, TieredCache
+from loki_py.storage.cache import (
+    Cache,
+    CacheMetrics,
+    EmbeddedCache,
+    SharedCache,
+    TieredCache,
+)
 from loki_py.storage.caching import CachingStore
 from loki_py.storage.deferred import DeferredStore
 from loki_py.storage.filesystem import FilesystemStore
@@ -35,7 +42,7 @@ class WiredStore:
         location: returns the base URL of object keys, for other programs; may block.
         closing: the functions to call on shutdown, in this order.
         buckets: the remote stores behind `store`.
-        shared: the memcached cache shared with other processes; None if not configured.
+        shared: memcached or Redis; None if neither is configured.
     """
 
     store: ObjectStore
@@ -70,19 +77,36 @@ def store_of(
     """Return the store of `common.storage`, not opened yet."""
     storage, caches = config.common.storage, config.chunk_store.cache
     wired = _uncached(config, environment, registry)
-    if not (caches.memcached.is_enabled or caches.embedded.enabled):
+    is_shared = caches.memcached.is_enabled or bool(caches.redis.addresses)
+    if not (is_shared or caches.embedded.enabled):
         return wired
     if storage.remote is None:
         log.warning("objects are files, the cache is not used")
         return wired
     metrics = CacheMetrics(registry)
     near = EmbeddedCache(caches.embedded.mib_max << 20)
-    if not caches.memcached.is_enabled:
+    far = _shared_cache_of(config, environment, metrics) if is_shared else None
+    if far is None:
+        if not caches.embedded.enabled:
+            return wired
         return replace(wired, reads=CachingStore(wired.store, near, metrics))
-    far = environment.memcached_of(config, metrics)
     chosen = TieredCache(near, far) if caches.embedded.enabled else far
     reads = CachingStore(wired.store, chosen, metrics)
     return replace(wired, reads=reads, closing=(far.close, *wired.closing), shared=far)
+
+
+def _shared_cache_of(
+    config: Config, environment: Environment, metrics: CacheMetrics
+) -> SharedCache | None:
+    """Return memcached or Redis. A cache never prevents a start."""
+    caches = config.chunk_store.cache
+    if caches.memcached.is_enabled and caches.redis.addresses:
+        log.warning("memcached is configured, so Redis is not used")
+    try:
+        return environment.shared_cache_of(config, metrics)
+    except ConfigInvalid as error:
+        log.error("the cache is not used", error=str(error))  # noqa: TRY400  # no bug
+        return None
 
 
 def _uncached(
@@ -135,5 +159,5 @@ def _uncached(
 
 def _url_of(config: Config, place: StorageConfig) -> str:
     if place.remote:
-        return config.place_of(place)
+        return f"{place.remote.engine_url(os.environ)}/{place.prefix}"
     return f"file://{Path(config.directory_of(place)).resolve()}/"

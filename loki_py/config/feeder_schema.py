@@ -10,7 +10,7 @@ import re2
 from pydantic import AfterValidator, Field, SecretStr, model_validator
 
 from loki_py.config.sections import DurationNs, NonNegativeInt, Secret, Section
-from loki_py.config.storage_schema import S3Config
+from loki_py.config.storage_schema import AzureAccount, GcsAccount, S3Config
 from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.errors import TenantInvalid
 from loki_py.model.tenants import check_tenant
@@ -56,11 +56,12 @@ class FeederSource(Section):
     `format` and the fields after it are the options of the command `import files`.
 
     Attributes:
+        bucket: `az://container`, `gs://bucket`, or the name of an S3 bucket.
         key_pattern: a regex that must match the whole object key after `prefix`. Its
             named groups capture the tenant and labels. If empty, any key matches.
     """
 
-    bucket: str = Field(pattern=r"^[a-zA-Z0-9._-]+$")
+    bucket: str = Field(pattern=r"^((az|gs)://)?[a-zA-Z0-9._-]+$")
     prefix: str = ""
     key_pattern: Regex = ""
     tenant: str = ""
@@ -147,12 +148,15 @@ class FeederConfig(Section):
     Attributes:
         list_interval_ns: the time between two listings of a source; 0 disables listing.
         concurrency: how many objects are read at the same time.
+        azure, gcs: if all their keys have the defaults, those of the store are used.
     """
 
     sources: tuple[FeederSource, ...] = ()
     list_interval_ns: DurationNs = Field(10 * MINUTE_NS, alias="list_interval")
     concurrency: int = Field(2, ge=1, le=64)
     s3: FeederS3Config = FeederS3Config.model_construct()
+    azure: AzureAccount = AzureAccount.model_construct()
+    gcs: GcsAccount = GcsAccount.model_construct()
     sqs: FeederSqsConfig = FeederSqsConfig.model_construct()
 
     @model_validator(mode="after")

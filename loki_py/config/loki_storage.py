@@ -19,17 +19,23 @@ _THANOS = "storage_config.use_thanos_objstore"
 
 _S3 = "common.storage.s3"
 _BUCKET = f"{_S3}.bucketnames"
+_ANY_BUCKET = "common.storage.s3, .azure or .gcs"
 _CHUNKS = "common.storage.filesystem.chunks_directory"
 _PREFIX = "common.storage.prefix"
 _THANOS_SECTIONS = ("common.storage.object_store", "storage_config.object_store")
 _S3_KINDS = ("aws", "s3")
+_CLOUDS = {
+    "azure": ("container_name", "account_name", "connection_string"),
+    "gcs": ("bucket_name",),
+}
+"""Our other remote stores, each with the keys that show that it is configured."""
+
+_DEFAULT_CONTAINER = "loki"
 _UNSUPPORTED = {
     "alibaba": ("bucket",),
     "alibabacloud": ("bucket",),
-    "azure": ("account_name", "connection_string", "container_name"),
     "bos": ("bucket", "bucket_name"),
     "cos": ("bucketnames",),
-    "gcs": ("bucket_name",),
     "swift": ("container_name",),
 }
 """Loki's other object stores, each with the keys that show that it is configured."""
@@ -65,6 +71,11 @@ MOVED = {
         for name, ours in _THANOS_S3.items()
     },
     **{
+        f"{section}.{kind}": f"common.storage.{kind}"
+        for section in ("storage_config", *_THANOS_SECTIONS)
+        for kind in _CLOUDS
+    },
+    **{
         f"{section}.object_store.filesystem.dir": (
             "common.storage.filesystem.chunks_directory"
         )
@@ -93,7 +104,8 @@ def move(values: Values, note: Note) -> None:
     else:
         _choose_path_style(values)
     if thanos is True:
-        del names["storage_config.aws"]
+        for kind in ("aws", *_CLOUDS):
+            del names[f"storage_config.{kind}"]
     rename(values, names, note)
     store = _store_of(values)
     if store and find(values, _BUCKET) and find(values, _CHUNKS):
@@ -110,6 +122,7 @@ def choose(values: Values, note: Note) -> dict[str, Any] | None:
     Raises: ValueError if the chosen store is not supported.
     """
     _adapt_s3(values, note)
+    _choose_cloud(values, note)
     former = deepcopy(find(values, "common.storage")) or {}
     has_own = find(values, _BUCKET) or find(values, _CHUNKS)
     is_named = _use_named_store(values, note)
@@ -117,8 +130,44 @@ def choose(values: Values, note: Note) -> dict[str, Any] | None:
         _check_chosen(values, note)
     _check_not_on_disk(values, is_chosen=is_named or bool(_store_of(values)))
     has_prefix = _use_prefix(values, note)
-    is_moved = has_own if is_named else has_prefix
+    is_moved = has_own if is_named else has_prefix and not _clouds_in(values)
     return former if is_moved and isinstance(former, dict) else None
+
+
+def _clouds_in(values: Values) -> list[str]:
+    return [
+        kind
+        for kind, names in _CLOUDS.items()
+        if any(find(values, f"common.storage.{kind}.{name}") for name in names)
+    ]
+
+
+def _choose_cloud(values: Values, note: Note) -> None:
+    """Remove the stores that are configured but not chosen.
+
+    An S3 bucket always wins, because earlier versions stored their objects there.
+    """
+    store, has_s3 = _store_of(values), find(values, _BUCKET)
+    configured = _clouds_in(values)
+    for kind in _CLOUDS:
+        section = f"common.storage.{kind}"
+        is_unused = has_s3 or store not in (None, kind)
+        if is_unused:
+            take(values, section)
+        if kind not in configured:
+            continue
+        if is_unused:
+            why = f"{_BUCKET} is set" if has_s3 else "schema_config chooses another"
+            note(section, f"it has no effect: {why}")
+            continue
+        if store:
+            take(values, _CHUNKS)
+        if kind == "azure" and not find(values, f"{section}.container_name"):
+            put(values, f"{section}.container_name", _DEFAULT_CONTAINER)
+
+
+def _has_bucket(values: Values) -> bool:
+    return bool(find(values, _BUCKET) or _clouds_in(values))
 
 
 def _use_named_store(values: Values, note: Note) -> bool:
@@ -126,13 +175,14 @@ def _use_named_store(values: Values, note: Note) -> bool:
     name = _store_of(values)
     for section, kind, settings in _named(values, name):
         key = f"{section}.named_stores.{kind}.{name}"
-        if kind not in {*_S3_KINDS, "filesystem"}:
+        if kind not in {*_S3_KINDS, *_CLOUDS, "filesystem"}:
             raise ValueError(_unsupported_message(key, kind))
         alone: Values = {}
         assign(alone, f"{section}.{kind}", settings)
         move(alone, lambda *_: None)
         _adapt_s3(alone, note)
-        if not (find(alone, _BUCKET) or find(alone, _CHUNKS)):
+        _choose_cloud(alone, note)
+        if not (_has_bucket(alone) or find(alone, _CHUNKS)):
             raise ValueError(f"{key} names neither a bucket nor a directory")
         take(values, _S3)
         take(values, _CHUNKS)
@@ -164,14 +214,14 @@ def _named(values: Values, name: object) -> Iterator[tuple[str, str, Any]]:
 def _check_chosen(values: Values, note: Note) -> None:
     """Refuse a `schema_config` that chooses a remote store unless a bucket is set."""
     store = _store_of(values)
-    if store is None:
+    if store is None or store in _clouds_in(values):
         return
     if not find(values, _BUCKET):
         if store != "filesystem":
             raise ValueError(
-                f"schema_config: object_store is {shown(store)}, but only S3 and "
-                f"directories are supported and no bucket is set: set {_BUCKET}, or "
-                "object_store: filesystem to store logs on the local disk"
+                f"schema_config: object_store is {shown(store)}, but no such bucket "
+                f"is set: set {_ANY_BUCKET}, or object_store: filesystem to store logs "
+                "on the local disk"
             )
     elif store not in _S3_KINDS:
         note(
@@ -186,14 +236,15 @@ def _check_not_on_disk(values: Values, *, is_chosen: bool) -> None:
     Args:
         is_chosen: whether `schema_config` says which configured store has the logs.
     """
-    if find(values, _BUCKET):
+    if _has_bucket(values):
         return
     for key in _SIDE_STORES:
         kind = find(values, key)
-        if kind in (*_S3_KINDS, *_UNSUPPORTED):
+        if kind in (*_S3_KINDS, *_CLOUDS, *_UNSUPPORTED):
             raise ValueError(
                 f"{key} is {shown(kind)}, but rules and delete requests are stored "
-                f"with the logs, on the local disk: set {_BUCKET}, or remove the key"
+                f"with the logs, on the local disk: set {_ANY_BUCKET}, or remove "
+                "the key"
             )
     if is_chosen:
         return
@@ -205,7 +256,7 @@ def _check_not_on_disk(values: Values, *, is_chosen: bool) -> None:
 
 def _unsupported_message(key: str, kind: str) -> str:
     return (
-        f"{key}: {kind} is not supported; set {_BUCKET}, or remove the section to "
+        f"{key}: {kind} is not supported; set {_ANY_BUCKET}, or remove the section to "
         "store logs on the local disk"
     )
 

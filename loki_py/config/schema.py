@@ -18,6 +18,7 @@ from pydantic import (
     model_validator,
 )
 
+from loki_py.config.cache_schema import ChunkStoreConfig
 from loki_py.config.feeder_schema import FeederConfig
 from loki_py.config.grpc_schema import IngesterClientConfig, ServerTlsConfig
 from loki_py.config.lake_schema import LakeConfig
@@ -36,7 +37,7 @@ from loki_py.config.sections import (
     SizeBytes,
 )
 from loki_py.config.security_schema import SecurityConfig
-from loki_py.config.storage_schema import ChunkStoreConfig, StorageConfig
+from loki_py.config.storage_schema import StorageConfig
 from loki_py.config.units import DAY_NS, HOUR_NS, MIB, MINUTE_NS, NS_PER_S
 
 _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://[^/\s]+")
@@ -396,7 +397,7 @@ class Config(Section):
         """Return the URL of a store's bucket and prefix, or else its directory."""
         if (remote := storage.remote) is None:
             return self.directory_of(storage)
-        return f"{remote.scheme}://{remote.bucket}/{storage.prefix}"
+        return f"{remote.address}/{storage.prefix}"
 
     @property
     def ruler_wal_directory(self) -> str:

@@ -1,20 +1,26 @@
-"""`common.storage` and `chunk_store_config`: the object store and its caches."""
+"""`common.storage`: the object store."""
 
 import json
 import re
+from collections.abc import Mapping
 from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import AfterValidator, Field, SecretStr, model_validator
 
+from loki_py.config.azure import (
+    CLOUDS,
+    AzureCloud,
+    AzureConnection,
+    parse_connection_string,
+)
 from loki_py.config.sections import (
     Count,
     DurationNs,
     PositiveNs,
     Secret,
     Section,
-    SizeBytes,
 )
-from loki_py.config.units import MIB, NS_PER_S
+from loki_py.config.units import NS_PER_S
 
 MS_NS = 1_000_000
 PREFIX_BYTES_MAX = 255
@@ -38,6 +44,15 @@ class BucketConfig(Section):
     scheme: ClassVar[str]
     bucket: str = ""
 
+    @property
+    def address(self) -> str:
+        """The bucket as users name it."""
+        return f"{self.scheme}://{self.bucket}"
+
+    def engine_url(self, _environment: Mapping[str, str], /) -> str:
+        """Return the bucket's URL in the form that query engines understand."""
+        return self.address
+
 
 class S3HttpConfig(Section):
     """`common.storage.s3.http_config`: connections to S3.
@@ -56,8 +71,8 @@ class S3HttpConfig(Section):
     ca_file: str = ""
 
 
-class S3BackoffConfig(Section):
-    """`common.storage.s3.backoff_config`: retries of requests."""
+class BackoffConfig(Section):
+    """Retries of requests to a bucket, as in `common.storage.s3.backoff_config`."""
 
     min_ns: DurationNs = Field(100 * MS_NS, alias="min_period")
     max_ns: DurationNs = Field(3 * NS_PER_S, alias="max_period")
@@ -111,8 +126,8 @@ class S3Config(BucketConfig):
     storage_class: str = ""
     sse: S3SseConfig = S3SseConfig.model_construct()
     http: S3HttpConfig = Field(S3HttpConfig.model_construct(), alias="http_config")
-    backoff: S3BackoffConfig = Field(
-        S3BackoffConfig.model_construct(), alias="backoff_config"
+    backoff: BackoffConfig = Field(
+        BackoffConfig.model_construct(), alias="backoff_config"
     )
 
     @model_validator(mode="after")
@@ -124,6 +139,130 @@ class S3Config(BucketConfig):
         if bool(self.access_key_id) != bool(self.secret_access_key.get_secret_value()):
             raise ValueError("access_key_id and secret_access_key must be set together")
         return self
+
+
+class AzureAccount(Section):
+    """How to reach and sign in to a storage account of Azure.
+
+    Attributes:
+        connection_string: has the account, the endpoint, and a key or a signature.
+        endpoint_suffix: follows the account's name in the host name.
+        user_assigned_id: the client id of a managed identity.
+        silence_ns_max: the longest time without data; then the request is retried.
+    """
+
+    environment: AzureCloud = "AzureGlobal"
+    account_name: str = ""
+    account_key: Secret = SecretStr("")
+    connection_string: Secret = SecretStr("")
+    endpoint_suffix: str = ""
+    active_directory_endpoint: str = ""
+    use_managed_identity: bool = False
+    user_assigned_id: str = ""
+    use_federated_token: bool = False
+    use_service_principal: bool = False
+    client_id: str = ""
+    client_secret: Secret = SecretStr("")
+    tenant_id: str = ""
+    silence_ns_max: PositiveNs = Field(30 * NS_PER_S, alias="request_timeout")
+    retries_max: int = Field(5, alias="max_retries", ge=0)
+    pause_ns_min: DurationNs = Field(100 * MS_NS, alias="min_retry_delay")
+    pause_ns_max: DurationNs = Field(3 * NS_PER_S, alias="max_retry_delay")
+
+    @property
+    def backoff(self) -> BackoffConfig:
+        return BackoffConfig.model_construct(
+            min_ns=self.pause_ns_min,
+            max_ns=self.pause_ns_max,
+            retries_max=self.retries_max,
+        )
+
+    def connection(self, environment: Mapping[str, str]) -> AzureConnection:
+        """Return the account that these keys name, or else the environment variables.
+
+        Raises: ValueError.
+        """
+        text, name = self.connection_string.get_secret_value(), self.account_name
+        if not (text or name):
+            text = environment.get("AZURE_STORAGE_CONNECTION_STRING", "")
+        if text:
+            return parse_connection_string(text)
+        name = name or environment.get("AZURE_STORAGE_ACCOUNT_NAME", "")
+        if not (name := name or environment.get("AZURE_STORAGE_ACCOUNT", "")):
+            raise ValueError(
+                "no storage account: set account_name or connection_string, or the "
+                "variable AZURE_STORAGE_ACCOUNT or AZURE_STORAGE_CONNECTION_STRING"
+            )
+        suffix = self.endpoint_suffix or CLOUDS[self.environment].blob_suffix
+        key = self.account_key.get_secret_value()
+        endpoint = f"https://{name}.{suffix}"
+        if not self.endpoint_suffix:
+            endpoint = environment.get("AZURE_STORAGE_ENDPOINT") or endpoint
+        return AzureConnection(name, endpoint, key)
+
+    @model_validator(mode="after")
+    def _check_account(self) -> Self:
+        if text := self.connection_string.get_secret_value():
+            parse_connection_string(text)
+        secret = self.client_secret.get_secret_value()
+        if self.use_service_principal and not all(
+            [self.client_id, self.tenant_id, secret]
+        ):
+            raise ValueError(
+                "use_service_principal needs client_id, client_secret and tenant_id"
+            )
+        return self
+
+
+class AzureConfig(BucketConfig, AzureAccount):
+    """`common.storage.azure`: objects in a container of Azure Blob Storage."""
+
+    scheme = "az"
+    bucket: str = Field("", alias="container_name")
+
+    def engine_url(self, environment: Mapping[str, str], /) -> str:
+        """Return an `abfss://` URL, because Iceberg's libraries do not know `az://`."""
+        return self.connection(environment).abfs_url(self.bucket)
+
+
+class GcsAccount(Section):
+    """How to reach and sign in to Google Cloud Storage.
+
+    Attributes:
+        service_account: the JSON of a key or of other credentials; if empty, Google's
+            application default credentials are used.
+        endpoint: the URL of the XML API; empty means Google's.
+        silence_ns_max: the longest time without data; 0 means the default.
+    """
+
+    service_account: Secret = SecretStr("")
+    endpoint: str = ""
+    silence_ns_max: DurationNs = Field(30 * NS_PER_S, alias="request_timeout")
+    retries_max: int = Field(5, alias="max_retries", ge=0)
+
+    @property
+    def backoff(self) -> BackoffConfig:
+        return BackoffConfig.model_construct(retries_max=self.retries_max)
+
+    @model_validator(mode="after")
+    def _check_account(self) -> Self:
+        try:
+            found = json.loads(self.service_account.get_secret_value() or "{}")
+        except ValueError:
+            found = None
+        if not isinstance(found, dict):
+            raise ValueError(  # noqa: TRY004  # user input
+                "service_account is not a JSON object; for a file, set the variable "
+                "GOOGLE_APPLICATION_CREDENTIALS instead"
+            )
+        return self
+
+
+class GcsConfig(BucketConfig, GcsAccount):
+    """`common.storage.gcs`: objects in a bucket of Google Cloud Storage."""
+
+    scheme = "gs"
+    bucket: str = Field("", alias="bucket_name")
 
 
 def _check_prefix(text: str) -> str:
@@ -154,6 +293,8 @@ class StorageConfig(Section):
     former: "StorageConfig | None" = Field(None, exclude=True)
     filesystem: FilesystemConfig = FilesystemConfig.model_construct()
     s3: S3Config = S3Config.model_construct()
+    azure: AzureConfig = AzureConfig.model_construct()
+    gcs: GcsConfig = GcsConfig.model_construct()
 
     @property
     def remote(self) -> BucketConfig | None:
@@ -176,67 +317,3 @@ class StorageConfig(Section):
         if len(keys) > 1:
             raise ValueError(f"{' and '.join(keys)} are mutually exclusive")
         return self
-
-
-class MemcachedConfig(Section):
-    """`…chunk_cache_config.memcached_client`: memcached servers; none by default.
-
-    Attributes:
-        host: a DNS name; every address that it resolves to is a server.
-        service: the port of `host`, as a number or as a name in /etc/services;
-            `memcached` always means 11211.
-        addresses: `host:port`, separated by commas; `dns+host:port` stands for
-            every address that the host resolves to.
-        call_ns_max: how long a query waits for a response.
-        connections_max: connections and threads that stay open.
-        resolve_ns: how long resolved addresses are cached.
-        value_bytes_max: larger values are not stored (memcached's own `-I`).
-    """
-
-    host: str = ""
-    service: str = "memcached"
-    addresses: str = ""
-    call_ns_max: PositiveNs = Field(100 * MS_NS, alias="timeout")
-    connections_max: Count = Field(16, alias="max_idle_conns")
-    resolve_ns: DurationNs = Field(60 * NS_PER_S, alias="update_interval")
-    value_bytes_max: SizeBytes = Field(1 * MIB, alias="max_item_size")
-
-    @property
-    def is_enabled(self) -> bool:
-        return bool(self.host or self.addresses)
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        for number, address in enumerate(self.addresses.split(",")):
-            if not address:
-                continue
-            host, _, port = address.strip().removeprefix("dns+").rpartition(":")
-            if not host or "/" in host or not port.isdecimal():
-                raise ValueError(f"addresses.{number} is not host:port")
-        return self
-
-
-class EmbeddedCacheConfig(Section):
-    """`…chunk_cache_config.embedded_cache`: a cache in the memory of this process."""
-
-    enabled: bool = False
-    mib_max: Count = Field(100, alias="max_size_mb")
-
-
-class CacheConfig(Section):
-    """`chunk_store_config.chunk_cache_config`: caches in front of S3."""
-
-    memcached: MemcachedConfig = Field(
-        MemcachedConfig.model_construct(), alias="memcached_client"
-    )
-    embedded: EmbeddedCacheConfig = Field(
-        EmbeddedCacheConfig.model_construct(), alias="embedded_cache"
-    )
-
-
-class ChunkStoreConfig(Section):
-    """`chunk_store_config`: how flushed data is read."""
-
-    cache: CacheConfig = Field(
-        CacheConfig.model_construct(), alias="chunk_cache_config"
-    )

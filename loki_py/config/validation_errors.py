@@ -12,7 +12,7 @@ from loki_py.config.redaction import WrongValue, kind_of, shown, without_credent
 # Errors in these sections never show the value, because it may be a secret.
 SECRET_SECTIONS = (
     "security", "common.storage", "common.ring", "chunk_store_config", "ruler",
-    "feeder.s3",
+    "feeder.s3", "feeder.azure", "feeder.gcs",
     # Two sections of the limits. Errors about limits name their keys without the prefix
     # `limits_config`.
     "ruler_alertmanager_config", "ruler_remote_write_config",

@@ -19,7 +19,7 @@ from typing import Protocol
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.importing.loki_index import ChunkRef
 from loki_py.importing.options import Unreadable
-from loki_py.importing.sources import S3_SCHEME, open_object, s3_client, s3_errors
+from loki_py.importing.remote import SCHEMES, bucket_of
 
 OBJECT_BYTES_MAX = 1 << 30
 
@@ -66,23 +66,17 @@ class _DirectoryObjects:
         return path.read_bytes()
 
 
-class _S3Prefix:
-    def __init__(self, address: str, endpoint: str) -> None:
-        self._bucket, _, prefix = address.removeprefix(S3_SCHEME).partition("/")
+class _RemoteObjects:
+    def __init__(self, address: str, s3_endpoint: str) -> None:
+        self._bucket, prefix = bucket_of(address, s3_endpoint=s3_endpoint)
         self._prefix = prefix and f"{prefix.rstrip('/')}/"
-        self._client = s3_client(endpoint)
 
     def sizes(self, folder: str) -> Iterator[tuple[str, int]]:
-        with s3_errors():
-            pages = self._client.get_paginator("list_objects_v2")
-            prefix = self._prefix + folder
-            for page in pages.paginate(Bucket=self._bucket, Prefix=prefix):
-                for each in page.get("Contents", ()):
-                    if not each["Key"].endswith("/"):
-                        yield each["Key"].removeprefix(self._prefix), each["Size"]
+        for each in self._bucket.objects(self._prefix + folder):
+            yield each.key.removeprefix(self._prefix), each.size_bytes
 
     def read(self, key: str) -> bytes:
-        body = open_object(self._client, self._bucket, self._prefix + key)
+        body = self._bucket.open(self._prefix + key)
         data = bytearray()
         with contextlib.closing(body):
             while part := body.read(8 << 20):
@@ -97,9 +91,9 @@ def _too_large() -> Unreadable:
 
 
 def objects_of(source: str, *, s3_endpoint: str = "") -> LokiObjects:
-    """Return the objects of a directory or of an `s3://` prefix; raises OSError."""
-    if source.startswith(S3_SCHEME):
-        return _S3Prefix(source, s3_endpoint)
+    """Return the objects of a directory or of a bucket's prefix; raises OSError."""
+    if source.startswith(SCHEMES):
+        return _RemoteObjects(source, s3_endpoint)
     # If `source` is Loki's `path_prefix`, the objects are in its folder `chunks`.
     chunks = Path(source, "chunks").expanduser()
     return _DirectoryObjects(str(chunks) if (chunks / "index").is_dir() else source)

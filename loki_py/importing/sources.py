@@ -1,7 +1,5 @@
-"""Find the files and objects that paths, globs and `s3://` prefixes name. Blocking."""
+"""Find the files and objects that paths, globs and bucket prefixes name. Blocking."""
 
-import contextlib
-import errno
 import glob
 import os
 import stat
@@ -11,14 +9,12 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO, cast
+from typing import BinaryIO, cast
 
-from loki_py.config.units import unix_ns_of
 from loki_py.importing import docker
 from loki_py.importing.options import Unreadable
 from loki_py.importing.pipes import Pipe
-
-S3_SCHEME = "s3://"
+from loki_py.importing.remote import SCHEMES, bucket_of
 
 _STDIN = "/dev/stdin"
 
@@ -28,7 +24,7 @@ class Source:
     """A file or object that can be read from its start.
 
     Attributes:
-        name: its absolute path, or its `s3://` address.
+        name: its absolute path, or its address, such as `s3://bucket/key`.
         size_bytes: 0 for a pipe.
         open: returns a reader; opening and reading raise OSError.
         service: the default `service_name`; "" derives it from `name`.
@@ -58,8 +54,8 @@ def sources_of(
     found: dict[str, Source] = {}
     for path in paths:
         try:
-            is_s3 = path.startswith(S3_SCHEME)
-            own = list(_objects(path, s3_endpoint) if is_s3 else _files(path, stop))
+            is_remote = path.startswith(SCHEMES)
+            own = list(_objects(path, s3_endpoint) if is_remote else _files(path, stop))
         except OSError as error:
             where = error.filename or path
             raise Unreadable(f"{where}: {error.strerror or error}") from None
@@ -69,69 +65,16 @@ def sources_of(
     return list(found.values())
 
 
-def s3_client(endpoint: str) -> Any:
-    """Return an S3 client that finds credentials and region as AWS's own tools do."""
-    import boto3  # noqa: PLC0415  # slow to import
-
-    with s3_errors():
-        return boto3.client("s3", endpoint_url=endpoint or None)
-
-
-@contextlib.contextmanager
-def s3_errors() -> Iterator[None]:
-    """Translate S3 errors into OSError, so that callers treat them as file errors."""
-    from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415
-    from urllib3.exceptions import HTTPError  # noqa: PLC0415
-
-    try:
-        yield
-    except (BotoCoreError, ClientError, HTTPError, ValueError) as error:
-        if isinstance(error, ClientError) and "(NoSuchKey)" in str(error):
-            raise FileNotFoundError(errno.ENOENT, str(error)) from error
-        raise OSError(str(error)) from error
-
-
-def open_object(client: Any, bucket: str, key: str) -> BinaryIO:
-    """Return a reader that streams an object.
-
-    Raises: OSError.
-    """
-    with s3_errors():
-        return cast(
-            "BinaryIO", _Body(client.get_object(Bucket=bucket, Key=key)["Body"])
+def _objects(address: str, s3_endpoint: str) -> Iterator[Source]:
+    bucket, prefix = bucket_of(address, s3_endpoint=s3_endpoint)
+    for each in bucket.objects(prefix):
+        yield Source(
+            address.removesuffix(prefix).removesuffix("/") + f"/{each.key}",
+            each.size_bytes,
+            each.modified_ns,
+            partial(bucket.open, each.key),
+            is_in_folder=each.key != prefix,
         )
-
-
-@dataclass(frozen=True, slots=True)
-class _Body:
-    stream: Any
-
-    def read(self, size: int) -> bytes:
-        with s3_errors():
-            return cast("bytes", self.stream.read(size))
-
-    def seekable(self) -> bool:
-        return False
-
-    def close(self) -> None:
-        self.stream.close()
-
-
-def _objects(address: str, endpoint: str) -> Iterator[Source]:
-    bucket, _, prefix = address.removeprefix(S3_SCHEME).partition("/")
-    client = s3_client(endpoint)
-    with s3_errors():
-        pages = client.get_paginator("list_objects_v2")
-        for page in pages.paginate(Bucket=bucket, Prefix=prefix):
-            for each in page.get("Contents", ()):
-                if not (key := each["Key"]).endswith("/"):
-                    yield Source(
-                        f"{S3_SCHEME}{bucket}/{key}",
-                        each["Size"],
-                        unix_ns_of(each["LastModified"]),
-                        partial(open_object, client, bucket, key),
-                        is_in_folder=key != prefix,
-                    )
 
 
 def _files(pattern: str, stop: threading.Event) -> Iterator[Source]:

@@ -1,8 +1,10 @@
 """Object stores, where flushed data lives, and the caches in front of them.
 
-Reading order: `abc`, `filesystem`; `buckets` lists the remote stores: `s3`, with
-`ranges` and `aws_credentials`. Caches: `cache`, `cache_memcached`, `caching`. On top of
-any store: `deferred`, `fetch`, `packs`, `inventory`, `removal`.
+Reading order: `abc`, `filesystem`; `buckets` lists the remote stores, which share
+`retries`, `checksums` and `ranges`: `s3` with `aws_credentials`; `cloud` (Azure and
+GCS) with `cloud_client`, `cloud_errors`, `azure_account` and `gcs_account`. Caches:
+`cache`, `caching`, `cache_remote`, `cache_memcached`, `cache_redis`. On top of any
+store: `deferred`, `fetch`, `packs`, `inventory`, `removal`.
 
-Modules that import boto3 or pymemcache are imported only if the settings need them.
+The libraries of a store or a cache are imported only if the settings need them.
 """

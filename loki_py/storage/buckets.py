@@ -15,7 +15,11 @@ NewBuckets: TypeAlias = Callable[
 ]
 """Returns an unconnected client per storage config; the clients share metrics."""
 
-BUCKETS = {"s3": "loki_py.storage.s3"}
+BUCKETS = {
+    "s3": "loki_py.storage.s3",
+    "az": "loki_py.storage.cloud",
+    "gs": "loki_py.storage.cloud",
+}
 """For each `BucketConfig.scheme`, the module whose `new_buckets` is a `NewBuckets`.
 Only the module in use is imported, because cloud SDKs are slow to load."""
 

@@ -148,19 +148,22 @@ class CacheMetrics:
             "corrupt_chunks_total",
             "Cached values rejected as corrupt.",
         )
-        self.memcached_seconds = Histogram(
-            "loki_memcache_request_duration_seconds",
-            "Time of one request to memcached.",
-            ("method", "status_code"),
-            buckets=_SECONDS,
-            registry=registry,
+        self.memcached_seconds, self.redis_seconds = (
+            Histogram(
+                f"loki_{name}_request_duration_seconds",
+                f"Time of one request to {server}.",
+                ("method", "status_code"),
+                buckets=_SECONDS,
+                registry=registry,
+            )
+            for name, server in (("memcache", "memcached"), ("rediscache", "Redis"))
         )
         self.dropped_writes = new.counter(
             "dropped_background_writes_total",
-            "Values not stored: the queue was full, memcached did not respond, "
+            "Values not stored: the queue was full, the server did not respond, "
             "or they exceed its item size limit.",
         )
         self.breaker_open = new.gauge(
             "breaker_open",
-            "1 while memcached is not used because it failed repeatedly.",
+            "1 while the shared cache is not used because it failed repeatedly.",
         )

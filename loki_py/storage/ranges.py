@@ -4,6 +4,9 @@ from collections.abc import Callable
 
 from loki_py.errors import TruncatedData
 
+TAIL_BYTES = 128 << 10
+"""Minimum tail fetched when an object is opened; it covers a small pack's rollups."""
+
 
 class RangeInput:
     """An `ObjectInput` that fetches exactly what is read.

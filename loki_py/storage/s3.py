@@ -10,28 +10,23 @@ is retried, which is harmless because keys are unique.
 
 import base64
 import hashlib
-import io
 import itertools
-import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 
 from boto3.s3.transfer import TransferConfig
 from botocore.config import Config as BotoConfig
 from botocore.exceptions import BotoCoreError, ClientError
-from prometheus_client import CollectorRegistry, Histogram
+from prometheus_client import CollectorRegistry
 from urllib3.exceptions import HTTPError
 
-from loki_py.base.encoding.checksum import crc32c, crc32c_of_all
+from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.metrics import Metrics
-from loki_py.base.runtime.tasks import backoff_s
 from loki_py.config.storage_schema import (
-    S3BackoffConfig,
     S3Config,
     S3SseConfig,
     StorageConfig,
@@ -40,7 +35,9 @@ from loki_py.config.units import NS_PER_S
 from loki_py.errors import ObjectNotFound, TruncatedData, Unavailable
 from loki_py.storage.abc import Bucket, StoreRefused, check_key, check_prefix, is_key
 from loki_py.storage.aws_credentials import session_of
-from loki_py.storage.ranges import RangeInput
+from loki_py.storage.checksums import CHECKSUM_NAME, check_checksum, checksum_of, opened
+from loki_py.storage.ranges import TAIL_BYTES, RangeInput
+from loki_py.storage.retries import BucketMetrics, Retries, is_transient
 
 PART_BYTES = 8 * 1024 * 1024
 """Part size of a multipart upload; S3 requires at least 5 MiB."""
@@ -51,22 +48,8 @@ WHOLE_PARTS_MAX = 2
 PART_THREADS = 4
 """How many parts of one object are uploaded concurrently; each is held in memory."""
 
-TAIL_BYTES = 128 << 10
-"""Minimum tail fetched when an object is opened; it covers a small pack's rollups."""
-
 LIST_KEYS_MAX = 1_000
 """Keys requested per listing page; this is S3's maximum."""
-
-RETRIES_LEFT_MAX = 100
-"""The retry budget that all requests share.
-
-Each retry takes one from the budget; a request that succeeds puts back what it took,
-plus one. So an occasional error is always retried, and a store that is down gets few
-requests.
-"""
-
-CHECKSUM_NAME = "crc32c"
-"""The user metadata header that holds the CRC-32C of the whole object, in hex."""
 
 FALLBACK_REGION = "us-east-1"
 """The region in signatures if an endpoint is configured without a region."""
@@ -93,33 +76,8 @@ BUSY_CODES = frozenset(
 """Errors that a retry may overcome, whatever their HTTP status."""
 _NOT_IMPLEMENTED = "NotImplemented"
 _NO_RESPONSE = (BotoCoreError, HTTPError, OSError, TruncatedData)
-_SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25)
 
 log = logger_of("s3")
-
-
-class S3Metrics:
-    """Metrics of requests, under Loki's names where Loki has them."""
-
-    def __init__(self, registry: CollectorRegistry) -> None:
-        self.request_seconds = Histogram(
-            "loki_s3_request_duration_seconds",
-            "Time until S3 responded to a request, or failed to.",
-            ("operation", "status_code"),
-            buckets=_SECONDS,
-            registry=registry,
-        )
-        counter = Metrics(registry, "loki_s3_").counter
-        self.retries = counter(
-            "retries_total", "Requests that were retried.", "operation"
-        )
-        self.retries_refused = counter(
-            "retries_refused_total",
-            "Requests not retried because the retry budget was exhausted.",
-        )
-        self.bytes = counter(
-            "bytes_total", "Bytes of objects sent and received.", "operation"
-        )
 
 
 class S3Store:
@@ -134,7 +92,7 @@ class S3Store:
     def __init__(
         self,
         config: S3Config,
-        metrics: S3Metrics,
+        metrics: BucketMetrics,
         *,
         prefix: str = "",
         part_bytes: int = PART_BYTES,
@@ -218,9 +176,8 @@ class S3Store:
             extra["StorageClass"] = self._config.storage_class
         if checksum == "crc32c":
             extra["ChecksumAlgorithm"] = "CRC32C"
-        with _errors_of("S3.PutObject", key), _opened(source) as file:
-            crc = crc32c_of_all(iter(lambda: file.read(PART_BYTES), b""))
-            extra["Metadata"] = {CHECKSUM_NAME: f"{crc:08x}"}
+        with _errors_of("S3.PutObject", key), opened(source) as file:
+            extra["Metadata"] = {CHECKSUM_NAME: checksum_of(file)}
             size = file.tell()
             file.seek(0)
             try:
@@ -312,7 +269,9 @@ class S3Store:
                 with response["Body"] as body:
                     data: bytes = body.read()
                 if len(data) == _size_of(response):
-                    _check(data, response.get("Metadata", {}).get(CHECKSUM_NAME))
+                    check_checksum(
+                        data, response.get("Metadata", {}).get(CHECKSUM_NAME)
+                    )
             except _NO_RESPONSE as error:
                 pause_s = self._retries.pause_s("S3.GetObject", tries)
                 if pause_s is None:
@@ -350,28 +309,19 @@ def new_buckets(
     places: Sequence[StorageConfig], registry: CollectorRegistry
 ) -> Sequence[Bucket]:
     """Return a client for each storage config; see `storage.buckets`."""
-    metrics = S3Metrics(registry)
+    metrics = BucketMetrics(registry, "s3")
     return [S3Store(each.s3, metrics, prefix=each.prefix) for each in places]
 
 
-class _Retries:
-    """Decides which requests boto3 retries, and when. Thread-safe.
+class _Retries(Retries):
+    """Decides which requests boto3 retries, and when.
 
     boto3 has its own retry rules, but their backoff is not configurable.
     """
 
-    def __init__(self, config: S3BackoffConfig, metrics: S3Metrics) -> None:
-        self._config = config
-        self._metrics = metrics
-        self.is_unresponsive = False
-        self.gives_up = False
-        self._left = RETRIES_LEFT_MAX
-        self._lock = threading.Lock()
-
     def note_sent(self, request: Any, **_: object) -> None:
         """Handle botocore's `request-created` event."""
-        if self.is_unresponsive and self.gives_up:
-            raise ConnectionError("not sent: no responses, and the process is stopping")
+        self.check_may_send()
         request.context["sent_ns"] = time.monotonic_ns()
 
     def note_response(
@@ -391,38 +341,19 @@ class _Retries:
         parsed = {} if response is None else response[1]
         status = parsed.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
         code = parsed.get("Error", {}).get("Code")
-        self.is_unresponsive = not status
-        is_good = 0 < status < 300
-        self._metrics.request_seconds.labels(
-            f"S3.{name}", "200" if is_good else str(status or "none")
-        ).observe((time.monotonic_ns() - request_dict["context"]["sent_ns"]) / NS_PER_S)
-        if is_good:
-            with self._lock:
-                self._left = min(self._left + attempts, RETRIES_LEFT_MAX)
+        duration_ns = time.monotonic_ns() - request_dict["context"]["sent_ns"]
+        self.note_outcome(
+            f"S3.{name}", status=status, tries=attempts, duration_ns=duration_ns
+        )
+        if 0 < status < 300:
             return None
-        is_busy = status >= 500 or status in {0, 408, 429} or code in BUSY_CODES
+        is_busy = is_transient(status) or code in BUSY_CODES
         pause_s = None
         if is_busy and code != _NOT_IMPLEMENTED:
             pause_s = self.pause_s(f"S3.{name}", attempts)
         if pause_s is None and caught_exception is not None:
             caught_exception.add_note(f"tried {attempts} times")
         return pause_s
-
-    def pause_s(self, operation: str, tries: int) -> float | None:
-        """Return the backoff after this many tries; None if no retry is allowed."""
-        if tries > self._config.retries_max or (self.is_unresponsive and self.gives_up):
-            return None
-        with self._lock:
-            if not self._left:
-                self._metrics.retries_refused.inc()
-                return None
-            self._left -= 1
-        self._metrics.retries.labels(operation).inc()
-        return backoff_s(
-            tries - 1,
-            min_s=self._config.min_ns / NS_PER_S,
-            max_s=self._config.max_ns / NS_PER_S,
-        )
 
 
 def new_client(config: S3Config) -> Any:
@@ -532,16 +463,6 @@ def _size_of(response: Mapping[str, Any]) -> int:
     ranged = str(response.get("ContentRange", ""))
     total = ranged.rpartition("/")[2]
     return int(total) if total.isdecimal() else int(response["ContentLength"])
-
-
-def _check(data: bytes, checksum: str | None) -> None:
-    if checksum is not None and checksum != f"{crc32c(data):08x}":
-        # Retried like a truncated response, because the next response may be intact.
-        raise TruncatedData(f"object has CRC-32C {crc32c(data):08x}, not {checksum}")
-
-
-def _opened(source: bytes | Path) -> BinaryIO:
-    return io.BytesIO(source) if isinstance(source, bytes) else source.open("rb")
 
 
 def _base64_of(data: bytes) -> str:

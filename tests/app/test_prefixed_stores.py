@@ -13,7 +13,8 @@ from loki_py.base.encoding.ulid import ulid_of
 from loki_py.config.loader import parse_config
 from loki_py.model.object_keys import pack_key
 from loki_py.storage.abc import StoreRefused
-from loki_py.storage.s3 import S3Metrics, S3Store, new_client
+from loki_py.storage.retries import BucketMetrics
+from loki_py.storage.s3 import S3Store, new_client
 
 LOKI_PREFIX = "storage_config.object_prefix=prod"
 
@@ -93,7 +94,7 @@ def test_keys_of_other_programs_in_a_bucket_are_not_listed(rclone):
     client.create_bucket(Bucket=config.bucket)
     for key in (".Trash-1000/note", "shop/.keep", "shop/a"):
         client.put_object(Bucket=config.bucket, Key=key, Body=b"x")
-    store = S3Store(config, S3Metrics(CollectorRegistry()))
+    store = S3Store(config, BucketMetrics(CollectorRegistry(), "s3"))
     store.start()
 
     assert (list(store.list("")), list(store.folders(""))) == (["shop/a"], ["shop"])

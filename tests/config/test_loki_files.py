@@ -130,18 +130,24 @@ def test_schema_config_selects_either_the_bucket_or_the_directory(chosen):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (SCHEMA % "gcs" + "storage_config: {gcs: {bucket_name: x}}", "is 'gcs', but"),
+        (SCHEMA % "azure" + "storage_config: {gcs: {bucket_name: x}}", "'azure', but"),
         (SCHEMA % "azure" + DIRECTORY, "is 'azure', but"),
         (SCHEMA % "s3" + DIRECTORY, "is 's3', but"),
         (
-            "common: {storage: {gcs: {bucket_name: x}}}",
-            "common.storage.gcs: gcs is not",
+            "common: {storage: {swift: {container_name: x}}}",
+            "storage.swift: swift is not",
         ),
-        ("storage_config: {object_store: {azure: {account_name: x}}}", "azure is not"),
+        ("storage_config: {object_store: {bos: {bucket: x}}}", "bos is not"),
         (
-            SCHEMA % "far" + "storage_config: {named_stores: {gcs: {far: {}}}}",
-            "named_stores.gcs.far: gcs is not supported",
+            SCHEMA % "far" + "storage_config: {named_stores: {swift: {far: {}}}}",
+            "named_stores.swift.far: swift is not supported",
         ),
+        (
+            "storage_config: {gcs: {bucket_name: x}, azure: {account_name: y}}",
+            "mutually exclusive",
+        ),
+        ("storage_config: {azure: {connection_string: 'a=b'}}", "no AccountName"),
+        ("storage_config: {gcs: {service_account: /key.json}}", "not a JSON object"),
         ("ruler: {storage: {type: gcs}}", "ruler.storage.type is 'gcs', but"),
         (
             "storage_config: {object_prefix: a, object_store: {storage_prefix: b}}",
@@ -173,6 +179,81 @@ def test_unused_sections_of_unsupported_stores_are_ignored():
     )
 
     assert config.chunks_directory == "./data/chunks"
+
+
+@pytest.mark.parametrize(
+    "template",
+    [
+        "common: {storage: {KIND: KEYS}}",
+        "common: {storage: {object_store: {KIND: KEYS}}}",
+        "storage_config: {KIND: KEYS, filesystem: {directory: /d}}",
+        "storage_config: {use_thanos_objstore: true, object_store: {KIND: KEYS}}",
+        "storage_config: {named_stores: {KIND: {far: KEYS}}}",
+        "storage_config: {object_store: {named_stores: {KIND: {far: KEYS}}}}",
+    ],
+)
+@pytest.mark.parametrize(
+    ("kind", "keys", "address"),
+    [
+        ("azure", "{account_name: a, container_name: c, max_retries: 9}", "az://c"),
+        ("azure", "{account_name: a, chunk_delimiter: '-'}", "az://loki"),
+        ("gcs", "{bucket_name: b, chunk_buffer_size: 0}", "gs://b"),
+    ],
+)
+def test_azure_and_gcs_are_understood_in_every_spelling(template, kind, keys, address):
+    text = template.replace("KIND", kind).replace("KEYS", keys)
+
+    config, _ = read(text + SCHEMA % ("far" if "far" in text else kind))
+
+    assert config.common.storage.remote.address == address
+    assert config.common.storage.former is None
+
+
+def test_section_of_an_unused_cloud_is_not_validated():
+    text = "storage_config: {aws: {bucketnames: b}, gcs: {service_account: /key.json}}"
+
+    assert read(text)[0].common.storage.remote.address == "s3://b"
+
+
+def test_s3_bucket_stays_in_use_beside_another_cloud():
+    text = "storage_config: {aws: {bucketnames: old}, gcs: {bucket_name: new}}"
+
+    config, warnings = read(text + SCHEMA % "gcs")
+
+    assert config.common.storage.remote.address == "s3://old"
+    assert "bucketnames is set" in warnings["common.storage.gcs"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "endpoint", "url"),
+    [
+        (
+            "account_name: a",
+            "https://a.blob.core.windows.net",
+            "a.dfs.core.windows.net",
+        ),
+        (
+            "account_name: a, environment: AzureChinaCloud",
+            "https://a.blob.core.chinacloudapi.cn",
+            "a.dfs.core.chinacloudapi.cn",
+        ),
+        (
+            "connection_string: 'AccountName=a;AccountKey=aw==;EndpointSuffix=x.de'",
+            "https://a.blob.x.de",
+            "a.dfs.x.de",
+        ),
+        (
+            "connection_string: 'BlobEndpoint=https://a.blob.x/;SharedAccessSignature=s'",
+            "https://a.blob.x",
+            "a.dfs.x",
+        ),
+    ],
+)
+def test_azure_account_gives_the_endpoint_and_the_url_for_engines(keys, endpoint, url):
+    azure = read(f"storage_config: {{azure: {{{keys}}}}}")[0].common.storage.azure
+
+    assert azure.connection({}).endpoint == endpoint
+    assert azure.engine_url({}) == f"abfss://loki@{url}"
 
 
 BOTH = "storage_config: {object_prefix: old, object_store: {storage_prefix: new}}"

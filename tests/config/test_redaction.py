@@ -158,7 +158,7 @@ def test_values_in_errors_are_short_and_redacted(value, text):
 def test_every_secret_setting_is_in_a_section_that_errors_redact():
     secrets = [*secret_keys(Config, ""), *secret_keys(TokenConfig, "security.tokens.")]
 
-    assert len(secrets) == 10
+    assert len(secrets) == 19
     for key in secrets:
         assert key.removeprefix("limits_config.").startswith(
             tuple(f"{section}." for section in SECRET_SECTIONS)

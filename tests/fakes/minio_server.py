@@ -61,7 +61,8 @@ class MinioServer(Program):
 
     def new_bucket(self) -> str:
         """Create an empty bucket and return its name."""
-        name = f"bucket-{uuid.uuid4().hex[:8]}"
+        # obstore percent-encodes a hyphen, and MinIO's policies then do not match.
+        name = f"bucket{uuid.uuid4().hex[:8]}"
         client = self.client()
         client.create_bucket(Bucket=name)
         client.close()

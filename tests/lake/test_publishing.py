@@ -10,11 +10,11 @@ from fakes.compactors import DAY, DELAY, HOUR, NOON, rows
 from fakes.flushes import flush
 from fakes.lakes import LakeWorld, lines_of
 
+from loki_py.base.system.extras import require_extra
 from loki_py.chunks.pack.schema import metadata_id_of
 from loki_py.compaction.catalog import pack_keys_of
 from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.lake import table as tables
-from loki_py.lake.extra import require_extra
 from loki_py.lake.iceberg import COMPLETE_PROPERTY
 from loki_py.lake.snapshots import committed, current_state
 from loki_py.lake.sql import connect, live_table
@@ -234,4 +234,4 @@ async def test_packs_of_earlier_releases_are_rewritten(tmp_path, world, archive)
 
 def test_error_for_a_missing_library_says_how_to_install_it():
     with pytest.raises(ConfigInvalid, match=r"lake.enabled needs absent.*\[lake\]"):
-        require_extra("absent", needed_by="lake.enabled")
+        require_extra("lake", "absent", needed_by="lake.enabled")

@@ -123,7 +123,7 @@ class Server:
     def buckets_of(self, places, _registry) -> list[BucketClient]:
         return [BucketClient(self._around.network, self._around.bucket) for _ in places]
 
-    def memcached_of(self, _config, _metrics) -> Memcached:
+    def shared_cache_of(self, _config, _metrics) -> Memcached:
         return self._around.memcached
 
     def kv_of(self, config: Config) -> EtcdClient:

@@ -14,7 +14,8 @@ from loki_py.errors import Unavailable
 from loki_py.importing.feeder import sqs
 from loki_py.ruler.authorizers import SigV4
 from loki_py.storage import aws_credentials
-from loki_py.storage.s3 import S3Metrics, S3Store
+from loki_py.storage.retries import BucketMetrics
+from loki_py.storage.s3 import S3Store
 
 pytestmark = pytest.mark.slow
 
@@ -41,7 +42,7 @@ def test_store_reloads_the_credentials_file(tmp_path, write_keys):
     server = RcloneServer(tmp_path)
     config = server.config(access_key_id="", secret_access_key="")
     (tmp_path / config.bucket).mkdir()
-    store = S3Store(config, S3Metrics(CollectorRegistry()))
+    store = S3Store(config, BucketMetrics(CollectorRegistry(), "s3"))
     try:
         store.start()
         with pytest.raises(Unavailable, match="credentials"):

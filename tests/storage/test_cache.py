@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 from test_object_store import BAD_KEYS
 
-from loki_py.config.storage_schema import S3BackoffConfig, S3Config
+from loki_py.config.storage_schema import BackoffConfig, S3Config
 from loki_py.errors import ObjectNotFound, TruncatedData
 from loki_py.storage import caching
 from loki_py.storage.cache import (
@@ -21,14 +21,12 @@ from loki_py.storage.cache import (
     decode_value,
     encode_value,
 )
-from loki_py.storage.cache_memcached import Breaker
+from loki_py.storage.cache_remote import Breaker
 from loki_py.storage.caching import CachingStore
 from loki_py.storage.ranges import RangeInput
+from loki_py.storage.retries import RETRIES_LEFT_MAX, BucketMetrics, Retries
 from loki_py.storage.s3 import (
-    RETRIES_LEFT_MAX,
-    S3Metrics,
     S3Store,
-    _Retries,
     encryption_of,
     endpoint_of,
     new_client,
@@ -258,8 +256,8 @@ def test_breaker_opens_on_consecutive_failures_and_closes_on_a_successful_probe(
 
 def test_backoff_doubles_up_to_the_maximum_and_retries_are_bounded():
     keys = {"min_period": "100ms", "max_period": "1s", "max_retries": 5}
-    config = S3BackoffConfig.model_validate(keys)
-    retries = _Retries(config, S3Metrics(CollectorRegistry()))
+    config = BackoffConfig.model_validate(keys)
+    retries = Retries(config, BucketMetrics(CollectorRegistry(), "s3"))
 
     pauses = [retries.pause_s("S3.GetObject", tries) for tries in range(1, 7)]
 
@@ -320,7 +318,7 @@ def test_ranges_are_read_by_several_threads_at_once():
 @pytest.mark.parametrize("key", BAD_KEYS, ids=range(len(BAD_KEYS)))
 def test_s3_rejects_invalid_keys_before_sending_a_request(verb, key):
     config = S3Config(bucket="b")
-    store = S3Store(config, S3Metrics(CollectorRegistry()))
+    store = S3Store(config, BucketMetrics(CollectorRegistry(), "s3"))
     arguments = (key, b"x") if verb == "put" else (key,)
 
     with pytest.raises(ValueError, match="key"):

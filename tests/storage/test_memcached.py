@@ -14,10 +14,11 @@ from pymemcache import Client
 
 from bench.ports import free_port
 from loki_py.base.runtime.clock import SystemClock
-from loki_py.config.storage_schema import MemcachedConfig
+from loki_py.config.cache_schema import MemcachedConfig
 from loki_py.storage import cache_memcached
 from loki_py.storage.cache import CacheMetrics, cache_key, encode_value
-from loki_py.storage.cache_memcached import Breaker, MemcachedCache
+from loki_py.storage.cache_memcached import memcached_backend
+from loki_py.storage.cache_remote import Breaker, RemoteCache
 from loki_py.storage.caching import CachingStore
 
 pytestmark = pytest.mark.slow
@@ -52,7 +53,7 @@ def waits(monkeypatch):
             timeouts.append(timeout_s)
         return futures.wait(calls, timeout_s)
 
-    monkeypatch.setattr("loki_py.storage.cache_memcached.wait", wait)
+    monkeypatch.setattr("loki_py.storage.cache_remote.wait", wait)
     return timeouts
 
 
@@ -66,8 +67,8 @@ def cache_at(*ports, **settings):
     config = MemcachedConfig.model_validate({"addresses": addresses} | settings)
     registry = CollectorRegistry()
     metrics = CacheMetrics(registry)
-    cache = MemcachedCache(
-        config,
+    cache = RemoteCache(
+        memcached_backend(config, metrics),
         SystemClock(),
         metrics,
         new_breaker=lambda: Breaker(probe_ns=PROBE_NS),

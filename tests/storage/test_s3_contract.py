@@ -22,7 +22,8 @@ from test_object_store import (  # noqa: F401
 from loki_py.storage import s3
 from loki_py.storage.cache import CacheMetrics, EmbeddedCache
 from loki_py.storage.caching import CachingStore
-from loki_py.storage.s3 import S3Metrics, S3Store, new_client
+from loki_py.storage.retries import BucketMetrics
+from loki_py.storage.s3 import S3Store, new_client
 
 pytestmark = pytest.mark.slow
 
@@ -64,7 +65,9 @@ def opened(server, *, part_bytes=5 << 20, **settings):
     client = new_client(config)
     client.create_bucket(Bucket=config.bucket)
     client.close()
-    store = S3Store(config, S3Metrics(CollectorRegistry()), part_bytes=part_bytes)
+    store = S3Store(
+        config, BucketMetrics(CollectorRegistry(), "s3"), part_bytes=part_bytes
+    )
     store.start()
     yield store
     store.close()

@@ -12,7 +12,8 @@ from fakes.s3_servers import MotoServer, RcloneServer
 from prometheus_client import CollectorRegistry
 
 from loki_py.errors import ObjectNotFound, Unavailable
-from loki_py.storage.s3 import S3Metrics, S3Store, new_client
+from loki_py.storage.retries import BucketMetrics
+from loki_py.storage.s3 import S3Store, new_client
 
 pytestmark = pytest.mark.slow
 
@@ -44,7 +45,7 @@ def through_proxy(server, **settings):
     client.create_bucket(Bucket=config.bucket)
     client.close()
     registry = CollectorRegistry()
-    store = S3Store(config, S3Metrics(registry), part_bytes=5 << 20)
+    store = S3Store(config, BucketMetrics(registry, "s3"), part_bytes=5 << 20)
     store.start()
     try:
         yield store, proxy.faults, registry
@@ -170,7 +171,7 @@ def test_outage_exhausts_the_shared_retry_budget(rclone):
 
 def test_wrong_secret_key_fails_at_startup(rclone):
     config = rclone.config(secret_access_key="not-the-secret")
-    store = S3Store(config, S3Metrics(CollectorRegistry()))
+    store = S3Store(config, BucketMetrics(CollectorRegistry(), "s3"))
 
     with pytest.raises(Unavailable, match="SignatureDoesNotMatch"):
         store.start()
@@ -178,7 +179,7 @@ def test_wrong_secret_key_fails_at_startup(rclone):
 
 
 def test_missing_bucket_fails_at_startup(moto):
-    store = S3Store(moto.config(), S3Metrics(CollectorRegistry()))
+    store = S3Store(moto.config(), BucketMetrics(CollectorRegistry(), "s3"))
 
     with pytest.raises(Unavailable, match="NoSuchBucket"):
         store.start()
@@ -188,7 +189,7 @@ def test_missing_bucket_fails_at_startup(moto):
 def test_unreachable_store_does_not_prevent_startup(rclone):
     """Pushes go to the local disk; the bucket is only needed later."""
     config = rclone.config(port=1)
-    store = S3Store(config, S3Metrics(CollectorRegistry()))
+    store = S3Store(config, BucketMetrics(CollectorRegistry(), "s3"))
     store.start()
 
     with pytest.raises(Unavailable, match="tried 6 times"):
@@ -205,7 +206,7 @@ def test_object_with_a_wrong_checksum_is_not_returned(moto):
         Bucket=config.bucket, Key="t/1", Body=b"changed", Metadata={"crc32c": "0" * 8}
     )
     client.close()
-    store = S3Store(config, S3Metrics(CollectorRegistry()))
+    store = S3Store(config, BucketMetrics(CollectorRegistry(), "s3"))
     store.start()
 
     with pytest.raises(Unavailable, match="CRC-32C"):
@@ -272,7 +273,7 @@ def test_certificates_are_verified_unless_disabled(request, tmp_path):
         config = server.config(
             bucketnames="b", insecure=False, http_config=http, backoff_config=retries
         )
-        store = S3Store(config, S3Metrics(CollectorRegistry()))
+        store = S3Store(config, BucketMetrics(CollectorRegistry(), "s3"))
         store.start()
         return store
 

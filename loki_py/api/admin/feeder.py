@@ -31,14 +31,16 @@ async def _configured(request: LokiRequest) -> FeederParts:
 
 TheFeeder = Annotated[FeederParts, Depends(_configured)]
 AddressPrefix = Annotated[
-    str, Query(description="Only objects whose `s3://` address starts with this.")
+    str, Query(description="Only objects whose address starts with this.")
 ]
 
 
 @events.api_route("/feeder/events", methods=["POST"], status_code=204)
 async def notify(request: LokiRequest, parts: TheFeeder) -> Response:
     """Import the objects of a notification; responds once their lines are durable."""
-    await parts.feeder.notify(await request.body())
+    event = await parts.feeder.notify(await request.body())
+    if event.validation_code:
+        return json_response({"validationResponse": event.validation_code})
     return Response(status_code=204)
 
 

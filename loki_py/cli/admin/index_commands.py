@@ -18,6 +18,12 @@ if TYPE_CHECKING:
 PROGRESS_S = 2.0
 """The interval between progress lines."""
 
+_BUCKET_KEYS = {
+    "s3": "common.storage.s3.bucketnames",
+    "az": "common.storage.azure.container_name",
+    "gs": "common.storage.gcs.bucket_name",
+}
+
 app = typer.Typer(help="Repair the index of a store.", no_args_is_help=True)
 
 Tenants = Annotated[list[str] | None, argument("Default: all tenants.", "TENANT…")]
@@ -25,6 +31,9 @@ ConfigFile = Annotated[
     Path | None, option("The server's configuration file.", "--config", "-c")
 ]
 DataDir = Annotated[str, typer.Option(help="The server's directory. Default: ./data.")]
+BucketUrl = Annotated[
+    str, typer.Option(help="The store: s3://, az:// or gs://, then bucket/prefix.")
+]
 Assignments = Annotated[
     list[str] | None, typer.Option("--set", help="Set a key, as key.path=value.")
 ]
@@ -35,11 +44,14 @@ def verify(
     *,
     config: ConfigFile = None,
     data_dir: DataDir = "",
+    bucket: BucketUrl = "",
     assignments: Assignments = None,
 ) -> None:
     """Check a bucket or directory against its index and checksums; change nothing."""
     from loki_py.app.store_checks import verify_all  # noqa: PLC0415  # quick start
 
+    if tenants and "://" in tenants[0] and not bucket:  # no tenant has a slash
+        bucket, *tenants = tenants
     sizes: dict[str, int] = {}
     next_s = 0.0
 
@@ -52,7 +64,7 @@ def verify(
                 f"{tenant}: {done_bytes / 1e6:,.1f} of {total_bytes / 1e6:,.1f} MB read"
             )
 
-    settings, count = settings_of(config, data_dir, assignments), 0
+    settings, count = settings_of(config, data_dir, assignments, bucket), 0
     for each in verify_all(settings, tenants or (), show_progress):
         count += 1
         print(f"{shown(each.problem)}\n  repair: {each.repair}")
@@ -70,12 +82,13 @@ def rebuild(
     *,
     config: ConfigFile = None,
     data_dir: DataDir = "",
+    bucket: BucketUrl = "",
     assignments: Assignments = None,
 ) -> None:
     """Make the index match the packs; no server may write to the store."""
     from loki_py.app.store_checks import rebuild_all  # noqa: PLC0415  # quick start
 
-    settings, has_problems = settings_of(config, data_dir, assignments), False
+    settings, has_problems = settings_of(config, data_dir, assignments, bucket), False
     for tenant, found in rebuild_all(settings, tenants or ()):
         has_problems |= bool(found.problems)
         for line in (
@@ -89,11 +102,20 @@ def rebuild(
 
 
 def settings_of(
-    config: Path | None, data_dir: str, assignments: list[str] | None
+    config: Path | None, data_dir: str, assignments: list[str] | None, bucket: str = ""
 ) -> "Config":
     from loki_py.cli import settings as reading  # noqa: PLC0415  # quick start
 
     shortcuts = {"common.path_prefix": data_dir}
+    if bucket:
+        scheme, _, path = bucket.partition("://")
+        name, _, prefix = path.partition("/")
+        if scheme not in _BUCKET_KEYS or not name:
+            raise typer.BadParameter("the bucket is not an s3://, az:// or gs:// URL")
+        shortcuts |= {_BUCKET_KEYS[scheme]: name, "common.storage.prefix": prefix}
     settings, _ = reading.read_config(config, shortcuts, (), assignments or ())
+    remote = settings.common.storage.remote
+    if bucket and not (remote and bucket.startswith(remote.address)):
+        raise typer.BadParameter("the configuration chooses another kind of store")
     reading.start_logs(settings, ())
     return settings

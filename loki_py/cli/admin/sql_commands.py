@@ -9,6 +9,7 @@ import typer
 
 from loki_py.cli.admin.index_commands import (
     Assignments,
+    BucketUrl,
     ConfigFile,
     DataDir,
     settings_of,
@@ -39,22 +40,22 @@ def sql(
     file: Annotated[Path | None, option("Write CSV or Parquet to this file.")] = None,
     config: ConfigFile = None,
     data_dir: DataDir = "",
+    bucket: BucketUrl = "",
     assignments: Assignments = None,
 ) -> None:
     """Run SQL on the flushed logs in a bucket or directory; no server is needed."""
-    from loki_py.lake.extra import require_extra  # noqa: PLC0415  # quick start
+    from loki_py.base.system.extras import require_extra  # noqa: PLC0415  # quick start
 
     if output == "table" and file:
         raise typer.BadParameter("--file needs -o csv or -o parquet")
     if output == "parquet" and not file:
         raise typer.BadParameter("-o parquet needs --file")
-    for module in ("duckdb", "fsspec"):
-        require_extra(module, needed_by="loki-py sql")
+    require_extra("lake", "duckdb", "fsspec", needed_by="loki-py sql")
     import duckdb  # noqa: PLC0415
 
     from loki_py.app.store_checks import sql_database  # noqa: PLC0415
 
-    settings = settings_of(config, data_dir, assignments)
+    settings = settings_of(config, data_dir, assignments, bucket)
     with sql_database(settings, org_id) as (database, table, pending):
         _warn_of_gaps(table)
         if pending:

@@ -111,7 +111,10 @@ class FormatOptions:
 def files(
     paths: Annotated[
         list[str],
-        argument("Files, archives, folders, globs, s3://bucket/prefix, or -.", "PATH…"),
+        argument(
+            "Files, archives, folders, globs, s3://, az:// or gs:// URLs, or -.",
+            "PATH…",
+        ),
     ],
     *,
     label: Labels = None,
@@ -173,7 +176,9 @@ class LokiPart:
 
 
 def loki(
-    source: Annotated[str, argument("Loki's directory, or s3://bucket/prefix.")],
+    source: Annotated[
+        str, argument("Loki's directory, or an s3://, az:// or gs:// URL.")
+    ],
     *,
     part: LokiPart,
     dry_run: Annotated[bool, option("List tenants and days.", "--dry-run")] = False,

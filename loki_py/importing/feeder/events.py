@@ -1,9 +1,11 @@
 """Find the new objects that a notification names. Pure.
 
 Supports the `Records` of S3 and MinIO and EventBridge's events, each optionally wrapped
-in an SNS message.
+in an SNS message; Event Grid's events in its own schema; and the messages of Cloud
+Storage that Pub/Sub pushes, wrapped or not.
 """
 
+import re
 from typing import Any, NamedTuple
 from urllib.parse import unquote_plus
 
@@ -12,17 +14,34 @@ import msgspec
 from loki_py.errors import ValidationFailed
 
 KEY_BYTES_MAX = 1024
-"""No object in S3 has a longer key."""
+"""No object in S3 or GCS has a longer key."""
+
+_BLOB = re.compile(r"/?blobServices/default/containers/([^/]+)/blobs/(.+)", re.DOTALL)
+_BLOB_CREATED = "Microsoft.Storage.BlobCreated"
+_UNKNOWN = (
+    "the notification is not an event of S3, MinIO, SNS, EventBridge, Event Grid or "
+    "Pub/Sub"
+)
+_VALIDATION = "Microsoft.EventGrid.SubscriptionValidationEvent"
+
+
+def address_of(bucket: str) -> str:
+    """Return the URL of a bucket that is named as in `ObjectRef`."""
+    return bucket if "://" in bucket else f"s3://{bucket}"
 
 
 class ObjectRef(NamedTuple):
-    """Names an object in a source bucket, regardless of its version."""
+    """Names an object in a source bucket, regardless of its version.
+
+    Attributes:
+        bucket: `az://name`, `gs://name`, or for S3 only the name.
+    """
 
     bucket: str
     key: str
 
     def __str__(self) -> str:
-        return f"s3://{self.bucket}/{self.key}"
+        return f"{address_of(self.bucket)}/{self.key}"
 
 
 class BucketEvent(NamedTuple):
@@ -32,10 +51,12 @@ class BucketEvent(NamedTuple):
         objects: the objects that were created, without duplicates; other kinds of event
             are ignored.
         subscribe_url: the URL to open to confirm an SNS subscription.
+        validation_code: the code to return to confirm an Event Grid subscription.
     """
 
     objects: tuple[ObjectRef, ...] = ()
     subscribe_url: str = ""
+    validation_code: str = ""
 
 
 def notification_of(body: bytes | str) -> BucketEvent:
@@ -48,14 +69,23 @@ def notification_of(body: bytes | str) -> BucketEvent:
         match message:
             case {"Type": "SubscriptionConfirmation", "SubscribeURL": str(url)}:
                 return BucketEvent(subscribe_url=url)
+            case [{"eventType": kind, "data": {"validationCode": str(code)}}] if (
+                kind == _VALIDATION
+            ):
+                return BucketEvent(validation_code=code)
             case {"Type": "Notification", "Message": str(inner)}:
                 message = msgspec.json.decode(inner)
     except (ValueError, RecursionError) as error:
         raise ValidationFailed(f"the notification is not JSON: {error}") from None
     objects = dict.fromkeys(_objects_of(message))
-    if any(len(each.key.encode()) > KEY_BYTES_MAX for each in objects):
+    if any(_length_of(each) > KEY_BYTES_MAX for each in objects):
         raise ValidationFailed(f"a key has more than {KEY_BYTES_MAX} bytes")
     return BucketEvent(tuple(objects))
+
+
+def _length_of(ref: ObjectRef) -> int:
+    """Return the length of a key; Azure counts characters instead of bytes."""
+    return len(ref.key if ref.bucket.startswith("az://") else ref.key.encode())
 
 
 def _objects_of(message: Any) -> list[ObjectRef]:
@@ -73,9 +103,37 @@ def _objects_of(message: Any) -> list[ObjectRef]:
             return []
         case {"Event": "s3:TestEvent"} | {"Type": "UnsubscribeConfirmation"}:
             return []
-    raise ValidationFailed(
-        "the notification is not an event of S3, MinIO, SNS or EventBridge"
-    )
+        case list(events) if events:
+            return [each for event in events for each in _objects_of_azure(event)]
+    return _objects_of_google(message)
+
+
+def _objects_of_azure(event: Any) -> list[ObjectRef]:
+    match event:
+        case {"eventType": str(kind), "subject": str(subject)}:
+            if kind != _BLOB_CREATED:
+                return []
+            if blob := _BLOB.fullmatch(subject):
+                return [ObjectRef(f"az://{blob[1]}", blob[2])]
+    raise ValidationFailed(_UNKNOWN)
+
+
+def _objects_of_google(message: Any) -> list[ObjectRef]:
+    match message:
+        case {
+            "message": {
+                "attributes": {
+                    "eventType": str(kind),
+                    "bucketId": str(bucket),
+                    "objectId": str(key),
+                }
+            }
+        }:
+            is_created = kind == "OBJECT_FINALIZE"
+            return [ObjectRef(f"gs://{bucket}", key)] if is_created else []
+        case {"kind": "storage#object", "bucket": str(bucket), "name": str(key)}:
+            return [ObjectRef(f"gs://{bucket}", key)]
+    raise ValidationFailed(_UNKNOWN)
 
 
 def _objects_of_record(record: Any) -> list[ObjectRef]:

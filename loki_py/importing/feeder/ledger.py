@@ -31,7 +31,7 @@ class Quarantined(msgspec.Struct, frozen=True):
     """An object whose import failed, completely or in part.
 
     Attributes:
-        etag: empty if S3 denied access; then each event and listing retries the object.
+        etag: empty if access was denied; then each event and listing retries it.
         stored: entries that were imported despite the error.
     """
 

@@ -121,19 +121,17 @@ class Lister(TaskService):
         load = partial(_Receipts, feeder.ledger, prefix)
         receipts = await in_own_thread(load, name=name)
 
-        def new_objects(token: str) -> tuple[list[ObjectRef], str]:
-            etags, token = feeder.buckets.page_of(prefix, token)
+        pages = feeder.buckets[prefix.bucket].pages_of(prefix)
+
+        def new_objects() -> list[ObjectRef] | None:
+            """Return those of the next page; None after the last page."""
+            if (etags := next(pages, None)) is None:
+                return None
             routes = {ref: feeder.router.route_of(ref) for ref in etags}
             own = [ref for ref, r in routes.items() if r and r.prefix == prefix]
             listing.listed += len(own)
-            return [
-                ref for ref in own if not receipts.mark_seen(ref, etags[ref])
-            ], token
+            return [ref for ref in own if not receipts.mark_seen(ref, etags[ref])]
 
-        token = ""
-        while True:
-            refs, token = await in_own_thread(partial(new_objects, token), name=name)
+        while (refs := await in_own_thread(new_objects, name=name)) is not None:
             listing.outcomes += await feeder.feed(refs)
-            if not token:
-                break
         await in_own_thread(receipts.remove_unseen, name=name)

@@ -1,6 +1,6 @@
 """Import one object, and record the outcome in the ledger. Blocking."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import BinaryIO, cast
@@ -9,7 +9,12 @@ import pyarrow as pa
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import ObjectNotFound, RequestRejected
-from loki_py.importing.feeder.buckets import Buckets, ObjectFile, SourceDenied, Version
+from loki_py.importing.feeder.buckets import (
+    SourceBuckets,
+    SourceDenied,
+    Version,
+    open_version,
+)
 from loki_py.importing.feeder.events import ObjectRef
 from loki_py.importing.feeder.ledger import Ledger, Quarantined, digest_of, receipt_of
 from loki_py.importing.feeder.routing import Route
@@ -50,7 +55,7 @@ class ObjectProgress:
     """The progress of one object; written by its thread, read by any.
 
     Attributes:
-        version: None until it has been fetched from S3.
+        version: None until it has been fetched.
         result: includes the entries that an interrupted attempt had stored.
     """
 
@@ -66,11 +71,12 @@ class ObjectReader:
     """Imports objects, on any number of threads.
 
     Attributes:
+        buckets: the client for each source bucket.
         sink: raises RequestRejected only if trying again would not help.
         count_bytes: called with the bytes that were read from a source.
     """
 
-    buckets: Buckets
+    buckets: Mapping[str, SourceBuckets]
     ledger: Ledger
     sink: Sink
     count_bytes: Callable[[int], None]
@@ -86,7 +92,7 @@ class ObjectReader:
         ref, ledger = reading.ref, self.ledger
         before, outcome = ledger.quarantined(ref), ObjectOutcome.KNOWN
         try:
-            version = reading.version = self.buckets.version_of(ref)
+            version = reading.version = self.buckets[ref.bucket].version_of(ref)
             receipt = receipt_of(ref, version.etag)
             if not ledger.has_receipt(reading.route.prefix, receipt):
                 if before and before.etag == version.etag and not is_retry:
@@ -138,12 +144,13 @@ class ObjectReader:
     def _parts(self, reading: ObjectProgress, version: Version) -> Iterator[EntryBatch]:
         """Yield the entries, each with the address of its object or archive member."""
         # The bucket is the default service, so that objects share a stream.
+        buckets = self.buckets[version.ref.bucket]
         source = Source(
             str(version.ref),
             version.size_bytes,
             version.modified_ns,
-            lambda: cast("BinaryIO", ObjectFile(self.buckets, version)),
-            service=version.ref.bucket,
+            lambda: cast("BinaryIO", open_version(buckets, version)),
+            service=version.ref.bucket.rpartition("/")[2],
         )
         try:
             for batch in batches_of(source, reading.route.options, reading.notes):

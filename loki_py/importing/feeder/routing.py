@@ -10,7 +10,7 @@ import re2
 
 from loki_py.config.feeder_schema import TENANT_GROUP, FeederSource
 from loki_py.config.storage_schema import StorageConfig
-from loki_py.importing.feeder.events import ObjectRef
+from loki_py.importing.feeder.events import ObjectRef, address_of
 from loki_py.importing.options import DateOrder, FileOptions, Format
 from loki_py.model.object_keys import ObjectKind, parts_of_key
 
@@ -24,7 +24,7 @@ class Prefix(NamedTuple):
     prefix: str
 
     def __str__(self) -> str:
-        return f"s3://{self.bucket}/{self.prefix}"
+        return str(ObjectRef(self.bucket, self.prefix))
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,7 @@ class Router:
         """
         parts = [part for part in ref.key.split("/") if part]
         for store in self._stores:
-            if store.s3.bucket != ref.bucket:
+            if not store.remote or store.remote.address != address_of(ref.bucket):
                 continue
             if store.prefix:
                 if "/".join(parts).startswith(store.prefix):

@@ -5,10 +5,9 @@ Owns a thread for each object that is being read. Used on one event loop.
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import islice
-from typing import Any
 from weakref import WeakValueDictionary
 
 from prometheus_client import CollectorRegistry
@@ -26,8 +25,8 @@ from loki_py.errors import (
     Unavailable,
     ValidationFailed,
 )
-from loki_py.importing.feeder.buckets import Buckets
-from loki_py.importing.feeder.events import ObjectRef, notification_of
+from loki_py.importing.feeder.buckets import SourceBuckets
+from loki_py.importing.feeder.events import BucketEvent, ObjectRef, notification_of
 from loki_py.importing.feeder.ledger import Ledger, Quarantined
 from loki_py.importing.feeder.reader import ObjectOutcome, ObjectProgress, ObjectReader
 from loki_py.importing.feeder.routing import Route, Router
@@ -87,7 +86,7 @@ class Feeder:
     """Imports objects; no object is read by two of our threads at once.
 
     Args:
-        new_client: returns a client of S3; may block.
+        new_clients: returns the client for each source bucket; may block.
         push: backfills a batch for a tenant.
 
     Attributes:
@@ -99,7 +98,7 @@ class Feeder:
         last_error: the error of the last object that failed.
     """
 
-    buckets: Buckets
+    buckets: Mapping[str, SourceBuckets]
 
     def __init__(
         self,
@@ -107,12 +106,12 @@ class Feeder:
         ledger: Ledger,
         metrics: FeederMetrics,
         *,
-        new_client: Callable[[], Any],
+        new_clients: Callable[[], Mapping[str, SourceBuckets]],
         push: Callable[[str, EntryBatch], Awaitable[BackfillResult]],
         concurrency: int,
     ) -> None:
         self.router, self.ledger, self.metrics = router, ledger, metrics
-        self._new_client, self._push = new_client, push
+        self._new_clients, self._push = new_clients, push
         self._concurrency = concurrency
         self._slots = asyncio.Semaphore(concurrency)
         self._locks = WeakValueDictionary[ObjectRef, asyncio.Lock]()
@@ -126,7 +125,7 @@ class Feeder:
         self.last_error = ""
 
     async def start(self) -> None:
-        self.buckets = Buckets(await asyncio.to_thread(self._new_client))
+        self.buckets = await asyncio.to_thread(self._new_clients)
         loop = asyncio.get_running_loop()
 
         def sink(tenant: str, batch: EntryBatch) -> BackfillResult:
@@ -140,9 +139,10 @@ class Feeder:
         self._is_stopping = True
         if self._threads:
             await asyncio.wait(self._threads, timeout=STOP_S_MAX)
-        self.buckets.client.close()
+        for client in self.buckets.values():
+            client.close()
 
-    async def notify(self, body: bytes | str) -> None:
+    async def notify(self, body: bytes | str) -> BucketEvent:
         """Import a notification's objects; on return, it is safe to acknowledge.
 
         Raises: ValidationFailed; Unavailable if it must be sent again.
@@ -165,6 +165,7 @@ class Feeder:
         finally:
             self._events_count -= 1
             self.metrics.events.labels(outcome).inc()
+        return notification
 
     async def feed(
         self, refs: Iterable[ObjectRef], *, is_retry: bool = False

@@ -54,7 +54,7 @@ def test_events_other_than_object_creation_yield_no_objects(message):
 def test_subscription_confirmation_yields_its_url():
     body = '{"Type": "SubscriptionConfirmation", "SubscribeURL": "https://sns.test/a"}'
 
-    assert notification_of(body) == ((), "https://sns.test/a")
+    assert notification_of(body) == ((), "https://sns.test/a", "")
 
 
 @pytest.mark.parametrize(
@@ -75,3 +75,27 @@ def test_subscription_confirmation_yields_its_url():
 def test_malformed_notification_bodies_are_refused(body):
     with pytest.raises(ValidationFailed):
         notification_of(body)
+
+
+def of_event_grid(kind="BlobCreated"):
+    subject = f"/blobServices/default/containers/logs/blobs/{KEY}"
+    return {"eventType": f"Microsoft.Storage.{kind}", "subject": subject}
+
+
+def of_pub_sub(kind="OBJECT_FINALIZE"):
+    attributes = {"eventType": kind, "bucketId": "logs", "objectId": KEY}
+    return {"message": {"attributes": attributes, "data": ""}, "subscription": "s"}
+
+
+@pytest.mark.parametrize(
+    ("message", "buckets"),
+    [
+        ([of_event_grid(), of_event_grid("BlobDeleted")], ["az://logs"]),
+        ([of_event_grid("BlobDeleted")], []),
+        (of_pub_sub(), ["gs://logs"]),
+        ({"kind": "storage#object", "bucket": "logs", "name": KEY}, ["gs://logs"]),
+        (of_pub_sub("OBJECT_DELETE"), []),
+    ],
+)
+def test_events_of_azure_and_google_name_created_objects(message, buckets):
+    assert objects_of(message) == tuple(ObjectRef(each, KEY) for each in buckets)

@@ -24,7 +24,7 @@ from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 from loki_py.distributor.backfill import Backfill
 from loki_py.errors import NotReady
-from loki_py.importing.feeder import buckets, reader, service, sqs
+from loki_py.importing.feeder import buckets, reader, s3_buckets, service, sqs
 from loki_py.importing.feeder.routing import Prefix
 
 pytestmark = pytest.mark.slow
@@ -269,7 +269,7 @@ async def test_interrupted_import_is_not_acknowledged_and_resumes_on_redelivery(
         feeder = store.services["feeder"]
         entries, events = (
             feeder.metrics.entries._value,
-            feeder.buckets.client.meta.events,
+            feeder.buckets[bucket.name].client.meta.events,
         )
         events.register("provide-client-params.s3.GetObject", break_off)
         assert await store.notify(bucket, "a") == 503
@@ -290,7 +290,7 @@ async def test_event_is_not_acknowledged_while_s3_is_busy(
     tmp_path, bucket, monkeypatch, code
 ):
     bucket.put("a", text_of(" line"))
-    monkeypatch.setattr(buckets, "TRIES_MAX", 1)
+    monkeypatch.setattr(s3_buckets, "TRIES_MAX", 1)
 
     def busy(model, **_):
         # The response to HEAD has no body, and so no code.
@@ -300,7 +300,7 @@ async def test_event_is_not_acknowledged_while_s3_is_busy(
         )
 
     async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
-        events = store.services["feeder"].buckets.client.meta.events
+        events = store.services["feeder"].buckets[bucket.name].client.meta.events
         for operations in ("before-call.s3", "before-call.s3.GetObject"):
             events.register(operations, busy)
             assert await store.notify(bucket, "a") == 503
@@ -327,7 +327,7 @@ async def test_only_objects_stored_with_gzip_encoding_are_requested_with_it(
         )
 
     async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
-        events = store.services["feeder"].buckets.client.meta.events
+        events = store.services["feeder"].buckets[bucket.name].client.meta.events
         events.register_last("before-send.s3", record)
         assert await store.notify(bucket, "plain", "packed") == 204
 

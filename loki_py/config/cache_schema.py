@@ -1,0 +1,129 @@
+"""`chunk_store_config`: the caches in front of the object store."""
+
+from typing import Self
+
+from pydantic import Field, SecretStr, model_validator
+
+from loki_py.config.sections import (
+    Count,
+    DurationNs,
+    NonNegativeInt,
+    PositiveNs,
+    Secret,
+    Section,
+    SizeBytes,
+)
+from loki_py.config.storage_schema import MS_NS
+from loki_py.config.units import HOUR_NS, MIB, NS_PER_S
+
+REDIS_PORT = 6379
+
+
+class MemcachedConfig(Section):
+    """`…chunk_cache_config.memcached_client`: memcached servers; none by default.
+
+    Attributes:
+        host: a DNS name; every address that it resolves to is a server.
+        service: the port of `host`, as a number or as a name in /etc/services;
+            `memcached` always means 11211.
+        addresses: `host:port`, separated by commas; `dns+host:port` stands for
+            every address that the host resolves to.
+        call_ns_max: how long a query waits for a response.
+        connections_max: connections and threads that stay open.
+        resolve_ns: how long resolved addresses are cached.
+        value_bytes_max: larger values are not stored (memcached's own `-I`).
+    """
+
+    host: str = ""
+    service: str = "memcached"
+    addresses: str = ""
+    call_ns_max: PositiveNs = Field(100 * MS_NS, alias="timeout")
+    connections_max: Count = Field(16, alias="max_idle_conns")
+    resolve_ns: DurationNs = Field(60 * NS_PER_S, alias="update_interval")
+    value_bytes_max: SizeBytes = Field(1 * MIB, alias="max_item_size")
+
+    @property
+    def is_enabled(self) -> bool:
+        return bool(self.host or self.addresses)
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        for number, address in enumerate(self.addresses.split(",")):
+            if not address:
+                continue
+            host, _, port = address.strip().removeprefix("dns+").rpartition(":")
+            if not host or "/" in host or not port.isdecimal():
+                raise ValueError(f"addresses.{number} is not host:port")
+        return self
+
+
+class RedisConfig(Section):
+    """`…chunk_cache_config.redis`: Redis or Valkey; none by default.
+
+    Attributes:
+        endpoint: `host:port`, separated by commas: one server, nodes of a cluster, or
+            sentinels.
+        master_name: if set, the endpoints are sentinels of this group.
+        call_ns_max: how long a query waits for a response.
+        expiration_ns: how long a value is stored; 0 means the default.
+        pool_size: connections and threads that stay open; 0 means the default.
+        route_randomly: read from the replicas of a cluster too.
+    """
+
+    endpoint: str = ""
+    master_name: str = ""
+    call_ns_max: PositiveNs = Field(500 * MS_NS, alias="timeout")
+    expiration_ns: DurationNs = Field(HOUR_NS, alias="expiration")
+    db: NonNegativeInt = 0
+    pool_size: NonNegativeInt = 16
+    username: str = ""
+    password: Secret = SecretStr("")
+    tls_enabled: bool = False
+    tls_insecure_skip_verify: bool = False
+    route_randomly: bool = False
+
+    @property
+    def addresses(self) -> list[tuple[str, int]]:
+        """The host and the port of each endpoint."""
+        found = []
+        for text in filter(None, map(str.strip, self.endpoint.split(","))):
+            host, colon, port = text.rpartition(":")
+            if not colon:
+                host, port = text, str(REDIS_PORT)
+            if not host or "/" in host or not port.isdecimal():
+                raise ValueError("endpoint is not host:port, or a list of them")
+            found.append((host.strip("[]"), int(port)))
+        return found
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if not self.addresses and self.master_name:
+            raise ValueError("master_name needs the endpoint of a sentinel")
+        return self
+
+
+class EmbeddedCacheConfig(Section):
+    """`…chunk_cache_config.embedded_cache`: a cache in the memory of this process."""
+
+    enabled: bool = False
+    mib_max: Count = Field(100, alias="max_size_mb")
+
+
+class CacheConfig(Section):
+    """`chunk_store_config.chunk_cache_config`: caches in front of a bucket."""
+
+    memcached: MemcachedConfig = Field(
+        MemcachedConfig.model_construct(), alias="memcached_client"
+    )
+    redis: RedisConfig = RedisConfig.model_construct()
+    embedded: EmbeddedCacheConfig = Field(
+        EmbeddedCacheConfig.model_construct(), alias="embedded_cache"
+    )
+
+
+class ChunkStoreConfig(Section):
+    """`chunk_store_config`: how flushed data is read."""
+
+    cache: CacheConfig = Field(
+        CacheConfig.model_construct(), alias="chunk_cache_config"
+    )

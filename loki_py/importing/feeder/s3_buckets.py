@@ -1,0 +1,144 @@
+"""Source buckets on S3, or on a server that speaks its protocol. Blocking."""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
+
+from botocore.exceptions import BotoCoreError, ClientError
+from urllib3.exceptions import HTTPError
+
+from loki_py.base.runtime.tasks import backoff_s
+from loki_py.config.units import unix_ns_of
+from loki_py.errors import ObjectNotFound, Unavailable
+from loki_py.importing.feeder.buckets import SourceDenied, Version
+from loki_py.importing.feeder.events import ObjectRef
+from loki_py.importing.feeder.routing import Prefix
+from loki_py.importing.options import Unreadable
+from loki_py.storage.s3 import BUSY_CODES
+
+TRIES_MAX = 3
+
+T = TypeVar("T")
+
+_PASSING_CODES = BUSY_CODES | {
+    "ExpiredToken",
+    "RequestTimeTooSkewed",
+    "TokenRefreshRequired",
+}
+"""Errors with the status 400 or 403 that say nothing about the object."""
+
+_accepts_gzip = ContextVar("accepts_gzip", default=False)
+
+
+@dataclass(frozen=True, slots=True)
+class S3Buckets:
+    """`SourceBuckets` for all buckets of one S3 service."""
+
+    client: Any
+
+    def __post_init__(self) -> None:
+        # Add the header after signing, because Google changes it on the way.
+        self.client.meta.events.register("before-send.s3", _add_accept_encoding)
+
+    def pages_of(self, prefix: Prefix) -> Iterator[dict[ObjectRef, str]]:
+        request = partial(
+            self.client.list_objects_v2, Bucket=prefix.bucket, Prefix=prefix.prefix
+        )
+        more: dict[str, str] = {}
+        while True:
+            page = _retried(partial(request, **more))
+            yield {
+                ObjectRef(prefix.bucket, each["Key"]): each["ETag"].strip('"')
+                for each in page.get("Contents", ())
+            }
+            if not (token := page.get("NextContinuationToken")):
+                return
+            more = {"ContinuationToken": token}
+
+    def close(self) -> None:
+        self.client.close()
+
+    def version_of(self, ref: ObjectRef) -> Version:
+        head = _retried(lambda: self._head_of(ref))
+        encoding = head["ResponseMetadata"]["HTTPHeaders"].get(
+            "x-goog-stored-content-encoding"
+        )
+        is_gzip = (
+            "gzip" in {encoding, head.get("ContentEncoding")}
+            or "ContentLength" not in head
+        )
+        if is_gzip:
+            head = _retried(lambda: self._head_of(ref), accepts_gzip=True)
+        if "ContentLength" not in head:
+            raise Unreadable("the server does not tell the size of the object")
+        etag, modified_ns = head["ETag"].strip('"'), unix_ns_of(head["LastModified"])
+        return Version(ref, etag, head["ContentLength"], modified_ns, is_gzip)
+
+    def _head_of(self, ref: ObjectRef) -> Any:
+        try:
+            return self.client.head_object(Bucket=ref.bucket, Key=ref.key)
+        except ClientError as error:
+            if error.response.get("Error", {}).get("Code") not in {"400", "403"}:
+                raise
+            # The response to HEAD has no body, so only a GET tells the error's code.
+            response = self.client.get_object(
+                Bucket=ref.bucket, Key=ref.key, Range="bytes=0-0"
+            )
+            response["Body"].close()
+            raise Unavailable(str(error)) from error
+
+    def range_of(self, version: Version, offset: int, end: int) -> bytes:
+        def fetch() -> bytes:
+            response = self.client.get_object(
+                Bucket=version.ref.bucket,
+                Key=version.ref.key,
+                IfMatch=f'"{version.etag}"',
+                Range=f"bytes={offset}-{end - 1}",
+            )
+            with response["Body"] as body:
+                if response.get("ContentLength") != end - offset:
+                    raise Unreadable("the server does not return ranges of objects")
+                return bytes(body.read())
+
+        return _retried(fetch, accepts_gzip=version.is_gzip)
+
+
+def _retried(request: Callable[[], T], *, accepts_gzip: bool = False) -> T:
+    token = _accepts_gzip.set(accepts_gzip)
+    try:
+        for failures in range(TRIES_MAX - 1):
+            try:
+                with aws_errors():
+                    return request()
+            except Unavailable:
+                time.sleep(backoff_s(failures))
+        with aws_errors():
+            return request()
+    finally:
+        _accepts_gzip.reset(token)
+
+
+def _add_accept_encoding(request: Any, **_: object) -> None:
+    if _accepts_gzip.get():
+        request.headers["Accept-Encoding"] = "gzip"
+
+
+@contextmanager
+def aws_errors() -> Iterator[None]:
+    """Translate boto3 errors into loki_py errors."""
+    try:
+        yield
+    except ClientError as error:
+        status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
+        if status == 404:
+            raise ObjectNotFound(str(error)) from error
+        code = error.response.get("Error", {}).get("Code")
+        is_final = status in {400, 403} and code not in _PASSING_CODES
+        kind = SourceDenied if is_final else Unavailable
+        raise kind(str(error)) from error
+    except (BotoCoreError, HTTPError, OSError) as error:
+        raise Unavailable(str(error)) from error
