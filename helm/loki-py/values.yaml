@@ -8,8 +8,8 @@ clusterDomain: cluster.local
 commonLabels: {}
 
 # SingleBinary: each process runs all components. One replica has no dependencies;
-# several need etcd and S3.
-# SimpleScalable: separate write, read and backend processes; needs etcd and S3.
+# several need etcd and a bucket.
+# SimpleScalable: separate write, read and backend processes; needs etcd and a bucket.
 deploymentMode: SingleBinary
 
 image:
@@ -47,7 +47,7 @@ loki:
   config: {}
 
 storage:
-  # filesystem (one process only) or s3.
+  # filesystem (one process only), s3, azure or gcs.
   type: filesystem
   s3:
     bucket: ""
@@ -63,6 +63,22 @@ storage:
     existingSecret: ""
     accessKeyIdKey: access_key_id
     secretAccessKeyKey: secret_access_key
+  azure:
+    container: ""
+    # If empty, the Secret holds a connection string instead of the account's key.
+    accountName: ""
+    # Follows the account's name in the host name; empty means Azure's global cloud.
+    endpointSuffix: ""
+    # A Secret with credentials. If empty, the pod's workload identity is used: see
+    # serviceAccount.annotations.
+    existingSecret: ""
+    accountKeyKey: account_key
+    connectionStringKey: connection_string
+  gcs:
+    bucket: ""
+    # A Secret with the JSON of credentials. If empty, the pod's workload identity is used.
+    existingSecret: ""
+    credentialsKey: credentials.json
 
 ring:
   heartbeatPeriod: 5s
@@ -113,7 +129,7 @@ etcd:
       mutual: false
       serverName: ""
 
-# Caches byte ranges that queries read from S3: either the chart's own memcached or an
+# Caches byte ranges that queries read from the bucket: either the chart's own memcached or an
 # external one.
 memcached:
   enabled: false

@@ -137,6 +137,12 @@ FEEDER = merged(
 VALUE_SETS = {
     "defaults": {},
     "single-s3": {"storage": S3, "singleBinary": {**EXTRA_VOLUME, "flushOnStop": True}},
+    "single-azure": {
+        "storage": {"type": "azure", "azure": {"container": "c", "accountName": "a"}}
+    },
+    "single-gcs": {
+        "storage": {"type": "gcs", "gcs": {"bucket": "b", "existingSecret": "google"}}
+    },
     "single-cluster": {**CLUSTER, "singleBinary": {"replicas": 3}},
     "single-zones": {**CLUSTER, "ring": {"zones": ZONES}},
     "single-gateway": {

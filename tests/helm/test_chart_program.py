@@ -234,3 +234,41 @@ def test_config_lists_every_memcached_server():
     assert (
         config.chunk_store.cache.memcached.addresses == "cache-0:11211,dns+cache:11211"
     )
+
+
+def test_azure_without_a_secret_uses_the_workload_identity():
+    [(config, _)] = started("single-azure", "single-binary")
+    [(_, labels, _)] = pods("single-azure")
+
+    assert config.common.storage.remote.engine_url({}).startswith("abfss://c@a.")
+    assert labels["azure.workload.identity/use"] == "true"
+
+
+@pytest.mark.parametrize(
+    ("account", "variable", "key"),
+    [
+        ("a", "AZURE_STORAGE_KEY", "account_key"),
+        ("", "AZURE_STORAGE_CONNECTION_STRING", "connection_string"),
+    ],
+)
+def test_secret_of_azure_reaches_the_process(account, variable, key):
+    azure = {"container": "c", "accountName": account, "existingSecret": "s"}
+    items = rendered({"storage": {"type": "azure", "azure": azure}})
+
+    [pod] = [i["spec"]["template"] for i in items if i["kind"] == "StatefulSet"]
+    reference = {"secretKeyRef": {"name": "s", "key": key}}
+    [container] = pod["spec"]["containers"]
+    assert {"name": variable, "valueFrom": reference} in container["env"]
+    assert "azure.workload.identity/use" not in pod["metadata"]["labels"]
+
+
+def test_credentials_of_google_are_mounted_where_their_variable_points():
+    [(config, _)] = started("single-gcs", "single-binary")
+    [(_, _, spec)] = pods("single-gcs")
+    [container] = spec["containers"]
+
+    assert config.common.storage.remote.address == "gs://b"
+    [mount] = [each for each in container["volumeMounts"] if each["name"] == "gcs"]
+    path = f"{mount['mountPath']}/credentials.json"
+    assert {"name": "GOOGLE_APPLICATION_CREDENTIALS", "value": path} in container["env"]
+    assert {"name": "gcs", "secret": {"secretName": "google"}} in spec["volumes"]

@@ -44,6 +44,18 @@ common:
       s3forcepathstyle: {{ .forcePathStyle }}
       insecure: {{ .insecure }}
       {{- end }}
+  {{- else if eq .Values.storage.type "azure" }}
+  storage:
+    azure:
+      {{- with .Values.storage.azure }}
+      container_name: {{ .container | quote }}
+      account_name: {{ default "" .accountName | quote }}
+      endpoint_suffix: {{ default "" .endpointSuffix | quote }}
+      {{- end }}
+  {{- else if eq .Values.storage.type "gcs" }}
+  storage:
+    gcs:
+      bucket_name: {{ .Values.storage.gcs.bucket | quote }}
   {{- end }}
 {{- with include "loki-py.memcachedAddresses" . }}
 chunk_store_config:

@@ -13,6 +13,20 @@ networkPolicy.egress.ports plus the ports of the addresses in the values.
 {{- $scheme := contains "://" $s3.endpoint | ternary "" ($s3.insecure | ternary "http://" "https://") -}}
 {{- $addresses = append $addresses (print $scheme $s3.endpoint) -}}
 {{- end -}}
+{{- $buckets := dig "feeder" "sources" list .Values.loki.config | toJson -}}
+{{- if or (eq .Values.storage.type "azure") (contains "az://" $buckets) -}}
+{{- $addresses = append $addresses "azure:443" -}}
+{{- end -}}
+{{- if or (eq .Values.storage.type "gcs") (contains "gs://" $buckets) -}}
+{{- $addresses = append $addresses "gcs:443" -}}
+{{- if not (dig "gcs" "existingSecret" "" .Values.storage) -}}
+{{- /* GKE serves a pod's identity on one of these, depending on its data plane. */ -}}
+{{- $addresses = concat $addresses (list "metadata:80" "metadata:988") -}}
+{{- end -}}
+{{- end -}}
+{{- with dig "chunk_store_config" "chunk_cache_config" "redis" "endpoint" "" .Values.loki.config -}}
+{{- $addresses = concat $addresses (splitList "," .) (list "redis:6379") -}}
+{{- end -}}
 {{- /* Alertmanagers, remote-write receivers, proxies, identity providers. loki-py does not connect to the URLs under `server`. */ -}}
 {{- $settings := list (omit .Values.loki.config "server") .Values.loki.limits .Values.loki.overrides | toJson -}}
 {{- $addresses = concat $addresses (regexFindAll `https?://[^/?#,"\s]+` $settings -1) -}}

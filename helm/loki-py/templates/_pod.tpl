@@ -9,6 +9,9 @@ empty without zones), data (the volume at /var/loki-py: "claim" or
 {{- with .zone }}
 loki-py/zone: {{ .name | quote }}
 {{- end }}
+{{- if and (eq .root.Values.storage.type "azure") (not .root.Values.storage.azure.existingSecret) }}
+azure.workload.identity/use: "true"
+{{- end }}
 {{- with .values.podLabels }}
 {{ toYaml . }}
 {{- end }}
@@ -95,6 +98,9 @@ volumeMounts:
   {{- if include "loki-py.readsOwnScale" . }}
   - {name: kubernetes-api, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
   {{- end }}
+  {{- if include "loki-py.hasGcsSecret" .root }}
+  - {name: gcs, mountPath: /etc/loki-py-gcs, readOnly: true}
+  {{- end }}
   {{- with .values.extraVolumeMounts }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
@@ -145,6 +151,21 @@ volumeMounts:
   valueFrom: {secretKeyRef: {name: {{ .existingSecret }}, key: {{ .secretAccessKeyKey }}}}
 {{- end }}
 {{- end }}
+{{- if and (eq .root.Values.storage.type "azure") .root.Values.storage.azure.existingSecret }}
+{{- with .root.Values.storage.azure }}
+{{- if .accountName }}
+- name: AZURE_STORAGE_KEY
+  valueFrom: {secretKeyRef: {name: {{ .existingSecret }}, key: {{ default "account_key" .accountKeyKey }}}}
+{{- else }}
+- name: AZURE_STORAGE_CONNECTION_STRING
+  valueFrom: {secretKeyRef: {name: {{ .existingSecret }}, key: {{ default "connection_string" .connectionStringKey }}}}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if include "loki-py.hasGcsSecret" .root }}
+- name: GOOGLE_APPLICATION_CREDENTIALS
+  value: /etc/loki-py-gcs/{{ default "credentials.json" .root.Values.storage.gcs.credentialsKey }}
+{{- end }}
 {{- with .root.Values.etcd.external }}
 {{- if .username }}
 - name: ETCD_PASSWORD
@@ -154,6 +175,11 @@ volumeMounts:
 {{- with .values.extraEnv }}
 {{ toYaml . }}
 {{- end }}
+{{- end -}}
+
+{{/* Whether a Secret holds the credentials for GCS: "true" or nothing. */}}
+{{- define "loki-py.hasGcsSecret" -}}
+{{- if and (eq .Values.storage.type "gcs") .Values.storage.gcs.existingSecret -}}true{{- end -}}
 {{- end -}}
 
 {{/* Whether the WAL has its own volume claim: "true" or nothing. */}}
@@ -200,6 +226,10 @@ Takes root, component. `rbac` may be missing after `helm upgrade --reuse-values`
       - serviceAccountToken: {path: token}
       - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
       - downwardAPI: {items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]}
+{{- end }}
+{{- if include "loki-py.hasGcsSecret" .root }}
+- name: gcs
+  secret: {secretName: {{ .root.Values.storage.gcs.existingSecret }}}
 {{- end }}
 {{- with .values.extraVolumes }}
 {{ toYaml . }}

@@ -12,8 +12,8 @@
 {{- end -}}
 {{- $isCluster := or (eq .Values.deploymentMode "SimpleScalable") (gt $count 1) -}}
 {{- $factor := int .Values.loki.replicationFactor -}}
-{{- if and $isCluster (ne .Values.storage.type "s3") -}}
-{{- fail "multiple processes need a shared bucket: set storage.type to s3" -}}
+{{- if and $isCluster (eq .Values.storage.type "filesystem") -}}
+{{- fail "multiple processes need a shared bucket: set storage.type to s3, azure or gcs" -}}
 {{- end -}}
 {{- if and $isCluster (not (include "loki-py.hasEtcd" .)) -}}
 {{- fail "multiple processes need etcd for the ring: set etcd.enabled or etcd.external.endpoints" -}}
@@ -26,6 +26,17 @@
 {{- end -}}
 {{- if and (eq .Values.storage.type "s3") (not .Values.storage.s3.bucket) -}}
 {{- fail "storage.type is s3, but storage.s3.bucket is empty" -}}
+{{- end -}}
+{{- if eq .Values.storage.type "azure" -}}
+{{- if not (dig "azure" "container" "" .Values.storage) -}}
+{{- fail "storage.type is azure, but storage.azure.container is empty" -}}
+{{- end -}}
+{{- if not (or .Values.storage.azure.accountName .Values.storage.azure.existingSecret) -}}
+{{- fail "storage.azure needs accountName, or an existingSecret with a connection string" -}}
+{{- end -}}
+{{- end -}}
+{{- if and (eq .Values.storage.type "gcs") (not (dig "gcs" "bucket" "" .Values.storage)) -}}
+{{- fail "storage.type is gcs, but storage.gcs.bucket is empty" -}}
 {{- end -}}
 {{- if gt $factor $count -}}
 {{- fail (printf "loki.replicationFactor is %d, but there are only %d ingesters" $factor $count) -}}
