@@ -31,7 +31,7 @@ ALL = '{service_name=~".+"}'
 SERVICE = pl.col("service_name")
 
 
-class _Record(msgspec.Struct):
+class Record(msgspec.Struct):
     labels: dict[str, str]
     ns: int
     line: str
@@ -198,9 +198,9 @@ class RealLogs:
             yield Query.over(self, name, ALL, names, kind="index", route=route)
 
 
-def records_of(file: Path) -> list[_Record]:
+def records_of(file: Path) -> list[Record]:
     """Return the entries in order of time; exit if the file is invalid."""
-    decoder, records, number = msgspec.json.Decoder(_Record, strict=False), [], 0
+    decoder, records, number = msgspec.json.Decoder(Record, strict=False), [], 0
     try:
         with (lzma.open if file.suffix == ".xz" else open)(file, "rb") as lines:
             for number, line in enumerate(lines, 1):
@@ -218,7 +218,7 @@ def _quoted(text: str) -> str:
     return msgspec.json.encode(text).decode()
 
 
-def _shares_of_time(records: Sequence[_Record]) -> np.ndarray:
+def _shares_of_time(records: Sequence[Record]) -> np.ndarray:
     """Return the time of each record as a number from 0 to 1."""
     times_ns = np.array([record.ns for record in records])
     elapsed_ns = np.diff(times_ns, prepend=times_ns[0]).clip(max=GAP_NS_MAX).cumsum()

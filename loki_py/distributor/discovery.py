@@ -16,8 +16,8 @@ from loki_py.distributor.level_words import (
 )
 from loki_py.distributor.levels import LevelDetector
 from loki_py.distributor.streams import SEVERITY_NUMBER, ResolvedStream
-from loki_py.distributor.validation import DETECTED_LEVEL
 from loki_py.model.batch import EntryBatch, null_mask_of, with_names_as_columns
+from loki_py.model.levels import DETECTED_LEVEL
 
 Strings: TypeAlias = pa.LargeStringArray
 

@@ -17,9 +17,8 @@ from loki_py.distributor import refusals
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import EVERY_POLICY, ResolvedStream
 from loki_py.model.batch import EntryBatch, Rows, null_mask_of, with_names_as_columns
+from loki_py.model.levels import DETECTED_LEVEL
 from loki_py.model.results import Mask
-
-DETECTED_LEVEL = "detected_level"
 
 _INT64_MAX = 2**63 - 1
 

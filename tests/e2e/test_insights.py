@@ -328,10 +328,15 @@ def test_commands_print_results_and_mark_estimates(api, command):
         "~200 ~100.0% 2s",
     ]
     start = END_NS - DAY_NS // 5
-    first, services, *_ = command("changes", ALL, start=start)
-    assert (first, services) == (r"40 100.0% new no card\n<_>", "services: app")
+    printed = command("changes", ALL, start=start)
+    assert printed[:3] == [
+        "0 0.0% stopped paid <_>",
+        "services: app",
+        "category: stopped; 40 lines expected",
+    ]
+    assert r"40 100.0% new no card\n<_>" in printed
     baseline = f"--baseline-from={start - DAY_NS // 5}"
-    [item] = map(json.loads, command("changes", ALL, baseline, "-ojsonl", start=start))
+    _, item = map(json.loads, command("changes", ALL, baseline, "-ojsonl", start=start))
     assert (item["lines"], item["sampled"]) == (40, False)
 
 

@@ -1,7 +1,10 @@
 """Insights: the top values and patterns of a log query, and what changed in it.
 
-Reading order: `service` draws random rows with a `reservoir`, and `sample` turns the
-rows into tables. `fields`, `patterns` and `changes` compute the results from the
-tables, with the help of `templates` and `features`. `conditions` prints the LogQL
-filter for each result.
+Reading order: `service` draws random rows with a `reservoir`, in `strata`, and `sample`
+turns the rows into tables. `fields` and `patterns` summarize a sample, with the help of
+`templates`. `conditions` prints the LogQL filter for each result.
+
+"What changed?": `features` and `numbers` list what lines have in common, `evidence`
+scores how much each feature changed, `candidates` selects and classifies them, and
+`changes` groups and ranks them.
 """

@@ -1,238 +1,200 @@
-"""Rank the features that are more common in a selected range than in a baseline.
+"""Group the changes between a selection and a baseline into findings, and rank them.
 
-The score is the G statistic of a feature's counts in the two samples, summed over the
-strata (error lines and other lines). A pod that fails, or a route that is slow, may log
-as many lines as before. So features are also scored within subsets of the lines, called
-*scopes*: the error lines, and the lines in which a numeric field is unusually high.
+One fault changes many features: a service, its pods, a status and a message. The
+*excess* of a change is how many lines it has beyond the prediction, or for a stop short
+of it. Changes that share their excess are one finding.
 """
 
-from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
-import polars as pl
 
+from loki_py.analysis.insights.candidates import Change, ChangeFinder
 from loki_py.analysis.insights.conditions import Condition, filter_of
-from loki_py.analysis.insights.features import features_of
-from loki_py.analysis.insights.reservoir import ERROR_LEVELS, LEVEL, STRATA
-from loki_py.analysis.insights.sample import SERVICE, Sample, example_of, services_of
+from loki_py.analysis.insights.evidence import Evidence
+from loki_py.analysis.insights.features import Features, features_of
+from loki_py.analysis.insights.sample import Sample, example_of, services_of
 from loki_py.base.runtime.checkpoints import checkpoint
-from loki_py.logql.exec.frame import Mask, Rows, true_in
+from loki_py.logql.exec.frame import Mask, true_in
 from loki_py.model.results import Floats
 
-SCORE_MIN = 20.0
-"""The minimum score of a change; about one feature in 250,000 exceeds it by chance."""
-
-RATIO_MIN = 1.5
-SCOPED_DISCOUNT = 1.2
-"""The divisor of scores that are computed within a scope, such as the error lines.
-
-If a feature scores equally well over all lines, that simpler explanation wins.
-"""
-
-SCOPE_ROWS_MIN = 20
-"""The minimum number of sampled baseline lines that must meet a scope's condition, such
-as `duration > 2s`. With fewer, the scope is compared with all baseline lines that have
-the condition's field (here `duration`)."""
-
 OVERLAP_MIN = 0.8
-"""Features whose lines overlap at least this much (Jaccard index) are one change."""
+"""A change is explained by others if they have this share of its excess."""
 
-NUMERIC_SCOPES_MAX = 8
-CANDIDATES_MAX = 200
+MORE_AFFECTED_MIN = 1.1
+"""A pod or a route is named instead of its service if it is this much more affected."""
+
+FINDINGS_MAX = 200
+WEAKER_MAX = 5
 RELATED_MAX = 5
 
-_SELECTION, _BASELINE = 0, 1
 
+@dataclass(slots=True)
+class _Finding:
+    """Changes with the `same` excess, and the patterns that are `parts` of it.
 
-@dataclass(frozen=True, slots=True)
-class _Subset:
-    """A scope: `mask` marks lines that meet a condition, `eligible` those that could.
-
-    A line could meet the condition if it has the condition's field.
+    `mask` and `excess` are those of the first change.
     """
 
-    condition: Condition
     mask: Mask
-    eligible: Mask
-
-
-@dataclass(frozen=True, slots=True)
-class _Change:
-    """A feature that stands out, and its rows in both samples.
-
-    Attributes:
-        affected: the share of the feature's lines in the selection that meet the
-            scope's condition, such as the share of one pod's lines that are errors.
-            Lines without the condition's field are not counted.
-    """
-
-    score: float
-    condition: Condition
-    within: Condition | None
-    rows: Rows
-    affected: float = 0.0
-
-    @property
-    def conditions(self) -> tuple[Condition, ...]:
-        return (self.condition, self.within) if self.within else (self.condition,)
+    excess: float
+    same: list[Change]
+    parts: list[Change] = field(default_factory=list)
 
 
 def changes_of(
     selection: Sample, baseline: Sample, *, changes_max: int
 ) -> list[dict[str, Any]]:
-    """Return the changes in the API's format, the best explanation first."""
-    if not (len(selection.lines) and len(baseline.lines)):
+    """Return the significant findings, then a few weaker ones, in the API's format."""
+    if not len(baseline.lines):
         return []
-    comparison = _Comparison(selection, baseline)
-    groups = comparison.grouped(comparison.ranked())
-    return [comparison.described(*group) for group in groups[:changes_max]]
+    features = features_of(selection, baseline)
+    finder = ChangeFinder(features, Evidence(features, selection, baseline))
+    changes, report = _distinct(finder.changes()), _Report(features)
+    ranked = _ranked(
+        report.findings(each for each in changes if each.category != "stopped")
+        + report.findings(each for each in changes if each.category == "stopped")
+    )
+    significant = [each for each in ranked if each[0].is_significant]
+    listed = significant[:changes_max] + ranked[len(significant) :][:WEAKER_MAX]
+    return [report.described(*each) for each in listed]
 
 
-class _Comparison:
-    """Compares two samples in one table, with the selection's lines first."""
+def _tier(change: Change) -> tuple[bool, int]:
+    """Order faults, then what a deployment also causes, then the mix of traffic."""
+    tier = {"new": 1, "shift": 2}.get(change.category, 0)
+    if change.category == "stopped" and change.kind == "field":
+        tier = 1
+    return not change.is_significant, tier
 
-    def __init__(self, selection: Sample, baseline: Sample) -> None:
-        self._selected = len(selection.lines)
-        shifted = (pl.col("row") + self._selected).alias("row")
-        self._lines = pl.concat([selection.lines, baseline.lines.with_columns(shifted)])
-        cells = pl.concat([selection.cells, baseline.cells.with_columns(shifted)])
-        cells = cells.with_columns(is_baseline=pl.col("row") >= self._selected)
-        self._features = features_of(self._lines, cells)
-        self._side = (np.arange(len(self._lines)) >= self._selected).astype(np.int64)
-        self._weight = self._lines["weight"].to_numpy()
-        self._weights = np.array([selection.weights, baseline.weights])
-        self._totals = np.array([selection.total, baseline.total])
 
-    def ranked(self) -> list[_Change]:
-        """Return the features that stand out, each only once, in its best scope."""
-        plain = list(self._changes(None))
-        best: dict[tuple[str, str, str], _Change] = {}
-        scoped = (
-            each for scope in self._scopes(plain) for each in self._changes(scope)
-        )
-        for change in sorted((*plain, *scoped), key=lambda each: -each.score):
-            each = change.condition
-            operand = "" if each.operator == ">" else each.operand
-            best.setdefault((each.name, each.operator, operand), change)
-        return list(best.values())[:CANDIDATES_MAX]
+def _distinct(changes: Iterable[Change]) -> list[Change]:
+    """Sort the changes, and keep each value of a field only in its best scope."""
 
-    def _scopes(self, plain: list[_Change]) -> Iterator[_Subset]:
-        errors = Condition(LEVEL, "=~", "|".join(ERROR_LEVELS))
-        is_error = true_in(self._lines["level"].is_in(ERROR_LEVELS))
-        yield _Subset(errors, is_error, np.ones_like(is_error))
-        high = [each for each in plain if each.condition.operator == ">"]
-        for change in high[:NUMERIC_SCOPES_MAX]:
-            having = (
-                self._features.fields[change.condition.name].cells["row"].to_numpy()
-            )
-            yield _Subset(change.condition, self._mask(change.rows), self._mask(having))
+    def order(change: Change) -> tuple[object, ...]:
+        # A silent service explains its patterns, even if they were steadier than it.
+        is_silent = (change.category, change.kind) == ("stopped", "service")
+        return _tier(change), not is_silent, -change.score
 
-    def _mask(self, rows: Rows) -> Mask:
-        mask = np.zeros(len(self._lines), np.bool_)
-        mask[rows] = True
-        return mask
+    best: dict[object, Change] = {}
+    for change in sorted(changes, key=order):
+        first, *rest = change.conditions
+        key: object = first
+        if first.is_numeric:
+            key = replace(first, operand=""), *rest
+        elif change.kind == "service":
+            key = first, change.category
+        best.setdefault(key, change)
+    return list(best.values())
 
-    def _changes(self, scope: _Subset | None) -> Iterator[_Change]:
-        """Yield the features that stand out, the highest score first."""
-        checkpoint()
-        counts = self._counts(scope.mask if scope else None)
-        shares = (counts * self._weights).sum(axis=2) / self._totals
-        score = _g_of(counts, self._totals[:, None] / self._weights)
-        stands_out = shares[:, _SELECTION] >= RATIO_MIN * shares[:, _BASELINE]
-        if scope:
-            stands_out &= self._is_typical_of(scope)
-        found = np.flatnonzero(stands_out & (score >= SCORE_MIN))
-        for feature in found[(-score[found]).argsort(stable=True)][:CANDIDATES_MAX]:
-            condition = self._features.condition(int(feature))
-            rows = self._features.rows_with(int(feature))
-            if scope is None:
-                yield _Change(float(score[feature]), condition, None, rows)
-            elif condition.name not in {"", scope.condition.name}:
-                eligible = self._lines_in(rows[scope.eligible[rows]])[_SELECTION]
-                rows = rows[scope.mask[rows]]
-                affected = float(self._lines_in(rows)[_SELECTION] / eligible)
-                discounted = float(score[feature]) / SCOPED_DISCOUNT
-                yield _Change(discounted, condition, scope.condition, rows, affected)
 
-    def _counts(self, mask: Mask | None) -> Rows:
-        """Count sampled lines by feature, side (selection or baseline) and stratum."""
-        features, strata = self._features, len(STRATA)
-        group = self._side * strata + self._lines["stratum"].to_numpy()
-        cell = features.feature * 2 * strata + group[features.row]
-        if mask is not None:
-            cell = cell[mask[features.row]]
-        counts = np.bincount(cell, minlength=len(features.table) * 2 * strata)
-        return counts.reshape(-1, 2, strata)
+def _ranked(findings: list[list[Change]]) -> list[list[Change]]:
+    """Sort by tier. Within a tier the categories alternate, so none buries another."""
+    places = Counter[object]()
 
-    def _is_typical_of(self, scope: _Subset) -> Mask:
-        """Return a mask of the features whose share of the scope's lines has grown."""
-        is_known = scope.mask[self._selected :].sum() >= SCOPE_ROWS_MIN
-        now = self._shares(scope.mask)[:, _SELECTION]
-        usual = self._shares(scope.mask if is_known else scope.eligible)[:, _BASELINE]
-        return now >= RATIO_MIN * usual
+    def order(finding: list[Change]) -> tuple[object, ...]:
+        tier, category = _tier(finding[0]), finding[0].category
+        places[tier, category] += 1
+        return tier, places[tier, category]
 
-    def _shares(self, mask: Mask) -> Floats:
-        """Return each feature's share of the masked lines, in each of the samples."""
-        lines = (self._counts(mask) * self._weights).sum(axis=2)
-        return np.asarray(lines / self._lines_in(np.flatnonzero(mask)).clip(min=1))
+    return sorted(sorted(findings, key=lambda each: -each[0].score), key=order)
 
-    def _lines_in(self, rows: Rows) -> Floats:
-        """Return how many selection lines and baseline lines the rows represent."""
-        return np.bincount(self._side[rows], self._weight[rows], 2).astype(np.float64)
 
-    def grouped(self, ranked: list[_Change]) -> list[list[_Change]]:
-        """Group the changes that cover nearly the same lines, in order of rank."""
-        groups: list[tuple[Mask, int, list[_Change]]] = []
-        for change in ranked:
+class _Report:
+    """Groups and describes changes."""
+
+    def __init__(self, features: Features) -> None:
+        self._features = features
+        self._is_baseline = true_in(features.lines["is_baseline"])
+        self._weight = features.lines["weight"].to_numpy()
+        self._totals = np.bincount(self._is_baseline, self._weight, 2).clip(min=1)
+
+    def findings(self, changes: Iterable[Change]) -> list[list[Change]]:
+        """Return the changes of each finding, the likeliest cause first."""
+        findings: list[_Finding] = []
+        covered = np.zeros(len(self._weight), np.bool_)
+        for change in changes:
             checkpoint()
-            rows = change.rows[change.rows < self._selected]
-            for mask, count, members in groups:
-                common = np.count_nonzero(mask[rows])
-                if common >= OVERLAP_MIN * (count + len(rows) - common):
-                    members.append(change)
-                    break
-            else:
-                groups.append((self._mask(rows), len(rows), [change]))
-        return [self._cause_first(members) for _, _, members in groups]
+            rows, excess = change.rows, self._excess_of(change)
+            needed = OVERLAP_MIN * excess.sum()
+            if findings and excess @ covered[rows] >= needed:
+                common = [excess @ each.mask[rows] for each in findings]
+                nearest = findings[np.argmax(common)]
+                if max(common) >= max(needed, OVERLAP_MIN * nearest.excess):
+                    nearest.same.append(change)
+                elif change.kind == "pattern":
+                    nearest.parts.append(change)
+            elif len(findings) < FINDINGS_MAX:
+                mask = np.zeros_like(covered)
+                mask[rows] = covered[rows] = True
+                findings.append(_Finding(mask, excess.sum(), [change]))
+        return [[*self._cause_first(each.same), *each.parts] for each in findings]
 
-    def _cause_first(self, members: list[_Change]) -> list[_Change]:
-        """Put the likeliest cause first in a group, and give it the group's top score.
+    def _excess_of(self, change: Change) -> Floats:
+        """Return what each row of a change adds to its excess."""
+        factor = np.where(self._is_baseline[change.rows], -change.ratio, 1)
+        sign = -1 if change.category == "stopped" else 1
+        return np.asarray(sign * factor * self._weight[change.rows])
 
-        That is the change with the highest `affected`. For example, `pod=…` among the
-        errors says where the fault is, while `status=503` on the same lines is only a
-        symptom. But if the top-ranked feature is absent from the baseline, it stays
-        first.
+    def _cause_first(self, same: list[Change]) -> list[Change]:
+        """Put the likeliest cause first, and give it the finding's top score.
+
+        Something that the baseline never had says what is wrong. Otherwise, the most
+        affected feature says where: `pod=…` among the errors is a cause, while
+        `status=503` on the same lines is only a symptom.
         """
-        best = members[0]
-        is_new = best.rows.max() < self._selected
-        first = best if is_new else max(members, key=lambda each: each.affected)
-        rest = (each for each in members if each is not first)
+        first = best = same[0]
+        rivals = [each for each in same if _tier(each) == _tier(best)]
+        unseen = [each for each in rivals if self._is_unseen(each)]
+        located = [each for each in rivals if each.affected]
+        if unseen:
+            first = min(unseen, key=lambda each: each.kind != "pattern")
+        elif located:
+            bonus = {"service": MORE_AFFECTED_MIN}
+            first = max(located, key=lambda c: c.affected * bonus.get(c.kind, 1))
+        elif best.conditions[0].title:
+            first = min(rivals, key=lambda each: bool(each.conditions[0].title))
+        rest = (each for each in same if each is not first)
         return [replace(first, score=best.score), *rest]
 
-    def described(self, change: _Change, *related: _Change) -> dict[str, Any]:
-        name = change.condition.name
-        counts = self._lines_in(change.rows)
+    def _is_unseen(self, change: Change) -> bool:
+        """Return whether a change is a value or a pattern that the baseline lacks."""
+        is_plain = not (change.affected or change.conditions[0].is_numeric)
+        return is_plain and not self._is_baseline[change.rows].any()
+
+    def described(self, change: Change, *related: Change) -> dict[str, Any]:
+        (first, *within), rows = change.conditions, change.rows
+        is_baseline = self._is_baseline[rows]
+        counts = np.bincount(is_baseline, self._weight[rows], 2)
         share, baseline_share = (counts / self._totals).tolist()
-        lines = self._lines[change.rows[change.rows < self._selected]]
+        lines = self._features.lines[
+            rows[is_baseline == (change.category == "stopped")]
+        ]
+        sampled_field = self._features.fields.get(first.name)
         return {
-            "kind": {"": "pattern", SERVICE: "service"}.get(name, "field"),
-            **_named(change.condition),
-            "source": self._features.fields[name].source if name else "",
-            "within": change.within and _named(change.within),
-            "lines": round(counts[_SELECTION]),
+            "category": change.category,
+            "significant": change.is_significant,
+            "kind": "pattern" if first.title else change.kind,
+            **_named(first),
+            "source": sampled_field.source if sampled_field else "",
+            "within": _named(within[0]) if within else None,
+            "lines": round(counts[0]),
+            "expectedLines": round(float(counts[1]) * change.ratio, 1),
             "share": share,
-            "baselineLines": round(counts[_BASELINE]),
+            "baselineLines": round(counts[1]),
             "baselineShare": baseline_share,
             "ratio": share / baseline_share if baseline_share else None,
+            "exact": change.is_exact,
             "score": round(change.score, 1),
             "services": services_of(lines),
             "example": example_of(lines),
             "filter": filter_of(*change.conditions),
             "exclude": filter_of(*change.conditions, negated=True),
             "related": [
-                {**_named(each.condition), "filter": filter_of(*each.conditions)}
+                {**_named(each.conditions[0]), "filter": filter_of(*each.conditions)}
                 for each in related[:RELATED_MAX]
             ],
         }
@@ -240,24 +202,7 @@ class _Comparison:
 
 def _named(condition: Condition) -> dict[str, str]:
     return {
-        "name": condition.name,
+        "name": condition.title or condition.name,
         "operator": condition.operator,
         "value": condition.value,
     }
-
-
-def _g_of(counts: Rows, exposure: Floats) -> Floats:
-    """Return for each feature, such as a field's value, how significantly it grew.
-
-    The result is the G statistic, summed over the strata (separately sampled groups of
-    lines) in which the feature is more frequent than in the baseline.
-
-    Args:
-        counts: sampled lines by feature, side (selection or baseline) and stratum.
-        exposure: the expected proportions of the counts if nothing has changed, by side
-            and stratum.
-    """
-    expected = counts.sum(axis=1, keepdims=True) * (exposure / exposure.sum(axis=0))
-    ratio = np.divide(counts, expected, out=np.ones(counts.shape), where=counts > 0)
-    g = 2 * (counts * np.log(ratio)).sum(axis=1)
-    return np.asarray((g * (ratio[:, _SELECTION] > 1)).sum(axis=1))

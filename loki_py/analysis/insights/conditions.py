@@ -7,7 +7,7 @@ from typing import Literal
 from loki_py.analysis.insights.templates import pattern_of, regex_of
 from loki_py.model.labels import quote
 
-Operator = Literal["=", "=~", ">", "|>"]
+Operator = Literal["=", "=~", ">", "<", "|>"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,23 +17,32 @@ class Condition:
     Attributes:
         operand: a string, a regex, a LogQL number, or for `|>` a template.
         parsers: the parsers that the query needs to extract the field.
+        title: what users see instead of `name`, if the name means nothing to them.
     """
 
     name: str
     operator: Operator
     operand: str
     parsers: Collection[str] = ()
+    title: str = ""
 
     @property
     def value(self) -> str:
         """The operand as users see it."""
         return pattern_of(self.operand) if self.operator == "|>" else self.operand
 
+    @property
+    def is_numeric(self) -> bool:
+        return self.operator in {">", "<"}
+
     def expression(self, *, negated: bool) -> str:
         """Return the label filter; negated, it also passes lines without the field."""
         name, operand = self.name, self.operand
-        if self.operator == ">":
-            return f'{name}="" or {name}<={operand}' if negated else f"{name}>{operand}"
+        if self.is_numeric and negated:
+            opposite = "<=" if self.operator == ">" else ">="
+            return f'{name}="" or {name}{opposite}{operand}'
+        if self.is_numeric:
+            return f"{name}{self.operator}{operand}"
         if self.operator == "=":
             return f"{name}{'!=' if negated else '='}{quote(operand)}"
         regex = regex_of(operand) if self.operator == "|>" else operand
@@ -53,12 +62,16 @@ def filter_of(*conditions: Condition, negated: bool = False) -> str:
     """
     if not conditions[0].name:
         [condition] = conditions
-        regex = f'(?:^|"){regex_of(condition.operand)}(?:"|$)'
-        return f"{'!~' if negated else '|~'} {_raw(regex)}"
+        return f"{'!~' if negated else '|~'} {message_regex(condition.operand)}"
     parsers = {parser for each in conditions for parser in each.parsers}
     tests = [each.expression(negated=negated) for each in conditions]
     joined = (" or " if negated else " | ").join(tests)
     return f"{parser_stages(parsers)} | {joined}".lstrip()
+
+
+def message_regex(template: str) -> str:
+    """Return the LogQL string of a regex that finds a template's message in a line."""
+    return _raw(f'(?:^|"){regex_of(template)}(?:"|$)')
 
 
 def _raw(text: str) -> str:

@@ -1,9 +1,10 @@
-"""The features that can explain a change: field values, high numbers and patterns.
+"""The features that can explain a change: field values, numbers and patterns.
 
-Times, counters and identifiers differ between any two ranges, and so are left out.
+Times, counters and identifiers differ between any two ranges, and so are left out. So
+are levels, because errors are compared for each service.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -14,27 +15,30 @@ from loki_py.analysis.insights.fields import (
     VALUE_CHARS_MAX,
     SampledField,
     commonest_fields,
-    quantiles_of,
 )
+from loki_py.analysis.insights.numbers import RISES_WITH_TIME, Outliers, outliers_of
+from loki_py.analysis.insights.sample import Sample
 from loki_py.analysis.insights.templates import masked, messages_of, templates_of
 from loki_py.base.runtime.checkpoints import checkpoint
-from loki_py.logql.exec.frame import Rows
+from loki_py.logql.exec.frame import Mask, Rows, true_in
+from loki_py.model.levels import ERROR_LEVELS
 
 FIELDS_MAX = 300
-THRESHOLD_QUANTILES = [0.9, 0.99]
-"""A number is high if it is above one of these quantiles of the baseline."""
 
-MANY_VALUES = 20
-"""The number of distinct values that a field needs to be treated as a numeric measure
-or as an identifier."""
+IDENTIFIER_VALUES_MIN = 20
+"""The number of new or short-lived values that a field needs to be an identifier."""
 
-CLOCK_CORRELATION_MIN = 0.9
+SHORT_LIVED_SHARE = 0.1
+"""A value is short-lived if its lines are within this share of the field's time."""
+
 IDENTIFIER_SHARE_MAX = 0.2
 """A value of an identifier field is a feature only if it occurs in more than this share
 of the lines that have the field."""
 
 _IS_TIME = r"^.{0,17}(?:\d{4}[-/]\d\d[-/]\d\d|\d\d:\d\d:\d\d).{0,30}$"
-_UNITS = {"number": "", "duration": "s", "bytes": "B"}
+_IS_ERROR_LEVEL = pl.col("name").str.contains("(?i)level|lvl|severity") & pl.col(
+    "value"
+).str.contains(f"^(?:{ERROR_LEVELS})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,45 +46,68 @@ class Features:
     """Which lines have which feature.
 
     Attributes:
-        table: `name`, `operator` and `operand` of each feature.
+        lines: those of the selection, then those of the baseline, with the additional
+            columns `is_baseline`, `message` and `template`.
+        table: `name`, `operator` and `operand` of each value and pattern.
+        outliers: the features of numbers, which are numbered after those of `table`.
         feature, row: parallel arrays, with one element for each feature of each line.
     """
 
+    lines: pl.DataFrame
     table: pl.DataFrame
+    outliers: Sequence[Outliers]
     feature: Rows
     row: Rows
     fields: Mapping[str, SampledField]
 
-    def condition(self, feature: int) -> Condition:
+    def __len__(self) -> int:
+        return len(self.table) + len(self.outliers)
+
+    def conditions(self, feature: int) -> tuple[Condition, ...]:
+        if feature >= len(self.table):
+            return self.outliers[feature - len(self.table)].conditions
         name, operator, operand = self.table.row(feature)
         parsers = self.fields[name].parsers if name else ()
-        return Condition(name, operator, operand, parsers)
+        return (Condition(name, operator, operand, parsers),)
 
     def rows_with(self, feature: int) -> Rows:
         start, end = np.searchsorted(self.feature, [feature, feature + 1])
         return self.row[start:end]
 
+    def named(self, name: str) -> Mask:
+        """Return a mask of the values of a field, or for "" of the patterns."""
+        return np.pad(true_in(self.table["name"] == name), (0, len(self.outliers)))
 
-def features_of(lines: pl.DataFrame, cells: pl.DataFrame) -> Features:
-    """Return the features of two samples; their cells have a column `is_baseline`."""
-    fields = commonest_fields(cells, FIELDS_MAX)
-    templates = templates_of(messages_of(lines["line"]))
-    pairs = [_pairs("", "|>", templates, lines["row"])]
-    for field in fields:
+
+def features_of(selection: Sample, baseline: Sample) -> Features:
+    """Return the features of the lines of both samples."""
+    count = len(selection.lines)
+    shifted = pl.col("row") + count
+    lines = pl.concat([selection.lines, baseline.lines.with_columns(shifted)])
+    messages = messages_of(lines["line"])
+    lines = lines.with_columns(
+        is_baseline=pl.col("row") >= count,
+        message=messages,
+        template=templates_of(messages),
+    )
+    cells = pl.concat([selection.cells, baseline.cells.with_columns(shifted)])
+    cells = cells.hstack(lines["is_baseline", "timestamp_ns"][cells["row"]])
+    fields, pairs = {}, [_pairs("", "|>", lines["template"], lines["row"])]
+    for field in commonest_fields(cells.filter(~_IS_ERROR_LEVEL), FIELDS_MAX):
         checkpoint()
-        if not _is_clock(field, lines["timestamp_ns"]):
-            pairs += [*_values(field), *_texts(field), *_high_numbers(field)]
+        if not _is_clock(field):
+            fields[field.name] = field
+            pairs += [*_values(field), *_texts(field)]
     keys = ["name", "operator", "operand"]
     grouped = pl.concat(pairs).group_by(keys, maintain_order=True).agg("row")
     # Most features occur in only one line, and so are never significant.
     grouped = grouped.filter(pl.col("row").list.len() > 1)
-    flat = grouped.select("row", feature=pl.int_range(pl.len())).explode("row")
-    return Features(
-        grouped.select(keys),
-        flat["feature"].to_numpy(),
-        flat["row"].to_numpy(),
-        {field.name: field for field in fields},
-    )
+    outliers = list(outliers_of(lines, fields))
+    more = [each.rows for each in outliers]
+    sizes = np.array([*grouped["row"].list.len(), *map(len, more)], np.int64)
+    feature = np.repeat(np.arange(len(sizes)), sizes)
+    row = np.concatenate([grouped["row"].explode().to_numpy(), *more])
+    return Features(lines, grouped.select(keys), outliers, feature, row, fields)
 
 
 def _pairs(
@@ -91,30 +118,30 @@ def _pairs(
     )
 
 
-def _is_clock(field: SampledField, timestamp_ns: pl.Series) -> bool:
+def _is_clock(field: SampledField) -> bool:
     """Return whether a field holds timestamps, or numbers that rise over time."""
     if field.type == "string":
         is_time = field.cells["value"].str.contains(_IS_TIME)
         return 2 * int(is_time.sum()) > len(is_time)
-    before = field.cells.filter("is_baseline")
-    ranks = before.select(
-        value=pl.coalesce("number", pl.col("value").cast(pl.Float64, strict=False)),
-        time=timestamp_ns[before["row"]],
-    )
-    correlation = ranks.select(pl.corr("value", "time", method="spearman")).item()
-    return bool(correlation is not None and correlation > CLOCK_CORRELATION_MIN)
+    number = pl.coalesce("number", pl.col("value").cast(pl.Float64, strict=False))
+    return bool(field.cells.with_columns(number).select(RISES_WITH_TIME).item())
 
 
 def _values(field: SampledField) -> Iterator[pl.DataFrame]:
     """Yield the field's values as features.
 
-    If most values are absent from the baseline, the field holds identifiers, and only
-    its dominant values are yielded.
+    If most values are new or short-lived, the field holds identifiers, and only its
+    dominant values are yielded.
     """
     cells = field.cells.filter(pl.col("value").str.len_chars() <= VALUE_CHARS_MAX)
     now = cells.filter(~pl.col("is_baseline"))
     new = now.join(cells.filter("is_baseline"), "value", "anti")["value"]
-    is_identifier = 2 * len(new) > len(now) and new.n_unique() >= MANY_VALUES
+    span = pl.max("timestamp_ns") - pl.min("timestamp_ns")
+    brief = cells.filter(span.over("value") < SHORT_LIVED_SHARE * span)["value"]
+    is_identifier = any(
+        2 * len(values) > len(whole) and values.n_unique() >= IDENTIFIER_VALUES_MIN
+        for values, whole in ((new, now), (brief, cells))
+    )
     if is_identifier and field.source != "label":
         cells = cells.filter(pl.len().over("value") > IDENTIFIER_SHARE_MAX * len(now))
     yield _pairs(field.name, "=", cells["value"], cells["row"])
@@ -130,17 +157,3 @@ def _texts(field: SampledField) -> Iterator[pl.DataFrame]:
         cells = cells.with_columns(template=masked(cells["value"]))
         cells = cells.filter(pl.col("value").n_unique().over("template") > 1)
         yield _pairs(field.name, "|>", cells["template"], cells["row"])
-
-
-def _high_numbers(field: SampledField) -> Iterator[pl.DataFrame]:
-    if field.type not in _UNITS:
-        return
-    numbers = field.numbers
-    before = numbers.filter("is_baseline")
-    if before["number"].n_unique() < MANY_VALUES:
-        return
-    quantiles = quantiles_of(before, THRESHOLD_QUANTILES)
-    for threshold in sorted({float(f"{each:.2g}") for each in quantiles}):
-        operand = np.format_float_positional(threshold, trim="-") + _UNITS[field.type]
-        high = numbers.filter(pl.col("number") > threshold)
-        yield _pairs(field.name, ">", operand, high["row"])

@@ -9,6 +9,7 @@ from loki_py.analysis.insights.conditions import Condition, filter_of
 from loki_py.analysis.insights.sample import Sample, example_of, services_of
 from loki_py.analysis.insights.templates import messages_of, templates_of
 from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.logql.exec.frame import Rows
 
 INTERVALS = 20
 """A pattern's lines are counted in this many equal parts of the range."""
@@ -26,13 +27,18 @@ def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:
     ]
 
 
+def intervals_of(lines: pl.DataFrame, start_ns: int, end_ns: int) -> Rows:
+    """Return in which of a range's `INTERVALS` each line is."""
+    after_ns = lines["timestamp_ns"].to_numpy().astype(np.float64) - start_ns
+    interval = after_ns * INTERVALS / max(end_ns - start_ns, 1)
+    return interval.astype(np.int64).clip(0, INTERVALS - 1)
+
+
 def _described(sample: Sample, template: str, lines: pl.DataFrame) -> dict[str, Any]:
     checkpoint()
     condition = Condition("", "|>", template)
     weights = lines["weight"].to_numpy()
-    after_ns = lines["timestamp_ns"].to_numpy().astype(np.float64) - sample.start_ns
-    interval = after_ns * INTERVALS / max(sample.end_ns - sample.start_ns, 1)
-    interval = interval.astype(np.int64).clip(0, INTERVALS - 1)
+    interval = intervals_of(lines, sample.start_ns, sample.end_ns)
     levels = lines["level"].unique()
     return {
         "pattern": condition.value,

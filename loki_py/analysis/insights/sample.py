@@ -3,13 +3,13 @@
 Each line gets the parser that fits it, so JSON and logfmt services can be in one query.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import numpy as np
 import polars as pl
 
-from loki_py.analysis.insights.reservoir import LEVEL, STRATA, Candidates
+from loki_py.analysis.insights.reservoir import SERVICE, Drawn
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, true_in
 from loki_py.logql.exec.portions import in_portions
@@ -25,8 +25,9 @@ from loki_py.logql.field_table import (
 from loki_py.logql.stages.conversions import durations_ns_of, sizes_of
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants
+from loki_py.model.batch import joined
+from loki_py.model.levels import DETECTED_LEVEL
 
-SERVICE = "service_name"
 EXAMPLE_CHARS_MAX = 2_000
 SERVICES_MAX = 5
 EXACT_MAX = 2.0**53
@@ -40,6 +41,12 @@ _IS_JSON = r"^\s*\{"
 _IS_LOGFMT = r'(?:^|\s)[\w.-]+=(?:"(?:[^"\\]|\\.)*"|\S*)\s+[\w.-]+='
 _IS_DURATION = r"^(?:[0-9]+(?:\.[0-9]+)?(?:ns|us|µs|ms|s|m|h))+$"
 _IS_SIZE = r"^[0-9]+(?:\.[0-9]+)? ?(?:[kKMGT]i?)?B$"
+_DRAWN = {
+    "timestamp_ns": pl.Int64,
+    "is_error": pl.Boolean,
+    "weight": pl.Float64,
+    "pool_weight": pl.Float64,
+}
 _LINES = {"row": pl.Int64, "line": pl.String}
 
 
@@ -49,19 +56,19 @@ class Sample:
 
     Attributes:
         lines: a row for each line: `row` (numbered from 0), `line`, `timestamp_ns`,
-            `stratum`, `weight`, `service` and `level`.
+            `service`, `level`, and as in `Drawn`: `is_error`, `weight`, `pool_weight`.
         cells: a row for each field of each line: `row`, `name`, `value`, `source`,
             `parser` ("" if the query needs no extra parser for the field), `type`,
             `number` (null for text; in seconds or bytes if the value has a unit) and
             `weight`.
-        weights: how many lines each sampled line represents, by stratum.
+        shares: the fraction of the range that was read for other lines and for errors.
     """
 
     start_ns: int
     end_ns: int
     lines: pl.DataFrame
     cells: pl.DataFrame
-    weights: tuple[float, ...]
+    shares: tuple[float, float]
 
     @property
     def total(self) -> float:
@@ -77,42 +84,38 @@ class Sample:
 
     @property
     def is_sampled(self) -> bool:
-        return max(self.weights) > 1
+        return bool((self.lines["weight"] > 1).any())
 
 
 def sample_of(
-    query: ast.LogQuery, drawn: Candidates, *, start_ns: int, end_ns: int, share: float
+    query: ast.LogQuery,
+    drawn: Sequence[Drawn],
+    *,
+    start_ns: int,
+    end_ns: int,
+    shares: tuple[float, float],
 ) -> Sample:
-    """Run the query's stages and the parsers on the drawn rows.
-
-    Args:
-        share: the fraction of the time range that was read.
-    """
-    counts = np.bincount(drawn.is_error, minlength=len(STRATA))
-    weights = np.maximum(drawn.matched, 1) / np.maximum(counts, 1) / share
-    weights = np.round(weights * _WEIGHT_STEPS) / _WEIGHT_STEPS
+    """Run the query's stages and the parsers on the drawn rows."""
     texts, cells = [pl.DataFrame(schema=_LINES)], [pl.DataFrame(schema=SCHEMA)]
-    time_ns = np.zeros(0, np.int64)
-    if (batch := drawn.rows) is not None:
+    if drawn:
+        batch = joined([each.rows for each in drawn])
         hints = hints_of(query.stages, grouping=None)
         whole = Pipeline(query.stages, Wants(labels=None, line=True, hints=hints))
-        table, time_ns = StreamTable(batch.streams), batch.timestamp_ns
+        table = StreamTable(batch.streams)
         for start, frame in in_portions(batch, lambda part: whole.run(part, table)):
             frame.row = frame.row + start
             texts.append(pl.DataFrame([frame.row, frame.lines], _LINES, orient="col"))
             cells += _cells_of(frame)
-    stratum = drawn.is_error.astype(np.int64)
-    lines = pl.DataFrame(
-        {"timestamp_ns": time_ns, "stratum": stratum, "weight": weights[stratum]}
-    ).with_columns(row=pl.int_range(pl.len()))
+    lines = pl.concat([pl.DataFrame(schema=_DRAWN), *map(_table_of, drawn)])
+    lines = lines.with_columns(row=pl.int_range(pl.len()))
     lines = lines.join(pl.concat(texts), "row", "left", maintain_order="left")
     found = pl.concat(cells).filter(pl.col("value") != "")
     found = found.unique(["row", "name"], keep="first", maintain_order=True)
-    for column, name in (("service", SERVICE), ("level", LEVEL)):
+    for column, name in (("service", SERVICE), ("level", DETECTED_LEVEL)):
         values = found.filter(name=name).select("row", pl.col("value").alias(column))
         lines = lines.join(values, "row", "left", maintain_order="left")
-    found = _with_numbers(found).with_columns(weight=lines["weight"][found["row"]])
-    return Sample(start_ns, end_ns, lines.fill_null(""), found, (*weights.tolist(),))
+    found = with_numbers(found).with_columns(weight=lines["weight"][found["row"]])
+    return Sample(start_ns, end_ns, lines.fill_null(""), found, shares)
 
 
 def services_of(lines: pl.DataFrame) -> list[str]:
@@ -126,6 +129,13 @@ def services_of(lines: pl.DataFrame) -> list[str]:
 
 def example_of(lines: pl.DataFrame) -> str:
     return str(lines["line"][0][:EXAMPLE_CHARS_MAX])
+
+
+def _table_of(drawn: Drawn) -> pl.DataFrame:
+    weight = np.round(drawn.weight * _WEIGHT_STEPS) / _WEIGHT_STEPS
+    is_error = np.full(len(weight), drawn.is_error)
+    columns = [drawn.rows.timestamp_ns, is_error, weight, drawn.pool_weight]
+    return pl.DataFrame(columns, _DRAWN, orient="col")
 
 
 def _cells_of(frame: Frame) -> Iterator[pl.DataFrame]:
@@ -143,7 +153,8 @@ def _cells_of(frame: Frame) -> Iterator[pl.DataFrame]:
             yield from parsed_fields(parsed_by(parser, frame, fits), parser)
 
 
-def _with_numbers(cells: pl.DataFrame) -> pl.DataFrame:
+def with_numbers(cells: pl.DataFrame) -> pl.DataFrame:
+    """Add the columns `type` and `number`, derived from the column `value`."""
     values = cells["value"]
     number = values.cast(pl.Float64, strict=False).to_numpy(writable=True)
     kind = np.isfinite(number).astype(np.uint32)

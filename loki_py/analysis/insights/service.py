@@ -6,20 +6,22 @@ query.
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
 from loki_py.analysis.insights.patterns import INTERVALS
-from loki_py.analysis.insights.reservoir import Candidates, Reservoir
+from loki_py.analysis.insights.reservoir import Partial, Reservoir
 from loki_py.analysis.insights.sample import Sample, sample_of
 from loki_py.base.runtime.clock import Clock
 from loki_py.config.limits import Overrides
 from loki_py.config.units import NS_PER_S
-from loki_py.errors import QueryInvalid, QueryTimeout
+from loki_py.errors import QueryInvalid, QueryTimeout, RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
+from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
 from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
@@ -35,6 +37,9 @@ WIDENING = 8
 """If the scanned time windows hold too few matching lines to fill the sample, the scan
 is repeated with windows that are this many times as long."""
 
+ERRORS_WIDENING = 16
+"""If errors are few, they are read from windows that are this many times as long."""
+
 BASELINE_FACTOR = 4
 """The default baseline is this many times as long as the selection."""
 
@@ -48,13 +53,18 @@ Analysis = Callable[..., list[dict[str, Any]]]
 
 @dataclass(frozen=True, slots=True)
 class SampleRequest:
-    """A request for at most `size` lines of a log query in [start_ns, end_ns)."""
+    """A request for at most `size` lines of a log query in [start_ns, end_ns).
+
+    Attributes:
+        counts_errors: whether to search for errors between the windows, too.
+    """
 
     query: str
     start_ns: int
     end_ns: int
     size: int
     tags: Mapping[str, str] = field(default_factory=dict)
+    counts_errors: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,22 +153,46 @@ class InsightQuerier:
     ) -> Callable[[], Sample]:
         """Read the rows of a sample, and return the function that parses them."""
         query, scan = self._checked(tenant, request)
-        read = partial(self._scan, tenant, query, warnings)
-        reservoir, share = Reservoir(query, request.size), 1.0
+        reservoir = Reservoir(query, request.size)
         if scan is not None:
-            _, size_bytes = await read(scan, None)
-            share = min(1.0, READ_BYTES_MAX / max(size_bytes, 1))
-        while scan is not None:
-            for window in windows_of(scan, share):
-                drawn, _ = await read(window, request.size)
-                await self._executor.call(partial(reservoir.add, drawn), tenant=tenant)
-            if share == 1 or reservoir.rows_matched >= request.size:
-                break
-            reservoir = Reservoir(query, request.size)
-            share = min(1.0, share * WIDENING)
+            reservoir = await self._filled(tenant, request, query, scan, warnings)
         drawn = await self._executor.call(reservoir.finish, tenant=tenant)
         times = {"start_ns": request.start_ns, "end_ns": request.end_ns}
-        return partial(sample_of, query, drawn, share=share, **times)
+        shares = reservoir.others.share, reservoir.errors.share
+        return partial(sample_of, query, drawn, shares=shares, **times)
+
+    async def _filled(
+        self,
+        tenant: str,
+        request: SampleRequest,
+        query: ast.LogQuery,
+        scan: Scan,
+        warnings: list[str],
+    ) -> Reservoir:
+        """Read as much of the range as the sample needs."""
+        size = request.size
+
+        async def read(query: ast.LogQuery, share: float) -> Reservoir:
+            reservoir = Reservoir(query, size, share)
+            whole = _scan_of(query, start_ns=scan.start_ns, end_ns=scan.end_ns)
+            for window in windows_of(whole, share):
+                found, _ = await self._scan(tenant, query, warnings, window, size)
+                await self._executor.call(partial(reservoir.add, found), tenant=tenant)
+            return reservoir
+
+        _, size_bytes = await self._scan(tenant, query, warnings, scan, None)
+        share = min(1.0, READ_BYTES_MAX / max(size_bytes, 1))
+        reservoir = await read(query, share)
+        while share < 1 and reservoir.rows_matched < size:
+            share = min(1.0, share * WIDENING)
+            reservoir = await read(query, share)
+        errors, wider = reservoir.errors, min(1.0, share * ERRORS_WIDENING)
+        are_few = errors.matched.total() * wider / share <= errors.size
+        if request.counts_errors and share < 1 and are_few:
+            # If the tenant's limits do not allow the longer scan, the estimate stands.
+            with suppress(RequestRejected):
+                reservoir.errors = (await read(_only_errors(query), wider)).errors
+        return reservoir
 
     def _checked(
         self, tenant: str, request: SampleRequest
@@ -178,9 +212,7 @@ class InsightQuerier:
         if span is None:
             return query, None
         rules.check_length(limits, span.end_ns - span.start_ns)
-        [leaf] = plan_of(query, start_ns=span.start_ns, end_ns=span.end_ns).leaves
-        columns = Reservoir(query, request.size).columns
-        return query, replace(leaf.scan, columns=columns, rows_wanted=0)
+        return query, _scan_of(query, start_ns=span.start_ns, end_ns=span.end_ns)
 
     async def _scan(
         self,
@@ -189,15 +221,15 @@ class InsightQuerier:
         warnings: list[str],
         scan: Scan,
         size: int | None,
-    ) -> tuple[Candidates, int]:
-        """Sample up to `size` rows per stratum; also return the scan's estimated bytes.
+    ) -> tuple[Partial, int]:
+        """Sample up to `size` rows per pool; also return the scan's estimated bytes.
 
         If `size` is None, no rows are read, and only the estimate is useful.
         """
 
         async def attempt(
             context: QueryContext,
-        ) -> tuple[Candidates, list[LeafOutcome]]:
+        ) -> tuple[Partial, list[LeafOutcome]]:
             reservoir = Reservoir(query, size or 0)
             leaf = LeafScan(scan, reservoir, _StopAtOnce() if size is None else None)
             outcome = await self._querier.scan(context, leaf)
@@ -206,6 +238,17 @@ class InsightQuerier:
         drawn, cost, missing = await self._querier.run(tenant, attempt)
         warnings += missing
         return drawn, cost.bytes_estimated
+
+
+def _scan_of(query: ast.LogQuery, *, start_ns: int, end_ns: int) -> Scan:
+    [leaf] = plan_of(query, start_ns=start_ns, end_ns=end_ns).leaves
+    return replace(leaf.scan, columns=Reservoir(query, 0).columns, rows_wanted=0)
+
+
+def _only_errors(query: ast.LogQuery) -> ast.LogQuery:
+    errors = parse(f'{{any="stream"}} | {DETECTED_LEVEL}=~"{ERROR_LEVELS}"')
+    assert isinstance(errors, ast.LogQuery)
+    return replace(query, stages=(*errors.stages, *query.stages))
 
 
 def windows_of(scan: Scan, share: float) -> list[Scan]:

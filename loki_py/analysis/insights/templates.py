@@ -22,14 +22,23 @@ VARIANTS_MAX = 3
 """A word position becomes a wildcard only if the strings of a group have more than this
 many different words there."""
 
-# Templates mark a variable word and a truncated tail with private-use characters.
-_WORD_MARK, _REST_MARK = "\U0010fffc", "\U0010fffd"
+NUMBER = "number_in_text"
+"""The label that the regex of a template extracts its marked number into."""
+
+TITLE_WORDS = 4
+
+# Private-use characters mark a number to extract, a variable word and a truncated tail.
+_NUMBER_MARK, _WORD_MARK, _REST_MARK = "\U0010fffb", "\U0010fffc", "\U0010fffd"
+_NUMBER = (
+    rf"(?:[A-Za-z_]+:)?(?P<{NUMBER}>[0-9]+(?:\.[0-9]+)?(?:[nuµm]?s)?)[A-Za-z%/.:]*"
+)
 _LETTER = rf'[^ \t\r\n\f"=,;()\[\]{{}}\\{_REST_MARK}]'
 _WORD = re.compile(f"({_LETTER}+)")
-_VARIABLE = rf"(\\[nrt])?{_LETTER}*[0-9{_WORD_MARK}]{_LETTER}*"
+_VARIABLE = rf"(\\[nrt])?{_LETTER}*[0-9{_WORD_MARK}{_NUMBER_MARK}]{_LETTER}*"
 _SPECIAL = re.compile(r"[\\.+*?()|\[\]{}^$]")
 _PRINTED = str.maketrans(
     {"\n": r"\n", "\r": r"\r", "\t": r"\t", _WORD_MARK: r"\S+", _REST_MARK: ".*"}
+    | {_NUMBER_MARK: _NUMBER}
 )
 _MESSAGE = (
     r'(?:"(?:msg|message|_msg|log|event|body)"\s*:\s*|(?:^|\s)(?:msg|message|event)=)'
@@ -46,11 +55,14 @@ def messages_of(lines: pl.Series) -> pl.Series:
 
 def masked(texts: pl.Series) -> pl.Series:
     """Return the beginning of each string, with the words that have digits marked."""
+    return _head(texts).str.replace_all(_VARIABLE, "${1}" + _WORD_MARK)
+
+
+def _head(texts: pl.Series) -> pl.Series:
     text = pl.col("text")
     head = text.str.head(TEXT_CHARS_MAX).str.replace(f"{_LETTER}+$", "") + _REST_MARK
     cut = pl.when(text.str.len_chars() > TEXT_CHARS_MAX).then(head).otherwise(text)
-    marked = cut.str.replace_all(_VARIABLE, "${1}" + _WORD_MARK)
-    return texts.to_frame("text").select(marked).to_series()
+    return texts.to_frame("text").select(cut).to_series()
 
 
 def templates_of(texts: pl.Series) -> pl.Series:
@@ -89,6 +101,28 @@ def _clusters(members: list[_Words]) -> Iterator[tuple[Sequence[str], list[_Word
         for words in group:
             parts[words[at]].append(words)
         waiting += parts.values()
+
+
+def numbers_in(texts: pl.Series) -> pl.DataFrame:
+    """Return the words that are numbers: `row`, `word` (its position) and `value`."""
+    words = _head(texts).str.extract_all(f"{_LETTER}+")
+    return (
+        words.to_frame("value")
+        .with_columns(
+            row=pl.int_range(pl.len()), word=pl.int_ranges(pl.col("value").list.len())
+        )
+        .explode("value", "word")
+        .filter(pl.col("value").str.contains(f"^{_NUMBER}$"))
+        .with_columns(pl.col("value").str.extract(_NUMBER))
+    )
+
+
+def with_number_marked(template: str, word: int) -> tuple[str, str]:
+    """Return the template that extracts one word as a number, and the words near it."""
+    parts, at = _WORD.split(template), 2 * word + 1
+    before, after = parts[:at], parts[at + 1 :]
+    title = "".join([*before[-2 * TITLE_WORDS :], "<N>", *after[:TITLE_WORDS]])
+    return "".join([*before, _NUMBER_MARK, *after]), pattern_of(title)
 
 
 def pattern_of(template: str) -> str:

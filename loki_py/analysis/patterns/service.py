@@ -33,6 +33,7 @@ from loki_py.cluster.protocols import PatternsInMemory
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import Unavailable
 from loki_py.model.batch import EntryBatch
+from loki_py.model.levels import DETECTED_LEVEL
 from loki_py.model.matchers import Matcher
 from loki_py.model.pattern_rows import selected_rows
 
@@ -74,7 +75,6 @@ WRITES_MAX = 8
 
 TICK_S = 10.0
 STOP_S_MAX = 10.0
-DETECTED_LEVEL = "detected_level"
 
 _log = logger_of("patterns")
 

@@ -118,12 +118,13 @@ async def changes(
     ] = "",
     limit: Annotated[int, _LIMIT, POSITIVE, _limit("changes", 20)] = 20,
 ) -> EncodedResponse:
-    """Services, field values and patterns that are more common than before."""
+    """New errors, stops, jumps in numbers and other changes from the time before."""
     end_ns = parse_time(baseline_end, default_ns=request.start_ns)
     length_ns = insights.baseline_ns(tenant, request.end_ns - request.start_ns)
     start_ns = parse_time(baseline_start, default_ns=max(end_ns - length_ns, INT64_MIN))
     if start_ns >= end_ns:
         raise ValidationFailed("baseline_start must be before baseline_end")
+    request = replace(request, counts_errors=True)
     before = replace(request, start_ns=start_ns, end_ns=end_ns)
     analysis = partial(changes_of, changes_max=limit)
     found = await insights.compute(tenant, analysis, request, before)
@@ -136,7 +137,8 @@ async def changes(
         sampled=any(each.is_sampled for each in found.samples),
         selection=selection,
         baseline=baseline,
-        changes=found.items,
+        changes=[each for each in found.items if each["significant"]],
+        weaker=[each for each in found.items if not each["significant"]],
     )
 
 

@@ -61,6 +61,8 @@ class Sampling:
                 print(shown_json(encoded.decode()))
             else:
                 print_lines(map(shown, rows(item, "~" if data["sampled"] else "")))
+        for item in data.get("weaker", ()):
+            runner.note(shown(f"weaker signal: {item['category']}: {_condition(item)}"))
 
 
 def changes(
@@ -77,7 +79,7 @@ def changes(
     sampling: Sampling,
     connection: Connection,
 ) -> None:
-    """Rank services, field values and patterns that are more common than before."""
+    """Rank new errors, stops, jumps and other changes from the time before."""
     params, zone = [*span.params(logql), ("limit", str(limit))], zone_of(span.timezone)
     for name, flag, text in (
         ("baseline_start", "--baseline-from", baseline_from),
@@ -143,10 +145,13 @@ def _condition(item: Item) -> str:
 
 def _change_rows(item: Item, mark: str) -> Iterator[str]:
     ratio = "new" if item["ratio"] is None else f"{mark}{item['ratio']:.1f}x"
+    ratio = "stopped" if item["category"] == "stopped" else ratio
+    mark = "" if item["exact"] else mark
     within = f" and {_condition(item['within'])}" if item["within"] else ""
     yield _row(item, mark, f"{ratio:>8}  {_condition(item)}{within}")
     details = {
         "services": ", ".join(item["services"]),
+        "category": f"{item['category']}; {item['expectedLines']:,.0f} lines expected",
         "also": "; ".join(map(_condition, item["related"])),
         "filter": item["filter"],
     }

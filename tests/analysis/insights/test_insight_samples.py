@@ -30,12 +30,12 @@ def sampled():
     querier = Querier(Sources([], reader), executor, overrides, clock)
     insights = InsightQuerier(querier, executor, overrides, clock)
 
-    def sampled(rows, stages="", size=200):
+    def sampled(rows, stages="", size=200, **options):
         entries = [
             ({"a": "b"}, t, line, {"detected_level": lv}) for t, line, lv in rows
         ]
         bucket.flush(batch_of(entries))
-        request = SampleRequest('{a="b"}' + stages, NOW, NOW + SPAN_NS, size)
+        request = SampleRequest('{a="b"}' + stages, NOW, NOW + SPAN_NS, size, **options)
         return asyncio.run(insights.compute("t", lambda _: [], request)).samples[0]
 
     yield sampled
@@ -79,7 +79,7 @@ def test_rare_errors_are_all_sampled_and_their_count_is_not_scaled_up(sampled):
 
 
 def test_long_lines_make_the_sample_smaller(sampled, monkeypatch):
-    monkeypatch.setattr(reservoir, "STRATUM_BYTES_MAX", 5_000)
+    monkeypatch.setattr(reservoir, "POOL_BYTES_MAX", 5_000)
 
     sample = sampled(steady("{:0100}"))
 
@@ -97,6 +97,16 @@ def test_range_above_the_read_limit_is_sampled_from_short_time_windows(
     assert quarters_of(sample) == pytest.approx([25] * 4, abs=15)
     times_s = (sample.lines["timestamp_ns"].to_numpy() - NOW) // S
     assert all(np.ptp(times_s[times_s // 200 == n]) <= 20 for n in set(times_s // 200))
+
+
+def test_few_errors_between_the_windows_are_counted_exactly(sampled, monkeypatch):
+    monkeypatch.setattr(service, "READ_BYTES_MAX", 40_000)
+    errors = [(NOW + n * 500 * S + 1, "lost", "error") for n in range(7)]
+
+    sample = sampled(steady("{:0100}") + errors, size=100, counts_errors=True)
+
+    assert sample.lines.filter("is_error")["weight"].to_list() == [1] * 7
+    assert sample.shares == pytest.approx((0.1, 1), rel=0.01)
 
 
 def test_sampling_windows_widen_until_a_rare_line_is_found(sampled, monkeypatch):

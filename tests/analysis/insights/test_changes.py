@@ -1,0 +1,169 @@
+"""Faults are found among bursty traffic, and nothing is found without one."""
+
+import json
+import random
+
+import pytest
+from fakes.entry_batches import batch_of
+
+from loki_py.analysis.insights.changes import changes_of
+from loki_py.analysis.insights.reservoir import Reservoir
+from loki_py.analysis.insights.sample import sample_of
+from loki_py.logql.parser import parse
+
+S = 1_000_000_000
+NOW, END = 400, 500
+ALL = '{service_name=~".+"}'
+CALLS = {"search": ["index"], "book": ["seats", "pay"], "cancel": ["seats"]}
+
+
+def line(service, at_s, text, level="info", **labels):
+    stream = {"service_name": service, **labels}
+    return stream, int(at_s * S), text, {"detected_level": level}
+
+
+def traffic(seed=1):
+    """Each request writes many lines, and a service uses one pod for a while."""
+    rng, entries = random.Random(seed), []
+    for request in range(150):
+        at_s, kind = rng.uniform(0, END - 1), rng.choice([*CALLS])
+        for service in ("front", *CALLS[kind]):
+            pod = random.Random(f"{seed} {service} {at_s // 30}").choice("abc")
+            text = f'msg="{kind} step" request=r{request}'
+            entries += [
+                line(service, at_s + n / 100, text, pod=f"{service}-{pod}")
+                for n in range(rng.choice([2, 5, 30]))
+            ]
+    return entries
+
+
+def sampled(entries, start_s, end_s, size=5_000, stages=""):
+    query, times = parse(ALL + stages), {"start_ns": start_s * S, "end_ns": end_s * S}
+    reservoir = Reservoir(query, size)
+    if own := [each for each in entries if start_s * S <= each[1] < end_s * S]:
+        reservoir.add(reservoir.map(batch_of(own)))
+    return sample_of(query, reservoir.finish(), shares=(1, 1), **times)
+
+
+def findings(entries, size=5_000):
+    samples = sampled(entries, NOW, END, size), sampled(entries, 0, NOW, size)
+    found = changes_of(*samples, changes_max=20)
+    return [each for each in found if each["significant"]]
+
+
+def summary(entries, size=5_000):
+    return [(each["category"], each["value"]) for each in findings(entries, size)]
+
+
+def new_errors(level="error", gap_s=7):
+    return [line("pay", NOW + n * gap_s, f"no card {n}", level) for n in range(5)]
+
+
+def heartbeats(until_s):
+    return [line("cron", at_s, "alive") for at_s in range(0, until_s, 2)]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_bursts_and_shifts_between_pods_are_no_findings(seed):
+    assert summary(traffic(seed)) == []
+
+
+@pytest.mark.parametrize(("level", "gap_s"), [("error", 7), ("EMERG", 0.001)])
+def test_five_new_errors_are_one_finding(level, gap_s):
+    [found] = findings(traffic() + new_errors(level, gap_s), size=500)
+
+    assert (found["category"], found["value"]) == ("errors", "no card <_>")
+    assert (found["services"], found["lines"], found["exact"]) == (["pay"], 5, True)
+
+
+@pytest.mark.parametrize(("service", "per_s"), [("pay", 2), ("index", 30)])
+def test_frequent_errors_do_not_hide_new_ones(service, per_s):
+    usual = [line(service, n / per_s, "retry", "error") for n in range(END * per_s)]
+
+    [found] = findings(traffic() + usual + new_errors(), size=400)
+
+    assert (found["value"], found["lines"]) == ("no card <_>", 5)
+
+
+def test_known_error_in_another_service_is_a_finding():
+    usual = [line("index", n, f"no card {n}", "error") for n in range(END)]
+
+    assert summary(traffic() + usual + new_errors()) == [("errors", "pay")]
+
+
+def test_errors_that_always_come_in_bursts_are_no_finding():
+    bursts = [
+        line("pay", at_s + n / 100, "retry", "error")
+        for at_s in (30, 170, 310, 420, 470)
+        for n in range(40)
+    ]
+
+    assert summary(traffic() + bursts) == []
+
+
+@pytest.mark.parametrize("until_s", [NOW, NOW + 40])
+def test_service_that_falls_silent_is_one_finding(until_s):
+    [found] = findings(traffic() + heartbeats(until_s), size=1_000)
+
+    assert (found["category"], found["value"]) == ("stopped", "cron")
+    assert (found["baselineLines"], found["example"]) == (200, "alive")
+
+
+def test_selection_without_any_line_says_what_stopped():
+    assert summary(heartbeats(NOW)) == [("stopped", "cron")]
+
+
+def test_job_that_ran_once_has_not_stopped():
+    job = [line("backup", 100 + n / 50, "copied") for n in range(1_000)]
+
+    assert summary(traffic() + job) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "before", "now", "name", "operator"),
+    [
+        ('{"msg":"state","depth":%d}', (0, 6), (100, 900), "depth", ">"),
+        ("state=ok free=%dMB", (800, 900), (1, 9), "free", "<"),
+        ("outbox has %d jobs", (0, 6), (100, 900), "outbox has <N> jobs", ">"),
+        ('{"msg":"sent in %dms."}', (1, 6), (100, 900), "sent in <N>", ">"),
+    ],
+)
+def test_jump_of_a_number_is_a_finding_whose_filters_work(
+    text, before, now, name, operator
+):
+    rng = random.Random(1)
+    entries = traffic()
+    for at_s in range(0, END, 2):
+        number = rng.randint(*(before if at_s < NOW else now))
+        entries.append(line("outbox", at_s, text % number))
+        entries.append(line("sea", at_s, json.dumps({"depth": rng.randint(0, 9_000)})))
+
+    [found] = findings(entries)
+
+    assert (found["category"], found["services"]) == ("jump", ["outbox"])
+    assert (found["name"], found["operator"]) == (name, operator)
+    everything, kept, left = (
+        sampled(entries, NOW, END, stages=stages).total
+        for stages in ("", found["filter"], found["exclude"])
+    )
+    assert (kept, left) == (50, everything - 50)
+
+
+def test_counter_that_started_recently_has_not_jumped():
+    rows = [line("a", 370 + n / 4, f"wrote block {n}") for n in range(520)]
+
+    assert summary(rows) == []
+
+
+def test_faults_rank_above_a_larger_shift_of_traffic():
+    shift = [line("cdn", n, "hit") for n in range(NOW)]
+    shift += [line("cdn", NOW + n / 20, "hit") for n in range(2_000)]
+
+    found = summary(traffic() + shift + heartbeats(NOW) + new_errors())
+
+    assert [category for category, _ in found] == ["stopped", "errors", "shift"]
+
+
+@pytest.mark.parametrize("times_s", [[1], [1, 450], [399, 399, 399], [1, 2, 450, 451]])
+def test_a_few_lines_are_no_finding(times_s):
+    assert summary([line("a", at_s, "") for at_s in times_s]) == []
