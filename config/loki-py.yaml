@@ -255,6 +255,8 @@ ruler:                              # see docs/rules.md
     credentials_file: ""
   external_url: ""                  # of the Grafana that alerts link to
   datasource_uid: ""
+  webhooks: {}                      # by name, such as chat: {url: …, format: slack}
+  ui_url: ""                        # of the web UI that their messages link to
   external_labels: {}
   evaluation_interval: 1m           # of groups that have none
   poll_interval: 1m                 # how often to look for changed groups

@@ -31,7 +31,7 @@ LAYERS = {
     "base": [["encoding", "kernels"], ["system"], ["runtime"]],
     "chunks": [["sorting", "tables"], ["block", "pack"], ["inspect"]],
     "cluster": [["protocols", "peer_fragments"], ["replicas"], ["transport"]],
-    "analysis": [["patterns"], ["insights"]],
+    "analysis": [["patterns", "saved_views", "usage"], ["insights"]],
 }
 
 # A module may do I/O only if the module or one of its parent packages is listed here.
@@ -74,12 +74,12 @@ MAY_DO_IO = {
     "importing.feeder.status",
     "lake.clickhouse", "lake.publishing", "lake.selection", "lake.sink",
     "lake.snapshots", "lake.sql",
-    "analysis.insights.service",
+    "analysis.insights.service", "analysis.saved_views", "analysis.usage",
     "analysis.patterns.querier", "analysis.patterns.scrub",
     "analysis.patterns.service", "analysis.patterns.store",
     "ruler.alert_store", "ruler.group_run", "ruler.group_task",
     "ruler.notifier", "ruler.receivers", "ruler.remote_write", "ruler.sample_files",
-    "ruler.service", "ruler.store",
+    "ruler.service", "ruler.store", "ruler.outbox", "ruler.webhooks",
     "ruler.authorizers", "ruler.catalog", "ruler.endpoints", "ruler.trial",
 }  # fmt: skip
 # Modules without I/O may import these modules, although their packages do I/O.

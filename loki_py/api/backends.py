@@ -8,6 +8,8 @@ from starlette.types import ASGIApp
 
 from loki_py.analysis.insights.service import InsightQuerier
 from loki_py.analysis.patterns.querier import PatternQuerier
+from loki_py.analysis.saved_views import SavedViews
+from loki_py.analysis.usage import StorageUsage
 from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.context import Process
 from loki_py.api.push.bodies import PushCaps
@@ -73,6 +75,8 @@ class QuerierBackend:
     patterns: PatternQuerier | None
     deletions: Deletions | None
     lake: ObjectStore
+    views: SavedViews
+    usage: StorageUsage
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,8 @@ from fastapi import Depends
 
 from loki_py.analysis.insights.service import InsightQuerier
 from loki_py.analysis.patterns.querier import PatternQuerier
+from loki_py.analysis.saved_views import SavedViews
+from loki_py.analysis.usage import StorageUsage
 from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.backends import (
     IngesterBackend,
@@ -102,6 +104,14 @@ async def _lake(request: LokiRequest) -> ObjectStore:
     return querier_of(request).lake
 
 
+async def _views(request: LokiRequest) -> SavedViews:
+    return querier_of(request).views
+
+
+async def _usage(request: LokiRequest) -> StorageUsage:
+    return querier_of(request).usage
+
+
 async def _compactor(request: LokiRequest) -> Compactor:
     return _present(request.backends.compactor).compactor
 
@@ -127,6 +137,8 @@ Tails = Annotated[TailQuerier, Depends(_tails)]
 Patterns = Annotated[PatternQuerier, Depends(_patterns)]
 DeleteRequests = Annotated[Deletions, Depends(_deletions)]
 Lake = Annotated[ObjectStore, Depends(_lake)]
+Views = Annotated[SavedViews, Depends(_views)]
+Storage = Annotated[StorageUsage, Depends(_usage)]
 TheCompactor = Annotated[Compactor, Depends(_compactor)]
 Rules = Annotated[RuleCatalog, Depends(_rules)]
 Trials = Annotated[RuleTrials, Depends(_trials)]

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 
 from loki_py.analysis.insights.service import InsightQuerier
 from loki_py.analysis.patterns.querier import PatternQuerier
+from loki_py.analysis.saved_views import SavedViews
+from loki_py.analysis.usage import StorageUsage
 from loki_py.api.backends import QuerierBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
@@ -123,6 +125,8 @@ def querier_component(
         pattern_querier,
         reads.deletion.requests,
         lake=base.store.store,
+        views=SavedViews(base.store.store, clock),
+        usage=StorageUsage(base.store.store, reads.reader.index),
     )
     services = dict(reads.services)
     if cluster is not None:

@@ -13,7 +13,7 @@ from loki_py.api.admin import process as admin
 from loki_py.api.auth.access import Access
 from loki_py.api.backends import Backends
 from loki_py.api.context import ApiContext
-from loki_py.api.query import index, insights, labels, tail
+from loki_py.api.query import index, insights, labels, tail, usage, views
 from loki_py.api.query import queries as query
 from loki_py.api.route import LokiRoute
 from loki_py.api.server import ApiServer
@@ -26,6 +26,8 @@ ROUTERS: Mapping[str, Sequence[APIRouter]] = {
         index.router,
         insights.router,
         tail.router,
+        views.router,
+        usage.router,
     ],
     "deletion": [deletes.router],
     "compactor": [compactor.router, compactor.actions],

@@ -9,14 +9,20 @@ from loki_py.app.base import Base, Component
 from loki_py.app.notifications import notifications_of
 from loki_py.app.querier import ReadPath
 from loki_py.base.runtime.lru import Lru
-from loki_py.model.results import Data
+from loki_py.config.units import NS_PER_S
+from loki_py.model.results import Data, Streams
 from loki_py.querier.requests import InstantRequest, RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.shared_ranges import SharedRanges
 from loki_py.ruler.alert_store import StoredAlerts
 from loki_py.ruler.catalog import RuleCatalog
 from loki_py.ruler.group_run import RuleContext
-from loki_py.ruler.metrics import GroupMetrics, NotifierMetrics, WriterMetrics
+from loki_py.ruler.metrics import (
+    GroupMetrics,
+    NotifierMetrics,
+    WebhookMetrics,
+    WriterMetrics,
+)
 from loki_py.ruler.notifier import Notifier, alertmanager_of
 from loki_py.ruler.relabel import check_steps
 from loki_py.ruler.remote_write import RemoteWriter, WriterSettings, remote_write_of
@@ -24,6 +30,8 @@ from loki_py.ruler.service import Ruler
 from loki_py.ruler.store import RuleStore
 from loki_py.ruler.templates import TemplateContext
 from loki_py.ruler.trial import RuleTrials, RunCost
+from loki_py.ruler.webhook_messages import Search
+from loki_py.ruler.webhooks import Webhooks
 
 if TYPE_CHECKING:
     from loki_py.app.cluster import Cluster
@@ -32,6 +40,7 @@ SHARED_TIMES_MAX, SHARED_S = 16, 60.0
 """The size and lifetime of the cache through which rules share range aggregations.
 The cache has one item per tenant and evaluation time."""
 
+_TAGS = {"source": "ruler"}
 _TRIAL_TAGS = {"source": "rule-trial"}
 
 
@@ -51,11 +60,15 @@ class RuleQueries:
         if shared is None:
             self._shared.put(key, shared := SharedRanges())
             asyncio.get_running_loop().call_later(SHARED_S, self._shared.drop, key)
-        request = InstantRequest(
-            query, at_ns, limit=1, tags={"source": "ruler"}, shared=shared
-        )
+        request = InstantRequest(query, at_ns, limit=1, tags=_TAGS, shared=shared)
         response = await self._querier.query(tenant, request)
         return response.result.data
+
+    async def lines(self, tenant: str, search: Search, limit: int) -> list[str]:
+        request = RangeRequest(*search, NS_PER_S, limit, tags=_TAGS)
+        found = (await self._querier.query_range(tenant, request)).result.data
+        assert isinstance(found, Streams)
+        return list(found.line.take(found.timestamp_ns.argsort()).to_pylist())
 
     async def over(
         self, tenant: str, query: str, *, start_ns: int, end_ns: int, step_ns: int
@@ -86,14 +99,16 @@ def ruler_component(
     folder = base.config.ruler_storage.local.directory
     groups = RuleStore(store, Path(folder) if folder else None)
     notifier, writer = _notifier_of(base), _writer_of(base)
-    evaluator = RuleContext(own, queries.ask, notifier, writer, clock)
+    webhooks = _webhooks_of(base, queries)
+    evaluator = RuleContext(own, queries.ask, notifier, writer, clock, webhooks)
     metrics = GroupMetrics(base.registry)
     ruler = Ruler(groups, store, evaluator, metrics, ring.owns if ring else None)
     news, notify = notifications_of(
         base, cluster, "rule", changed=ruler.changed, all_changed=ruler.changed
     )
     services = {**reads.services, **({"ruler-ring": ring} if ring else {})}
-    services |= {"notifier": notifier, "remote-write": writer, "ruler": ruler, **news}
+    services |= {"notifier": notifier, "webhooks": webhooks, "remote-write": writer}
+    services |= {"ruler": ruler, **news}
     alerts, interval_ns = StoredAlerts(store), own.evaluation_ns
     catalog = RuleCatalog(
         groups, alerts, ruler, base.overrides, clock, interval_ns, notify
@@ -112,6 +127,14 @@ def _notifier_of(base: Base) -> Notifier:
         base.clock,
         NotifierMetrics(base.registry),
     )
+
+
+def _webhooks_of(base: Base, queries: RuleQueries) -> Webhooks:
+    own, server = base.config.ruler, base.config.server
+    scheme = "https" if server.http_tls_config.cert_file else "http"
+    ui_url = own.ui_url or f"{scheme}://localhost:{server.http_listen_port}"
+    metrics = WebhookMetrics(base.registry)
+    return Webhooks(own, ui_url, queries.lines, base.clock, metrics)
 
 
 def _writer_of(base: Base) -> RemoteWriter:

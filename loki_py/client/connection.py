@@ -83,6 +83,7 @@ class Server:
         tls_name: the name in the store's certificate, if it is not the host.
         proxy: an HTTP proxy, `http://[user:password@]host:port`.
         backoff: the pauses before retries.
+        name: what errors call the server, if its URL is a secret.
     """
 
     url: str
@@ -98,6 +99,7 @@ class Server:
     tls_name: str | None = None
     proxy: str | None = field(default=None, repr=False)
     backoff: Backoff = DEFAULT_BACKOFF
+    name: str = ""
 
     def __post_init__(self) -> None:
         """Validate the settings; error messages never include a secret.
@@ -161,11 +163,14 @@ class Server:
         reason = getattr(error, "strerror", "") or str(error) or type(error).__name__
         if isinstance(error, ssl.SSLError) and error.reason == NO_TLS:
             reason = "it does not speak TLS; try http://"
-        return RequestFailed(f"no response from {self.url}: {reason}")
+        return RequestFailed(f"no response from {self.name or self.url}: {reason}")
 
     def refusal(self, status: int, body: bytes, retry_after: str = "") -> RequestFailed:
         """Return the error for a response; a date in `Retry-After` is ignored."""
-        text = f"{self.url} returned {status}: {body.decode(errors='replace').strip()}"
+        reason = body.decode(errors="replace").strip()
+        if self.name and len(self.parts.path) > 1:  # error pages often repeat the path
+            reason = reason.replace(self.parts.path, "<secret>")
+        text = f"{self.name or self.url} returned {status}: {reason}"
         wait_s = float(retry_after) if retry_after.isdecimal() else None
         return RequestFailed(text, status=status, retry_after_s=wait_s)
 

@@ -1,11 +1,19 @@
 """`ruler` and `ruler_storage`: evaluating rules, and where their results are sent."""
 
+import re
 from collections.abc import Mapping
 from typing import Annotated, ClassVar, Literal, Self, TypeVar
 
-from pydantic import BeforeValidator, Field, SecretStr, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, SecretStr, model_validator
 
-from loki_py.config.sections import Count, DurationNs, PositiveNs, Secret, Section
+from loki_py.config.sections import (
+    Count,
+    DurationNs,
+    PositiveNs,
+    Secret,
+    Section,
+    StringList,
+)
 from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S
 
 SectionT = TypeVar("SectionT", bound=Section)
@@ -16,6 +24,12 @@ RelabelAction = Literal[
     "replace", "keep", "drop", "keepequal", "dropequal", "hashmod", "labelmap",
     "labeldrop", "labelkeep", "lowercase", "uppercase",
 ]  # fmt: skip
+
+
+def _check_url(url: str) -> str:
+    if url and not re.fullmatch(r"https?://[^\s/]\S*", url):
+        raise ValueError("a URL begins with http:// or https://, and has no spaces")
+    return url
 
 
 class RelabelConfig(Section):
@@ -230,6 +244,33 @@ class RemoteWriteConfig(Section):
     clients: dict[str, RemoteWriteClientConfig] = Field(default_factory=dict)
 
 
+class WebhookConfig(ProxyConfig):
+    """One of `ruler.webhooks`: a URL that gets alerts without an Alertmanager.
+
+    Attributes:
+        url: a secret, because the path of a chat's webhook is its credential.
+        tenants: whose alerts it gets; if empty, those of all tenants.
+        repeat_ns: how often a firing alert is sent again; 0 for never.
+    """
+
+    url: Secret = SecretStr("")
+    url_file: str = ""
+    format: Literal["alertmanager", "slack"] = "alertmanager"
+    tenants: StringList = ()
+    sample_lines: int = Field(3, ge=0, le=10)
+    send_resolved: bool = True
+    repeat_ns: DurationNs = Field(4 * HOUR_NS, alias="repeat_interval")
+    authorization: AuthorizationConfig = AuthorizationConfig.model_construct()
+    tls_config: HttpClientTlsConfig = HttpClientTlsConfig.model_construct()
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if bool(self.url) == bool(self.url_file):
+            raise ValueError("needs either url or url_file")
+        _check_url(self.url.get_secret_value())
+        return self
+
+
 class RulerWalConfig(Section):
     """`ruler.wal`: samples on disk until they are sent.
 
@@ -246,6 +287,7 @@ class RulerConfig(AlertmanagerConfig):
 
     Attributes:
         external_url: the URL of the Grafana that alerts link to.
+        ui_url: the URL of the web UI that the messages of webhooks link to.
         datasource_uid: the UID of the Grafana data source for this store.
         external_labels: added to alerts that do not have them.
         evaluation_ns: the default evaluation interval of rule groups.
@@ -258,6 +300,7 @@ class RulerConfig(AlertmanagerConfig):
     """
 
     external_url: str = ""
+    ui_url: Annotated[str, AfterValidator(_check_url)] = ""
     datasource_uid: str = ""
     external_labels: dict[str, str] = Field(default_factory=dict)
     evaluation_ns: PositiveNs = Field(MINUTE_NS, alias="evaluation_interval")
@@ -270,6 +313,15 @@ class RulerConfig(AlertmanagerConfig):
     disabled_tenants: str = ""
     wal: RulerWalConfig = RulerWalConfig.model_construct()
     remote_write: RemoteWriteConfig = RemoteWriteConfig.model_construct()
+    webhooks: dict[str, WebhookConfig] = Field(default_factory=dict)
+
+    def webhooks_of(self, tenant: str) -> list[str]:
+        """Return the names of the webhooks that may get a tenant's alerts."""
+        return [
+            name
+            for name, webhook in self.webhooks.items()
+            if not webhook.tenants or tenant in webhook.tenants
+        ]
 
     def serves(self, tenant: str) -> bool:
         """Return whether the rules of a tenant are evaluated."""

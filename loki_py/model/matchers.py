@@ -58,3 +58,11 @@ _QUIET.log_errors = False
 def selects(matchers: Sequence[Matcher], labels: LabelSet) -> bool:
     """Return whether every matcher matches the label set."""
     return all(matcher.matches(labels.get(matcher.name)) for matcher in matchers)
+
+
+_SPECIAL = str.maketrans({each: f"\\{each}" for each in r"\.+*?()|[]{}^$"})
+
+
+def literal_regex(text: str) -> str:
+    """Return the RE2 expression that matches exactly this text."""
+    return text.translate(_SPECIAL)

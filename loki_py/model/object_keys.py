@@ -6,6 +6,7 @@
     <tenant>/deletes/…                               see `deletion.store`
     <tenant>/rules/…                                 see `ruler.store`
     <tenant>/alerts/…                                see `ruler.alert_store`
+    <tenant>/views/…                                 see `analysis.saved_views`
     <tenant>/lake/…                                  see `lake.snapshots`
     @compactor/…                                     see `compaction.holds`
     @feeder/…                                        see `importing.feeder.ledger`
@@ -23,7 +24,9 @@ from urllib.parse import quote, unquote
 
 from loki_py.base.encoding.ulid import ULID_PATTERN
 
-ObjectKind = Literal["packs", "index", "patterns", "deletes", "rules", "alerts", "lake"]
+ObjectKind = Literal[
+    "packs", "index", "patterns", "deletes", "rules", "alerts", "views", "lake"
+]
 
 _KEY_PARTS = re.compile(rf"\d{{4}}-\d\d-\d\d/{ULID_PATTERN}")
 _SUFFIX = ".parquet"

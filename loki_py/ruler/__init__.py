@@ -10,5 +10,6 @@ restarts), `group_run` (one evaluation of a group), `group_task` (its schedule),
 
 Sending: `notifier` to Alertmanager, `sample_files` and `remote_write` to Prometheus;
 both use `relabel`, `metrics` and `receivers`, which is built on `endpoints` (HTTP) and
-`authorizers`.
+`authorizers`. Without Alertmanager: `deliveries` (what is due), `outbox` (retries),
+`webhooks` and `webhook_messages`.
 """

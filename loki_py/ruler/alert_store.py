@@ -24,9 +24,10 @@ from loki_py.base.runtime.lru import Lru
 from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
 from loki_py.model.results import Labels
 from loki_py.ruler.alerts import Alert, Alerts
+from loki_py.ruler.deliveries import Delivery
 from loki_py.ruler.groups import RuleId
-from loki_py.ruler.store import decode_versioned, key_prefix, newest_of
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.documents import decode_versioned, key_prefix, newest_of
 from loki_py.storage.removal import Reason, remove_object
 
 T = TypeVar("T")
@@ -51,17 +52,23 @@ class GroupAlerts(msgspec.Struct, frozen=True, omit_defaults=True):
 
     at_ns: int
     rules: tuple[StoredRule, ...] = ()
+    deliveries: tuple[Delivery, ...] = ()
     version: int = VERSION
 
 
-def encode_alerts(at_ns: int, rules: Iterable[tuple[RuleId, Alerts, str]]) -> bytes:
+def encode_alerts(
+    at_ns: int,
+    rules: Iterable[tuple[RuleId, Alerts, str]],
+    deliveries: Iterable[Delivery] = (),
+) -> bytes:
     """Encode a group's rules, each with its alerts and its error, for storage."""
     stored = tuple(
         StoredRule(name, labels, tuple(map(_storable, alerts.values())), error)
         for (name, labels), alerts, error in rules
         if alerts or error
     )
-    return msgspec.json.encode(GroupAlerts(at_ns, stored))
+    own = tuple(replace(each, alert=_storable(each.alert)) for each in deliveries)
+    return msgspec.json.encode(GroupAlerts(at_ns, stored, own))
 
 
 def _storable(alert: Alert) -> Alert:
@@ -99,7 +106,7 @@ TENANTS_MAX = 1_000
 _log = logger_of("ruler")
 
 
-alerts_prefix = partial(key_prefix, kind="alerts")
+alerts_prefix = partial(key_prefix, "alerts")
 
 
 @dataclass(slots=True)

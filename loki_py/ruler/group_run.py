@@ -6,7 +6,7 @@ them.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeAlias
@@ -27,6 +27,7 @@ from loki_py.ruler.alerts import (
     due_for_sending,
     under_policy,
 )
+from loki_py.ruler.deliveries import Delivery, firing_deliveries
 from loki_py.ruler.evaluation import (
     NOT_A_VECTOR,
     AlertRule,
@@ -37,8 +38,10 @@ from loki_py.ruler.evaluation import (
 )
 from loki_py.ruler.groups import NamedGroup, Rule, RuleId
 from loki_py.ruler.notifier import Notifier, link_to, notification_of
+from loki_py.ruler.outbox import Outbox
 from loki_py.ruler.remote_write import RemoteWriter
 from loki_py.ruler.templates import TemplateContext, TemplateExpander
+from loki_py.ruler.webhooks import Webhooks
 
 INTERVAL_NS_MIN = 1_000_000_000
 """The minimum interval that a rule group may set; shorter intervals are raised to
@@ -62,6 +65,7 @@ class RuleContext:
     notifier: Notifier
     writer: RemoteWriter
     clock: Clock
+    webhooks: Webhooks
 
 
 @dataclass(slots=True)
@@ -108,6 +112,7 @@ class GroupRun:
         self.evaluated_ns = self.duration_ns = self.samples_count = 0
         self.clock, self._config = evaluator.clock, evaluator.config
         self._evaluator = evaluator
+        self.outbox = Outbox(tenant, evaluator.webhooks)
         # The series that the group recorded before its rules were edited.
         self._former_series: frozenset[Labels] = frozenset()
 
@@ -122,6 +127,7 @@ class GroupRun:
 
     def restore(self, stored: GroupAlerts, *, now_ns: int) -> None:
         """Continue with the alerts that the group's previous ruler stored."""
+        self.outbox.deliveries = {each.key: each for each in stored.deliveries}
         found = stored_rules(stored, self.group.rule_ids())
         for state, known in zip(self.rules, found, strict=True):
             if state.rule.alert:
@@ -138,6 +144,7 @@ class GroupRun:
     def take_over(self, before: "GroupRun") -> None:
         """Continue with the state of an earlier version of the group."""
         self.evaluated_ns, self.duration_ns = before.evaluated_ns, before.duration_ns
+        self.outbox = before.outbox
         self._former_series = before.series() | before._former_series  # noqa: SLF001
         found = matched(
             ((key, state.rule.alert) for key, state in self.by_id()),
@@ -159,11 +166,17 @@ class GroupRun:
     def marks(self, *, with_health: bool = False) -> frozenset[tuple[object, ...]]:
         """Return a value that changes when the state has to be stored again."""
         health = {(n, bool(state.error)) for n, state in enumerate(self.rules)}
-        return frozenset(health if with_health else ()) | {
-            (n, *labels, each.active_ns, each.fired_ns, each.missing_ns, each.state)
-            for n, state in enumerate(self.rules)
-            for labels, each in state.alerts.items()
-        }
+        deliveries = self.outbox.deliveries.values()
+        sent = {(each.key, each.subject, each.sent_ns) for each in deliveries}
+        return (
+            frozenset(health if with_health else ())
+            | sent
+            | {
+                (n, *labels, each.active_ns, each.fired_ns, each.missing_ns, each.state)
+                for n, state in enumerate(self.rules)
+                for labels, each in state.alerts.items()
+            }
+        )
 
     async def evaluate(self, at_ns: int) -> None:
         started_ns = self.clock.monotonic_ns()
@@ -178,6 +191,7 @@ class GroupRun:
             samples.setdefault(ended, None)
         for state in self.rules:
             await self._notify(state, at_ns)
+        self.outbox.update(self._firing(), at_ns=at_ns)
         await self._evaluator.writer.write(self.tenant, [*samples.items()], at_ns=at_ns)
         self.evaluated_ns = at_ns
         self.duration_ns = self.clock.monotonic_ns() - started_ns
@@ -241,6 +255,13 @@ class GroupRun:
             return found.result()
 
         return TemplateContext(config.external_labels, config.external_url, run_query)
+
+    def _firing(self) -> Iterator[Delivery]:
+        webhooks = self._config.webhooks_of(self.tenant)
+        for state in self.rules if webhooks else ():
+            yield from firing_deliveries(
+                self.group, state.rule, state.alerts, webhooks, at_ns=state.good_ns
+            )
 
     async def _notify(self, state: RuleState, at_ns: int) -> None:
         """Send the due alerts of a rule to Alertmanager."""

@@ -18,10 +18,14 @@ from loki_py.errors import LokiError
 from loki_py.ruler.alert_store import AlertStore, encode_alerts
 from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.metrics import GroupMetrics
+from loki_py.ruler.notifier import SHUTDOWN_SEND_S
 
 STORED_NS = 5 * 60 * 1_000_000_000
 """How often unchanged alerts are stored again. After an outage, the age of the stored
 alerts shows how long the outage lasted."""
+
+DELETED_SEND_S = 10.0
+"""How long the resolutions of a deleted group are sent to webhooks."""
 
 _MS = 1_000_000
 _log = logger_of("ruler")
@@ -84,17 +88,20 @@ class GroupTask:
     async def stop(self) -> None:
         """End at once, and store the alerts for the next ruler."""
         await end_task(self._task)
+        await self.run.outbox.close(wait_s=SHUTDOWN_SEND_S)
         self._metrics.forget(*self._label)
         if self._is_restored:  # else the stored alerts are newer than ours
             await self._store_alerts(self._clock.now_ns(), is_last=True)
 
     async def forget(self) -> None:
-        """Stop for a deleted group: mark its series stale and delete its alerts."""
+        """Stop for a deleted group: mark its series stale, and end its alerts."""
         await self.finish()
         await self.run.end_series(self._clock.now_ns())
         self._metrics.forget(*self._label)
         with suppress(LokiError, OSError):
             await asyncio.to_thread(self._store.forget)
+        self.run.outbox.update((), at_ns=self._clock.now_ns())
+        await self.run.outbox.close(wait_s=DELETED_SEND_S)
 
     async def _run(self, before: "GroupTask | None") -> None:
         try:
@@ -173,7 +180,8 @@ class GroupTask:
         if marks == stored_marks and not is_old:
             return
         rules = [(key, each.alerts, each.error or "") for key, each in self.run.by_id()]
-        data, now_ns = encode_alerts(at_ns, rules), self._clock.now_ns()
+        data = encode_alerts(at_ns, rules, self.run.outbox.deliveries.values())
+        now_ns = self._clock.now_ns()
         try:
             await asyncio.to_thread(self._store.write, data, now_ns=now_ns)
         except (LokiError, OSError) as error:

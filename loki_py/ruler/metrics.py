@@ -82,6 +82,13 @@ class NotifierMetrics(Family):
         self.waiting = add("queue_length", "Alerts that wait to be sent.")
 
 
+class WebhookMetrics(Family):
+    def __init__(self, registry: CollectorRegistry) -> None:
+        super().__init__(registry, "loki_py_ruler_webhook_", "webhook")
+        self.sent = self.add("sent_total", "Messages that the webhook accepted.")
+        self.failed = self.add("failed_total", "Requests that failed; all are retried.")
+
+
 class WriterMetrics(Family):
     """Remote write metrics, by receiver; those in `tenants` are by tenant only."""
 

@@ -20,6 +20,7 @@ from loki_py.config.ruler_schema import (
     HttpClientTlsConfig,
     OAuth2Config,
     RemoteWriteClientConfig,
+    WebhookConfig,
 )
 from loki_py.config.units import NS_PER_S
 from loki_py.ruler.authorizers import OAuth2, SigV4
@@ -103,6 +104,18 @@ def alertmanager_target(
     )
     path = server.parts.path.rstrip("/") + ALERTS_PATH
     return Target(replace(server, url=server.parts._replace(path=path).geturl()))
+
+
+def webhook_target(config: WebhookConfig, *, timeout_ns: int) -> Target:
+    """Return a webhook's address and credentials, for a `Receiver`."""
+    auth, url = config.authorization, _secret(config.url, config.url_file)
+    headers = _headers_of(auth.type, _secret(auth.credentials, auth.credentials_file))
+    try:
+        server = _server_of(url, config.tls_config, timeout_ns, headers=headers)
+    except ValueError:  # its message would show the URL
+        raise ValueError("the URL, the credentials or tls_config is invalid") from None
+    # The messages have log lines, which must go only where the operator says.
+    return Target(replace(server, name="the webhook"), config, follows_redirects=False)
 
 
 class RemoteWriteTargets:

@@ -1,45 +1,31 @@
 """Store rule groups as objects, one per version, and read groups from rule files.
 
-    <tenant>/rules/<namespace>/<group>/<ulid>.json
-
-In the key, namespace and group are hashes, because the names may be too long for a key
-segment. The newest of a group's objects is current; the others are its earlier
-versions.
+    <tenant>/rules/<namespace>/<group>/<ulid>.json     see `storage.documents`
 
 Blocking; called on worker threads.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from hashlib import sha256
+from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Literal, TypeVar
 
 import msgspec
 
-from loki_py.base.encoding.typed_json import decoder_of
-from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import (
-    CorruptData,
-    ObjectNotFound,
     RequestRejected,
     TenantInvalid,
-    Unavailable,
-    UnknownVersion,
     ValidationFailed,
 )
-from loki_py.model.object_keys import prefix_of
 from loki_py.model.tenants import check_tenant
 from loki_py.ruler.groups import NamedGroup, RuleGroup, in_order
 from loki_py.ruler.validation import check_groups
 from loki_py.ruler.yaml_reading import read_file
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.documents import Documents, decode_versioned, key_prefix
 from loki_py.storage.inventory import tenants_in
-from loki_py.storage.removal import Reason, remove_object
-
-T = TypeVar("T")
 
 FILE_BYTES_MAX = 16 << 20
 
@@ -132,26 +118,8 @@ def _is_tenant(path: Path) -> bool:
 
 
 VERSION = 1
-VERSIONS_RETAINED = 5
-"""Versions retained per group, including the newest."""
 
-READS_MAX = 10
-"""Maximum attempts to read a group that keeps changing between listing and reading."""
-
-_HASH_CHARS = 32
-
-
-def key_prefix(
-    tenant: str, *names: str, kind: Literal["rules", "alerts"] = "rules"
-) -> str:
-    """Return the prefix of all groups of a tenant, of a namespace, or of one group."""
-    hashes = (sha256(name.encode()).hexdigest()[:_HASH_CHARS] for name in names)
-    return prefix_of(tenant, kind) + "".join(f"{each}/" for each in hashes)
-
-
-def newest_of(keys: Iterable[str]) -> Mapping[str, str]:
-    """Map each group's key prefix to the key of the group's newest version."""
-    return {f"{key.rpartition('/')[0]}/": key for key in sorted(keys)}
+rules_prefix = partial(key_prefix, "rules")
 
 
 class StoredGroup(msgspec.Struct, frozen=True, kw_only=True):
@@ -173,6 +141,7 @@ class RuleStore:
 
     def __init__(self, store: ObjectStore, folder: Path | None = None) -> None:
         self._store = store
+        self._documents = Documents(store, decode_group)
         self._files = RuleFiles(folder)
         self._read: dict[str, dict[str, NamedGroup | None]] = {}
 
@@ -195,10 +164,7 @@ class RuleStore:
         return in_order([*from_files, *stored])
 
     def _stored(self, tenant: str) -> Iterable[NamedGroup | None]:
-        known = self._read.get(tenant, {})
-        read: dict[str, NamedGroup | None] = {}
-        for prefix, key in newest_of(self._store.list(key_prefix(tenant))).items():
-            read[key] = known[key] if key in known else self._read_newest(prefix)
+        read = self._documents.all(rules_prefix(tenant), self._read.get(tenant, {}))
         self._read[tenant] = read
         if not read:
             self._read.pop(tenant, None)
@@ -209,7 +175,7 @@ class RuleStore:
         from_files = [e for e in self._files.groups(tenant) if e.namespace == namespace]
         if from_files:
             return next((e.group for e in from_files if e.group.name == name), None)
-        found = self._read_newest(key_prefix(tenant, namespace, name))
+        found = self._documents.find(rules_prefix(tenant, namespace, name))
         return found.group if found else None
 
     def put(
@@ -217,70 +183,25 @@ class RuleStore:
     ) -> None:
         """Store a group, replacing the one with the same name."""
         self._check_writable(tenant, namespace)
-        prefix = key_prefix(tenant, namespace, group.name)
-        versions = sorted(self._store.list(prefix))
-        ulid = new_ulid(now_ns, after=versions[-1] if versions else "")
+        prefix = rules_prefix(tenant, namespace, group.name)
         stored = StoredGroup(namespace=namespace, group=group)
-        self._store.put(f"{prefix}{ulid}.json", msgspec.json.encode(stored))
-        for old in versions[: 1 - VERSIONS_RETAINED]:
-            remove_object(self._store, old, Reason.REPLACED)
+        self._documents.put(prefix, stored, now_ns=now_ns)
 
     def delete(self, tenant: str, namespace: str, name: str) -> bool:
         """Delete a group; return whether it existed."""
         self._check_writable(tenant, namespace)
-        return self._delete(key_prefix(tenant, namespace, name))
+        return self._documents.delete(rules_prefix(tenant, namespace, name))
 
     def delete_namespace(self, tenant: str, namespace: str) -> bool:
         """Delete all groups of a namespace; return whether there were any."""
         self._check_writable(tenant, namespace)
-        return self._delete(key_prefix(tenant, namespace))
+        return self._documents.delete(rules_prefix(tenant, namespace))
 
     def _check_writable(self, tenant: str, namespace: str) -> None:
         if any(each.namespace == namespace for each in self._files.groups(tenant)):
             raise RequestRejected(
                 f"namespace {namespace} is a file, which can only be read here"
             )
-
-    def _delete(self, prefix: str) -> bool:
-        # Oldest first: if interrupted, no earlier version becomes the newest.
-        keys = sorted(self._store.list(prefix))
-        for key in keys:
-            remove_object(self._store, key, Reason.DELETE_REQUEST)
-        return bool(keys)
-
-    def _read_newest(self, prefix: str) -> NamedGroup | None:
-        """Return the group with this prefix, None if there is none or it is damaged."""
-        for _ in range(READS_MAX):
-            key = max(self._store.list(prefix), default=None)
-            if key is None:
-                return None
-            try:
-                return decode_group(self._store.get(key))
-            except ObjectNotFound:
-                continue  # deleted or replaced since it was listed
-            except CorruptData as error:
-                _log.error("rule group cannot be read", key=key, error=str(error))
-                return None
-        raise Unavailable(f"{prefix} changed {READS_MAX} times while it was read")
-
-
-class _Versioned(msgspec.Struct):
-    version: int = 1
-
-
-def decode_versioned(data: bytes, kind: type[T], *, version: int, what: str) -> T:
-    """Decode a JSON object; its version is checked before its other fields.
-
-    Raises: UnknownVersion, CorruptData.
-    """
-    try:
-        found = decoder_of(_Versioned).decode(data).version
-        if found != version:
-            raise UnknownVersion(f"{what} of version {found}; supported is {version}")
-        decoded: T = decoder_of(kind).decode(data)
-    except msgspec.MsgspecError as error:
-        raise CorruptData(f"no {what}: {error}") from None
-    return decoded
 
 
 def decode_group(data: bytes) -> NamedGroup:

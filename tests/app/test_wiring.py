@@ -38,6 +38,7 @@ async def test_services_of_one_process_start_and_stop_in_order(tmp_path):
         "hidden-entries",
         "compactor",
         "notifier",
+        "webhooks",
         "remote-write",
         "ruler",
         "otlp-grpc",

@@ -318,6 +318,33 @@ def test_invalid_requests_are_refused(api, params, text):
     assert text in response.text
 
 
+def test_trace_finds_its_id_in_any_place_once_and_not_within_another_id(api):
+    trace = "4bf92f3577b34da6a3ce929d0e0e4736"
+    parent = f"00-{trace}-00f067aa0ba902b7-01"
+    entries = [
+        (f"both {trace}", {"trace_id": trace}),
+        (f"line {trace.upper()}", {}),
+        ("wrapped", {"traceparent": parent}),
+        ("unusual", {"operation": trace}),
+        ("short req=a.7", {}),
+        ("longer req=a.77 ax7", {"request_id": "ba.7"}),
+    ]
+    values = [[str(START_NS + n), *each] for n, each in enumerate(entries)]
+    body = json.dumps({"streams": [{"stream": {"app": "a"}, "values": values}]})
+    headers = {"Content-Type": "application/json"}
+    assert api.request("POST", PUSH, body=body, headers=headers).status == 204
+
+    def found(**params):
+        result = insights(api, "trace", **params).data()["result"]
+        return [each["values"][0][1].split()[0] for each in result]
+
+    assert found(id=trace) == found(id=parent) == ["both", "line", "wrapped", "unusual"]
+    assert found(id="a.7") == ["short"]
+    assert found(id='"`(') == []
+    assert "only the first 2 lines" in insights(api, "trace", id=trace, limit=2).text
+    assert insights(api, "trace").status == 400
+
+
 def test_commands_print_results_and_mark_estimates(api, command):
     usual, new = 'msg="paid {}" took=2s', 'msg="no card\\n{}" took=2s'
     push(api, [(new if n >= 160 else usual).format(n) for n in range(200)])

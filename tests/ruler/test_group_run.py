@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
+from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.ruler_schema import RulerConfig
@@ -13,6 +14,8 @@ from loki_py.ruler.alert_store import decode_alerts, encode_alerts
 from loki_py.ruler.alerts import AlertState
 from loki_py.ruler.group_run import GroupRun, RuleContext
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
+from loki_py.ruler.metrics import WebhookMetrics
+from loki_py.ruler.webhooks import Webhooks
 
 S = 1_000_000_000
 T0 = 1_700_000_000 * S
@@ -36,6 +39,8 @@ class World:
         self.samples = []
         self.forgotten = []
         self.released = []
+        self.lines = []
+        self.searches = []
 
     async def run_query(self, tenant, query, at_ns):
         self.queries.append((tenant, query, at_ns))
@@ -59,12 +64,23 @@ class World:
     def release(self, tenant):
         self.released.append(tenant)
 
+    async def find_lines(self, tenant, search, limit):
+        self.searches.append((tenant, *search))
+        if isinstance(self.lines, Exception):
+            raise self.lines
+        return self.lines[:limit]
+
+    def context(self, config, clock):
+        metrics = WebhookMetrics(CollectorRegistry())
+        webhooks = Webhooks(config, "http://ui", self.find_lines, clock, metrics)
+        return RuleContext(config, self.run_query, self, self, clock, webhooks)
+
     def run(self, *rules, **options):
         group = RuleGroup("g", rules=rules, **options)
         return GroupRun(
             "t",
             NamedGroup("ns", group),
-            RuleContext(CONFIG, self.run_query, self, self, ManualClock()),
+            self.context(CONFIG, ManualClock()),
         )
 
 

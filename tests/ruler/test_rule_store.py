@@ -10,7 +10,8 @@ from fakes.memory_store import MemoryStore
 
 from loki_py.errors import CorruptData
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
-from loki_py.ruler.store import VERSIONS_RETAINED, RuleStore, decode_group
+from loki_py.ruler.store import RuleStore, decode_group
+from loki_py.storage.documents import VERSIONS_RETAINED
 
 S = 1_000_000_000
 NOW = 1_700_000_000 * S

@@ -22,7 +22,7 @@ from loki_py.ruler.alert_store import (
 )
 from loki_py.ruler.alerts import AlertState
 from loki_py.ruler.catalog import RuleCatalog
-from loki_py.ruler.group_run import GroupRun, RuleContext
+from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.group_task import last_due_ns, offset_ns_of
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.metrics import GroupMetrics
@@ -44,26 +44,18 @@ class Rulers:
         self.groups = RuleStore(objects)
         self.running = []
 
-    async def start(self, world, *, owns=None, poll_ns=10 * MS):
+    async def start(self, world, *, owns=None, poll_ns=10 * MS, webhooks=None):
         registry = CollectorRegistry()
-        ruler = Ruler(
-            RuleStore(self.objects),
-            self.objects,
-            RuleContext(
-                RulerConfig(
-                    evaluation_ns=INTERVAL_NS,
-                    resend_ns=S,
-                    poll_ns=poll_ns,
-                    disabled_tenants="off",
-                ),
-                world.run_query,
-                world,
-                world,
-                SystemClock(),
-            ),
-            GroupMetrics(registry),
-            owns,
+        config = RulerConfig(
+            evaluation_ns=INTERVAL_NS,
+            resend_ns=S,
+            poll_ns=poll_ns,
+            disabled_tenants="off",
+            webhooks=webhooks or {},
         )
+        context, metrics = world.context(config, SystemClock()), GroupMetrics(registry)
+        ruler = Ruler(RuleStore(self.objects), self.objects, context, metrics, owns)
+        ruler.webhooks = context.webhooks
         ruler.registry = registry
         self.running.append(ruler)
         await ruler.start()

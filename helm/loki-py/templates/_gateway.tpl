@@ -79,6 +79,7 @@ http {
     location = /v1/logs { proxy_pass http://write; }
     location /loki/api/v1/rules { proxy_pass http://backend; }
     location = /loki/api/v1/test_rules { proxy_pass http://backend; }
+    location = /loki/api/v1/alert_receivers { proxy_pass http://backend; }
     location /api/prom/rules { proxy_pass http://backend; }
     location /prometheus/api/v1/ { proxy_pass http://backend; }
     location /loki/api/ { proxy_pass http://read; }

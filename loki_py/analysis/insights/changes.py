@@ -24,8 +24,9 @@ from loki_py.model.results import Floats
 OVERLAP_MIN = 0.8
 """A change is explained by others if they have this share of its excess."""
 
-MORE_AFFECTED_MIN = 1.1
-"""A pod or a route is named instead of its service if it is this much more affected."""
+MORE_AFFECTED_MIN = 2
+"""A pod or a route is named instead of its service if it is this many times as affected
+as the rest of the service."""
 
 FINDINGS_MAX = 200
 WEAKER_MAX = 5
@@ -153,12 +154,22 @@ class _Report:
         if unseen:
             first = min(unseen, key=lambda each: each.kind != "pattern")
         elif located:
-            bonus = {"service": MORE_AFFECTED_MIN}
-            first = max(located, key=lambda c: c.affected * bonus.get(c.kind, 1))
+            first = self._most_affected(located)
         elif best.conditions[0].title:
             first = min(rivals, key=lambda each: bool(each.conditions[0].title))
         rest = (each for each in same if each is not first)
         return [replace(first, score=best.score), *rest]
+
+    def _most_affected(self, located: list[Change]) -> Change:
+        part = max(located, key=lambda each: each.affected)
+        service = next((each for each in located if each.kind == "service"), part)
+        own, whole = (
+            self._weight[each.rows] @ ~self._is_baseline[each.rows]
+            for each in (part, service)
+        )
+        rest = whole / service.affected - own / part.affected
+        stands_out = MORE_AFFECTED_MIN * max(whole - own, 1) < part.affected * rest
+        return part if stands_out else service
 
     def _is_unseen(self, change: Change) -> bool:
         """Return whether a change is a value or a pattern that the baseline lacks."""

@@ -23,7 +23,8 @@ QUANTILE_VALUES_MIN = 20
 """The distinct values that the baseline needs for its quantiles to be thresholds."""
 
 JUMP_FACTOR = 2
-"""A number has jumped if it is beyond the baseline's 1st or 99th percentile by this."""
+"""A number has jumped if it is beyond the baseline's 10th or 90th percentile by this
+factor. The extremes would not do, because the jump may begin within the baseline."""
 
 JUMP_BASELINE_ROWS_MIN = 10
 JUMP_VALUES_MIN = 5
@@ -92,7 +93,7 @@ def _jumps(
 ) -> Iterator[tuple[list[str], tuple[Operator, str], Rows, Rows]]:
     """Yield key, comparison, outliers and all rows of each group that has outliers."""
     number = pl.col("number")
-    top, bottom = _BEFORE.quantile(0.99), _BEFORE.quantile(0.01)
+    top, bottom = _BEFORE.quantile(0.9), _BEFORE.quantile(0.1)
     high = pl.max_horizontal(top * JUMP_FACTOR, top / JUMP_FACTOR).round_sig_figs(2)
     low = pl.min_horizontal(bottom * JUMP_FACTOR, bottom / JUMP_FACTOR)
     keys = (*keys, "type")

@@ -14,6 +14,7 @@ from typing import Any
 from loki_py.analysis.insights.patterns import INTERVALS
 from loki_py.analysis.insights.reservoir import Partial, Reservoir
 from loki_py.analysis.insights.sample import Sample, sample_of
+from loki_py.analysis.insights.traces import TraceLine, id_fields, merged, trace_queries
 from loki_py.base.runtime.clock import Clock
 from loki_py.config.limits import Overrides
 from loki_py.config.units import NS_PER_S
@@ -22,10 +23,12 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
+from loki_py.model.results import Streams
 from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.scan.spec import Scan
 
@@ -129,6 +132,35 @@ class InsightQuerier:
                 f"query ran for more than {timeout_s} s, its limit"
             ) from None
         return replace(insight, warnings=list(dict.fromkeys(warnings)))
+
+    async def trace(
+        self, tenant: str, request: SampleRequest, trace_id: str, *, lines_max: int
+    ) -> tuple[list[TraceLine], list[str]]:
+        """Return the first lines that have an id, and warnings.
+
+        Raises: RequestRejected, Unavailable.
+        """
+        query, _ = self._checked(tenant, request)
+        analysis = partial(id_fields, id_chars=len(trace_id))
+        fields = await self.compute(tenant, analysis, request)
+        allowed = self._overrides.limits_of(tenant).query_entries_max
+        limit = min(lines_max, allowed or lines_max)
+        oldest_first = partial(
+            RangeRequest, newest_first=False, categorized=True, tags=request.tags
+        )
+        results, warnings = [], list[str]()
+        for text in trace_queries(query, trace_id, fields.items):
+            search = oldest_first(
+                text, request.start_ns, request.end_ns, NS_PER_S, limit
+            )
+            response = await self._querier.query_range(tenant, search)
+            assert isinstance(response.result.data, Streams)
+            results.append(response.result.data)
+            warnings += response.warnings
+        lines = await self._executor.call(partial(merged, results), tenant=tenant)
+        if len(lines) >= limit:
+            warnings.append(f"only the first {limit} lines with this id are shown")
+        return lines[:limit], list(dict.fromkeys(warnings))
 
     async def _analyze(
         self,

@@ -21,7 +21,7 @@ def leading(stratum: Rows, key: Keys, size: int) -> Rows:
     More rows can only move a row back in either order. So a row that is not returned
     can be discarded, and the final sample does not depend on the order of arrival.
     """
-    by_key = key.argsort(stable=True)
+    by_key = key.argsort()
     by_stratum = stratum[by_key].argsort(stable=True)
     ordered = stratum[by_key][by_stratum]
     place = np.arange(len(key))

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 import polars as pl
 
 from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.model.matchers import literal_regex
 
 WILDCARD = "<_>"
 TEXT_CHARS_MAX = 400
@@ -35,7 +36,6 @@ _NUMBER = (
 _LETTER = rf'[^ \t\r\n\f"=,;()\[\]{{}}\\{_REST_MARK}]'
 _WORD = re.compile(f"({_LETTER}+)")
 _VARIABLE = rf"(\\[nrt])?{_LETTER}*[0-9{_WORD_MARK}{_NUMBER_MARK}]{_LETTER}*"
-_SPECIAL = re.compile(r"[\\.+*?()|\[\]{}^$]")
 _PRINTED = str.maketrans(
     {"\n": r"\n", "\r": r"\r", "\t": r"\t", _WORD_MARK: r"\S+", _REST_MARK: ".*"}
     | {_NUMBER_MARK: _NUMBER}
@@ -132,5 +132,5 @@ def pattern_of(template: str) -> str:
 
 def regex_of(template: str) -> str:
     """Return an RE2 expression that fully matches every string of a template."""
-    escaped = _SPECIAL.sub(r"\\\g<0>", template).translate(_PRINTED)
+    escaped = literal_regex(template).translate(_PRINTED)
     return f"(?s:{escaped})" if _REST_MARK in template else escaped

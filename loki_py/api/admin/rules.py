@@ -12,7 +12,7 @@ from starlette.responses import Response
 
 from loki_py.api.admin.deletes import http_errors
 from loki_py.api.admin.rule_status import alerts_shown, groups_shown, trial_shown
-from loki_py.api.dependencies import Rules, Tenant, Trials
+from loki_py.api.dependencies import Limits, Rules, Tenant, ThisProcess, Trials
 from loki_py.api.http.errors import TEXT_HEADERS
 from loki_py.api.http.parameters import OrderedTimes
 from loki_py.api.http.requests import LokiRequest, Parameters
@@ -21,6 +21,7 @@ from loki_py.api.route import LokiRoute, TextRoute
 from loki_py.base.encoding.compression import check_body_bytes
 from loki_py.errors import ValidationFailed
 from loki_py.ruler.groups import NamedGroup
+from loki_py.ruler.notifier import alertmanager_of
 from loki_py.ruler.validation import check_groups
 from loki_py.ruler.yaml_printing import print_group, print_namespaces
 from loki_py.ruler.yaml_reading import RulesUnreadable, read_group, read_groups
@@ -183,6 +184,14 @@ async def statuses(
 async def alerts(tenant: Tenant, rules: Rules) -> Response:
     """Alerts that are pending or firing, as Prometheus reports them."""
     return _success({"alerts": alerts_shown(await rules.statuses(tenant))})
+
+
+@router.get("/loki/api/v1/alert_receivers")
+async def receivers(tenant: Tenant, process: ThisProcess, limits: Limits) -> Response:
+    """The names of the tenant's webhooks, and whether it has an Alertmanager."""
+    config = process.config.ruler
+    url = alertmanager_of(config, limits.limits_of(tenant)).alertmanager_url
+    return _success({"webhooks": config.webhooks_of(tenant), "alertmanager": bool(url)})
 
 
 @trials.post("/loki/api/v1/test_rules", openapi_extra=_GROUP)

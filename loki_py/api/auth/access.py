@@ -55,10 +55,13 @@ def access_of(path: str, *, has_tenant: bool, is_change: bool = False) -> Access
     `admin`.
 
     Args:
-        is_change: whether the route has no GET. Changing rules needs `admin`.
+        is_change: whether the route has no GET. Changing rules needs `admin`, and
+            changing shared views `write`.
     """
     if is_change and path.startswith(_RULES):
         return Access.ADMIN
+    if is_change and path == "/loki/api/v1/views":
+        return Access.WRITE
     if path.startswith("/iceberg/"):
         return Access.KNOWN  # the tenant is in the path, see `api.lake.iceberg`
     default = Access.READ if has_tenant else Access.ADMIN

@@ -1,5 +1,6 @@
-"""Routes that analyse a log query: its top values, its patterns, and what changed."""
+"""Routes that analyse a log query: its top values, patterns, changes and traces."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Annotated, Any
@@ -11,7 +12,8 @@ from loki_py.analysis.insights.changes import changes_of
 from loki_py.analysis.insights.fields import top_values
 from loki_py.analysis.insights.patterns import top_patterns
 from loki_py.analysis.insights.sample import Sample
-from loki_py.analysis.insights.service import Insight, SampleRequest
+from loki_py.analysis.insights.service import SampleRequest
+from loki_py.analysis.insights.traces import trace_id_of
 from loki_py.api.dependencies import Insights, Tenants
 from loki_py.api.http.parameters import (
     INT64_MIN,
@@ -23,12 +25,13 @@ from loki_py.api.http.parameters import (
 )
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, json_response
-from loki_py.api.query.encode import with_warnings
+from loki_py.api.query.encode import CATEGORIZE_LABELS, with_warnings
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.errors import ValidationFailed
 
 SAMPLE_MIN, SAMPLE_DEFAULT, SAMPLE_MAX = 100, 5_000, 20_000
 LIMIT_MAX = 1_000
+TRACE_LINES_MAX = 5_000
 
 router = APIRouter(prefix="/loki/api/v1/insights", route_class=LokiRoute)
 
@@ -84,7 +87,7 @@ async def top_fields(
     """Fields of a log query, with their top values and percentiles."""
     analysis = partial(top_values, name=field, fields_max=field_limit, values_max=limit)
     found = await insights.compute(tenant, analysis, request)
-    return _response(found, **_sizes_of(*found.samples), fields=found.items)
+    return _response(found.warnings, **_sizes_of(*found.samples), fields=found.items)
 
 
 @router.api_route("/patterns", methods=GET_POST)
@@ -97,7 +100,7 @@ async def sampled_patterns(
     """The most frequent patterns of a log query."""
     analysis = partial(top_patterns, patterns_max=limit)
     found = await insights.compute(tenant, analysis, request)
-    return _response(found, **_sizes_of(*found.samples), patterns=found.items)
+    return _response(found.warnings, **_sizes_of(*found.samples), patterns=found.items)
 
 
 @router.api_route("/changes", methods=GET_POST)
@@ -133,13 +136,42 @@ async def changes(
         for each in found.samples
     )
     return _response(
-        found,
+        found.warnings,
         sampled=any(each.is_sampled for each in found.samples),
         selection=selection,
         baseline=baseline,
         changes=[each for each in found.items if each["significant"]],
         weaker=[each for each in found.items if not each["significant"]],
     )
+
+
+@router.api_route("/trace", methods=GET_POST)
+async def trace(
+    tenant: Tenants,
+    insights: Insights,
+    request: Sampled,
+    *,
+    id: Annotated[str, Query(description="A trace or request id. Required.")] = "",  # noqa: A002
+    limit: Annotated[
+        int,
+        _between("limit", 1, TRACE_LINES_MAX),
+        POSITIVE,
+        Query(description="Largest number of lines, up to 5,000. Default: 1,000."),
+    ] = 1_000,
+) -> EncodedResponse:
+    """The lines of a log query that have an id in their text, metadata or labels."""
+    lines, warnings = await insights.trace(
+        tenant, request, trace_id_of(id), lines_max=limit
+    )
+    result = [
+        {
+            "stream": dict(labels),
+            "values": [[str(time_ns), line, {"structuredMetadata": dict(metadata)}]],
+        }
+        for time_ns, labels, line, metadata in lines
+    ]
+    data = {"resultType": "streams", "encodingFlags": [CATEGORIZE_LABELS]}
+    return _response(warnings, **data, result=result)
 
 
 def _sizes_of(sample: Sample) -> dict[str, Any]:
@@ -150,6 +182,6 @@ def _sizes_of(sample: Sample) -> dict[str, Any]:
     }
 
 
-def _response(found: Insight, **data: Any) -> EncodedResponse:
+def _response(warnings: Sequence[str], **data: Any) -> EncodedResponse:
     response = {"status": "success", "data": data}
-    return json_response(with_warnings(response, found.warnings))
+    return json_response(with_warnings(response, warnings))

@@ -91,6 +91,19 @@ def test_known_error_in_another_service_is_a_finding():
     assert summary(traffic() + usual + new_errors()) == [("errors", "pay")]
 
 
+@pytest.mark.parametrize(("failing", "cause"), [("a", "a"), ("b", "b"), ("ab", "bank")])
+def test_pod_is_named_only_if_the_rest_of_its_service_is_well(failing, cause):
+    rng, entries = random.Random(1), traffic()
+    entries += [line("index", n, "no shard", "error") for n in range(END)]
+    for n in range(END * 20):
+        pod = "a" if n % 15 else "b"
+        fails = rng.random() < (0.7 if n >= NOW * 20 and pod in failing else 0.02)
+        text, level = ("retry", "error") if fails else ("paid", "info")
+        entries.append(line("bank", n / 20, text, level, pod=pod))
+
+    assert summary(entries)[0] == ("errors", cause)
+
+
 def test_errors_that_always_come_in_bursts_are_no_finding():
     bursts = [
         line("pay", at_s + n / 100, "retry", "error")
@@ -147,6 +160,13 @@ def test_jump_of_a_number_is_a_finding_whose_filters_work(
         for stages in ("", found["filter"], found["exclude"])
     )
     assert (kept, left) == (50, everything - 50)
+
+
+def test_jump_that_began_shortly_before_the_selection_is_found():
+    depths = [n % 7 if n < NOW - 8 else 100 + n for n in range(END)]
+    rows = [line("a", n, f"depth={depth} ok=1") for n, depth in enumerate(depths)]
+
+    assert summary(rows) == [("jump", "12")]
 
 
 def test_counter_that_started_recently_has_not_jumped():

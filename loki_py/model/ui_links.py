@@ -1,0 +1,12 @@
+"""Links to the web UI, whose URL holds its whole state (`ui/state.js`)."""
+
+from urllib.parse import urlencode
+
+_NS_PER_MS = 1_000_000
+
+
+def ui_link(base_url: str, start_ns: int, end_ns: int, **state: str) -> str:
+    """Return the URL of a view of a time range; empty values are left out."""
+    times = {"from": start_ns // _NS_PER_MS, "to": -(-end_ns // _NS_PER_MS)}
+    given = {name: value for name, value in state.items() if value}
+    return f"{base_url.rstrip('/')}/?{urlencode({**given, **times})}"

@@ -1,0 +1,170 @@
+"""The bodies of webhook requests, in Alertmanager's format and in Slack's. Pure."""
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from hashlib import sha256
+from html import escape
+from itertools import zip_longest
+from typing import Any, NamedTuple
+
+import msgspec
+
+from loki_py.config.units import print_time
+from loki_py.logql import ast
+from loki_py.logql.exec.range_plan import all_ranges_of
+from loki_py.logql.parser import parse
+from loki_py.logql.printer import print_expr
+from loki_py.model.labels import quote
+from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.ui_links import ui_link
+from loki_py.ruler.alerts import ALERT_NAME
+from loki_py.ruler.deliveries import WEBHOOK_LABEL, Delivery
+
+DETAILED_MAX = 5
+"""The alerts of a message that get sample lines; Slack's only counts the others."""
+
+LINE_CHARS_MAX = 500
+
+SLACK_CHARS_MAX = 3_900
+"""Slack splits a message above 4,000 characters, which would break its code blocks."""
+
+_NEVER = "0001-01-01T00:00:00Z"
+_COLOURS = re.compile(r"\x1b\[[0-9;]*m")
+_CONTROLS = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]+")
+
+
+class Search(NamedTuple):
+    """A log query over [start_ns, end_ns)."""
+
+    query: str
+    start_ns: int
+    end_ns: int
+
+
+def search_of(delivery: Delivery) -> Search | None:
+    """Return the lines behind an alert: its series in the rule's first range."""
+    first = next(all_ranges_of(parse(delivery.expr)), None)
+    if first is None:
+        return None
+    query, end_ns = first.range.query, delivery.query_ns - first.range.offset_ns + 1
+    own = (
+        ast.LabelFilterStage(ast.StringFilter(Matcher(name, MatchType.EQUAL, value)))
+        for name, value in delivery.series
+    )
+    text = print_expr(replace(query, stages=(*query.stages, *own)))
+    return Search(text, end_ns - first.range.range_ns, end_ns)
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """Alerts of one subject; `samples` has the lines of the first ones."""
+
+    tenant: str
+    alerts: Sequence[Delivery]
+    samples: Sequence[Sequence[str]]
+    ui_url: str
+    external_labels: Mapping[str, str]
+
+    def with_lines(self) -> Iterator[tuple[Delivery, list[str]]]:
+        for each, lines in zip_longest(self.alerts, self.samples):
+            yield each, [_one_line(line) for line in lines or ()]
+
+    def labels_of(self, delivery: Delivery) -> dict[str, str]:
+        return {**self.external_labels, **dict(delivery.alert.labels)}
+
+    def link_to(self, delivery: Delivery) -> str:
+        """Return the URL of an alert's lines; once resolved, of its whole time."""
+        alert, search = delivery.alert, search_of(delivery)
+        if search is None:
+            return self.ui_url
+        query, start_ns, end_ns = search
+        if alert.resolved_ns:
+            start_ns -= alert.resolved_ns - alert.active_ns
+        return ui_link(self.ui_url, start_ns, end_ns, tenant=self.tenant, query=query)
+
+
+def encode_alertmanager(message: Message) -> bytes:
+    """Return version 4 of the body that Alertmanager posts to its webhooks."""
+    name, is_firing = message.alerts[0].subject
+    status = "firing" if is_firing else "resolved"
+    alerts: list[dict[str, Any]] = []
+    for each, lines in message.with_lines():
+        alert, samples = each.alert, {"sample_lines": "\n".join(lines)} if lines else {}
+        identity = msgspec.json.encode([message.tenant, alert.labels])
+        alerts.append(
+            {
+                "status": status,
+                "labels": message.labels_of(each),
+                "annotations": samples | dict(alert.annotations),
+                "startsAt": print_time(alert.fired_ns),
+                "endsAt": _NEVER if is_firing else print_time(alert.resolved_ns),
+                "generatorURL": message.link_to(each),
+                "fingerprint": sha256(identity).hexdigest()[:16],
+            }
+        )
+    body = {
+        "version": "4",
+        "groupKey": f"{{tenant={quote(message.tenant)}}}:{{alertname={quote(name)}}}",
+        "truncatedAlerts": 0,
+        "status": status,
+        "receiver": message.alerts[0].webhook,
+        "tenant": message.tenant,
+        "groupLabels": {ALERT_NAME: name},
+        "commonLabels": _common(each["labels"] for each in alerts),
+        "commonAnnotations": _common(each["annotations"] for each in alerts),
+        "externalURL": message.ui_url,
+        "alerts": alerts,
+    }
+    return msgspec.json.encode(body)
+
+
+def encode_slack(message: Message) -> bytes:
+    """Return a body for an incoming webhook of Slack.
+
+    Labels and annotations can come from logs too. So they are in a code block with the
+    lines, where nothing is a mention, a named link or formatting.
+    """
+    name, is_firing = message.alerts[0].subject
+    title = _escaped(_one_line(name), LINE_CHARS_MAX)
+    text, shown = f"*{'Firing' if is_firing else 'Resolved'}:* `{title}`", 0
+    for each, lines in message.with_lines():
+        alert, labels = each.alert, message.labels_of(each)
+        facts = [f"{name}: {value}" for name, value in alert.annotations]
+        hidden = {ALERT_NAME, WEBHOOK_LABEL}
+        pairs = (f"{n}={v}" for n, v in labels.items() if n not in hidden)
+        facts.append(" ".join([f"tenant={message.tenant}", *pairs]))
+        until = "" if is_firing else f" until {print_time(alert.resolved_ns)}"
+        facts.append(f"from {print_time(alert.fired_ns)}{until}")
+        block = "\n".join([*map(_one_line, facts), "", *lines]).rstrip()
+        link = f"<{escape(message.link_to(each))}|Show the lines>"
+        part = f"\n```\n{_escaped(block, SLACK_CHARS_MAX // 2)}\n```\n{link}"
+        if shown == DETAILED_MAX or (shown and len(text + part) > SLACK_CHARS_MAX):
+            text += f"\nand {len(message.alerts) - shown} more"
+            break
+        text, shown = text + part, shown + 1
+    options = {"parse": "none", "unfurl_links": False, "unfurl_media": False}
+    return msgspec.json.encode({"text": text, **options})
+
+
+ENCODERS: Mapping[str, Callable[[Message], bytes]] = {
+    "alertmanager": encode_alertmanager,
+    "slack": encode_slack,
+}
+
+
+def _common(mappings: Iterable[Mapping[str, str]]) -> dict[str, str]:
+    return dict(sorted(set.intersection(*(set(each.items()) for each in mappings))))
+
+
+def _one_line(text: str) -> str:
+    cut = text[:LINE_CHARS_MAX] + "…" * (len(text) > LINE_CHARS_MAX)
+    return _CONTROLS.sub(" ", _COLOURS.sub("", cut))
+
+
+def _escaped(text: str, chars_max: int) -> str:
+    """Escape text for code in Slack, which has no escape for a backtick."""
+    escaped = escape(text, quote=False).replace("`", "'")
+    if len(escaped) <= chars_max:
+        return escaped
+    return re.sub(r"&\w*$", "", escaped[:chars_max]) + "…"

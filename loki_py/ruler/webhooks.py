@@ -1,0 +1,89 @@
+"""Post alerts to the configured webhooks, each with sample lines and a link."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import TypeAlias
+
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.client.connection import RequestFailed
+from loki_py.config.ruler_schema import RulerConfig
+from loki_py.errors import LokiError
+from loki_py.ruler.deliveries import Delivery
+from loki_py.ruler.metrics import WebhookMetrics
+from loki_py.ruler.receivers import Receiver, webhook_target
+from loki_py.ruler.webhook_messages import (
+    DETAILED_MAX,
+    ENCODERS,
+    Message,
+    Search,
+    search_of,
+)
+
+SAMPLES_S_MAX = 5.0
+"""How long the sample lines may delay a message."""
+
+FindLines: TypeAlias = Callable[[str, Search, int], Awaitable[list[str]]]
+"""Returns the newest lines, given tenant, search and limit. Raises: LokiError."""
+
+_HEADERS = {"Content-Type": "application/json"}
+_log = logger_of("ruler")
+
+
+class Webhooks:
+    """The connections to all webhooks; each gets one request at a time."""
+
+    def __init__(
+        self,
+        config: RulerConfig,
+        ui_url: str,
+        find_lines: FindLines,
+        clock: Clock,
+        metrics: WebhookMetrics,
+    ) -> None:
+        self.config, self.clock = config, clock
+        self._ui_url, self._find_lines, self._metrics = ui_url, find_lines, metrics
+        target = partial(webhook_target, timeout_ns=config.request_ns_max)
+        self._receivers = {
+            name: Receiver(partial(target, own), clock, refresh_ns=config.refresh_ns)
+            for name, own in config.webhooks.items()
+        }
+        self._locks = {name: asyncio.Lock() for name in config.webhooks}
+
+    async def start(self) -> None:
+        """Do nothing: the first message opens a connection."""
+
+    async def stop(self) -> None:
+        for receiver in self._receivers.values():
+            receiver.close()
+
+    async def send(self, tenant: str, name: str, alerts: Sequence[Delivery]) -> None:
+        """Post one message about alerts of one subject. Raises: RequestFailed."""
+        own = self.config.webhooks[name]
+        samples = await self._samples(tenant, alerts[:DETAILED_MAX], own.sample_lines)
+        labels = self.config.external_labels
+        body = ENCODERS[own.format](
+            Message(tenant, alerts, samples, self._ui_url, labels)
+        )
+        async with self._locks[name]:
+            with self._metrics.failed.labels(name).count_exceptions(RequestFailed):
+                await self._receivers[name].post(body, _HEADERS)
+        self._metrics.sent.labels(name).inc()
+
+    async def _samples(
+        self, tenant: str, alerts: Sequence[Delivery], count: int
+    ) -> list[list[str]]:
+        """Return lines for as many of the alerts as possible."""
+        found = []
+        try:
+            async with asyncio.timeout(SAMPLES_S_MAX):
+                for each in alerts:
+                    is_news = each.alert.is_active or not each.sent_ns
+                    search = search_of(each) if count and is_news else None
+                    found.append(
+                        await self._find_lines(tenant, search, count) if search else []
+                    )
+        except (LokiError, TimeoutError) as error:
+            _log.warning("alert has no sample lines", tenant=tenant, error=repr(error))
+        return found

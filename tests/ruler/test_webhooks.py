@@ -1,0 +1,197 @@
+"""Webhooks get each change of an alert once, despite outages, restarts and edits."""
+
+import json
+from dataclasses import replace
+from urllib.parse import parse_qs, urlsplit
+
+import pytest
+from fakes.http_receiver import HttpReceiver
+from fakes.memory_store import MemoryStore
+from pydantic import ValidationError
+from test_group_run import PAY, SHOP, World
+from test_ruler_service import Rulers, S, until
+
+from loki_py.client.connection import RequestFailed
+from loki_py.config.ruler_schema import WebhookConfig
+from loki_py.errors import Unavailable
+from loki_py.ruler import group_task, outbox
+from loki_py.ruler.endpoints import Endpoint
+from loki_py.ruler.groups import Rule
+from loki_py.ruler.receivers import webhook_target
+
+EXPR = 'sum by (app) (count_over_time({a="b"} |= "x" [5m] offset 1m)) > 0'
+RULE = Rule(alert="Many", expr=EXPR, labels={"team": "x"}, annotations={"s": "t"})
+
+
+class Setup:
+    def __init__(self, receiver):
+        self.receiver, self.world = receiver, World()
+        self.rulers = Rulers(MemoryStore())
+        self.world.found[EXPR], self.world.lines = [SHOP], ["one", "two"]
+        self.rulers.put(RULE)
+
+    async def start(self, **hooks):
+        webhooks = {
+            name: {"url": f"{self.receiver.url}/{name}", **own}
+            for name, own in (hooks or {"team": {}}).items()
+        }
+        await self.rulers.start(self.world, webhooks=webhooks)
+
+    async def stop(self):
+        ruler = self.rulers.running.pop()
+        await ruler.stop()
+        await ruler.webhooks.stop()
+
+    async def evaluations(self, count=4):
+        wanted = len(self.world.samples) + count
+        await until(lambda: len(self.world.samples) >= wanted)
+
+    async def messages(self, count):
+        await until(lambda: len(self.receiver.bodies()) >= count)
+        return [*map(json.loads, self.receiver.bodies())]
+
+    async def statuses(self, count):
+        """Return all statuses, a while after `count` messages have arrived."""
+        await self.messages(count)
+        await self.evaluations()
+        return [each["status"] for each in await self.messages(count)]
+
+
+@pytest.fixture
+async def setup(monkeypatch):
+    monkeypatch.setattr(outbox, "PAUSE_S_MAX", 0.02)
+    monkeypatch.setattr(group_task, "SHUTDOWN_SEND_S", 0.1)
+    with HttpReceiver() as receiver:
+        made = Setup(receiver)
+        yield made
+        await made.stop()
+
+
+async def test_message_has_the_lines_and_the_link_of_each_series(setup):
+    setup.world.found[EXPR] = [SHOP, PAY]
+    await setup.start()
+
+    [message] = await setup.messages(1)
+
+    assert (message["version"], message["receiver"]) == ("4", "team")
+    assert message["commonLabels"] == {"alertname": "Many", "team": "x"}
+    shop, _ = message["alerts"]
+    assert shop["annotations"] == {"s": "t", "sample_lines": "one\ntwo"}
+    query, end_ns = (
+        '{a="b"} |= "x" | app="shop"',
+        setup.world.queries[0][2] - 60 * S + 1,
+    )
+    assert setup.world.searches[0] == ("t", query, end_ns - 300 * S, end_ns)
+    state = parse_qs(urlsplit(shop["generatorURL"]).query)
+    assert (state["query"], state["tenant"]) == ([query], ["t"])
+
+
+async def test_each_change_is_sent_once_across_restarts_and_edits(setup):
+    await setup.start()
+    await setup.statuses(1)
+    await setup.stop()
+    await setup.start()
+    setup.rulers.put(replace(RULE, annotations={}))
+    assert await setup.statuses(1) == ["firing"]
+
+    setup.world.found[EXPR] = []
+    assert await setup.statuses(2) == ["firing", "resolved"]
+    setup.world.found[EXPR] = [SHOP]
+    assert await setup.statuses(3) == ["firing", "resolved", "firing"]
+
+
+async def test_alert_that_ended_during_an_outage_is_sent_after_a_restart(setup):
+    setup.receiver.refuses = lambda _: True
+    await setup.start()
+    await setup.evaluations()
+    setup.world.found[EXPR] = []
+    await setup.evaluations()
+    await setup.stop()
+    setup.receiver.refuses = lambda _: False
+
+    await setup.start()
+
+    [alert] = (await setup.messages(1))[0]["alerts"]
+    assert (alert["status"], alert["annotations"]["sample_lines"][:3]) == (
+        "resolved",
+        "one",
+    )
+
+
+async def test_failing_query_resolves_nothing_and_a_removed_rule_does(setup):
+    setup.world.lines = Unavailable("no lines")
+    await setup.start()
+    await setup.messages(1)
+
+    setup.world.found[EXPR] = Unavailable("down")
+    assert await setup.statuses(1) == ["firing"]
+    setup.rulers.put(Rule(record="a", expr="vector(1)"))
+    assert await setup.statuses(2) == ["firing", "resolved"]
+
+
+async def test_refused_message_does_not_block_other_rules(setup):
+    setup.receiver.refuses = lambda body: b"Many" in body
+    setup.rulers.put(RULE, replace(RULE, alert="Other"))
+    await setup.start()
+
+    assert (await setup.messages(1))[0]["groupLabels"] == {"alertname": "Other"}
+
+
+async def test_firing_alert_is_repeated_and_its_resolution_can_be_turned_off(setup):
+    await setup.start(team={"repeat_interval": "60ms", "send_resolved": False})
+    await setup.messages(3)
+
+    setup.world.found[EXPR] = []
+
+    assert set(await setup.statuses(3)) == {"firing"}
+
+
+@pytest.mark.parametrize(
+    ("labels", "paths"),
+    [({}, "/a /b"), ({"webhook": "a"}, "/a"), ({"webhook": "foreign"}, "/a /b")],
+)
+async def test_only_the_rule_chooses_among_the_tenants_webhooks(setup, labels, paths):
+    setup.world.found[EXPR] = [(("webhook", "b"),)]
+    setup.rulers.put(replace(RULE, labels=labels))
+    await setup.start(a={}, b={"tenants": "t,u"}, foreign={"tenants": ["u"]})
+
+    await setup.statuses(len(paths.split()))
+
+    assert sorted(each.path for each in setup.receiver.received) == paths.split()
+
+
+async def test_slack_gets_log_text_as_escaped_code_in_one_short_message(setup):
+    markup = "``` <!channel> <http://a|b> &amp;\n*x* \x1b[31mred"
+    setup.world.lines = [markup, "<" * 9_000]
+    setup.world.found[EXPR] = [(("app", f"{markup}{n}"),) for n in range(30)]
+    await setup.start(chat={"format": "slack"})
+
+    [message] = await setup.messages(1)
+
+    title, code, rest = message["text"].split("```")
+    escaped = "''' &lt;!channel&gt; &lt;http://a|b&gt; &amp;amp; *x* red"
+    assert (title, code.count(escaped)) == ("*Firing:* `Many`\n", 2)
+    assert "<" not in code
+    assert rest.startswith("\n<http://ui/?tenant=t&amp;query=")
+    assert rest.endswith("|Show the lines>\nand 29 more")
+
+
+@pytest.mark.parametrize("status", [404, 307])
+def test_errors_hide_the_url_and_redirects_are_not_followed(status):
+    moved = {"Location": "/elsewhere"}
+    with HttpReceiver([status], headers=moved, response_body=b"no /T0/key") as receiver:
+        config = WebhookConfig(url=f"{receiver.url}/T0/key")
+        endpoint = Endpoint(webhook_target(config, timeout_ns=10 * S))
+        with pytest.raises(RequestFailed) as raised:
+            endpoint.post(b"{}", {})
+        endpoint.close()
+
+    assert str(raised.value) == f"the webhook returned {status}: no <secret>"
+
+
+@pytest.mark.parametrize(
+    "given", [{}, {"url": "chat/key"}, {"url": "http://a", "url_file": "b"}]
+)
+def test_webhook_needs_exactly_one_valid_url(given):
+    with pytest.raises(ValidationError, match=r"(?i)url"):
+        WebhookConfig(**given)
