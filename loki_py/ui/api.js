@@ -1,6 +1,7 @@
 /** Client for the store's public HTTP API: log lines, counts by level and metric series. */
 
 import { warn } from "./dom.js";
+import { levelOf } from "./levels.js";
 import { partsOf } from "./logql.js";
 import { state } from "./state.js";
 import { durationOf, nsOf } from "./time.js";
@@ -52,28 +53,6 @@ export const isAborted = (error) => error?.name === "AbortError";
 
 /** Makes the API return stream labels, structured metadata and parsed fields separately. */
 export const CATEGORIZE_HEADERS = { "X-Loki-Response-Encoding-Flags": "categorize-labels" };
-/** @type {[string, RegExp][]} */
-const LEVELS = [
-  ["error", /^(err|crit|fatal|alert|emerg|panic)/i],
-  ["warn", /^warn/i],
-  ["info", /^(info|notice)/i],
-  ["debug", /^(debug|trace)/i],
-];
-
-/** The levels that the UI colours, the most severe first. */
-export const LEVEL_NAMES = [...LEVELS.map(([name]) => name), "other"];
-
-/** Maps each UI level to a regular expression of the `detected_level` values that it covers. */
-export const LEVEL_VALUES = {
-  error: "error|critical|fatal",
-  warn: "warn",
-  info: "info",
-  debug: "debug|trace",
-};
-
-/** Map a level string to one of `LEVEL_NAMES`. */
-export const levelOf = (text) =>
-  LEVELS.find(([, pattern]) => pattern.test(text ?? ""))?.[0] ?? "other";
 
 /** Return the entries of a query result or tail frame, sorted by timestamp.
  * @returns {Entry[]}

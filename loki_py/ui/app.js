@@ -66,6 +66,8 @@ const VIEWS = {
   context: async (_, __, signal) => {
     widen = await readContext(state, signal);
   },
+  trace: async (query, range, signal) =>
+    (await import("./trace.js")).drawTrace(byId("timeline"), list, query, range, signal),
   live: async (query, _, signal) =>
     (await import("./tail.js")).follow(list, byId("tools"), query, signal),
   running: async (_, range, signal) =>
@@ -73,12 +75,15 @@ const VIEWS = {
 };
 /** Views that are shown with the panels: the histogram and the sidebar. */
 const VIEWS_WITH_PANELS = ["lines", "table", "graph", "patterns", "changes", "services"];
+/** Views about one line, from which Back returns to the same place in the list. */
+const VIEWS_OF_A_LINE = ["context", "trace"];
 /** The function that loads more lines into the context view; null until that view opens. */
 let widen = null;
 
 const currentQuery = () => state.query || ALL;
 const isList = (name) =>
-  ["lines", "context", "live"].includes(name) || (name === "table" && !isMetric(currentQuery()));
+  ["lines", "context", "trace", "live"].includes(name) ||
+  (name === "table" && !isMetric(currentQuery()));
 const hasOverview = () => currentView() === "lines" && !state.query;
 
 function currentView() {
@@ -101,7 +106,7 @@ async function show({ isFresh = false, preloaded = null } = {}) {
   view.dataset.name = name;
   setBusy(true);
   try {
-    if (name !== "context" && !isFresh && restorePosition(signal)) return;
+    if (!VIEWS_OF_A_LINE.includes(name) && !isFresh && restorePosition(signal)) return;
     const range = preloaded?.range ?? rangeOf(state);
     const key = JSON.stringify([
       state.tenant,
@@ -205,12 +210,13 @@ function draw(name) {
   drawChips(state.query, (query) => go({ query }));
   const edit = link("Edit as LogQL", () => go({ search: "" }));
   byId("translation").replaceChildren(el("code", state.query), " ", edit);
-  byId("translation").hidden = !state.search;
+  byId("translation").hidden = !(state.search && state.query);
+  byId("timeline").hidden = name !== "trace";
   document.title = `${state.search || state.query || "All lines"} · loki_py`;
   document.body.dataset.view = name;
   overview.hidden = !hasOverview();
   byId("live").setAttribute("aria-pressed", String(name === "live"));
-  drawToolbar(name, currentQuery(), leaveView);
+  drawToolbar(name, currentQuery(), { leaveView, openAlert });
   byId("widen")?.addEventListener("click", async () => {
     widen = await widen?.();
   });
@@ -219,12 +225,20 @@ function draw(name) {
 async function runQuery() {
   const typed = typedQuery().trim();
   showBusy(true);
-  const query = await translate(typed, searchableFields);
+  const found = await translate(typed, searchableFields).catch((error) => {
+    clearResults();
+    warn(error.message);
+  });
   showBusy(false);
-  if (typed !== typedQuery().trim()) return;
-  const search = query === typed ? "" : typed;
-  if (query === state.query && search === state.search) return refresh();
-  go({ query, search, view: ["running", "context"].includes(state.view) ? "lines" : state.view });
+  if (!found || typed !== typedQuery().trim()) return;
+  if (Object.entries(found).every(([name, value]) => state[name] === value)) return refresh();
+  const usual = ["running", ...VIEWS_OF_A_LINE].includes(state.view) ? "lines" : state.view;
+  go({ ...found, line: "", view: found.trace ? "trace" : usual });
+}
+
+function focusResults() {
+  if (lineHost.hidden) view.focus();
+  else list.choose(Math.max(0, list.chosen));
 }
 
 async function logIn() {
@@ -232,16 +246,28 @@ async function logIn() {
 }
 
 const refresh = () => show({ isFresh: true });
-const openViews = async () => (await import("./views.js")).openViews();
-const leaveView = () =>
-  go({ view: state.view === "context" ? viewBeforeContext : "lines", line: "", stream: "" });
+const openAlert = async () => (await import("./alert.js")).openAlert(currentQuery());
+const openViews = async () =>
+  (await import("./views.js")).openViews(session, (typed) => {
+    showQuery(typed);
+    runQuery();
+  });
+
+function leaveView() {
+  const isPastedId = state.trace && state.search.endsWith(state.trace);
+  const name = VIEWS_OF_A_LINE.includes(state.view) ? viewBeforeContext : "lines";
+  const search = isPastedId ? "" : state.search;
+  go({ view: name, search, line: "", stream: "", trace: "" });
+}
+
 const toggleLive = () => (state.view === "live" ? leaveView() : go({ view: "live" }));
 
 function openMore() {
   openMenu(
     byId("more"),
     item("Saved views and history", openViews),
-    item("Administration: streams, limits, deletes…", () => go({ view: "running" })),
+    item("Alert on this search…", openAlert),
+    item("Administration: storage, limits, deletes…", () => go({ view: "running" })),
     item("Confirm expensive queries…", () => setTimeout(chooseCostLimit)),
     item("API reference", () => open("docs", "_blank", "noopener")),
     session?.name &&
@@ -253,7 +279,7 @@ onChange((before) => {
   const changed = Object.keys(state).filter((name) => state[name] !== before[name]);
   const isDisplayOnly =
     changed.length && changed.every((name) => ["wrap", "raw", "columns", "search"].includes(name));
-  if (state.view === "context" && VIEWS_WITH_PANELS.includes(before.view)) {
+  if (VIEWS_OF_A_LINE.includes(state.view) && VIEWS_WITH_PANELS.includes(before.view)) {
     viewBeforeContext = before.view;
     if (isList(before.view)) rememberPosition(before);
   }
@@ -265,8 +291,9 @@ onChange((before) => {
   }
 });
 addEventListener("warning", ({ detail }) => warn(detail));
-listenToEditor(runQuery);
-listenToKeys({ toggleLive, refresh, openViews, leaveView });
+listenToEditor(runQuery, focusResults);
+byId("skip").addEventListener("click", focusResults);
+listenToKeys({ toggleLive, refresh, openViews, openAlert, leaveView });
 run.addEventListener("click", () =>
   run.textContent === "Cancel" ? controller.abort() : runQuery(),
 );

@@ -1,4 +1,4 @@
-/** "What changed?": what is over-represented in the range, compared with the time before it. */
+/** "What changed?": new errors, stops, jumps and shifts, compared with the time before. */
 
 import { el, link } from "./dom.js";
 import { estimateOf, insightsOf, percentOf, sampleNote } from "./insights.js";
@@ -7,17 +7,17 @@ import { summarize } from "./parse.js";
 import { filterButtons, patternText } from "./patterns.js";
 import { go } from "./state.js";
 import { drawLine } from "./text.js";
-import { msOf, rangeName } from "./time.js";
+import { counted, countOf, msOf, rangeName } from "./time.js";
 
 const EXAMPLE_CHARS_MAX = 400;
 const SERVICES_MAX = 3;
 
-/** Draw what became more frequent in a query's lines, compared with the time before the range.
+/** Draw what changed in a query's lines, compared with the time before the range.
  * @param {HTMLElement} host
  * @param {TimeRange} range
  */
 export async function drawChanges(host, query, range, signal) {
-  const { changes, selection, baseline, sampled } = await insightsOf(
+  const { changes, weaker, selection, baseline } = await insightsOf(
     "changes",
     query,
     range,
@@ -37,25 +37,35 @@ export async function drawChanges(host, query, range, signal) {
     before,
     el("span.note", notes.filter(Boolean).join(" · ")),
   );
-  if (!changes.length) {
-    const explanation = baseline.lines
-      ? `Nothing stands out against the ${baseline.lines.toLocaleString("en")} earlier lines.`
-      : "There are no earlier lines to compare with.";
-    return host.replaceChildren(head, el("h2", explanation));
-  }
-  host.replaceChildren(
-    head,
+  const listOf = (found) =>
     el(
       "ol.changes",
-      changes.map((change) => rowOf(change, query, sampled)),
-    ),
-  );
+      found.map((change) => rowOf(change, query, baseline)),
+    );
+  const nothing = baseline.lines
+    ? `Nothing stands out against the ${countOf(baseline.lines)} earlier lines.`
+    : "There are no earlier lines to compare with.";
+  host.replaceChildren(head, changes.length ? listOf(changes) : el("h2", nothing));
+  if (weaker.length) {
+    const summary = el("summary", `${counted(weaker.length, "weaker signal")}, possibly chance`);
+    host.append(el("details.weaker", summary, listOf(weaker)));
+  }
 }
 
-function rowOf(change, query, isSampled) {
-  const { kind, name, operator, value, ratio, services, related, within } = change;
+function badgeOf({ category, baselineLines, lines, expectedLines, exact }) {
+  const growth = `${exact ? "" : "~"}${+(lines / Math.max(0.1, expectedLines)).toPrecision(2)}×`;
+  const texts = { errors: `${baselineLines ? growth : "new"} errors`, shift: `${growth} lines` };
+  return el(`b.ratio.${category}`, texts[category] ?? category);
+}
+
+function rowOf(change, query, baseline) {
+  const { category, kind, name, operator, value, services, related, within } = change;
+  const isSampled = !change.exact;
   const isLabel = change.source === "label" && operator === "=" && !within;
   const only = isLabel ? withMatcher(query, name, "=", value) : withStage(query, change.filter);
+  // The lines of what stopped are before the selection.
+  const range = category === "stopped" ? { from: String(msOf(baseline.start)) } : {};
+  const show = (lines) => go({ view: "lines", query: lines, ...range });
   const title = [
     name && el("span.note", `${name} ${operator === "|>" ? "like" : operator} `),
     ...(operator === "|>" ? patternText(value) : [value]),
@@ -65,17 +75,17 @@ function rowOf(change, query, isSampled) {
   drawLine(example, `${message} ${rest}`, null, EXAMPLE_CHARS_MAX);
   const more = services.length > SERVICES_MAX ? ` and ${services.length - SERVICES_MAX} more` : "";
   const common = related.map((each) =>
-    link(`${each.name} ${each.operator} ${each.value}`, () =>
-      go({ view: "lines", query: withStage(only, each.filter) }),
+    link(each.name ? `${each.name} ${each.operator} ${each.value}` : each.value, () =>
+      show(withStage(only, each.filter)),
     ),
   );
   const hasServices = kind !== "service" && services.length > 0;
   return el(
     "li",
-    el("b.ratio", ratio === null ? "new" : `${isSampled ? "~" : ""}${+ratio.toPrecision(2)}×`),
+    badgeOf(change),
     el(
       "div.finding",
-      link(title, () => go({ view: "lines", query: only }), {
+      link(title, () => show(only), {
         class: "link cause",
         title: "Show these lines",
       }),
@@ -86,7 +96,7 @@ function rowOf(change, query, isSampled) {
           kind,
           hasServices && ` in ${services.slice(0, SERVICES_MAX).join(", ")}${more}`,
         ),
-        within &&
+        /[<>]/.test(within?.operator) &&
           el("span.note", `among lines with ${within.name} ${within.operator} ${within.value}`),
         common,
       ),
@@ -96,9 +106,12 @@ function rowOf(change, query, isSampled) {
       "div.shares",
       shareBar("now", change.share, isSampled),
       shareBar("before", change.baselineShare, isSampled),
-      el("span.note", `${estimateOf(change.lines, isSampled)} lines`),
+      el(
+        "span.note",
+        `${estimateOf(change.lines, isSampled)} lines, ${countOf(Math.round(change.expectedLines))} expected`,
+      ),
     ),
-    filterButtons(`this ${kind}`, only, withStage(query, change.exclude)),
+    category !== "stopped" && filterButtons(`this ${kind}`, only, withStage(query, change.exclude)),
   );
 }
 

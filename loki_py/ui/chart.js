@@ -1,7 +1,7 @@
 /** Draws metric series as a line chart, a bar chart or a table, with a hover tooltip. */
 
-import { levelOf } from "./api.js";
 import { el, link, svg, tableOf } from "./dom.js";
+import { levelOf } from "./levels.js";
 import { clockOf, dayOf, numberOf, ticksOf } from "./time.js";
 
 const [HEIGHT, LEFT, BOTTOM] = [280, 52, 20];

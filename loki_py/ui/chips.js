@@ -3,9 +3,11 @@
 import { labelNames, labelValues } from "./complete.js";
 import { button, byId, el, link } from "./dom.js";
 import { estimateOf, insightsOf, topValuesOf } from "./insights.js";
+import { withLevelNames } from "./levels.js";
 import {
   ALL,
   DROP_ERRORS,
+  LINE_STAGES,
   logPart,
   partsOf,
   quote,
@@ -50,13 +52,14 @@ export function drawChips(query, change) {
   host.replaceChildren(
     ...matchers.filter(isChosen).map(ofMatcher),
     ...stages
-      .filter(({ text }) => text !== DROP_ERRORS)
+      .filter(({ text }) => ![DROP_ERRORS, ...LINE_STAGES].includes(text))
       .map((stage) => chip(stage, stageName(stage))),
     button("+ filter", add, { id: "add-filter", class: "chip" }),
   );
 }
 
 function stageName({ tokens, text }) {
+  if (withLevelNames(text) !== text) return withLevelNames(text).slice(1).trim();
   const label = FILTERS[tokens[0].text];
   if (label) {
     const texts = tokens

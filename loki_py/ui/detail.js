@@ -2,13 +2,13 @@
 
 import { urlOf } from "./api.js";
 import { copy, el, keys, link } from "./dom.js";
-import { ALL, quote, withStage, withValue } from "./logql.js";
+import { idIn } from "./ids.js";
+import { ALL, quote, withValue } from "./logql.js";
 import { fieldsIn, isBranch, jsonOf } from "./parse.js";
 import { go, pageUrlOf, state } from "./state.js";
 import { rangeOf } from "./time.js";
 
 const CHILDREN_MAX = 200;
-const TRACES = /^(trace_?id|request_?id|req_?id|correlation_?id)$/i;
 
 /** Return the details panel of an opened line. */
 export function detailOf(entry) {
@@ -35,9 +35,7 @@ export function detailOf(entry) {
       return rowOf(field, value, at ? "" : title);
     }),
   );
-  const trace = Object.entries({ ...entry.stream, ...entry.metadata, ...fields }).find(([name]) =>
-    TRACES.test(name),
-  );
+  const trace = idIn({ ...entry.stream, ...entry.metadata, ...fields }, entry.line);
   return el(
     "div.detail",
     el("div", el("table", rows), json && el("div.tree", treeOf("", json, true))),
@@ -70,10 +68,7 @@ function actionsOf(entry, trace) {
   const around = contextStateOf(entry.stream, entry.ns);
   return [
     link(["Show context ", ...keys("c")], () => go(around), { id: "around" }),
-    trace &&
-      link("Same trace", () =>
-        go({ query: withStage(ALL, `|= ${quote(trace[1])}`), view: "lines" }),
-      ),
+    trace && link("Same trace", () => go({ view: "trace", trace, line: entry.ns })),
     link(["Copy line ", ...keys("y")], () => copy(entry.line), { id: "copy-line" }),
     link("Copy link", () => copy(location.origin + pageUrlOf({ ...around, open: "" }))),
     el(

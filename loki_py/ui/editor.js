@@ -8,11 +8,11 @@ const OPTIONS_MAX = 50;
 const area = inputById("query");
 const overlay = byId("shade");
 const list = byId("completions");
-let [errorSpan, options, chosen, latestRequestId, onRun] = [null, [], -1, 0, null];
+let [errorSpan, options, chosen, latestRequestId, onRun, onLeave] = [null, [], -1, 0, null, null];
 
-/** Attach the editor's event listeners; `run()` is called when the user submits the query. */
-export function listenToEditor(run) {
-  onRun = run;
+/** Attach the editor's event listeners: `run()` submits, and `leave()` moves on to the results. */
+export function listenToEditor(run, leave) {
+  [onRun, onLeave] = [run, leave];
   area.addEventListener("input", () => {
     errorSpan = null;
     draw();
@@ -47,7 +47,7 @@ function draw() {
 }
 
 const nameKind = ({ text, end }, before) =>
-  PARSERS.includes(text) || /^(by|without|or|and|unless|offset)$/.test(text)
+  PARSERS.includes(text) || /^(by|without|or|and|unless|offset|AND|OR|NOT)$/.test(text)
     ? "keyword"
     : area.value[end] === "(" || /^(line_format|label_format|drop|keep|pattern|regexp)$/.test(text)
       ? "function"
@@ -59,6 +59,8 @@ function onKeyDown(event) {
   const move = { ArrowDown: 1, ArrowUp: -1 }[event.key];
   if (move && options.length) {
     mark((chosen + move + options.length) % options.length);
+  } else if (move > 0 && area.selectionStart === area.value.length) {
+    onLeave();
   } else if (event.key === "Tab" && options.length && !event.shiftKey) {
     accept(options[Math.max(0, chosen)]);
   } else if (event.key === "Enter" && !event.shiftKey) {

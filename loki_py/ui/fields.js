@@ -67,15 +67,14 @@ function fieldRow(field, isOpen, isSampled) {
     { title: "Distinct values in the sample" },
     shortOf(field.distinct),
   );
-  const summary = el("summary", el("span", field.name), column, count);
-  const row = el("details.field", { "data-name": field.name, open: isOpen }, summary);
-  summary.addEventListener("click", ({ target }) => {
-    if (target === column) return;
+  const summary = el("summary", el("span", field.name), count);
+  const row = el("details", { open: isOpen }, summary);
+  summary.addEventListener("click", () => {
     const others = openedNames().filter((each) => each !== field.name);
     storage.set("opened", row.open ? others : [...others, field.name]);
   });
   row.addEventListener("toggle", () => row.append(valuesOf(field, isSampled)), { once: true });
-  return row;
+  return el("div.field", { "data-name": field.name }, row, column);
 }
 
 /** @param {SampledField} field */
@@ -119,7 +118,7 @@ function toggleColumn(name) {
 
 function filter() {
   const wanted = filterInput.value.toLowerCase();
-  for (const row of host.querySelectorAll("details")) {
+  for (const { parentElement: row } of host.querySelectorAll("details")) {
     row.hidden = !row.dataset.name.toLowerCase().includes(wanted);
   }
 }

@@ -3,7 +3,7 @@
 import { linesOf, requestLoki } from "./api.js";
 import { el, link } from "./dom.js";
 import { ALL } from "./logql.js";
-import { go } from "./state.js";
+import { go, state } from "./state.js";
 import { clockOf, dayOf, msOf, nsOf } from "./time.js";
 import { drawWelcome } from "./welcome.js";
 
@@ -58,6 +58,7 @@ export async function explainEmptyResult(host, query, refresh, signal) {
     host.replaceChildren(
       el("h2", "No lines here"),
       el("p", "Nothing in this range matches the query. ", all),
+      /\b(or|not) /.test(state.search) ? el("p", "OR and NOT are operators only in capitals.") : "",
     );
   drawEmpty();
   const recent = windowOf(0);

@@ -7,7 +7,7 @@ import { countOf, nsOf } from "./time.js";
 const TOP_SERIES = 40;
 
 /** Call one of the routes below `insights/`.
- * @param {"fields" | "patterns" | "changes"} route
+ * @param {"fields" | "patterns" | "changes" | "trace"} route
  * @param {string} query
  * @param {TimeRange} range
  * @param {AbortSignal} [signal]

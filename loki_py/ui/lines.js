@@ -61,6 +61,10 @@ export class LineList {
       const at = [...this.#rows].find(([, row]) => row.firstChild.contains(target))?.[0];
       if (at >= 0 && getSelection().isCollapsed) this.choose(at, { isOpen: at !== this.opened });
     });
+    host.addEventListener("keyup", ({ key, target }) => {
+      const at = [...this.#rows].find(([, row]) => row === target)?.[0];
+      if (key === "Tab" && at >= 0 && at !== this.chosen) this.choose(at);
+    });
     new ResizeObserver(() => (this.isWrapped ? this.#measureAll() : this.#drawSoon())).observe(
       host,
     );
@@ -265,8 +269,10 @@ export class LineList {
     for (const [at, row] of this.#unmeasured.splice(0)) {
       if (this.#rows.get(at) === row) this.#heights.set(at, row.offsetHeight);
     }
+    const tabStop = this.#rows.has(this.chosen) ? this.chosen : ends[0];
     let top = this.#heights.topOf(first);
     for (let at = first; at <= last; at++) {
+      this.#rows.get(at).tabIndex = at === tabStop ? 0 : -1;
       this.#rows.get(at).style.transform = `translateY(${top}px)`;
       top += this.#heights.of(at);
     }
@@ -290,7 +296,6 @@ export class LineList {
     ];
     row.className = classes.filter(Boolean).join(" ");
     Object.assign(row, {
-      tabIndex: isChosen ? 0 : -1,
       ariaPosInSet: at + 1,
       ariaSetSize: this.entries.length,
     });

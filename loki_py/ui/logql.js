@@ -8,6 +8,11 @@ export const PARSERS = ["json", "logfmt", "unpack", "decolorize"];
 
 /** The query for all lines. */
 export const ALL = '{service_name=~".+"}';
+
+/** LogQL's `or` joins only label filters. For `word OR field:value`, this label holds the line. */
+export const LINE = "_line";
+export const LINE_STAGES = [`| label_format ${LINE}="{{__line__}}"`, `| drop ${LINE}`];
+
 const ANYTHING = /^\.[+*]$/;
 // Nested quantifiers are fast in RE2 but can hang a browser's backtracking engine.
 const NESTED_QUANTIFIER = /[+*}][^(]*\)[+*{]/;
@@ -187,6 +192,10 @@ export function withParsers(query) {
 export function highlightRegexOf(query) {
   const sources = [];
   for (const { tokens } of partsOf(query)?.stages ?? []) {
+    for (const [at, { text }] of tokens.entries()) {
+      const isWord = tokens[at - 2]?.text === LINE && tokens[at - 1].text === "=~";
+      if (isWord) sources.push(unquote(text).replace(/^\(\?is\)\.\*(.*)\.\*$/s, "(?i)$1"));
+    }
     if (!["|=", "|~"].includes(tokens[0].text)) continue;
     for (const { kind, text } of tokens) {
       if (kind !== "string" || !unquote(text)) continue;

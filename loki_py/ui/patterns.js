@@ -1,9 +1,9 @@
 /** The patterns view: the line count of each pattern, in total and over time. */
 
-import { levelOf } from "./api.js";
 import { sparkOf } from "./chart.js";
 import { el, link, tableOf } from "./dom.js";
 import { estimateOf, insightsOf, percentOf, sampleNote } from "./insights.js";
+import { levelOf } from "./levels.js";
 import { withStage } from "./logql.js";
 import { go } from "./state.js";
 

@@ -66,13 +66,20 @@ function moveFocus(event) {
   event.preventDefault();
 }
 
-/** Open a modal dialog; resolves to the value of the clicked button, "" if dismissed. */
-export function openDialog(title, content, buttons = [["", "Close"]]) {
-  const choices = buttons.map(([value, text], at) =>
-    el("button", { value, class: at === buttons.length - 1 && value ? "primary" : "" }, text),
+/** Open a modal dialog; resolves to the value of the clicked button, "" if dismissed.
+ *
+ * With `submit`, a button that has a value closes the dialog only if `submit()` resolves to true. */
+export function openDialog(title, content, buttons = [["", "Close"]], submit = null) {
+  const choices = buttons.map(([value, text]) =>
+    value ? el("button.primary", { value }, text) : button(text, () => dialog.close("")),
   );
   const body = el("form", { method: "dialog" }, el("h2", title), content, el("p.buttons", choices));
   const dialog = el("dialog", { "aria-label": title }, body);
+  body.addEventListener("submit", async (event) => {
+    if (!submit) return;
+    event.preventDefault();
+    if (await submit()) dialog.close(event.submitter.value);
+  });
   document.body.append(dialog);
   dialog.showModal();
   return new Promise((resolve) =>
@@ -81,4 +88,13 @@ export function openDialog(title, content, buttons = [["", "Close"]]) {
       resolve(dialog.returnValue);
     }),
   );
+}
+
+/** Ask before an action that affects others; resolves to whether the user agreed. */
+export async function confirmed(verb, what) {
+  const buttons = [
+    ["", "Cancel"],
+    ["yes", verb],
+  ];
+  return Boolean(await openDialog(`${verb}?`, el("p", `${verb} ${what} for everyone?`), buttons));
 }

@@ -1,15 +1,18 @@
-/** The admin view: ingested volume, rejected lines and the state of the store's components. */
+/** The admin view: storage, volume, rejected lines and the state of the store's components. */
 
 import { pointsOf, request, requestLoki, totalOf } from "./api.js";
 import { nameOf, sparkOf } from "./chart.js";
 import { selectorOf } from "./detail.js";
 import { el, link, showToast, tableOf } from "./dom.js";
-import { ALL } from "./logql.js";
-import { openDialog } from "./popup.js";
+import { percentOf } from "./insights.js";
+import { ALL, withMatcher } from "./logql.js";
+import { confirmed, openDialog } from "./popup.js";
+import { NAMESPACE, removeGroup } from "./rules.js";
 import { go, state } from "./state.js";
 import { clockOf, countOf, dayOf, durationOf, nsOf, sizeOf } from "./time.js";
 
 const STREAMS_MAX = 15;
+const USAGE_ROWS_MAX = 30;
 const when = (s) => `${dayOf(s * 1e3)} ${clockOf(s * 1e3)}`;
 const note = (text) => el("p.note", text);
 const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : note(text));
@@ -17,6 +20,8 @@ const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : not
 /** The sections of the admin view. Each loads independently and shows its own access errors. */
 /** @type {Record<string, (range: TimeRange, signal: AbortSignal, redraw: Function) => Promise<any>>} */
 const PARTS = {
+  "Storage by service": serviceUsage,
+  "Storage by tenant": tenantUsage,
   "Largest streams": volumes,
   "Streams with most labels": labels,
   "Refused lines": refused,
@@ -50,6 +55,35 @@ function errorMessageOf({ status, message }) {
   return status === 401 || status === 403
     ? "Your token does not have access to this section."
     : message;
+}
+
+async function serviceUsage(_, signal) {
+  const open = (name) => go({ view: "lines", query: withMatcher(ALL, "service_name", "=", name) });
+  return usageOf("service", await requestLoki("usage", {}, { signal }), open);
+}
+
+async function tenantUsage(_, signal) {
+  const { data, warnings = [] } = await request("usage", {}, { signal });
+  return [...usageOf("tenant", data, (tenant) => go({ tenant })), ...warnings.map(note)];
+}
+
+function usageOf(heading, items, open) {
+  const total = items.reduce((sum, { storedBytes }) => sum + storedBytes, 0);
+  if (!total) return [note("The bucket has no lines yet. Ingesters hold new lines until a flush.")];
+  const rows = items
+    .slice(0, USAGE_ROWS_MAX)
+    .map(({ name, storedBytes, lineBytes, lines }) => [
+      name ? link(name, () => open(name)) : "none",
+      sizeOf(storedBytes),
+      percentOf(storedBytes / total),
+      sizeOf(lineBytes),
+      countOf(lines),
+    ]);
+  const more = items.length > rows.length ? ` The largest ${rows.length} of ${items.length}:` : "";
+  return [
+    note(`${sizeOf(total)} in the bucket, of all times, without unflushed lines.${more}`),
+    tableOf([heading, "stored", "share", "as text", "lines"], rows),
+  ];
 }
 
 async function volumes({ fromMs, toMs, stepMs }, signal) {
@@ -164,18 +198,24 @@ async function compactor(_, signal) {
   ];
 }
 
-async function rules(_, signal) {
+async function rules(_, signal, redraw) {
   const { data } = await request("prometheus/api/v1/rules", {}, { signal });
   const all = data.groups.flatMap((group) =>
-    group.rules.map((rule) => ({ ...rule, group: group.name })),
+    group.rules.map((rule) => ({ ...rule, group: group.name, namespace: group.file })),
   );
+  const removeAlert = async (name) => {
+    if (!(await confirmed("Remove", `the alert ${name}`))) return;
+    await removeGroup(name).catch((error) => showToast(error.message));
+    redraw();
+  };
   const rows = all.map((rule) => [
     rule.name,
     rule.group,
     rule.state ?? rule.type,
     rule.lastError || rule.health,
+    rule.namespace === NAMESPACE && link("remove", () => removeAlert(rule.group)),
   ]);
-  return tableOr("No rules", ["rule", "group", "state", "health"], rows);
+  return tableOr("No rules", ["rule", "group", "state", "health", ""], rows);
 }
 
 async function alerts(_, signal) {

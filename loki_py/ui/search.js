@@ -1,13 +1,30 @@
 /** Translates the search syntax into LogQL: words, "phrases", -word, field:value, field>500. */
 
-import { LEVEL_VALUES } from "./api.js";
-import { ALL, escaped, partsOf, quote, withMatcher, withParsers, withStage } from "./logql.js";
+import { isIdName, looksLikeId } from "./ids.js";
+import { levelFilter } from "./levels.js";
+import {
+  ALL,
+  DROP_ERRORS,
+  escaped,
+  LINE,
+  LINE_STAGES,
+  partsOf,
+  quote,
+  withMatcher,
+  withParsers,
+  withStage,
+} from "./logql.js";
+import { parseSearch, termsOf } from "./terms.js";
 
-const TERM = /(?:[^\s"]*?[-:=<>])?"(?:\\.|[^"\\])*"(?=\s|$)|\S+ [<>]=? \d\S*|\S+/g;
-const CONDITION = /^([A-Za-z_][\w.-]*) ?(:[<>]=?|[<>!]=|[:=<>]) ?(.+)$/s;
-const QUOTED = /^"((?:\\.|[^"\\])*)"$/s;
+/** @type {Field} */
+const LEVEL = { name: "detected_level", source: "metadata" };
 const NUMBER = /^-?\d+(\.\d+)?$/;
-const QUANTITY = /^(-?\d+(\.\d+)?|(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+|\d+(\.\d+)?[kKMGT]?i?B)$/;
+/** The forms of a number, a duration and a size. */
+const QUANTITIES = [
+  String.raw`-?\d+(\.\d+)?(e[-+]?\d+)?`,
+  String.raw`(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+`,
+  String.raw`\d+(\.\d+)? ?(([kKMGT]i?)?B)?`,
+];
 const SELECTOR = /\{\s*([A-Za-z_]\w*\s*(=|!=|=~|!~)|\}|$)/;
 const AGGREGATION =
   /^(\w+_over_time|(bytes_)?rate(_counter)?|sum|avg|min|max|count|std(dev|var)|(approx_)?topk|bottomk|sort(_desc)?|label_replace|vector|variants)\s*(\(|(by|without)\s*\()/i;
@@ -29,73 +46,118 @@ export function splitSearch(typed) {
   const end = parts.stages.length ? (lastString?.end ?? text.length) : parts.end;
   const rest = text.slice(end).trim();
   const isLogql = parts.stages.length ? /^(or|and)\b|[^\p{L}\d\s:._-]/u : /^(\||![=~>]|[[#])/;
-  return isLogql.test(rest)
+  const hasOperator = /^(?!(or|and)\b)[(\p{L}\d-]/iu.test(rest) && /\b(AND|OR|NOT)\b/.test(rest);
+  return isLogql.test(rest) && !hasOperator
     ? { logql: text, terms: "" }
     : { logql: text.slice(0, end), terms: rest };
 }
 
-const unquoted = (text) => QUOTED.exec(text)?.[1].replace(/\\(["\\])/g, "$1") ?? text;
-
-function termOf(typed) {
-  const isNegated = /^-[^-\d]/.test(typed);
-  const text = isNegated ? typed.slice(1) : typed;
-  const [, name, sign, value] = CONDITION.exec(text) ?? [];
-  if (!name) return { text: unquoted(text), isNegated };
-  return {
-    text,
-    name,
-    op: sign === "!=" ? "=" : sign.replace(/^:(?=.)/, ""),
-    value: unquoted(value),
-    isNegated: isNegated !== (sign === "!="),
-  };
-}
-
-/** Return the LogQL for typed text.
+/** Return the changes of the state that show what was typed. Throws `SyntaxError`.
  *
  * @param {string} typed
  * @param {(selector: string) => Promise<Field[]>} fieldsOf called only if a term may name a field
+ * @returns {Promise<{query: string, search: string, trace: string}>} `trace` if only an id was typed
  */
 export async function translate(typed, fieldsOf) {
-  const { logql, terms: text } = splitSearch(typed);
-  const terms = (text.match(TERM) ?? []).map(termOf).filter((term) => term.text);
-  if (!terms.length) return logql;
-  const needsFields = terms.some((term) => term.name && !levelCondition(term));
+  const { logql, terms } = splitSearch(typed);
+  if (!terms) return { query: logql, search: "", trace: "" };
+  if (looksLikeId(terms)) return { query: logql, search: typed, trace: terms };
+  const tree = parseSearch(terms);
+  const needsFields = termsOf(tree).some((term) => (term.name && !isLevel(term)) || isId(term));
   const fields = needsFields ? await fieldsOf(partsOf(logql || ALL).selector) : [];
-  let query = logql || ALL;
-  const conditions = [];
-  for (const term of terms) {
-    const level = levelCondition(term);
-    const field = term.name && !level && fieldFor(term, fields);
-    if (level) query = withStage(query, `| ${level}`);
-    else if (!field) query = withStage(query, lineFilter(term));
-    else if (field.source === "label" && !isComparison(term)) {
-      query = withMatcher(query, field.name, ...matchOf(term, field));
-    } else conditions.push({ term, field });
-  }
-  // Parsers come last, so that they see only the lines that the cheap filters keep.
-  if (conditions.some(({ field }) => field.source === "parsed")) query = withParsers(query);
-  for (const { term, field } of conditions) query = withStage(query, labelFilter(term, field));
-  const compares = conditions.some(({ term }) => isComparison(term));
-  return compares ? withStage(query, '| __error__=""') : query;
+  const required = partsJoinedBy("and", resolved(tree, fields));
+  return { query: queryOf(logql || ALL, required), search: typed, trace: "" };
 }
 
-const isComparison = ({ op }) => /[<>]/.test(op);
+const isComparison = ({ op = "" }) => /[<>]/.test(op);
+const isLike = (form, text) => new RegExp(`^${form}$`).test(text);
+const isId = (term) => !term.name && !term.isQuoted && looksLikeId(term.text);
+const isLevel = (term) =>
+  /^level$/i.test(term.name) && !isComparison(term) && Boolean(levelFilter(term.value));
 
-/** Return the `detected_level` filter for a term like `level:error`, or "" for other terms.
- *
- * Levels have many spellings and field names, which the server normalizes in `detected_level`. */
-function levelCondition(term) {
-  if (!/^level$/i.test(term.name ?? "") || isComparison(term)) return "";
-  const wanted = term.value.toLowerCase().replace(/^warning$/, "warn");
-  const values = LEVEL_VALUES[wanted] ?? (/^(fatal|critical|trace)$/.test(wanted) && wanted);
-  return values ? `detected_level${term.isNegated ? "!~" : "=~"}${quote(values)}` : "";
+const partsJoinedBy = (join, node) => (node.join === join ? node.children : [node]);
+
+function joined(join, nodes) {
+  const children = nodes.flatMap((node) => partsJoinedBy(join, node));
+  return children.length === 1 ? children[0] : { join, children };
+}
+
+/** Return the tree with the field of each term, and without needless groups.
+ * @param {SearchNode} node
+ * @param {Field[]} fields
+ * @returns {SearchNode}
+ */
+function resolved(node, fields) {
+  const either = (nodes) => joined(node.isNegated ? "and" : "or", nodes);
+  if (!node.children) {
+    if (node.name) return { ...node, field: isLevel(node) ? LEVEL : fieldFor(node, fields) };
+    const holders = fields.filter((each) => each.source !== "parsed" && isIdName(each.name));
+    const inFields = holders.map((field) => ({ ...node, field, op: ":", value: node.text }));
+    return isId(node) ? either([node, ...inFields]) : node;
+  }
+  const children = node.children.map((child) => resolved(child, fields));
+  // A field has one value, so `app=a app=b` can only mean either of them.
+  const byField = new Map();
+  for (const child of children) {
+    const isChoice = node.isImplicit && child.isNegated === node.isNegated && isWholeValue(child);
+    const key = isChoice ? child.field.name : child;
+    byField.set(key, [...(byField.get(key) ?? []), child]);
+  }
+  return joined(node.join, [...byField.values()].map(either));
+}
+
+function isWholeValue(term) {
+  const { field, op, value } = term;
+  if (!field || isComparison(term) || value === "*") return false;
+  return op === "=" || field === LEVEL || field.source === "label" || NUMBER.test(value);
+}
+
+/** Return the query with a matcher or a filter for each node. */
+function queryOf(logql, required) {
+  let query = logql;
+  const late = [];
+  for (const node of required) {
+    const terms = partsJoinedBy("or", node);
+    const isPlain = !node.children || terms.every((term) => !term.children && !term.isNegated);
+    if (isPlain && terms.every((term) => !term.field)) query = withStage(query, lineFilter(terms));
+    else if (isPlain && fitsSelector(terms, query)) {
+      query = withMatcher(query, terms[0].field.name, ...matchOfAny(terms));
+    } else if (termsOf(node).every((term) => term.field === LEVEL)) {
+      query = withStage(query, `| ${labelFilter(node)}`);
+    } else late.push(node);
+  }
+  // Parsers come last, so that they see only the lines that the cheap filters keep.
+  if (late.flatMap(termsOf).some(({ field }) => field?.source === "parsed"))
+    query = withParsers(query);
+  return late.flatMap(stagesOf).reduce(withStage, query);
+}
+
+/** Return whether terms are values of one label, which the selector does not restrict yet. */
+function fitsSelector(terms, query) {
+  const { field } = terms[0];
+  const isTaken = partsOf(query).matchers.some(
+    ({ name, value }) => name === field?.name && value !== ".+",
+  );
+  const isValue = (term) => term.field === field && term.value && !isComparison(term);
+  return field?.source === "label" && !isTaken && terms.every(isValue);
+}
+
+function stagesOf(node) {
+  if (isComparison(node) && !node.isNegated)
+    return [`| ${comparison(node.field.name, node.op, node.value)}`, '| __error__=""'];
+  const terms = termsOf(node);
+  const stages = [`| ${labelFilter(node)}`];
+  if (terms.some(isComparison)) stages.push(DROP_ERRORS);
+  if (terms.every(({ field }) => field)) return stages;
+  return [LINE_STAGES[0], ...stages, LINE_STAGES[1]];
 }
 
 /** Return the field that a term names, null if the term is text such as `Pay.java:42`.
  * @param {Field[]} fields
+ * @returns {Field | null}
  */
 function fieldFor(term, fields) {
-  if (isComparison(term) && !QUANTITY.test(term.value)) return null;
+  if (isComparison(term) && !QUANTITIES.some((form) => isLike(form, term.value))) return null;
   const name = term.name.replace(/\W/g, "_");
   const named = (wanted) => fields.filter((field) => field.name === wanted);
   const found = [
@@ -113,15 +175,28 @@ function fieldFor(term, fields) {
   );
 }
 
-function lineFilter({ text, name, op, value, isNegated }) {
+/** Return the regular expression of a term that is text. */
+function regexOf({ text, name, op, value }) {
   // Match `name:value` as JSON or logfmt text. Field names are known only from a sample of lines,
   // so `name` may be a rare field that the sample missed.
   const isPair = op === ":" || op === "=";
-  const source = isPair ? `${escaped(name)}"?\\s*[:=]\\s*"?${escaped(value)}` : escaped(text);
-  if (!isPair && text.toLowerCase() === text.toUpperCase()) {
+  return isPair ? `${escaped(name)}"?\\s*[:=]\\s*"?${escaped(value)}` : escaped(text);
+}
+
+/** Return the filter for lines with any of the terms, or without a single negated term. */
+function lineFilter(terms) {
+  const [{ text, isNegated }] = terms;
+  if (terms.length === 1 && text.toLowerCase() === text.toUpperCase()) {
     return `${isNegated ? "!=" : "|="} ${quote(text)}`;
   }
-  return `${isNegated ? "!~" : "|~"} ${quote(`(?i)${source}`)}`;
+  return `${isNegated ? "!~" : "|~"} ${quote(`(?i)${terms.map(regexOf).join("|")}`)}`;
+}
+
+/** @returns {[op: string, value: string]} */
+function matchOfAny(terms) {
+  const matches = terms.map(matchOf);
+  const regexes = matches.map(([op, value]) => (op === "=" ? escaped(value) : `(${value})`));
+  return terms.length === 1 ? matches[0] : ["=~", regexes.join("|")];
 }
 
 /** Return the LogQL operator and value for a `name=value` or `name:value` term.
@@ -129,7 +204,7 @@ function lineFilter({ text, name, op, value, isNegated }) {
  * `=` is exact. `:` ignores case, supports `*` wildcards, and finds whole words in a field's text.
  * @returns {[op: string, value: string]}
  */
-function matchOf({ op, value, isNegated }, { source }) {
+function matchOf({ op, value, isNegated, field: { source } }) {
   if (op === "=" || NUMBER.test(value)) return [isNegated ? "!=" : "=", value];
   const sign = isNegated ? "!~" : "=~";
   if (value === "*") return [sign, ".+"];
@@ -139,14 +214,24 @@ function matchOf({ op, value, isNegated }, { source }) {
   return [sign, `(?is).*${left}${body}${right}.*`];
 }
 
-function labelFilter(term, field) {
-  if (!isComparison(term)) {
-    const [op, value] = matchOf(term, field);
-    return `| ${field.name}${op}${quote(value)}`;
+function labelFilter(node) {
+  const { children, field, isNegated, value } = node;
+  if (children) {
+    const enclosed = (child) =>
+      child.children || isComparison(child) ? `(${labelFilter(child)})` : labelFilter(child);
+    return children.map(enclosed).join(` ${node.join} `);
   }
-  const op = term.isNegated ? { ">": "<=", ">=": "<", "<": ">=", "<=": ">" }[term.op] : term.op;
-  const test = comparison(field.name, op, term.value);
-  return term.isNegated ? `| ${test} or ${field.name}=""` : `| ${test}`;
+  if (!field) return LINE + (isNegated ? "!~" : "=~") + quote(`(?is).*${regexOf(node)}.*`);
+  if (field === LEVEL) return levelFilter(value, isNegated);
+  if (!isComparison(node)) {
+    const [op, operand] = matchOf(node);
+    return field.name + op + quote(operand);
+  }
+  // A comparison passes a value that it cannot convert, so the value's form is tested first.
+  const form = quote(QUANTITIES.find((each) => isLike(each, value)));
+  if (!isNegated) return `${field.name}=~${form} and ${comparison(field.name, node.op, value)}`;
+  const opposite = { ">": "<=", ">=": "<", "<": ">=", "<=": ">" }[node.op];
+  return `${field.name}!~${form} or ${comparison(field.name, opposite, value)}`;
 }
 
 /** Return the LogQL for a numeric comparison.

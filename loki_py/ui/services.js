@@ -1,8 +1,8 @@
 /** The services overview: each service's line and error counts over time. */
 
-import { LEVEL_VALUES } from "./api.js";
 import { el, link, svg, tableOf } from "./dom.js";
 import { countsBy } from "./insights.js";
+import { levelFilter } from "./levels.js";
 import { withMatcher, withStage } from "./logql.js";
 import { go } from "./state.js";
 import { countOf } from "./time.js";
@@ -15,7 +15,7 @@ const HEIGHT = 20;
  * @param {TimeRange} range
  */
 export async function drawServices(host, query, range, signal) {
-  const onlyErrors = (lines) => withStage(lines, `| detected_level=~"${LEVEL_VALUES.error}"`);
+  const onlyErrors = (lines) => withStage(lines, `| ${levelFilter("error")}`);
   const [all, failed] = await Promise.all(
     [query, onlyErrors(query)].map((lines) => countsBy(lines, "service_name", range, signal)),
   );

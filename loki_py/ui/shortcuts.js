@@ -7,12 +7,14 @@ import { scaleRange, shiftRange } from "./range.js";
 import { list } from "./reading.js";
 import { go, state } from "./state.js";
 
+const ARROWS = { ArrowDown: "j", ArrowUp: "k" };
+
 const withChosen = (act) => () => list.entries[list.chosen] && act(list.entries[list.chosen]);
 const closeLine = () => list.choose(list.opened, { isOpen: false });
 const keyRow = ([key, action]) => el("div", el("dt", keys(key)), el("dd", action[0]));
 
 /** Act on keys that are pressed outside of input fields. */
-export function listenToKeys({ toggleLive, refresh, openViews, leaveView }) {
+export function listenToKeys({ toggleLive, refresh, openViews, openAlert, leaveView }) {
   /** @type {Record<string, [description: string, act: () => unknown]>} */
   const actions = {
     "/": ["search", () => byId("query").focus()],
@@ -33,6 +35,7 @@ export function listenToKeys({ toggleLive, refresh, openViews, leaveView }) {
     "+": ["zoom in", () => scaleRange(0.5)],
     "-": ["zoom out", () => scaleRange(2)],
     r: ["run again", refresh],
+    a: ["alert on this search", openAlert],
     v: ["saved views and history", openViews],
     Escape: [
       "close the line, or go back to the lines",
@@ -46,18 +49,12 @@ export function listenToKeys({ toggleLive, refresh, openViews, leaveView }) {
   addEventListener("keydown", (event) => {
     const target = /** @type {Element} */ (event.target);
     const isTyping = target.closest("input, textarea, select, dialog, [popover]");
+    const key = (target.closest("#lines") && ARROWS[event.key]) || event.key;
     // Buttons and links handle Enter themselves.
     const isTaken = event.key === "Enter" && target.closest("button, a, summary");
-    if (
-      isTyping ||
-      isTaken ||
-      event.ctrlKey ||
-      event.metaKey ||
-      event.altKey ||
-      !actions[event.key]
-    )
+    if (isTyping || isTaken || event.ctrlKey || event.metaKey || event.altKey || !actions[key])
       return;
     event.preventDefault();
-    actions[event.key][1]();
+    actions[key][1]();
   });
 }

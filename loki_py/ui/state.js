@@ -1,6 +1,6 @@
 /** The UI state, which is stored in the URL. */
 
-const DEFAULTS = {
+export const DEFAULTS = {
   tenant: "",
   query: "",
   /** The search text as typed, if `query` was translated from it. */
@@ -25,6 +25,8 @@ const DEFAULTS = {
   /** The time and the stream of the line whose context is shown. */
   line: "",
   stream: "",
+  /** The id that the trace view shows; with `line`, in all streams around that time. */
+  trace: "",
 };
 
 /** The current state; `go` replaces it. */
@@ -58,6 +60,7 @@ export function go(updates, { replace = false, isQuiet = false } = {}) {
   const changes = {
     ...(isOtherResult && { open: "" }),
     ...("query" in updates && { search: "" }),
+    ...("query" in updates && state.view === "trace" && { view: "lines", trace: "", line: "" }),
     ...updates,
   };
   const address = pageUrlOf(changes);

@@ -1,8 +1,9 @@
 /** Query overview: the histogram of lines by level, the cost display and the cost confirmation. */
 
-import { countsOf, LEVEL_NAMES, LEVEL_VALUES, requestLoki } from "./api.js";
+import { countsOf, requestLoki } from "./api.js";
 import { byId, el, link, svg, tableOf } from "./dom.js";
-import { isMetric, partsOf, quote, withStage } from "./logql.js";
+import { LEVEL_NAMES, levelFilter } from "./levels.js";
+import { isMetric, partsOf, withStage } from "./logql.js";
 import { choose, openDialog } from "./popup.js";
 import { goTo } from "./range.js";
 import { isCheap } from "./reading.js";
@@ -195,9 +196,7 @@ export async function drawCounts(query, range, signal) {
   byId("counts").replaceChildren(
     el("span", el("b", countOf(sumOf(totals))), " lines"),
     ...levels.map((level) => {
-      const known = Object.values(LEVEL_VALUES).join("|");
-      const filter = LEVEL_VALUES[level] ? `=~${quote(LEVEL_VALUES[level])}` : `!~${quote(known)}`;
-      const only = () => go({ query: withStage(state.query, `| detected_level${filter}`) });
+      const only = () => go({ query: withStage(state.query, `| ${levelFilter(level)}`) });
       const props = { class: `link key level-${level}`, title: "Only lines of this level" };
       return link(`${level} ${countOf(totals[level])}`, only, props);
     }),

@@ -54,7 +54,7 @@ export const msOf = (ns) => Number(ns.slice(0, -6));
 
 /** Return the UTC offset of the chosen time zone at a timestamp. */
 const offsetMs = (ms) => (state.zone === "utc" ? 0 : -new Date(ms).getTimezoneOffset() * 6e4);
-const wallClockOf = (ms) => (Number.isFinite(ms) ? new Date(ms + offsetMs(ms)).toISOString() : "");
+const wallClockOf = (ms) => new Date(ms + offsetMs(ms)).toJSON() ?? "";
 
 /** Return the date in the chosen time zone, as `2026-01-31`. */
 export const dayOf = (ms) => wallClockOf(ms).slice(0, 10);
@@ -123,6 +123,9 @@ export const shortOf = (number) => scaled(number, 1e3, ["", "k", "M", "G", "T"])
 
 /** Return a number with thousands separators, as `1,284`. */
 export const countOf = (number) => number.toLocaleString("en");
+
+/** Return a count with its noun, as `1 line` or `2 lines`. */
+export const counted = (count, noun) => `${countOf(count)} ${noun}${count === 1 ? "" : "s"}`;
 
 /** Return a measured number with four significant digits. */
 export const numberOf = (number) => number.toLocaleString("en", { maximumSignificantDigits: 4 });

@@ -15,15 +15,17 @@ const TABS = {
   graph: "Graph",
 };
 
-/** Draw the toolbar; in a view without a tab, a Back button calls `onBack`. */
-export function drawToolbar(view, query, onBack) {
-  const tools = el("span", { id: "tools" }, toolsOf(view, query));
-  byId("tabs").replaceChildren(...tabsOf(view, query, onBack), el("span.gap"), tools);
+/** Draw the toolbar; in a view without a tab, a Back button calls `leaveView`. */
+export function drawToolbar(view, query, { leaveView, openAlert }) {
+  const alert = view in TABS && button("Alert…", openAlert, { title: "Alert on this search" });
+  const tools = el("span", { id: "tools" }, toolsOf(view, query), alert);
+  byId("tabs").replaceChildren(...tabsOf(view, query, leaveView), el("span.gap"), tools);
 }
 
 function tabsOf(view, query, onBack) {
   const title = {
     context: `Context in ${state.stream}`,
+    trace: `Trace ${state.trace}`,
     live: "New lines",
     running: "Administration",
   }[view];
@@ -47,6 +49,7 @@ const toggle = (text, key, value, other) =>
 function toolsOf(view, query) {
   const displayToggles = [toggle("Raw", "raw", "1", ""), toggle("Wrap", "wrap", "1", "")];
   if (view === "context") return [...displayToggles, button("More lines", null, { id: "widen" })];
+  if (view === "trace") return displayToggles;
   if (view === "graph") {
     const countBy = ({ name, source }) => go({ by: `${name}|${source}`, stat: "" });
     const label = `${state.stat ? "percentiles of" : "by"} ${state.by.split("|")[0] || "level"} ▾`;

@@ -48,6 +48,22 @@ interface SampledField extends Field {
   values: { value: string; lines: number; share: number }[];
 }
 
+/** A part of a search: a group, which has `join` and `children`, or a term. */
+interface SearchNode {
+  join?: string;
+  children?: SearchNode[];
+  /** The children were typed next to each other, without AND. */
+  isImplicit?: boolean;
+  isNegated?: boolean;
+  text?: string;
+  isQuoted?: boolean;
+  name?: string;
+  op?: string;
+  value?: string;
+  /** What the term tests; without it, the term is text. */
+  field?: Field;
+}
+
 interface WindowEventMap {
   warning: CustomEvent<string>;
 }

@@ -4,6 +4,7 @@ import json
 import os
 import time
 import urllib.request
+from pathlib import Path
 from urllib.parse import parse_qs, urlencode, urlsplit
 
 import pytest
@@ -13,6 +14,7 @@ from ui.shop_logs import shop_streams
 
 from bench.server import Server
 
+AXE = Path(__file__).parents[2] / "node_modules/axe-core/axe.min.js"
 TEST_S_MAX = 300
 RESPONSE_MS_MAX = 30_000
 QUERY_LIMITS = {
@@ -32,10 +34,10 @@ def pytest_collection_modifyitems(items):
 
 
 def push(server, streams, **headers):
-    """Push [(labels, [(timestamp ns, line), …]), …]."""
+    """Push [(labels, [(timestamp ns, line), …]), …]; metadata may follow a line."""
     body = {
         "streams": [
-            {"stream": labels, "values": [[str(ns), line] for ns, line in pairs]}
+            {"stream": labels, "values": [[str(ns), *rest] for ns, *rest in pairs]}
             for labels, pairs in streams
         ]
     }
@@ -65,6 +67,26 @@ def query_in(page):
 def search(page, text):
     query_in(page).fill(text)
     page.keyboard.press("Enter")
+
+
+def serious_violations(page):
+    """Return what axe finds serious or critical, in light and in dark mode."""
+    require("npm")
+    expect(page.locator("#run")).to_have_text("Run")
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(AXE.read_text())
+    found = []
+    for scheme, options in (("dark", {"runOnly": "color-contrast"}), ("light", {})):
+        page.emulate_media(color_scheme=scheme)
+        options |= {"resultTypes": ["violations"], "preload": False}
+        found += [
+            (scheme, rule["id"], [node["html"] for node in rule["nodes"][:3]])
+            for rule in page.evaluate(
+                "async o => (await axe.run(o)).violations", options
+            )
+            if rule["impact"] in {"serious", "critical"}
+        ]
+    return found
 
 
 class Reader:

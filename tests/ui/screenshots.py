@@ -15,6 +15,7 @@ from playwright.sync_api import sync_playwright
 from ui.incident_logs import push_incident
 
 from bench.server import Server
+from loki_py.model.levels import ERROR_LEVELS
 
 IMAGES = Path(__file__).parents[2] / "docs/images"
 COLOURS = 256
@@ -25,7 +26,7 @@ MEGABYTES = 12
 SPIKE_MS = 12 * 60_000
 ERRORS = {
     "search": "level:error",
-    "query": '{service_name=~".+"} | detected_level=~"error|critical|fatal"',
+    "query": f'{{service_name=~".+"}} | detected_level=~"{ERROR_LEVELS}"',
 }
 
 VIEWS = {

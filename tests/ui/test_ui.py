@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
-from ui.conftest import Reader, push, query_in, search, state_of
+from ui.conftest import Reader, push, query_in, search, serious_violations, state_of
 
 LOGHUB = os.environ.get("LOKI_PY_LOGHUB", "")
 SHOP = '{app="shop"}'
@@ -19,8 +19,6 @@ TIMEOUTS = SHOP + ' |= "timeout"'
 PARSERS = "| json | logfmt | drop __error__, __error_details__"
 PROGRAMS = Path(sys.executable).parent
 LONG_BYTES = 10_000_000
-CONTRASTS = Path(__file__).with_name("contrasts.js").read_text()
-"""A script that returns the text nodes whose contrast is below WCAG AA."""
 
 
 def lines_in(page):
@@ -239,20 +237,41 @@ def test_expensive_query_needs_confirmation_and_shows_its_cost(open_page):
     expect(page.get_by_role("dialog")).to_contain_text("lines that match")
 
 
-def test_views_are_saved_and_opened_again(open_page):
+def test_shared_view_opens_without_the_storage_of_the_browser(open_page):
     page = open_page(query=TIMEOUTS, wrap="1")
     expect(page.locator(".row").first).to_be_visible()
     page.keyboard.press("v")
     page.get_by_label("Name of this view").fill("timeouts")
     page.keyboard.press("Enter")
-    page.get_by_role("button", name="Close").click()
+    shared = page.get_by_role("region", name="Shared with the tenant")
+    expect(shared).to_contain_text("timeouts")
+    assert serious_violations(page) == []
 
+    page.evaluate("localStorage.clear()")
     page = open_page()
     page.keyboard.press("v")
     page.get_by_role("button", name="timeouts", exact=True).click()
 
     expect(query_in(page)).to_have_value(TIMEOUTS)
     assert state_of(page)["wrap"] == "1"
+
+
+def test_view_of_one_browser_can_be_shared_and_removed(open_page):
+    page = open_page(query=SHOP)
+    views = json.dumps({"<b>mine": {"query": TIMEOUTS, "tenant": "other"}})
+    page.evaluate("views => localStorage.setItem('loki_py//views', views)", views)
+    page.keyboard.press("v")
+    page.get_by_label("share <b>mine").click()
+    shared = page.get_by_role("region", name="Shared with the tenant")
+    shared.get_by_role("button", name="<b>mine", exact=True).click()
+    assert state_of(page) == {"query": TIMEOUTS}
+
+    page.locator("#more").click()
+    page.get_by_role("button", name="Saved views").click()
+    page.get_by_label("remove <b>mine").click()
+    page.get_by_role("button", name="Remove", exact=True).click()
+
+    expect(page.get_by_role("dialog", name="Saved views")).not_to_contain_text("mine")
 
 
 def test_markup_and_control_characters_are_escaped_and_huge_lines_truncated(
@@ -335,12 +354,17 @@ def test_admin_view_shows_ring_problems_as_plain_text(open_page):
         page.unroute("**/ring")
 
 
-def test_admin_view_lists_streams_and_counts_lines_before_a_delete(open_page, store):
+def test_admin_view_lists_usage_and_counts_lines_before_a_delete(open_page, store):
     push(
         store,
         [({"app": "gone"}, [(time.time_ns() - 10**9, "a"), (time.time_ns(), "b")])],
     )
+    assert open_page().request.post(f"{store.url}/flush").ok
     page = open_page(query='{app="gone"}', view="running")
+    for name, row in (("service", r"shop[\d.]+ kB"), ("tenant", r"fake[\d.]+ .B100 %")):
+        usage = page.get_by_role("region", name=f"Storage by {name}")
+        expect(usage).to_contain_text(re.compile(row))
+    assert serious_violations(page) == []
     streams = page.get_by_role("region", name="Largest streams")
     expect(streams).to_contain_text("app=shop")
     expect(page.get_by_role("region", name="Ring")).to_contain_text("ACTIVE")
@@ -357,19 +381,38 @@ def test_ui_is_readable_in_light_and_dark_mode_and_on_phones(open_page):
     page = open_page(query=TIMEOUTS)
     page.locator(".row .head").nth(1).click()
     expect(page.locator(".field .value").first).to_be_visible()
-    for scheme in ("light", "dark"):
-        page.emulate_media(color_scheme=scheme)
-        assert page.evaluate(CONTRASTS) == []
+    assert serious_violations(page) == []
 
     size = page.viewport_size
     page.set_viewport_size({"width": 400, "height": 800})
     try:
         assert page.evaluate("document.documentElement.scrollWidth") <= 400
-        assert page.locator(".row .head p").first.bounding_box()["width"] > 350
+        page.wait_for_function(
+            "() => document.querySelector('.row .head p')?.offsetWidth > 350"
+        )
         expect(page.locator(".row").first).to_be_visible()
     finally:
         page.set_viewport_size(size)
-        page.emulate_media(color_scheme="light")
+
+
+def test_other_views_have_no_serious_accessibility_violation(open_page):
+    page = open_page(
+        query=SHOP, view="patterns", **{"from": "now-25m", "to": "now-15m"}
+    )
+    for tab in ("patterns", "changes", "services", "graph"):
+        page.locator(f"#tab-{tab}").click()
+        assert serious_violations(page) == [], tab
+
+
+@pytest.mark.parametrize("keys", [("Tab", "Enter"), ("/", "End", "ArrowDown")])
+def test_a_few_keys_reach_the_lines(open_page, keys):
+    page = open_page(query=SHOP)
+    expect(page.locator(".row").nth(5)).to_be_visible()
+
+    for key in (*keys, "ArrowDown"):
+        page.keyboard.press(key)
+
+    expect(page.locator('.row[aria-posinset="2"]')).to_be_focused()
 
 
 def test_tail_resumes_without_a_gap_after_a_store_restart(open_page, store):

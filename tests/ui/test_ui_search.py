@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
-from ui.conftest import push, search, state_of
+from ui.conftest import push, search, serious_violations, state_of
 
 from bench.server import Server
+from loki_py.model.levels import ERROR_LEVELS
 
 ID = 9_007_199_254_740_993
 """The first integer that a double cannot hold."""
@@ -58,7 +59,7 @@ SEARCHES = {
     f"id<{ID}": "neighbour",
     f"declined -id>={ID}": "neighbour logfmt",
     "http_status >= 503": "json",
-    "-http_status>=500": "neighbour fine plain",
+    "-http_status>=500": "neighbour fine odd plain",
     "charge(Pay.java:42)": "json",
     "Pay.java:42": "json",
     "http://db:5432/?": "plain",
@@ -67,8 +68,39 @@ SEARCHES = {
     '{app="shop"} -served': "logfmt odd",
     '{app="payments"} |= "card" timeout': "json",
     '{app="shop"} != "card" | logfmt | msg="odd" or took<1s': "fine odd",
+    "served OR timeout": "json fine plain",
+    "served OR declined timeout": "json fine",
+    "(served OR declined) AND NOT timeout": "neighbour logfmt fine",
+    'NOT ("card declined" OR served)': "neighbour odd plain",
+    "-(declined timeout) app=payments": "neighbour",
+    "(charge(Pay.java:42) OR sum(x))": "json plain",
+    "(card declined) level:info": "neighbour",
+    "(Pay.java:42": "json",
+    '"OR" card': "json logfmt",
+    "app=cron app=payments": "json neighbour plain",
+    "app=cron AND app=payments": "",
+    '{app="cron"} app=shop': "",
+    "app!=cron app!=payments": "logfmt fine odd",
+    "NOT (app=cron app=payments)": "logfmt fine odd",
+    "level:warn level:error": "json logfmt odd",
+    "http_status=200 http_status=503": "json fine",
+    "msg:card msg:declined app=shop": "logfmt",
+    "app=cron OR level:warn": "odd plain",
+    "http_status>502 OR odd": "json odd",
+    "http_status>502 OR took<1s": "json fine",
+    "served OR -msg:*": "fine plain",
+    "NOT (http_status>=500 OR declined)": "fine odd plain",
+    '{app="shop"} |= "msg" (served OR odd)': "fine odd",
 }
 """Maps each search text to the keys of the `LINES` that the search must find."""
+
+LINES_OF_SEARCH = """async (typed) => {
+  const load = (name) => import(new URL(name, document.querySelector("script").src));
+  const { searchableFields } = await load("complete.js");
+  const { query } = await (await load("search.js")).translate(typed, searchableFields);
+  const { entries } = await (await load("api.js")).linesOf(query, {});
+  return entries.map(({ line }) => line);
+}"""
 
 
 @pytest.fixture(scope="module")
@@ -81,15 +113,64 @@ def store():
         yield server
 
 
+def hours_ago(hours):
+    return time.time_ns() - hours * 3_600 * 10**9
+
+
 def test_search_syntax_finds_the_expected_lines(open_page):
-    page = open_page(raw="1")
+    page = open_page()
     for typed, names in SEARCHES.items():
+        found = page.evaluate(LINES_OF_SEARCH, typed)
+        assert sorted(found) == sorted(LINES[n][1] for n in names.split()), typed
+
+
+def test_incomplete_search_is_an_error_instead_of_an_empty_result(open_page):
+    page = open_page()
+    for typed, text in (
+        ("a OR", "missing at the end"),
+        ("(a OR b", "not closed"),
+        ("a OR b)", "has no ("),
+        ("NOT " * 30 + "a", "More than 20 levels"),
+    ):
         search(page, typed)
-        expect(page).to_have_title(f"{typed} · loki_py")
-        expect(page.locator("#run")).to_have_text("Run")
-        lines = page.locator(".row .head p")
-        expect(lines, typed).to_have_count(len(names.split()))
-        assert set(lines.all_inner_texts()) == {LINES[n][1] for n in names.split()}
+        expect(page.locator("#wrong")).to_contain_text(text)
+
+
+def test_level_error_finds_the_lines_that_the_legend_counts_as_errors(open_page, store):
+    levels, ns = ["err", "crit", "Alert", "emerg", "SEVERE", "notice"], hours_ago(5)
+    push(store, [({"app": "fan", "level": each}, [(ns, "stop")]) for each in levels])
+    page = open_page(**{"from": "now-6h", "to": "now-4h"})
+    expect(page.locator("#counts .key")).to_have_text(["error 5", "info 1"])
+
+    search(page, "level:error")
+
+    expect(page.locator(".row .level")).to_have_text(["error"] * 5)
+    assert ERROR_LEVELS in state_of(page)["query"]
+
+
+def test_trace_has_the_lines_of_all_services_wherever_its_id_is(open_page, store):
+    trace, ns = "4bf92f3577b34da6a3ce929d0e0e4736", hours_ago(8)
+    streams = [
+        ({"app": "web"}, [(ns, "requested", {"trace_id": trace}), (ns + 9, "other")]),
+        ({"app": "seats"}, [(ns + 10**6, f"ERROR no seat TraceID: {trace}")]),
+        ({"app": "job", "traceID": trace}, [(ns + 10**9, "refunded")]),
+    ]
+    push(store, streams)
+    page = open_page(query='{app="web"} |= "requested"', **{"from": "now-9h"})
+    page.locator(".row .head").click()
+    services = page.locator(".row .service")
+
+    page.get_by_role("button", name="Same trace").click()
+    expect(services).to_have_text(["web", "seats", "job"])
+    expect(page.locator("#timeline li").nth(1)).to_have_text("seatserror +1 ms")
+    assert serious_violations(page) == []
+    page.get_by_role("button", name="Back").click()
+    expect(services).to_have_text(["web"])
+
+    search(page, trace.upper())
+    expect(services).to_have_text(["web", "seats", "job"])
+    search(page, f"{trace} -level:error")
+    expect(services).to_have_text(["job", "web"])
 
 
 def test_rows_begin_with_service_level_and_message(open_page):
@@ -124,7 +205,7 @@ def test_sidebar_and_patterns_cover_json_and_logfmt_and_apply_filters(open_page)
 
     page = open_page()
     field = page.locator(".field[data-name=msg]")
-    field.evaluate("field => field.open = true")
+    field.locator("details").evaluate("field => field.open = true")
     expect(field.locator(".value").first).to_contain_text(
         re.compile("card declined.*33 %")
     )
