@@ -2,6 +2,6 @@
 
 `main` is the entry point, and `cpu` refuses unsupported CPUs. The command `serve` also
 uses `settings` and `loki_switches`. `client_commands` lists the commands that call a
-server. Those commands are implemented in `query`, `ingest` and `admin`, and share
-`options`, `connection`, `times` and `terminal`. `health` needs no client.
+server. Those commands are implemented in `query`, `ingest`, `admin` and `mcp`, and
+share `options`, `connection`, `times` and `terminal`. `health` needs no client.
 """

@@ -19,6 +19,7 @@ from loki_py.cli.admin.index_commands import verify
 from loki_py.cli.admin.sql_commands import sql
 from loki_py.cli.connection import Connection
 from loki_py.cli.ingest.push import push
+from loki_py.cli.mcp.command import mcp
 from loki_py.cli.options import (
     Coloured,
     Quiet,
@@ -293,5 +294,6 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "compact": compact,
     "verify": verify,
     "sql": sql,
+    "mcp": mcp,
     "fmt": fmt,
 }

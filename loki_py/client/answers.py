@@ -84,6 +84,11 @@ class _TailFrame(msgspec.Struct):
     flags: list[str] = msgspec.field(name="encodingFlags", default_factory=list)
 
 
+class _Insight(msgspec.Struct):
+    data: dict[str, Any]
+    warnings: list[str] = []
+
+
 class _List(msgspec.Struct):
     data: list[Any] = []
     warnings: list[str] = []
@@ -157,6 +162,7 @@ _MATRIX = msgspec.json.Decoder(list[Series])
 _VECTOR = msgspec.json.Decoder(list[_VectorSeries])
 _LIST = msgspec.json.Decoder(_List)
 
+_INSIGHT = msgspec.json.Decoder(_Insight)
 _NO_EXTRA = Extra()
 
 
@@ -219,6 +225,12 @@ def decode_samples(body: bytes) -> SampleAnswer:
         case kind:
             raise WrongKind(f"the result is {kind}; log queries are for query")
     return SampleAnswer(series, response.warnings)
+
+
+def decode_insight(body: bytes) -> dict[str, Any]:
+    """Return the `data` of a response, with its `warnings` as one more key."""
+    response = _INSIGHT.decode(body)
+    return {**response.data, "warnings": response.warnings}
 
 
 def decode_list(body: bytes) -> list[Any]:

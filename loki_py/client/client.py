@@ -9,7 +9,9 @@ from urllib.parse import quote
 
 from loki_py.client.answers import (
     Rows,
+    decode_insight,
     decode_list,
+    decode_rows,
     decode_samples,
 )
 from loki_py.client.bodies import (
@@ -39,6 +41,7 @@ Direction: TypeAlias = Literal["forward", "backward"]
 
 PAGE_ENTRIES = 1000
 HOUR = timedelta(hours=1)
+ALL = '{service_name=~".+"}'
 
 
 class Client:
@@ -79,7 +82,7 @@ class Client:
             cert_file: a client certificate, if the store requires one.
             key_file: the certificate's private key, if it is not in `cert_file`.
         """
-        self._server = Server(
+        server = Server(
             url=url,
             tenant=tenant,
             token=token,
@@ -90,8 +93,18 @@ class Client:
             timeout_s=timeout_s,
             proxy=proxy,
         )
-        self._connections = Connections(self._server, retries_max)
-        self._get = self._connections.get
+        self._use(Connections(server, retries_max))
+
+    @classmethod
+    def over(cls, connections: Connections) -> Self:
+        """Return a client that uses existing connections, with all their settings."""
+        client = cls()
+        client._use(connections)
+        return client
+
+    def _use(self, connections: Connections) -> None:
+        self._connections, self._server = connections, connections.server
+        self._get = connections.get
 
     def __enter__(self) -> Self:
         return self
@@ -274,6 +287,44 @@ class Client:
         params = _range_params(start, end)
         params += [("match[]", selector) for selector in selectors]
         return decode_list(self._get(f"{API}/series", params))
+
+    def changes(
+        self,
+        query: str = ALL,
+        *,
+        start: Moment | None = None,
+        end: Moment | None = None,
+        limit: int = 20,
+    ) -> dict[str, Any]:
+        """Return what changed from the time before the range; see docs/insights.md."""
+        params = [*_range_params(start, end, selector=query), ("limit", str(limit))]
+        return decode_insight(self._get(f"{API}/insights/changes", params))
+
+    def patterns(
+        self,
+        query: str = ALL,
+        *,
+        start: Moment | None = None,
+        end: Moment | None = None,
+        limit: int = 50,
+    ) -> dict[str, Any]:
+        """Return the most frequent patterns of a log query; see docs/insights.md."""
+        params = [*_range_params(start, end, selector=query), ("limit", str(limit))]
+        return decode_insight(self._get(f"{API}/insights/patterns", params))
+
+    def trace(
+        self,
+        trace_id: str,
+        *,
+        query: str = ALL,
+        start: Moment | None = None,
+        end: Moment | None = None,
+        limit: int = 1000,
+    ) -> Entries:
+        """Return the entries with an id in line, metadata or labels, oldest first."""
+        params = [*_range_params(start, end, selector=query), ("limit", str(limit))]
+        body = self._get(f"{API}/insights/trace", [*params, ("id", trace_id)])
+        return Entries(decode_rows(body, forward=True))
 
     def tail(
         self,
