@@ -57,7 +57,10 @@ def push_corpus(url, tenant, then=lambda: None):
         then()
 
 
-@pytest.fixture(scope="module", params=["memory", "flushed", "merged"])
+@pytest.fixture(
+    scope="module",
+    params=["memory", pytest.param("flushed", marks=pytest.mark.nightly), "merged"],
+)
 def url(request):
     with Server(SETTINGS) as server:
         server.start()

@@ -12,7 +12,7 @@ from harness import Api, Server, until
 
 from loki_py.client import Client
 
-FLIPS = 4
+FLIPS = 2
 FLIPS_NIGHTLY = 100
 STREAMS = ("a", "b", "c")
 PUSHES = 12
@@ -162,7 +162,7 @@ def test_wal_truncated_in_its_last_record_keeps_earlier_records(
     segment = max((folders["log"] / "data/wal").glob("*"), key=last_written)
     size = segment.stat().st_size
     last = last_record_bytes()
-    for number in range(50 if nightly else 5):
+    for number in range(50 if nightly else 2):
         cut = rng.randrange(1, last)
         copy = tmp_path / f"cut{number}"
         shutil.copytree(folders["log"], copy)

@@ -34,7 +34,9 @@ def check_order(api, lines, end_ns):
         assert api.total(query) == step, function
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.nightly) for n in (1, 2, 3))]
+)
 def test_order_is_stable_when_flushes_split_entries_of_one_second(server, seed):
     """Timestamps are whole seconds. Flushes differ in size, and one spans midnight."""
     rng, lines = random.Random(seed), []

@@ -23,6 +23,7 @@ def measured():
 
 
 @pytest.mark.parametrize("noise", SCENARIOS)
+@pytest.mark.nightly
 def test_quiet_tenant_is_served_beside_a_noisy_one(measured, noise):
     """The quiet tenant's pushes and queries succeed; their latency is not checked.
 

@@ -8,7 +8,7 @@ import pytest
 from harness import Api, Ledger, Server, Writers, until
 
 SELECT = '{test="writers"}'
-ROUNDS = 10
+ROUNDS = 6
 ROUNDS_NIGHTLY = 100
 ACKED_MIN = 5_000
 """The number of lines that must be acknowledged before each interrupted flush."""
@@ -60,14 +60,14 @@ def test_a_hundred_kills_lose_nothing(settings):
     kill_rounds(settings, ROUNDS_NIGHTLY // 2, seed=time.time_ns())
 
 
-def test_kill_during_flush_loses_and_repeats_nothing():
+def test_kill_during_flush_loses_and_repeats_nothing(nightly):
     """The process dies mid-flush, which can leave a pack without an index file."""
     start_ns = time.time_ns()
     rng = random.Random(3)
     ledger = Ledger()
     with Server({"ingester.head_size": "256KB"}) as server:
         server.start()
-        for number in range(4):
+        for number in range(8 if nightly else 2):
             acked_before = len(ledger.acked)
             writers = Writers(server.port, ledger, seed=number).start()
             until(lambda before=acked_before: len(ledger.acked) > before + ACKED_MIN)

@@ -47,11 +47,11 @@ def test_push_to_the_cluster_grpc_port_is_found_by_another_process(cluster):
         assert api.total('count_over_time({via="grpc"}[1h])') == 2
 
 
-def test_killing_any_one_ingester_loses_nothing(cluster):
+def test_killing_any_one_ingester_loses_nothing(cluster, nightly):
     """Pushes and queries continue; every acknowledged line is returned once."""
     nodes = nodes_of(cluster)
     with Load(nodes) as load:
-        for victim in nodes:
+        for victim in nodes if nightly else nodes[:1]:
             load.wait_for_pushes()
             victim.kill()
             load.wait_for_pushes()
@@ -136,14 +136,13 @@ def test_cluster_keeps_working_without_etcd(cluster, nightly):
 
 
 def test_rolling_restart_loses_no_line(cluster, nightly):
-    """Each process is stopped gracefully and restarted, under load."""
+    """Processes are stopped gracefully and restarted in turn, under load."""
     nodes = nodes_of(cluster)
     with Load(nodes) as load:
-        for _ in range(2 if nightly else 1):
-            for node in nodes:
-                load.wait_for_pushes()
-                assert node.stop() == 0
-                cluster.restart(node)
+        for node in nodes * 2 if nightly else nodes[1:]:
+            load.wait_for_pushes()
+            assert node.stop() == 0
+            cluster.restart(node)
 
     print_statistics("rolling restart", load)
     assert load.given_up == 0

@@ -4,6 +4,7 @@ import contextlib
 import hashlib
 import json
 
+import pytest
 from e2e.harness import until
 from e2e_cluster.harness import Cluster
 from fakes.feeders import WEBHOOK, NotifyingMinio, feeder_settings
@@ -23,6 +24,7 @@ def total_of(node):
     return sum(int(sample["value"][1]) for sample in response.data()["result"])
 
 
+@pytest.mark.nightly
 def test_events_are_ingested_and_a_surviving_feeder_takes_over_bucket_listing(tmp_path):
     digest = hashlib.sha256(TOKEN.encode()).hexdigest()
     token = {"name": "minio", "sha256": digest, "scopes": ["write"], "tenants": ["*"]}

@@ -57,6 +57,7 @@ def test_killing_all_processes_at_once_loses_nothing(tmp_path, nightly):
         check_found(load, nodes)
 
 
+@pytest.mark.nightly
 def test_ring_is_rebuilt_after_etcd_is_wiped(tmp_path):
     """Members register again with their tokens, and no request fails."""
     with Cluster(tmp_path) as cluster:

@@ -55,6 +55,7 @@ def failures_at(node):
         return api.metric("loki_distributor_ingester_append_failures_total")
 
 
+@pytest.mark.nightly
 def test_node_cut_off_from_etcd_keeps_serving_and_rejoins_with_its_tokens(wires):
     """Every node returns the lines that the cut-off node accepts during the outage."""
     cluster, wire, _ = wires
@@ -83,6 +84,7 @@ def test_node_cut_off_from_etcd_keeps_serving_and_rejoins_with_its_tokens(wires)
     check_found(load, nodes)
 
 
+@pytest.mark.nightly
 def test_node_unreachable_by_peers_causes_no_delay_or_loss(wires):
     """etcd reports the node as healthy, yet no request waits for that node."""
     cluster, _, wire = wires

@@ -139,6 +139,7 @@ def test_patterns_of_replicas_are_counted_once(cluster):
 
 
 @pytest.mark.nightly
+@pytest.mark.nightly
 def test_ingester_that_left_permanently_is_not_needed_for_queries(own_cluster):
     """The ingester's entries are in object storage before it leaves the ring."""
     cluster = own_cluster
@@ -163,6 +164,7 @@ def test_ingester_that_left_permanently_is_not_needed_for_queries(own_cluster):
     assert newcomer.process is not None
 
 
+@pytest.mark.nightly
 def test_queries_fail_until_dead_ingesters_are_forgotten(own_cluster):
     """An ingester counts as missing even after its ring entry has expired."""
     cluster = own_cluster

@@ -29,8 +29,10 @@ def simulate(*arguments):
     return done.returncode, text, json.loads(summary)
 
 
-def test_two_minutes_of_simulation_with_fixed_seeds_find_no_failure():
-    status, text, summary = simulate("--seeds", "0-29", "--seconds", 120)
+def test_fixed_seeds_find_no_failure(nightly):
+    status, text, summary = simulate(
+        "--seeds", "0-29", "--seconds", 600 if nightly else 60
+    )
 
     assert (status, summary["failures"], text) == (0, 0, "")
     assert summary["reached"]["responses compared"] > 100

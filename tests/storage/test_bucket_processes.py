@@ -204,6 +204,7 @@ def test_results_are_the_same_when_memcached_is_unreachable(bucket):
 
 
 @pytest.mark.parametrize("lie", ["flipped", "inserted", "slow"])
+@pytest.mark.nightly
 def test_results_are_the_same_when_memcached_is_corrupt_or_slow(bucket, memcached, lie):
     config, reference, _ = bucket
     proxy = FaultProxy(memcached.port)
