@@ -2,14 +2,16 @@
 
     changes.py FILE… [--lines 5000] [--selected 0.2] [--periods 20]
 
-The files are those of `real_logs.py`. A period is `--lines` consecutive lines, without
-long gaps; the last part of its time is the selection, and the rest the baseline. Each
-period is tried untouched and with each fault. Prints a JSON object per fault.
+The files are those of `real_logs.py`. A period is `--lines` consecutive lines. It has
+no gap above `--gap`, and gaps above 10 s are closed. The last part of its time is the
+selection, and the rest the baseline. Each period is tried untouched and with each
+fault. Prints a JSON object per fault.
 """
 
 import argparse
 import json
 import random
+import sys
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 from pathlib import Path
@@ -49,7 +51,9 @@ class Period:
         return rng.choice([*streams.values()])
 
 
-def periods_of(files: list[Path], *, lines: int, selected: float, count: int):
+def periods_of(
+    files: list[Path], *, lines: int, selected: float, gap_s: int, count: int
+):
     """Yield periods that are spread evenly over the files' lines."""
     starts = []
     for records in map(records_of, files):
@@ -57,7 +61,12 @@ def periods_of(files: list[Path], *, lines: int, selected: float, count: int):
         times_ns = records[0].ns + np.where(gaps_ns > GAP_NS_MAX, 1, gaps_ns).cumsum()
         for record, ns in zip(records, times_ns.tolist(), strict=True):
             record.ns = ns
-        starts += [(records, at) for at in range(len(records) - lines + 1)]
+        part = (gaps_ns > gap_s * 10**9).cumsum()
+        starts += [
+            (records, at) for at in np.flatnonzero(part[lines:] == part[:-lines])
+        ]
+    if not starts:
+        sys.exit(f"no file has more than {lines} lines without a gap of {gap_s} s")
     for number in np.linspace(0, len(starts) - 1, count).astype(int):
         records, at = starts[number]
         own = records[at : at + lines]
@@ -132,12 +141,13 @@ def main() -> None:
     parser.add_argument("files", type=Path, nargs="+")
     parser.add_argument("--lines", type=int, default=5_000)
     parser.add_argument("--selected", type=float, default=0.2)
+    parser.add_argument("--gap", type=int, default=3_600, help="seconds")
     parser.add_argument("--periods", type=int, default=20)
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--findings", action="store_true", help="print each response")
     args = parser.parse_args()
-    sizes = {"lines": args.lines, "selected": args.selected}
+    sizes = {"lines": args.lines, "selected": args.selected, "gap_s": args.gap}
     periods = list(periods_of(args.files, count=args.periods, **sizes))
     rng = random.Random(args.seed)
     with Server({"auth_enabled": "true"}) as server:
@@ -152,6 +162,7 @@ def main() -> None:
                     report(fault=name, period=number, service=service, **data)
                 found, listed = data["changes"], data["changes"] + data["weaker"]
                 counts["with_findings"] += bool(found)
+                counts["with_errors"] += any(e["category"] == "errors" for e in found)
                 if service:
                     counts["in_first_three"] += names(found, name, service)
                     counts["with_weaker_signals"] += names(listed, name, service)

@@ -175,6 +175,14 @@ groups:
           summary: >-
             {{ $labels.instance }} cannot send alerts to {{ $labels.alertmanager }}.
 
+      - alert: LokiPyWebhookFails
+        expr: sum by (instance, webhook) (increase(loki_py_ruler_webhook_failed_total[5m])) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot send alerts to the webhook {{ $labels.webhook }}.
+
       - alert: LokiPySamplesRefused
         expr: |
           sum by (tenant, remote_name) (increase(

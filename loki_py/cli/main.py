@@ -22,17 +22,8 @@ import typer
 from loki_py.cli.cpu import supported_cpu
 from loki_py.cli.health import health
 from loki_py.cli.loki_switches import VERSION, translated_arguments
-from loki_py.cli.terminal import say
+from loki_py.cli.terminal import HINTS, say
 from loki_py.errors import ConfigInvalid, LokiError
-
-HINTS = {
-    0: "Is the server running? --addr or LOKI_ADDR sets the address; `loki-py serve`"
-    " starts one.",
-    401: "Set the tenant with --org-id or LOKI_ORG_ID, or a token with --bearer-token"
-    " or LOKI_BEARER_TOKEN.",
-}
-"""The hint that is printed after a failed request, by HTTP status (0: no response)."""
-
 
 ConfigFile = Annotated[
     Path | None, typer.Option("--config", "-c", help="Configuration file (YAML).")

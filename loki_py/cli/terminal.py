@@ -27,6 +27,14 @@ _IN_JSON = {code: f"\\u{code:04x}" for code in _VISIBLE if code >= _DELETE}
 
 _ON_ONE_ROW: dict[int, int | str] = {**_VISIBLE, 0x0A: _PICTURES + 0x0A, 0x09: "    "}
 
+HINTS = {
+    0: "Is the server running? --addr or LOKI_ADDR sets the address; `loki-py serve`"
+    " starts one.",
+    401: "Set the tenant with --org-id or LOKI_ORG_ID, or a token with --bearer-token"
+    " or LOKI_BEARER_TOKEN.",
+}
+"""The hint that is printed after a failed request, by HTTP status (0: no response)."""
+
 
 def inert(text: str) -> str:
     """Return the text with control characters as symbols, such as `␛` for escape.

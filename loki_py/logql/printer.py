@@ -8,6 +8,7 @@ from itertools import groupby
 
 from loki_py.base.encoding.sizes import decimal_size_text
 from loki_py.logql import ast
+from loki_py.logql.lexer import SYMBOLS
 from loki_py.logql.literals import (
     print_float,
     print_go_duration,
@@ -41,6 +42,16 @@ def print_expr(expr: ast.Expr) -> str:
         case ast.LabelReplace():
             printed = ",".join(_replace_arguments(expr))
             return f"label_replace({print_expr(expr.operand)},{printed})"
+
+
+def writable_label(name: str) -> tuple[str, str]:
+    """Return the name by which a query can use a label, and the stage that it needs.
+
+    A reserved word such as `offset` can be read only by a template, which copies it.
+    """
+    if name.lower() not in SYMBOLS:
+        return name, ""
+    return f"{name}_", f'| label_format {name}_="{{{{.{name}}}}}"'
 
 
 def print_matchers(matchers: Iterable[Matcher]) -> str:

@@ -7,7 +7,7 @@ import { summarize } from "./parse.js";
 import { filterButtons, patternText } from "./patterns.js";
 import { go } from "./state.js";
 import { drawLine } from "./text.js";
-import { counted, countOf, msOf, rangeName } from "./time.js";
+import { clockOf, counted, countOf, msOf, rangeName } from "./time.js";
 
 const EXAMPLE_CHARS_MAX = 400;
 const SERVICES_MAX = 3;
@@ -96,6 +96,8 @@ function rowOf(change, query, baseline) {
           kind,
           hasServices && ` in ${services.slice(0, SERVICES_MAX).join(", ")}${more}`,
         ),
+        category === "stopped" &&
+          el("span.note", `last seen ${isSampled ? "~" : ""}${clockOf(msOf(change.lastSeen))}`),
         /[<>]/.test(within?.operator) &&
           el("span.note", `among lines with ${within.name} ${within.operator} ${within.value}`),
         common,

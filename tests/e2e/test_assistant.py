@@ -128,6 +128,7 @@ async def test_errors_say_what_is_wrong_and_the_token_limits_the_tenant(server):
             ({"query": "vector(1)"}, "must be a log query"),
             ({"start": "yesterday"}, "expected a time"),
             ({"start": "2999-01-01"}, "before end"),
+            ({"services": "pay"}, "unknown argument"),
             ({"limit": 51}, "50"),
         ):
             result = await assistant.call_tool("search", arguments)

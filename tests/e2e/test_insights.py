@@ -325,8 +325,8 @@ def test_trace_finds_its_id_in_any_place_once_and_not_within_another_id(api):
         (f"both {trace}", {"trace_id": trace}),
         (f"line {trace.upper()}", {}),
         ("wrapped", {"traceparent": parent}),
-        ("unusual", {"operation": trace}),
-        ("short req=a.7", {}),
+        ("unusual", {"operation": trace.upper(), "offset": "100"}),
+        ("short \x1b[1ma.7", {}),
         ("longer req=a.77 ax7", {"request_id": "ba.7"}),
     ]
     values = [[str(START_NS + n), *each] for n, each in enumerate(entries)]

@@ -5,6 +5,7 @@ are also scored within subsets of the lines, called *scopes*: the error lines, a
 lines in which a number is unusual.
 """
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Literal
@@ -36,7 +37,7 @@ JUMP_SCORE_MIN = 20.0
 
 FAULT_SCORE_MIN = 15.0
 """The same for the few features that usually mean a fault: the errors of a service or
-a pattern, and a service that stopped."""
+with one message, and a service that stopped."""
 
 NEW_ERRORS_SCORE_MIN, NEW_ERROR_LINES_MIN = 4.0, 5
 """The same for such errors if the baseline has none, and the lines that they need."""
@@ -55,6 +56,8 @@ the condition's field (here `duration`)."""
 NUMERIC_SCOPES_MAX = 8
 CANDIDATES_MAX = 200
 """The most changes of one category in one scope."""
+
+_IS_ERROR_FIELD = re.compile("(?i)(^|_)(err|error|exception)(_?(message|msg|type))?$")
 
 Category = Literal["errors", "jump", "stopped", "new", "shift"]
 
@@ -129,12 +132,18 @@ class ChangeFinder:
     def _stopped(self, counts: Counts) -> Iterator[Change]:
         needed = np.where(self._is_service, FAULT_SCORE_MIN, SCORE_MIN)
         scores = self._evidence.stop(counts)
-        return self._selected("stopped", ~self._is_number, scores, needed)
+        fields = self._features.fields.values()
+        measures = (
+            f.name for f in fields if f.type != "string" and f.source != "label"
+        )
+        tested = ~self._is_number & ~self._features.named(*measures)
+        return self._selected("stopped", tested, scores, needed)
 
     def _needed_by(self, counts: Counts) -> Floats:
         """Return the score from which each feature's growth is significant."""
         now, before = counts.lines.T
-        is_fault = counts.is_error & (self._is_service | self._is_pattern)
+        messages = filter(_IS_ERROR_FIELD.search, self._features.fields)
+        is_fault = counts.is_error & self._features.named(SERVICE, "", *messages)
         is_new = (before == 0) & (
             now / counts.weight[:, SELECTION] >= NEW_ERROR_LINES_MIN
         )
@@ -177,7 +186,8 @@ class ChangeFinder:
         tested &= ~self._is_pattern & ~self._features.named(scope.conditions[0].name)
         if scope.category == "errors":
             tested |= self._is_service
-        scores, needed = self._evidence.growth(counts), self._needed_by(counts)
+        usual = self._evidence.usual_lines(scope.mask, scope.eligible)
+        scores, needed = self._evidence.growth(counts, usual), self._needed_by(counts)
         for change in self._selected(scope.category, tested, scores, needed):
             now = change.rows[~self._is_baseline[change.rows]]
             weight = self._weight[now]

@@ -99,7 +99,7 @@ def _ranked(findings: list[list[Change]]) -> list[list[Change]]:
     def order(finding: list[Change]) -> tuple[object, ...]:
         tier, category = _tier(finding[0]), finding[0].category
         places[tier, category] += 1
-        return tier, places[tier, category]
+        return tier, places[tier, category], category != "errors"
 
     return sorted(sorted(findings, key=lambda each: -each[0].score), key=order)
 
@@ -132,7 +132,11 @@ class _Report:
                 mask = np.zeros_like(covered)
                 mask[rows] = covered[rows] = True
                 findings.append(_Finding(mask, excess.sum(), [change]))
-        return [[*self._cause_first(each.same), *each.parts] for each in findings]
+        return [self._in_order(each) for each in findings]
+
+    def _in_order(self, finding: _Finding) -> list[Change]:
+        first, *related = *self._cause_first(finding.same), *finding.parts
+        return [first, *sorted(related, key=lambda each: not self._is_unseen(each))]
 
     def _excess_of(self, change: Change) -> Floats:
         """Return what each row of a change adds to its excess."""
@@ -184,6 +188,7 @@ class _Report:
         lines = self._features.lines[
             rows[is_baseline == (change.category == "stopped")]
         ]
+        times_ns = self._features.lines["timestamp_ns"].to_numpy()[rows]
         sampled_field = self._features.fields.get(first.name)
         return {
             "category": change.category,
@@ -199,6 +204,7 @@ class _Report:
             "baselineShare": baseline_share,
             "ratio": share / baseline_share if baseline_share else None,
             "exact": change.is_exact,
+            "lastSeen": str(times_ns.max()),
             "score": round(change.score, 1),
             "services": services_of(lines),
             "example": example_of(lines),

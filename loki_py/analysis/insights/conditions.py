@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from loki_py.analysis.insights.templates import pattern_of, regex_of
+from loki_py.logql.printer import writable_label
 from loki_py.model.labels import quote
 
 Operator = Literal["=", "=~", ">", "<", "|>"]
@@ -37,12 +38,13 @@ class Condition:
 
     def expression(self, *, negated: bool) -> str:
         """Return the label filter; negated, it also passes lines without the field."""
-        name, operand = self.name, self.operand
+        name, operand = writable_label(self.name)[0], self.operand
         if self.is_numeric and negated:
             opposite = "<=" if self.operator == ">" else ">="
             return f'{name}="" or {name}{opposite}{operand}'
         if self.is_numeric:
-            return f"{name}{self.operator}{operand}"
+            # A comparison also passes what is no number, but marks it.
+            return f'{name}{self.operator}{operand} | __error__!="LabelFilterErr"'
         if self.operator == "=":
             return f"{name}{'!=' if negated else '='}{quote(operand)}"
         regex = regex_of(operand) if self.operator == "|>" else operand
@@ -66,7 +68,8 @@ def filter_of(*conditions: Condition, negated: bool = False) -> str:
     parsers = {parser for each in conditions for parser in each.parsers}
     tests = [each.expression(negated=negated) for each in conditions]
     joined = (" or " if negated else " | ").join(tests)
-    return f"{parser_stages(parsers)} | {joined}".lstrip()
+    copies = (writable_label(each.name)[1] for each in conditions)
+    return " ".join(filter(None, [parser_stages(parsers), *copies, f"| {joined}"]))
 
 
 def message_regex(template: str) -> str:

@@ -9,7 +9,7 @@ Some lines follow the traffic and others the clock. The baseline predicts a coun
 both ways, and a change has to depart from both.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import polars as pl
@@ -105,8 +105,25 @@ class Evidence:
             errors[:, SELECTION] > ERROR_SHARE_MIN * lines[:, SELECTION],
         )
 
-    def growth(self, counts: Counts) -> Scores:
-        """Score the features that have more lines than predicted."""
+    def usual_lines(self, mask: Mask, eligible: Mask) -> Floats:
+        """Return the masked lines that each feature should have in the selection.
+
+        This follows from its other eligible lines, and the odds that their services had
+        in the baseline. A new pod has no baseline, but inherits its service's errors.
+        """
+        lines, weight = self._features.lines, self._weight
+        service = lines["service"].rank("dense").to_numpy().astype(np.int64)
+        is_baseline, others = self._slice >= INTERVALS, eligible & ~mask
+        before = (
+            _sums(service, weight * (each & is_baseline), service.max() + 1)
+            for each in (mask, others)
+        )
+        usual = _divided(*before)[service] * weight * (others & ~is_baseline)
+        features = self._features
+        return _sums(features.feature, usual[features.row], len(features))
+
+    def growth(self, counts: Counts, usual: Floats | float = 0) -> Scores:
+        """Score the features that have more lines than predicted, and than `usual`."""
         now, before = counts.lines.T
         # A flood of errors is not traffic that would explain them.
         by_traffic = np.where(
@@ -115,18 +132,19 @@ class Evidence:
             _divided(*self._traffic.sum(axis=1)),
         )
         ratio = np.maximum(by_traffic, self._time_ratio)
+        before = np.maximum(before, usual / ratio)
         burst = self._burst_before(counts)
         burst = np.maximum(burst, self._burst_now(counts) * ~counts.is_error)
         score = _g_of(now, before, ratio, burst[:, None] + counts.weight - 1)
         return Scores(score * (now >= GROWTH_MIN * ratio * before), ratio, counts)
 
     def stop(self, counts: Counts) -> Scores:
-        """Score the features that the selection, or its second half, lacks."""
+        """Score the features that the selection, or its last quarters, lack."""
         before, others = counts.lines[:, BASELINE], self._traffic - counts.slices
         event_lines = self._burst_before(counts)[:, None] + counts.weight - 1
         others_before = others[:, BASELINE].sum(axis=1)
         found = []
-        for first in (0, INTERVALS // 2):
+        for first in range(0, INTERVALS, INTERVALS // 4):
             now = counts.slices[:, SELECTION, first:].sum(axis=1)
             by_time = self._time_ratio * (1 - first / INTERVALS)
             others_now = others[:, SELECTION, first:].sum(axis=1)
@@ -136,8 +154,7 @@ class Evidence:
             has_stopped = now <= STOPPED_MAX * ratio * before
             score = _g_of(now, before, ratio, event_lines) * has_stopped
             found.append(Scores(score, ratio, counts))
-        whole, half = found
-        return Scores(np.maximum(whole.score, half.score), whole.ratio, counts)
+        return replace(found[0], score=np.max([each.score for each in found], axis=0))
 
     def _burst_before(self, counts: Counts) -> Floats:
         """Return the burst in the baseline, under the prediction that fits better."""

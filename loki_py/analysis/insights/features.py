@@ -74,9 +74,10 @@ class Features:
         start, end = np.searchsorted(self.feature, [feature, feature + 1])
         return self.row[start:end]
 
-    def named(self, name: str) -> Mask:
-        """Return a mask of the values of a field, or for "" of the patterns."""
-        return np.pad(true_in(self.table["name"] == name), (0, len(self.outliers)))
+    def named(self, *names: str) -> Mask:
+        """Return a mask of the values of some fields, or for "" of the patterns."""
+        is_named = true_in(self.table["name"].is_in(names))
+        return np.pad(is_named, (0, len(self.outliers)))
 
 
 def features_of(selection: Sample, baseline: Sample) -> Features:

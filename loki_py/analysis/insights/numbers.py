@@ -2,11 +2,13 @@
 
 Thresholds come from the baseline. A field is compared over all services and within
 each, because services use one name for numbers of different scales. A number in a
-message is compared with those at the same place of the same pattern.
+message is compared with those at the same place of the same pattern. Access logs have
+no levels, so the server errors among HTTP statuses count as high numbers.
 """
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from http import HTTPStatus
 
 import numpy as np
 import polars as pl
@@ -34,6 +36,8 @@ JUMPS_MAX = 100
 CLOCK_CORRELATION_MIN = 0.9
 
 _UNITS = {"number": "", "duration": "s", "bytes": "B"}
+_CLIENT_ERROR_MAX = 499.0
+_HTTP_STATUSES = [*map(float, HTTPStatus), _CLIENT_ERROR_MAX]
 _BEFORE = pl.col("number").filter("is_baseline")
 
 RISES_WITH_TIME = (
@@ -96,10 +100,12 @@ def _jumps(
     top, bottom = _BEFORE.quantile(0.9), _BEFORE.quantile(0.1)
     high = pl.max_horizontal(top * JUMP_FACTOR, top / JUMP_FACTOR).round_sig_figs(2)
     low = pl.min_horizontal(bottom * JUMP_FACTOR, bottom / JUMP_FACTOR)
+    is_status = number.is_in(_HTTP_STATUSES).all()
+    high = pl.when(is_status).then(_CLIENT_ERROR_MAX).otherwise(high)
     keys = (*keys, "type")
     measures = numbers.filter(
         pl.col("is_baseline").sum().over(keys) >= JUMP_BASELINE_ROWS_MIN,
-        number.n_unique().over(keys) >= JUMP_VALUES_MIN,
+        (is_status | (number.n_unique() >= JUMP_VALUES_MIN)).over(keys),
     )
     thresholds = measures.group_by(keys).agg(
         high=high, low=low.round_sig_figs(2), is_clock=RISES_WITH_TIME
@@ -124,4 +130,4 @@ def _jumps(
 
 
 def _printed(number: float, kind: str) -> str:
-    return np.format_float_positional(float(f"{number:.2g}"), trim="-") + _UNITS[kind]
+    return np.format_float_positional(float(f"{number:.3g}"), trim="-") + _UNITS[kind]

@@ -31,7 +31,7 @@ TITLE_WORDS = 4
 # Private-use characters mark a number to extract, a variable word and a truncated tail.
 _NUMBER_MARK, _WORD_MARK, _REST_MARK = "\U0010fffb", "\U0010fffc", "\U0010fffd"
 _NUMBER = (
-    rf"(?:[A-Za-z_]+:)?(?P<{NUMBER}>[0-9]+(?:\.[0-9]+)?(?:[nuµm]?s)?)[A-Za-z%/.:]*"
+    rf"(?:[A-Za-z_]+:)?(?P<{NUMBER}>-?[0-9]+(?:\.[0-9]+)?(?:[nuµm]?s)?)[A-Za-z%/.:]*"
 )
 _LETTER = rf'[^ \t\r\n\f"=,;()\[\]{{}}\\{_REST_MARK}]'
 _WORD = re.compile(f"({_LETTER}+)")

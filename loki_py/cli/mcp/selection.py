@@ -1,6 +1,7 @@
 """The arguments that all tools share: which lines, and in which time."""
 
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Annotated
 
@@ -8,7 +9,7 @@ from pydantic import Field
 
 from loki_py.cli.times import parse_timestamp
 from loki_py.client.client import ALL
-from loki_py.config.units import parse_duration_ns
+from loki_py.config.units import NS_PER_S, parse_duration_ns
 from loki_py.errors import ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
@@ -30,6 +31,12 @@ class Selection:
     start_ns: int
     end_ns: int
 
+    def steps(self, count: int) -> Iterator["Selection"]:
+        """Yield at most `count` parts, of whole seconds except for the last."""
+        step_ns = -(-(self.end_ns - self.start_ns) // (count * NS_PER_S)) * NS_PER_S
+        for start_ns in range(self.start_ns, self.end_ns, step_ns):
+            yield Selection(self.query, start_ns, min(start_ns + step_ns, self.end_ns))
+
 
 def selection_of(
     *,
@@ -49,6 +56,10 @@ def selection_of(
     ] = "now",
 ) -> Selection:
     """Return the lines that meet all arguments. Raises: RequestRejected."""
+    if query.strip() and "{" not in query:
+        raise ValidationFailed(
+            "query must be a log query in LogQL; use `text` for words"
+        )
     parsed = parse(query.strip() or ALL)
     if not isinstance(parsed, ast.LogQuery):
         raise ValidationFailed("query must be a log query; the tool `count` aggregates")

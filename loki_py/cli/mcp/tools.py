@@ -10,7 +10,8 @@ from pydantic import Field
 from loki_py.cli.mcp.results import TEXT_BYTES_MAX, Result, shortened
 from loki_py.cli.mcp.selection import ONLY_ERRORS, Selection
 from loki_py.client import Client, Entry
-from loki_py.config.units import NS_PER_S, print_time
+from loki_py.config.units import print_time
+from loki_py.logql.printer import writable_label
 from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
 
 SERVICE = "service_name"
@@ -22,6 +23,7 @@ LINES_BYTES = 3_000
 
 QUERY_CHARS_MAX = 1_500
 METADATA_MAX = 4
+RELATED_MAX = 2
 
 _PARSERS = "| json | logfmt"
 _DROP_ERRORS = "| drop __error__, __error_details__"
@@ -67,26 +69,25 @@ def count(
 ) -> Result:
     """Count matching lines exactly: over time, or `by` the values of a field."""
     warnings: list[str] = []
-    facts = {"lines": _totals(client, chosen, "", "", warnings).total()}
     if by := by.replace(".", "_"):
         is_label = by in client.labels(start=chosen.start_ns, end=chosen.end_ns)
         totals = _totals(client, chosen, "" if is_label else _PARSERS, by, warnings)
-        items = [{"value": shortened(v), "lines": n} for v, n in totals.most_common()]
+        lines = _totals(client, chosen, "", "", warnings).total()
+        facts = {"lines": lines, "lines_of_rarer_values": lines - totals.total()}
+        items = [
+            {"value": shortened(value) or None, "lines": own}
+            for value, own in totals.most_common()
+        ]
         view = {"view": "graph", "by": f"{by}|{'label' if is_label else 'parsed'}"}
         return Result("values", items, view, warnings, facts)
-    step_s = -(-(chosen.end_ns - chosen.start_ns) // (STEPS * NS_PER_S))
-    step_ns = step_s * NS_PER_S
-    # The store evaluates at multiples of the step.
-    starts_ns = range(chosen.start_ns // step_ns * step_ns, chosen.end_ns, step_ns)
-    found = client.query_samples(
-        f"sum(count_over_time({chosen.query} {_DROP_ERRORS} [{step_s}s]))",
-        start=starts_ns[0] + step_ns,
-        end=starts_ns[-1] + step_ns,
-        step=step_s,
-    )
-    counts = {ns - step_ns: round(n) for _, samples in found for ns, n in samples}
-    items = [{"start": print_time(ns), "lines": counts.get(ns, 0)} for ns in starts_ns]
-    return Result("steps", items, {"view": "graph"}, warnings + found.warnings, facts)
+    # A range query would align its steps, and so count lines outside the selection.
+    counts = {
+        step.start_ns: _totals(client, step, "", "", warnings).total()
+        for step in chosen.steps(STEPS)
+    }
+    items = [{"start": print_time(ns), "lines": own} for ns, own in counts.items()]
+    facts = {"lines": sum(counts.values())}
+    return Result("steps", items, {"view": "graph"}, warnings, facts)
 
 
 def patterns(client: Client, chosen: Selection, *, limit: Limit = 15) -> Result:
@@ -112,7 +113,7 @@ def changes(client: Client, chosen: Selection, *, limit: Limit = 5) -> Result:
 
     The range is compared with four times its length before it, so choose the time of
     the incident only. Pass a finding's `query` to `search` for its lines; those of
-    something that stopped are before the range. Findings that are not `significant`
+    something that stopped end near `last_seen`. Findings that are not `significant`
     may be chance.
     """
     found = client.changes(
@@ -158,7 +159,9 @@ def _totals(
 ) -> Counter[str]:
     """Count the lines of the most frequent values of a label."""
     length_ms = (chosen.end_ns - chosen.start_ns) // 1_000_000
-    lines = f"count_over_time({chosen.query} {stages} {_DROP_ERRORS} [{length_ms}ms])"
+    by, copy = writable_label(by)
+    pipeline = f"{chosen.query} {stages} {copy} {_DROP_ERRORS}"
+    lines = f"count_over_time({pipeline} [{length_ms}ms])"
     query = f"topk({VALUES_MAX}, sum by ({by}) ({lines}))"
     found = client.query_instant(query, at=chosen.end_ns - 1)
     warnings += found.warnings
@@ -192,18 +195,22 @@ def _context(entry: Entry) -> dict[str, Any]:
     return {"labels": labels} | ({"trace": _name(max(ids, key=len))} if ids else {})
 
 
+def _condition(item: Mapping[str, Any]) -> str:
+    field = f"{_name(item['name'])} {item['operator']} " if item["name"] else ""
+    return field + shortened(item["value"])
+
+
 def _finding(query: str, change: Mapping[str, Any]) -> dict[str, Any]:
-    what = shortened(change["value"])
-    if change["name"]:
-        what = f"{_name(change['name'])} {change['operator']} {what}"
     query = f"{query} {change['filter']}"
     return {
         "category": change["category"],
         "significant": change["significant"],
-        "what": what,
+        "what": _condition(change),
+        "related": [*map(_condition, change["related"][:RELATED_MAX])],
         "services": [*map(_name, change["services"])],
         "lines": change["lines"],
         "expected_lines": change["expectedLines"],
+        "last_seen": print_time(int(change["lastSeen"])),
         "example": shortened(change["example"]),
         "query": query if len(query) <= QUERY_CHARS_MAX else None,
     }

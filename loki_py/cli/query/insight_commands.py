@@ -20,6 +20,7 @@ from loki_py.cli.query.printing import EntryStyle
 from loki_py.cli.query.runner import QueryRunner, print_lines
 from loki_py.cli.terminal import say, shown, shown_json
 from loki_py.client.connection import API, Params
+from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
 
 TEXT_CHARS_MAX = 200
 
@@ -148,6 +149,7 @@ def _change_rows(item: Item, mark: str) -> Iterator[str]:
     ratio = "stopped" if item["category"] == "stopped" else ratio
     mark = "" if item["exact"] else mark
     within = f" and {_condition(item['within'])}" if item["within"] else ""
+    within = within.replace(f"{DETECTED_LEVEL} =~ {ERROR_LEVELS}", "an error level")
     yield _row(item, mark, f"{ratio:>8}  {_condition(item)}{within}")
     details = {
         "services": ", ".join(item["services"]),

@@ -104,6 +104,31 @@ def test_pod_is_named_only_if_the_rest_of_its_service_is_well(failing, cause):
     assert summary(entries)[0] == ("errors", cause)
 
 
+@pytest.mark.parametrize("more", [[], new_errors()])
+def test_new_pod_is_not_blamed_for_the_usual_errors_of_its_service(more):
+    entries = [
+        line("pay", n / 6, *(("ok", "info") if n % 20 else ("retry", "error")), pod=pod)
+        for n in range(END * 6)
+        for pod in ["old" if n < NOW * 6 else "next"]
+    ]
+
+    found = summary(entries + more)
+
+    errors = [("errors", "no card <_>")] if more else []
+    assert found == [*errors, ("new", "next"), ("stopped", "old")]
+
+
+def test_new_error_field_under_a_known_message_is_a_finding():
+    causes = {
+        n: "disk" if n > NOW and n % 16 == 0 else "lock" for n in range(0, END, 2)
+    }
+    errors = [
+        line("pay", n, f'msg="failed" err={c}', "error") for n, c in causes.items()
+    ]
+
+    assert summary(traffic() + errors) == [("errors", "disk")]
+
+
 def test_errors_that_always_come_in_bursts_are_no_finding():
     bursts = [
         line("pay", at_s + n / 100, "retry", "error")
@@ -114,12 +139,13 @@ def test_errors_that_always_come_in_bursts_are_no_finding():
     assert summary(traffic() + bursts) == []
 
 
-@pytest.mark.parametrize("until_s", [NOW, NOW + 40])
+@pytest.mark.parametrize("until_s", [NOW, NOW + 40, NOW + 70])
 def test_service_that_falls_silent_is_one_finding(until_s):
     [found] = findings(traffic() + heartbeats(until_s), size=1_000)
 
     assert (found["category"], found["value"]) == ("stopped", "cron")
     assert (found["baselineLines"], found["example"]) == (200, "alive")
+    assert int(found["lastSeen"]) == pytest.approx(until_s * S, abs=20 * S)
 
 
 def test_selection_without_any_line_says_what_stopped():
@@ -137,6 +163,9 @@ def test_job_that_ran_once_has_not_stopped():
     [
         ('{"msg":"state","depth":%d}', (0, 6), (100, 900), "depth", ">"),
         ("state=ok free=%dMB", (800, 900), (1, 9), "free", "<"),
+        ("state=ok offset=%dms", (0, 6), (100, 900), "offset", ">"),
+        ("balance is %d", (-60, -50), (-900, -800), "balance is <N>", "<"),
+        ('"GET /" %d 51', (200, 200), (502, 503), '"GET /" <N> <_>', ">"),
         ("outbox has %d jobs", (0, 6), (100, 900), "outbox has <N> jobs", ">"),
         ('{"msg":"sent in %dms."}', (1, 6), (100, 900), "sent in <N>", ">"),
     ],
@@ -145,7 +174,7 @@ def test_jump_of_a_number_is_a_finding_whose_filters_work(
     text, before, now, name, operator
 ):
     rng = random.Random(1)
-    entries = traffic()
+    entries = [*traffic(), line("outbox", NOW, '{"depth":"-"}')]
     for at_s in range(0, END, 2):
         number = rng.randint(*(before if at_s < NOW else now))
         entries.append(line("outbox", at_s, text % number))
@@ -181,7 +210,7 @@ def test_faults_rank_above_a_larger_shift_of_traffic():
 
     found = summary(traffic() + shift + heartbeats(NOW) + new_errors())
 
-    assert [category for category, _ in found] == ["stopped", "errors", "shift"]
+    assert [category for category, _ in found] == ["errors", "stopped", "shift"]
 
 
 @pytest.mark.parametrize("times_s", [[1], [1, 450], [399, 399, 399], [1, 2, 450, 451]])
