@@ -18,15 +18,17 @@ from bench.server import Server, cpu_s_of, settled_cpu_s_of
 from bench.workload import Workload
 
 QUERY = '{service_name=~".+"}'
+ABSENT_ID = "4bf92f3577b34da6a3ce929d0e0e4736"
 SETTINGS = {"compactor.compaction_interval": "0s"}
 
 
 def measure(server: Server, scenario: Scenario, state: str, repeats: int) -> None:
     workload, client = scenario.workload, QueryClient(Target.of(server.url))
     settled_cpu_s_of(server.pid)
-    for route in ("changes", "fields", "patterns"):
+    for route in ("changes", "fields", "patterns", "trace"):
         start_ns = (scenario.incident if route == "changes" else workload).start_ns
         params = {"query": QUERY, "start": str(start_ns), "end": str(workload.end_ns)}
+        params |= {"id": ABSENT_ID} if route == "trace" else {}
         before_s = cpu_s_of(server.pid)
         path = f"/loki/api/v1/insights/{route}"
         times_s, bodies = zip(
@@ -37,7 +39,7 @@ def measure(server: Server, scenario: Scenario, state: str, repeats: int) -> Non
         report(
             state=state,
             route=route,
-            lines=sum(side["lines"] for side in sides),
+            lines=sum(side.get("lines", 0) for side in sides),
             median_s=round(statistics.median(times_s), 3),
             cpu_s=round((cpu_s_of(server.pid) - before_s) / repeats, 3),
             rank=rank_of(scenario.cause, data.get("changes", ())),

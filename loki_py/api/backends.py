@@ -24,6 +24,7 @@ from loki_py.querier.service import Querier
 from loki_py.querier.tail.service import TailQuerier
 from loki_py.ruler.catalog import RuleCatalog
 from loki_py.ruler.trial import RuleTrials
+from loki_py.ruler.webhooks import Webhooks
 from loki_py.storage.abc import ObjectStore
 
 if TYPE_CHECKING:
@@ -89,6 +90,7 @@ class CompactorBackend:
 class RulerBackend:
     rules: RuleCatalog
     trials: RuleTrials
+    webhooks: Webhooks
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,7 @@ from loki_py.querier.service import Querier
 from loki_py.querier.tail.service import TailQuerier
 from loki_py.ruler.catalog import RuleCatalog
 from loki_py.ruler.trial import RuleTrials
+from loki_py.ruler.webhooks import Webhooks
 from loki_py.storage.abc import ObjectStore
 
 T = TypeVar("T")
@@ -124,6 +125,10 @@ async def _trials(request: LokiRequest) -> RuleTrials:
     return _ruler_of(request).trials
 
 
+async def _webhooks(request: LokiRequest) -> Webhooks:
+    return _ruler_of(request).webhooks
+
+
 Tenant = Annotated[str, Depends(one_tenant)]
 Tenants = Annotated[str, Depends(several_tenants)]
 ThisProcess = Annotated[Process, Depends(_process)]
@@ -142,3 +147,4 @@ Storage = Annotated[StorageUsage, Depends(_usage)]
 TheCompactor = Annotated[Compactor, Depends(_compactor)]
 Rules = Annotated[RuleCatalog, Depends(_rules)]
 Trials = Annotated[RuleTrials, Depends(_trials)]
+TheWebhooks = Annotated[Webhooks, Depends(_webhooks)]

@@ -115,7 +115,7 @@ def ruler_component(
     )
     template_context = TemplateContext(own.external_labels, own.external_url)
     trials = RuleTrials(queries, interval_ns, template_context)
-    return Component(RulerBackend(catalog, trials), services)
+    return Component(RulerBackend(catalog, trials, webhooks), services)
 
 
 def _notifier_of(base: Base) -> Notifier:

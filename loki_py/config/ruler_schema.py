@@ -14,11 +14,13 @@ from loki_py.config.sections import (
     Section,
     StringList,
 )
+from loki_py.config.security_schema import ANY_TENANT
 from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S
 
 SectionT = TypeVar("SectionT", bound=Section)
 
 _MS_NS = 1_000_000
+_URL = r"https?://([^\s/]*@)?([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d{1,5})?([/?]\S*)?"
 
 RelabelAction = Literal[
     "replace", "keep", "drop", "keepequal", "dropequal", "hashmod", "labelmap",
@@ -27,8 +29,8 @@ RelabelAction = Literal[
 
 
 def _check_url(url: str) -> str:
-    if url and not re.fullmatch(r"https?://[^\s/]\S*", url):
-        raise ValueError("a URL begins with http:// or https://, and has no spaces")
+    if url and not re.fullmatch(_URL, url):
+        raise ValueError("expected a URL such as https://host:8080/path")
     return url
 
 
@@ -249,14 +251,14 @@ class WebhookConfig(ProxyConfig):
 
     Attributes:
         url: a secret, because the path of a chat's webhook is its credential.
-        tenants: whose alerts it gets; if empty, those of all tenants.
+        tenants: whose alerts it gets.
         repeat_ns: how often a firing alert is sent again; 0 for never.
     """
 
     url: Secret = SecretStr("")
     url_file: str = ""
     format: Literal["alertmanager", "slack"] = "alertmanager"
-    tenants: StringList = ()
+    tenants: StringList = (ANY_TENANT,)
     sample_lines: int = Field(3, ge=0, le=10)
     send_resolved: bool = True
     repeat_ns: DurationNs = Field(4 * HOUR_NS, alias="repeat_interval")
@@ -267,6 +269,8 @@ class WebhookConfig(ProxyConfig):
     def _check(self) -> Self:
         if bool(self.url) == bool(self.url_file):
             raise ValueError("needs either url or url_file")
+        if "://" in self.url_file:
+            raise ValueError("url_file is the path of a file that holds the URL")
         _check_url(self.url.get_secret_value())
         return self
 
@@ -320,7 +324,7 @@ class RulerConfig(AlertmanagerConfig):
         return [
             name
             for name, webhook in self.webhooks.items()
-            if not webhook.tenants or tenant in webhook.tenants
+            if {tenant, ANY_TENANT} & set(webhook.tenants)
         ]
 
     def serves(self, tenant: str) -> bool:

@@ -13,6 +13,7 @@ import msgspec
 from loki_py.config.units import print_time
 from loki_py.logql import ast
 from loki_py.logql.exec.range_plan import all_ranges_of
+from loki_py.logql.lexer import SYMBOLS
 from loki_py.logql.parser import parse
 from loki_py.logql.printer import print_expr
 from loki_py.model.labels import quote
@@ -44,16 +45,29 @@ class Search(NamedTuple):
 
 def search_of(delivery: Delivery) -> Search | None:
     """Return the lines behind an alert: its series in the rule's first range."""
-    first = next(all_ranges_of(parse(delivery.expr)), None)
+    expr = parse(delivery.expr)
+    first = next(all_ranges_of(expr), None)
     if first is None:
         return None
     query, end_ns = first.range.query, delivery.query_ns - first.range.offset_ns + 1
+    absent = sorted(_grouped_by(expr) - dict(delivery.alert.labels).keys())
     own = (
         ast.LabelFilterStage(ast.StringFilter(Matcher(name, MatchType.EQUAL, value)))
-        for name, value in delivery.series
+        for name, value in (*delivery.series, *((name, "") for name in absent))
+        if name.lower() not in SYMBOLS  # no query can filter by a reserved word
     )
     text = print_expr(replace(query, stages=(*query.stages, *own)))
     return Search(text, end_ns - first.range.range_ns, end_ns)
+
+
+def _grouped_by(expr: ast.Expr) -> set[str]:
+    """Return the labels of the outermost `by`; a series may lack some of them."""
+    while isinstance(expr, ast.BinaryOperation):
+        expr = expr.left
+    if not isinstance(expr, ast.VectorAggregation | ast.RangeAggregation):
+        return set()
+    grouping = expr.grouping
+    return set(grouping.labels if grouping and not grouping.without else ())
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,11 @@ _log = logger_of("ruler")
 
 
 class Webhooks:
-    """The connections to all webhooks; each gets one request at a time."""
+    """The connections to all webhooks; each gets one request at a time.
+
+    Attributes:
+        failing: the webhooks whose last request failed, or whose files were unreadable.
+    """
 
     def __init__(
         self,
@@ -49,10 +53,17 @@ class Webhooks:
             name: Receiver(partial(target, own), clock, refresh_ns=config.refresh_ns)
             for name, own in config.webhooks.items()
         }
+        self.failing: set[str] = set()
         self._locks = {name: asyncio.Lock() for name in config.webhooks}
 
     async def start(self) -> None:
-        """Do nothing: the first message opens a connection."""
+        """Report unreadable files now, instead of during the first incident."""
+        for name, own in self.config.webhooks.items():
+            try:
+                webhook_target(own, timeout_ns=self.config.request_ns_max)
+            except (OSError, ValueError) as error:
+                self.failing.add(name)
+                _log.error("webhook cannot be used", webhook=name, error=str(error))
 
     async def stop(self) -> None:
         for receiver in self._receivers.values():
@@ -66,9 +77,14 @@ class Webhooks:
         body = ENCODERS[own.format](
             Message(tenant, alerts, samples, self._ui_url, labels)
         )
-        async with self._locks[name]:
-            with self._metrics.failed.labels(name).count_exceptions(RequestFailed):
+        try:
+            async with self._locks[name]:
                 await self._receivers[name].post(body, _HEADERS)
+        except RequestFailed:
+            self.failing.add(name)
+            self._metrics.failed.labels(name).inc()
+            raise
+        self.failing.discard(name)
         self._metrics.sent.labels(name).inc()
 
     async def _samples(

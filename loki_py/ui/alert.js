@@ -10,7 +10,7 @@ import { state } from "./state.js";
 import { clockOf, counted, dayOf, numberOf, rangeName, rangeOf } from "./time.js";
 
 const WINDOWS = ["1m", "5m", "15m", "1h", "6h", "24h"];
-/** A trial has at most 11,000 evaluations, which is a week at the default interval. */
+/** A trial has at most 11,000 evaluations, which is a week with one a minute. */
 const TRIAL_MS_MAX = 7 * 864e5;
 const TYPING_MS = 300;
 const FIRINGS_MAX = 5;
@@ -47,7 +47,7 @@ export async function openAlert(query) {
     clearTimeout(timer);
   };
   const update = (event) => {
-    inputs.perService.disabled = inputs.op.value === "<";
+    if (!isMetric(query)) fitToComparison(inputs, event?.target);
     const options = optionsOf(inputs);
     rule.textContent = groupOf(query, options).rules[0].expr;
     if ([inputs.name, inputs.webhook].includes(event?.target)) return;
@@ -102,6 +102,13 @@ function inputsOf(webhooks) {
   };
 }
 
+/** A count is never less than 0, and a silent service has no series that could be too low. */
+function fitToComparison({ op, threshold, perService }, changed) {
+  perService.parentElement.hidden = op.value === "<";
+  threshold.min = op.value === "<" ? 1 : 0;
+  if (changed === op && threshold.validity.rangeUnderflow) threshold.value = threshold.min;
+}
+
 const optionsOf = (inputs) => ({
   name: inputs.name.value.trim(),
   op: inputs.op.value,
@@ -112,12 +119,13 @@ const optionsOf = (inputs) => ({
   span: inputs.span.value ? { from: inputs.span.value, to: "now" } : state,
 });
 
-function rowsOf(query, inputs, { webhooks, alertmanager }) {
+function rowsOf(query, inputs, { webhooks, failing, alertmanager }) {
   const row = (title, ...parts) => el("p.row-form", el("span.note", title), ...parts);
   const counting = ["lines in", inputs.window, el("label", inputs.perService, " per service")];
   const targets = [
     webhooks.length > 1 ? inputs.webhook : webhooks[0],
     alertmanager && `${webhooks.length ? " and " : ""}Alertmanager`,
+    failing.length > 0 && el("span.problem", `Failing now: ${failing.join(", ")}`),
   ].filter(Boolean);
   const nobody = el("span.problem", "Nobody yet: the configuration has no ruler.webhooks.");
   return [

@@ -4,7 +4,7 @@ import { isAborted, pointsOf } from "./api.js";
 import { drawChips } from "./chips.js";
 import { searchableFields } from "./complete.js";
 import { detailOf } from "./detail.js";
-import { byId, el, link } from "./dom.js";
+import { byId, el, link, showToast } from "./dom.js";
 import { listenToEditor, showQuery, typedQuery } from "./editor.js";
 import { ALL, errorSpanOf, isMetric } from "./logql.js";
 import { item, openMenu } from "./popup.js";
@@ -81,6 +81,7 @@ const VIEWS_OF_A_LINE = ["context", "trace"];
 let widen = null;
 
 const currentQuery = () => state.query || ALL;
+const isEdited = () => typedQuery().trim() !== (state.search || state.query).trim();
 const isList = (name) =>
   ["lines", "context", "trace", "live"].includes(name) ||
   (name === "table" && !isMetric(currentQuery()));
@@ -170,12 +171,11 @@ function setBusy(isBusy) {
 /** Rerun the query, unless the tab is hidden or a refresh would interrupt the user. */
 function autoRefresh() {
   const isReading = isList(currentView()) && (list.opened >= 0 || lineHost.scrollTop > 0);
-  const isTyping = typedQuery() !== (state.search || state.query);
   const hasPopup = document.querySelector("dialog, .menu");
   if (
     document.hidden ||
     isReading ||
-    isTyping ||
+    isEdited() ||
     hasPopup ||
     !VIEWS_WITH_PANELS.includes(currentView())
   )
@@ -216,7 +216,7 @@ function draw(name) {
   document.body.dataset.view = name;
   overview.hidden = !hasOverview();
   byId("live").setAttribute("aria-pressed", String(name === "live"));
-  drawToolbar(name, currentQuery(), { leaveView, openAlert });
+  drawToolbar(name, currentQuery(), leaveView);
   byId("widen")?.addEventListener("click", async () => {
     widen = await widen?.();
   });
@@ -227,6 +227,8 @@ async function runQuery() {
   showBusy(true);
   const found = await translate(typed, searchableFields).catch((error) => {
     clearResults();
+    byId("translation").hidden = true;
+    byId("chips").replaceChildren();
     warn(error.message);
   });
   showBusy(false);
@@ -246,12 +248,18 @@ async function logIn() {
 }
 
 const refresh = () => show({ isFresh: true });
-const openAlert = async () => (await import("./alert.js")).openAlert(currentQuery());
 const openViews = async () =>
   (await import("./views.js")).openViews(session, (typed) => {
     showQuery(typed);
     runQuery();
   });
+
+async function openAlert() {
+  if (isEdited()) await runQuery();
+  if (isEdited()) return; // the text has an error, and the state has the previous search
+  if (currentView() === "trace") return showToast("An alert needs a search, not a trace");
+  (await import("./alert.js")).openAlert(currentQuery());
+}
 
 function leaveView() {
   const isPastedId = state.trace && state.search.endsWith(state.trace);
@@ -297,6 +305,7 @@ listenToKeys({ toggleLive, refresh, openViews, openAlert, leaveView });
 run.addEventListener("click", () =>
   run.textContent === "Cancel" ? controller.abort() : runQuery(),
 );
+byId("alert").addEventListener("click", openAlert);
 byId("live").addEventListener("click", toggleLive);
 byId("more").addEventListener("click", openMore);
 // Most stores need no token, so load the lines before checking the session.

@@ -13,6 +13,8 @@ const WINDOW_MS = 30 * 864e5;
 const WINDOWS_MAX = 305; // 25 years
 const WINDOWS_AT_ONCE = 4;
 const POLL_MS = 3_000;
+const OPERATORS_HINT =
+  "AND, OR and NOT are operators in capitals, and text in quotes or lower case.";
 /** @type {[RegExp, string][]} */
 const HINTS = [
   [/unexpected \$end, expecting } or ,/, "The selector needs its closing }."],
@@ -58,7 +60,7 @@ export async function explainEmptyResult(host, query, refresh, signal) {
     host.replaceChildren(
       el("h2", "No lines here"),
       el("p", "Nothing in this range matches the query. ", all),
-      /\b(or|not) /.test(state.search) ? el("p", "OR and NOT are operators only in capitals.") : "",
+      /\b(and|or|not) /i.test(state.search) ? el("p", OPERATORS_HINT) : "",
     );
   drawEmpty();
   const recent = windowOf(0);

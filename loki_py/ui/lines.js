@@ -175,6 +175,7 @@ export class LineList {
     this.space.style.height = `${heights.topOf(this.entries.length)}px`;
     this.host.scrollTop = top;
     this.draw();
+    this.#rows.get(this.chosen)?.focus({ preventScroll: true });
   }
 
   /** Scroll just far enough to make a line visible. */

@@ -21,7 +21,7 @@ export function measureOf(query, { op, window, isPerService }) {
 /** Return the rule group of an alert. Annotations are templates, so they get no typed text. */
 export function groupOf(query, options) {
   const { name, op, threshold, window, webhook } = options;
-  const value = isMetric(query) ? "The value is {{ $value }}" : `{{ $value }} lines in ${window}`;
+  const value = isMetric(query) ? "The value is {{ $value }}" : `Lines in ${window}: {{ $value }}`;
   const rule = {
     alert: name,
     expr: `${measureOf(query, options)} ${op} ${threshold}`,
@@ -41,7 +41,11 @@ function posting(group) {
 /** Return what the only rule of a group would have done in a range. */
 export async function tryGroup(group, { fromMs, toMs }, signal) {
   const times = { start: nsOf(fromMs), end: nsOf(toMs) };
-  const { groups } = await requestLoki("test_rules", times, { ...posting(group), signal });
+  const send = (tried) => requestLoki("test_rules", times, { ...posting(tried), signal });
+  const { groups } = await send(group).catch((error) => {
+    if (!/is evaluated \d+ times/.test(error.message)) throw error;
+    return send({ ...group, interval: "1m" }); // the configured interval is too short to try
+  });
   return groups[0].rules[0];
 }
 

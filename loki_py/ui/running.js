@@ -74,14 +74,14 @@ function usageOf(heading, items, open) {
     .slice(0, USAGE_ROWS_MAX)
     .map(({ name, storedBytes, lineBytes, lines }) => [
       name ? link(name, () => open(name)) : "none",
-      sizeOf(storedBytes),
+      (heading === "service" ? "~" : "") + sizeOf(storedBytes),
       percentOf(storedBytes / total),
       sizeOf(lineBytes),
       countOf(lines),
     ]);
   const more = items.length > rows.length ? ` The largest ${rows.length} of ${items.length}:` : "";
   return [
-    note(`${sizeOf(total)} in the bucket, of all times, without unflushed lines.${more}`),
+    note(`${sizeOf(total)} of flushed lines, of all times, without the index.${more}`),
     tableOf([heading, "stored", "share", "as text", "lines"], rows),
   ];
 }
@@ -225,7 +225,11 @@ async function alerts(_, signal) {
     alert.state,
     (alert.activeAt ?? "").slice(0, 19),
   ]);
-  return tableOr("No alerts", ["alert", "state", "since"], rows);
+  const { failing = [] } = await requestLoki("alert_receivers", {}, { signal }).catch(() => ({}));
+  return [
+    ...failing.map((name) => el("p.problem", `The webhook ${name} fails; see the server's log.`)),
+    tableOr("No alerts", ["alert", "state", "since"], rows),
+  ];
 }
 
 async function deletes(range, signal, redraw) {

@@ -91,7 +91,10 @@ function resolved(node, fields) {
   const either = (nodes) => joined(node.isNegated ? "and" : "or", nodes);
   if (!node.children) {
     if (node.name) return { ...node, field: isLevel(node) ? LEVEL : fieldFor(node, fields) };
-    const holders = fields.filter((each) => each.source !== "parsed" && isIdName(each.name));
+    // Parsed fields need no parser here, because the line's text has their values.
+    const holders = fields
+      .filter(({ name }) => isIdName(name))
+      .map(({ name }) => ({ name, source: "metadata" }));
     const inFields = holders.map((field) => ({ ...node, field, op: ":", value: node.text }));
     return isId(node) ? either([node, ...inFields]) : node;
   }

@@ -1,11 +1,13 @@
 /** Parses search text into a tree of terms: AND, OR, NOT and parentheses. */
 
 const TOKEN =
-  /(?:-|NOT|AND|OR)(?=\()|[()]|(?:[^\s"]*?[-:=<>])?"(?:\\.|[^"\\])*"(?=[\s)]|$)|\S+ [<>]=? \d\S*|\S+/g;
+  /(?:-|NOT|AND|OR)(?=\()|-?[\w.]+[:=]\((?=[^()]*\b(?:AND|OR|NOT) )|[()]|(?:[^\s"]*?[-:=<>])?"(?:\\.|[^"\\])*"(?=[\s)]|$)|\S+ [<>]=? \d\S*|\S+/g;
 const LITERAL_TOKEN = /(?:[^\s"]*?[-:=<>])?"(?:\\.|[^"\\])*"(?=\s|$)|\S+ [<>]=? \d\S*|\S+/g;
 const CONDITION = /^([A-Za-z_][\w.-]*) ?(:[<>]=?|[<>!]=|[:=<>]) ?(.+)$/s;
 const QUOTED = /^"((?:\\.|[^"\\])*)"$/s;
 const OPERATORS = ["AND", "OR", "NOT"];
+/** The `level:` of `level:(warn OR error)`. */
+const FIELD_OF_GROUP = /^-?[\w.]+[:=]\($/;
 const DEPTH_MAX = 20;
 const QUOTES_HINT = "To search for it as text, put it in quotes.";
 
@@ -80,6 +82,13 @@ function parseOne(tokens, isNegated, depth) {
     throw new SyntaxError(
       `A term is missing ${place}. Put AND, OR and NOT in quotes to find them.`,
     );
+  }
+  if (FIELD_OF_GROUP.test(token)) {
+    tokens.unshift("(");
+    const group = parseOne(tokens, isNegated !== (token[0] === "-"), depth);
+    for (const term of termsOf(group).filter(({ name }) => !name))
+      Object.assign(term, termOf(token.replace(/[-(]/g, "") + term.text, term.isNegated));
+    return group;
   }
   if (token !== "(") return termOf(token, isNegated);
   const group = parseAny(tokens, isNegated, depth + 1);

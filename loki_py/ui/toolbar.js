@@ -15,11 +15,10 @@ const TABS = {
   graph: "Graph",
 };
 
-/** Draw the toolbar; in a view without a tab, a Back button calls `leaveView`. */
-export function drawToolbar(view, query, { leaveView, openAlert }) {
-  const alert = view in TABS && button("Alert…", openAlert, { title: "Alert on this search" });
-  const tools = el("span", { id: "tools" }, toolsOf(view, query), alert);
-  byId("tabs").replaceChildren(...tabsOf(view, query, leaveView), el("span.gap"), tools);
+/** Draw the toolbar; in a view without a tab, a Back button calls `onBack`. */
+export function drawToolbar(view, query, onBack) {
+  const tools = el("span", { id: "tools" }, toolsOf(view, query));
+  byId("tabs").replaceChildren(...tabsOf(view, query, onBack), el("span.gap"), tools);
 }
 
 function tabsOf(view, query, onBack) {

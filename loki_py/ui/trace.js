@@ -26,6 +26,7 @@ export async function drawTrace(host, list, query, range, signal) {
   list.onEnd = () => {};
   list.show(entries, { highlight: new RegExp(escaped(state.trace), "gi") });
   host.replaceChildren(...(entries.length ? timelineOf(entries, list) : notFound()));
+  if (ms) list.choose(entries.findIndex(({ ns }) => ns === state.line));
 }
 
 function notFound() {

@@ -8,7 +8,7 @@ import pytest
 from fakes.http_receiver import HttpReceiver
 from fakes.memory_store import MemoryStore
 from pydantic import ValidationError
-from test_group_run import PAY, SHOP, World
+from test_group_run import SHOP, World
 from test_ruler_service import Rulers, S, until
 
 from loki_py.client.connection import RequestFailed
@@ -68,7 +68,7 @@ async def setup(monkeypatch):
 
 
 async def test_message_has_the_lines_and_the_link_of_each_series(setup):
-    setup.world.found[EXPR] = [SHOP, PAY]
+    setup.world.found[EXPR] = [SHOP, ()]
     await setup.start()
 
     [message] = await setup.messages(1)
@@ -82,6 +82,7 @@ async def test_message_has_the_lines_and_the_link_of_each_series(setup):
         setup.world.queries[0][2] - 60 * S + 1,
     )
     assert setup.world.searches[0] == ("t", query, end_ns - 300 * S, end_ns)
+    assert setup.world.searches[1][1].endswith('| app=""')
     state = parse_qs(urlsplit(shop["generatorURL"]).query)
     assert (state["query"], state["tenant"]) == ([query], ["t"])
 
@@ -106,6 +107,7 @@ async def test_alert_that_ended_during_an_outage_is_sent_after_a_restart(setup):
     await setup.evaluations()
     setup.world.found[EXPR] = []
     await setup.evaluations()
+    await until(lambda: setup.rulers.running[0].webhooks.failing == {"team"})
     await setup.stop()
     setup.receiver.refuses = lambda _: False
 
@@ -153,7 +155,9 @@ async def test_firing_alert_is_repeated_and_its_resolution_can_be_turned_off(set
 async def test_only_the_rule_chooses_among_the_tenants_webhooks(setup, labels, paths):
     setup.world.found[EXPR] = [(("webhook", "b"),)]
     setup.rulers.put(replace(RULE, labels=labels))
-    await setup.start(a={}, b={"tenants": "t,u"}, foreign={"tenants": ["u"]})
+    await setup.start(
+        a={}, b={"tenants": "t,u"}, foreign={"tenants": ["u"]}, off={"tenants": []}
+    )
 
     await setup.statuses(len(paths.split()))
 
@@ -190,7 +194,14 @@ def test_errors_hide_the_url_and_redirects_are_not_followed(status):
 
 
 @pytest.mark.parametrize(
-    "given", [{}, {"url": "chat/key"}, {"url": "http://a", "url_file": "b"}]
+    "given",
+    [
+        {},
+        {"url": "chat/key"},
+        {"url": "http://a:x/"},
+        {"url_file": "http://a/key"},
+        {"url": "http://a", "url_file": "b"},
+    ],
 )
 def test_webhook_needs_exactly_one_valid_url(given):
     with pytest.raises(ValidationError, match=r"(?i)url"):

@@ -361,7 +361,10 @@ def test_admin_view_lists_usage_and_counts_lines_before_a_delete(open_page, stor
     )
     assert open_page().request.post(f"{store.url}/flush").ok
     page = open_page(query='{app="gone"}', view="running")
-    for name, row in (("service", r"shop[\d.]+ kB"), ("tenant", r"fake[\d.]+ .B100 %")):
+    for name, row in (
+        ("service", r"shop~[\d.]+ kB"),
+        ("tenant", r"fake[\d.]+ .B100 %"),
+    ):
         usage = page.get_by_role("region", name=f"Storage by {name}")
         expect(usage).to_contain_text(re.compile(row))
     assert serious_violations(page) == []

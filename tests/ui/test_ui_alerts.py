@@ -65,7 +65,7 @@ def test_search_becomes_an_alert_that_fires_and_resolves(open_page, store, webho
 
     [alert] = message(page, webhook, 1)["alerts"]
     assert (alert["status"], alert["labels"]["alertname"]) == ("firing", NAME)
-    assert alert["annotations"]["summary"] == "6 lines in 1m, above 5"
+    assert alert["annotations"]["summary"] == "Lines in 1m: 6, above 5"
     assert alert["annotations"]["sample_lines"].endswith("msg=declined card=5")
     page.goto(alert["generatorURL"].replace("localhost", "127.0.0.1"))
     expect(page.locator(".row")).to_have_text([re.compile("declined")] * 6)
@@ -84,6 +84,7 @@ def test_alert_on_too_few_lines_fires_without_any_line(open_page):
     expect(page.locator(".trial")).to_contain_text("would not have fired")
 
     page.get_by_label("Comparison").select_option("less than")
-    page.get_by_label("Threshold").fill("1")
+    page.get_by_label("Try it on").select_option("Last 24 hours")
 
+    expect(page.get_by_label("Threshold")).to_have_value("1")
     expect(page.locator(".trial")).to_contain_text("would have fired 1 time.")

@@ -78,6 +78,8 @@ SEARCHES = {
     "(Pay.java:42": "json",
     '"OR" card': "json logfmt",
     "app=cron app=payments": "json neighbour plain",
+    "level:(warn OR error) card": "json logfmt",
+    '-msg=("card declined" OR odd) app=shop': "fine",
     "app=cron AND app=payments": "",
     '{app="cron"} app=shop': "",
     "app!=cron app!=payments": "logfmt fine odd",
@@ -152,7 +154,8 @@ def test_trace_has_the_lines_of_all_services_wherever_its_id_is(open_page, store
     trace, ns = "4bf92f3577b34da6a3ce929d0e0e4736", hours_ago(8)
     streams = [
         ({"app": "web"}, [(ns, "requested", {"trace_id": trace}), (ns + 9, "other")]),
-        ({"app": "seats"}, [(ns + 10**6, f"ERROR no seat TraceID: {trace}")]),
+        ({"app": "seats"}, [(ns + 10**6, f"level=error msg=full ctx={trace}")]),
+        ({"app": "cron"}, [(ns, "msg=idle trace_id=1")]),
         ({"app": "job", "traceID": trace}, [(ns + 10**9, "refunded")]),
     ]
     push(store, streams)

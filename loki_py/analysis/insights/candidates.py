@@ -157,7 +157,9 @@ class ChangeFinder:
         """Yield the tested features that have a high score, the clearest first."""
         checkpoint()
         strength = scores.score / needed
-        found = np.flatnonzero(tested & (strength >= WEAK_SHARE))
+        # Errors that began just before the selection look like a usual burst.
+        is_listed = (strength >= WEAK_SHARE) | (scores.independent >= needed)
+        found = np.flatnonzero(tested & is_listed)
         found = found[(-strength[found]).argsort(stable=True)][:CANDIDATES_MAX]
         for feature in found.tolist():
             yield Change(

@@ -47,10 +47,13 @@ class _Finding:
 
 
 def changes_of(
-    selection: Sample, baseline: Sample, *, changes_max: int
+    selection: Sample, baseline: Sample, *, changes_max: int, now_ns: int
 ) -> list[dict[str, Any]]:
     """Return the significant findings, then a few weaker ones, in the API's format."""
-    if not len(baseline.lines):
+    # Nothing is missing from the future, unless a sender's clock is ahead.
+    known_ns = selection.lines["timestamp_ns"].to_numpy().max(initial=now_ns)
+    selection = replace(selection, end_ns=min(selection.end_ns, int(known_ns) + 1))
+    if not len(baseline.lines) or selection.end_ns <= selection.start_ns:
         return []
     features = features_of(selection, baseline)
     finder = ChangeFinder(features, Evidence(features, selection, baseline))

@@ -58,11 +58,13 @@ class Scores:
 
     Attributes:
         ratio: the lines predicted for the selection, per line of the baseline.
+        independent: for errors, the score if their lines were independent.
     """
 
     score: Floats
     ratio: Floats
     counts: Counts
+    independent: Floats | float = 0
 
 
 class Evidence:
@@ -136,21 +138,24 @@ class Evidence:
         burst = self._burst_before(counts)
         burst = np.maximum(burst, self._burst_now(counts) * ~counts.is_error)
         score = _g_of(now, before, ratio, burst[:, None] + counts.weight - 1)
-        return Scores(score * (now >= GROWTH_MIN * ratio * before), ratio, counts)
+        independent = _g_of(now, before, ratio, counts.weight) * counts.is_error
+        has_grown = now >= GROWTH_MIN * ratio * before
+        return Scores(score * has_grown, ratio, counts, independent * has_grown)
 
     def stop(self, counts: Counts) -> Scores:
         """Score the features that the selection, or its last quarters, lack."""
         before, others = counts.lines[:, BASELINE], self._traffic - counts.slices
         event_lines = self._burst_before(counts)[:, None] + counts.weight - 1
         others_before = others[:, BASELINE].sum(axis=1)
+        # Without other lines to compare with, only the clock is left.
+        is_alone = (others.sum(axis=2) == 0).any(axis=1)
         found = []
         for first in range(0, INTERVALS, INTERVALS // 4):
             now = counts.slices[:, SELECTION, first:].sum(axis=1)
             by_time = self._time_ratio * (1 - first / INTERVALS)
             others_now = others[:, SELECTION, first:].sum(axis=1)
             by_traffic = _divided(others_now, others_before)
-            # Without other lines to compare with, only the clock is left.
-            ratio = np.where(by_traffic > 0, np.minimum(by_traffic, by_time), by_time)
+            ratio = np.where(is_alone, by_time, np.minimum(by_traffic, by_time))
             has_stopped = now <= STOPPED_MAX * ratio * before
             score = _g_of(now, before, ratio, event_lines) * has_stopped
             found.append(Scores(score, ratio, counts))

@@ -31,7 +31,7 @@ IDENTIFIER_VALUES_MIN = 20
 SHORT_LIVED_SHARE = 0.1
 """A value is short-lived if its lines are within this share of the field's time."""
 
-IDENTIFIER_SHARE_MAX = 0.2
+IDENTIFIER_SHARE_MAX = 0.5
 """A value of an identifier field is a feature only if it occurs in more than this share
 of the lines that have the field."""
 

@@ -5,8 +5,8 @@ query.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
@@ -101,7 +101,7 @@ class InsightQuerier:
         self._querier = querier
         self._executor = executor
         self._overrides = overrides
-        self._clock = clock
+        self.clock = clock
 
     def baseline_ns(self, tenant: str, selection_ns: int) -> int:
         """Return the length of the default baseline, within the tenant's limit."""
@@ -119,18 +119,11 @@ class InsightQuerier:
 
         Raises: RequestRejected, Unavailable.
         """
-        timeout_ns = self._overrides.limits_of(tenant).query_timeout_ns
-        timeout_s = timeout_ns / NS_PER_S or None
         warnings: list[str] = []
-        try:
-            async with asyncio.timeout(timeout_s):
-                makers = [await self._draw(tenant, each, warnings) for each in requests]
-                attempt = partial(self._analyze, analysis, makers)
-                insight, _, _ = await self._querier.run(tenant, attempt)
-        except TimeoutError:
-            raise QueryTimeout(
-                f"query ran for more than {timeout_s} s, its limit"
-            ) from None
+        async with self._timeout(tenant):
+            makers = [await self._draw(tenant, each, warnings) for each in requests]
+            attempt = partial(self._analyze, analysis, makers)
+            insight, _, _ = await self._querier.run(tenant, attempt)
         return replace(insight, warnings=list(dict.fromkeys(warnings)))
 
     async def trace(
@@ -142,25 +135,38 @@ class InsightQuerier:
         """
         query, _ = self._checked(tenant, request)
         analysis = partial(id_fields, id_chars=len(trace_id))
-        fields = await self.compute(tenant, analysis, request)
         allowed = self._overrides.limits_of(tenant).query_entries_max
         limit = min(lines_max, allowed or lines_max)
-        oldest_first = partial(
-            RangeRequest, newest_first=False, categorized=True, tags=request.tags
+        search = RangeRequest("", request.start_ns, request.end_ns, NS_PER_S, limit)
+        search = replace(
+            search, newest_first=False, categorized=True, tags=request.tags
         )
         results, warnings = [], list[str]()
-        for text in trace_queries(query, trace_id, fields.items):
-            search = oldest_first(
-                text, request.start_ns, request.end_ns, NS_PER_S, limit
-            )
-            response = await self._querier.query_range(tenant, search)
-            assert isinstance(response.result.data, Streams)
-            results.append(response.result.data)
-            warnings += response.warnings
+        async with self._timeout(tenant):
+            fields = await self.compute(tenant, analysis, request)
+            for text in trace_queries(query, trace_id, fields.items):
+                search = replace(search, query=text)
+                response = await self._querier.query_range(tenant, search)
+                assert isinstance(response.result.data, Streams)
+                results.append(response.result.data)
+                warnings += response.warnings
         lines = await self._executor.call(partial(merged, results), tenant=tenant)
         if len(lines) >= limit:
             warnings.append(f"only the first {limit} lines with this id are shown")
         return lines[:limit], list(dict.fromkeys(warnings))
+
+    @asynccontextmanager
+    async def _timeout(self, tenant: str) -> AsyncIterator[None]:
+        """Apply the tenant's query timeout to several queries together."""
+        timeout_ns = self._overrides.limits_of(tenant).query_timeout_ns
+        timeout_s = timeout_ns / NS_PER_S or None
+        try:
+            async with asyncio.timeout(timeout_s):
+                yield
+        except TimeoutError:
+            raise QueryTimeout(
+                f"query ran for more than {timeout_s} s, its limit"
+            ) from None
 
     async def _analyze(
         self,
@@ -239,7 +245,7 @@ class InsightQuerier:
             limits,
             start_ns=request.start_ns,
             end_ns=request.end_ns,
-            now_ns=self._clock.now_ns(),
+            now_ns=self.clock.now_ns(),
         )
         if span is None:
             return query, None

@@ -12,7 +12,7 @@ from starlette.responses import Response
 
 from loki_py.api.admin.deletes import http_errors
 from loki_py.api.admin.rule_status import alerts_shown, groups_shown, trial_shown
-from loki_py.api.dependencies import Limits, Rules, Tenant, ThisProcess, Trials
+from loki_py.api.dependencies import Limits, Rules, Tenant, TheWebhooks, Trials
 from loki_py.api.http.errors import TEXT_HEADERS
 from loki_py.api.http.parameters import OrderedTimes
 from loki_py.api.http.requests import LokiRequest, Parameters
@@ -187,11 +187,12 @@ async def alerts(tenant: Tenant, rules: Rules) -> Response:
 
 
 @router.get("/loki/api/v1/alert_receivers")
-async def receivers(tenant: Tenant, process: ThisProcess, limits: Limits) -> Response:
+async def receivers(tenant: Tenant, webhooks: TheWebhooks, limits: Limits) -> Response:
     """The names of the tenant's webhooks, and whether it has an Alertmanager."""
-    config = process.config.ruler
-    url = alertmanager_of(config, limits.limits_of(tenant)).alertmanager_url
-    return _success({"webhooks": config.webhooks_of(tenant), "alertmanager": bool(url)})
+    names = webhooks.config.webhooks_of(tenant)
+    failing = [name for name in names if name in webhooks.failing]
+    url = alertmanager_of(webhooks.config, limits.limits_of(tenant)).alertmanager_url
+    return _success({"webhooks": names, "failing": failing, "alertmanager": bool(url)})
 
 
 @trials.post("/loki/api/v1/test_rules", openapi_extra=_GROUP)

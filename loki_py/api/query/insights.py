@@ -129,7 +129,7 @@ async def changes(
         raise ValidationFailed("baseline_start must be before baseline_end")
     request = replace(request, counts_errors=True)
     before = replace(request, start_ns=start_ns, end_ns=end_ns)
-    analysis = partial(changes_of, changes_max=limit)
+    analysis = partial(changes_of, changes_max=limit, now_ns=insights.clock.now_ns())
     found = await insights.compute(tenant, analysis, request, before)
     selection, baseline = (
         {"start": str(each.start_ns), "end": str(each.end_ns), **_sizes_of(each)}

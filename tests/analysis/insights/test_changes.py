@@ -45,9 +45,9 @@ def sampled(entries, start_s, end_s, size=5_000, stages=""):
     return sample_of(query, reservoir.finish(), shares=(1, 1), **times)
 
 
-def findings(entries, size=5_000):
+def findings(entries, size=5_000, now_s=END):
     samples = sampled(entries, NOW, END, size), sampled(entries, 0, NOW, size)
-    found = changes_of(*samples, changes_max=20)
+    found = changes_of(*samples, changes_max=20, now_ns=now_s * S)
     return [each for each in found if each["significant"]]
 
 
@@ -129,6 +129,19 @@ def test_new_error_field_under_a_known_message_is_a_finding():
     assert summary(traffic() + errors) == [("errors", "disk")]
 
 
+def test_errors_that_began_before_the_selection_are_at_least_a_weaker_signal():
+    entries = traffic() + [line("pay", NOW + n, "down", "error") for n in range(-9, 16)]
+
+    found = changes_of(
+        sampled(entries, NOW, END),
+        sampled(entries, 0, NOW),
+        changes_max=9,
+        now_ns=END * S,
+    )
+
+    assert (found[0]["category"], found[0]["services"]) == ("errors", ["pay"])
+
+
 def test_errors_that_always_come_in_bursts_are_no_finding():
     bursts = [
         line("pay", at_s + n / 100, "retry", "error")
@@ -150,6 +163,14 @@ def test_service_that_falls_silent_is_one_finding(until_s):
 
 def test_selection_without_any_line_says_what_stopped():
     assert summary(heartbeats(NOW)) == [("stopped", "cron")]
+
+
+def test_nothing_has_stopped_where_the_recording_ends_or_the_future_begins():
+    recorded = [each for each in traffic() if each[1] < 450 * S]
+
+    assert findings(recorded + heartbeats(450)) == []
+    assert findings(heartbeats(450), now_s=450) == []
+    assert findings(heartbeats(300), now_s=300) == []
 
 
 def test_job_that_ran_once_has_not_stopped():
