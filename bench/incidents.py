@@ -40,6 +40,8 @@ def scenario_of(kind: str, *, shape: str = "nested", **options) -> Scenario:
     elif kind == "pod":
         cause = calm.busiest_pod_of(service)
         incident = during("", failing_share=0.6, slowdown=1, pod=cause)
+        if sum(each["service_name"] == service for each in calm.streams) == 1:
+            cause = service  # its only pod says no more
     else:
         cause = calm.routes[1]
         incident = during(None, failing_share=1, slowdown=30, route=cause)

@@ -33,7 +33,7 @@ SCORE_MIN = 30.0
 their bursts are only estimates."""
 
 JUMP_SCORE_MIN = 20.0
-"""The same for the features of numbers, of which there are hundreds."""
+"""The same for the features of numbers, which are fewer, and within their scopes."""
 
 FAULT_SCORE_MIN = 15.0
 """The same for the few features that usually mean a fault: the errors of a service or
@@ -121,8 +121,8 @@ class ChangeFinder:
         is_other = ~counts.is_error & ~self._is_number
         is_new = counts.lines[:, BASELINE] == 0
         tested: dict[Category, Mask] = {
-            "errors": counts.is_error & ~self._is_number,
-            "jump": self._is_number,
+            "errors": counts.is_error,
+            "jump": self._is_number & ~counts.is_error,
             "new": is_other & is_new,
             "shift": is_other & ~is_new & (scores.score >= needed),
         }
@@ -190,6 +190,8 @@ class ChangeFinder:
             tested |= self._is_service
         usual = self._evidence.usual_lines(scope.mask, scope.eligible)
         scores, needed = self._evidence.growth(counts, usual), self._needed_by(counts)
+        if scope.category == "jump":
+            needed = np.full_like(needed, JUMP_SCORE_MIN)
         for change in self._selected(scope.category, tested, scores, needed):
             now = change.rows[~self._is_baseline[change.rows]]
             weight = self._weight[now]

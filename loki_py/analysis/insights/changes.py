@@ -168,7 +168,12 @@ class _Report:
         return [replace(first, score=best.score), *rest]
 
     def _most_affected(self, located: list[Change]) -> Change:
-        part = max(located, key=lambda each: each.affected)
+        def order(change: Change) -> tuple[float, int]:
+            # On the same lines, a pod says more than a cluster: it has more values.
+            cells = self._features.fields[change.conditions[0].name].cells
+            return change.affected, cells["value"].n_unique()
+
+        part = max(located, key=order)
         service = next((each for each in located if each.kind == "service"), part)
         own, whole = (
             self._weight[each.rows] @ ~self._is_baseline[each.rows]
