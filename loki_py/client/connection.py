@@ -168,8 +168,9 @@ class Server:
     def refusal(self, status: int, body: bytes, retry_after: str = "") -> RequestFailed:
         """Return the error for a response; a date in `Retry-After` is ignored."""
         reason = body.decode(errors="replace").strip()
-        if self.name and len(self.parts.path) > 1:  # error pages often repeat the path
-            reason = reason.replace(self.parts.path, "<secret>")
+        if self.name:  # error pages often repeat the URL
+            for part in (self.parts.path.strip("/"), *self.parts.query.split("&")):
+                reason = reason.replace(part, "<secret>") if part else reason
         text = f"{self.name or self.url} returned {status}: {reason}"
         wait_s = float(retry_after) if retry_after.isdecimal() else None
         return RequestFailed(text, status=status, retry_after_s=wait_s)

@@ -79,18 +79,17 @@ def reconciled(
     *,
     at_ns: int,
 ) -> dict[DeliveryKey, Delivery]:
-    """Return the deliveries after an evaluation: firing ones, then the latest resolved.
+    """Return the deliveries after an evaluation, the known ones first.
 
     An alert that is no longer firing is resolved, also if its rule is gone.
     """
-    after = {}
-    for each in firing:
-        known = before.get(each.key)
-        sent_ns = known.sent_ns if known and known.alert.is_active else 0
-        after[each.key] = replace(each, sent_ns=sent_ns)
-    for key, each in before.items():
-        config = webhooks.get(each.webhook)
-        if key not in after and config and config.send_resolved:
-            alert = replace(each.alert, resolved_ns=each.alert.resolved_ns or at_ns)
-            after[key] = replace(each, alert=alert)
-    return after
+    after, new = {}, {each.key: each for each in firing}
+    for key, known in before.items():
+        config, alert = webhooks.get(known.webhook), known.alert
+        if key in new:
+            sent_ns = known.sent_ns if alert.is_active else 0
+            after[key] = replace(new.pop(key), sent_ns=sent_ns)
+        elif config and (config.send_resolved or not known.sent_ns):
+            resolved = replace(alert, resolved_ns=alert.resolved_ns or at_ns)
+            after[key] = replace(known, alert=resolved)
+    return after | new

@@ -2,7 +2,7 @@
 
 If a rule fails, it keeps its alerts and the other rules still run. The failed rule's
 alerts are still resent for up to `outage_ns_max`, so that Alertmanager does not resolve
-them.
+them. For webhooks they keep firing until the rule works again.
 """
 
 import asyncio
@@ -144,7 +144,6 @@ class GroupRun:
     def take_over(self, before: "GroupRun") -> None:
         """Continue with the state of an earlier version of the group."""
         self.evaluated_ns, self.duration_ns = before.evaluated_ns, before.duration_ns
-        self.outbox = before.outbox
         self._former_series = before.series() | before._former_series  # noqa: SLF001
         found = matched(
             ((key, state.rule.alert) for key, state in self.by_id()),

@@ -62,7 +62,9 @@ class GroupTask:
         *,
         has_peers: bool,
     ) -> None:
-        self.run = run
+        self.run: GroupRun = run
+        if before is not None:  # at once, so that `stop` closes the one that is sending
+            run.outbox = before.run.outbox
         self._store, self._slots, self._metrics = store, slots, metrics
         self._clock = run.clock
         self._marks = partial(run.marks, with_health=has_peers)

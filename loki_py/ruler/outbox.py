@@ -6,6 +6,7 @@ from dataclasses import replace
 from itertools import islice
 
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.tasks import backoff_s, end_task
 from loki_py.client.connection import RequestFailed
 from loki_py.ruler.deliveries import Delivery, DeliveryKey, reconciled
@@ -13,6 +14,9 @@ from loki_py.ruler.webhooks import Webhooks
 
 ALERTS_MAX = 100
 """Maximum alerts per message."""
+
+BODIES_MAX = 32
+"""Maximum cached messages; a retry does not query their sample lines again."""
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 60.0
 
@@ -58,12 +62,18 @@ class Outbox:
         return [each[:ALERTS_MAX] for each in by_subject.values()]
 
     async def _run(self, name: str) -> None:
-        failures = 0
+        failures, bodies = 0, Lru[bytes](BODIES_MAX)
         while messages := self._due(name):
             # Messages take turns, so that one that is refused does not block the rest.
             message = messages[failures % len(messages)]
+            key = tuple(
+                (each.key, each.subject, each.alert.fired_ns) for each in message
+            )
             try:
-                await self._webhooks.send(self._tenant, name, message)
+                if (body := bodies.get(key)) is None:
+                    body = await self._webhooks.body_of(self._tenant, name, message)
+                    bodies.put(key, body)
+                await self._webhooks.post(name, body)
             except RequestFailed as error:
                 if not failures:
                     _log.warning("alerts were not sent", webhook=name, error=str(error))
@@ -76,6 +86,7 @@ class Outbox:
                 return
             else:
                 failures = 0
+                bodies.drop(key)
                 self._mark_sent(message)
 
     def _mark_sent(self, message: Sequence[Delivery]) -> None:

@@ -51,13 +51,27 @@ def search_of(delivery: Delivery) -> Search | None:
         return None
     query, end_ns = first.range.query, delivery.query_ns - first.range.offset_ns + 1
     absent = sorted(_grouped_by(expr) - dict(delivery.alert.labels).keys())
-    own = (
-        ast.LabelFilterStage(ast.StringFilter(Matcher(name, MatchType.EQUAL, value)))
+    made_up = set(_replaced_labels(expr))
+    filters = [*first.range.unwrap.filters] if first.range.unwrap else []
+    filters += [
+        ast.StringFilter(Matcher(name, MatchType.EQUAL, value))
         for name, value in (*delivery.series, *((name, "") for name in absent))
+        if name not in made_up
         if name.lower() not in SYMBOLS  # no query can filter by a reserved word
-    )
+    ]
+    own = map(ast.LabelFilterStage, filters)
     text = print_expr(replace(query, stages=(*query.stages, *own)))
     return Search(text, end_ns - first.range.range_ns, end_ns)
+
+
+def _replaced_labels(expr: ast.Expr) -> Iterator[str]:
+    if isinstance(expr, ast.LabelReplace):
+        yield expr.target
+    if isinstance(expr, ast.LabelReplace | ast.VectorAggregation):
+        yield from _replaced_labels(expr.operand)
+    if isinstance(expr, ast.BinaryOperation):
+        yield from _replaced_labels(expr.left)
+        yield from _replaced_labels(expr.right)
 
 
 def _grouped_by(expr: ast.Expr) -> set[str]:

@@ -69,14 +69,19 @@ class Webhooks:
         for receiver in self._receivers.values():
             receiver.close()
 
-    async def send(self, tenant: str, name: str, alerts: Sequence[Delivery]) -> None:
-        """Post one message about alerts of one subject. Raises: RequestFailed."""
+    async def body_of(
+        self, tenant: str, name: str, alerts: Sequence[Delivery]
+    ) -> bytes:
+        """Return the message about alerts of one subject."""
         own = self.config.webhooks[name]
         samples = await self._samples(tenant, alerts[:DETAILED_MAX], own.sample_lines)
         labels = self.config.external_labels
-        body = ENCODERS[own.format](
+        return ENCODERS[own.format](
             Message(tenant, alerts, samples, self._ui_url, labels)
         )
+
+    async def post(self, name: str, body: bytes) -> None:
+        """Send a message. Raises: RequestFailed."""
         try:
             async with self._locks[name]:
                 await self._receivers[name].post(body, _HEADERS)

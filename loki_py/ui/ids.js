@@ -5,7 +5,7 @@ const NAMES = [/trace(_?id|parent)?$/i, /(req|request|correlation|transaction)_?
 const IN_TEXT = /(?:trace|req|request|correlation)[_.-]?id\W{1,5}([\w-]{6,64})/i;
 
 /** Return whether text is long and hexadecimal, like a trace id, a UUID or a `traceparent`. */
-export const looksLikeId = (text) => /^(?=.*\d)[\da-f][\da-f-]{15,99}$/i.test(text);
+export const looksLikeId = (text) => /^(?=.*\d)([\da-f]-?){16,64}$/i.test(text);
 
 /** Return whether a field's name says that it holds an id. */
 export const isIdName = (name) =>

@@ -24,10 +24,11 @@ export const levelOf = (text) =>
 const filterOf = (prefixes, isNegated) =>
   `detected_level${isNegated ? "!~" : "=~"}"(?i)(${prefixes}).*"`;
 
-/** Return the label filter for a level in any spelling; "" if the text names no level. */
+/** Return the label filter for all spellings of a level; "" if the text names no level. */
 export function levelFilter(text, isNegated = false) {
   if (text === "other") return filterOf(Object.values(PREFIXES).join("|"), !isNegated);
-  const found = SEARCHABLE.find(([, prefixes]) => new RegExp(`^(${prefixes})`, "i").test(text));
+  const wanted = text.toLowerCase().replace(/^warning$/, "warn");
+  const found = SEARCHABLE.find(([name]) => name === wanted);
   return found ? filterOf(found[1], isNegated) : "";
 }
 

@@ -99,7 +99,7 @@ function resolved(node, fields) {
     return isId(node) ? either([node, ...inFields]) : node;
   }
   const children = node.children.map((child) => resolved(child, fields));
-  // A field has one value, so `app=a app=b` can only mean either of them.
+  // A field has one value, so `app=a app=b` means either of them.
   const byField = new Map();
   for (const child of children) {
     const isChoice = node.isImplicit && child.isNegated === node.isNegated && isWholeValue(child);

@@ -1,13 +1,13 @@
 /** Parses search text into a tree of terms: AND, OR, NOT and parentheses. */
 
 const TOKEN =
-  /(?:-|NOT|AND|OR)(?=\()|-?[\w.]+[:=]\((?=[^()]*\b(?:AND|OR|NOT) )|[()]|(?:[^\s"]*?[-:=<>])?"(?:\\.|[^"\\])*"(?=[\s)]|$)|\S+ [<>]=? \d\S*|\S+/g;
+  /(?:-|NOT|AND|OR)(?=\()|[\w.-]+[:=]\((?=[^()]*\b(?:AND|OR|NOT) )|[()]|(?:[^\s"]*?[-:=<>])?"(?:\\.|[^"\\])*"(?=[\s)]|$)|\S+ [<>]=? \d\S*|\S+/g;
 const LITERAL_TOKEN = /(?:[^\s"]*?[-:=<>])?"(?:\\.|[^"\\])*"(?=\s|$)|\S+ [<>]=? \d\S*|\S+/g;
 const CONDITION = /^([A-Za-z_][\w.-]*) ?(:[<>]=?|[<>!]=|[:=<>]) ?(.+)$/s;
 const QUOTED = /^"((?:\\.|[^"\\])*)"$/s;
 const OPERATORS = ["AND", "OR", "NOT"];
 /** The `level:` of `level:(warn OR error)`. */
-const FIELD_OF_GROUP = /^-?[\w.]+[:=]\($/;
+const FIELD_OF_GROUP = /^[\w.-]+[:=]\($/;
 const DEPTH_MAX = 20;
 const QUOTES_HINT = "To search for it as text, put it in quotes.";
 
@@ -86,8 +86,8 @@ function parseOne(tokens, isNegated, depth) {
   if (FIELD_OF_GROUP.test(token)) {
     tokens.unshift("(");
     const group = parseOne(tokens, isNegated !== (token[0] === "-"), depth);
-    for (const term of termsOf(group).filter(({ name }) => !name))
-      Object.assign(term, termOf(token.replace(/[-(]/g, "") + term.text, term.isNegated));
+    for (const term of termsOf(group))
+      Object.assign(term, termOf(token.replace(/^-|\($/g, "") + term.text, term.isNegated));
     return group;
   }
   if (token !== "(") return termOf(token, isNegated);

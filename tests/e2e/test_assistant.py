@@ -27,7 +27,11 @@ def entries_of(end_ns):
             {"app": "web"}, f"status={502 if fails else 200} trace={trace}", at_ns
         )
         text = f"ERROR vault {n} is sealed" if fails else "INFO paid"
-        yield Entry({"app": "pay"}, text, at_ns - 1, {"trace_id": trace})
+        metadata = {
+            "exception_stacktrace": "at Pay.run " * 9 * fails,
+            "trace_id": trace,
+        }
+        yield Entry({"app": "pay"}, text, at_ns - 1, metadata)
     for n in range(300):
         text = f"{'ERROR' if n == 250 else 'INFO'} long-job " + '"\x01語' * 900
         yield Entry(

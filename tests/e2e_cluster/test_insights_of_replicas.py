@@ -21,6 +21,12 @@ def test_insights_count_replicated_entries_once_in_memory_and_in_packs(tmp_path)
 
             params = {"query": '{app="x"}', "field": "odd", "sample": 100}
             found = reader.get("/loki/api/v1/insights/fields", **params).data()
+            traced = reader.get("/loki/api/v1/insights/trace", id="odd=1", **params)
+            view = '{"name": "a", "state": {}}'
+            writer.request("POST", "/loki/api/v1/views", body=view)
+            views = reader.get("/loki/api/v1/views").data()
 
     assert (found["lines"], found["sampleLines"]) == (LINES, 100)
     assert {each["value"] for each in found["fields"][0]["values"]} == {"0", "1"}
+    assert len(traced.data()["result"]) == LINES // 2
+    assert views == [{"name": "a", "state": {}}]

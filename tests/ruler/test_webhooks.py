@@ -87,6 +87,18 @@ async def test_message_has_the_lines_and_the_link_of_each_series(setup):
     assert (state["query"], state["tenant"]) == ([query], ["t"])
 
 
+async def test_sample_lines_pass_the_filters_of_unwrap_and_ignore_made_up_labels(setup):
+    inner = 'max_over_time({a="b"} | unwrap d | status="500" [5m]) by (app)'
+    expr = f'label_replace({inner}, "to", "$1", "app", "(.*)") > 0'
+    setup.world.found[expr] = [(*SHOP, ("to", "shop"))]
+    setup.rulers.put(replace(RULE, expr=expr))
+    await setup.start()
+
+    await setup.messages(1)
+
+    assert setup.world.searches[0][1] == '{a="b"} | status="500" | app="shop"'
+
+
 async def test_each_change_is_sent_once_across_restarts_and_edits(setup):
     await setup.start()
     await setup.statuses(1)
@@ -101,17 +113,19 @@ async def test_each_change_is_sent_once_across_restarts_and_edits(setup):
     assert await setup.statuses(3) == ["firing", "resolved", "firing"]
 
 
-async def test_alert_that_ended_during_an_outage_is_sent_after_a_restart(setup):
+@pytest.mark.parametrize("own", [{}, {"send_resolved": False}])
+async def test_alert_that_ended_during_an_outage_is_sent_after_a_restart(setup, own):
     setup.receiver.refuses = lambda _: True
-    await setup.start()
+    await setup.start(team=own)
     await setup.evaluations()
     setup.world.found[EXPR] = []
     await setup.evaluations()
     await until(lambda: setup.rulers.running[0].webhooks.failing == {"team"})
     await setup.stop()
     setup.receiver.refuses = lambda _: False
+    assert len(setup.world.searches) <= 2  # firing and resolved; none for a retry
 
-    await setup.start()
+    await setup.start(team=own)
 
     [alert] = (await setup.messages(1))[0]["alerts"]
     assert (alert["status"], alert["annotations"]["sample_lines"][:3]) == (
@@ -183,14 +197,16 @@ async def test_slack_gets_log_text_as_escaped_code_in_one_short_message(setup):
 @pytest.mark.parametrize("status", [404, 307])
 def test_errors_hide_the_url_and_redirects_are_not_followed(status):
     moved = {"Location": "/elsewhere"}
-    with HttpReceiver([status], headers=moved, response_body=b"no /T0/key") as receiver:
-        config = WebhookConfig(url=f"{receiver.url}/T0/key")
+    with HttpReceiver(
+        [status], headers=moved, response_body=b"no /T0/key?t=7"
+    ) as receiver:
+        config = WebhookConfig(url=f"{receiver.url}/T0/key?t=7")
         endpoint = Endpoint(webhook_target(config, timeout_ns=10 * S))
         with pytest.raises(RequestFailed) as raised:
             endpoint.post(b"{}", {})
         endpoint.close()
 
-    assert str(raised.value) == f"the webhook returned {status}: no <secret>"
+    assert str(raised.value) == f"the webhook returned {status}: no /<secret>?<secret>"
 
 
 @pytest.mark.parametrize(

@@ -80,6 +80,8 @@ SEARCHES = {
     "app=cron app=payments": "json neighbour plain",
     "level:(warn OR error) card": "json logfmt",
     '-msg=("card declined" OR odd) app=shop': "fine",
+    "err:(Pay.java:42 OR db:5432)": "json",
+    "level:notice": "",
     "app=cron AND app=payments": "",
     '{app="cron"} app=shop': "",
     "app!=cron app!=payments": "logfmt fine odd",

@@ -73,13 +73,13 @@ class Evidence:
     def __init__(self, features: Features, selection: Sample, baseline: Sample) -> None:
         self._features = features
         lines = features.lines
-        # The store, or the service, may be younger than the baseline.
+        # The time before a store's first line would look like variance.
         first_ns = int(baseline.lines["timestamp_ns"].to_numpy().min())
         now = intervals_of(selection.lines, selection.start_ns, selection.end_ns)
         before = intervals_of(baseline.lines, first_ns, baseline.end_ns)
         self._slice = np.concatenate([now, before + INTERVALS])
         selection_ns = selection.end_ns - selection.start_ns
-        self._time_ratio = selection_ns / (baseline.end_ns - first_ns)
+        self._time_ratio = selection_ns / (baseline.end_ns - baseline.start_ns)
         self._weight = lines["weight"].to_numpy()
         self._is_error = true_in(lines["is_error"])
         self._weights = [

@@ -29,7 +29,7 @@ JUMP_FACTOR = 2
 factor. The extremes would not do, because the jump may begin within the baseline."""
 
 JUMP_BASELINE_ROWS_MIN = 10
-JUMP_VALUES_MIN = 5
+JUMP_VALUES_MIN = 3
 """A number with fewer distinct values is a code or an identifier, not a measure."""
 
 JUMPS_MAX = 100

@@ -35,7 +35,7 @@ USUAL_NAMES = (
 _ID_NAME = r"(?i)^\w*(trace(parent)?|(trace|req|request|correlation|transaction)_?id)$"
 # An escape sequence or a colour before a word may end with a letter.
 _WORD = r"(^|[^0-9a-z]|\\[nrt]|\[[0-9;]*m){}([^0-9a-z]|$)"
-_TRACEPARENT = re.compile(r"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
+_TRACEPARENT = re.compile(r"(?i)[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
 
 
 class TraceLine(NamedTuple):

@@ -27,7 +27,7 @@ RELATED_MAX = 2
 
 _PARSERS = "| json | logfmt"
 _DROP_ERRORS = "| drop __error__, __error_details__"
-_IS_TRACE = re.compile(r"(?i)trace|(req|request|correlation)_?id")
+_IS_TRACE = re.compile(r"(?i)(^trace|traceparent|(trace|req|request|correlation)_?id)$")
 _TRACE_IN_LINE = re.compile(r"(?i)(?:trace|req|request)[_.-]?id\W{1,5}([\w-]{6,64})")
 
 Limit = Annotated[int, Field(ge=1, le=50, description="The most items to return.")]
@@ -186,13 +186,14 @@ def _line(entry: Entry, line_bytes: int) -> dict[str, Any]:
 def _context(entry: Entry) -> dict[str, Any]:
     """Return an entry's trace id, and the first labels that its line does not show."""
     known = {**entry.labels, **entry.metadata}
-    ids = [value for name, value in known.items() if _IS_TRACE.search(name)]
+    holders = filter(_IS_TRACE.search, known)
+    ids = [known[n] for n in sorted(holders, key=lambda n: "trace" not in n.lower())]
     ids += _TRACE_IN_LINE.findall(entry.line)
     names = [n for n, v in known.items() if v not in entry.line and v not in ids]
     names = [name for name in names if name not in {SERVICE, DETECTED_LEVEL}]
     names.sort(key=lambda name: not re.search("(?i)err|exception|pod|host", name))
     labels = {_name(name): _name(known[name]) for name in names[:METADATA_MAX]}
-    return {"labels": labels} | ({"trace": _name(max(ids, key=len))} if ids else {})
+    return {"labels": labels} | ({"trace": _name(ids[0])} if ids else {})
 
 
 def _condition(item: Mapping[str, Any]) -> str:

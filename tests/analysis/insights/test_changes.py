@@ -142,6 +142,12 @@ def test_errors_that_began_before_the_selection_are_at_least_a_weaker_signal():
     assert (found[0]["category"], found[0]["services"]) == ("errors", ["pay"])
 
 
+def test_query_of_only_errors_has_its_whole_baseline_if_they_began_late():
+    earlier = [line("pay", NOW - n / 10, "slow", "error") for n in range(1, 20)]
+
+    assert summary(earlier + new_errors()) == [("errors", "no card <_>")]
+
+
 def test_errors_that_always_come_in_bursts_are_no_finding():
     bursts = [
         line("pay", at_s + n / 100, "retry", "error")
@@ -185,6 +191,7 @@ def test_job_that_ran_once_has_not_stopped():
         ('{"msg":"state","depth":%d}', (0, 6), (100, 900), "depth", ">"),
         ("state=ok free=%dMB", (800, 900), (1, 9), "free", "<"),
         ("state=ok offset=%dms", (0, 6), (100, 900), "offset", ">"),
+        ("queue has %d jobs", (1, 3), (5_000, 5_000), "queue has <N> jobs", ">"),
         ("balance is %d", (-60, -50), (-900, -800), "balance is <N>", "<"),
         ('"GET /" %d 51', (200, 200), (502, 503), '"GET /" <N> <_>', ">"),
         ("outbox has %d jobs", (0, 6), (100, 900), "outbox has <N> jobs", ">"),
