@@ -1,8 +1,8 @@
 """Group the changes between a selection and a baseline into findings, and rank them.
 
 One fault changes many features: a service, its pods, a status and a message. The
-*excess* of a change is how many lines it has beyond the prediction, or for a stop short
-of it. Changes that share their excess are one finding.
+*excess* of a change is how many lines it has beyond the prediction; that of a stop is
+its lines in the baseline. Changes that share their excess are one finding.
 """
 
 from collections import Counter
@@ -143,9 +143,9 @@ class _Report:
 
     def _excess_of(self, change: Change) -> Floats:
         """Return what each row of a change adds to its excess."""
-        factor = np.where(self._is_baseline[change.rows], -change.ratio, 1)
-        sign = -1 if change.category == "stopped" else 1
-        return np.asarray(sign * factor * self._weight[change.rows])
+        before, now = (1.0, 0) if change.category == "stopped" else (-change.ratio, 1)
+        factor = np.where(self._is_baseline[change.rows], before, now)
+        return np.asarray(factor * self._weight[change.rows])
 
     def _cause_first(self, same: list[Change]) -> list[Change]:
         """Put the likeliest cause first, and give it the finding's top score.

@@ -167,6 +167,15 @@ def test_service_that_falls_silent_is_one_finding(until_s):
     assert int(found["lastSeen"]) == pytest.approx(until_s * S, abs=20 * S)
 
 
+def test_service_that_floods_and_then_dies_is_listed_beside_another_stop():
+    dying = [line("db", n, "ok") for n in range(NOW)]
+    dying += [line("db", NOW + n / 5, "ok") for n in range(350)]
+
+    found = summary(traffic() + dying + heartbeats(NOW))
+
+    assert found[:2] == [("stopped", "cron"), ("stopped", "db")]
+
+
 def test_selection_without_any_line_says_what_stopped():
     assert summary(heartbeats(NOW)) == [("stopped", "cron")]
 
