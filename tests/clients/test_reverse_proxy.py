@@ -1,5 +1,6 @@
 """The nginx configuration of docs/clients.md, in front of a real store."""
 
+import asyncio
 import json
 import socket
 import ssl
@@ -10,8 +11,8 @@ import httpx
 import pytest
 from fakes.certificates import Authority
 from fakes.nginx_server import running_nginx
+from websockets.asyncio.client import connect
 from websockets.exceptions import InvalidStatus
-from websockets.sync.client import connect
 
 from bench.ports import free_port
 from bench.server import Server
@@ -20,27 +21,36 @@ CONFIG = (Path(__file__).parent / "nginx.conf").read_text()
 TAIL = "/loki/api/v1/tail?query=%7Bapp=%22web%22%7D"
 
 
+def first_frame(url, **options):
+    """Use asyncio, because the blocking client shares a TLS socket between threads."""
+
+    async def receive():
+        async with asyncio.timeout(30), connect(url, proxy=None, **options) as tail:
+            return await tail.recv()
+
+    return asyncio.run(receive())
+
+
 def check_real_host_name(client, port, tls):
     """Node.js and the tails of browsers and Grafana pass, but other sites do not."""
     language = {"Accept-Language": "*"}
     node = {"Host": "logs.example.com", "Sec-Fetch-Mode": "cors", **language}
     assert client.get("/loki/api/v1/labels", headers=node).status_code == 200
 
-    def first_frame(origin):
-        with connect(
+    def frame_for(origin):
+        return first_frame(
             f"wss://team-a:secret@logs.example.com{TAIL}",
             sock=socket.create_connection(("127.0.0.1", port)),
             ssl=tls,
             server_hostname="localhost",
             origin=origin,
             additional_headers=language,
-        ) as tail:
-            return tail.recv(30)
+        )
 
-    assert "hello" in first_frame("https://logs.example.com")
-    assert "hello" in first_frame(None)
+    assert "hello" in frame_for("https://logs.example.com")
+    assert "hello" in frame_for(None)
     with pytest.raises(InvalidStatus, match="403"):
-        first_frame("https://evil.example")
+        frame_for("https://evil.example")
 
 
 def test_proxy_confines_users_to_their_tenant_and_blocks_admin_routes(tmp_path):
@@ -75,8 +85,8 @@ def test_proxy_confines_users_to_their_tenant_and_blocks_admin_routes(tmp_path):
 
         assert client.get(apps).json()["data"] == ["web"]
         assert not client.get(apps, auth=("team-b", "secret")).json().get("data")
-        with connect(tail_url, ssl=tls, proxy=None) as tail:
-            assert json.loads(tail.recv(30))["streams"][0]["values"][0][1] == "hello"
+        frame = first_frame(tail_url, ssl=tls)
+        assert json.loads(frame)["streams"][0]["values"][0][1] == "hello"
         check_real_host_name(client, port, tls)
         assert client.get("/session").json()["tenant"] == "team-a"
         assert client.get("/").status_code == 200
