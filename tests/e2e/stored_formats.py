@@ -5,8 +5,9 @@
 
 PROGRAM is the `loki-py` of a release. Unlike the archive of `stored.py`, this one has
 packs large enough for Bloom filters, rollups and promoted columns, both flushed and
-merged; replaced objects; delete requests in every state; rules, alerts and samples;
-and the objects of the compactor, the feeder and the lake.
+merged; replaced objects; delete requests in every state; rules, alerts, deliveries and
+samples; a view; and the objects of the compactor, the feeder and the lake.
+`e2e_cluster/stored_cluster.py` writes what only a cluster stores.
 """
 
 import contextlib
@@ -17,6 +18,7 @@ import tarfile
 import tempfile
 from pathlib import Path
 
+from fakes.http_receiver import HttpReceiver
 from fakes.moved_clock import MovedClock
 from fakes.s3_servers import ACCESS_KEY, SECRET_KEY, RcloneServer
 from harness import Api, Server, until
@@ -43,6 +45,13 @@ rules:
   - record: app:lines
     expr: sum by (app) (count_over_time({app="jobs"} [30d]))
 """
+
+
+VIEW = {"name": "Errors ☃", "state": {"query": '{app="web"}', "from": "now-6h"}}
+
+
+def webhook_settings(receiver):
+    return {"ruler.webhooks": json.dumps({"pager": {"url": receiver.url}})}
 
 
 def settings_of(directory, receiver_port):
@@ -226,6 +235,12 @@ def write_flushed(server, clock):
     delete(server, '{app="web"} |= "path=/cart/3"', START_NS, WRITTEN_NS - HOUR_NS)
 
 
+def has_stored_delivery(server):
+    paths = server.data.glob("chunks/shop/alerts/*/*/*.json")
+    stored = (json.loads(path.read_bytes()).get("deliveries", ()) for path in paths)
+    return any(each["sent_ns"] for deliveries in stored for each in deliveries)
+
+
 def write_unflushed(server, clock):
     """Create a hot tier, an unflushed block file, a WAL, and the ruler's files."""
     server.settings["ingester.hot_tier_size"] = "2GB"
@@ -237,7 +252,8 @@ def write_unflushed(server, clock):
     clock.set(WRITTEN_NS)
     push(server, "shop", START_NS + 35 * HOUR_NS + HOUR_NS // 2, 200)
     send(server, "shop", "POST", "/loki/api/v1/rules/web", RULES.encode())
-    until(lambda: list(server.data.glob("chunks/shop/alerts/*/*/*.json")))
+    send(server, "shop", "POST", "/loki/api/v1/views", json.dumps(VIEW).encode())
+    until(lambda: has_stored_delivery(server))
     until(lambda: list(server.data.glob("ruler-wal/shop/main/*.samples")))
 
 
@@ -249,9 +265,10 @@ def write(name, program, directory):
     add_source(directory, "old.log")
     with (
         feeder_source(directory) as feeder,
+        HttpReceiver() as webhook,
         Server(settings, directory=directory, program=program) as server,
     ):
-        server.settings |= feeder | {"lake.enabled": "true"}
+        server.settings |= feeder | webhook_settings(webhook) | {"lake.enabled": "true"}
         server.prefix = clock.prefix
         server.start()
         until(lambda: receipts_of(server))

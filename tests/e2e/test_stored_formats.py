@@ -13,6 +13,7 @@ from stored import ARCHIVES, NS_PER_S
 from stored_formats import (
     HOUR_NS,
     START_NS,
+    VIEW,
     WRITTEN_NS,
     add_source,
     alerts_of,
@@ -25,6 +26,7 @@ from stored_formats import (
     rules_of,
     send,
     settings_of,
+    webhook_settings,
 )
 
 FRAME_HEADER_BYTES = 16
@@ -32,7 +34,7 @@ SAMPLES_HEADER_BYTES = FRAME_HEADER_BYTES + 12
 DELETED_PATTERNS = 'shop /loki/api/v1/patterns {app="web", hour="33"}'
 
 
-@pytest.fixture(params=["a370f99", "f25f94c5"])
+@pytest.fixture(params=["a370f99", "f25f94c5", "c6be589c"])
 def release(request):
     return request.param
 
@@ -115,7 +117,23 @@ def test_rules_and_alerts_are_restored_and_queued_samples_are_sent(stored):
     assert unpacked(first).startswith(unpacked(request))
 
 
-@pytest.mark.parametrize("release", ["f25f94c5"])
+@pytest.mark.parametrize("release", ["c6be589c"])
+def test_views_are_listed_and_a_delivered_alert_is_resolved_but_not_sent_again(stored):
+    with HttpReceiver() as webhook:
+        settings = settings_of(stored, 1) | webhook_settings(webhook)
+        with Server(settings, directory=stored) as server:
+            server.prefix = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S).prefix
+            server.start()
+            until(lambda: alerts_of(server))
+            views = send(server, "shop", "GET", "/loki/api/v1/views").data()
+            send(server, "shop", "DELETE", "/loki/api/v1/rules/web")
+            messages = until(webhook.bodies)
+
+    assert views == [VIEW]
+    assert [json.loads(each)["status"] for each in messages] == ["resolved"]
+
+
+@pytest.mark.parametrize("release", ["f25f94c5", "c6be589c"])
 def test_feeder_and_lake_resume_from_their_stored_state(stored):
     snapshots = "data/chunks/fed/lake/metadata/*.metadata.json"
     [old_snapshot] = stored.glob(snapshots)

@@ -26,7 +26,7 @@ from bench.ports import free_port
 pytestmark = pytest.mark.nightly
 
 REPAIR_S_MAX = 120
-RELEASED = "f25f94c5"
+RELEASED = "c6be589c"
 ZONES = "common.ring.zone_awareness_enabled"
 ZONE = "common.ring.instance_availability_zone"
 FACTOR = "common.replication_factor"

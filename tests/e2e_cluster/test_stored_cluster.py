@@ -1,0 +1,21 @@
+"""A cluster continues from the disks and etcd keys that a release left behind."""
+
+from e2e_cluster.harness import Cluster
+from e2e_cluster.stored_cluster import LINES, START_NS, restore
+
+
+def test_members_keep_their_disks_their_lines_and_the_running_repair(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        nodes = restore("c6be589c", cluster)
+        disks = [(n.data / "wal/disk-id").read_text().split()[0] for n in nodes]
+
+        cluster.heal()
+
+        for node in nodes:
+            status = node.status()
+            [problem] = status["problems"]
+            assert problem.startswith("Repair: ingester c was forgotten")
+            assert [each["disk"] for each in status["shards"]] == disks
+            with node.api() as api:
+                span = {"start_ns": START_NS, "end_ns": START_NS + len(LINES)}
+                assert api.lines('{app=~".+"}', **span) == LINES
