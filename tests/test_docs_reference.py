@@ -1,18 +1,15 @@
 """The user documentation is complete and agrees with the program."""
 
-import asyncio
 import itertools
 import json
 import re
 from pathlib import Path
 
-import httpx
 import pytest
 import yaml
+from public_names import described_paths, metrics_of
 
 from loki_py.api.auth.access import access_of
-from loki_py.app import wiring
-from loki_py.base.runtime.logs import LogLevel
 from loki_py.config import loki_keys
 from loki_py.config.limits import YAML_NAMES
 from loki_py.config.loader import known_keys, parse_config, print_config
@@ -22,38 +19,6 @@ ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
 GRAFANA = DOCS / "grafana"
 LIMITS = "limits_config."
-SUFFIXES = {"counter": "_total", "info": "_info"}
-
-# Together, these configurations register every metric.
-SINGLE_PROCESS = ("syslog.udp_listen_port=1514",)
-AZURE = (
-    (
-        "common.storage.azure.connection_string="
-        "AccountName=a;AccountKey=aw==;BlobEndpoint=http://127.0.0.1:1/a"
-    ),
-)
-GCS = (
-    "common.storage.gcs.bucket_name=b",
-    "common.storage.gcs.endpoint=http://127.0.0.1:1",
-    (
-        """common.storage.gcs.service_account='{"disable_oauth": true, """
-        """"client_email": "", "private_key": "", "private_key_id": ""}'"""
-    ),
-)
-CLUSTERED = (
-    "common.ring.kvstore.store=etcd",
-    "common.ring.kvstore.etcd.endpoints=[127.0.0.1:1]",
-    "common.storage.s3.bucketnames=b",
-    "common.storage.s3.endpoint=http://127.0.0.1:1",
-    "common.storage.s3.region=r",
-    "chunk_store_config.chunk_cache_config.memcached_client.addresses=127.0.0.1:1",
-    "security.enabled=true",
-    "security.jwt.jwks_file=keys.json",
-    "security.jwt.audience=a",
-    "common.ring.kvstore.etcd.tls_ca_path=ca.pem",
-    "pattern_ingester.enabled=true",
-    "feeder.sources=[{bucket: logs}]",
-)
 
 
 def rows_of(page):
@@ -66,50 +31,14 @@ def rows_of(page):
     ]
 
 
-def config_of(folder, *assignments):
-    return parse_config("", assignments=[f"common.path_prefix={folder}", *assignments])
-
-
 @pytest.fixture(scope="module")
 def metrics(tmp_path_factory):
-    """Return a mapping from each metric name to its (type, labels, help text)."""
-    folder = tmp_path_factory.mktemp("data")
-    registries = []
-    original = wiring.new_registry
-
-    def recording_new_registry(version):
-        registries.append(original(version))
-        return registries[-1]
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(wiring, "new_registry", recording_new_registry)
-        for assignments in (SINGLE_PROCESS, CLUSTERED, AZURE, GCS):
-            wiring.wire(config_of(folder, *assignments), LogLevel())
-    return {
-        each._name + SUFFIXES.get(each._type, ""): (
-            each._type,
-            tuple(each._labelnames),
-            each._documentation,
-        )
-        for registry in registries
-        for each in registry._collector_to_names
-        if hasattr(each, "_labelnames")
-    }
+    return metrics_of(tmp_path_factory.mktemp("data"))
 
 
 @pytest.fixture(scope="module")
 def described(tmp_path_factory):
-    """Return the paths of the OpenAPI description."""
-    app = wiring.wire(config_of(tmp_path_factory.mktemp("data")), LogLevel()).app
-
-    async def get():
-        transport = httpx.ASGITransport(app)
-        async with httpx.AsyncClient(
-            transport=transport, base_url="http://t"
-        ) as client:
-            return (await client.get("/openapi.json")).json()["paths"]
-
-    return asyncio.run(get())
+    return described_paths(tmp_path_factory.mktemp("data"))
 
 
 def shown(value):
