@@ -15,7 +15,7 @@ import mmh3
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lifecycle import Service
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import backoff_s, end_task
+from loki_py.base.runtime.tasks import backoff_s, end_task, supervise
 from loki_py.config.schema import Config
 from loki_py.errors import LokiError, NotReady
 from loki_py.ingester.handover import Successors
@@ -67,7 +67,7 @@ class IngesterMembership:
 
     async def start(self) -> None:
         """Join the ring in the background, retrying while etcd is unreachable."""
-        self._task = asyncio.create_task(self._run(), name="ring-membership")
+        self._task = supervise(self._run, "ring-membership", is_essential=True)
 
     async def stop(self) -> None:
         """Leave the ring; permanently if the ingester flushes everything anyway."""

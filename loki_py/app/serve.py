@@ -35,7 +35,7 @@ from loki_py.app.wiring import Wired, wire
 from loki_py.base.kernels.sandbox import compiled, release_memories
 from loki_py.base.runtime.lifecycle import Lifecycle, ServiceState
 from loki_py.base.runtime.logs import LogLevel, logger_of
-from loki_py.base.runtime.tasks import end_task
+from loki_py.base.runtime.tasks import end_task, supervise, unrecoverable
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
@@ -133,9 +133,14 @@ async def _admin_listener(
         return
     server = _QuietServer(_http_settings(config, wired, wired.admin_app))
     _watch_client_cas(server, wired.certificates)
+
+    async def run() -> None:
+        with unrecoverable():
+            await server.serve(sockets=[listening])
+
     with listening:
         _log.info("listening for admin calls", port=listening.getsockname()[1])
-        http = asyncio.create_task(server.serve(sockets=[listening]))
+        http = supervise(run, "admin-listener", is_essential=True)
         try:
             yield
         finally:
@@ -192,8 +197,11 @@ async def _run(
         _log.error("cannot start", error=str(error))
         return 1
     _log.info("ready", **page)
-    background = _warm_up(wired), _trim_forever(), wired.loop_lag.run()
-    tasks = [*map(asyncio.create_task, background)]
+    tasks = [
+        supervise(functools.partial(_warm_up, wired), "warm-up", is_essential=True),
+        supervise(_trim_forever, "memory-trim", is_essential=False),
+        supervise(wired.loop_lag.run, "loop-lag", is_essential=False),
+    ]
     await http
     for task in reversed(tasks):
         await end_task(task)

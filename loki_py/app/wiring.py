@@ -45,6 +45,7 @@ from loki_py.base.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Ser
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.loop_lag import LoopLag
 from loki_py.base.runtime.metrics import log_events_counter, new_registry
+from loki_py.base.runtime.supervisor import Supervisor
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
@@ -112,7 +113,7 @@ class Wired:
             await self.lifecycle.stop()
         except Exception:  # noqa: BLE001  # `Lifecycle` has logged the error
             return False
-        return True
+        return not self.lifecycle.failure
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +153,9 @@ def wire(
     components = _components_of(base, ingesters, patterns, api)
     querier = _backend_of(components.querier)
     pushes = _backend_of(components.distributor)
-    services = {**reloading, **_shared_services(base, ingesters, patterns)}
+    supervisor = Supervisor(registry, lambda why: lifecycle.fail(f"{why}; see the log"))
+    services: dict[str, Service] = {"supervisor": supervisor, **reloading}
+    services |= _shared_services(base, ingesters, patterns)
     checks: list[ReadinessCheck] = []
     for each in components.in_order():
         services |= each.services
@@ -161,7 +164,7 @@ def wire(
         services[name] = listening.service
         checks.append(listening.check)
     checks += ingesters.cluster.checks if ingesters.cluster else []
-    lifecycle: Lifecycle = Lifecycle(services, checks)
+    lifecycle: Lifecycle = Lifecycle(services, checks, environment.terminate)
     backends = Backends(
         Process(config, version, registry, lifecycle, log_level),
         base.overrides,

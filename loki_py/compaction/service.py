@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import end_task
+from loki_py.base.runtime.tasks import end_task, supervise
 from loki_py.compaction.catalog import folder_of
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.installations import RENEWAL_NS
@@ -96,14 +96,14 @@ class Compactor:
     _work: asyncio.Task[Any] | None = None
 
     async def start(self) -> None:
-        for work in (self._run(), self._renew(), self._release_when_idle()):
-            self._tasks.append(asyncio.create_task(work, name="compactor"))
+        for run in (self._run, self._renew, self._release_when_idle):
+            self._tasks.append(supervise(run, "compactor", is_essential=False))
 
     async def stop(self) -> None:
         """Abort the running round; the next compactor begins it again."""
         for task in self._tasks:
             await end_task(task)
-        with contextlib.suppress(LokiError, OSError):  # already raised to its caller
+        with contextlib.suppress(LokiError, OSError):  # raised to its caller too
             await end_task(self._work)
         await asyncio.to_thread(self.tools.jobs.close)
 
@@ -198,6 +198,7 @@ class Compactor:
         return task.result()
 
     def _after_work(self, _: object) -> None:
+        self._work = None
         self._one_at_a_time.release()
         self._has_worked.set()
 

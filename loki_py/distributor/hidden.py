@@ -17,7 +17,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.metrics import TENANTS_MAX
-from loki_py.base.runtime.tasks import TaskService, in_own_thread
+from loki_py.base.runtime.tasks import TaskService, in_own_thread, isolated
 from loki_py.cluster.protocols import EntrySink, PushResult
 from loki_py.config.units import MINUTE_NS, NS_PER_S
 from loki_py.deletion.active import ActiveTombstones
@@ -108,10 +108,8 @@ class HiddenEntries(TaskService):
             await self._added.wait()
             self._added.clear()
             while self._waiting:
-                try:
+                with isolated("hidden-entries"):
                     await self._check(self._waiting[0])
-                except Exception:  # the push is already stored
-                    log.exception("hidden entries were not counted")
                 self._waiting_bytes -= self._waiting.popleft().size_bytes
 
     async def _check(self, push: _Stored) -> None:

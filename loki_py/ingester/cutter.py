@@ -1,7 +1,7 @@
 """Seal generations and cut them into block files, one after the other.
 
-Owns one task. A cut that fails, usually because the disk is full, is repeated until it
-succeeds. Until then its entries stay in memory and in the WAL. Once SEALED_MAX
+Owns one task. A cut that fails because of the disk, usually a full one, is repeated
+until it succeeds. Until then its entries stay in memory and in the WAL. Once SEALED_MAX
 generations are waiting, `room` makes pushes wait, and then refuses them.
 """
 
@@ -17,6 +17,7 @@ from loki_py.base.encoding.string_views import as_views
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
+from loki_py.base.runtime.tasks import supervise, unrecoverable
 from loki_py.chunks.block.format import BlockFileHeader
 from loki_py.chunks.block.writer import encode_block_file
 from loki_py.chunks.pack.order import pack_order_of
@@ -141,8 +142,7 @@ class Cutter:
 
     def start(self) -> None:
         """Start cutting sealed generations, including any from the WAL replay."""
-        self._sealed.set()
-        self._task = asyncio.create_task(self._run(), name="ingester-cutter")
+        self._task = supervise(self._run, "ingester-cutter", is_essential=True)
 
     async def stop(self) -> None:
         """Try once more to cut sealed generations, then stop.
@@ -204,18 +204,23 @@ class Cutter:
 
     async def _run(self) -> None:
         """Cut sealed generations until stopped; a cut in progress is completed."""
-        while not self._stopping:
-            await self._sealed.wait()
+        while True:
             self._sealed.clear()
             while self._state.sealed and await self._try_cut():
                 pass
+            if self._stopping:
+                return
+            await self._sealed.wait()
 
     async def _try_cut(self) -> bool:
         """Cut the oldest sealed generation; return whether to continue at once."""
         try:
             await self._cut(self._state.sealed[0])
-        except OSError as error:
+        except Exception as error:
             self._metrics.cut_failures.inc()
+            if not isinstance(error, OSError):
+                self.last_error = "a cut failed unexpectedly; see the log"
+                raise
             self.last_error = str(error)
             log.warning("cut failed, will retry", reason=str(error))
             if not self._stopping:
@@ -231,7 +236,8 @@ class Cutter:
         local = await asyncio.to_thread(
             background.run, self._write, generation, snapshots, result
         )
-        self._complete_cut(generation, local, result)
+        with unrecoverable():
+            self._complete_cut(generation, local, result)
         self._freed.set()
         self._freed = asyncio.Event()
         await self.delete_cut_segments()
@@ -283,11 +289,12 @@ class Cutter:
     ) -> LocalFile:
         """Write one block file. Blocking; for worker threads. Raises: OSError."""
         segments = [*generation.segments, *generation.partial_segments]
+        generation.file_id = generation.file_id or new_ulid(generation.created_ns)
         header = BlockFileHeader(
             self._instance_id,
             generation.number,
             segment_max=max((ref.number for ref in segments), default=0),
-            file_id=new_ulid(generation.created_ns),
+            file_id=generation.file_id,
             segments=tuple(generation.segments),
         )
         return self._blocks.write(

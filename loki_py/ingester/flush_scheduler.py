@@ -11,7 +11,7 @@ from enum import Enum
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
-from loki_py.base.runtime.tasks import end_task
+from loki_py.base.runtime.tasks import end_task, report_failure, supervise
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import LokiError, Unavailable
 from loki_py.ingester.blockstore import BlockStore, LocalFile
@@ -43,6 +43,8 @@ OnFlushed = Callable[[str, str, bytes], None]
 
 BACKLOG_PACKS = 3
 """A flush larger than this multiple of `pack_target_size` does not yield to queries."""
+
+TASK = "ingester-flushes"
 
 log = logger_of("ingester")
 
@@ -77,7 +79,7 @@ class FlushScheduler:
 
     def start(self) -> None:
         """Begin to flush tenants when they are due."""
-        self._task = asyncio.create_task(self._run(), name="ingester-flushes")
+        self._task = supervise(self._run, TASK, is_essential=True)
 
     async def stop(self) -> None:
         """Wait for the current flush to finish, then stop the task."""
@@ -102,8 +104,8 @@ class FlushScheduler:
             await asyncio.sleep(self._config.flush_check_ns / 1e9)
             try:
                 await self.flush_due()
-            except Exception:
-                log.exception("cannot trim the hot tier")
+            except OSError as error:
+                log.warning("cannot trim the hot tier", reason=str(error))
 
     async def flush_due(self) -> None:
         """Flush the tenants that are due; failed flushes are counted and repeated."""
@@ -119,9 +121,9 @@ class FlushScheduler:
                 await self.flush(tenant, reason)
         except Unavailable:
             return  # counted and logged by `_try_flush`
-        except Exception:
+        except Exception as error:  # noqa: BLE001  # reported
             self._metrics.flush_failures.inc()
-            log.exception("flush failed unexpectedly", tenant=tenant)
+            report_failure(TASK, error, tenant=tenant)
 
     def _reason(self, tenant: str) -> FlushReason | None:
         files = self._blocks.unflushed(tenant)

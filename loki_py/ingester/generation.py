@@ -31,6 +31,8 @@ class Generation:
         created_ns: wall clock at its first append; 0 while it is empty.
         heads: the head of each tenant.
         bytes: the total size of the heads.
+        file_id: the id of its block file, chosen at the first cut. A repeated cut thus
+            overwrites any file that a failed one has left.
     """
 
     number: int
@@ -39,6 +41,7 @@ class Generation:
     created_ns: int = 0
     heads: dict[str, Head] = field(default_factory=dict)
     bytes: int = 0
+    file_id: str = ""
 
     def append(
         self,

@@ -37,6 +37,8 @@ class Repairer(TaskService):
         index_s: how long queriers may take to notice a flush.
     """
 
+    is_essential = False  # it flushes all tenants, and `/ring` shows a stalled repair
+
     ring: DataRing
     holder: OwnHolder | None
     own_id: str
@@ -49,10 +51,8 @@ class Repairer(TaskService):
             await asyncio.sleep(CHECK_S)
             try:
                 await self.repair()
-            except LokiError as error:
+            except (LokiError, OSError) as error:
                 log.warning("repair is delayed", reason=str(error))
-            except Exception:
-                log.exception("repair failed unexpectedly")
 
     async def repair(self) -> None:
         """Flush and sign for the repairs that are currently in progress.

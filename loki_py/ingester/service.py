@@ -21,7 +21,7 @@ import numpy.typing as npt
 from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import end_task
+from loki_py.base.runtime.tasks import end_task, supervise
 from loki_py.cluster.protocols import (
     PatternCounter,
     PatternsInMemory,
@@ -234,7 +234,7 @@ class Ingester:
         await self._cutter.delete_cut_segments()
         self._cutter.start()
         self._flushes.start()
-        self._ticks = asyncio.create_task(self._tick_forever(), name="ingester-ticks")
+        self._ticks = supervise(self._tick_forever, "ingester-ticks", is_essential=True)
         self._serving = self._is_running = True
         self._started_ns = self._clock.now_ns()
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
@@ -457,14 +457,13 @@ class Ingester:
         runs = runs_of(batch.stream, batch.timestamp_ns)
         segment = self._wal.segment
         known = self._refs_known_to(tenant, table, segment)
-        is_fresh = ~known[runs.ref]
+        fresh = runs.ref[~known[runs.ref]]
         records = [encode_entries(tenant, batch.stream, batch)]
-        if is_fresh.any():
-            fresh = runs.ref[is_fresh]
+        if len(fresh):
             texts = [labels.text for labels in table.labels_of(fresh)]
             records.insert(0, encode_series(tenant, fresh, texts))
-            known[fresh] = True
         durable = self._wal.append(records, segment=segment)
+        known[fresh] = True  # not earlier: the append may fail for lack of memory
         self._state.open.append(tenant, batch, runs, table, now_ns=now_ns)
         if is_live:
             table.appended_ns[runs.ref] = now_ns

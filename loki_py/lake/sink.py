@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from prometheus_client import Counter
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import end_task
+from loki_py.base.runtime.tasks import end_task, supervise
 from loki_py.compaction.process import JobRunner
 from loki_py.errors import LokiError
 from loki_py.lake.clickhouse import sync_tenant
@@ -43,7 +43,7 @@ class Sink:
         return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"
 
     async def start(self) -> None:
-        self._task = asyncio.create_task(self._run(), name="clickhouse")
+        self._task = supervise(self._run, "clickhouse", is_essential=False)
 
     async def stop(self) -> None:
         await end_task(self._task)

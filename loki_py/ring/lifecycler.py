@@ -359,11 +359,8 @@ class Lifecycler(TaskService):
                 self.store_error = (
                     str(error) if isinstance(error, KvUnavailable) else ""
                 )
-            except Exception as error:  # noqa: BLE001  # /ready reports it
-                failures += 1
-                _log.exception("heartbeat failed", ring=self.settings.name)
-                self._note_error(repr(error))
-            self._heartbeat_attempted.set()
+            finally:
+                self._heartbeat_attempted.set()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._wakeup.wait()

@@ -45,6 +45,8 @@ class RingWatcher(TaskService):
         on_change: called after each change of the snapshot.
     """
 
+    is_essential = False  # the last snapshot stays in use, and `/ring` says so
+
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
         self.settings = settings
         self.on_change: Callable[[], None] = lambda: None
@@ -179,10 +181,9 @@ class RingWatcher(TaskService):
                 continue
             except LokiError as error:
                 self._note_away(str(error))
-            except Exception as error:  # noqa: BLE001  # /ready reports it
-                _log.exception("ring watch failed", ring=self.settings.name)
+            except Exception as error:
                 self._note_away(repr(error))
-            self._tried.set()
+                raise
             failures += 1
             await asyncio.sleep(backoff_s(failures))
 
@@ -205,3 +206,4 @@ class RingWatcher(TaskService):
             _log.warning("ring cannot be read", ring=self.settings.name, error=why)
         self._trouble = why
         self._mirror.away()
+        self._tried.set()

@@ -30,6 +30,7 @@ async def test_services_of_one_process_start_and_stop_in_order(tmp_path):
     await lifecycle.stop()
 
     assert list(lifecycle.states) == [
+        "supervisor",
         "data-directory",
         "runtime-config",
         "store",

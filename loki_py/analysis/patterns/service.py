@@ -28,7 +28,7 @@ from loki_py.analysis.patterns.store import (
 from loki_py.analysis.patterns.table import RETAINED_NS, SAMPLES_MAX, PatternTable
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import end_task
+from loki_py.base.runtime.tasks import end_task, report_failure, supervise
 from loki_py.cluster.protocols import PatternsInMemory
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import Unavailable
@@ -226,7 +226,7 @@ class PatternService:
             _log.error("cannot read counts from the local disk", error=repr(error))
         else:
             await self._on_thread(self._waiting.update, left)
-        self._ticks = asyncio.create_task(self._tick_forever(), name="patterns")
+        self._ticks = supervise(self._tick_forever, "patterns", is_essential=False)
 
     async def stop(self) -> None:
         """Store all counts, drop waiting samples, and end the thread."""
@@ -340,5 +340,5 @@ class PatternService:
 
     def _on_sample_done(self, task: "asyncio.Future[None]") -> None:
         self._pending -= 1
-        if not task.cancelled() and task.exception() is not None:
-            _log.error("a sample was not processed", error=repr(task.exception()))
+        if not task.cancelled() and (error := task.exception()):
+            report_failure("patterns", error)

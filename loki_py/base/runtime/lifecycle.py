@@ -56,12 +56,16 @@ class Lifecycle:
     Attributes:
         services: the services by name; each may depend on earlier services.
         checks: additional readiness checks.
+        terminate: begins a clean stop of the process.
+        failure: why the process must exit with an error; empty if nothing has failed.
         draining: set once shutdown begins; the process finishes its current work and
             reports that it is not ready.
     """
 
     services: Mapping[str, Service]
     checks: Sequence[ReadinessCheck] = ()
+    terminate: Callable[[], None] = lambda: None
+    failure: str = ""
     draining: bool = False
     states: dict[str, ServiceState] = field(init=False)
 
@@ -74,6 +78,13 @@ class Lifecycle:
         return not self.draining and all(
             state is ServiceState.RUNNING for state in self.states.values()
         )
+
+    def fail(self, reason: str) -> None:
+        """Refuse further work, and have the process stop with an error."""
+        self.failure = self.failure or reason
+        if not self.draining:
+            self.draining = True
+            self.terminate()
 
     async def start(self) -> None:
         """Start every service in order; stop at the first failure.
@@ -114,6 +125,8 @@ class Lifecycle:
 
     def reason_not_ready(self) -> str | None:
         """Return why the process should get no requests, None if it should."""
+        if self.failure:
+            return f"Application is stopping: {self.failure}"
         if self.draining:
             return "Application is stopping"
         if not self.is_running:

@@ -1,17 +1,131 @@
-"""Background tasks: owning and ending them, backoff after failures, long calls."""
+"""Background tasks: starting, restarting and ending them; backoff; long calls.
+
+A task that nobody awaits is started by `supervise` or `Tasks`. Its failures go to the
+event loop's exception handler, which in a server is the `supervisor.Supervisor`.
+"""
 
 import asyncio
 import random
+import re
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from contextlib import contextmanager
+from typing import Any, ClassVar, NamedTuple, TypeVar
 
 T = TypeVar("T")
 
 BACKOFF_S_MIN = 0.1
 BACKOFF_S_MAX = 2.0
+
+FAILURES_MAX = 5
+"""How many consecutive failures of an essential task end the process."""
+
+STABLE_S = 300.0
+"""Two failures of a task are consecutive unless it ran for this long between them."""
+
+RESTART_S_MIN = 0.25
+RESTART_S_MAX = 30.0
+
+FAILURE_KEY = "task_failure"
+"""The key of a `TaskFailure` in the context that an exception handler gets."""
+
+
+class TaskFailure(NamedTuple):
+    """An unexpected exception in a background task.
+
+    Attributes:
+        task: the kind of task; a metric label, so it names no tenant.
+        is_fatal: whether the process must exit.
+        fields: further fields for the log.
+    """
+
+    task: str
+    error: BaseException
+    is_fatal: bool
+    fields: Mapping[str, object]
+
+
+class _Unrecoverable(Exception):
+    """Its cause has interrupted a change of state that cannot be repeated."""
+
+
+def report_failure(
+    task: str, error: BaseException, /, *, is_fatal: bool = False, **fields: object
+) -> None:
+    """Have an unexpected exception logged and counted. Call it on the event loop."""
+    asyncio.get_running_loop().call_exception_handler(
+        {
+            "message": f"background task {task} failed",
+            "exception": error,
+            FAILURE_KEY: TaskFailure(task, error, is_fatal, fields),
+        }
+    )
+
+
+@contextmanager
+def isolated(task: str, **fields: object) -> Iterator[None]:
+    """Report an exception in the block and continue, such as with the next tenant."""
+    try:
+        yield
+    except Exception as error:  # noqa: BLE001  # reported
+        report_failure(task, error, is_fatal=False, **fields)
+
+
+@contextmanager
+def unrecoverable() -> Iterator[None]:
+    """Make an exception in this block of a supervised task end the process."""
+    try:
+        yield
+    except Exception as error:
+        raise _Unrecoverable from error
+
+
+def supervise(
+    run: Callable[[], Awaitable[object]], name: str, *, is_essential: bool
+) -> asyncio.Task[None]:
+    """Start a task that awaits `run()`, and does so again after each exception.
+
+    Args:
+        run: must be safe to call again, except after an `unrecoverable` block failed.
+        is_essential: whether FAILURES_MAX consecutive failures end the process. Work
+            for a single tenant is never essential, or its input could stop all others.
+    """
+    return asyncio.create_task(
+        _restarting(run, name, is_essential=is_essential), name=name
+    )
+
+
+async def _restarting(
+    run: Callable[[], Awaitable[object]], name: str, *, is_essential: bool
+) -> None:
+    task, clock, failures = asyncio.current_task(), asyncio.get_running_loop().time, 0
+    assert task is not None
+    while True:
+        began_s = clock()
+        try:
+            await run()
+        except (GeneratorExit, KeyboardInterrupt, SystemExit):
+            raise
+        except _Unrecoverable as error:
+            report_failure(name, error.__cause__ or error, is_fatal=True)
+            return
+        # A panic in a Rust library is no `Exception`, and neither is the CancelledError
+        # that a cancelled future raises in a task that nobody has cancelled.
+        except BaseException as error:
+            if task.cancelling():
+                raise
+            failures = failures + 1 if clock() - began_s < STABLE_S else 1
+            is_fatal = is_essential and failures >= FAILURES_MAX
+            report_failure(name, error, is_fatal=is_fatal, failures=failures)
+            if is_fatal:
+                return
+        else:
+            return
+        await asyncio.sleep(
+            backoff_s(failures, min_s=RESTART_S_MIN, max_s=RESTART_S_MAX)
+        )
 
 
 def backoff_s(
@@ -50,21 +164,31 @@ def settle(future: "asyncio.Future[T]", outcome: T | BaseException) -> None:
 
 
 class Tasks(set[asyncio.Task[None]]):
-    """Keeps fire-and-forget tasks alive; the event loop holds only weak references."""
+    """Fire-and-forget tasks, whose failures are reported under their function's name.
+
+    The set keeps them alive; the event loop holds only weak references.
+    """
 
     def start(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
         self.add(task)
-        task.add_done_callback(self.discard)
+        task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self.discard(task)
+        if not task.cancelled() and (error := task.exception()):
+            report_failure(getattr(task.get_coro(), "__qualname__", "task"), error)
 
 
 class TaskService(ABC):
-    """A service that runs `_run` in a task from `start` to `stop`."""
+    """A service that runs `_run` in a supervised task from `start` to `stop`."""
 
+    is_essential: ClassVar[bool] = True
     _task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        self._task = asyncio.create_task(self._run(), name=type(self).__name__)
+        name = re.sub(r"\B(?=[A-Z])", "-", type(self).__name__).lower()
+        self._task = supervise(self._run, name, is_essential=self.is_essential)
 
     async def stop(self) -> None:
         task, self._task = self._task, None

@@ -80,6 +80,8 @@ class Lister(TaskService):
             lists a prefix.
     """
 
+    is_essential = False
+
     def __init__(
         self,
         feeder: Feeder,

@@ -17,6 +17,7 @@ from loki_py.base.runtime.tasks import (
     backoff_s,
     end_task,
     in_own_thread,
+    supervise,
 )
 from loki_py.config.feeder_schema import FeederSqsConfig
 from loki_py.config.storage_schema import S3Config
@@ -47,6 +48,8 @@ class SqsConsumer(TaskService):
     Attributes:
         error: the error of the last SQS call; "" if the call succeeded.
     """
+
+    is_essential = False
 
     def __init__(self, feeder: Feeder, config: FeederSqsConfig, s3: S3Config) -> None:
         self._feeder, self._url, self._s3 = feeder, config.queue_url, s3
@@ -81,7 +84,8 @@ class SqsConsumer(TaskService):
 
     async def _handle(self, message: Mapping[str, str]) -> None:
         handle = message["ReceiptHandle"]
-        hiding = asyncio.create_task(self._keep_hidden(handle))
+        hide = partial(self._keep_hidden, handle)
+        hiding = supervise(hide, "sqs-visibility", is_essential=False)
         try:
             await self._feeder.notify(message["Body"])
         except LokiError as error:

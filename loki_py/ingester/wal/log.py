@@ -23,11 +23,13 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import groupby
 from pathlib import Path
 from typing import Literal, NamedTuple
 
 from loki_py.base.encoding.checksum import Buffer
+from loki_py.base.runtime.tasks import report_failure
 from loki_py.base.system.folders import make_folder
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
 from loki_py.ingester.wal.records import WalRecord
@@ -394,6 +396,11 @@ class Log:
         try:
             while self._step():
                 pass
+        except Exception as error:  # noqa: BLE001  # reported
+            # It is unknown what the open segment contains, so only a replay is safe.
+            assert self._loop is not None
+            fail = partial(report_failure, "wal", error, is_fatal=True)
+            self._loop.call_soon_threadsafe(fail)
         finally:
             # Reached by `stop`, or after a bug: no append may wait forever.
             with self._changed:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import report_failure, supervise
 from loki_py.cluster.protocols import Arrivals, EntryFeed, InstanceLost, Subscription
 from loki_py.cluster.replicas.source import ReadRing
 from loki_py.errors import LokiError, QuorumNotReached
@@ -39,7 +39,6 @@ entries queue up in the ingesters."""
 RECENT_KEYS_MAX = 50_000
 """Maximum number of entry hashes kept to recognise duplicates from other replicas."""
 
-_log = logger_of("querier")
 _Keys = npt.NDArray[np.uint64]
 
 
@@ -100,7 +99,7 @@ class _ReplicatedSubscription:
         self._changed = asyncio.Event()
         self._has_room.set()
         self._follow_new_instances()
-        self._task = asyncio.create_task(self._supervise(), name="tail")
+        self._task = supervise(self._watch_ring, "tail", is_essential=False)
 
     async def begun(self) -> None:
         with suppress(TimeoutError):
@@ -127,7 +126,7 @@ class _ReplicatedSubscription:
         for task in self._tasks.values():
             task.cancel()
 
-    async def _supervise(self) -> None:
+    async def _watch_ring(self) -> None:
         """Follow new instances; end the tail if too few are followed."""
         while True:
             await asyncio.sleep(POLL_S)
@@ -175,7 +174,7 @@ class _ReplicatedSubscription:
         except LokiError as error:
             self._failed[name] = error
         except Exception as error:  # noqa: BLE001  # counts as a lost instance
-            _log.exception("the tail of an ingester failed", ingester=name)
+            report_failure("tail", error, ingester=name)
             self._failed[name] = InstanceLost(name, repr(error))
         finally:
             self._live.discard(name)
