@@ -1,16 +1,17 @@
-"""Reload a server's TLS certificates while it runs, and warn before they expire."""
+"""Reload TLS certificates while the process runs, and warn before they expire."""
 
 import contextlib
 import ssl
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 from prometheus_client import CollectorRegistry, Gauge
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
-from loki_py.config.grpc_schema import ServerTlsConfig
+from loki_py.config.grpc_schema import GrpcClientConfig, ServerTlsConfig
+from loki_py.config.ring_schema import EtcdConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import ConfigInvalid
 
@@ -22,7 +23,23 @@ WARN_LIFE_SHARE = 4
 """No warning is logged while more than 1/WARN_LIFE_SHARE of a certificate's lifetime is
 left, because some certificates last only hours."""
 
+ClientFiles: TypeAlias = tuple[bytes | None, ...]
+"""The arguments of `grpc.ssl_channel_credentials`."""
+
 _log = logger_of("certificates")
+
+
+def read_client_files(tls: GrpcClientConfig | EtcdConfig) -> ClientFiles:
+    """Read a gRPC client's TLS files.
+
+    Raises: OSError, also if key and certificate do not belong together, as while they
+    are being replaced.
+    """
+    if tls.tls_cert_path:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_cert_chain(tls.tls_cert_path, tls.tls_key_path)
+    paths = tls.tls_ca_path, tls.tls_key_path, tls.tls_cert_path
+    return tuple(Path(path).read_bytes() if path else None for path in paths)
 
 
 class ServerCertificates:

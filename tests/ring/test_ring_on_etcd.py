@@ -1,12 +1,14 @@
 """Rings on a real etcd that is killed, frozen, wiped and cut off."""
 
 import asyncio
+import contextlib
 import subprocess
 import time
 
 import pytest
 import pytest_asyncio
 from aetcd import rpc
+from fakes.certificates import Authority
 from fakes.etcd_server import EtcdServer
 from fakes.forwarder import Forwarder
 from fakes.required import require
@@ -403,3 +405,34 @@ async def test_etcd_connection_requires_trusted_certificates_on_both_sides(tmp_p
             await stranger.read("/a")
         await stranger.close()
     server.stop()
+
+
+async def test_renewed_client_certificate_is_used_with_a_single_endpoint(tmp_path):
+    authority = Authority(tmp_path)
+    served, served_key = authority.issue("server")
+    certificate, key = authority.issue("client", days=-0.01)
+    options = f"--cert-file={served}", f"--key-file={served_key}", "--client-cert-auth"
+    trusted = f"--trusted-ca-file={authority.file}"
+    server = EtcdServer(tmp_path, *options, trusted, scheme="https")
+    server.start()
+    kv = EtcdKv(
+        EtcdConfig(
+            endpoints=(server.endpoint,),
+            tls_enabled=True,
+            tls_server_name="localhost",
+            tls_ca_path=str(authority.file),
+            tls_cert_path=str(certificate),
+            tls_key_path=str(key),
+        )
+    )
+    try:
+        with pytest.raises(KvUnavailable):
+            await kv.read("k")
+        authority.issue("client")
+        with contextlib.suppress(KvUnavailable):  # the last call on the old channel
+            await kv.read("k")
+
+        assert (await kv.read("k")).entries == {}
+    finally:
+        await kv.close()
+        server.stop()

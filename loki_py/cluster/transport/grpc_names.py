@@ -68,6 +68,8 @@ def client_options(message_bytes_max: int) -> Options:
         *_shared_options(message_bytes_max),
         ("grpc.keepalive_time_ms", KEEPALIVE_MS),
         ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
+        # Newer gRPC releases use this option instead, with a default of one minute.
+        ("grpc.http2.ping_timeout_ms", KEEPALIVE_TIMEOUT_MS),
         ("grpc.http2.max_pings_without_data", 0),
         ("grpc.initial_reconnect_backoff_ms", RECONNECT_MS_MIN),
         # Despite its name, this option is also the timeout of one connection attempt.

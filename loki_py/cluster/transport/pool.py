@@ -8,11 +8,9 @@ clients are closed.
 
 import asyncio
 import contextlib
-import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import grpc
 
@@ -26,6 +24,7 @@ from loki_py.cluster.transport.grpc_client import (
 )
 from loki_py.cluster.transport.grpc_names import client_options
 from loki_py.cluster.transport.network import Network
+from loki_py.config.certificates import ClientFiles, read_client_files
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.ring.desc import InstanceDesc
@@ -43,8 +42,6 @@ CLOSE_S_MAX = 5.0
 POLL_NS = 10 * NS_PER_S
 """How often certificate files are checked for changes."""
 
-_Files: TypeAlias = tuple[bytes | None, ...]
-
 
 @dataclass(slots=True)
 class _InstanceClient:
@@ -55,7 +52,7 @@ class _InstanceClient:
             The client is replaced when any of them changes.
     """
 
-    process: tuple[str, str, int, _Files]
+    process: tuple[str, str, int, ClientFiles]
     ingester: GrpcIngester
     used_ns: int
 
@@ -86,7 +83,7 @@ class IngesterPool:
         self._encoder = PushEncoder()
         self._labels = LabelCache()
         self._credentials: Any = None
-        self._files: _Files = ()
+        self._files: ClientFiles = ()
         self._next_check_ns = 0
         self._closing = Tasks()
 
@@ -100,12 +97,7 @@ class IngesterPool:
         Raises: OSError; the old certificates then stay in use.
         """
         self._next_check_ns = self._clock.monotonic_ns() + POLL_NS
-        tls = self._config.grpc
-        if tls.tls_cert_path:  # raises if key and certificate do not belong together
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.load_cert_chain(tls.tls_cert_path, tls.tls_key_path)
-        paths = tls.tls_ca_path, tls.tls_key_path, tls.tls_cert_path
-        files = tuple(Path(path).read_bytes() if path else None for path in paths)
+        files = read_client_files(self._config.grpc)
         if files != self._files:
             self._credentials = grpc.ssl_channel_credentials(*files)
             self._files = files

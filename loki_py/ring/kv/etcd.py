@@ -20,12 +20,12 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import asynccontextmanager
-from pathlib import Path
 from typing import Any
 
 import grpc
 from aetcd import rpc
 
+from loki_py.config.certificates import ClientFiles, read_client_files
 from loki_py.config.ring_schema import EtcdConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.ring.kv.abc import (
@@ -85,6 +85,7 @@ class EtcdKv:
         self._endpoints = itertools.cycle(settings.endpoints)
         self._endpoint = next(self._endpoints)
         self._channel: Any = None
+        self._files: ClientFiles = ()
         self._metadata: Metadata | None = None
 
     async def read(self, prefix: str) -> KvListing:
@@ -217,6 +218,8 @@ class EtcdKv:
             if has_others and not is_full and endpoint == self._endpoint:
                 self._endpoint = next(self._endpoints)
                 await self.close()
+            elif self._has_new_certificates():
+                await self.close()
             raise KvUnavailable(text) from error
         except (grpc.aio.UsageError, asyncio.InvalidStateError) as error:
             raise self._unavailable(f"the call was cut off: {error}") from error
@@ -227,6 +230,15 @@ class EtcdKv:
                 raise self._unavailable("the channel was closed") from None
             raise
 
+    def _has_new_certificates(self) -> bool:
+        """Whether the files differ from those that the channel reconnects with."""
+        try:
+            return (
+                bool(self._files) and read_client_files(self._settings) != self._files
+            )
+        except OSError:
+            return False
+
     def _unavailable(self, why: str) -> KvUnavailable:
         return KvUnavailable(f"etcd at {self._endpoint}: {why}")
 
@@ -236,9 +248,12 @@ class EtcdKv:
             return grpc.aio.insecure_channel(self._endpoint, options=options)
         if tls.tls_server_name:
             options.append(("grpc.ssl_target_name_override", tls.tls_server_name))
-        paths = tls.tls_ca_path, tls.tls_key_path, tls.tls_cert_path
-        files = (Path(path).read_bytes() if path else None for path in paths)
-        credentials = grpc.ssl_channel_credentials(*files)
+        try:
+            self._files = read_client_files(tls)
+        except OSError as error:
+            paths = filter(None, (tls.tls_ca_path, tls.tls_cert_path, tls.tls_key_path))
+            raise self._unavailable(f"{', '.join(paths)}: {error}") from error
+        credentials = grpc.ssl_channel_credentials(*self._files)
         return grpc.aio.secure_channel(self._endpoint, credentials, options=options)
 
     async def _sign_in(self, channel: Any) -> Metadata:
