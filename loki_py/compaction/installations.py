@@ -138,7 +138,7 @@ class Installations:
         # With a new disk we have a new id, and the newest record was probably ours.
         before = self._own or found.newest
         self._before = before.rules if before else InstallationRules()
-        overruled = found.own.dismissed if found.own else ()
+        overruled = before.dismissed if before else ()
         self._others = _distinct(
             each for key, each in found.others.items() if key not in overruled
         )

@@ -344,3 +344,16 @@ async def test_installation_keeps_its_first_id(world, tmp_path):
         first
     ] * 2
     assert await id_in_cluster(kv, "b/", second) == second
+
+
+async def test_confirmation_outlasts_starts_with_empty_disks(world):
+    await beside(world, 2, **LONG).run()
+    world.clock.advance(10**9)
+    await beside(world, 3, **SHORT).compactor.confirm()
+
+    for installation in (4, 5):
+        world.clock.advance(10**9)
+        restarted = beside(world, installation, **SHORT)
+        await restarted.run()
+
+        assert restarted.compactor.held() == []
