@@ -91,7 +91,7 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
     own = _ingester_of(base, patterns) if "ingester" in base.roles else None
     if not is_clustered(base.config):
         assert own is not None  # `roles_of` requires an ingester outside a cluster
-        sources = own, OneInstance(own), own, own
+        sources = own, OneInstance(own, lambda: own.missing), own, own
         return Ingesters(own, None, own, BackfillSink(own), *sources)
     # Only a cluster needs gRPC, and startup is faster without importing it.
     from loki_py.app.cluster import Cluster  # noqa: PLC0415

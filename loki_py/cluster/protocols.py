@@ -255,7 +255,7 @@ class PatternSources(Protocol):
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[PatternsInMemory]:
+    ) -> WithWarnings[Sequence[PatternsInMemory]]:
         """Return each instance's counts; replicas count the same lines.
 
         Raises: Unavailable if too many instances do not respond.

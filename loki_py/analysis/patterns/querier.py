@@ -13,7 +13,7 @@ files are skipped.
 
 import asyncio
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -23,7 +23,12 @@ import pyarrow as pa
 from loki_py.analysis.patterns.store import PatternStore
 from loki_py.analysis.patterns.tokens import WILDCARD
 from loki_py.base.runtime.scheduler import FairSemaphore
-from loki_py.cluster.protocols import PatternsInMemory, PatternSource, PatternSources
+from loki_py.cluster.protocols import (
+    PatternsInMemory,
+    PatternSource,
+    PatternSources,
+    WithWarnings,
+)
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.logql import ast
 from loki_py.logql.parser import parse_log_query
@@ -60,7 +65,7 @@ class PatternResult:
     """The result of a pattern query, sorted by descending line count.
 
     Attributes:
-        missing: which stored patterns cannot be read, and why.
+        missing: warnings about lost entries, and stored patterns that cannot be read.
     """
 
     patterns: Sequence[Pattern]
@@ -72,14 +77,15 @@ class OneInstance:
     """Gives a single process the interface of a cluster."""
 
     source: PatternSource
+    warnings: Callable[[], Sequence[str]] = tuple
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[PatternsInMemory]:
+    ) -> WithWarnings[Sequence[PatternsInMemory]]:
         in_memory = await self.source.patterns(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
-        return (in_memory,)
+        return WithWarnings((in_memory,), self.warnings())
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +112,7 @@ class PatternQuerier:
         Raises: RequestRejected if the range is too large; Unavailable.
         """
         async with self._slots.slot(tenant):
-            in_memory = await self.sources.patterns(
+            in_memory, warnings = await self.sources.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             )
             stored, missing = await asyncio.to_thread(
@@ -129,7 +135,7 @@ class PatternQuerier:
                 step_ns=step_ns,
                 replication_factor=self.replication_factor,
             )
-            return PatternResult(found, missing)
+            return PatternResult(found, (*warnings, *missing))
 
 
 def _live_parts(

@@ -183,7 +183,7 @@ class ReplicatedSource:
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[PatternsInMemory]:
+    ) -> WithWarnings[Sequence[PatternsInMemory]]:
         """Return the ingesters' counts; see `PatternSources.patterns`."""
         found = await self._responses(
             lambda one: one.patterns(
@@ -191,7 +191,7 @@ class ReplicatedSource:
             ),
             wait_for_all=True,  # each ingester counts only part of a busy stream
         )
-        return tuple(found.values())
+        return WithWarnings(tuple(found.values()), self._warnings({}))
 
     def _warnings(self, of_ingesters: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
         """Return warnings about data that ingesters or the ring may have lost."""
