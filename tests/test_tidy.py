@@ -30,7 +30,7 @@ LAYERS = {
     ],
     "base": [["encoding", "kernels"], ["system"], ["runtime"]],
     "chunks": [["sorting", "tables"], ["block", "pack"], ["inspect"]],
-    "cluster": [["protocols", "peer_fragments"], ["replicas"], ["transport"]],
+    "cluster": [["protocols", "peer_fragments"], ["replicas"], ["transport", "proofs"]],
     "analysis": [["patterns", "saved_views", "usage"], ["insights"]],
 }
 
@@ -41,7 +41,7 @@ MAY_DO_IO = {
     "config.certificates", "config.overrides",
     "ring.kv", "ring.holders", "ring.holder_keys", "ring.identity", "ring.mirror",
     "ring.lifecycler", "ring.watcher",
-    "cluster.replicas", "cluster.transport",
+    "cluster.proofs", "cluster.replicas", "cluster.transport",
     "deletion.active", "deletion.service", "deletion.store",
     "distributor.backfill", "distributor.groups", "distributor.hidden",
     "distributor.replicated", "distributor.metrics", "distributor.service",
@@ -52,6 +52,7 @@ MAY_DO_IO = {
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",
     "ingester.recovery", "ingester.service", "ingester.tails",
     "ingester.damaged_files", "ingester.eviction", "ingester.hot_tier",
+    "ingester.history_files",
     "ingester.disk_id", "ingester.own_holder", "ingester.repair", "ingester.unflushed",
     "compaction.cleaning", "compaction.disk_share", "compaction.external_sort",
     "compaction.holds", "compaction.index_jobs", "compaction.installations",

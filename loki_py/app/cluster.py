@@ -11,7 +11,12 @@ from loki_py.api.admin.ring_pages import RingView
 from loki_py.api.push.grpc_calls import PushMethod
 from loki_py.api.push.grpc_server import PushHandlers
 from loki_py.app.base import Base
-from loki_py.app.member_settings import address_of, index_lag_ns
+from loki_py.app.member_settings import (
+    address_of,
+    disk_folders_of,
+    index_lag_ns,
+    shared_settings,
+)
 from loki_py.app.membership import (
     CompactorRing,
     IngesterMembership,
@@ -23,6 +28,9 @@ from loki_py.app.shared_formats import READS
 from loki_py.app.stateful_set import is_scaled_away
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Hooks, ReadinessCheck, Service
+from loki_py.cluster.proofs.addresses import AddressProbes
+from loki_py.cluster.proofs.reporter import Reporter
+from loki_py.cluster.proofs.store import StoreProof
 from loki_py.cluster.protocols import EntrySink
 from loki_py.cluster.replicas.copies import ReplicatedCopies
 from loki_py.cluster.replicas.remote_fragments import Peer
@@ -51,6 +59,7 @@ from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_in
+from loki_py.storage.identity import CheckedStore
 
 
 class Cluster:
@@ -64,6 +73,7 @@ class Cluster:
         copies: gives the compactor access to the ingesters' local copies of entries.
         rings: maps ring names to rings, for the ring status pages.
         identity: identifies this process in the rings.
+        store_proof: checks that this process has the cluster's object store.
         membership: our ingester's ring membership; None without an ingester.
     """
 
@@ -105,11 +115,31 @@ class Cluster:
             self._ring, client_of, replication_factor=factor, zone_aware=zones
         )
         self.copies = ReplicatedCopies(self._ring, client_of)
-        self._disk = DiskId([Path(config.wal_directory), Path(config.block_directory)])
+        self._disk = DiskId(disk_folders_of(config))
+        self._make_proofs(base)
         self.membership = self._membership_of(ingester) if ingester else None
         self.checks: list[ReadinessCheck] = [self._ring.reason_not_ready]
         if self.membership is not None:
             self.checks.append(self.membership.reason_not_ready)
+            self.checks.append(self._reporter.reason_not_ready)
+
+    def _make_proofs(self, base: Base) -> None:
+        """Construct the services that check the store, the addresses and settings."""
+        store, probes = base.store.store, None
+        assert isinstance(store, CheckedStore)
+        shared = self._processes.watcher, self._processes.lifecycler, self._clock
+        self.store_proof = StoreProof(store, self.kv, *shared)
+        if base.roles != {"ingester"}:
+            period_ns = self._ring.settings.heartbeat_period_ns
+            probes = AddressProbes(self._pool.peer_of, period_ns=period_ns)
+        self._reporter = Reporter(
+            self._ring,
+            *shared,
+            ingester_id=self._own.instance_id if self._ingester else "",
+            settings=shared_settings(self._config, base.roles),
+            store_refusal=self.store_proof.reason_not_ready,
+            probes=probes,
+        )
 
     def _make_rings(self) -> None:
         """Construct the rings whose members hold no data."""
@@ -151,11 +181,15 @@ class Cluster:
             repairs=repairs_in(keys, ring.settings.placement),
             losses=losses_in(keys),
             releases=releases_of(running),
+            misconfigurations=self._reporter.misconfigurations(),
         )
 
     async def accept(self, loss_id: str) -> None:
-        """Clear the warning about a possible data loss; see `HolderKeys.accept`."""
-        await self._ring.writes.accept(loss_id)
+        """Clear the warning about a possible loss, or with "store" accept our store."""
+        if loss_id == "store":
+            await self.store_proof.accept()
+        else:
+            await self._ring.writes.accept(loss_id)
 
     async def prepare_stop(self) -> None:
         """Make our ingester leave permanently if its pod will not be restarted."""
@@ -177,6 +211,9 @@ class Cluster:
             "ring": self._ring,
             "member-ring": self._processes,
             "ingester-clients": self._pool,
+            "store-proof": self.store_proof,
+            "reporter": self._reporter,
+            "store-admission": Hooks(self.store_proof.wait_while_refused),
         }
         for name, watcher in self._watchers.items():
             if name not in roles:
@@ -244,12 +281,15 @@ class Cluster:
         return Path(self._config.common.path_prefix) / "tokens"
 
     async def _open_disk(self) -> None:
-        """Read the id of our ingester's disk, before any ring entry is written."""
+        """Read our ingester's disk id and history, before any ring entry is written."""
         if self.membership is not None:
             await asyncio.to_thread(self._disk.open, new_ulid(self._clock.now_ns()))
             self.identity.disk_id = self._disk.id
             had_tokens = bool(self.membership.lifecycler.desc.tokens)
             self.membership.holder.was_member = had_tokens and self._disk.had_folders
+            history = self.membership.holder.history
+            await asyncio.to_thread(history.read)
+            self.store_proof.note_disk(history.stored.store_id)
 
     def _membership_of(self, ingester: Ingester) -> IngesterMembership:
         config, ring, clock = self._config, self._ring, self._clock
@@ -268,6 +308,7 @@ class Cluster:
         holder = OwnHolder(
             ring, lifecycler, self._disk, ingester.unflushed_since_ns, clock
         )
+        holder.store_id = lambda: self.store_proof.store_id
         membership = IngesterMembership(
             ring,
             lifecycler,
@@ -316,7 +357,9 @@ class Cluster:
         ingester = self._ingester
         why_not = ingester.reason_not_ready if ingester else lambda: None
         holder = self.membership.holder if self.membership else None
-        callee = _ThisCallee(self.identity, self._own.instance_id, self._ring, holder)
+        callee = _ThisCallee(
+            self.identity, self._own.instance_id, self._ring, holder, self._reporter
+        )
         return GrpcServer(
             self._config.server, why_not, network=self._network, callee=callee
         )
@@ -330,6 +373,7 @@ class _ThisCallee:
     instance_id: str
     ring: DataRing
     holder: OwnHolder | None
+    reporter: Reporter
 
     @property
     def identity(self) -> str:
@@ -339,6 +383,7 @@ class _ThisCallee:
         return self.ring.is_outdated(stamp)
 
     async def admit(self) -> None:
+        self.reporter.was_called = True
         if self.holder is not None:
             await self.holder.admit()
 

@@ -12,9 +12,9 @@ from loki_py.analysis.patterns.service import PatternService
 from loki_py.analysis.patterns.store import PatternStore, UnstoredCounts
 from loki_py.app.base import Base, Component
 from loki_py.app.machine import with_bounded_heads
-from loki_py.app.member_settings import index_lag_ns, is_clustered
+from loki_py.app.member_settings import disk_folders_of, index_lag_ns, is_clustered
 from loki_py.app.membership import Shutdown
-from loki_py.base.runtime.lifecycle import Service
+from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.cluster.protocols import (
     EntryFeed,
     EntrySink,
@@ -23,6 +23,7 @@ from loki_py.cluster.protocols import (
     PatternSources,
 )
 from loki_py.distributor.backfill import BackfillSink
+from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.storage.filesystem import FilesystemStore
@@ -112,9 +113,14 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
 def ingester_component(
     base: Base, ingester: Ingester, cluster: "Cluster | None"
 ) -> Component[Shutdown]:
-    services: dict[str, Service] = {"ingester": ingester}
+    async def start_alone() -> None:
+        history = HistoryFiles(disk_folders_of(base.config))
+        ingester.missing_elsewhere = await asyncio.to_thread(history.note_running_alone)
+        await ingester.start()
+
+    services: dict[str, Service] = {"ingester": Hooks(start_alone, ingester.stop)}
     if cluster is not None:
-        services |= cluster.ingester_services()
+        services = {"ingester": ingester, **cluster.ingester_services()}
     membership = cluster.membership if cluster else None
     shutdown = Shutdown(membership, ingester, base.environment.terminate)
     return Component(shutdown, services, [ingester.reason_not_ready])

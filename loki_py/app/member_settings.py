@@ -1,7 +1,9 @@
 """Adapt the settings of a process to being a member of a cluster."""
 
+import json
 import socket
 import zlib
+from collections.abc import Collection
 from pathlib import Path
 
 from loki_py.app.machine import is_local_folder
@@ -50,6 +52,24 @@ def address_of(config: Config) -> str:
         if host in _WILDCARDS:
             host = socket.gethostbyname(socket.gethostname())
     return host_port(host, config.server.grpc_listen_port)
+
+
+def disk_folders_of(config: Config) -> tuple[Path, Path]:
+    """Return the folders that make up an ingester's disk."""
+    return Path(config.wal_directory), Path(config.block_directory)
+
+
+def shared_settings(config: Config, roles: Collection[str]) -> dict[str, str]:
+    """Return the settings that must be equal in all processes that use them, by key."""
+    found: dict[str, object] = {
+        "common.replication_factor": config.common.replication_factor,
+        "common.ring.zone_awareness_enabled": config.common.ring.zone_awareness_enabled,
+    }
+    if "distributor" in roles or "querier" in roles:
+        found["auth_enabled"] = config.auth_enabled
+        if not config.auth_enabled:
+            found["no_auth_tenant"] = config.no_auth_tenant
+    return {key: json.dumps(value) for key, value in found.items()}
 
 
 def clustered(config: Config, instance_id: str) -> Config:

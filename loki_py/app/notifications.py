@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from loki_py.app.base import Base
 from loki_py.base.runtime.lifecycle import Service
-from loki_py.ring.kv.notifications import TenantNotifications
+from loki_py.ring.kv.notifications import Notifications
 
 if TYPE_CHECKING:
     from loki_py.app.cluster import Cluster
@@ -27,7 +27,7 @@ def notifications_of(
     if cluster is None:
         return {}, notify_this_process
     key = f"{base.config.common.ring.kvstore.prefix}{topic}s"
-    notifications = TenantNotifications(
+    notifications = Notifications(
         cluster.kv, key, changed=changed, all_changed=all_changed
     )
     return {f"{topic}-news": notifications}, notifications.notify

@@ -26,6 +26,10 @@ _OF_STATUS: Mapping[str, tuple[str, Callable[[ClusterStatus], float]]] = {
         "Possible losses of entries that no operator has accepted.",
         lambda status: len(status.losses),
     ),
+    "ring_misconfigurations": (
+        "Wrong object stores, unreachable ingesters and settings that differ.",
+        lambda status: len(status.misconfigurations),
+    ),
     "ring_releases": (
         "Different releases among the processes of the cluster.",
         lambda status: max(len(status.releases), 1),

@@ -4,7 +4,7 @@ Every process advertises these versions in the rings, so that a writer can choos
 version that its readers support
 (docs/decisions/0019-writers-wait-for-their-readers.md).
 Only gRPC calls choose a version. The other formats must stay at the versions that they
-had in commit `f25f94c5`, which a test enforces.
+had in commit `f25f94c5`, which a test enforces, unless that release never reads them.
 """
 
 from collections.abc import Mapping
@@ -17,6 +17,7 @@ from loki_py.index import files
 from loki_py.ring import desc
 from loki_py.ruler import alert_store
 from loki_py.ruler import store as rule_store
+from loki_py.storage import identity
 from loki_py.wire import messages
 
 READS: Mapping[str, int] = {
@@ -29,4 +30,5 @@ READS: Mapping[str, int] = {
     "patterns": pattern_store.FORMAT_VERSION,
     "ring": desc.VERSION,
     "rules": rule_store.VERSION,
+    "store-marks": identity.VERSION,
 }

@@ -12,10 +12,12 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.app.environment import Environment
 from loki_py.app.former_store import choose_store, mark_if_new
+from loki_py.app.member_settings import disk_folders_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.errors import ConfigInvalid, Unavailable
+from loki_py.ingester.history_files import HistoryFiles
 from loki_py.storage.abc import Bucket, ObjectStore
 from loki_py.storage.cache import (
     Cache,
@@ -27,6 +29,7 @@ from loki_py.storage.cache import (
 from loki_py.storage.caching import CachingStore
 from loki_py.storage.deferred import DeferredStore
 from loki_py.storage.filesystem import FilesystemStore
+from loki_py.storage.identity import CheckedStore
 
 log = logger_of("store")
 
@@ -72,11 +75,24 @@ class WiredStore:
 
 
 def store_of(
-    config: Config, environment: Environment, registry: CollectorRegistry
+    config: Config,
+    environment: Environment,
+    registry: CollectorRegistry,
+    *,
+    member_id: str = "",
 ) -> WiredStore:
-    """Return the store of `common.storage`, not opened yet."""
+    """Return the store of `common.storage`, not opened yet.
+
+    Args:
+        member_id: the instance id of a cluster's member, whose store must be checked.
+    """
     storage, caches = config.common.storage, config.chunk_store.cache
     wired = _uncached(config, environment, registry)
+    if member_id:
+        place = f"{member_id} uses {config.place_of(storage)}"
+        history = HistoryFiles(disk_folders_of(config))
+        checked = CheckedStore(wired.store, place, str(history))
+        wired = replace(wired, store=checked, reads=checked)
     is_shared = caches.memcached.is_enabled or bool(caches.redis.addresses)
     if not (is_shared or caches.embedded.enabled):
         return wired

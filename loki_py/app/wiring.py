@@ -4,7 +4,7 @@ To add a component, add an item to `targets.COMPONENTS` and to `routes.ROUTERS`,
 function that returns a `Component`, and a field to `_Components` and to `Backends`.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from importlib.metadata import version as version_of
 from pathlib import Path
@@ -153,9 +153,7 @@ def wire(
     components = _components_of(base, ingesters, patterns, api)
     querier = _backend_of(components.querier)
     pushes = _backend_of(components.distributor)
-    supervisor = Supervisor(registry, lambda why: lifecycle.fail(f"{why}; see the log"))
-    services: dict[str, Service] = {"supervisor": supervisor, **reloading}
-    services |= _shared_services(base, ingesters, patterns)
+    services = {**reloading, **_shared_services(base, ingesters, patterns)}
     checks: list[ReadinessCheck] = []
     for each in components.in_order():
         services |= each.services
@@ -163,8 +161,7 @@ def wire(
     for name, listening in listeners_of(base, api, certificates, querier, pushes):
         services[name] = listening.service
         checks.append(listening.check)
-    checks += ingesters.cluster.checks if ingesters.cluster else []
-    lifecycle: Lifecycle = Lifecycle(services, checks, environment.terminate)
+    lifecycle: Lifecycle = _lifecycle_of(base, ingesters, services, checks)
     backends = Backends(
         Process(config, version, registry, lifecycle, log_level),
         base.overrides,
@@ -185,6 +182,23 @@ def wire(
     )
 
 
+def _lifecycle_of(
+    base: Base,
+    ingesters: Ingesters,
+    services: Mapping[str, Service],
+    checks: Sequence[ReadinessCheck],
+) -> Lifecycle:
+    def fail(reason: str) -> None:
+        lifecycle.fail(f"{reason}; see the log")
+
+    supervised = {"supervisor": Supervisor(base.registry, fail), **services}
+    lifecycle = Lifecycle(supervised, checks, base.environment.terminate)
+    if ingesters.cluster is not None:
+        lifecycle.checks = [*checks, *ingesters.cluster.checks]
+        lifecycle.first_check = ingesters.cluster.store_proof.reason_not_ready
+    return lifecycle
+
+
 def _base_of(
     config: Config, environment: Environment, registry: CollectorRegistry
 ) -> Base:
@@ -198,7 +212,8 @@ def _base_of(
         registry=registry,
         check=check_retention,
     )
-    store = store_of(config, environment, registry)
+    member_id = instance_id if is_clustered(config) else ""
+    store = store_of(config, environment, registry, member_id=member_id)
     return Base(config, roles, environment, instance_id, registry, overrides, store)
 
 

@@ -16,11 +16,14 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import backoff_s
 from loki_py.errors import NotReady
 from loki_py.ingester.disk_id import DiskId
+from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ring import repairs
 from loki_py.ring.desc import Holding, InstanceDesc, Placement
+from loki_py.ring.history import History
 from loki_py.ring.holders import DataRing
 from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import Lifecycler
+from loki_py.ring.mirror import GRACE_HEARTBEATS
 from loki_py.ring.views import NOTICE_S
 
 REFRESH_NS = 10_000_000_000
@@ -50,6 +53,8 @@ class OwnHolder:
 
     Attributes:
         was_member: whether the disk has been in a ring before; set before `update`.
+        history: the disk's history; read before `update`.
+        store_id: returns the id of our object store, for the history.
 
     Args:
         unflushed_since_ns: see `Ingester.unflushed_since_ns`.
@@ -64,6 +69,8 @@ class OwnHolder:
         clock: Clock,
     ) -> None:
         self.was_member = False
+        self.history = HistoryFiles(disk.folders)
+        self.store_id: Callable[[], str] = str
         self._ring = ring
         self._lifecycler = lifecycler
         self._disk = disk
@@ -72,7 +79,8 @@ class OwnHolder:
         self._configured = ring.settings.placement
         self._holding: Holding | None = None
         self._doubts = self._doubts_flushed = 0
-        self._is_released = False
+        self._is_released = self._was_key_lost = False
+        self._history_ns = 0  # when a failed write of the history is repeated
         self._refresh_ns = 0  # when the next refresh is due, on the monotonic clock
         self._writing = asyncio.Lock()
 
@@ -123,11 +131,10 @@ class OwnHolder:
             return  # the key of our previous disk may still reappear in etcd
         async with self._writing:
             if self._holding is None:
-                is_new = self._lifecycler.desc.instance_id not in self._ring.keys
-                await self._write(self._first_key, pause_s=NOTICE_S if is_new else 0)
-                self._log_if_weak()
+                await self._claim()
             elif not self._is_seen:
                 await self._write(partial(self._next_key, self._holding))
+            await self._store_history()
             since_ns, now_ns = self._unflushed_since_ns(), self._clock.monotonic_ns()
             needs_refresh = since_ns is not None or not self._disk.is_stored
             if self._holding and needs_refresh and now_ns >= self._refresh_ns:
@@ -200,26 +207,84 @@ class OwnHolder:
             if self._holding is None and self._lifecycler.is_registered:
                 # The stored key may belong to a previous disk. Claim it first, so that
                 # the loss of that disk is recorded for repair.
-                await self._write(self._first_key)
+                await self._claim()
             self._is_released = True
             await self._ring.writes.release(self._lifecycler.desc)
+            try:
+                await asyncio.to_thread(self.history.delete)
+            except OSError as error:
+                log.warning("history not deleted", reason=str(error))
+
+    async def _claim(self) -> None:
+        """Write the first key, unless our disk's former process may still run."""
+        own, ring, history = self._lifecycler.desc, self._ring, self.history.stored
+        keys = ring.keys
+        if history.is_lost_by(own.cluster_id, ring.keys_revision, keys):
+            self._was_key_lost = True
+        if self._was_key_lost:
+            log.warning("etcd has lost its holders; writing back those of this disk")
+            await ring.writes.restore(history.keys)
+            keys = await ring.writes.read()
+        former = history.former_name(own, keys)
+        former = "" if former == own.instance_id else former
+        if (entry := ring.ring.instances.get(former)) and entry.disk_id == own.disk_id:
+            # Both times count from our start, and only while etcd responds.
+            grace_ns = GRACE_HEARTBEATS * ring.settings.heartbeat_period_ns
+            if ring.ring.as_of_ns - entry.seen_ns <= grace_ns:
+                if entry.seen_ns <= grace_ns:
+                    return
+                log.warning("this disk is a copy of a running ingester's", of=former)
+                former = ""
+        # Reads count a marker and a holder of one name as one failure. That is wrong
+        # if the holder had another name while both disks were in use.
+        names = {each.instance_id for each in keys.values()}
+        is_reused = bool(former) and own.instance_id in names
+        is_unknown = history.ran_alone or self._was_key_lost or is_reused
+        await self._write(
+            partial(self._first_key, is_unknown=is_unknown),
+            former_name=former,
+            pause_s=NOTICE_S if is_unknown or own.instance_id not in keys else 0,
+        )
+        if former:
+            log.info("this disk has a new instance id", former=former)
+        self._log_if_weak()
+
+    async def _store_history(self) -> None:
+        own, ring, stored = self._lifecycler.desc, self._ring, self.history.stored
+        ids = own.cluster_id, self.store_id(), own.instance_id
+        history = History(*ids, ring.keys_revision, keys=ring.keys)
+        is_new = history.facts() != stored.facts() or history.revision < stored.revision
+        now_ns = self._clock.monotonic_ns()
+        if is_new and self._is_seen and now_ns >= self._history_ns:
+            try:
+                await asyncio.to_thread(self.history.write, history)
+            except OSError as error:
+                self._history_ns = now_ns + REFRESH_NS
+                log.warning("history not stored", reason=str(error))
 
     async def _write(
         self,
         decide: Callable[[InstanceDesc | None], tuple[InstanceDesc, str | None]],
         *,
+        former_name: str = "",
         pause_s: float = 0,
     ) -> None:
         if self._is_released:
             raise NotReady("Ingester is shutting down")
-        written = await self._ring.writes.claim(self._lifecycler.desc, decide)
+        written = await self._ring.writes.claim(
+            self._lifecycler.desc, decide, former_name=former_name
+        )
         await asyncio.sleep(pause_s)
         self._holding = written.holding
 
     def _first_key(
-        self, former: InstanceDesc | None
+        self, former: InstanceDesc | None, *, is_unknown: bool
     ) -> tuple[InstanceDesc, str | None]:
-        """Build the holder key to write at startup; implements `holder_keys.Claim`."""
+        """Build the holder key to write at startup; implements `holder_keys.Claim`.
+
+        Args:
+            is_unknown: whether the disk may have entries that no key describes.
+        """
         serial, cause = self._disk.serial, None
         holding = Holding(self._configured, self._clock.now_ns(), serial)
         own = self._key_of(holding)
@@ -235,6 +300,8 @@ class OwnHolder:
             holding = Holding(before.placement.weakest(now), before.since_ns, serial)
         elif self._unflushed_since_ns() is not None:
             holding = Holding(UNREPLICATED, 0, serial)
+        if is_unknown:
+            holding = _with_placement(holding, UNREPLICATED)
         return self._key_of(holding), cause
 
     def _next_key(

@@ -150,6 +150,7 @@ class Ingester:
         self._known_segment = -1
         self._disk_error = ""
         self._wal_missing: tuple[str, ...] = ()
+        self.missing_elsewhere: tuple[str, ...] = ()
         self._ticks: asyncio.Task[None] | None = None
         self._serving = self._is_running = False
         self.flush_on_stop = config.flush_on_shutdown
@@ -190,8 +191,8 @@ class Ingester:
 
     @property
     def missing(self) -> tuple[str, ...]:
-        """Warnings about local files whose entries cannot be read."""
-        return self._blocks.missing + self._wal_missing
+        """Warnings about entries in unreadable local files, or on other disks."""
+        return self._blocks.missing + self._wal_missing + self.missing_elsewhere
 
     def unflushed_since_ns(self) -> int | None:
         """Return when the oldest unflushed entry was pushed; None if there is none.

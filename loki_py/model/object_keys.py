@@ -10,6 +10,7 @@
     <tenant>/lake/…                                  see `lake.snapshots`
     @compactor/…                                     see `compaction.holds`
     @feeder/…                                        see `importing.feeder.ledger`
+    @store/…                                         see `storage.identity`
 
 Tenant and writer are percent-encoded, so that neither can add or hide a path segment.
 The day (UTC) is that of the newest entry that an object covers, whatever the writer's

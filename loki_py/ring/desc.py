@@ -86,6 +86,29 @@ class Repair(msgspec.Struct, frozen=True):
     lost_with: tuple[str, ...] = ()
 
 
+class FailedProbe(msgspec.Struct, frozen=True):
+    """An ingester's process that sends heartbeats, but cannot be called."""
+
+    instance_id: str
+    started_ns: int
+    error: str
+
+
+class Report(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a process publishes so that misconfiguration can be found; see `reports`.
+
+    Attributes:
+        settings: the values of the settings that must be equal in all processes.
+        probes: whether it calls ingesters, and so probes their addresses.
+        store_refusal: why it does not use its object store; empty if it does.
+    """
+
+    settings: dict[str, str] = {}
+    probes: bool = False
+    failed_probes: tuple[FailedProbe, ...] = ()
+    store_refusal: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class InstanceDesc:
     """One process in a ring.
@@ -101,6 +124,7 @@ class InstanceDesc:
         release: the version of loki_py that it runs; also empty for those old writers.
         reads: the newest version of each shared format that it can read, by name.
         holding, repair: set only in holder keys and repair markers; see `holders`.
+        report: set only in the ring of all processes.
         seen_ns: when we saw the heartbeat, in contact time (`RingDesc`); not stored.
     """
 
@@ -118,6 +142,7 @@ class InstanceDesc:
     reads: Mapping[str, int] = field(default_factory=dict, hash=False)
     holding: Holding | None = None
     repair: Repair | None = None
+    report: Report | None = field(default=None, hash=False)
     seen_ns: int = field(default=0, compare=False)
 
     @property
@@ -195,6 +220,7 @@ class _Wire(msgspec.Struct, omit_defaults=True):
     reads: dict[str, int] = {}
     holding: Holding | None = None
     repair: Repair | None = None
+    report: Report | None = None
 
 
 class _WireVersion(msgspec.Struct):

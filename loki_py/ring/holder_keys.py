@@ -3,10 +3,12 @@
 A change is computed from freshly read keys, and is written only if the keys that it
 touches are unchanged. Every new marker also writes one shared key, the epoch key. So if
 two disks are lost at once, the second change conflicts, and its retry takes the first
-marker into account.
+marker into account. A holder that changes its name writes that key too, so that no new
+marker waits for its former name.
 """
 
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import TypeAlias
 
 from loki_py.base.runtime.clock import Clock, new_ulid
@@ -14,7 +16,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import ValidationFailed
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, decode_instance, encode_instance
-from loki_py.ring.kv.abc import KvStore, KvUnavailable, RevisionConflict
+from loki_py.ring.kv.abc import KvListing, KvStore, KvUnavailable, RevisionConflict
 from loki_py.ring.lifecycler import InstanceSuperseded
 from loki_py.ring.repairs import Keys
 from loki_py.ring.settings import RingSettings
@@ -26,7 +28,7 @@ Changes: TypeAlias = Mapping[str, InstanceDesc | None]
 """The new value of each changed key, by name; None deletes the key."""
 
 Claim: TypeAlias = Callable[[InstanceDesc | None], tuple[InstanceDesc, str | None]]
-"""A callback that receives the holder key stored under our instance id, if any. It
+"""A callback that receives the holder key that ours will replace, if any. It
 returns our new key and, if the stored key's entries are lost, the repair's cause."""
 
 _log = logger_of("ring")
@@ -41,20 +43,70 @@ class HolderKeys:
         self._holders = settings.of_holders
         self._clock = clock
 
-    async def claim(self, own: InstanceDesc, decide: Claim) -> InstanceDesc:
+    async def read(self) -> Keys:
+        return self._keys_in(await self._kv.read(self._holders.keys_prefix))
+
+    async def claim(
+        self, own: InstanceDesc, decide: Claim, *, former_name: str = ""
+    ) -> InstanceDesc:
         """Write and return this process's holder key; `own` is its ring entry.
+
+        Args:
+            former_name: another name that our disk had; our key replaces that one.
 
         Raises: InstanceSuperseded if another process has the ring entry.
         """
         name = own.instance_id
 
         def changes_of(keys: Keys) -> Changes:
-            key, cause = decide(keys.get(name))
-            return {name: key, **(self._marker(name, cause, keys) if cause else {})}
+            is_renamed = (
+                former_name in keys and keys[former_name].disk_id == own.disk_id
+            )
+            source = former_name if is_renamed else name
+            key, cause = decide(keys.get(source))
+            markers = self._marker(keys[source], cause, keys) if cause else {}
+            if not is_renamed:
+                return {name: key, **markers}
+            if name in keys:
+                markers |= self._marker(
+                    keys[name], repairs.NEW_DISK, {**keys, **markers}
+                )
+            markers |= {
+                n: repairs.renamed(each, old=source, new=name)
+                for n, each in {**keys, **markers}.items()
+                if each.repair
+            }
+            return {source: None, name: key, **markers}
 
+        if former_name:
+            await self._delete_entry(former_name, disk_id=own.disk_id)
         written = (await self._change(changes_of, owner=own))[name]
         assert written is not None
         return written
+
+    async def restore(self, remembered: Keys) -> None:
+        """Write back the keys that the store has lost, as a disk remembers them.
+
+        A holder that has registered with another disk meanwhile gets a repair marker.
+        """
+
+        def changes_of(name: str, keys: Keys, *, marks: bool) -> Changes:
+            key, disks = remembered[name], {each.disk_id for each in keys.values()}
+            if key.repair or not key.disk_id:
+                return {} if name in keys else {name: key}
+            if key.disk_id in disks:
+                return {}
+            if name not in keys:
+                return {name: key}
+            return self._marker(key, repairs.NEW_DISK, keys) if marks else {}
+
+        # Holders come first, because markers wait only for those that have a key. Each
+        # key has its own transaction, because etcd limits their size.
+        holders = sorted(repairs.holders_in(remembered))
+        for name in holders:
+            await self._change(partial(changes_of, name, marks=False))
+        for name in (*sorted(remembered.keys() - holders), *holders):
+            await self._change(partial(changes_of, name, marks=True))
 
     async def release(self, own: InstanceDesc) -> None:
         """Delete this process's key, once all its entries are also stored elsewhere."""
@@ -75,7 +127,7 @@ class HolderKeys:
         def changes_of(keys: Keys) -> Changes:
             if instance_id not in repairs.holders_in(keys):
                 return {}
-            marker = self._marker(instance_id, repairs.FORGOTTEN, keys)
+            marker = self._marker(keys[instance_id], repairs.FORGOTTEN, keys)
             return {instance_id: None, **marker}
 
         await self._change(changes_of)
@@ -107,12 +159,19 @@ class HolderKeys:
         await self._change(changes_of)
         _log.warning("possible loss accepted", marker=name)
 
-    def _marker(self, instance_id: str, cause: str, keys: Keys) -> Changes:
+    def _marker(
+        self, lost: InstanceDesc, cause: str, keys: Keys
+    ) -> dict[str, InstanceDesc]:
         now_ns, placement = self._clock.now_ns(), self._ring.placement
-        marker = repairs.marker_of(
-            keys[instance_id], cause, keys, placement, now_ns=now_ns
-        )
-        return {f"{instance_id}~{new_ulid(now_ns)}": marker}
+        marker = repairs.marker_of(lost, cause, keys, placement, now_ns=now_ns)
+        return {f"{lost.instance_id}~{new_ulid(now_ns)}": marker}
+
+    async def _delete_entry(self, name: str, *, disk_id: str) -> None:
+        """Delete the ring entry that a killed process with this disk has left."""
+        key = self._ring.instance_key(name)
+        entry = (await self._kv.read(key)).entries.get(key)
+        if entry and decode_instance(entry.value).disk_id == disk_id:
+            await self._kv.write({key: None}, expected={key: entry.revision})
 
     async def _change(
         self,
@@ -125,19 +184,16 @@ class HolderKeys:
         for _ in range(ATTEMPTS_MAX):
             expected = await self._entry_of(owner) if owner else {}
             listing = await self._kv.read(self._holders.keys_prefix)
-            keys = {
-                key.removeprefix(prefix): decode_instance(entry.value)
-                for key, entry in listing.entries.items()
-                if key.startswith(prefix)
-            }
+            keys = self._keys_in(listing)
             changes = changes_of(keys)
             puts = {
                 prefix + name: encode_instance(each) if each else None
                 for name, each in changes.items()
             }
             new = {n: m for n, m in changes.items() if m and m.repair and n not in keys}
-            if new:
-                puts[self._holders.epoch_key] = min(new).encode()
+            is_renaming = owner is not None and None in changes.values()
+            if new or is_renaming:
+                puts[self._holders.epoch_key] = min(new or changes).encode()
             expected |= {key: listing.revision_of(key) for key in puts}
             try:
                 if puts:
@@ -148,6 +204,14 @@ class HolderKeys:
                 _log_marker(name, marker)
             return changes
         raise KvUnavailable(f"{ATTEMPTS_MAX} attempts to change a holder conflicted")
+
+    def _keys_in(self, listing: KvListing) -> Keys:
+        prefix = self._holders.instances_prefix
+        return {
+            key.removeprefix(prefix): decode_instance(entry.value)
+            for key, entry in listing.entries.items()
+            if key.startswith(prefix)
+        }
 
     async def _entry_of(self, owner: InstanceDesc) -> dict[str, int]:
         """Return `{key: revision}` for the owner's ring entry."""

@@ -35,6 +35,7 @@ class DataRing(RingWatcher):
 
     Attributes:
         writes: changes the holder keys.
+        warnings: further warnings for all responses, besides those of possible losses.
     """
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
@@ -43,6 +44,7 @@ class DataRing(RingWatcher):
         self._views = Views()
         self.on_change, self._holders.on_change = self._drop_forgotten, self._note_keys
         self.writes = HolderKeys(kv, settings, clock)
+        self.warnings: tuple[str, ...] = ()
 
     async def start(self) -> None:
         await super().start()
@@ -61,6 +63,11 @@ class DataRing(RingWatcher):
     def holders(self) -> Mapping[str, InstanceDesc]:
         """The instances that may hold data, by id."""
         return repairs.holders_in(self.keys)
+
+    @property
+    def keys_revision(self) -> int:
+        """The revision of the store up to which `keys` has all changes."""
+        return self._holders.revision
 
     @property
     def is_unreachable(self) -> bool:
@@ -122,12 +129,13 @@ class DataRing(RingWatcher):
         keys, timeout_ns = self.keys, self.settings.heartbeat_timeout_ns
         holders = repairs.holders_in(keys)
         found = read_set(self.ring, holders, heartbeat_ns_max=timeout_ns)
-        if len(holders) == len(keys):
+        if len(holders) == len(keys) and not self.warnings:
             return found
+        losses = map(repairs.warning_of, repairs.losses_in(keys).values())
         return replace(
             found,
             lost=tuple(repairs.running_in(keys).values()),
-            warnings=tuple(map(repairs.warning_of, repairs.losses_in(keys).values())),
+            warnings=(*losses, *self.warnings),
         )
 
     def reason_not_ready(self) -> str | None:

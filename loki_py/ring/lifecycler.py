@@ -26,6 +26,7 @@ from loki_py.ring.desc import (
     TOKENS_MAX,
     InstanceDesc,
     InstanceState,
+    Report,
     decode_instance,
     encode_instance,
 )
@@ -93,6 +94,7 @@ class Lifecycler(TaskService):
 
     Attributes:
         store_error: why the store rejected the last heartbeat; empty if it did not.
+        first_revision: the store's revision when we first registered; 0 until then.
     """
 
     def __init__(
@@ -107,6 +109,7 @@ class Lifecycler(TaskService):
     ) -> None:
         self.settings = settings
         self.store_error = ""
+        self.first_revision = 0
         self._identity = identity
         self._kv = kv
         self._own = own
@@ -125,9 +128,9 @@ class Lifecycler(TaskService):
             heartbeat_ns=now_ns,
         )
         self._wanted = InstanceState.PENDING
+        self._report: Report | None = None
         self._lease = 0
         self._revision = 0
-        self._was_registered = False
         self._trouble = "not registered yet"
         self._key = settings.instance_key(own.instance_id)
         self._wakeup = asyncio.Event()
@@ -153,6 +156,12 @@ class Lifecycler(TaskService):
     def leave(self) -> None:
         """Become LEAVING: no more pushes, reads continue."""
         self._want(InstanceState.LEAVING)
+
+    def publish(self, report: Report) -> None:
+        """Add the report to our entry; a change is written at once."""
+        if report != self._report:
+            self._report = report
+            self._wakeup.set()
 
     async def stop(self) -> None:
         """End the task and remove our entry from the ring.
@@ -190,7 +199,7 @@ class Lifecycler(TaskService):
         if state is not InstanceState.ACTIVE:
             why = f": {self._trouble}" if self._trouble else ""
             return f"{name} ring: this instance is {state.value}{why}"
-        if self._was_registered and not self._revision:
+        if self.first_revision and not self._revision:
             return f"{name} ring: {self._trouble}"
         return None
 
@@ -226,7 +235,7 @@ class Lifecycler(TaskService):
 
     async def _refresh(self, state: InstanceState) -> None:
         """Write our entry again; register if another process changed it."""
-        desc = replace(self.desc, state=state, heartbeat_ns=self._clock.now_ns())
+        desc = replace(self._current(), state=state)
         try:
             self._revision = await self._kv.write(
                 {self._key: encode_instance(desc)},
@@ -261,11 +270,16 @@ class Lifecycler(TaskService):
                 )
             except RevisionConflict:
                 continue
-            self._was_registered = True
+            self.first_revision = self.first_revision or self._revision
             await self._save_tokens(desc)
             self._note_state(desc)
             return
         raise KvUnavailable(f"{CLAIMS_MAX} attempts to register conflicted")
+
+    def _current(self) -> InstanceDesc:
+        return replace(
+            self.desc, heartbeat_ns=self._clock.now_ns(), report=self._report
+        )
 
     def _desc_among(
         self,
@@ -275,7 +289,7 @@ class Lifecycler(TaskService):
         joins: bool,
     ) -> InstanceDesc:
         """Return our entry, with tokens that no other instance has."""
-        desc = replace(self.desc, heartbeat_ns=self._clock.now_ns())
+        desc = self._current()
         if found is not None:
             desc = replace(
                 desc,
@@ -311,7 +325,7 @@ class Lifecycler(TaskService):
         """
         if (
             found is not None
-            and self._was_registered
+            and self.first_revision
             and found.started_ns > self.desc.started_ns
         ):
             self._revision = 0

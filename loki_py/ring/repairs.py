@@ -111,6 +111,13 @@ def signed(
     return replace(marker, repair=structs.replace(marker.repair, waiting=waiting))
 
 
+def renamed(marker: InstanceDesc, *, old: str, new: str) -> InstanceDesc:
+    """Return the marker, waiting for a holder under its new name."""
+    assert marker.repair is not None
+    waiting = sorted({new if name == old else name for name in marker.repair.waiting})
+    return replace(marker, repair=structs.replace(marker.repair, waiting=(*waiting,)))
+
+
 def accepted(marker: InstanceDesc) -> InstanceDesc:
     """Return the marker with its warning about a possible loss cleared."""
     assert marker.repair is not None

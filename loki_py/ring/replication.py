@@ -83,7 +83,7 @@ def read_set(
     """Return the instances that a query must call.
 
     An instance without tokens and without a holder key never accepted a push, so it is
-    not missing.
+    not missing. Neither is a starting instance whose disk has a former name's key.
     """
     queried: list[InstanceDesc] = []
     missing: list[InstanceDesc] = []
@@ -91,11 +91,16 @@ def read_set(
         instance, holder = ring.instances.get(name), holders.get(name)
         if instance is None:
             missing.append(holders[name])
-        elif holder or instance.tokens:
+        elif holder or (instance.tokens and not _is_renamed(instance, holders)):
             is_healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
             can_serve = is_healthy and _serves_entries_of(instance, holder)
             (queried if can_serve else missing).append(instance)
     return ReadSet(tuple(queried), tuple(missing), holders=holders)
+
+
+def _is_renamed(instance: InstanceDesc, holders: Mapping[str, InstanceDesc]) -> bool:
+    disks = (each.disk_id for each in holders.values() if each.disk_id)
+    return instance.state is InstanceState.PENDING and instance.disk_id in disks
 
 
 def _serves_entries_of(instance: InstanceDesc, holder: InstanceDesc | None) -> bool:

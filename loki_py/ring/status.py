@@ -7,6 +7,7 @@ import msgspec
 from loki_py.config.units import print_time
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, Placement
+from loki_py.ring.reports import Misconfiguration
 
 UNKNOWN_RELEASE = "f25f94c5 or earlier"
 """The name shown for releases whose ring entries carry no version."""
@@ -49,6 +50,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     repairs: tuple[RunningRepair, ...] = ()
     losses: tuple[PossibleLoss, ...] = ()
     releases: tuple[Release, ...] = ()
+    misconfigurations: tuple[Misconfiguration, ...] = ()
 
     def problems(self) -> list[str]:
         """Return a message for each problem."""
@@ -64,6 +66,10 @@ class ClusterStatus(msgspec.Struct, frozen=True):
         found += [
             f"Repair: {each.cause}. Waiting for {', '.join(each.waiting_for)} to flush."
             for each in self.repairs
+        ]
+        found += [
+            f"{each.kind.capitalize()}: {each.message}."
+            for each in self.misconfigurations
         ]
         if len(self.releases) > 1:
             listed = (f"{r.version} ({', '.join(r.instances)})" for r in self.releases)

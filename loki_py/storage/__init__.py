@@ -4,7 +4,7 @@ Reading order: `abc`, `filesystem`; `buckets` lists the remote stores, which sha
 `retries`, `checksums` and `ranges`: `s3` with `aws_credentials`; `cloud` (Azure and
 GCS) with `cloud_client`, `cloud_errors`, `azure_account` and `gcs_account`. Caches:
 `cache`, `caching`, `cache_remote`, `cache_memcached`, `cache_redis`. On top of any
-store: `deferred`, `fetch`, `packs`, `inventory`, `removal`, `documents`.
+store: `deferred`, `identity`, `fetch`, `packs`, `inventory`, `removal`, `documents`.
 
 The libraries of a store or a cache are imported only if the settings need them.
 """

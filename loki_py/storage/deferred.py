@@ -1,13 +1,42 @@
-"""An object store that is chosen when it is first used."""
+"""Object stores that pass their calls on, such as to one chosen at first use."""
 
 import threading
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from loki_py.storage.abc import ObjectInput, ObjectStore
 
 
-class DeferredStore:
+class ForwardingStore(ABC):
+    """Passes every call of an `ObjectStore` to the store that `chosen` returns."""
+
+    @abstractmethod
+    def chosen(self) -> ObjectStore: ...
+
+    def put(self, key: str, source: bytes | Path) -> None:
+        self.chosen().put(key, source)
+
+    def get(self, key: str) -> bytes:
+        return self.chosen().get(key)
+
+    def open_input(self, key: str, tail_bytes: int = 0) -> ObjectInput:
+        return self.chosen().open_input(key, tail_bytes)
+
+    def size(self, key: str) -> int:
+        return self.chosen().size(key)
+
+    def list(self, prefix: str) -> Iterator[str]:
+        return self.chosen().list(prefix)
+
+    def folders(self, prefix: str) -> Iterator[str]:
+        return self.chosen().folders(prefix)
+
+    def delete(self, key: str) -> None:
+        self.chosen().delete(key)
+
+
+class DeferredStore(ForwardingStore):
     """An `ObjectStore` that passes every call to the store that `choose` returns.
 
     Args:
@@ -30,24 +59,3 @@ class DeferredStore:
     @property
     def has_slow_reads(self) -> bool:
         return self._chosen is None or self._chosen.has_slow_reads
-
-    def put(self, key: str, source: bytes | Path) -> None:
-        self.chosen().put(key, source)
-
-    def get(self, key: str) -> bytes:
-        return self.chosen().get(key)
-
-    def open_input(self, key: str, tail_bytes: int = 0) -> ObjectInput:
-        return self.chosen().open_input(key, tail_bytes)
-
-    def size(self, key: str) -> int:
-        return self.chosen().size(key)
-
-    def list(self, prefix: str) -> Iterator[str]:
-        return self.chosen().list(prefix)
-
-    def folders(self, prefix: str) -> Iterator[str]:
-        return self.chosen().folders(prefix)
-
-    def delete(self, key: str) -> None:
-        self.chosen().delete(key)

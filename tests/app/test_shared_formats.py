@@ -24,10 +24,13 @@ READ_BY_F25F94C5 = {
 NEGOTIATED = {"calls"}
 """Formats whose writers check `InstanceDesc.reads` before they choose a version."""
 
+IGNORED_BY_EARLIER_RELEASES = {"store-marks": 1}
+
 
 def test_writers_negotiate_each_format_that_the_oldest_release_cannot_read():
     """If this fails, see "A new version of a shared format" in CONTRIBUTING.md."""
-    newer = {name for name in READS if READS[name] > READ_BY_F25F94C5.get(name, 0)}
+    safe = READ_BY_F25F94C5 | IGNORED_BY_EARLIER_RELEASES
+    newer = {name for name in READS if READS[name] > safe.get(name, 0)}
 
     assert newer == NEGOTIATED
 

@@ -21,7 +21,10 @@ InstanceToForget = Annotated[
     str, Query(alias="forget", description="The instance to remove, in a POST.")
 ]
 LossToAccept = Annotated[
-    str, Query(alias="accept", description="The possible loss to accept, in a POST.")
+    str,
+    Query(
+        alias="accept", description="A possible loss to accept, or `store`, in a POST."
+    ),
 ]
 
 
@@ -62,7 +65,8 @@ def _show_ring(name: str, path: str) -> None:
         response_class=HTMLResponse,
         name=f"{name}s",
         description=f"The {name}s and the cluster's problems. A POST with `forget` "
-        "removes one; with `accept` it ends the warning about a possible loss.",
+        "removes one; with `accept` it ends the warning about a possible loss, or "
+        "makes this process's object store the cluster's.",
     )
 
 

@@ -57,6 +57,7 @@ class Lifecycle:
         services: the services by name; each may depend on earlier services.
         checks: additional readiness checks.
         terminate: begins a clean stop of the process.
+        first_check: a readiness check that also explains why the start is waiting.
         failure: why the process must exit with an error; empty if nothing has failed.
         draining: set once shutdown begins; the process finishes its current work and
             reports that it is not ready.
@@ -65,6 +66,7 @@ class Lifecycle:
     services: Mapping[str, Service]
     checks: Sequence[ReadinessCheck] = ()
     terminate: Callable[[], None] = lambda: None
+    first_check: ReadinessCheck = lambda: None
     failure: str = ""
     draining: bool = False
     states: dict[str, ServiceState] = field(init=False)
@@ -129,6 +131,8 @@ class Lifecycle:
             return f"Application is stopping: {self.failure}"
         if self.draining:
             return "Application is stopping"
+        if reason := self.first_check():
+            return reason
         if not self.is_running:
             counts = Counter(state.value for state in self.states.values())
             listed = "".join(f"{name}: {count}\n" for name, count in counts.items())

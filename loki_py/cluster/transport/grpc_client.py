@@ -157,6 +157,18 @@ class GrpcIngester:
             metadata.append((names.RING_KEY, stamp))
         return self._methods[method](data, timeout=timeout_s, metadata=metadata)
 
+    @property
+    def is_connected(self) -> bool:
+        return self.channel.get_state() is grpc.ChannelConnectivity.READY
+
+    async def probe(self, timeout_s: float) -> None:
+        """Check that the right process responds at the address. Raises: LokiError."""
+        # Releasing no session has no effect, and all releases serve that call.
+        request = encode_message(wire.ReleaseRequest(""))
+        with failures_of(self.instance_id):
+            call = self._methods["Release"]
+            await call(request, timeout=timeout_s, metadata=[self._callee])
+
     async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store the batch on the remote ingester; see `IngesterClient.push`.
 

@@ -1,4 +1,4 @@
-"""Notify the other processes of a cluster that a tenant's state changed.
+"""Notify the other processes of a cluster that a tenant's or a shared state changed.
 
 Owns one task, which watches one key of the ring's store. A message that is lost only
 causes a delay, because listeners also poll.
@@ -16,7 +16,7 @@ from loki_py.ring.kv.abc import KvStore, KvUnavailable
 _log = logger_of("news")
 
 
-class TenantNotifications(TaskService):
+class Notifications(TaskService):
     """Sends and receives the change notifications of one topic.
 
     Args:

@@ -1,0 +1,129 @@
+"""Publish this process's report, and act on the reports of all processes.
+
+Owns one task, and the probes.
+"""
+
+import asyncio
+from dataclasses import dataclass
+from ipaddress import ip_address
+
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lifecycle import ReadinessCheck
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import TaskService
+from loki_py.cluster.proofs.addresses import PROBE_S_MAX, AddressProbes
+from loki_py.config.units import NS_PER_S
+from loki_py.ring import reports
+from loki_py.ring.desc import InstanceState, Report
+from loki_py.ring.holders import DataRing
+from loki_py.ring.lifecycler import Lifecycler
+from loki_py.ring.reports import Misconfiguration
+from loki_py.ring.watcher import RingWatcher
+
+TICK_S = 1.0
+
+_log = logger_of("ring")
+
+
+@dataclass
+class Reporter(TaskService):
+    """Used on one event loop.
+
+    Attributes:
+        processes, own: the ring of all processes, and our entry in it.
+        ingester_id: the id of our ingester; empty without one.
+        settings: see `Report.settings`.
+        probes: None if this process calls no ingesters, and so may be unable to.
+        was_called: whether any call of another process has arrived here.
+    """
+
+    ring: DataRing
+    processes: RingWatcher
+    own: Lifecycler
+    clock: Clock
+    ingester_id: str
+    settings: dict[str, str]
+    store_refusal: ReadinessCheck
+    probes: AddressProbes | None
+    was_called: bool = False
+    _listening_ns: int | None = None  # since when our ingester can be called; monotonic
+    _logged: frozenset[Misconfiguration] = frozenset()
+
+    def __post_init__(self) -> None:
+        self._publish()
+
+    async def stop(self) -> None:
+        await super().stop()
+        if self.probes is not None:
+            await self.probes.stop()
+
+    def misconfigurations(self) -> tuple[Misconfiguration, ...]:
+        ingesters = self.ring.ring.instances
+        return reports.misconfigurations(self.processes.writable(), ingesters)
+
+    def reason_not_ready(self) -> str | None:
+        """Return why our ingester's address is in doubt, so that a rollout waits.
+
+        A host name is exempt, because it may resolve only once the process is ready.
+        """
+        address = self.own.desc.address
+        if self.was_called or not self.ingester_id or not _has_ip(address):
+            return None
+        for each in self.misconfigurations():
+            if (each.kind, each.subject) == ("address", self.ingester_id):
+                return each.message
+        if self._awaits_probe():
+            return f"no other process has called this ingester at {address} yet"
+        return None
+
+    def update(self) -> None:
+        """Start the probes that are due, publish our report, and read all reports."""
+        now_ns = self.clock.monotonic_ns()
+        queried = self.ring.read_set().queried
+        serving = {
+            i.instance_id: i for i in queried if i.state != InstanceState.LEAVING
+        }
+        if serving.pop(self.ingester_id, None) is None:
+            self._listening_ns = None
+        elif self._listening_ns is None:
+            self._listening_ns = now_ns
+        if self.probes is not None:
+            self.probes.start_due([*serving.values()], now_ns=now_ns)
+        self._publish()
+        found = self.misconfigurations()
+        self.ring.warnings = reports.warnings_of(found)
+        for each in found:
+            if each.kind == "setting" and each not in self._logged:
+                _log.warning("settings differ", reason=each.message)
+        self._logged = frozenset(found)
+
+    async def _run(self) -> None:
+        while True:
+            self.update()
+            await asyncio.sleep(TICK_S)
+
+    def _publish(self) -> None:
+        failed = self.probes.failures() if self.probes else ()
+        refusal = self.store_refusal() or ""
+        self.own.publish(Report(self.settings, bool(self.probes), failed, refusal))
+
+    def _awaits_probe(self) -> bool:
+        """Whether another process may still call us, or report that it cannot."""
+        # A report takes two failed probes, with one of our heartbeats between them.
+        wait_ns = self.ring.settings.heartbeat_period_ns
+        wait_ns += int((2 * PROBE_S_MAX + 4 * TICK_S) * NS_PER_S)
+        since_ns = self._listening_ns
+        if since_ns is not None and self.clock.monotonic_ns() > since_ns + wait_ns:
+            return False
+        return any(
+            report.probes and desc.instance_id != self.own.desc.instance_id
+            for _, desc, report in reports.reporting(self.processes.writable())
+        )
+
+
+def _has_ip(address: str) -> bool:
+    try:
+        ip_address(address.rpartition(":")[0].strip("[]"))
+    except ValueError:
+        return False
+    return True

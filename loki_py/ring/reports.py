@@ -1,0 +1,122 @@
+"""Find misconfiguration in the reports that processes publish. Pure.
+
+`processes` are the healthy entries of the ring of all processes. Those of earlier
+releases have no report, and are left out.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from loki_py.ring.desc import InstanceDesc, Report
+
+TENANCY_KEYS = ("auth_enabled", "no_auth_tenant")
+"""If these differ, a query may read another tenant than the one that a push wrote."""
+
+NAMES_MAX = 5
+"""How many processes a message names in one list."""
+
+
+class Misconfiguration(msgspec.Struct, frozen=True):
+    """A failed check.
+
+    Attributes:
+        subject: the instance whose store or address is wrong, or the setting's key.
+        message: names the processes, the setting and the remedy.
+    """
+
+    kind: Literal["store", "address", "setting"]
+    subject: str
+    message: str
+
+
+class Reporting(NamedTuple):
+    """A running process, with its instance id and its report."""
+
+    name: str
+    desc: InstanceDesc
+    report: Report
+
+
+def reporting(processes: Sequence[InstanceDesc]) -> list[Reporting]:
+    """Return the processes with a report, except those that a restart has replaced."""
+    named = [(each.instance_id.rpartition("~")[0], each) for each in processes]
+    by_start = sorted(named, key=lambda pair: pair[1].started_ns)
+    newest = dict(by_start)
+    return [
+        Reporting(name, each, each.report)
+        for name, each in named
+        if each.report is not None
+        and (each is newest[name] or each.heartbeat_ns > newest[name].started_ns)
+    ]
+
+
+def older_writers_count(processes: Sequence[InstanceDesc], own: InstanceDesc) -> int:
+    """Count the ingesters that have the cluster's store, and started before `own`."""
+    return sum(
+        bool(desc.disk_id) and not report.store_refusal
+        for _, desc, report in reporting(processes)
+        if desc.started_ns < own.started_ns
+    )
+
+
+def misconfigurations(
+    processes: Sequence[InstanceDesc], ingesters: Mapping[str, InstanceDesc]
+) -> tuple[Misconfiguration, ...]:
+    running = reporting(processes)
+    stores = (
+        Misconfiguration("store", name, report.store_refusal)
+        for name, _, report in running
+        if report.store_refusal
+    )
+    return (*stores, *_addresses(running, ingesters), *_settings(running))
+
+
+def warnings_of(found: Sequence[Misconfiguration]) -> tuple[str, ...]:
+    """Return the warnings that responses must have."""
+    return tuple(
+        f"entries may be stored under another tenant: {each.message}"
+        for each in found
+        if each.kind == "setting" and each.subject in TENANCY_KEYS
+    )
+
+
+def _addresses(
+    running: Sequence[Reporting], ingesters: Mapping[str, InstanceDesc]
+) -> Iterator[Misconfiguration]:
+    errors: dict[str, dict[str, str]] = {}
+    for name, _, report in running:
+        for probe in report.failed_probes:
+            ingester = ingesters.get(probe.instance_id)
+            if ingester is not None and ingester.started_ns == probe.started_ns:
+                errors.setdefault(probe.instance_id, {})[name] = probe.error
+    for name, by_caller in sorted(errors.items()):
+        yield Misconfiguration(
+            "address",
+            name,
+            f"ingester {name} runs, but {_listed([*by_caller])} cannot call it at "
+            f"{ingesters[name].address} ({min(by_caller.values())}). Check its "
+            "common.instance_addr and server.grpc_listen_address, the firewall, and "
+            "gRPC's TLS settings on both sides",
+        )
+
+
+def _settings(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
+    names: dict[str, dict[str, list[str]]] = {}
+    for name, _, report in running:
+        for key, value in report.settings.items():
+            names.setdefault(key, {}).setdefault(value, []).append(name)
+    for key, by_value in sorted(names.items()):
+        if len(by_value) > 1:
+            values = (f"{v} on {_listed(own)}" for v, own in sorted(by_value.items()))
+            yield Misconfiguration(
+                "setting",
+                key,
+                f"{key} is {', but '.join(values)}. Restart them with the same value",
+            )
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(sorted(names)[:NAMES_MAX]) + more

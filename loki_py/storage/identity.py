@@ -1,0 +1,151 @@
+"""The marks that identify a cluster's object store, and a store that checks them.
+
+A mark is an empty object (docs/formats/store-marks.md):
+
+    @store/<store id>/<ulid>
+
+A cluster records its newest mark in etcd. A store that has neither that mark nor a
+later one is another store, or an outdated copy. Blocking; called on threads.
+"""
+
+import re
+from contextlib import suppress
+from typing import NamedTuple
+
+from loki_py.base.encoding.ulid import ULID_PATTERN
+from loki_py.base.runtime.clock import new_ulid
+from loki_py.errors import NotReady, ObjectNotFound
+from loki_py.storage.abc import ObjectStore, StoreRefused
+from loki_py.storage.deferred import ForwardingStore
+from loki_py.storage.removal import Reason, remove_object
+
+FOLDER = "@store"
+VERSION = 1
+
+_KEY = re.compile(rf"{FOLDER}/({ULID_PATTERN})/({ULID_PATTERN})")
+
+
+class Mark(NamedTuple):
+    """Marks with the same store id sort in the order in which they were written."""
+
+    store_id: str
+    ulid: str
+
+    @property
+    def key(self) -> str:
+        return f"{FOLDER}/{self.store_id}/{self.ulid}"
+
+
+def mark_of(key: str) -> Mark | None:
+    match = _KEY.fullmatch(key)
+    return Mark(match[1], match[2]) if match else None
+
+
+def marks_in(store: ObjectStore, store_id: str) -> list[Mark]:
+    """Return the marks with this store id, the oldest first."""
+    return [*filter(None, map(mark_of, store.list(f"{FOLDER}/{store_id}/")))]
+
+
+def write_mark(
+    store: ObjectStore, store_id: str, *, after: Mark | None, now_ns: int
+) -> Mark:
+    """Write a mark that is later than `after` and than those in the store."""
+    last = max(filter(None, [after, *marks_in(store, store_id)]), default=None)
+    mark = Mark(store_id, new_ulid(now_ns, after=last.key if last else ""))
+    store.put(mark.key, b"")
+    return mark
+
+
+def remove_marks_before(store: ObjectStore, recorded: Mark) -> None:
+    for mark in marks_in(store, recorded.store_id):
+        if mark < recorded:
+            remove_object(store, mark.key, Reason.REPLACED, quiet=True)
+
+
+class Expected(NamedTuple):
+    """What a process knows about the store that it should have.
+
+    Attributes:
+        mark: the cluster's mark; None if etcd has none, or was not read yet.
+        disk_store_id: the id of the store that our ingester's disk was last used with.
+    """
+
+    mark: Mark | None
+    disk_store_id: str = ""
+
+
+class CheckedStore(ForwardingStore):
+    """An `ObjectStore` that refuses all calls if it is not the cluster's store.
+
+    Until one check has completed, every call begins with a check. So no flush or query
+    reaches a wrong store, even if that was unreachable at the start.
+
+    Args:
+        place: names the process and its store, at the beginning of a refusal.
+        history_files: names the files that hold `Expected.disk_store_id`.
+
+    Attributes:
+        expected: None until etcd or the disk has been read.
+        refusal: why the store must not be used; empty if it may.
+        proven: the cluster's mark at the last check that found it.
+    """
+
+    def __init__(self, unchecked: ObjectStore, place: str, history_files: str) -> None:
+        self.unchecked = unchecked
+        self.expected: Expected | None = None
+        self.refusal = ""
+        self.proven: Mark | None = None
+        self._place, self._history_files = place, history_files
+        self._checked: Expected | None = None
+
+    @property
+    def has_slow_reads(self) -> bool:
+        return self.unchecked.has_slow_reads
+
+    def chosen(self) -> ObjectStore:
+        if not self.proven and not (self.expected and self.expected == self._checked):
+            self.check()
+        if self.refusal:
+            raise StoreRefused(self.refusal)
+        return self.unchecked
+
+    def check(self) -> None:
+        """Compare the store with `expected`. Raises: Unavailable."""
+        if (expected := self.expected) is None:
+            raise NotReady("the object store is not used before etcd has been read")
+        why = self._difference(expected)
+        if expected == self.expected:  # otherwise a newer check decides
+            self.refusal = why and f"{self._place}, {why}"
+            self.proven = self.proven if why else expected.mark
+            self._checked = expected
+
+    def _difference(self, expected: Expected) -> str:
+        store, (mark, disk_store_id) = self.unchecked, expected
+        if mark and not (self._has(mark) or self._has_only_lost(mark)):
+            kind = "an outdated copy of" if marks_in(store, mark.store_id) else "not"
+            return (
+                f"which is {kind} the cluster's store: it lacks {mark.key}. Give all "
+                "processes the same common.storage, and share a directory among all "
+                "their machines. If this is the right store, POST accept=store to "
+                "/ring of this process"
+            )
+        is_settled = self.proven or disk_store_id in {"", mark and mark.store_id}
+        if not (is_settled or marks_in(store, disk_store_id)):
+            return (
+                f"but its disk was used with another store, which has {FOLDER}/"
+                f"{disk_store_id}. Correct common.storage or common.path_prefix; or, "
+                f"to use both together, delete {self._history_files} and restart"
+            )
+        return ""
+
+    def _has(self, mark: Mark) -> bool:
+        # Look the key up first: NFS serves listings from a cache.
+        with suppress(ObjectNotFound):
+            self.unchecked.size(mark.key)
+            return True
+        return any(each >= mark for each in marks_in(self.unchecked, mark.store_id))
+
+    def _has_only_lost(self, mark: Mark) -> bool:
+        """Whether somebody has deleted the mark, rather than unmounted the store."""
+        folders = self.unchecked.folders("") if mark == self.proven else ()
+        return any(name != FOLDER for name in folders)
