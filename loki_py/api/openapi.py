@@ -36,7 +36,7 @@ def _completed(document: dict[str, Any], api: LokiApi) -> dict[str, Any]:
     for route in api.routes:
         if not isinstance(route, LokiRoute) or not route.include_in_schema:
             continue
-        operations = paths[route.path]
+        operations = paths[route.path_format]
         operations.pop("head", None)  # the same as GET
         for method in route.methods - {"HEAD"}:
             operation = operations[method.lower()]

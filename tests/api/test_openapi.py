@@ -17,7 +17,9 @@ from loki_py.querier.requests import QueryCost
 @pytest.fixture(scope="module")
 def app(tmp_path_factory):
     folder = tmp_path_factory.mktemp("data")
-    config = parse_config("", assignments=[f"common.path_prefix={folder}"])
+    config = parse_config(
+        "lake: {enabled: true}", assignments=[f"common.path_prefix={folder}"]
+    )
     return wire(config, LogLevel()).app
 
 
@@ -35,6 +37,7 @@ async def test_openapi_lists_push_query_admin_and_docs_routes(app):
         "/otlp/v1/logs",
         "/loki/api/v1/query_range",
         "/loki/api/v1/tail",
+        "/iceberg/v1/{path}",
         "/ring",
         "/metrics",
         "/docs",
