@@ -23,7 +23,7 @@ from loki_py.importing import assembly, unpacking
 from loki_py.importing.files import batches_of
 from loki_py.importing.formats import lines
 from loki_py.importing.notes import Notes
-from loki_py.importing.options import FileOptions, NotALog, Unreadable
+from loki_py.importing.options import FileOptions, Format, NotALog, Unreadable
 from loki_py.importing.sources import Source
 
 T = "2023-11-14T22:13:20"
@@ -120,6 +120,56 @@ def test_container_logs_have_partial_lines_and_stack_traces_joined(runtime):
         (ns(T, 6 * 10**6), "stdout", '{"level":50}'),
     ]
     assert {labels["service_name"] for labels, *_ in found} == {"cart"}
+
+
+def container_records(*fields):
+    return [
+        json.dumps({**own, "stream": "stdout", "time": f"{T}.00{n}Z"})
+        for n, own in enumerate(fields)
+    ]
+
+
+@pytest.mark.parametrize("plain_count", [0, 5])
+def test_records_that_only_resemble_dockers_are_stored_whole(plain_count):
+    records = container_records(
+        *[{"log": "plain\n"}] * plain_count,
+        {"log": "a\n", "kubernetes": {"pod": "p"}},
+        {"log": "b", "tags": ["x"]},
+        {"msg": "c"},
+    )
+
+    lines = ["plain"] * plain_count + records[plain_count:]
+    assert timed("\n".join(records)) == [
+        (ns(T, n * 10**6), line) for n, line in enumerate(lines)
+    ]
+
+
+def test_without_line_ends_only_records_of_dockers_part_size_are_joined():
+    part = "x" * 16_384
+    records = container_records(*({"log": text} for text in ("a", part, "b", "c")))
+
+    assert [line for _, line in timed("\n".join(records))] == ["a", f"{part}b", "c"]
+
+
+JOURNALED = {"__REALTIME_TIMESTAMP": "1700000000000001", "MESSAGE": [97]}
+
+
+@pytest.mark.parametrize(
+    ("fields", "more", "kind"),
+    [
+        ({"log": "a\n"}, {"attrs": {"tag": "}"}}, Format.AUTO),
+        ({"log": "a\n"}, {"pod": "p"}, Format.DOCKER),
+        (JOURNALED, {"TAG": ["x", "y"]}, Format.AUTO),
+        (JOURNALED, {f"F{n}": "x" for n in range(70)}, Format.AUTO),
+    ],
+)
+def test_fields_that_are_not_stored_are_reported(fields, more, kind):
+    plain, record = container_records(fields, fields | more)
+
+    assert timed(record, format=kind)[0][1] == "a"
+    assert "are not stored" in messages(record, format=kind)
+    assert messages(plain, format=kind) == ""
+    assert timed(record, format=Format.JSON)[0][1] == record
 
 
 def test_journald_fields_become_line_labels_and_metadata():

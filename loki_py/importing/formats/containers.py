@@ -21,16 +21,28 @@ from loki_py.logql.stages.fields import json_fields
 JOURNAL_FIELDS_MAX = 64
 """Maximum number of journal fields that become structured metadata."""
 
+DOCKER_PART_BYTES = 16 << 10
+"""Docker splits a long line into records of this size."""
+
+_STRING = r'"(?:[^"\\]|\\.)*"'
+_STORED_FIELD = rf'\s*"(?:log|stream|time)"\s*:\s*{_STRING}[\s,]*'
+_DOCKER_FIELD = rf'{_STORED_FIELD}|"attrs": ?\{{(?:{_STRING}|[:, ])*\}}[\s,]*'
 _CRI = (
     r"^(?P<time>[0-9]{4}-\S+) (?P<stream>stdout|stderr) (?P<tag>[PF])\S*"
     r"(?: (?P<line>.*))?$"
 )
 PATTERNS = {
-    Format.DOCKER: r'^\{"log": ?".*"time": ?"',
+    # Log shippers write such records too, but with further fields.
+    Format.DOCKER: (
+        rf'^\{{"log": ?{_STRING}, ?(?:{_DOCKER_FIELD})*'
+        rf'"time": ?{_STRING}[, ]*(?:{_DOCKER_FIELD})*\}}[\s,]*$'
+    ),
     Format.JOURNAL: r'^\{.*"__REALTIME_TIMESTAMP" ?:',
     Format.CRI: _CRI,
 }
 """Match the lines of each format."""
+
+_NOT_STORED = "are not stored; --format json stores whole records"
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,11 +89,23 @@ def _unwrapped(
 
 
 def _docker(batch: pl.DataFrame, file: FileContext) -> pl.DataFrame:
-    fields = json_fields(batch["line"], ["log", "stream", "time"])
+    lines = batch["line"]
+    fields = json_fields(lines, ["log", "stream", "time"])
     text, times = fields.column("log"), _times_of(fields.column("time"), batch, file)
+    is_unwrapped = text.is_not_null() & pl.Series(times != NO_TIME)
+    has_more = ~lines.str.contains(rf"^\s*\{{(?:{_STORED_FIELD})*\}}[\s,]*$")
+    if file.options.format is Format.AUTO and has_more.any():
+        is_unwrapped &= ~has_more | lines.str.contains(PATTERNS[Format.DOCKER])
+    file.notes.warn_about(
+        batch[NUMBER].filter(is_unwrapped & has_more).to_numpy(),
+        f"its fields other than log, stream and time {_NOT_STORED}",
+    )
     inner = text.str.strip_suffix("\n").str.strip_suffix("\r")
-    is_partial = ~text.str.ends_with("\n").fill_null(True) & pl.Series(times != NO_TIME)
-    return _unwrapped(batch, inner, times, file).with_columns(
+    frame = _unwrapped(batch, inner.zip_with(is_unwrapped, lines), times, file)
+    is_partial = is_unwrapped & ~text.str.ends_with("\n")
+    if is_partial.sum() > is_unwrapped.sum() / 2:  # a shipper may remove line ends
+        is_partial &= text.str.len_bytes() >= DOCKER_PART_BYTES
+    return frame.with_columns(
         fields.column("stream").alias(f"{LABEL}stream"), is_partial=is_partial
     )
 
@@ -113,6 +137,17 @@ def _journal(batch: pl.DataFrame, file: FileContext) -> pl.DataFrame:
     # Fields that begin with `_` are the journal's own; the others are the program's.
     own = {"MESSAGE", "PRIORITY", "SYSLOG_IDENTIFIER"}
     names = sorted(n for n in fields.names if n[0] != "_" and n not in own)
+    if more := names[JOURNAL_FIELDS_MAX:]:
+        file.notes.warn(
+            f"fields after the first {JOURNAL_FIELDS_MAX}, such as {more[0]}, "
+            f"{_NOT_STORED}"
+        )
+    arrays = lines.str.count_matches(r'[{,] ?"[A-Z][A-Z0-9_]*" ?: ?\[')
+    has_arrays = arrays > lines.str.count_matches(r'"MESSAGE" ?: ?\[')
+    file.notes.warn_about(
+        batch[NUMBER].filter(has_arrays).to_numpy(),
+        f"its binary or repeated fields {_NOT_STORED}",
+    )
     names = ["_SYSTEMD_UNIT", "_PID", *names[:JOURNAL_FIELDS_MAX]]
     columns = {f"{METADATA}{name.strip('_').lower()}": first_of(name) for name in names}
     columns |= {
