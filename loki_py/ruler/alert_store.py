@@ -11,7 +11,7 @@ complete evaluation.
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from math import isfinite
 from typing import TypeVar
@@ -27,7 +27,12 @@ from loki_py.ruler.alerts import Alert, Alerts
 from loki_py.ruler.deliveries import Delivery
 from loki_py.ruler.groups import RuleId
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.documents import decode_versioned, key_prefix, newest_of
+from loki_py.storage.documents import (
+    decode_versioned,
+    key_prefix,
+    newest_of,
+    versions_of,
+)
 from loki_py.storage.removal import Reason, remove_object
 
 T = TypeVar("T")
@@ -116,43 +121,34 @@ class AlertStore:
     store: ObjectStore
     prefix: str
     _newest: str = ""
-    _newest_is_unknown: bool = False
+    _replaceable: list[str] = field(default_factory=list)
 
     def read(self) -> GroupAlerts | None:
-        """Return the newest alerts, None if there are none."""
-        keys = sorted(self.store.list(self.prefix), reverse=True)
-        self._newest = keys[0] if keys else ""
-        self._newest_is_unknown, found = False, None
+        """Return the newest alerts, None if there are none. Deletes nothing."""
+        keys, found = versions_of(self.store, self.prefix), None
+        self._newest, self._replaceable = max(keys, default=""), [*keys]
         for key in keys:
             try:
-                alerts = decode_alerts(self.store.get(key))
+                found = decode_alerts(self.store.get(key))
             except ObjectNotFound:
                 continue  # another ruler has just replaced it
             except CorruptData as error:
                 _log.error("alerts cannot be read", key=key, error=str(error))
                 if isinstance(error, UnknownVersion):  # from a newer release: keep it
-                    self._newest_is_unknown |= key == self._newest
-                    continue
-                alerts = None
-            if found is not None:
-                remove_object(self.store, key, Reason.REPLACED, quiet=True)
-            found = found or alerts
+                    self._replaceable.remove(key)
         return found
 
     def write(self, data: bytes, *, now_ns: int) -> None:
-        """Store alerts, and delete the object that was read or written last."""
-        before = self._newest
-        key = f"{self.prefix}{new_ulid(now_ns, after=before)}.json"
+        """Store alerts, and delete the objects that were read or written before."""
+        key = f"{self.prefix}{new_ulid(now_ns, after=self._newest)}.json"
         self.store.put(key, data)
-        self._newest = key
-        is_ours, self._newest_is_unknown = not self._newest_is_unknown, False
-        if before and is_ours:
-            remove_object(self.store, before, Reason.REPLACED, quiet=True)
+        replaced, self._replaceable, self._newest = self._replaceable, [key], key
+        for old in replaced:
+            remove_object(self.store, old, Reason.REPLACED, quiet=True)
 
     def forget(self) -> None:
-        for key in sorted(self.store.list(self.prefix)):
+        for key in versions_of(self.store, self.prefix):
             remove_object(self.store, key, Reason.DELETE_REQUEST)
-        self._newest = ""
 
 
 class StoredAlerts:
@@ -171,7 +167,7 @@ class StoredAlerts:
         Raises: Unavailable.
         """
         known = self._read.get(tenant) or {}
-        found = newest_of(self.store.list(alerts_prefix(tenant)))
+        found = newest_of(self.store, alerts_prefix(tenant))
         read = {
             key: known[key] if key in known else AlertStore(self.store, prefix).read()
             for prefix, key in found.items()

@@ -3,9 +3,10 @@
 Both services make a stored object visible to every operation at once.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import chain, pairwise
 from pathlib import Path
 
 from prometheus_client import CollectorRegistry
@@ -15,7 +16,7 @@ from loki_py.config.storage_schema import AzureConfig, GcsConfig, StorageConfig
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import Bucket, StoreRefused, check_key, check_prefix, is_key
 from loki_py.storage.checksums import opened
-from loki_py.storage.cloud_client import CloudClient
+from loki_py.storage.cloud_client import CloudClient, CloudObject
 from loki_py.storage.cloud_errors import CloudError
 from loki_py.storage.ranges import TAIL_BYTES, RangeInput
 from loki_py.storage.retries import BucketMetrics
@@ -90,8 +91,10 @@ class CloudStore:
     def list(self, prefix: str) -> Iterator[str]:
         check_prefix(prefix)
         with _errors_of(prefix):
-            found = self._client.objects(self._prefix + prefix)
-            yield from filter(is_key, (each.key[len(self._prefix) :] for each in found))
+            for path in _without_folders(self._client.objects(self._prefix + prefix)):
+                key = path[len(self._prefix) :]
+                if key.startswith(prefix) and is_key(key):
+                    yield key
 
     def folders(self, prefix: str) -> Iterator[str]:
         check_prefix(prefix)
@@ -139,6 +142,18 @@ def new_buckets(
     return [
         CloudStore(CloudClient(config, config.bucket, metrics), prefix=place.prefix)
     ]
+
+
+def _without_folders(objects: Iterable[CloudObject]) -> Iterator[str]:
+    """Yield the paths of a listing, except the empty objects that stand for folders.
+
+    obstore removes their trailing slash, so only an object below one identifies it.
+    """
+    for each, following in pairwise(chain(objects, [None])):
+        assert each is not None
+        is_parent = following and following.key.startswith(f"{each.key}/")
+        if each.size_bytes or not is_parent:
+            yield each.key
 
 
 @contextmanager

@@ -8,7 +8,8 @@ newest of a document's objects is current; the others are its earlier versions.
 Blocking; called on worker threads.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+import re
+from collections.abc import Callable, Mapping
 from hashlib import sha256
 from typing import Generic, TypeVar
 
@@ -31,6 +32,7 @@ READS_MAX = 10
 """Maximum attempts to read a document that changes between listing and reading."""
 
 _HASH_CHARS = 32
+_VERSION = re.compile(r"/[0-9A-Z]{26}\.json$")
 _log = logger_of("storage")
 
 
@@ -40,9 +42,17 @@ def key_prefix(kind: ObjectKind, tenant: str, *names: str) -> str:
     return prefix_of(tenant, kind) + "".join(f"{each}/" for each in hashes)
 
 
-def newest_of(keys: Iterable[str]) -> Mapping[str, str]:
+def versions_of(store: ObjectStore, prefix: str) -> list[str]:
+    """Return the keys of all versions with a prefix, each document's oldest first.
+
+    Other objects, such as those that stand for empty folders, are ignored.
+    """
+    return sorted(filter(_VERSION.search, store.list(prefix)))
+
+
+def newest_of(store: ObjectStore, prefix: str) -> Mapping[str, str]:
     """Map each document's key prefix to the key of its newest version."""
-    return {f"{key.rpartition('/')[0]}/": key for key in sorted(keys)}
+    return {f"{key.rpartition('/')[0]}/": key for key in versions_of(store, prefix)}
 
 
 class Documents(Generic[T]):
@@ -59,13 +69,13 @@ class Documents(Generic[T]):
         """Return the current documents by key; `known` is an earlier result."""
         return {
             key: known[key] if key in known else self.find(own, key)
-            for own, key in newest_of(self._store.list(prefix)).items()
+            for own, key in newest_of(self._store, prefix).items()
         }
 
     def find(self, prefix: str, key: str | None = None) -> T | None:
         """Return a document, if it exists; `key` saves a listing."""
         for _ in range(READS_MAX):
-            key = key or max(self._store.list(prefix), default=None)
+            key = key or max(versions_of(self._store, prefix), default=None)
             if key is None:
                 return None
             try:
@@ -78,7 +88,7 @@ class Documents(Generic[T]):
         raise Unavailable(f"{prefix} changed {READS_MAX} times while it was read")
 
     def put(self, prefix: str, document: msgspec.Struct, *, now_ns: int) -> None:
-        versions = sorted(self._store.list(prefix))
+        versions = versions_of(self._store, prefix)
         ulid = new_ulid(now_ns, after=versions[-1] if versions else "")
         self._store.put(f"{prefix}{ulid}.json", msgspec.json.encode(document))
         for old in versions[: 1 - VERSIONS_RETAINED]:
@@ -87,7 +97,7 @@ class Documents(Generic[T]):
     def delete(self, prefix: str) -> bool:
         """Delete all documents with a prefix; return whether there were any."""
         # Oldest first: if interrupted, no earlier version becomes the newest.
-        keys = sorted(self._store.list(prefix))
+        keys = versions_of(self._store, prefix)
         for key in keys:
             remove_object(self._store, key, Reason.DELETE_REQUEST)
         return bool(keys)

@@ -429,3 +429,27 @@ def test_alert_state_written_by_a_newer_release_is_left_alone():
     assert AlertStore(objects, prefix).read().at_ns == 2
     assert len(list(objects.list(""))) == 2
     assert newer in objects.list("")
+
+
+def test_leftover_alerts_are_deleted_by_the_next_write_and_not_by_a_read():
+    objects, prefix = MemoryStore(), alerts_prefix("t", "ns", "g")
+    for at_ns in (1, 2):
+        AlertStore(objects, prefix).write(encode_alerts(at_ns, ()), now_ns=at_ns * S)
+    store = AlertStore(objects, prefix)
+
+    assert StoredAlerts(objects).of("t")[prefix].at_ns == store.read().at_ns == 2
+    assert len(list(objects.list(""))) == 2
+    store.write(encode_alerts(3, ()), now_ns=S)
+    assert len(list(objects.list(""))) == 1
+
+
+def test_foreign_objects_among_rules_and_alerts_are_ignored():
+    """On Azure and GCS, an empty folder looks like an empty object."""
+    rulers = Rulers(objects := MemoryStore())
+    rulers.put(ALERT)
+    [key] = objects.list("")
+    for foreign in ("t/rules/0folder", "t/alerts/folder", f"{key}.bak"):
+        objects.put(foreign, b"")
+
+    assert [each.place for each in rulers.groups.groups("t")] == [("ns", "g")]
+    assert StoredAlerts(objects).of("t") == {}

@@ -106,6 +106,15 @@ def test_listing_continues_after_a_page(store, monkeypatch, count):
     assert list(store.list("t/")) == keys
 
 
+def test_objects_that_stand_for_folders_are_not_listed(azurite):
+    store = started(azurite.settings(azurite.new_bucket()))
+    for key in ("t", "t/a", "t/a/empty", "t/a/empty2"):
+        store.put(key, b"")
+
+    for prefix in ("", "t/", "t/a", "t/a/"):
+        assert list(store.list(prefix)) == ["t/a/empty", "t/a/empty2"]
+
+
 def test_prefixed_store_sees_only_its_own_objects(server):
     settings = server.settings(server.new_bucket())
     whole, part = started(settings), started(settings | {"common.storage.prefix": "a"})
