@@ -2,13 +2,11 @@
 
 from typing import Self
 
-from pydantic import Field, SecretStr, model_validator
+from pydantic import Field, SecretStr, ValidationInfo, field_validator, model_validator
 
 from loki_py.config.sections import (
-    Count,
     DurationNs,
     NonNegativeInt,
-    PositiveNs,
     Secret,
     Section,
     SizeBytes,
@@ -19,13 +17,26 @@ from loki_py.config.units import HOUR_NS, MIB, NS_PER_S
 REDIS_PORT = 6379
 
 
-class MemcachedConfig(Section):
+class _CacheSection(Section):
+    """A section in which 0 means the default.
+
+    In Loki, 0 means a library's default or no limit; here, every limit has a value.
+    """
+
+    @field_validator("*")
+    @classmethod
+    def _default_for_zero(cls, value: object, info: ValidationInfo) -> object:
+        is_zero = type(value) is int and not value
+        return cls.model_fields[str(info.field_name)].default if is_zero else value
+
+
+class MemcachedConfig(_CacheSection):
     """`…chunk_cache_config.memcached_client`: memcached servers; none by default.
 
     Attributes:
         host: a DNS name; every address that it resolves to is a server.
         service: the port of `host`, as a number or as a name in /etc/services;
-            `memcached` always means 11211.
+            any other name means 11211.
         addresses: `host:port`, separated by commas; `dns+host:port` stands for
             every address that the host resolves to.
         call_ns_max: how long a query waits for a response.
@@ -37,8 +48,8 @@ class MemcachedConfig(Section):
     host: str = ""
     service: str = "memcached"
     addresses: str = ""
-    call_ns_max: PositiveNs = Field(100 * MS_NS, alias="timeout")
-    connections_max: Count = Field(16, alias="max_idle_conns")
+    call_ns_max: DurationNs = Field(100 * MS_NS, alias="timeout")
+    connections_max: NonNegativeInt = Field(16, alias="max_idle_conns")
     resolve_ns: DurationNs = Field(60 * NS_PER_S, alias="update_interval")
     value_bytes_max: SizeBytes = Field(1 * MIB, alias="max_item_size")
 
@@ -57,7 +68,7 @@ class MemcachedConfig(Section):
         return self
 
 
-class RedisConfig(Section):
+class RedisConfig(_CacheSection):
     """`…chunk_cache_config.redis`: Redis or Valkey; none by default.
 
     Attributes:
@@ -65,14 +76,14 @@ class RedisConfig(Section):
             sentinels.
         master_name: if set, the endpoints are sentinels of this group.
         call_ns_max: how long a query waits for a response.
-        expiration_ns: how long a value is stored; 0 means the default.
-        pool_size: connections and threads that stay open; 0 means the default.
+        expiration_ns: how long a value is stored.
+        pool_size: connections and threads that stay open.
         route_randomly: read from the replicas of a cluster too.
     """
 
     endpoint: str = ""
     master_name: str = ""
-    call_ns_max: PositiveNs = Field(500 * MS_NS, alias="timeout")
+    call_ns_max: DurationNs = Field(500 * MS_NS, alias="timeout")
     expiration_ns: DurationNs = Field(HOUR_NS, alias="expiration")
     db: NonNegativeInt = 0
     pool_size: NonNegativeInt = 16
@@ -102,11 +113,11 @@ class RedisConfig(Section):
         return self
 
 
-class EmbeddedCacheConfig(Section):
+class EmbeddedCacheConfig(_CacheSection):
     """`…chunk_cache_config.embedded_cache`: a cache in the memory of this process."""
 
     enabled: bool = False
-    mib_max: Count = Field(100, alias="max_size_mb")
+    mib_max: NonNegativeInt = Field(100, alias="max_size_mb")
 
 
 class CacheConfig(Section):

@@ -11,10 +11,12 @@ from typing import Any, TypeAlias
 from pymemcache import Client
 from pymemcache.exceptions import MemcacheServerError
 
+from loki_py.base.runtime.logs import logger_of
 from loki_py.config.cache_schema import MemcachedConfig
 from loki_py.config.units import NS_PER_S
-from loki_py.storage.cache import CacheMetrics
+from loki_py.storage.cache import FRAME_BYTES, CacheMetrics
 from loki_py.storage.cache_remote import Backend, CacheServer, RequestDeclined
+from loki_py.storage.caching import PAGE_BYTES
 
 Address: TypeAlias = tuple[str, int]
 Request: TypeAlias = Callable[[Client], Any]
@@ -24,12 +26,20 @@ DEFAULT_PORT = 11_211
 WRITTEN_BYTES_PER_S_MIN = 4 << 20
 """A write times out if the server accepts its bytes more slowly than this."""
 
+log = logger_of("cache")
+
 
 def memcached_backend(config: MemcachedConfig, metrics: CacheMetrics) -> Backend:
     def find_servers() -> Mapping[str, CacheServer]:
         timeout_s = config.call_ns_max / NS_PER_S
         return {"{}:{}".format(*a): _Server(a, timeout_s) for a in _resolved(config)}
 
+    if config.value_bytes_max < PAGE_BYTES + FRAME_BYTES:
+        log.warning(
+            "memcached_client.max_item_size is too small for the pages of objects",
+            bytes=config.value_bytes_max,
+            needed_bytes=PAGE_BYTES + FRAME_BYTES,
+        )
     return Backend(
         "memcached",
         metrics.memcached_seconds,
@@ -98,10 +108,8 @@ def _resolved(config: MemcachedConfig) -> list[Address]:
     found = []
     for text in filter(None, config.addresses.split(",")):
         host, _, port = text.strip().rpartition(":")
-        if host.startswith("dns+"):
-            found += _all_of(host.removeprefix("dns+"), int(port))
-        else:
-            found.append((host, int(port)))
+        address = host.removeprefix("dns+").strip("[]"), int(port)
+        found += _all_of(*address) if host.startswith("dns+") else [address]
     if config.host:
         found += _all_of(config.host, _port_of(config.service))
     return found
@@ -110,11 +118,15 @@ def _resolved(config: MemcachedConfig) -> list[Address]:
 def _port_of(service: str) -> int:
     if service.isdecimal():
         return int(service)
-    if service == "memcached":
+    try:
+        return socket.getservbyname(service, "tcp")
+    except OSError:  # for Loki, it names an SRV record, such as `memcached-client`
         return DEFAULT_PORT
-    return socket.getservbyname(service, "tcp")
 
 
 def _all_of(host: str, port: int) -> list[Address]:
-    responses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    try:
+        responses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError) as error:
+        raise OSError(f"cannot resolve {host}: {error}") from error
     return sorted({(str(response[4][0]), port) for response in responses})

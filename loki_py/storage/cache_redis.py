@@ -24,8 +24,6 @@ VALUE_BYTES_MAX = 1 * MIB
 SILENCE_S_MIN = 1.0
 """Connections are patient for this long, although queries may stop waiting earlier."""
 
-_DEFAULTS = RedisConfig.model_construct()
-
 
 def redis_backend(config: RedisConfig, metrics: CacheMetrics) -> Backend:
     servers = {config.endpoint: _Server(config)}
@@ -35,7 +33,7 @@ def redis_backend(config: RedisConfig, metrics: CacheMetrics) -> Backend:
         ("RedisCache.MGet", "RedisCache.MSet", "RedisCache.Delete"),
         lambda: servers,
         call_ns_max=config.call_ns_max,
-        threads_max=config.pool_size or _DEFAULTS.pool_size,
+        threads_max=config.pool_size,
         value_bytes_max=VALUE_BYTES_MAX,
         resolve_ns=HOUR_NS,  # the client resolves names for each new connection
     )
@@ -47,7 +45,7 @@ class _Server:
     def __init__(self, config: RedisConfig) -> None:
         self._config = config
         # Values always expire, because a server without `maxmemory` evicts nothing.
-        self._ttl_ms = -(-(config.expiration_ns or _DEFAULTS.expiration_ns) // MS_NS)
+        self._ttl_ms = -(-config.expiration_ns // MS_NS)
         self._lock = threading.Lock()
         self._client: Any = None
 

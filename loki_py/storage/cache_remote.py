@@ -239,7 +239,7 @@ class RemoteCache:
         try:
             response, status = request(), "200"
         except RequestDeclined as error:
-            self._warn(server, str(error))
+            self._warn(server=server.name, reason=str(error))
         except Exception as error:  # noqa: BLE001  # a cache must never fail a query
             self._failed(server, f"{type(error).__name__}: {error}")
         seconds = self._backend.seconds.labels(method, status)
@@ -249,12 +249,12 @@ class RemoteCache:
     def _failed(self, server: _Server, reason: str) -> None:
         server.breaker.failed(now_ns=self._clock.monotonic_ns())
         self._metrics.breaker_open.set(int(self.is_open))
-        self._warn(server, reason)
+        self._warn(server=server.name, reason=reason)
 
-    def _warn(self, server: _Server, reason: str) -> None:
+    def _warn(self, **details: str) -> None:
         if self._warning_throttle.take(self._clock.monotonic_ns()) is not None:
             message = f"{self._backend.name} request failed"
-            log.warning(message, server=server.name, reason=reason)
+            log.warning(message, **details)
 
     def _spread(
         self, names: Iterable[str], *, may_block: bool = False
@@ -283,7 +283,9 @@ class RemoteCache:
         """Resolve the servers' names; if that fails, the known servers stay. Blocks."""
         try:
             clients = self._backend.find_servers()
-        except OSError:
+        except OSError as error:
+            self._metrics.breaker_open.set(int(self.is_open))
+            self._warn(reason=str(error))
             return
         found = [_Server(*each, self._new_breaker()) for each in clients.items()]
         with self._lock:

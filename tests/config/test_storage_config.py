@@ -77,12 +77,23 @@ def test_secrets_are_never_printed():
             "mutually exclusive",
         ),
         ([CACHE + "memcached_client.addresses=host"], "not host:port"),
-        ([CACHE + "memcached_client.timeout=0s"], "must not be 0"),
     ],
 )
 def test_invalid_settings_are_refused(assignments, problem):
     with pytest.raises(ConfigInvalid, match=problem):
         parse_config("", assignments=assignments)
+
+
+def test_zero_in_the_settings_of_a_cache_means_the_default():
+    zeros = [
+        "memcached_client={max_item_size: 0, timeout: 0s, max_idle_conns: 0}",
+        "redis={timeout: 0s, expiration: 0s, pool_size: 0, db: 0}",
+        "embedded_cache.max_size_mb=0",
+    ]
+
+    config = parse_config("", assignments=[CACHE + each for each in zeros])
+
+    assert config.chunk_store.model_dump() == parse_config("").chunk_store.model_dump()
 
 
 def test_wiring_does_not_import_s3_or_memcached_clients():

@@ -4,6 +4,7 @@ import contextlib
 import socket
 import time
 from concurrent import futures
+from unittest.mock import Mock
 
 import pytest
 from fakes.fault_proxy import FaultProxy
@@ -153,10 +154,12 @@ def test_reads_are_correct_and_hit_memcached(server):
         eventually(lambda: sample_of("loki_cache_hits", hits) > 0)
 
 
-def test_value_too_large_is_not_sent(server):
+def test_value_too_large_is_not_sent(server, monkeypatch):
+    monkeypatch.setattr(cache_memcached, "log", log := Mock())
     with cache_at(server.port, max_item_size="1KB") as cache:
         cache.put_many({KEYS[0]: bytes(1025)})
 
+        assert "max_item_size" in log.warning.call_args.args[0]
         assert cache.get_many(KEYS[:1]) == {}
         dropped = "loki_cache_dropped_background_writes_total"
         assert cache.test_registry.get_sample_value(dropped) == 1
@@ -179,10 +182,21 @@ def test_reads_succeed_if_the_server_is_unreachable():
         reads_are_right(cache)
 
 
-def test_reads_succeed_if_the_host_name_does_not_resolve(monkeypatch):
+def test_host_name_that_does_not_resolve_is_logged_and_reads_succeed(monkeypatch):
     monkeypatch.setattr(socket, "getaddrinfo", fail_to_resolve)
+    monkeypatch.setattr("loki_py.storage.cache_remote.log", log := Mock())
     with cache_at(host="no-such-host.invalid") as cache:
         reads_are_right(cache)
+
+    assert "no-such-host.invalid" in log.warning.call_args.kwargs["reason"]
+
+
+def test_names_of_srv_records_and_ipv6_addresses_are_understood():
+    config = MemcachedConfig(
+        addresses="[::1]:7", host="127.0.0.1", service="memcached-client"
+    )
+
+    assert cache_memcached._resolved(config) == [("::1", 7), ("127.0.0.1", 11211)]
 
 
 def test_frozen_server_opens_the_breaker_after_a_few_timeouts(server, waits):
