@@ -72,7 +72,9 @@ class Ledger:
 
     def receipts(self, prefix: Prefix) -> Iterator[str]:
         """Yield the receipts of a prefix in ascending order."""
-        return (key[-DIGEST_CHARS:] for key in self.store.list(_done_folder(prefix)))
+        ends = (key[-DIGEST_CHARS:] for key in self.store.list(_done_folder(prefix)))
+        # On Azure and GCS, an empty folder is listed like an empty object.
+        return (end for end in ends if "/" not in end)
 
     def remove_receipt(self, prefix: Prefix, receipt: str) -> None:
         self._remove(_receipt_key(prefix, receipt), Reason.SOURCE_GONE)
