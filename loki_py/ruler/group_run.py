@@ -6,7 +6,7 @@ them. For webhooks they keep firing until the rule works again.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeAlias
@@ -102,17 +102,26 @@ class RuleState:
 class GroupRun:
     """A tenant's group and the result of its last evaluation.
 
+    Args:
+        of_tenant: see `Outbox`.
+
     Attributes:
         evaluated_ns, duration_ns, samples_count: of the last evaluation.
     """
 
-    def __init__(self, tenant: str, named: NamedGroup, evaluator: RuleContext) -> None:
+    def __init__(
+        self,
+        tenant: str,
+        named: NamedGroup,
+        evaluator: RuleContext,
+        of_tenant: Callable[[], Iterable[Delivery]] = tuple,
+    ) -> None:
         self.tenant, self.named, self.group = tenant, named, named.group
         self.rules = [RuleState(rule) for rule in named.group.rules]
         self.evaluated_ns = self.duration_ns = self.samples_count = 0
         self.clock, self._config = evaluator.clock, evaluator.config
         self._evaluator = evaluator
-        self.outbox = Outbox(tenant, evaluator.webhooks)
+        self.outbox = Outbox(tenant, evaluator.webhooks, of_tenant)
         # The series that the group recorded before its rules were edited.
         self._former_series: frozenset[Labels] = frozenset()
 

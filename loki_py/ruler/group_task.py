@@ -19,13 +19,14 @@ from loki_py.ruler.alert_store import AlertStore, encode_alerts
 from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.metrics import GroupMetrics
 from loki_py.ruler.notifier import SHUTDOWN_SEND_S
+from loki_py.ruler.outbox import Outbox
 
 STORED_NS = 5 * 60 * 1_000_000_000
 """How often unchanged alerts are stored again. After an outage, the age of the stored
 alerts shows how long the outage lasted."""
 
 DELETED_SEND_S = 10.0
-"""How long the resolutions of a deleted group are sent to webhooks."""
+"""How long the resolutions of a deleted group are sent to webhooks at a time."""
 
 _MS = 1_000_000
 _log = logger_of("ruler")
@@ -40,6 +41,22 @@ def offset_ns_of(tenant: str, namespace: str, name: str, *, interval_ns: int) ->
 def last_due_ns(now_ns: int, *, interval_ns: int, offset_ns: int) -> int:
     """Return the most recent time at which a group was due."""
     return (now_ns - offset_ns) // interval_ns * interval_ns + offset_ns
+
+
+async def end_alerts(outbox: Outbox, store: AlertStore, *, now_ns: int) -> None:
+    """Send the resolutions of a removed group; store only those that did not arrive.
+
+    Alertmanager gets none, because it resolves the alerts that are not sent again.
+
+    Raises: Unavailable.
+    """
+    outbox.resolve_all(at_ns=now_ns)
+    await outbox.close(wait_s=DELETED_SEND_S)
+    if outbox.deliveries:
+        data = encode_alerts(0, (), outbox.deliveries.values())
+        await asyncio.to_thread(store.write, data, now_ns=now_ns)
+    else:
+        await asyncio.to_thread(store.forget)
 
 
 class GroupTask:
@@ -96,14 +113,14 @@ class GroupTask:
             await self._store_alerts(self._clock.now_ns(), is_last=True)
 
     async def forget(self) -> None:
-        """Stop for a deleted group: mark its series stale, and end its alerts."""
+        """Stop for a deleted group: mark its series stale, and end its alerts.
+
+        Raises: Unavailable.
+        """
         await self.finish()
         await self.run.end_series(self._clock.now_ns())
         self._metrics.forget(*self._label)
-        with suppress(LokiError, OSError):
-            await asyncio.to_thread(self._store.forget)
-        self.run.outbox.update((), at_ns=self._clock.now_ns())
-        await self.run.outbox.close(wait_s=DELETED_SEND_S)
+        await end_alerts(self.run.outbox, self._store, now_ns=self._clock.now_ns())
 
     async def _run(self, before: "GroupTask | None") -> None:
         try:

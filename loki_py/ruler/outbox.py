@@ -1,12 +1,12 @@
 """Send the deliveries of one group to their webhooks, and retry until they arrive."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from itertools import islice
+from functools import partial
+from itertools import chain, islice
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.tasks import backoff_s, end_task
 from loki_py.client.connection import RequestFailed
 from loki_py.ruler.deliveries import Delivery, DeliveryKey, reconciled
@@ -15,20 +15,26 @@ from loki_py.ruler.webhooks import Webhooks
 ALERTS_MAX = 100
 """Maximum alerts per message."""
 
-BODIES_MAX = 32
-"""Maximum cached messages; a retry does not query their sample lines again."""
-
 PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 60.0
 
 _log = logger_of("ruler")
 
 
 class Outbox:
-    """Runs a task for each webhook that has deliveries due, so none delays another."""
+    """Runs a task for each webhook that has deliveries due, so none delays another.
 
-    def __init__(self, tenant: str, webhooks: Webhooks) -> None:
+    Args:
+        of_tenant: returns the known deliveries of the tenant's existing groups.
+    """
+
+    def __init__(
+        self,
+        tenant: str,
+        webhooks: Webhooks,
+        of_tenant: Callable[[], Iterable[Delivery]],
+    ) -> None:
         self.deliveries: dict[DeliveryKey, Delivery] = {}
-        self._tenant, self._webhooks = tenant, webhooks
+        self._tenant, self._webhooks, self._of_tenant = tenant, webhooks, of_tenant
         config = webhooks.config
         self._configs = {n: config.webhooks[n] for n in config.webhooks_of(tenant)}
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -44,6 +50,13 @@ class Outbox:
             is_idle = name not in self._tasks or self._tasks[name].done()
             if is_idle and self._due(name):
                 self._tasks[name] = asyncio.create_task(self._run(name), name="webhook")
+
+    def resolve_all(self, *, at_ns: int) -> None:
+        """Resolve the alerts of a removed group, unless they fire in another one."""
+        for each in self._of_tenant():
+            if each.alert.is_active:
+                self.deliveries.pop(each.key, None)
+        self.update((), at_ns=at_ns)
 
     async def close(self, *, wait_s: float) -> None:
         """Stop sending, after at most `wait_s`."""
@@ -62,18 +75,13 @@ class Outbox:
         return [each[:ALERTS_MAX] for each in by_subject.values()]
 
     async def _run(self, name: str) -> None:
-        failures, bodies = 0, Lru[bytes](BODIES_MAX)
+        failures = 0
         while messages := self._due(name):
             # Messages take turns, so that one that is refused does not block the rest.
             message = messages[failures % len(messages)]
-            key = tuple(
-                (each.key, each.subject, each.alert.fired_ns) for each in message
-            )
+            name_fires = partial(self._fires, name, message[0].subject[0])
             try:
-                if (body := bodies.get(key)) is None:
-                    body = await self._webhooks.body_of(self._tenant, name, message)
-                    bodies.put(key, body)
-                await self._webhooks.post(name, body)
+                await self._webhooks.send(self._tenant, message, name_fires)
             except RequestFailed as error:
                 if not failures:
                     _log.warning("alerts were not sent", webhook=name, error=str(error))
@@ -86,8 +94,13 @@ class Outbox:
                 return
             else:
                 failures = 0
-                bodies.drop(key)
                 self._mark_sent(message)
+
+    def _fires(self, webhook: str, alert_name: str) -> bool:
+        return any(
+            each.webhook == webhook and each.subject == (alert_name, True)
+            for each in chain(self.deliveries.values(), self._of_tenant())
+        )
 
     def _mark_sent(self, message: Sequence[Delivery]) -> None:
         now_ns = self._webhooks.clock.now_ns()

@@ -6,20 +6,24 @@ polls.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
+from itertools import chain
 from typing import Any, TypeAlias
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.base.runtime.tasks import end_task
 from loki_py.errors import LokiError
-from loki_py.ruler.alert_store import AlertStore, alerts_prefix
+from loki_py.ruler.alert_store import AlertStore, StoredAlerts, alerts_prefix
+from loki_py.ruler.deliveries import Delivery
 from loki_py.ruler.group_run import GroupRun, RuleContext
-from loki_py.ruler.group_task import GroupTask
+from loki_py.ruler.group_task import STORED_NS, GroupTask, end_alerts
 from loki_py.ruler.groups import NamedGroup
 from loki_py.ruler.metrics import GroupMetrics
+from loki_py.ruler.outbox import Outbox
 from loki_py.ruler.store import RuleStore
 from loki_py.storage.abc import ObjectStore
 
@@ -36,6 +40,10 @@ OWNERSHIP_CHECK_S = 5.0
 IDLE_POLLS = 15
 """A tenant without rules is checked once in this many polls, because each check is a
 listing of the object store. A change through the API triggers its own poll."""
+
+ABANDONED_NS = 2 * STORED_NS
+"""In a cluster, the alerts of an unknown group are resolved once they were not stored
+for this long. Until then, a ruler with other rule files may still evaluate it."""
 
 _log = logger_of("ruler")
 
@@ -75,7 +83,7 @@ class Ruler:
         owns: Callable[[Place], bool | None] | None = None,
     ) -> None:
         self._groups = groups
-        self._store = store
+        self._store, self._alerts = store, StoredAlerts(store)
         self._evaluator = evaluator
         self._config, self._clock = evaluator.config, evaluator.clock
         self._owns = owns
@@ -85,6 +93,8 @@ class Ruler:
         self._served: frozenset[str] = frozenset()  # tenants with groups we own
         self._known: frozenset[str] = frozenset()  # tenants with any groups
         self._ending: set[asyncio.Task[None]] = set()
+        self._removing: set[str] = set()  # the `alerts_prefix` of groups that end
+        self._unresolved: set[str] = set()  # tenants that may have abandoned alerts
         self._changed = asyncio.Event()
         self._notified = {""}
         self._polls = 0
@@ -115,6 +125,7 @@ class Ruler:
         while True:
             self._changed.clear()
             notified, self._notified = self._notified, set()
+            tenants: set[str] = set()
             try:
                 if "" in notified or self._clock.monotonic_ns() >= poll_ns:
                     poll_ns = self._clock.monotonic_ns() + self._config.poll_ns
@@ -122,12 +133,18 @@ class Ruler:
                         self._due_tenants, of_all="" in notified
                     )
                     tenants = (due | polled.tenants | notified) - {""}
+                    tenants |= self._unresolved
                     polled = await asyncio.to_thread(self._read_groups, tenants, {})
                 elif notified := notified | polled.unread:
                     polled = await asyncio.to_thread(
                         self._read_groups, notified, polled.groups
                     )
                 self._reconcile(polled)
+                existing = {
+                    alerts_prefix(*at) for at in polled.groups if at[0] in tenants
+                }
+                for tenant in filter(self._config.serves, tenants - polled.unread):
+                    await self._find_abandoned(tenant, existing)
             except (LokiError, OSError) as error:
                 self._notified.add("")  # "" stands for all tenants: poll again soon
                 _log.warning("rules cannot be read", error=str(error))
@@ -178,6 +195,8 @@ class Ruler:
     def _reconcile(self, polled: _Polled) -> None:
         """Start, replace and end tasks, so that each owned group has one task."""
         for place, named in polled.groups.items():
+            if self._removing and alerts_prefix(*place) in self._removing:
+                continue  # it came back, and starts when its former alerts have ended
             known = self._tasks.get(place)
             if known is not None and known.is_broken:
                 del self._tasks[place]
@@ -190,8 +209,69 @@ class Ruler:
                 self._in_background(self._tasks.pop(place).stop())
         for place in self._tasks.keys() - polled.groups.keys():
             if place[0] not in polled.unread:
-                self._in_background(self._tasks.pop(place).forget())
+                ending = self._tasks.pop(place).forget()
+                self._remove(place[0], alerts_prefix(*place), ending)
         self._forget_tenants(polled)
+
+    async def _find_abandoned(self, tenant: str, existing: Collection[str]) -> None:
+        """Start to resolve the stored deliveries of groups that no longer exist.
+
+        Such a group was removed while no ruler had it, or while a webhook was down.
+
+        Args:
+            existing: the `alerts_prefix` of each group.
+        """
+        self._unresolved.discard(tenant)
+        if not (self._config.webhooks_of(tenant) and self._groups.is_complete(tenant)):
+            return
+        try:
+            found = await asyncio.to_thread(self._alerts.of, tenant)
+        except (LokiError, OSError) as error:
+            self._unresolved.add(tenant)
+            _log.warning("alerts cannot be read yet", tenant=tenant, error=str(error))
+            return
+        stored = {at: each for at, each in found.items() if each and each.deliveries}
+        others = [d for at in stored if at in existing for d in stored[at].deliveries]
+        for prefix in stored.keys() - existing - self._removing:
+            self._unresolved.add(tenant)
+            is_old = self._clock.now_ns() - stored[prefix].at_ns > ABANDONED_NS
+            # The group's names are not stored, so its prefix chooses the ruler.
+            if self._owns is None or (is_old and self._owns((tenant, prefix, ""))):
+                self._remove(tenant, prefix, self._resolve(tenant, prefix, others))
+
+    async def _resolve(
+        self, tenant: str, prefix: str, others: Sequence[Delivery]
+    ) -> None:
+        """End abandoned alerts; `others` are those that existing groups have stored."""
+        store, webhooks = AlertStore(self._store, prefix), self._evaluator.webhooks
+        outbox = Outbox(
+            tenant, webhooks, lambda: chain(others, self._deliveries(tenant))
+        )
+        if stored := await asyncio.to_thread(store.read):
+            outbox.deliveries = {each.key: each for each in stored.deliveries}
+            await end_alerts(outbox, store, now_ns=self._clock.now_ns())
+
+    def _remove(
+        self, tenant: str, prefix: str, ending: Coroutine[Any, Any, None]
+    ) -> None:
+        """End a removed group in the background; the next poll finds what is left."""
+
+        async def run() -> None:
+            try:
+                await ending
+            except (LokiError, OSError) as error:
+                _log.warning("alerts are not removed", tenant=tenant, error=str(error))
+            finally:
+                self._removing.discard(prefix)
+                self._unresolved.add(tenant)
+                self._changed.set()
+
+        self._removing.add(prefix)
+        self._in_background(run())
+
+    def _deliveries(self, tenant: str) -> Iterator[Delivery]:
+        for run in self.runs(tenant):
+            yield from run.outbox.deliveries.values()
 
     def _forget_tenants(self, polled: _Polled) -> None:
         """Drop the state of tenants whose groups were deleted or moved elsewhere."""
@@ -216,7 +296,8 @@ class Ruler:
     def _task_of(
         self, place: Place, named: NamedGroup, before: GroupTask | None
     ) -> GroupTask:
-        run = GroupRun(place[0], named, self._evaluator)
+        of_tenant = partial(self._deliveries, place[0])
+        run = GroupRun(place[0], named, self._evaluator, of_tenant)
         store = AlertStore(self._store, alerts_prefix(*place))
         has_peers = self._owns is not None
         return GroupTask(

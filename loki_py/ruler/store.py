@@ -38,6 +38,7 @@ class _CachedFile:
 
     mark: tuple[int, int, int]
     groups: Sequence[NamedGroup]
+    is_valid: bool = True
 
 
 class RuleFiles:
@@ -71,6 +72,9 @@ class RuleFiles:
         self._read[tenant] = read
         return in_order(chain.from_iterable(each.groups for each in read.values()))
 
+    def are_valid(self, tenant: str) -> bool:
+        return all(each.is_valid for each in self._read.get(tenant, {}).values())
+
 
 def _load_file(path: Path, known: _CachedFile | None) -> _CachedFile | None:
     """Return the file's groups; None if the file was deleted.
@@ -88,7 +92,7 @@ def _load_file(path: Path, known: _CachedFile | None) -> _CachedFile | None:
         return None
     except (OSError, ValueError, ValidationFailed) as error:
         _log.error("rules cannot be read", file=str(path), error=str(error))
-        groups = known.groups if known else ()
+        return _CachedFile(mark, known.groups if known else (), is_valid=False)
     return _CachedFile(mark, groups)
 
 
@@ -162,6 +166,11 @@ class RuleStore:
         names = {each.namespace for each in from_files}
         stored = [e for e in self._stored(tenant) if e and e.namespace not in names]
         return in_order([*from_files, *stored])
+
+    def is_complete(self, tenant: str) -> bool:
+        """Return whether the last call of `groups` could read all files and objects."""
+        stored = self._read.get(tenant, {})
+        return self._files.are_valid(tenant) and all(stored.values())
 
     def _stored(self, tenant: str) -> Iterable[NamedGroup | None]:
         read = self._documents.all(rules_prefix(tenant), self._read.get(tenant, {}))

@@ -86,13 +86,18 @@ def _grouped_by(expr: ast.Expr) -> set[str]:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """Alerts of one subject; `samples` has the lines of the first ones."""
+    """Alerts of one subject; `samples` has the lines of the first ones.
+
+    Attributes:
+        name_fires: whether any alert of this name fires, in the message or not.
+    """
 
     tenant: str
     alerts: Sequence[Delivery]
     samples: Sequence[Sequence[str]]
     ui_url: str
     external_labels: Mapping[str, str]
+    name_fires: bool
 
     def with_lines(self) -> Iterator[tuple[Delivery, list[str]]]:
         for each, lines in zip_longest(self.alerts, self.samples):
@@ -135,7 +140,8 @@ def encode_alertmanager(message: Message) -> bytes:
         "version": "4",
         "groupKey": f"{{tenant={quote(message.tenant)}}}:{{alertname={quote(name)}}}",
         "truncatedAlerts": 0,
-        "status": status,
+        # Pagers close the incident of a `groupKey` when this is `resolved`.
+        "status": "firing" if message.name_fires else status,
         "receiver": message.alerts[0].webhook,
         "tenant": message.tenant,
         "groupLabels": {ALERT_NAME: name},

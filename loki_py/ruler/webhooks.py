@@ -69,22 +69,27 @@ class Webhooks:
         for receiver in self._receivers.values():
             receiver.close()
 
-    async def body_of(
-        self, tenant: str, name: str, alerts: Sequence[Delivery]
-    ) -> bytes:
-        """Return the message about alerts of one subject."""
+    async def send(
+        self, tenant: str, alerts: Sequence[Delivery], name_fires: Callable[[], bool]
+    ) -> None:
+        """Send the message about alerts of one webhook and subject.
+
+        Each attempt queries the sample lines, because they may have been deleted.
+
+        Raises: RequestFailed.
+        """
+        name, labels = alerts[0].webhook, self.config.external_labels
         own = self.config.webhooks[name]
         samples = await self._samples(tenant, alerts[:DETAILED_MAX], own.sample_lines)
-        labels = self.config.external_labels
-        return ENCODERS[own.format](
-            Message(tenant, alerts, samples, self._ui_url, labels)
-        )
-
-    async def post(self, name: str, body: bytes) -> None:
-        """Send a message. Raises: RequestFailed."""
         try:
+            # With the status taken under the lock, the last message has the newest.
             async with self._locks[name]:
-                await self._receivers[name].post(body, _HEADERS)
+                message = Message(
+                    tenant, alerts, samples, self._ui_url, labels, name_fires()
+                )
+                await self._receivers[name].post(
+                    ENCODERS[own.format](message), _HEADERS
+                )
         except RequestFailed:
             self.failing.add(name)
             self._metrics.failed.labels(name).inc()

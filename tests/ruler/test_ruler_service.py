@@ -42,7 +42,7 @@ class Rulers:
     def __init__(self, objects):
         self.objects = objects
         self.groups = RuleStore(objects)
-        self.running = []
+        self.running, self.folder = [], None
 
     async def start(self, world, *, owns=None, poll_ns=10 * MS, webhooks=None):
         registry = CollectorRegistry()
@@ -54,7 +54,8 @@ class Rulers:
             webhooks=webhooks or {},
         )
         context, metrics = world.context(config, SystemClock()), GroupMetrics(registry)
-        ruler = Ruler(RuleStore(self.objects), self.objects, context, metrics, owns)
+        groups = RuleStore(self.objects, self.folder)
+        ruler = Ruler(groups, self.objects, context, metrics, owns)
         ruler.webhooks = context.webhooks
         ruler.registry = registry
         self.running.append(ruler)

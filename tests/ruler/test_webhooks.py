@@ -9,12 +9,13 @@ from fakes.http_receiver import HttpReceiver
 from fakes.memory_store import MemoryStore
 from pydantic import ValidationError
 from test_group_run import SHOP, World
-from test_ruler_service import Rulers, S, until
+from test_ruler_service import RECORD, Rulers, S, until
 
 from loki_py.client.connection import RequestFailed
 from loki_py.config.ruler_schema import WebhookConfig
 from loki_py.errors import Unavailable
-from loki_py.ruler import group_task, outbox
+from loki_py.ruler import group_task, outbox, service
+from loki_py.ruler.alert_store import alerts_prefix
 from loki_py.ruler.endpoints import Endpoint
 from loki_py.ruler.groups import Rule
 from loki_py.ruler.receivers import webhook_target
@@ -30,12 +31,12 @@ class Setup:
         self.world.found[EXPR], self.world.lines = [SHOP], ["one", "two"]
         self.rulers.put(RULE)
 
-    async def start(self, **hooks):
+    async def start(self, owns=None, **hooks):
         webhooks = {
             name: {"url": f"{self.receiver.url}/{name}", **own}
             for name, own in (hooks or {"team": {}}).items()
         }
-        await self.rulers.start(self.world, webhooks=webhooks)
+        await self.rulers.start(self.world, owns=owns, webhooks=webhooks)
 
     async def stop(self):
         ruler = self.rulers.running.pop()
@@ -123,7 +124,6 @@ async def test_alert_that_ended_during_an_outage_is_sent_after_a_restart(setup, 
     await until(lambda: setup.rulers.running[0].webhooks.failing == {"team"})
     await setup.stop()
     setup.receiver.refuses = lambda _: False
-    assert len(setup.world.searches) <= 2  # firing and resolved; none for a retry
 
     await setup.start(team=own)
 
@@ -143,6 +143,102 @@ async def test_failing_query_resolves_nothing_and_a_removed_rule_does(setup):
     assert await setup.statuses(1) == ["firing"]
     setup.rulers.put(Rule(record="a", expr="vector(1)"))
     assert await setup.statuses(2) == ["firing", "resolved"]
+
+
+@pytest.mark.parametrize("is_in_same_group", [True, False])
+async def test_message_is_firing_while_any_alert_of_its_name_is(
+    setup, is_in_same_group
+):
+    other = Rule(alert="Many", expr="vector(2)")
+    setup.world.found[other.expr] = [()]
+    if is_in_same_group:
+        setup.rulers.put(RULE, other)
+    else:
+        setup.rulers.put(other, name="other")
+    await setup.start()
+    count = len(await setup.messages(1 if is_in_same_group else 2))
+
+    for n, (expr, status) in enumerate(
+        {EXPR: "firing", other.expr: "resolved"}.items()
+    ):
+        setup.world.found[expr] = []
+        last = (await setup.messages(count + n + 1))[-1]
+        assert (last["status"], last["alerts"][0]["status"]) == (status, "resolved")
+
+
+async def test_retry_lacks_the_lines_that_were_deleted_meanwhile(setup):
+    setup.receiver.refuses = lambda body: b"two" in body
+    await setup.start()
+    await until(lambda: setup.rulers.running[0].webhooks.failing)
+
+    setup.world.lines = ["one"]
+
+    assert (await setup.messages(1))[0]["commonAnnotations"]["sample_lines"] == "one"
+
+
+async def fire_and_remove_while_stopped(setup):
+    await setup.start()
+    await setup.messages(1)
+    await setup.stop()
+    setup.rulers.groups.delete_namespace("t", "ns")
+
+
+async def final_statuses(setup):
+    await until(
+        lambda: not any(setup.rulers.objects.list(alerts_prefix("t", "ns", "g")))
+    )
+    return [each["status"] for each in await setup.messages(1)]
+
+
+async def test_tenant_whose_rules_were_removed_during_a_restart_is_resolved(setup):
+    await fire_and_remove_while_stopped(setup)
+
+    await setup.start()
+
+    assert await final_statuses(setup) == ["firing", "resolved"]
+
+
+async def test_resolution_of_a_removed_group_outlasts_an_outage(setup, monkeypatch):
+    monkeypatch.setattr(group_task, "DELETED_SEND_S", 0)
+    await setup.start()
+    await setup.statuses(1)
+    setup.receiver.refuses = lambda _: True
+    setup.rulers.groups.delete("t", "ns", "g")
+    await until(lambda: setup.world.forgotten)
+
+    monkeypatch.setattr(group_task, "DELETED_SEND_S", 10)
+    await until(lambda: setup.rulers.running[0].webhooks.failing)
+    setup.receiver.refuses = lambda _: False
+
+    assert (await final_statuses(setup))[:2] == ["firing", "resolved"]
+
+
+async def test_nothing_is_resolved_while_a_rule_file_is_invalid(setup, tmp_path):
+    await fire_and_remove_while_stopped(setup)
+    setup.rulers.put(RECORD, name="other")
+    setup.rulers.folder = tmp_path
+    (tmp_path / "t").mkdir()
+    (tmp_path / "t/ns").write_text("groups: [")
+
+    await setup.start()
+
+    assert await setup.statuses(1) == ["firing"]
+    (tmp_path / "t/ns").unlink()
+    assert await final_statuses(setup) == ["firing", "resolved"]
+
+
+@pytest.mark.parametrize(("rule", "last"), [(RECORD, "resolved"), (RULE, "firing")])
+async def test_cluster_resolves_only_old_alerts_that_no_other_group_has(
+    setup, monkeypatch, rule, last
+):
+    await fire_and_remove_while_stopped(setup)
+    setup.rulers.put(rule, name="renamed")
+
+    await setup.start(owns=lambda _: True)
+
+    assert "resolved" not in await setup.statuses(2 if rule is RULE else 1)
+    monkeypatch.setattr(service, "ABANDONED_NS", 0)
+    assert await final_statuses(setup) == ["firing", last]
 
 
 async def test_refused_message_does_not_block_other_rules(setup):
