@@ -7,12 +7,14 @@ tenant is read separately, because the lower layers handle only single tenants.
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from loki_py.cluster.protocols import WithWarnings, warnings_of
 from loki_py.config.limits import Limits, Overrides
+from loki_py.logql import ast
+from loki_py.logql.exec.range_plan import rewritten
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.querier.sources.catalog import Selected, Sources, labels_in
@@ -51,6 +53,50 @@ def tenants_of(
         if matcher.name != TENANT_LABEL
     )
     return tenants, own
+
+
+def with_tenants_apart(tenant: str, expr: ast.Expr) -> ast.Expr:
+    """Rewrite a query over several tenants so that no stage changes `__tenant_id__`.
+
+    Loki adds that label after the pipeline; here, stages can also read it.
+    """
+
+    def of_query(query: ast.LogQuery) -> ast.LogQuery:
+        stages = (new for stage in query.stages for new in _sparing_tenant(stage))
+        return replace(query, stages=tuple(stages))
+
+    def of_range(node: ast.MetricExpr) -> ast.MetricExpr:
+        if not isinstance(node, ast.RangeAggregation):
+            return node
+        query = of_query(node.range.query)
+        return replace(node, range=replace(node.range, query=query))
+
+    if SEPARATOR not in tenant:
+        return expr
+    if isinstance(expr, ast.LogQuery):
+        return of_query(expr)
+    return rewritten(expr, of_range)
+
+
+def _sparing_tenant(stage: ast.Stage) -> Iterator[ast.Stage]:
+    match stage:
+        case ast.Keep(targets):
+            yield ast.Keep((*targets, ast.LabelTarget(TENANT_LABEL)))
+        case ast.Drop(targets):
+            yield ast.Drop(tuple(each for each in targets if each.name != TENANT_LABEL))
+        case ast.LabelFormat(assignments):
+            others = []
+            for each in assignments:
+                target = STORED_LABEL if each.target == TENANT_LABEL else each.target
+                if isinstance(each, ast.LabelRename) and each.source == TENANT_LABEL:
+                    # A stage of its own, so that the other templates see the copy.
+                    copy = ast.LabelTemplate(target, "{{." + TENANT_LABEL + "}}")
+                    yield ast.LabelFormat((copy,))
+                else:
+                    others.append(replace(each, target=target))
+            yield ast.LabelFormat(tuple(others))
+        case _:
+            yield stage
 
 
 @dataclass(slots=True)
