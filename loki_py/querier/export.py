@@ -15,6 +15,7 @@ from loki_py.querier.context import QueryContext
 from loki_py.querier.plan.planner import LeafScan
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import LeafOutcome, Querier
+from loki_py.querier.sources.federation import with_tenants_apart
 
 
 async def export(
@@ -33,7 +34,7 @@ async def export(
 
     Raises: RequestRejected, Unavailable.
     """
-    expr = parse(request.query)
+    expr = with_tenants_apart(tenant, parse(request.query))
     if not isinstance(expr, ast.LogQuery):
         response = await querier.query_range(tenant, request)
         assert isinstance(response.result.data, Matrix)

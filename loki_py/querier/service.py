@@ -42,6 +42,7 @@ from loki_py.querier.requests import (
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.shared_ranges import SharedRanges
 from loki_py.querier.sources.catalog import Selected, Sources
+from loki_py.querier.sources.federation import with_tenants_apart
 from loki_py.scan.evaluators import Evaluator
 from loki_py.scan.spec import ReadStats, Skipped
 
@@ -322,7 +323,8 @@ class Querier:
         self, query: "_Query", context: QueryContext
     ) -> tuple[Result, Sequence[LeafOutcome]]:
         """Scan the leaves of the logical plan concurrently, and compute the result."""
-        spec, expr, shared = query.spec, query.expr, query.shared
+        spec, shared = query.spec, query.shared
+        expr = with_tenants_apart(context.tenant, query.expr)
         series_max = self._overrides.limits_of(context.tenant).query_series_max
         truncates = query.tags.get("source", "").lower() == DRILLDOWN
         plan = spec.plan(expr, series_max=series_max, truncates=truncates)

@@ -111,6 +111,28 @@ async def test_aggregations_add_up_over_tenants(store):
     ) == {"a": "2", "b": "3"}
 
 
+async def test_no_stage_removes_or_changes_the_tenant_label(store):
+    for stages in (
+        "keep app",
+        'keep __tenant_id__="a"',
+        "drop __tenant_id__",
+        'label_format __tenant_id__="c"',
+        "label_format __tenant_id__=app",
+        'label_format t=__tenant_id__, u="{{.t}}" | u=~"a|b"',
+        'regexp "(?P<__tenant_id__>.+)"',
+    ):
+        query = f'{{app="x"}} | {stages}'
+        counts = f"(count_over_time({query} [1m]))"
+
+        assert await store.lines(query) == await store.lines('{app="x"}'), stages
+        assert await store.value(f"sum by (__tenant_id__) {counts}") == {
+            "a": "2",
+            "b": "3",
+        }
+        assert await store.value(f"sum {counts}") == {"": "5"}
+    assert (None, "b1") in await store.lines('{app="x"} | keep app', tenant="b")
+
+
 @pytest.mark.parametrize(
     ("matcher", "tenants"),
     [
