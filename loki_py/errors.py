@@ -42,12 +42,15 @@ class RequestRejected(LokiError):
         status: the HTTP status that Loki's clients expect in this case.
         entries_refused, entries_stored: entry counts of a push, if they were counted.
         reasons: why entries of a push were refused, as metrics name it.
+        late_streams: the label text of each stream whose entries were too far behind,
+            and the count of those entries.
     """
 
     status = 400
     entries_refused = 0
     entries_stored = 0
     reasons: frozenset[str] = frozenset()
+    late_streams: tuple[tuple[str, int], ...] = ()
 
     def __init__(self, message: str, *, status: int | None = None) -> None:
         super().__init__(message)

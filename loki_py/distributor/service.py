@@ -7,10 +7,11 @@ Nothing to start or stop.
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Collection, Sequence
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.cluster.protocols import Discard, EntrySink
+from loki_py.cluster.protocols import TOO_FAR_BEHIND, Discard, EntrySink
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.schema import GROUP_WAIT_NS_MAX
 from loki_py.config.units import NS_PER_S
@@ -190,20 +191,24 @@ class Distributor:
         """
         stored = refused_by_ingester = 0
         rejected: list[LokiError] = []
+        late: Counter[str] = Counter()
         reasons = {discard.reason for discard, _ in refused.discards}
         for part in parts:
-            errors, discards = await self._writes.store(sender.tenant, part)
+            errors, discards, streams = await self._writes.store(sender.tenant, part)
             stored += part.entries_count
             for discard in discards:
                 self._metrics.discarded(sender, discard)
                 refused_by_ingester += discard.entries_count
                 reasons.add(discard.reason)
+                if discard.reason == TOO_FAR_BEHIND and discard.stream >= 0:
+                    late[streams[discard.stream].text] += discard.entries_count
             rejected += errors
         error = _aggregated(rejected) if rejected else refused.error()
         if isinstance(error, RequestRejected):
             error.entries_refused = refused.entries_count + refused_by_ingester
             error.entries_stored = max(stored - refused_by_ingester, 0)
             error.reasons = frozenset(reasons)
+            error.late_streams = tuple(late.items())
         if error is not None:
             raise error
 

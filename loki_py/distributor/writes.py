@@ -12,13 +12,15 @@ from loki_py.base.runtime.tasks import Tasks, settle
 from loki_py.cluster.protocols import Discard, EntrySink, PushResult
 from loki_py.distributor.preparation import Prepared
 from loki_py.errors import LokiError
+from loki_py.model.labels import LabelSet
 
 
 class IngesterRefusals(NamedTuple):
-    """The ingesters' errors and discards for one push."""
+    """The ingesters' errors and discards for one push; discards refer to `streams`."""
 
     errors: list[LokiError]
     discards: list[Discard]
+    streams: Sequence[LabelSet]
 
 
 class _Write(NamedTuple):
@@ -62,7 +64,8 @@ class GroupedWrites:
             batch = pushes[0].joined.batch_of(
                 pushes[0].position, pushes[-1].position + 1
             )
-            results = _refused_of(await self._sink.push(tenant, batch), pushes)
+            response = await self._sink.push(tenant, batch)
+            results = _refused_of(response, pushes, batch.streams)
         except Exception as error:  # noqa: BLE001  # re-raised by the waiting pushes
             for write in run:
                 settle(write.done, error)
@@ -72,12 +75,12 @@ class GroupedWrites:
 
 
 def _refused_of(
-    response: PushResult, pushes: Sequence[Prepared]
+    response: PushResult, pushes: Sequence[Prepared], streams: Sequence[LabelSet]
 ) -> list[IngesterRefusals]:
     """Assign each error and discard of a response to the push that has its stream."""
     edges = pushes[0].joined.stream_edges
     starts = [edges[push.position] - edges[pushes[0].position] for push in pushes]
-    results = [IngesterRefusals([], []) for _ in pushes]
+    results = [IngesterRefusals([], [], streams) for _ in pushes]
     for stream, error in response.rejected.items():
         results[bisect(starts, stream) - 1].errors.append(error)
     for discard in response.discards:
