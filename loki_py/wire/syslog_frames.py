@@ -48,11 +48,17 @@ class Segment(NamedTuple):
 
 
 class Frames(NamedTuple):
-    """Whole messages; `spans` has a row of start, end and segment for each."""
+    """Whole messages; `spans` has a row of start, end and segment for each.
+
+    Attributes:
+        unframed_count: the priorities, such as `<14>`, in what was cut off from lines.
+            Each is taken for a message whose sender writes no line ends.
+    """
 
     data: bytes
     spans: npt.NDArray[np.uint32]
     truncated_count: int
+    unframed_count: int
 
 
 def frames_of(segments: Sequence[Segment], *, message_bytes_max: int) -> Frames:
@@ -70,10 +76,10 @@ def frames_of(segments: Sequence[Segment], *, message_bytes_max: int) -> Frames:
     left, counts, spans = run(
         "frame_syslog",
         *(data, np.array(described, np.uint32), count, message_bytes_max),
-        *(Output(np.uint32, length) for length in (2 * count, 2, 3 * frames_max)),
+        *(Output(np.uint32, length) for length in (2 * count, 3, 3 * frames_max)),
     )
     lefts = left.reshape(-1, 2).tolist()
     for segment, part, (size, skip) in zip(segments, parts, lefts, strict=True):
         if segment.stream:
             segment.stream.rest, segment.stream.skip = part[len(part) - size :], skip
-    return Frames(data, spans.reshape(-1, 3)[: counts[0]].copy(), int(counts[1]))
+    return Frames(data, spans.reshape(-1, 3)[: counts[0]].copy(), *counts[1:].tolist())

@@ -69,3 +69,16 @@ def test_connections_and_datagrams_in_one_call_stay_apart():
 
     assert split(first) == ([b"a", b"c\nd"], 0)
     assert split(second) == ([b"<1>", b"bb"], 1)
+
+
+@pytest.mark.parametrize("size", [1, 3, 16, 1_000])
+def test_messages_that_are_cut_off_with_a_line_are_counted(size):
+    data = b"<134>text " * 30 + b"<b> <> <1234>\n" + b"60 " + b"<1>" * 20 + b"<1>a<2>\n"
+    state = StreamState()
+    parts = [
+        Segment(data[at : at + size], "", state) for at in range(0, len(data), size)
+    ]
+
+    found = [frames_of([each], message_bytes_max=LIMIT) for each in parts]
+
+    assert sum(each.unframed_count for each in found) == 28

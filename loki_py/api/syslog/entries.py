@@ -1,6 +1,6 @@
 """Make entries of syslog messages: their streams, timestamps and metadata. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -20,6 +20,7 @@ from loki_py.model.batch import (
     StreamIndex,
     Timestamps,
     value_bytes_of,
+    with_names_as_columns,
     within_columns_max,
 )
 from loki_py.model.results import Mask
@@ -33,6 +34,7 @@ _FACILITIES = (
     *(f"local{n}" for n in range(8)),
 )  # fmt: skip
 _SEVERITIES = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "debug")
+_STAMP = "syslog_timestamp"
 _TEXT = pa.large_string()
 _BY_PRIORITY = {
     name: pa.array([*values, *[None] * (256 - len(values))], _TEXT)
@@ -43,15 +45,26 @@ _BY_PRIORITY = {
     }.items()
 }
 _OWN_NAMES = pa.array(
-    [*_BY_PRIORITY, "procid", "msgid", "syslog_timestamp", "host", "program"], _TEXT
+    [*_BY_PRIORITY, "procid", "msgid", _STAMP, "host", "program"], _TEXT
 )
 
 
 class Entries(NamedTuple):
-    """Entries in order of time, and how many were adjusted for each reason."""
+    """Entries in order of time, and how many were adjusted for each reason.
+
+    Attributes:
+        streams: those of the batch.
+        stamps: each message's own time, as it was written.
+    """
 
     batch: EntryBatch
     adjusted: dict[str, int]
+    streams: Sequence[SyslogStream]
+    stamps: "pa.LargeStringArray"
+
+    def slice(self, start: int, end: int) -> "Entries":
+        batch, stamps = self.batch.slice(start, end), self.stamps[start:end]
+        return self._replace(batch=batch, stamps=stamps)
 
 
 class SyslogDecoder:
@@ -59,9 +72,16 @@ class SyslogDecoder:
 
     Args:
         window_ns: `ingester.unordered_writes_window`.
+        on_unframed: gets the number of messages that were cut off with a long line.
     """
 
-    def __init__(self, settings: SyslogConfig, window_ns: int) -> None:
+    def __init__(
+        self,
+        settings: SyslogConfig,
+        window_ns: int,
+        on_unframed: Callable[[int], None] = lambda _: None,
+    ) -> None:
+        self._on_unframed = on_unframed
         self._settings, self._window_ns = settings, window_ns
         self._zone = parse_zone(settings.timezone)
         self._streams = SyslogStreams(settings.labels, settings.streams_max)
@@ -73,6 +93,8 @@ class SyslogDecoder:
         """Return the messages that the segments complete; None if there are none."""
         sizes = self._settings.message_bytes_max, limits.line_bytes_max
         frames = frames_of(segments, message_bytes_max=min(filter(None, sizes)))
+        if frames.unframed_count:
+            self._on_unframed(frames.unframed_count)
         if not len(frames.spans):
             return None
         messages = _with_hosts(messages_of(frames, now_ns), frames, segments)
@@ -93,7 +115,30 @@ class SyslogDecoder:
             "overflow_stream": int(overflows.sum()),
         }
         # In this order, no entry is "too far behind" another of its batch.
-        return Entries(batch.take(times.argsort(kind="stable")), adjusted)
+        order = times.argsort(kind="stable")
+        return Entries(batch.take(order), adjusted, streams, messages.stamp.take(order))
+
+    def retimed(
+        self, entries: Entries, late: Mapping[str, int], limits: Limits, now_ns: int
+    ) -> Entries:
+        """Return the entries that were refused as too far behind, at the time `now_ns`.
+
+        `decode` cannot foresee that after a restart, or if others write to a stream.
+
+        Args:
+            late: by a stream's label text, how many were refused: its oldest ones.
+        """
+        is_late = np.zeros(len(entries.batch), np.bool_)
+        for at, stream in enumerate(entries.streams):
+            if count := late.get(stream.labels.text):
+                is_late[np.flatnonzero(entries.batch.stream == at)[:count]] = True
+                stream.newest_ns = max(stream.newest_ns, now_ns)
+        batch, stamps = entries.batch.filter(is_late), entries.stamps.filter(is_late)
+        times = self._times.apart(np.full(len(batch), now_ns))
+        batch = replace(batch, timestamp_ns=times)
+        if limits.allow_structured_metadata:
+            batch = with_names_as_columns(batch, [_STAMP]).with_metadata(_STAMP, stamps)
+        return entries._replace(batch=within_columns_max(batch), stamps=stamps)
 
     def _streams_of(
         self, messages: Messages, now_ns: int
@@ -151,7 +196,7 @@ def _with_metadata(
     for name, values, is_wanted in (
         ("procid", messages.procid, True),
         ("msgid", messages.msgid, True),
-        ("syslog_timestamp", messages.stamp, is_replaced),
+        (_STAMP, messages.stamp, is_replaced),
         ("host", messages.host, overflows),
         ("program", messages.program, overflows),
     ):

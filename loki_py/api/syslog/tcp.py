@@ -59,10 +59,13 @@ class TcpPort(TaskService):
         await asyncio.gather(*map(end_task, self._tasks))
 
     async def _run(self) -> None:
-        loop = asyncio.get_running_loop()
         while True:
+            # A cancelled `sock_accept` would drop a connection that it has just taken.
+            await self._readable()
             try:
-                accepted, peer = await loop.sock_accept(self._socket)
+                accepted, peer = self._socket.accept()
+            except BlockingIOError:
+                continue
             except OSError as error:
                 self._metrics.warn("syslog cannot accept", error=str(error))
                 await asyncio.sleep(RETRY_S)
@@ -71,6 +74,14 @@ class TcpPort(TaskService):
                 await self._make_room()
             finally:  # at a stop, it is still read
                 self._add(accepted, peer)
+
+    async def _readable(self) -> None:
+        loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+        loop.add_reader(self._socket, is_readable.set)
+        try:
+            await is_readable.wait()
+        finally:
+            loop.remove_reader(self._socket)
 
     def _add(self, accepted: socket.socket, peer: tuple[str, int]) -> None:
         accepted.setblocking(False)

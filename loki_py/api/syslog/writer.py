@@ -3,8 +3,9 @@
 import asyncio
 import itertools
 from collections.abc import Sequence
+from functools import partial
 
-from loki_py.api.syslog.entries import SyslogDecoder
+from loki_py.api.syslog.entries import Entries, SyslogDecoder
 from loki_py.api.syslog.metrics import SyslogMetrics
 from loki_py.base.runtime.tasks import backoff_s
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT
@@ -13,11 +14,12 @@ from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected, Unavailable
-from loki_py.model.batch import EntryBatch
 from loki_py.wire.syslog_frames import Segment
 
 FORMAT = "syslog"
 ERROR_CHARS_MAX = 500
+
+_UNFRAMED = "a TCP sender must end each message with a newline, or prefix its length"
 
 
 class SyslogWriter:
@@ -31,8 +33,9 @@ class SyslogWriter:
         metrics: SyslogMetrics,
     ) -> None:
         self._tenant = config.syslog.tenant or config.no_auth_tenant
+        on_unframed = partial(metrics.dropped, "unframed", error=_UNFRAMED)
         self._decoder = SyslogDecoder(
-            config.syslog, config.ingester.unordered_window_ns
+            config.syslog, config.ingester.unordered_window_ns, on_unframed
         )
         self._distributor = distributor
         self._overrides = overrides
@@ -51,16 +54,21 @@ class SyslogWriter:
             self._metrics.messages.inc(len(entries.batch))
             for reason, count in entries.adjusted.items():
                 self._metrics.adjusted(reason, count)
-            await self._store(entries.batch)
+            await self._store(entries, now_ns)
 
-    async def _store(self, batch: EntryBatch) -> None:
-        """Push a batch; a retry has the same timestamps, so it adds no entry twice."""
+    async def _store(self, entries: Entries, arrived_ns: int | None) -> None:
+        """Push entries; a retry has the same timestamps, so it adds no entry twice.
+
+        Args:
+            arrived_ns: the time for entries that are too far behind; None drops them.
+        """
+        batch = entries.batch
         size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
         for failures in itertools.count():
             limits = self._overrides.limits_of(self._tenant)
             if size_bytes > _push_bytes_max(limits) > 0 and (half := len(batch) // 2):
-                await self._store(batch.slice(0, half))
-                await self._store(batch.slice(half, len(batch)))
+                await self._store(entries.slice(0, half), arrived_ns)
+                await self._store(entries.slice(half, len(batch)), arrived_ns)
                 return
             try:
                 await self._distributor.push(self._tenant, batch, push_format=FORMAT)
@@ -70,6 +78,13 @@ class SyslogWriter:
                     pause_s = backoff_s(failures)
                 elif not (pause_s := _refill_s(error, size_bytes, limits)):
                     count = len(batch) - error.entries_stored
+                    if arrived_ns and (counts := dict(error.late_streams)):
+                        late = self._decoder.retimed(
+                            entries, counts, limits, arrived_ns
+                        )
+                        self._metrics.adjusted("time_replaced", len(late.batch))
+                        await self._store(late, None)
+                        count -= len(late.batch)
                     self._metrics.dropped("refused", count, error=reason)
                     return
             else:

@@ -1,7 +1,7 @@
 /* Find the messages in received bytes; wire/syslog_frames.py has the grammar. */
 #include "bytes.h"
 
-enum { COUNT_DIGITS_MAX = 9 };
+enum { COUNT_DIGITS_MAX = 9, PRIORITY_BYTES_MAX = 5 };
 static const u32 SKIP_LINE = UINT32_MAX;
 
 enum kind { OPEN, CLOSED, DATAGRAM };
@@ -12,7 +12,7 @@ struct framing {
     const struct segment { u32 size, kind, skip; } *segment;
     u32 segments, message_bytes_max;
     struct left { u32 size, skip; } *left; /* for each segment, what awaits more bytes */
-    struct { u32 frames, truncated; } *count;
+    struct { u32 frames, truncated, unframed; } *count;
     struct frame { u32 start, end, segment; } *frame;
 };
 
@@ -54,10 +54,24 @@ static void add_frame(struct framing *f, u32 segment, struct span text, bool is_
     }
 }
 
-/* Move past the rest of a truncated message; return what is still to be skipped. */
-static u32 skip_rest(struct span *in, u32 skip) {
-    if (skip == SKIP_LINE)
-        return (in->at = line_end(in->at, in->end)) == in->end ? SKIP_LINE : 0;
+static bool is_priority(const u8 *at, const u8 *end) {
+    u32 size = 1, size_max = least(PRIORITY_BYTES_MAX, end - at);
+    while (*at == '<' && size < size_max && (u8)(at[size] - '0') < 10)
+        size++;
+    return 1 < size && size < size_max && at[size] == '>';
+}
+
+/* Move past the rest of a message; return what is still to be skipped. */
+static u32 skip_rest(struct framing *f, struct span *in, u32 skip, bool is_open) {
+    if (skip == SKIP_LINE) {
+        const u8 *end = line_end(in->at, in->end);
+        bool is_whole = end < in->end;
+        /* The last bytes wait, because the next ones may complete a priority. */
+        for (; end - in->at > (is_open && !is_whole ? PRIORITY_BYTES_MAX : 0); in->at++)
+            f->count->unframed += is_priority(in->at, end);
+        in->at += is_whole;
+        return is_whole ? 0 : SKIP_LINE;
+    }
     u32 size = least(skip, in->end - in->at);
     in->at += size;
     return skip - size;
@@ -65,8 +79,8 @@ static u32 skip_rest(struct span *in, u32 skip) {
 
 static struct left split_stream(struct framing *f, u32 segment, struct span in) {
     bool is_open = f->segment[segment].kind == OPEN;
-    u32 skip = skip_rest(&in, f->segment[segment].skip);
-    while (in.at < in.end) {
+    u32 skip = f->segment[segment].skip;
+    while (!(skip = skip_rest(f, &in, skip, is_open)) && in.at < in.end) {
         struct span text = in;
         u32 count = take_count(&text), size = text.end - text.at;
         text.end = count ? text.at + least(count, size) : line_end(text.at, text.end);
@@ -74,15 +88,15 @@ static struct left split_stream(struct framing *f, u32 segment, struct span in) 
         if (!is_whole && is_open && size <= f->message_bytes_max + COUNT_DIGITS_MAX + 1)
             break;
         add_frame(f, segment, text, count && !is_whole);
-        if (!is_whole)
-            return (struct left){0, count ? count - size : SKIP_LINE};
-        in.at = text.end + !count;
+        u32 taken = least(text.end - text.at, f->message_bytes_max);
+        in.at = text.at + taken;
+        skip = count ? count - taken : SKIP_LINE;
     }
     return (struct left){in.end - in.at, skip};
 }
 
 KERNEL(frame_syslog, struct framing)(struct framing *f) {
-    f->count->frames = f->count->truncated = 0;
+    f->count->frames = f->count->truncated = f->count->unframed = 0;
     struct span in = {.end = f->data};
     for (u32 i = 0; i < f->segments; i++) {
         in = (struct span){in.end, in.end + f->segment[i].size};

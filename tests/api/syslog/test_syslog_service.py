@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 import uvloop
+from app.test_several_tenants import NOW_NS, Store
 from fakes.certificates import Authority
 from prometheus_client import CollectorRegistry
 
@@ -20,6 +21,7 @@ from loki_py.base.runtime.clock import SystemClock
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT, Discard, PushResult
 from loki_py.config.limits import StaticOverrides
 from loki_py.config.loader import parse_config
+from loki_py.config.units import HOUR_NS, MINUTE_NS, print_time
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ConfigInvalid, LimitExceeded, NotReady, QuorumNotReached
@@ -162,6 +164,43 @@ async def test_lasting_refusal_is_counted_and_blocks_nothing():
     assert (receiver.lines, receiver.dropped("refused")) == (["c"], 2)
 
 
+async def test_messages_without_line_ends_are_stored_or_counted_as_dropped():
+    async with Receiver() as receiver:
+        await asyncio.to_thread(receiver.send, numbered(100)[1].replace(b"\n", b""))
+
+    [line] = receiver.lines
+    assert 1 + line.count("<14>") + receiver.dropped("unframed") == 100
+
+
+async def test_message_that_is_too_far_behind_at_any_time_is_counted_once():
+    async with Receiver() as receiver:
+        receiver.outcomes = ["too_far_behind"] * 2
+        receiver.send(b"a\n")
+
+    assert (receiver.lines, receiver.dropped("refused")) == ([], 1)
+
+
+async def test_messages_behind_a_pushed_entry_get_the_time_of_arrival(tmp_path):
+    port = free_port()
+    store = Store(tmp_path, f"syslog={{tcp_listen_port: {port}, tenant: t}}")
+    old, recent = (print_time(NOW_NS - age_ns) for age_ns in (3 * HOUR_NS, MINUTE_NS))
+    sent = [(recent, "b", "recent"), (old, "a", "other"), *[(old, "b", "late")] * 2]
+    await store.wired.lifecycle.start()
+    await store.push("t", {"host": "b", "service_name": "p"}, "pushed")
+
+    with socket.create_connection(("127.0.0.1", port)) as sender:
+        text = "".join("<14>1 {} {} p - - - {}\n".format(*each) for each in sent)
+        sender.sendall(text.encode())
+    query = '{service_name="p"} | line_format "{{__line__}}{{.syslog_timestamp}}"'
+    span, found = {"start": old, "end": NOW_NS + 9 * HOUR_NS}, []
+    async with asyncio.timeout(30):
+        while len(found) < 5:
+            found = [line for _, line in await store.lines(query, tenant="t", **span)]
+    await store.wired.lifecycle.stop()
+
+    assert found == ["other", "recent", "pushed", f"late{old}", f"late{old}"]
+
+
 async def test_every_datagram_is_stored_or_counted_as_dropped(monkeypatch):
     monkeypatch.setattr(inbox, "DATAGRAM_BYTES_MAX", 1_000)
     monkeypatch.setattr(udp, "BUFFER_BYTES", 10_000)
@@ -208,6 +247,17 @@ async def test_stop_stores_what_still_waits_in_the_kernel():
             sender.sendto(b"d", receiver.address)
 
     assert sorted(receiver.lines) == [*"abcd"]
+
+
+@pytest.mark.parametrize("iterations", [1, 2, 3])
+async def test_stop_reads_a_connection_that_is_just_being_accepted(iterations):
+    async with Receiver() as receiver:
+        await asyncio.sleep(0.01)
+        receiver.send(b"a")
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+
+    assert receiver.lines == ["a"]
 
 
 async def test_http_and_unexpected_tls_are_not_stored():
