@@ -60,7 +60,10 @@ CLUSTERED = (
     "pattern_ingester.enabled=true",
     "feeder.sources=[{bucket: logs}]",
 )
-ALL_ROUTES = ("feeder.sources=[{bucket: logs}]",)
+ALL_ROUTES = (
+    "lake.enabled=true",
+    "feeder.sources=[{bucket: logs}]",
+)
 PUBLIC_MEMBER = re.compile(r"[^_].*|__(init|new|len|a?(enter|exit|iter|next))__")
 
 

@@ -253,3 +253,21 @@ def test_only_the_storage_package_deletes_objects():
     ]
 
     assert wrong == []
+
+
+def test_tasks_that_nobody_awaits_are_supervised():
+    """Other modules use `supervise` or `Tasks`, so that no failure goes unnoticed."""
+    await_their_tasks = {
+        "api.query.tail", "api.route", "app.serve", "base.runtime.tasks",
+        "cluster.replicas.outbox", "cluster.replicas.source", "compaction.service",
+        "importing.feeder.service", "querier.service", "querier.tail.replicated_feed",
+    }  # fmt: skip
+    found = {
+        name
+        for name, tree in modules().items()
+        if not name.startswith(("cli.", "client."))
+        for node in ast.walk(tree)
+        if getattr(node, "attr", "") in {"create_task", "ensure_future"}
+    }
+
+    assert found == await_their_tasks

@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import in_own_thread
+from loki_py.base.runtime.tasks import in_own_thread, report_failure
 from loki_py.config.ruler_schema import RulerConfig
 from loki_py.errors import LokiError
 from loki_py.logql import ast
@@ -221,9 +221,7 @@ class GroupRun:
             state.error = f"rule evaluation failed: {error}"
         except Exception as error:  # noqa: BLE001  # the other rules still run
             state.error = f"rule evaluation failed: {type(error).__name__}"
-            _log.exception(
-                "unexpected error in rule", tenant=self.tenant, group=self.group.name
-            )
+            report_failure("rule", error, tenant=self.tenant, group=self.group.name)
         else:
             samples = outcome.samples
             state.error, state.good_ns, state.alerts = "", at_ns, outcome.alerts

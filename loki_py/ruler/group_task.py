@@ -13,7 +13,7 @@ import mmh3
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import FairSemaphore
-from loki_py.base.runtime.tasks import backoff_s, end_task
+from loki_py.base.runtime.tasks import backoff_s, end_task, isolated, supervise
 from loki_py.errors import LokiError
 from loki_py.ruler.alert_store import AlertStore, encode_alerts
 from loki_py.ruler.group_run import GroupRun
@@ -92,12 +92,8 @@ class GroupTask:
         self._label = run.tenant, ";".join(run.named.place)
         self._is_restored = False
         self._stopping = asyncio.Event()
-        self._task = asyncio.create_task(self._run(before), name="rule-group")
-
-    @property
-    def is_broken(self) -> bool:
-        """Whether the task ended without being stopped."""
-        return self._task.done() and not self._stopping.is_set()
+        self._before = before
+        self._task = supervise(self._run, "rule-group", is_essential=False)
 
     async def finish(self) -> None:
         """Wait for the running evaluation to end, and start no further evaluations."""
@@ -122,19 +118,14 @@ class GroupTask:
         self._metrics.forget(*self._label)
         await end_alerts(self.run.outbox, self._store, now_ns=self._clock.now_ns())
 
-    async def _run(self, before: "GroupTask | None") -> None:
-        try:
-            await self._work(before)
-        except Exception:  # noqa: BLE001  # the ruler restarts the task
-            _log.exception("group is not evaluated", group=self._label)
-
-    async def _work(self, before: "GroupTask | None") -> None:
-        if before is None:
-            await self._restore_alerts()
-        else:
+    async def _run(self) -> None:
+        before, self._before = self._before, None
+        if before is not None:
             await before.finish()
             self.run.take_over(before.run)
             self._store, self._stored = before._store, before._stored  # noqa: SLF001
+        elif not self._is_restored:
+            await self._restore_alerts()
         self._is_restored = True
         interval_ns = self.run.interval_ns
         place = self.run.tenant, *self.run.named.place
@@ -155,13 +146,11 @@ class GroupTask:
             self._metrics.iterations.labels(*self._label).inc(due_count)
             self._metrics.missed.labels(*self._label).inc(due_count - 1)
             at_ns = next_ns
-            try:
+            with isolated("rule-group", group=self._label):
                 async with self._slots.slot(self.run.tenant):
                     await self.run.evaluate(at_ns)
                 self._update_metrics()
                 await self._store_alerts(at_ns)
-            except Exception:  # noqa: BLE001  # the next evaluation may succeed
-                _log.exception("unexpected error in group", group=self._label)
 
     async def _wait_until(self, time_ns: int) -> None:
         """Return at this time, or earlier if the task is stopped."""

@@ -15,7 +15,7 @@ import msgspec
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import backoff_s, end_task
+from loki_py.base.runtime.tasks import backoff_s, end_task, supervise
 from loki_py.client.connection import RequestFailed
 from loki_py.config.limits import Limits
 from loki_py.config.ruler_schema import AlertmanagerConfig, RulerConfig, with_overrides
@@ -243,7 +243,7 @@ class _Queue:
         metrics.waiting.labels(*label).set_function(lambda: len(self._waiting))
         self._sending = asyncio.Lock()
         self._added = asyncio.Event()
-        self._task = asyncio.create_task(self._run(), name="notifier")
+        self._task = supervise(self._run, "notifier", is_essential=False)
 
     def add(self, notices: Iterable[Notification]) -> None:
         self._dropped.inc(self._waiting.add(notices))
@@ -264,8 +264,8 @@ class _Queue:
 
     async def _run(self) -> None:
         while True:
-            await self._added.wait()
             await self._send_all()
+            await self._added.wait()
 
     async def _send_all(self) -> None:
         async with self._sending:

@@ -7,7 +7,7 @@ from functools import partial
 from itertools import chain, islice
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import backoff_s, end_task
+from loki_py.base.runtime.tasks import backoff_s, end_task, supervise
 from loki_py.client.connection import RequestFailed
 from loki_py.ruler.deliveries import Delivery, DeliveryKey, reconciled
 from loki_py.ruler.webhooks import Webhooks
@@ -49,7 +49,8 @@ class Outbox:
         for name in self._configs:
             is_idle = name not in self._tasks or self._tasks[name].done()
             if is_idle and self._due(name):
-                self._tasks[name] = asyncio.create_task(self._run(name), name="webhook")
+                run = partial(self._run, name)
+                self._tasks[name] = supervise(run, "webhook", is_essential=False)
 
     def resolve_all(self, *, at_ns: int) -> None:
         """Resolve the alerts of a removed group, unless they fire in another one."""
@@ -89,9 +90,6 @@ class Outbox:
                 pause_s = backoff_s(failures, min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX)
                 wanted_s = min(error.retry_after_s or 0, PAUSE_S_MAX)
                 await asyncio.sleep(max(pause_s, wanted_s))
-            except Exception:  # noqa: BLE001  # the next evaluation tries again
-                _log.exception("unexpected error in webhook", webhook=name)
-                return
             else:
                 failures = 0
                 self._mark_sent(message)

@@ -16,7 +16,7 @@ from urllib.parse import quote, unquote
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import backoff_s, end_task
+from loki_py.base.runtime.tasks import backoff_s, end_task, supervise
 from loki_py.client.connection import RequestFailed
 from loki_py.config.limits import Limits
 from loki_py.config.ruler_schema import (
@@ -201,7 +201,7 @@ class _Queue:
         async with self._files_lock:
             if self._task is None:
                 await asyncio.to_thread(self._files.start)
-                self._task = asyncio.create_task(self._run(), name="remote-write")
+                self._task = supervise(self._run, "remote-write", is_essential=False)
 
     async def stop(self) -> None:
         try:

@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import FairSemaphore
-from loki_py.base.runtime.tasks import end_task
+from loki_py.base.runtime.tasks import Tasks, end_task, supervise
 from loki_py.errors import LokiError
 from loki_py.ruler.alert_store import AlertStore, StoredAlerts, alerts_prefix
 from loki_py.ruler.deliveries import Delivery
@@ -92,17 +92,17 @@ class Ruler:
         self._tasks: dict[Place, GroupTask] = {}
         self._served: frozenset[str] = frozenset()  # tenants with groups we own
         self._known: frozenset[str] = frozenset()  # tenants with any groups
-        self._ending: set[asyncio.Task[None]] = set()
+        self._ending = Tasks()
         self._removing: set[str] = set()  # the `alerts_prefix` of groups that end
         self._unresolved: set[str] = set()  # tenants that may have abandoned alerts
         self._changed = asyncio.Event()
-        self._notified = {""}
+        self._notified: set[str] = set()
         self._polls = 0
         self._stored: Sequence[str] = ()  # the tenants of the last listing
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        self._task = asyncio.create_task(self._poll_forever(), name="ruler")
+        self._task = supervise(self._poll_forever, "ruler", is_essential=False)
 
     async def stop(self) -> None:
         """Stop evaluating; another ruler or the next process takes over the groups."""
@@ -120,6 +120,7 @@ class Ruler:
         return [task.run for place, task in self._tasks.items() if place[0] == tenant]
 
     async def _poll_forever(self) -> None:
+        self._notified.add("")  # begin with all tenants, also if this task restarts
         polled = _Polled({}, frozenset())
         poll_ns = self._clock.monotonic_ns()
         while True:
@@ -148,8 +149,6 @@ class Ruler:
             except (LokiError, OSError) as error:
                 self._notified.add("")  # "" stands for all tenants: poll again soon
                 _log.warning("rules cannot be read", error=str(error))
-            except Exception:  # noqa: BLE001  # running groups continue
-                _log.exception("unexpected error while polling rules")
             with suppress(TimeoutError):
                 async with asyncio.timeout(
                     min(self._config.poll_ns / 1e9, OWNERSHIP_CHECK_S)
@@ -198,15 +197,12 @@ class Ruler:
             if self._removing and alerts_prefix(*place) in self._removing:
                 continue  # it came back, and starts when its former alerts have ended
             known = self._tasks.get(place)
-            if known is not None and known.is_broken:
-                del self._tasks[place]
-                known = None
             owns = self._owns is None or self._owns(place)
             if owns or (owns is None and known is not None):
                 if known is None or known.run.named != named:
                     self._tasks[place] = self._task_of(place, named, known)
             elif known is not None:
-                self._in_background(self._tasks.pop(place).stop())
+                self._ending.start(self._tasks.pop(place).stop())
         for place in self._tasks.keys() - polled.groups.keys():
             if place[0] not in polled.unread:
                 ending = self._tasks.pop(place).forget()
@@ -267,7 +263,7 @@ class Ruler:
                 self._changed.set()
 
         self._removing.add(prefix)
-        self._in_background(run())
+        self._ending.start(run())
 
     def _deliveries(self, tenant: str) -> Iterator[Delivery]:
         for run in self.runs(tenant):
@@ -277,7 +273,7 @@ class Ruler:
         """Drop the state of tenants whose groups were deleted or moved elsewhere."""
         served = frozenset(place[0] for place in self._tasks)
         for tenant in self._served - served:
-            self._in_background(self._forget(tenant, tuple(self._ending)))
+            self._ending.start(self._forget(tenant, tuple(self._ending)))
         for tenant in self._known - polled.tenants:
             self._metrics.read.remove(tenant)
         for tenant in polled.tenants:
@@ -303,8 +299,3 @@ class Ruler:
         return GroupTask(
             run, store, self._slots, self._metrics, before, has_peers=has_peers
         )
-
-    def _in_background(self, ending: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(ending, name="rule-group-end")
-        self._ending.add(task)
-        task.add_done_callback(self._ending.discard)

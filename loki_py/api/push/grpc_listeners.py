@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from loki_py.api.listener import Listener, ListenerContext, Listening
 from loki_py.api.push.grpc_calls import PushMethod
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import supervise
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid, NotReady
@@ -79,7 +80,7 @@ class GrpcListener:
             if self.where.is_required:
                 raise NotReady(self._error) from None
             return
-        self._starting = asyncio.create_task(self._listen(), name="grpc-pushes")
+        self._starting = supervise(self._listen, "grpc-pushes", is_essential=True)
 
     async def stop(self) -> None:
         await self.listening()

@@ -11,7 +11,7 @@ from loki_py.api.syslog.tcp import BACKLOG, TcpPort
 from loki_py.api.syslog.udp import UdpPort
 from loki_py.api.syslog.writer import SyslogWriter
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import TaskService
+from loki_py.base.runtime.tasks import TaskService, isolated
 from loki_py.errors import NotReady
 
 DRAIN_S_MAX, QUIET_S = 4.0, 0.1
@@ -78,10 +78,8 @@ class SyslogService(TaskService):
     async def _run(self) -> None:
         while True:
             segments = await self._inbox.take()
-            try:
+            with isolated("syslog-service", effect="a batch of messages is lost"):
                 await self._writer.write(segments, self._clock.now_ns())
-            except Exception:  # noqa: BLE001  # later messages must still be stored
-                _log.exception("a batch of syslog messages is lost")
 
     async def _drained(self) -> bool:
         for _ in range(int(DRAIN_S_MAX / QUIET_S)):
