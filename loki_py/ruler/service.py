@@ -97,7 +97,7 @@ class Ruler:
         self._unresolved: set[str] = set()  # tenants that may have abandoned alerts
         self._changed = asyncio.Event()
         self._notified: set[str] = set()
-        self._polls = 0
+        self._polls, self._started_ns = 0, self._clock.now_ns()
         self._stored: Sequence[str] = ()  # the tenants of the last listing
         self._task: asyncio.Task[None] | None = None
 
@@ -230,10 +230,15 @@ class Ruler:
         others = [d for at in stored if at in existing for d in stored[at].deliveries]
         for prefix in stored.keys() - existing - self._removing:
             self._unresolved.add(tenant)
-            is_old = self._clock.now_ns() - stored[prefix].at_ns > ABANDONED_NS
-            # The group's names are not stored, so its prefix chooses the ruler.
-            if self._owns is None or (is_old and self._owns((tenant, prefix, ""))):
+            if self._may_resolve(tenant, prefix, stored_ns=stored[prefix].at_ns):
                 self._remove(tenant, prefix, self._resolve(tenant, prefix, others))
+
+    def _may_resolve(self, tenant: str, prefix: str, *, stored_ns: int) -> bool:
+        is_old = self._clock.now_ns() - stored_ns > ABANDONED_NS
+        if self._owns is None:  # what was stored since our start is another store's
+            return is_old or stored_ns <= self._started_ns
+        # The group's names are not stored, so its prefix chooses the ruler.
+        return is_old and bool(self._owns((tenant, prefix, "")))
 
     async def _resolve(
         self, tenant: str, prefix: str, others: Sequence[Delivery]
