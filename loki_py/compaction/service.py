@@ -10,6 +10,7 @@ merge process.
 
 import asyncio
 import contextlib
+import re
 import shutil
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -27,6 +28,7 @@ from loki_py.compaction.preview import PlannedAction, preview_of
 from loki_py.compaction.reports import CompactorMetrics, DayReport, Report
 from loki_py.compaction.size_limits import Cutoff
 from loki_py.compaction.tenant import CompactorContext, Round, TenantCompactor
+from loki_py.config.units import DAY_NS
 from loki_py.errors import LokiError, NotReady
 from loki_py.storage.inventory import tenants_in
 
@@ -40,6 +42,13 @@ REASONS_MAX = 20
 
 LINGER_S = 10
 """How long an idle merge process is kept alive, since starting it takes a second."""
+
+SCRATCH_AGE_NS_MAX = DAY_NS
+"""The scratch files of another instance id are removed at this age. They were ours
+under a former host name, or their compactor is gone."""
+
+# Only these are removed, because Loki keeps its own files in the same parent folder.
+_SCRATCH_FILE = re.compile(r"-?\d+\.(parquet|arrows)")
 
 log = logger_of("compactor")
 
@@ -274,9 +283,16 @@ class Compactor:
         return done
 
     def _empty_scratch(self) -> None:
-        """Remove an interrupted merge's files, which may contain deleted lines."""
-        if self.scratch is not None:
-            shutil.rmtree(self.scratch, ignore_errors=True)  # the next round retries
+        """Remove the files of interrupted merges, which may contain deleted lines."""
+        if self.scratch is None:
+            return
+        shutil.rmtree(self.scratch, ignore_errors=True)  # the next round retries
+        oldest_ns = self.tools.clock.now_ns() - SCRATCH_AGE_NS_MAX
+        for path in self.scratch.parent.glob("*/*"):
+            with contextlib.suppress(OSError):
+                is_ours = _SCRATCH_FILE.fullmatch(path.name)
+                if is_ours and path.stat().st_mtime_ns < oldest_ns:
+                    path.unlink()
 
     def _find_tenants(self) -> None:
         """Keep a `TenantCompactor` for each tenant that we now own. Blocking."""

@@ -1,5 +1,7 @@
 """Compaction rounds: failures are isolated per tenant, and idle tenants are cheap."""
 
+import os
+
 import pytest
 from fakes.compactors import DAY, DELAY, HOUR, NOON
 
@@ -215,3 +217,17 @@ async def test_round_removes_the_files_of_a_merge_that_was_killed(world):
     await world.compactor.run_scheduled()
 
     assert not leftover.exists()
+
+
+async def test_round_removes_only_old_merge_files_of_other_instance_ids(
+    world, tmp_path
+):
+    world.restart(scratch=tmp_path / "compactor" / "new-host")
+    (other := tmp_path / "compactor" / "old-host").mkdir(parents=True)
+    for name, days in {"1.parquet": 2, "0.arrows": 2, "2.parquet": 0, "db": 2}.items():
+        (other / name).touch()
+        os.utime(other / name, ns=(world.clock.now_ns() - days * DAY,) * 2)
+
+    await world.compactor.run_scheduled()
+
+    assert sorted(path.name for path in other.iterdir()) == ["2.parquet", "db"]
