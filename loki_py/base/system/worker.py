@@ -15,7 +15,8 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
-from typing import IO, Any
+from functools import cache
+from typing import IO, Any, NamedTuple
 
 from loki_py.errors import NotReady, Unavailable
 
@@ -24,6 +25,12 @@ _SIZE = struct.Struct("<Q")
 
 class WorkerLost(Unavailable):
     """The process ended before it responded. The next call starts a new one."""
+
+
+class _Callback(NamedTuple):
+    """A message from a handler that is still running; it waits for the reply."""
+
+    argument: object
 
 
 class Worker:
@@ -42,8 +49,13 @@ class Worker:
         self._is_closed = False
         self._lock = threading.Lock()
 
-    def call(self, request: object) -> object:
+    def call(
+        self, request: object, callback: Callable[[Any], object] = lambda _: None
+    ) -> object:
         """Send a request and return the response. Blocking; one thread at a time.
+
+        Args:
+            callback: runs on this thread whenever the handler uses `call_back`.
 
         Raises: what the handler raised; WorkerLost; NotReady after `close`.
         """
@@ -54,7 +66,8 @@ class Worker:
             if is_new:
                 _write(process.stdin, self._settings)
             _write(process.stdin, request)
-            response = _read(process.stdout)
+            while isinstance(response := _read(process.stdout), _Callback):
+                _write(process.stdin, _outcome_of(callback, response.argument))
         except (OSError, EOFError, ValueError):  # ValueError: pipes closed by `stop`
             self.stop()
             raise WorkerLost(f"the process {self._command[-1]} ended") from None
@@ -98,9 +111,7 @@ def serve(handler_of: Callable[[Any], Callable[[Any], object]]) -> None:
         handler_of: gets the parent's settings, and returns the request handler.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is meant for the parent
-    requests = os.fdopen(os.dup(sys.stdin.fileno()), "rb", buffering=0)
-    responses = os.fdopen(os.dup(sys.stdout.fileno()), "wb", buffering=0)
-    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # keep prints out of the pipe
+    requests, responses = _pipes()
     try:
         handle = handler_of(_read(requests))
         while True:
@@ -110,11 +121,29 @@ def serve(handler_of: Callable[[Any], Callable[[Any], object]]) -> None:
         os._exit(0)
 
 
+def call_back(argument: object) -> None:
+    """Run the `callback` of the current call in the parent; raise what it raises."""
+    requests, responses = _pipes()
+    _write(responses, _Callback(argument))
+    if isinstance(reply := _read(requests), Exception):
+        raise reply
+
+
+@cache
+def _pipes() -> tuple[IO[bytes], IO[bytes]]:
+    """Return the child's pipes from and to its parent."""
+    requests = os.fdopen(os.dup(sys.stdin.fileno()), "rb", buffering=0)
+    responses = os.fdopen(os.dup(sys.stdout.fileno()), "wb", buffering=0)
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # keep prints out of the pipe
+    return requests, responses
+
+
 def _outcome_of(handle: Callable[[Any], object], request: object) -> object:
     try:
         return handle(request)
     except Exception as error:  # noqa: BLE001  # `Worker.call` raises it
-        return error
+        # A reference cycle through the traceback would keep the handler's buffers.
+        return error.with_traceback(None)
 
 
 def _write(pipe: IO[bytes], value: object) -> None:
