@@ -359,14 +359,16 @@ class FairThreadPool:
             self._queue.push(tenant, work)
             taken = self._queue.pop()
         if taken is not None:
-            self._pool.submit(self._run, taken)
+            self._pool.submit(self._run, [taken])
 
     def close(self) -> None:
         """Reject new work, and wait until the submitted work has finished."""
         self._is_closed = True
         self._pool.shutdown(wait=True)
 
-    def _run(self, taken: tuple[str, Callable[[], None]] | None) -> None:
+    def _run(self, first: list[tuple[str, Callable[[], None]] | None]) -> None:
+        # The executor holds our argument, which must not keep a result in memory.
+        taken = first.pop()
         while taken is not None:
             tenant, work = taken
             SCHEDULER.yield_to_lighter(tenant)
