@@ -58,7 +58,9 @@ def distributor_component(
     backfill = backfill_of(base, ingesters, deletion, metrics, distributor)
     routes: dict[str, ASGIApp] = {
         **dict.fromkeys(PUSH_ROUTES, PushRoute(pushes, LOKI)),
-        **dict.fromkeys(LINES_ROUTES, lines_route(distributor, api, caps)),
+        **dict.fromkeys(
+            LINES_ROUTES, lines_route(distributor, base.overrides, api, caps)
+        ),
         **dict.fromkeys(OTLP_ROUTES, PushRoute(exports, OTLP)),
         BACKFILL_PATH: backfill_route(backfill, api, caps),
     }

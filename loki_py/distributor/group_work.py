@@ -34,6 +34,10 @@ failed.
 """
 
 
+class TooLargeForGroup(Exception):
+    """Raised by `PlainBody.reserve` if the body must be decoded separately."""
+
+
 class RawBody(Protocol):
     """The body of a request, as it was received."""
 
@@ -56,9 +60,9 @@ class RawBody(Protocol):
         """
 
     def reserve(self, size_bytes: int) -> None:
-        """Add the body's decoded size to the bytes in flight.
+        """Raise the decoded body's share of the bytes in flight to this size.
 
-        Raises: Overloaded.
+        Raises: Overloaded, BodyTooLarge.
         """
 
     async def decoded_separately(self) -> EntryBatch:
@@ -97,7 +101,7 @@ class _Opened(NamedTuple):
     content: PlainBody | EntryBatch
 
 
-_Result: TypeAlias = Prepared | EntryBatch | Exception
+_Result: TypeAlias = Prepared | EntryBatch | Exception | None
 
 
 class GroupWork:
@@ -155,7 +159,7 @@ class GroupWork:
             return self._joined_results(opened)
         except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
             if len(opened) == 1:
-                return [error]
+                return [None if isinstance(error, TooLargeForGroup) else error]
         half = len(opened) // 2
         return [*self._results_of(opened[:half]), *self._results_of(opened[half:])]
 

@@ -131,6 +131,13 @@ class Prepared:
     truncated_count: int
     refusals: Refusals | None
 
+    @classmethod
+    def unchecked(cls, batch: EntryBatch) -> "Prepared":
+        """Count entries without validating them; the result must not be stored."""
+        sizes = batch.total_line_bytes(), batch.total_metadata_bytes()
+        received = Received(len(batch), *sizes)
+        return cls(JoinedBatch.of(batch), 0, received, sum(sizes), 0, None)
+
     @property
     def entries_count(self) -> int:
         edges = self.joined.row_edges

@@ -95,7 +95,9 @@ class Distributor:
             refused = self._counted(sender, parts)
             accepted = [part for part in parts if part.entries_count]
             if accepted:
-                self._take_from_rate(sender, limits, accepted, key)
+                entries_count = sum(part.entries_count for part in accepted)
+                size_bytes = sum(part.size_bytes for part in accepted)
+                self.take_from_rate(sender, limits, entries_count, size_bytes, key)
             await self._store(sender, accepted, refused)
         latency_ns = limits.simulated_push_latency_ns
         if latency_ns:  # a testing aid: the entries are stored, only the reply waits
@@ -134,14 +136,20 @@ class Distributor:
             source.reserve(body_bytes)
             if isinstance(result, Prepared):
                 return [result]
-            source = await source.decoded_separately() if result is None else result
-        parts = []
+            batch = await source.decoded_separately() if result is None else result
+            source.reserve(batch.held_bytes)
+            source = batch
+        parts, accepted_bytes = [], 0
         for part in parts_of(source, limits):
+            if accepted_bytes > limits.ingestion_burst_bytes:  # all will be refused
+                parts.append(Prepared.unchecked(part))
+                continue
             result, _ = await in_group(part, part.held_bytes)
             if isinstance(result, Exception):
                 raise result
             assert isinstance(result, Prepared)
             parts.append(result)
+            accepted_bytes += result.size_bytes
         return parts
 
     def _counted(self, sender: Sender, parts: Sequence[Prepared]) -> Refusals:
@@ -156,20 +164,22 @@ class Distributor:
             self._metrics.discarded(sender, discard, policy)
         return refused
 
-    def _take_from_rate(
+    def take_from_rate(
         self,
         sender: Sender,
         limits: Limits,
-        parts: Sequence[Prepared],
-        key: BodyKey | None,
+        entries_count: int,
+        size_bytes: int,
+        key: BodyKey | None = None,
     ) -> None:
+        """Apply the rate limit to a push; count and raise IngestionRateExceeded."""
         now_ns = self._clock.monotonic_ns()
         try:
             self.rate_limiter.take(
                 sender.tenant,
                 limits,
-                entries_count=sum(part.entries_count for part in parts),
-                size_bytes=sum(part.size_bytes for part in parts),
+                entries_count=entries_count,
+                size_bytes=size_bytes,
                 now_ns=now_ns,
             )
         except IngestionRateExceeded as error:

@@ -5,6 +5,7 @@ from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from loki_py.base.encoding.expansion import Expansion, Reserve, unreserved
 from loki_py.model.batch import EntryBatch
 from loki_py.model.joined_batch import JoinedBatch
 
@@ -17,11 +18,26 @@ class PlainBody(NamedTuple):
     Attributes:
         form: the format; equal for bodies that can be decoded together.
         now_ns: the timestamp for entries that have none, if the format allows that.
+        repeated_bytes_max: the limit on the copies of what the body states once for
+            many entries, if the format allows that.
+        reserve: reserves the memory for those copies, and for Python objects.
     """
 
     data: bytes
     form: Hashable
     now_ns: int = 0
+    repeated_bytes_max: int = 0
+    reserve: Reserve = unreserved
+
+
+def expansion_of(bodies: Sequence[PlainBody]) -> Expansion:
+    """Return one expansion for bodies that are decoded together, in equal shares."""
+
+    def reserve(size_bytes: int) -> None:
+        for body in bodies:
+            body.reserve(size_bytes // len(bodies))
+
+    return Expansion(min(body.repeated_bytes_max for body in bodies), reserve)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,12 +67,14 @@ class Decoder(ABC):
         content_type: str,
         content_encoding: str = "",
         decoded_bytes_max: int,
+        reserve: Reserve = unreserved,
         **options: Any,
     ) -> PlainBody:
         """Check the headers of a request, and decompress its body.
 
         Args:
             decoded_bytes_max: how large the body may be after decompression.
+            reserve: is called before the body expands, here and in `decode_all`.
             options: format-specific options.
 
         Raises: ValidationFailed, BodyTooLarge.

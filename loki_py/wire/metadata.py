@@ -14,6 +14,12 @@ _CELLS_MAX = 1 << 16
 Each call to Arrow's `take` is expensive, so several short columns are built together.
 """
 
+_SPARSE_CELLS_MAX, _CELLS_PER_PAIR_MAX = 1 << 21, 2
+"""Columns times rows may exceed the first number only up to this multiple of the pairs.
+
+A null takes 8 bytes, so one row with many names would make all other rows expensive.
+"""
+
 
 def metadata_columns(
     rows: Rows,
@@ -21,23 +27,25 @@ def metadata_columns(
     values: "pa.LargeStringArray",
     *,
     count: int,
+    columns_min: int = 1,
 ) -> tuple[Mapping[str, "pa.LargeStringArray"], "pa.MapArray | None"]:
     """Return a column of `count` rows per name, and a map column for the rest.
 
     If a row has a name twice, the last value wins. The first METADATA_COLUMNS_MAX names
-    get a column each.
+    get a column each. If the columns would be long and mostly null, fewer names do, but
+    at least `columns_min`.
     """
     if not len(names):
         return {}, None
+    cells_max = max(_SPARSE_CELLS_MAX, _CELLS_PER_PAIR_MAX * len(names))
+    columns_max = min(max(cells_max // count, columns_min), METADATA_COLUMNS_MAX)
     encoded = names.dictionary_encode()
     # Number the names with one byte each, which numpy sorts in a single pass. All names
     # that get no column share the last number.
-    codes = np.minimum(encoded.indices.to_numpy(), METADATA_COLUMNS_MAX).astype(
-        np.uint8
-    )
+    codes = np.minimum(encoded.indices.to_numpy(), columns_max).astype(np.uint8)
     order = np.argsort(codes, kind="stable")
-    edges = np.searchsorted(codes[order], np.arange(METADATA_COLUMNS_MAX + 1))
-    distinct = encoded.dictionary[:METADATA_COLUMNS_MAX].to_pylist()
+    edges = np.searchsorted(codes[order], np.arange(columns_max + 1))
+    distinct = encoded.dictionary[:columns_max].to_pylist()
     columns: dict[str, pa.LargeStringArray] = {}
     step = max(_CELLS_MAX // count, 1)
     for first in range(0, len(distinct), step):
@@ -46,7 +54,7 @@ def metadata_columns(
         pair_of = np.full((len(step_names), count), -1, np.int64)
         pair_of[codes[pairs] - first, rows[pairs]] = pairs
         columns |= zip(step_names, _taken(values, pair_of), strict=True)
-    if len(encoded.dictionary) <= METADATA_COLUMNS_MAX:
+    if len(encoded.dictionary) <= columns_max:
         return columns, None
     overflow = order[edges[-1] :]
     keys = rows.astype(np.int64) * len(encoded.dictionary) + encoded.indices.to_numpy()

@@ -6,10 +6,11 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from loki_py.base.encoding.compression import decompress
+from loki_py.base.encoding.expansion import Expansion, Reserve, unreserved
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import ValidationFailed
 from loki_py.model.joined_batch import JoinedBatch
-from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody
+from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody, expansion_of
 from loki_py.wire.otlp_batch import Records, pushes_of
 from loki_py.wire.otlp_json import decode_records
 
@@ -48,13 +49,15 @@ class OtlpDecoder(Decoder):
         content_type: str,
         content_encoding: str = "",
         decoded_bytes_max: int,
+        reserve: Reserve = unreserved,
         **options: Any,
     ) -> PlainBody:
         """Check the headers, and decompress the body.
 
         Args:
             options: `rules`, how attributes are mapped; `now_ns`, the timestamp for
-                records that have none.
+                records that have none; `repeated_bytes_max`, by default the same as
+                `decoded_bytes_max`.
         """
         media_type = content_type.partition(";")[0].strip().lower()
         if media_type not in {JSON_TYPE, PROTO_TYPE}:
@@ -65,23 +68,35 @@ class OtlpDecoder(Decoder):
                 f"unsupported content encoding {encoding}: only gzip, lz4 and zstd"
                 " are supported"
             )
-        data = decompress(body, encoding=encoding, decoded_bytes_max=decoded_bytes_max)
+        data = decompress(
+            body,
+            encoding=encoding,
+            decoded_bytes_max=decoded_bytes_max,
+            reserve=reserve,
+        )
         form = _Form(media_type == JSON_TYPE, options["rules"])
-        return PlainBody(data, form, options["now_ns"])
+        repeated_bytes_max = options.get("repeated_bytes_max", decoded_bytes_max)
+        return PlainBody(data, form, options["now_ns"], repeated_bytes_max, reserve)
 
     def decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
         is_json, rules = cast("_Form", bodies[0].form)
+        expansion = expansion_of(bodies)
         if not is_json:
-            records = self._proto.decode_all([body.data for body in bodies], rules)
-            return _pushes_of(records, rules, bodies)
-        return JoinedBatch.concat(
-            [_pushes_of(decode_records(b.data, rules), rules, [b]) for b in bodies]
-        )
+            records = self._proto.decode_all([b.data for b in bodies], rules, expansion)
+            return _pushes_of(records, rules, bodies, expansion)
+        parts = []
+        for body in bodies:
+            records = decode_records(body.data, rules, expansion)
+            parts.append(_pushes_of(records, rules, [body], expansion))
+        return JoinedBatch.concat(parts)
 
 
 def _pushes_of(
-    records: Records, rules: OtlpRules, bodies: Sequence[PlainBody]
+    records: Records,
+    rules: OtlpRules,
+    bodies: Sequence[PlainBody],
+    expansion: Expansion,
 ) -> JoinedBatch:
     if any(start == end for start, end in pairwise(records.row_edges)):
         raise ValidationFailed(NO_STREAMS, status=422)
-    return pushes_of(records, rules, now_ns=[body.now_ns for body in bodies])
+    return pushes_of(records, rules, expansion, now_ns=[b.now_ns for b in bodies])

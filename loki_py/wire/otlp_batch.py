@@ -4,16 +4,20 @@ If a metadata name occurs several times, the first of these wins: the instrument
 scope, the resource, the record's own field, the record's last attribute of that name.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any, TypeAlias
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from loki_py.base.encoding.expansion import Expansion
 from loki_py.config.otlp import OtlpAction, OtlpRules
 from loki_py.model.batch import (
+    METADATA_COLUMNS_MAX,
     EntryBatch,
     Rows,
     StreamIndex,
@@ -24,14 +28,20 @@ from loki_py.model.joined_batch import JoinedBatch, check_distinct_names
 from loki_py.model.labels import LabelSet, normalized_name
 from loki_py.scan.scopes import Flags
 from loki_py.wire.metadata import metadata_columns
-from loki_py.wire.otlp_values import flattened
+from loki_py.wire.otlp_values import flattened, prefix_bytes_of
 
 Strings: TypeAlias = pa.LargeStringArray
 Pairs: TypeAlias = tuple[tuple[str, str], ...]
 
+OBJECT_BYTES = 64
+"""A low estimate of the memory that a message or a value takes as a Python object."""
+
 SEVERITY_TEXT = "severity_text"
 _SCOPE_FIELDS = ("scope_name", "scope_version", "scope_dropped_attributes_count")
 _TEXT = pa.large_string()
+_OFFSET_BYTES, _EMPTY_COLUMN_BYTES = 8, 256
+_SORTED_COPIES = 4
+"""How many copies of a name or value exist while pairs are sorted into columns."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,28 +66,29 @@ class Attributes:
     values: Strings
     maps: Mapping[int, Any]
 
-    def columns(
-        self, count: int, chosen: Flags | None = None
-    ) -> tuple[Mapping[str, Strings], "pa.MapArray | None"]:
-        """Return `metadata_columns` of the chosen attributes, with maps flattened."""
+    def pairs(
+        self, expansion: Expansion, chosen: Flags | None = None
+    ) -> tuple[Rows, Strings, Strings]:
+        """Return rows, names and values of the chosen attributes; flatten maps."""
         if chosen is None and not self.maps:
-            return metadata_columns(self.rows, self.names, self.values, count=count)
+            return self.rows, self.names, self.values
         is_taken = (
             np.ones(len(self.rows), np.bool_) if chosen is None else chosen.copy()
         )
-        inner = [
-            (self.rows[at], *pair)
+        maps = {
+            at: (self.names[at].as_py(), value)
             for at, value in self.maps.items()
             if is_taken[at]
-            for pair in flattened(self.names[at].as_py(), value)
-        ]
+        }
+        _add_prefixes(maps.values(), expansion)
+        inner = [(self.rows[at], *pair) for at in maps for pair in flattened(*maps[at])]
         is_taken[list(self.maps)] = False
         rows = np.append(self.rows[is_taken], np.array([i[0] for i in inner], np.int64))
         names = self.names.filter(is_taken), pa.array([i[1] for i in inner], _TEXT)
         values = self.values.filter(is_taken), pa.array([i[2] for i in inner], _TEXT)
         order = np.argsort(rows, kind="stable")
-        texts = (pa.concat_arrays(parts).take(order) for parts in (names, values))
-        return metadata_columns(rows[order], *texts, count=count)
+        texts = [pa.concat_arrays(parts).take(order) for parts in (names, values)]
+        return rows[order], texts[0], texts[1]
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,12 +129,15 @@ class Records:
 
 
 def resource_of(
-    attributes: Iterable[tuple[str, Any]], rules: OtlpRules
+    attributes: Iterable[tuple[str, Any]], rules: OtlpRules, expansion: Expansion
 ) -> OtlpResource:
     labels: dict[str, str] = {}
     metadata: list[tuple[str, str]] = []
     for name, value in attributes:
-        match rules.of_resource(name):
+        action = rules.of_resource(name)
+        if isinstance(value, dict) and action is not OtlpAction.DROP:
+            _add_prefixes([(name, value)], expansion)
+        match action:
             case OtlpAction.LABEL:
                 labels |= {
                     normalized_name(n): text for n, text in flattened(name, value)
@@ -135,26 +149,39 @@ def resource_of(
 
 
 def scope_metadata_of(
-    attributes: Iterable[tuple[str, Any]], fields: Iterable[Any], rules: OtlpRules
+    attributes: Iterable[tuple[str, Any]],
+    fields: Iterable[Any],
+    rules: OtlpRules,
+    expansion: Expansion,
 ) -> Pairs:
     """Return the structured metadata of a scope; `fields` as in `_SCOPE_FIELDS`."""
     given = [(n, v) for n, v in attributes if rules.of_scope(n) is not OtlpAction.DROP]
+    _add_prefixes(given, expansion)
     given += [pair for pair in zip(_SCOPE_FIELDS, fields, strict=True) if pair[1]]
     return tuple(flat for pair in given for flat in flattened(*pair))
 
 
+def _add_prefixes(attributes: Iterable[tuple[str, Any]], expansion: Expansion) -> None:
+    """Count what flattening the attributes repeats."""
+    if size := sum(prefix_bytes_of(len(name), value) for name, value in attributes):
+        expansion.add(size)
+        expansion.reserve((_SORTED_COPIES - 1) * size)
+
+
 def pushes_of(
-    records: Records, rules: OtlpRules, *, now_ns: Sequence[int]
+    records: Records, rules: OtlpRules, expansion: Expansion, *, now_ns: Sequence[int]
 ) -> JoinedBatch:
     """Return the entries; a record without a timestamp gets its request's `now_ns`.
 
-    Raises: NotJoinable.
+    Raises: NotJoinable; the errors of `expansion`.
     """
     timestamp_ns = np.where(records.time_ns, records.time_ns, records.observed_ns)
     if not timestamp_ns.all():
         received_ns = np.repeat(now_ns, np.diff(records.row_edges))
         timestamp_ns = np.where(timestamp_ns, timestamp_ns, received_ns)
-    labels, attributes, rest = _by_rules(records.attributes, rules, len(timestamp_ns))
+    labels, attributes, rest = _by_rules(
+        records.attributes, rules, len(timestamp_ns), expansion
+    )
     # The observed time is metadata only if it is not the entry's timestamp.
     observed_ns = np.where(records.time_ns, records.observed_ns, 0)
     fields = {name: _decimal(values) for name, values in records.numbers.items()}
@@ -174,6 +201,7 @@ def pushes_of(
         check_distinct_names({name for each in groups for name, _ in each.metadata})
     scope = np.repeat(np.arange(len(scopes)), [len(each.records) for each in scopes])
     resource = np.array([each.resource for each in scopes])[scope]
+    _add_shared(records, len(attributes) + len(own), expansion)
     columns = dict(attributes)
     for name, values in (
         *own.items(),
@@ -189,17 +217,19 @@ def pushes_of(
 
 
 def _by_rules(
-    attributes: Attributes, rules: OtlpRules, count: int
+    attributes: Attributes, rules: OtlpRules, count: int, expansion: Expansion
 ) -> tuple[Mapping[str, Strings], Mapping[str, Strings], "pa.MapArray | None"]:
     """Return the label columns, the metadata columns, and the remaining metadata."""
     if not rules.log_attributes:
-        return {}, *attributes.columns(count)
+        return {}, *metadata_columns(*attributes.pairs(expansion), count=count)
     encoded = attributes.names.dictionary_encode()
     actions = [rules.of_log(name) for name in encoded.dictionary.to_pylist()]
     codes = encoded.indices.to_numpy()
     is_label = np.array([a is OtlpAction.LABEL for a in actions], np.bool_)[codes]
     is_kept = np.array([a is OtlpAction.METADATA for a in actions], np.bool_)[codes]
-    return attributes.columns(count, is_label)[0], *attributes.columns(count, is_kept)
+    pairs = attributes.pairs(expansion, is_label)
+    labels, _ = metadata_columns(*pairs, count=count, columns_min=METADATA_COLUMNS_MAX)
+    return labels, *metadata_columns(*attributes.pairs(expansion, is_kept), count=count)
 
 
 def _decimal(numbers: Rows) -> Strings | None:
@@ -207,6 +237,26 @@ def _decimal(numbers: Rows) -> Strings | None:
     if not numbers.any():
         return None
     return pa.array(numbers, mask=None if numbers.all() else numbers == 0).cast(_TEXT)
+
+
+def _add_shared(records: Records, columns_count: int, expansion: Expansion) -> None:
+    """Count the copies of resources' and scopes' metadata, one for each record."""
+    rows_of: Counter[Pairs] = Counter()
+    by_resource = [0] * len(records.resources)
+    for scope in records.scopes:
+        by_resource[scope.resource] += len(scope.records)
+        rows_of[scope.metadata] += len(scope.records)
+    for resource, rows in zip(records.resources, by_resource, strict=True):
+        rows_of[resource.metadata] += rows
+    size = sum(
+        rows * len("".join(chain(*pairs)).encode()) for pairs, rows in rows_of.items()
+    )
+    expansion.add(size)
+    # A name's column has an offset also in the rows that lack the name.
+    names_count = len({name for pairs in rows_of for name, _ in pairs})
+    offsets = names_count * (_EMPTY_COLUMN_BYTES + _OFFSET_BYTES * len(records.body))
+    is_sorted = columns_count + names_count > METADATA_COLUMNS_MAX
+    expansion.reserve((size + offsets) * (_SORTED_COPIES if is_sorted else 1) - size)
 
 
 def _shared_columns(

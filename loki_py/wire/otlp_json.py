@@ -13,12 +13,14 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
+from loki_py.base.encoding.expansion import Expansion
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import Rows
 from loki_py.wire.label_text import check_count
 from loki_py.wire.otlp_batch import (
+    OBJECT_BYTES,
     SEVERITY_TEXT,
     Attributes,
     OtlpScope,
@@ -48,18 +50,21 @@ _TRACE_ID = re.compile("[0-9a-fA-F]{32}")
 _SPAN_ID = re.compile("[0-9a-fA-F]{16}")
 
 
-def decode_records(body: bytes, rules: OtlpRules) -> Records:
+def decode_records(body: bytes, rules: OtlpRules, expansion: Expansion) -> Records:
     """Return the records of an uncompressed body; there may be none.
 
     Raises: ValidationFailed, BodyTooLarge.
     """
-    check_count(body.count(b"{"), what="objects", count_max=OBJECTS_MAX)
+    check_count(count := body.count(b"{"), what="objects", count_max=OBJECTS_MAX)
+    expansion.reserve(len(body) + OBJECT_BYTES * count)
 
     def decode(valid: bytes) -> Records:
         for change in (bytes, with_usual_names):
             with contextlib.suppress(msgspec.ValidationError, _UnusualForm):
-                return _records_of(decoder_of(Request).decode(change(valid)), rules)
-        return _records_of(read_request(valid), rules)
+                return _records_of(
+                    decoder_of(Request).decode(change(valid)), rules, expansion
+                )
+        return _records_of(read_request(valid), rules, expansion)
 
     try:
         return decode_json(body, decode)
@@ -71,16 +76,18 @@ class _UnusualForm(Exception):
     """A value is invalid, or not in the form that exporters write."""
 
 
-def _records_of(request: Request, rules: OtlpRules) -> Records:
+def _records_of(request: Request, rules: OtlpRules, expansion: Expansion) -> Records:
     resources, scopes = [], []
     for position, group in enumerate(request.resource_logs or ()):
         pairs = _pairs_of(group.resource.attributes) if group.resource else []
-        resources.append(resource_of(pairs, rules))
+        resources.append(resource_of(pairs, rules, expansion))
         for logs in group.scope_logs or ():
             metadata: Pairs = ()
             if scope := logs.scope:
                 fields = scope.name, scope.version, scope.dropped_attributes_count
-                metadata = scope_metadata_of(_pairs_of(scope.attributes), fields, rules)
+                metadata = scope_metadata_of(
+                    _pairs_of(scope.attributes), fields, rules, expansion
+                )
             scopes.append(OtlpScope(position, metadata, logs.log_records or ()))
     records: list[LogRecord] = [record for each in scopes for record in each.records]
     bodies = [

@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError
 from opentelemetry.proto.common.v1 import common_pb2
 from opentelemetry.proto.resource.v1 import resource_pb2
 
+from loki_py.base.encoding.expansion import Expansion
 from loki_py.base.encoding.words import words_of
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.config.otlp import OtlpRules
@@ -23,6 +24,7 @@ from loki_py.errors import ValidationFailed
 from loki_py.model.batch import Rows, bytes_of, value_bytes_of
 from loki_py.wire.label_text import check_count
 from loki_py.wire.otlp_batch import (
+    OBJECT_BYTES,
     SEVERITY_TEXT,
     Attributes,
     OtlpResource,
@@ -52,7 +54,7 @@ BODY_BYTES_MAX = 600 << 20
 
 The kernel's 4 GiB of memory must hold five times the body, plus the other columns.
 """
-RESOURCES_CACHED_MAX = 10_000
+RESOURCES_CACHED_MAX, CACHED_BYTES_MAX = 10_000, 32 << 20
 
 _ITEM_BYTES = (256, 256, 48, 16)
 """The estimated body bytes per item, for each kind in COUNTS_MAX.
@@ -62,6 +64,8 @@ The estimates size the output buffers of the first decoding attempt.
 _GROWTH_BYTES = 24
 """The most bytes by which a number, or a record's trace and span ids, grow when they
 are converted from protobuf to text."""
+_GROUP_BYTES = 4 * OBJECT_BYTES
+"""The memory of a resource or a scope without attributes."""
 
 _MALFORMED, _WRONG_WIRE_TYPE, _NOT_A_RECORD, _WRONG_ID_SIZE, _TOO_MANY = 1, 3, 4, 5, 6
 _NUMBERS = ("severity_number", "dropped_attributes_count", "flags")
@@ -103,8 +107,15 @@ class OtlpProtoDecoder:
     def __init__(self) -> None:
         self._rules = OtlpRules()
         self._resources: dict[bytes, OtlpResource] = {}
+        self._cached_bytes = 0
 
-    def decode_all(self, bodies: Sequence[bytes], rules: OtlpRules) -> Records:
+    def _is_full(self) -> bool:
+        is_large = self._cached_bytes >= CACHED_BYTES_MAX
+        return is_large or len(self._resources) >= RESOURCES_CACHED_MAX
+
+    def decode_all(
+        self, bodies: Sequence[bytes], rules: OtlpRules, expansion: Expansion
+    ) -> Records:
         """Return the records of uncompressed bodies, which may have none.
 
         Raises: ValidationFailed, BodyTooLarge.
@@ -112,32 +123,45 @@ class OtlpProtoDecoder:
         body = b"".join(bodies)
         check_count(len(body), what="bytes", count_max=BODY_BYTES_MAX)
         columns = _columns_of(body, bodies)
-        if body and not columns.resources:
+        if body and not len(columns.resources):
             raise ValidationFailed(
                 "proto: the body has no field of an OTLP logs request"
             )
+        expansion.reserve(_GROUP_BYTES * (len(columns.resources) + len(columns.scopes)))
         try:
-            return self._records(body, columns, rules)
+            return self._records(body, columns, rules, expansion)
         except DecodeError as error:
             raise ValidationFailed(f"proto: {error}") from None
 
     def _records(
-        self, body: bytes, columns: "_RecordColumns", rules: OtlpRules
+        self,
+        body: bytes,
+        columns: "_RecordColumns",
+        rules: OtlpRules,
+        expansion: Expansion,
     ) -> Records:
-        if rules != self._rules or len(self._resources) >= RESOURCES_CACHED_MAX:
-            self._rules, self._resources = rules, {}
-        resources = [self._resource(body[a:b], rules) for a, b in columns.resources]
-        messages = [body[start:end] for start, end, _, _ in columns.scopes]
-        metadata = {each: _scope_metadata(each, rules) for each in set(messages)}
+        if rules != self._rules or self._is_full():
+            self._rules, self._resources, self._cached_bytes = rules, {}, 0
+        resources = [
+            self._resource(body[a:b], rules, expansion)
+            for a, b in columns.resources.tolist()
+        ]
+        spans = columns.scopes.tolist()
+        messages = [body[start:end] for start, end, _, _ in spans]
+        metadata = {
+            each: _scope_metadata(each, rules, expansion) for each in set(messages)
+        }
         scopes = [
             OtlpScope(resource, metadata[message], range(rows))
-            for message, (_, _, resource, rows) in zip(
-                messages, columns.scopes, strict=True
-            )
+            for message, (_, _, resource, rows) in zip(messages, spans, strict=True)
         ]
-        lines, maps = _with_remaining_values(columns.bodies, columns.other_bodies, body)
+        lines, maps = _with_remaining_values(
+            columns.bodies, columns.other_bodies, body, expansion
+        )
         lines = _replaced(lines, [*maps], [text_of(each) for each in maps.values()])
-        values = _with_remaining_values(columns.values, columns.other_values, body)
+        values = _with_remaining_values(
+            columns.values, columns.other_values, body, expansion
+        )
         time_ns, observed_ns, *numbers = columns.numbers
         return Records(
             *(resources, scopes, time_ns, observed_ns, lines),
@@ -147,22 +171,33 @@ class OtlpProtoDecoder:
             *(columns.row_edges, columns.resource_edges),
         )
 
-    def _resource(self, message: bytes, rules: OtlpRules) -> OtlpResource:
+    def _resource(
+        self, message: bytes, rules: OtlpRules, expansion: Expansion
+    ) -> OtlpResource:
         known = self._resources.get(message)
         if known is None:
+            expansion.reserve(_parsed_bytes(message))
             pairs = _pairs_of(_ResourceMessage.FromString(message).attributes)
-            known = resource_of(pairs, rules)
-            if len(self._resources) < RESOURCES_CACHED_MAX:
+            before_bytes = expansion.size_bytes
+            known = resource_of(pairs, rules, expansion)
+            self._cached_bytes += len(message) + expansion.size_bytes - before_bytes
+            if not self._is_full():
                 self._resources[message] = known
         return known
 
 
-def _scope_metadata(message: bytes, rules: OtlpRules) -> Pairs:
+def _scope_metadata(message: bytes, rules: OtlpRules, expansion: Expansion) -> Pairs:
     if not message:
         return ()
+    expansion.reserve(_parsed_bytes(message))
     read = _ScopeMessage.FromString(message)
     fields = _text(read.name), _text(read.version), read.dropped_attributes_count
-    return scope_metadata_of(_pairs_of(read.attributes), fields, rules)
+    return scope_metadata_of(_pairs_of(read.attributes), fields, rules, expansion)
+
+
+def _parsed_bytes(message: bytes) -> int:
+    """Estimate a message's size as objects; 0x0A tags list items, keys and strings."""
+    return len(message) + OBJECT_BYTES * message.count(0x0A)
 
 
 def _text(data: bytes) -> str:
@@ -192,8 +227,8 @@ def _value_of(message: Any) -> Any:
 class _RecordColumns(NamedTuple):
     """The kernel's output for n records; see `struct otlp` in `push_otlp.c`."""
 
-    resources: list[list[int]]
-    scopes: list[list[int]]
+    resources: _Spans
+    scopes: _Spans
     numbers: Rows
     pair_row: Rows
     other_bodies: _Spans
@@ -232,12 +267,13 @@ def _columns_of(
     if any(count > limit for count, limit in zip(counts, capacity, strict=True)):
         for count, (what, limit) in zip(counts, COUNTS_MAX.items(), strict=True):
             check_count(count, what=what, count_max=limit)
+        del after, state, found  # frees the kernel's memory
         return _columns_of(body, bodies, counts)
     resources, scopes, rows, pairs = counts
     lengths = rows, len(_STRINGS) * rows, pairs, pairs
     return _RecordColumns(
-        found[0].reshape(-1, 2)[:resources].tolist(),
-        found[1].reshape(-1, 4)[:scopes].tolist(),
+        found[0].reshape(-1, 2)[:resources].copy(),
+        found[1].reshape(-1, 4)[:scopes].copy(),
         found[2].reshape(-1, 5)[:rows].T.copy(),
         found[3][:pairs].copy(),
         found[4].reshape(-1, 3)[:other_bodies].copy(),
@@ -276,7 +312,7 @@ def _split(strings: Strings) -> Iterator[Strings | None]:
 
 
 def _with_remaining_values(
-    texts: Strings, others: _Spans, body: bytes
+    texts: Strings, others: _Spans, body: bytes, expansion: Expansion
 ) -> tuple[Strings, dict[int, Any]]:
     """Decode the values that the kernel left empty, and insert them into `texts`.
 
@@ -290,10 +326,9 @@ def _with_remaining_values(
     if is_double.any():
         doubles = words_of(body)[start[is_double] + 1].view(np.float64)
         texts = _replaced(texts, position[is_double], _texts_of_doubles(doubles))
-    values = {
-        at: _value_of(_AnyValue.FromString(body[a:b]))
-        for at, a, b in others[~is_double].tolist()
-    }
+    spans = others[~is_double].tolist()
+    expansion.reserve(sum(_parsed_bytes(body[a:b]) for _, a, b in spans))
+    values = {at: _value_of(_AnyValue.FromString(body[a:b])) for at, a, b in spans}
     maps = {at: value for at, value in values.items() if isinstance(value, dict)}
     rest = [at for at in values if at not in maps]
     return _replaced(texts, rest, [text_of(values[at]) for at in rest]), maps

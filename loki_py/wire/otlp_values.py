@@ -44,6 +44,17 @@ def flattened(name: str, value: Any) -> Iterator[tuple[str, str]]:
         yield name, text_of(value)
 
 
+def prefix_bytes_of(name_bytes: int, value: Any) -> int:
+    """Return the size of the prefixes that `flattened` copies to members of maps."""
+    if not isinstance(value, dict):
+        return 0
+    return name_bytes * len(value) + sum(
+        prefix_bytes_of(name_bytes + 1 + len(inner), each)
+        for inner, each in value.items()
+        if isinstance(each, dict)
+    )
+
+
 def _json_of(value: Any) -> str:
     """Return Go's JSON without HTML escapes. Raises: ValueError for NaN and Inf."""
     match value:

@@ -8,6 +8,7 @@ from itertools import pairwise
 from typing import Any
 
 from loki_py.base.encoding.compression import decompress
+from loki_py.base.encoding.expansion import Reserve, unreserved
 from loki_py.errors import ValidationFailed
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody
@@ -36,6 +37,7 @@ class PushDecoder(Decoder):
         content_type: str | None,
         content_encoding: str = "",
         decoded_bytes_max: int,
+        reserve: Reserve = unreserved,
         **options: Any,
     ) -> PlainBody:
         """Decompress the body; anything but JSON is snappy protobuf, as in Loki.
@@ -52,7 +54,9 @@ class PushDecoder(Decoder):
         form = _Form.PROTOBUF
         if media_type == "application/json":
             form = _Form.LEGACY_JSON if options.get("legacy") else _Form.JSON
-        decoded = partial(decompress, decoded_bytes_max=decoded_bytes_max)
+        decoded = partial(
+            decompress, decoded_bytes_max=decoded_bytes_max, reserve=reserve
+        )
         # Some clients label uncompressed JSON as "snappy"; Loki ignores that too.
         outer = "" if content_encoding.strip() == "snappy" else content_encoding.strip()
         if form is not _Form.PROTOBUF or options.get("is_grpc"):

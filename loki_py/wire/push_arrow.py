@@ -6,6 +6,7 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
+from loki_py.base.encoding.expansion import Expansion, Reserve, unreserved
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch, StreamIndex
 from loki_py.model.label_maps import joined_pairs, pairs_of_columns
@@ -21,11 +22,15 @@ _TIME, _LINE = "timestamp", "line"
 
 
 def decode_batch(
-    batch: "pa.RecordBatch", labels: Sequence[str], *, decoded_bytes_max: int
+    batch: "pa.RecordBatch",
+    labels: Sequence[str],
+    *,
+    decoded_bytes_max: int,
+    reserve: Reserve = unreserved,
 ) -> DecodedPush:
     """Return the entries; the columns that are not `labels` are structured metadata.
 
-    Raises: ValidationFailed, BodyTooLarge.
+    Raises: ValidationFailed, BodyTooLarge; what `reserve` raises.
     """
     names, rows = batch.schema.names, len(batch)
     check_count(rows, what="entries", count_max=COUNTS_MAX["entries"])
@@ -49,7 +54,7 @@ def decode_batch(
         + (0 if name == _LINE else len(name) * each.count())
         for name, each in texts.items()
     )
-    check_count(size_bytes, what="bytes", count_max=decoded_bytes_max)
+    Expansion(decoded_bytes_max, reserve).add(size_bytes)
     streams, stream = _streams_of({n: texts.pop(n) for n in set(labels)}, rows)
     oldest = pl.CompatLevel.oldest()
     columns = {name: each.to_arrow(compat_level=oldest) for name, each in texts.items()}

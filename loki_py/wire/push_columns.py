@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.base.encoding.words import Bytes
-from loki_py.base.kernels.sandbox import Output, run
+from loki_py.base.kernels.sandbox import RETAINED_BYTES_MAX, Output, run
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
 from loki_py.model.joined_batch import JoinedBatch
@@ -86,9 +86,7 @@ def columns_of(
     body = b"".join(bodies)
     size = len(body)
     check_count(size, what="bytes", count_max=BODY_BYTES_MAX)
-    capacity = capacity or [
-        min(size // _ITEM_BYTES, limit) for limit in COUNTS_MAX.values()
-    ]
+    capacity = capacity or [min(size // _ITEM_BYTES, n) for n in COUNTS_MAX.values()]
     streams, rows, pairs = capacity
     text = Output(np.uint8, size)
     by_row, by_pair = Output(np.int64, rows + 2), Output(np.int64, pairs + 2)
@@ -107,6 +105,7 @@ def columns_of(
     if streams > capacity[0] or rows > capacity[1] or pairs > capacity[2]:
         for count, (what, limit) in zip(found, COUNTS_MAX.items(), strict=True):
             check_count(count, what=what, count_max=limit)
+        del counts, after, outcome, stream, time, pair_row, texts  # the kernel's memory
         return columns_of(bodies, form, found)
     start, end, stream_rows = stream[: 3 * streams].reshape(-1, 3).T
     line, name, value = map(copied_texts, texts[::2], texts[1::2], (rows, pairs, pairs))
@@ -127,10 +126,9 @@ def copied_texts(data: Bytes, offsets: Rows, count: int) -> "pa.LargeStringArray
         return _NO_TEXTS
     data = data[: offsets[count]]
     is_ascii = data.max(initial=0) < 0x80
-    buffers = [
-        None,
-        *(pa.py_buffer(each.copy()) for each in (offsets[: count + 1], data)),
-    ]
+    if len(data) <= RETAINED_BYTES_MAX:  # no later kernel overwrites a larger output
+        data = data.copy()
+    buffers = [None, pa.py_buffer(offsets[: count + 1].copy()), pa.py_buffer(data)]
     if is_ascii:
         return pa.Array.from_buffers(pa.large_string(), count, buffers)
     return texts_of(pa.Array.from_buffers(pa.large_binary(), count, buffers))

@@ -191,9 +191,9 @@ def _check_brackets(body: bytes) -> None:
     """Raise BodyTooLarge if decoding the body would make too many objects."""
     if len(body) <= BRACKETS_MAX:
         return
-    data = np.frombuffer(body, np.uint8)
+    chunks = np.array_split(np.frombuffer(body, np.uint8), len(body) // BRACKETS_MAX)
     for bracket, what in ((b"[", "arrays"), (b"{", "objects")):
-        count = int(np.count_nonzero(data == bracket[0]))
+        count = sum(int(np.count_nonzero(chunk == bracket[0])) for chunk in chunks)
         check_count(count, what=what, count_max=BRACKETS_MAX)
 
 

@@ -3,6 +3,7 @@
 One invalid character must not fail a client's batch, so U+FFFD replaces it.
 """
 
+import re
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
@@ -27,7 +28,7 @@ _REPLACEMENT = np.frombuffer(rb"\ufffd", np.uint8)
 
 def valid_utf8_of(data: bytes) -> bytes:
     """Replace invalid UTF-8 with U+FFFD."""
-    return data.decode(errors="replace").encode()
+    return data if data.isascii() else data.decode(errors="replace").encode()
 
 
 def valid_json_of(body: bytes) -> bytes:
@@ -36,6 +37,8 @@ def valid_json_of(body: bytes) -> bytes:
     A valid body comes back unchanged.
     """
     body = valid_utf8_of(body)
+    if not re.search(rb"\\u[dD]", body):
+        return body
     # Once escaped backslashes are blanked, each remaining one begins an escape.
     padded = body.replace(b"\\\\", b"  ") + bytes(_ESCAPE_BYTES)
     escapes = np.frombuffer(padded, np.uint8)

@@ -1,5 +1,6 @@
 """Read request bodies, limiting the size of each body and of all bodies together."""
 
+import threading
 from dataclasses import dataclass, field
 from typing import Self
 
@@ -8,6 +9,9 @@ from starlette.types import Receive
 from loki_py.base.encoding.compression import check_body_bytes
 from loki_py.base.runtime.scheduler import Quota
 from loki_py.errors import ClientGone, Overloaded
+
+_lock = threading.Lock()
+"""Guards all reservations, because decoders add to them from their threads."""
 
 
 class BytesInFlight(Quota):
@@ -21,21 +25,29 @@ class BodyReservation:
     inflight: BytesInFlight
     tenant: str = ""
     bytes_reserved: int = field(default=0, init=False)
+    _has_ended: bool = field(default=False, init=False)
 
     def add(self, size_bytes: int) -> None:
-        """Reserve more bytes.
+        """Reserve more bytes, from any thread.
 
-        Raises: Overloaded if the total limit or the tenant's share is exceeded.
+        Raises:
+            Overloaded: the total limit or the tenant's share is exceeded.
+            ClientGone: the request was cancelled while a thread worked for it.
         """
-        if not self.inflight.take(self.tenant, size_bytes, own=self.bytes_reserved):
-            raise Overloaded("The server cannot accept more requests at this time.")
-        self.bytes_reserved += size_bytes
+        with _lock:
+            if self._has_ended:
+                raise ClientGone("the request has ended")
+            if not self.inflight.take(self.tenant, size_bytes, own=self.bytes_reserved):
+                raise Overloaded("The server cannot accept more requests at this time.")
+            self.bytes_reserved += size_bytes
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_failure: object) -> None:
-        self.inflight.give(self.tenant, self.bytes_reserved)
+        with _lock:
+            self._has_ended = True
+            self.inflight.give(self.tenant, self.bytes_reserved)
 
 
 async def read_body(

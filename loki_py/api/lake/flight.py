@@ -10,6 +10,7 @@ import queue
 import threading
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, TypeVar
 
@@ -20,9 +21,8 @@ from pyarrow import flight
 from loki_py.api.auth.access import Access, Gate
 from loki_py.api.auth.audit import AdminCall
 from loki_py.api.context import ApiContext, TokenWatch
-from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import CLIENT_GONE_STATUS, failure_of
-from loki_py.api.push.bodies import PushCaps
+from loki_py.api.push.bodies import PushCaps, reserve_decoded
 from loki_py.api.push.grpc_calls import cut_for_trailers
 from loki_py.api.push.handler import note_failure
 from loki_py.base.encoding.typed_json import decoder_of
@@ -36,10 +36,10 @@ from loki_py.errors import ClientGone, NotReady, ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.exec.export_leaf import schema_of
 from loki_py.logql.parser import parse
+from loki_py.model.batch import EntryBatch
 from loki_py.querier.export import export
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
-from loki_py.wire.bodies import DecodedPush
 from loki_py.wire.label_text import check_count
 from loki_py.wire.push_arrow import FORMAT, decode_batch
 
@@ -204,19 +204,21 @@ class FlightService:
             for batch in _batches_of(reader):
                 size_bytes = batch.get_total_buffer_size()
                 check_count(size_bytes, what="bytes", count_max=caps.body_bytes_max)
-                decoded = decode_batch(
-                    batch, labels, decoded_bytes_max=caps.decoded_bytes_max
-                )
-                self._on_loop(self._push(call, decoded))
+                with caps.reservation(call.tenant) as reservation:
+                    decoded = decode_batch(
+                        batch,
+                        labels,
+                        decoded_bytes_max=caps.decoded_bytes_max,
+                        reserve=partial(reserve_decoded, reservation),
+                    )
+                    self._on_loop(self._push(call, decoded.batch))
+                    del decoded  # or it would stay until the client's next batch
 
-    async def _push(self, call: _AdmittedCall, decoded: DecodedPush) -> None:
+    async def _push(self, call: _AdmittedCall, batch: EntryBatch) -> None:
         assert self.pushes is not None
-        (distributor, caps), size_bytes = self.pushes, decoded.body_bytes
         self.context.check_running()
         call.token_watch.check()
-        with BodyReservation(caps.inflight, call.tenant) as reservation:
-            reservation.add(size_bytes)
-            await distributor.push(call.tenant, decoded.batch, push_format=FORMAT)
+        await self.pushes[0].push(call.tenant, batch, push_format=FORMAT)
 
     def _exported(
         self, call: _AdmittedCall, ticket: _Ticket, schema: "pa.Schema"

@@ -1,11 +1,14 @@
 """The body of a push, from its arrival until it is decoded."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
 from loki_py.api.http.bodies import BodyReservation, BytesInFlight
 from loki_py.api.push.large_bodies import LargeBodies
+from loki_py.base.encoding.expansion import ExpansionTooLarge
+from loki_py.distributor.group_work import TooLargeForGroup
 from loki_py.distributor.rate_limits import BodyKey
 from loki_py.errors import BodyTooLarge
 from loki_py.model.batch import EntryBatch
@@ -17,6 +20,23 @@ SMALL_BYTES_MAX = 2 << 20
 Larger bodies are decoded in a worker process; see `large_bodies`.
 """
 
+SMALL_EXPANDED_BYTES_MAX = 32 << 20
+"""The same maximum for the memory that a decoder reserves after decompression."""
+
+
+def reserve_decoded(reservation: BodyReservation, size_bytes: int) -> None:
+    """Reserve memory for decoding a push.
+
+    Raises: Overloaded; BodyTooLarge if the push would not fit an idle server either.
+    """
+    needed, limit = reservation.bytes_reserved + size_bytes, reservation.inflight.total
+    if needed > limit:
+        raise BodyTooLarge(
+            f"request body too large: {needed} bytes, limit: {limit} bytes; "
+            "see distributor.max_inflight_size"
+        )
+    reservation.add(size_bytes)
+
 
 @dataclass(frozen=True, slots=True)
 class PushCaps:
@@ -26,6 +46,16 @@ class PushCaps:
     decoded_bytes_max: int
     inflight: BytesInFlight
     large: LargeBodies = field(default_factory=LargeBodies)
+
+    @contextmanager
+    def reservation(self, tenant: str) -> Iterator[BodyReservation]:
+        """Hold the memory of one push; name the setting if it expands too far."""
+        try:
+            with BodyReservation(self.inflight, tenant) as reservation:
+                yield reservation
+        except ExpansionTooLarge as error:
+            error.args = (f"{error}; see distributor.max_decompressed_size",)
+            raise
 
 
 @dataclass(slots=True)
@@ -44,6 +74,7 @@ class PushBody:
     holding: BodyReservation
     idle_s: float = 0
     key: BodyKey = field(init=False)
+    _decoded_bytes: int = field(default=0, init=False)
 
     def __post_init__(self) -> None:
         self.key = BodyKey.of(self.data)
@@ -53,16 +84,27 @@ class PushBody:
             return None
         bytes_max = min(self.caps.decoded_bytes_max, SMALL_BYTES_MAX)
         try:
-            return self.decoder.plain(
+            plain = self.decoder.plain(
                 self.data, decoded_bytes_max=bytes_max, **self.arguments
             )
         except BodyTooLarge:
             if bytes_max == self.caps.decoded_bytes_max:
                 raise
-        return None
+            return None
+        return plain._replace(reserve=self._add_in_group)
 
     def reserve(self, size_bytes: int) -> None:
-        self.holding.add(size_bytes)
+        if size_bytes > self._decoded_bytes:
+            self._add(size_bytes - self._decoded_bytes)
+
+    def _add_in_group(self, size_bytes: int) -> None:
+        if self._decoded_bytes + size_bytes > SMALL_EXPANDED_BYTES_MAX:
+            raise TooLargeForGroup
+        self._add(size_bytes)
+
+    def _add(self, size_bytes: int) -> None:
+        reserve_decoded(self.holding, size_bytes)
+        self._decoded_bytes += size_bytes
 
     async def decoded_separately(self) -> EntryBatch:
         data, self.data = self.data, b""  # so that the body can be freed early
@@ -70,6 +112,7 @@ class PushBody:
             self.decoder,
             self.holding.tenant,
             data,
+            self._add,
             decoded_bytes_max=self.caps.decoded_bytes_max,
             **self.arguments,
         )
@@ -79,6 +122,9 @@ class PushBody:
     async def decoded(self) -> EntryBatch:
         """Decode this body alone, not in a push group, and reserve its decoded size."""
         if (plain := self.plain()) is None:
-            return await self.decoded_separately()
-        self.reserve(len(plain.data))
-        return self.decoder.decode_all([plain]).batch
+            batch = await self.decoded_separately()
+        else:
+            self.reserve(len(plain.data))
+            batch = self.decoder.decode_all([plain]).batch
+        self.reserve(batch.held_bytes)
+        return batch

@@ -40,8 +40,8 @@ IDLE_KEY = "loki_py.idle_s"
 REFUSED_BYTES_PER_S = 16 << 20
 """The rate to which a connection is slowed while its pushes exceed the rate limit."""
 
-REFUSED_S_MAX = 2.0
-"""The maximum delay of the response to a push that exceeds the rate limit."""
+REFUSED_S_MAX = 1.5
+"""A rate limit error is not delayed beyond this time after the push arrived."""
 
 _NO_CONTENT = {"type": "http.response.start", "status": 204, "headers": []}
 _EMPTY = {"type": "http.response.body", "body": b""}
@@ -138,14 +138,16 @@ class Acceptor:
 
         Raises: the errors of `read` and `Distributor.push`.
         """
+        loop = asyncio.get_running_loop()
+        latest_s = loop.time() + REFUSED_S_MAX
         try:
-            with BodyReservation(self.caps.inflight, tenant) as reservation:
+            with self.caps.reservation(tenant) as reservation:
                 return await self.store(tenant, read, reservation)
         except IngestionRateExceeded as error:
             # The traceback would keep the decoded entries in memory during the sleep.
             refusal = error.with_traceback(None)
         await asyncio.sleep(
-            min(refusal.size_bytes / REFUSED_BYTES_PER_S, REFUSED_S_MAX)
+            min(refusal.size_bytes / REFUSED_BYTES_PER_S, latest_s - loop.time())
         )
         raise refusal
 

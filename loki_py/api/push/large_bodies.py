@@ -9,6 +9,7 @@ import asyncio
 import pickle
 from typing import Any
 
+from loki_py.base.encoding.expansion import Reserve
 from loki_py.base.runtime.scheduler import FairThreadPool
 from loki_py.base.system.worker import Worker, WorkerLost
 from loki_py.errors import Overloaded
@@ -29,9 +30,14 @@ class LargeBodies:
         self._idle_timer: asyncio.TimerHandle | None = None
 
     async def decode(
-        self, decoder: Decoder, tenant: str, body: bytes, **options: Any
+        self,
+        decoder: Decoder,
+        tenant: str,
+        body: bytes,
+        reserve: Reserve,
+        **options: Any,
     ) -> DecodedPush:
-        """Return `decoder.decode(body, **options)`.
+        """Return `decoder.decode(body, reserve=reserve, **options)`.
 
         Raises: what the decoder raises; Overloaded if the worker process died.
         """
@@ -41,7 +47,7 @@ class LargeBodies:
             self._idle_timer.cancel()
         try:
             decoded = await loop.run_in_executor(
-                self._threads.of(tenant), self._worker.call, request
+                self._threads.of(tenant), self._worker.call, request, reserve
             )
         except WorkerLost:
             raise Overloaded("the process that decodes large pushes exited") from None

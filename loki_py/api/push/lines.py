@@ -5,6 +5,7 @@ their own, where they do not delay the groups of other pushes.
 """
 
 import asyncio
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -12,7 +13,7 @@ import msgspec
 from loki_py.api.context import ApiContext
 from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import failure_of
-from loki_py.api.push.bodies import PushCaps
+from loki_py.api.push.bodies import PushCaps, reserve_decoded
 from loki_py.api.push.handler import (
     Acceptor,
     Dialect,
@@ -22,13 +23,18 @@ from loki_py.api.push.handler import (
     text_of,
 )
 from loki_py.api.push.lines_parameters import LinesParameters
-from loki_py.base.encoding.compression import decompress
+from loki_py.base.encoding.compression import chunks_of
+from loki_py.base.encoding.expansion import Expansion
 from loki_py.base.runtime.scheduler import WORKER_NICENESS, FairThreadPool
 from loki_py.cluster.protocols import TOO_FAR_BEHIND
+from loki_py.config.limits import Limits, Overrides
+from loki_py.distributor.metrics import Sender
 from loki_py.distributor.refusals import TOO_NEW, TOO_OLD
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected
+from loki_py.wire.label_text import check_count
 from loki_py.wire.push import LINES_PATH
+from loki_py.wire.push_columns import COUNTS_MAX
 
 if TYPE_CHECKING:
     from loki_py.api.push.lines_decoder import DecodedLines
@@ -37,14 +43,22 @@ LINES_ROUTES = {LINES_PATH: "loki_api_v1_lines"}
 FORMAT = "lines"
 THREADS = 2
 
+_ENTRY_BYTES = 20
+"""The size of an entry's timestamp, stream and offset."""
+
 
 class _LinesStore:
     """A `handler.Store`; the response has a body only if there are warnings."""
 
     def __init__(
-        self, distributor: Distributor, context: ApiContext, caps: PushCaps
+        self,
+        distributor: Distributor,
+        overrides: Overrides,
+        context: ApiContext,
+        caps: PushCaps,
     ) -> None:
         self._distributor, self._clock, self._caps = distributor, context.clock, caps
+        self._overrides = overrides
         self._threads = FairThreadPool(
             THREADS, each_max=1, name="lines", niceness=WORKER_NICENESS
         )
@@ -53,36 +67,71 @@ class _LinesStore:
         self, tenant: str, read: ReadPushed, reservation: BodyReservation
     ) -> bytes | None:
         pushed = await read(reservation)
-        batch, warnings = await asyncio.wrap_future(
-            self._threads.of(tenant).submit(self._decoded, pushed, self._clock.now_ns())
+        limits, now_ns = self._overrides.limits_of(tenant), self._clock.now_ns()
+        lines_count, size_bytes, decoded = await asyncio.wrap_future(
+            self._threads.of(tenant).submit(
+                self._decoded, pushed, reservation, limits, now_ns
+            )
         )
-        if batch is not None:
-            reservation.add(batch.held_bytes)
-            try:
+        batch, warnings, refused_bytes = decoded
+        try:
+            if refused_bytes:
+                sender = Sender(tenant, FORMAT, limits.retention_period_ns)
+                size_bytes = max(size_bytes, refused_bytes)
+                self._distributor.take_from_rate(
+                    sender, limits, lines_count, size_bytes
+                )
+            elif batch is not None:
                 await self._distributor.push(
                     tenant, batch, push_format=FORMAT, policy=pushed.policy
                 )
-            except RequestRejected as error:
-                error.args = (f"{error}{_advice_on(error)}",)
-                raise
+        except RequestRejected as error:
+            error.args = (f"{error}{_advice_on(error, limits)}",)
+            raise
         return msgspec.json.encode({"warnings": warnings}) if warnings else None
 
-    def _decoded(self, pushed: PushedBody, now_ns: int) -> "DecodedLines":
+    def _decoded(
+        self,
+        pushed: PushedBody,
+        reservation: BodyReservation,
+        limits: Limits,
+        now_ns: int,
+    ) -> "tuple[int, int, DecodedLines]":
+        """Return the number of lines, their size without line breaks, and the entries.
+
+        The body is decompressed twice: to reserve its size, and then to decode it.
+        """
         from loki_py.api.push.lines_decoder import decode_lines  # noqa: PLC0415  # quick start
 
         given = LinesParameters.parse(pushed.query)
-        data = decompress(
-            pushed.body,
-            encoding=pushed.content_encoding.strip(),
-            decoded_bytes_max=self._caps.decoded_bytes_max,
-        )
-        return decode_lines(data, given, now_ns)
+        count, size_bytes = _measured(self._chunks_of(pushed))
+        reserve_decoded(reservation, size_bytes + _ENTRY_BYTES * count)
+        decoded = decode_lines(self._chunks_of(pushed), given, limits, now_ns)
+        return count, size_bytes, decoded
+
+    def _chunks_of(self, pushed: PushedBody) -> Iterator[bytes]:
+        expansion = Expansion(self._caps.decoded_bytes_max)
+        return chunks_of(pushed.body, pushed.content_encoding.strip(), expansion)
 
 
-def _advice_on(error: RequestRejected) -> str:
+def _measured(chunks: Iterator[bytes]) -> tuple[int, int]:
+    """Return the number of lines, and their size; raise BodyTooLarge."""
+    breaks, size_bytes, chunk = 0, 0, b""
+    for chunk in filter(None, chunks):
+        breaks += chunk.count(b"\n")
+        size_bytes += len(chunk)
+    check_count(breaks, what="lines", count_max=COUNTS_MAX["entries"])
+    return breaks + (not chunk.endswith(b"\n")), size_bytes - breaks
+
+
+def _advice_on(error: RequestRejected, limits: Limits) -> str:
     """Return what to add to Loki's message, which was written for agents."""
     if isinstance(error, IngestionRateExceeded) and error.retry_after_ns is None:
-        return "\nThe body is too large for one push; use `loki-py import files`."
+        return (
+            "\nThe body is too large for one push; use `loki-py import files`. "
+            "limits_config.ingestion_burst_size_mb allows "
+            f"{limits.ingestion_burst_bytes} bytes."
+        )
     if error.reasons & {TOO_OLD, TOO_NEW, TOO_FAR_BEHIND}:
         return (
             "\nThe times were read from the lines. The parameter time=arrival ignores "
@@ -92,10 +141,12 @@ def _advice_on(error: RequestRejected) -> str:
 
 
 def lines_route(
-    distributor: Distributor, context: ApiContext, caps: PushCaps
+    distributor: Distributor, overrides: Overrides, context: ApiContext, caps: PushCaps
 ) -> PushRoute:
     """Return the handler for the path of `LINES_ROUTES`."""
-    acceptor = Acceptor(_LinesStore(distributor, context, caps), context, caps)
+    acceptor = Acceptor(
+        _LinesStore(distributor, overrides, context, caps), context, caps
+    )
     return PushRoute(
         acceptor, Dialect(LINES_ROUTES, "push failed", failure_of, text_of)
     )

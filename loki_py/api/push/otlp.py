@@ -38,8 +38,15 @@ def otlp_acceptor(
     """Return the acceptor for exports that arrive over HTTP or gRPC."""
 
     def decoder_args(tenant: str, _path: str) -> Mapping[str, Any]:
-        rules = defaults.applied_to(overrides.limits_of(tenant).otlp_rules)
-        return {"rules": rules, "now_ns": context.clock.now_ns()}
+        limits = overrides.limits_of(tenant)
+        return {
+            "rules": defaults.applied_to(limits.otlp_rules),
+            "now_ns": context.clock.now_ns(),
+            # A push that the tenant's rate limit admits is not too large.
+            "repeated_bytes_max": max(
+                caps.decoded_bytes_max, limits.ingestion_burst_bytes
+            ),
+        }
 
     store = DecodingStore(OtlpDecoder(), distributor, caps, FORMAT, decoder_args)
     return Acceptor(store, context, caps)

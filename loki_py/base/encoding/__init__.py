@@ -2,5 +2,6 @@
 
 Reading order: `checksum`, `decbuf`, `framing`, `varint`, `ulid`, `sizes`, `typed_json`;
 for Arrow and Parquet `words`, `string_views`, `arrow_message`, `writer_options`,
-`parquet_check`; `compression` for request bodies, `text` for files that people write.
+`parquet_check`; `expansion`, `compression` for request bodies, `text` for files that
+people write.
 """

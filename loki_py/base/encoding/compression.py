@@ -4,15 +4,16 @@ The limit applies to the decompressed size and is enforced during decompression,
 decompression bomb costs at most the limit, whatever its headers claim.
 """
 
+import io
 import zlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
 import cramjam
 import pyarrow as pa
 
+from loki_py.base.encoding.expansion import Expansion, Reserve, unreserved
 from loki_py.errors import BodyTooLarge, ValidationFailed
 
 CHUNK_BYTES = 1 << 20
@@ -30,17 +31,29 @@ _ZSTD_END_FRAME = bytes.fromhex("28b52ffd 2040 030200 ff")
 """`_ZSTD_END`, compressed: magic, frame header, and one block that repeats a byte."""
 
 
-def decompress(body: bytes, *, encoding: str, decoded_bytes_max: int) -> bytes:
-    """Return the decoded body; `encoding` is one of `ENCODINGS`.
+def decompress(
+    body: bytes, *, encoding: str, decoded_bytes_max: int, reserve: Reserve = unreserved
+) -> bytes:
+    """Return the decoded body; see `chunks_of`."""
+    chunks = chunks_of(body, encoding, Expansion(decoded_bytes_max, reserve))
+    # Unlike `join`, this grows one buffer in place, and returns it without a copy.
+    whole = io.BytesIO(next(chunks, b""))
+    whole.seek(0, io.SEEK_END)
+    whole.writelines(chunks)
+    return whole.getvalue()
+
+
+def chunks_of(body: bytes, encoding: str, expansion: Expansion) -> Iterator[bytes]:
+    """Yield the decoded body in chunks; `encoding` is one of `ENCODINGS`.
 
     Raises:
-        BodyTooLarge: the decoded body would exceed `decoded_bytes_max`.
+        BodyTooLarge: the decoded body would exceed the limit of `expansion`.
         ValidationFailed: the encoding is unknown, or the bytes do not match it.
     """
     decode = ENCODINGS.get(encoding)
     if decode is None:
         raise ValidationFailed(f'Content-Encoding "{encoding}" not supported')
-    return decode(body, decoded_bytes_max)
+    return decode(body, expansion)
 
 
 def check_body_bytes(size_bytes: int, *, bytes_max: int) -> None:
@@ -50,83 +63,78 @@ def check_body_bytes(size_bytes: int, *, bytes_max: int) -> None:
         )
 
 
-def _identity(body: bytes, decoded_bytes_max: int) -> bytes:
-    check_body_bytes(len(body), bytes_max=decoded_bytes_max)
-    return body
+def _identity(body: bytes, expansion: Expansion) -> Iterator[bytes]:
+    expansion.add(len(body))
+    yield body
 
 
-def _snappy(body: bytes, decoded_bytes_max: int) -> bytes:
+def _snappy(body: bytes, expansion: Expansion) -> Iterator[bytes]:
     with suppress(cramjam.DecompressionError):
         claimed = cramjam.snappy.decompress_raw_len(body)
-        check_body_bytes(claimed, bytes_max=decoded_bytes_max)
-        if claimed <= len(body) * SNAPPY_RATIO_MAX:
-            return bytes(cramjam.snappy.decompress_raw(body))
+        if claimed > expansion.bytes_max or claimed <= len(body) * SNAPPY_RATIO_MAX:
+            expansion.add(claimed)
+            whole = io.BytesIO(bytes(claimed))
+            with whole.getbuffer() as target:
+                cramjam.snappy.decompress_raw_into(body, target)
+            yield whole.getvalue()
+            return
     raise ValidationFailed("snappy: corrupt input")
 
 
-def _chunks_of(stream: Any, bytes_max: int, *, uncounted: int = 0) -> list[bytes]:
-    chunks, size = [], -uncounted
-    with stream:
-        while chunk := stream.read(CHUNK_BYTES):
-            size += len(chunk)
-            check_body_bytes(size, bytes_max=bytes_max)
-            chunks.append(chunk)
-    return chunks
-
-
-def _streamed(codec: str, body: bytes, decoded_bytes_max: int) -> bytes:
+def _streamed(codec: str, body: bytes, expansion: Expansion) -> Iterator[bytes]:
     try:
-        stream = pa.CompressedInputStream(pa.BufferReader(body), codec)
-        return b"".join(_chunks_of(stream, decoded_bytes_max))
+        with pa.CompressedInputStream(pa.BufferReader(body), codec) as stream:
+            while chunk := stream.read(CHUNK_BYTES):
+                expansion.add(len(chunk))
+                yield chunk
     except OSError as error:
         reason = "unexpected EOF" if "Truncated" in str(error) else "corrupt input"
         raise ValidationFailed(f"{codec}: {reason}") from None
 
 
-def _zstd(body: bytes, decoded_bytes_max: int) -> bytes:
+def _zstd(body: bytes, expansion: Expansion) -> Iterator[bytes]:
     import zstandard  # noqa: PLC0415  # rarely needed; keeps startup fast
 
     decoder = zstandard.ZstdDecompressor(max_window_size=ZSTD_WINDOW_BYTES_MAX)
     reader_of = partial(decoder.stream_reader, read_across_frames=True)
     # The reader does not report a truncated frame. So we append a frame of our own,
     # which is decoded only if the body ends at a frame boundary.
-    with suppress(zstandard.ZstdError):
-        reader = reader_of(body + _ZSTD_END_FRAME)
-        chunks = _chunks_of(reader, decoded_bytes_max, uncounted=len(_ZSTD_END))
-        last = b""
-        while chunks and len(last) < len(_ZSTD_END):
-            last = chunks.pop() + last
-        if last.endswith(_ZSTD_END):
-            return b"".join([*chunks, memoryview(last)[: -len(_ZSTD_END)]])
-        chunks.clear()
+    with suppress(zstandard.ZstdError), reader_of(body + _ZSTD_END_FRAME) as reader:
+        end = b""
+        while read := reader.read(CHUNK_BYTES):
+            read = end + read
+            chunk, end = read[: -len(_ZSTD_END)], read[-len(_ZSTD_END) :]
+            expansion.add(len(chunk))
+            yield chunk
+        if end == _ZSTD_END:
+            return
     try:
-        _chunks_of(reader_of(body), decoded_bytes_max)
+        with reader_of(body) as reader:
+            while reader.read(CHUNK_BYTES):  # gets no further than the first reader
+                pass
     except zstandard.ZstdError:
         raise ValidationFailed("zstd: corrupt input") from None
     raise ValidationFailed("zstd: unexpected EOF")
 
 
-def _deflate(body: bytes, decoded_bytes_max: int) -> bytes:
-    try:
-        return _inflate(body, decoded_bytes_max, window_bits=-zlib.MAX_WBITS)
-    except zlib.error as error:
-        first = error
-    try:
-        return _inflate(body, decoded_bytes_max, window_bits=zlib.MAX_WBITS)
-    except zlib.error:
-        raise ValidationFailed(f"flate: corrupt input: {first}") from None
+def _deflate(body: bytes, expansion: Expansion) -> Iterator[bytes]:
+    """Decode raw deflate, or deflate after a zlib header (RFC 1950)."""
+    has_header = body and body[0] & 0x8F == 8 and int.from_bytes(body[:2]) % 31 == 0
+    inflater = zlib.decompressobj(zlib.MAX_WBITS if has_header else -zlib.MAX_WBITS)
+    source = io.BytesIO(body)
+    while not inflater.eof:
+        data = inflater.unconsumed_tail or source.read(CHUNK_BYTES)
+        try:
+            chunk = inflater.decompress(data, CHUNK_BYTES)
+        except zlib.error as error:
+            raise ValidationFailed(f"flate: corrupt input: {error}") from None
+        if not (data or chunk or inflater.eof):
+            raise ValidationFailed("flate: unexpected EOF")
+        expansion.add(len(chunk))
+        yield chunk
 
 
-def _inflate(body: bytes, decoded_bytes_max: int, *, window_bits: int) -> bytes:
-    inflater = zlib.decompressobj(window_bits)
-    decoded = inflater.decompress(body, decoded_bytes_max + 1)
-    check_body_bytes(len(decoded), bytes_max=decoded_bytes_max)
-    if not inflater.eof:
-        raise ValidationFailed("flate: unexpected EOF")
-    return decoded
-
-
-ENCODINGS: Mapping[str, Callable[[bytes, int], bytes]] = {
+ENCODINGS: Mapping[str, Callable[[bytes, Expansion], Iterator[bytes]]] = {
     "": _identity,
     "snappy": _snappy,
     "gzip": partial(_streamed, "gzip"),

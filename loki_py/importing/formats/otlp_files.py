@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import chain
 
+from loki_py.base.encoding.expansion import Expansion
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import RequestRejected
 from loki_py.importing.assembly import DistinctTimes
@@ -20,6 +21,8 @@ from loki_py.model.labels import LabelSet
 from loki_py.wire.otlp import JSON_TYPE, PROTO_TYPE, OtlpDecoder
 
 REQUEST_BYTES_MAX = 64 << 20
+EXPANDED_BYTES_MAX = 512 << 20
+"""The maximum size of a decoded request, in which each record has its own resource."""
 
 _JSON = re.compile(rb'(?:\xef\xbb\xbf)?\s*\{\s*"resource(?:Logs|_logs)"\s*:')
 # The tag and length of `resource_logs`, then those of its `resource` or `scope_logs`.
@@ -61,6 +64,8 @@ def batches_of(
                 content_type=JSON_TYPE if is_json else PROTO_TYPE,
                 content_encoding="zstd" if body.startswith(b"\x28\xb5\x2f\xfd") else "",
                 decoded_bytes_max=REQUEST_BYTES_MAX,
+                repeated_bytes_max=EXPANDED_BYTES_MAX,
+                reserve=Expansion(EXPANDED_BYTES_MAX).add,
                 rules=OtlpRules(),
                 now_ns=modified_ns(),
             ).batch
@@ -69,7 +74,8 @@ def batches_of(
             # may hold metrics or traces.
             if error.status != 422:
                 notes.lines.read += 1
-                notes.lose([number], Skip.INVALID, f"it is not OTLP: {error}")
+                why = "skipped" if error.status == 413 else "it is not OTLP"
+                notes.lose([number], Skip.INVALID, f"{why}: {error}")
             continue
         notes.lines.read += len(batch)
         notes.lines.entries += len(batch)

@@ -2,6 +2,8 @@
 
 import gzip
 import json
+import threading
+import weakref
 
 import pytest
 from fakes.push_bodies import push_body_of
@@ -56,7 +58,7 @@ async def test_large_body_is_decoded_in_a_worker_process(bodies):
     assert result.batch.line.equals(in_process.batch.line)
     assert result.batch.streams == in_process.batch.streams
     assert result.batch.timestamp_ns.tolist() == in_process.batch.timestamp_ns.tolist()
-    assert result.body_bytes == in_process.body_bytes
+    assert result.body_bytes == in_process.batch.held_bytes > in_process.body_bytes
     with pytest.raises(BodyTooLarge, match=f"limit: {SMALL_BYTES_MAX + 1} bytes"):
         await decoded(bodies, body, decoded_bytes_max=SMALL_BYTES_MAX + 1)
     whole = gzip.decompress(body)
@@ -74,3 +76,12 @@ async def test_dead_worker_process_is_replaced(bodies, monkeypatch):
             await decoded(bodies, body)
 
     assert len((await decoded(bodies, body)).batch) == 4_194
+
+
+def test_result_is_freed_while_the_thread_decodes_further_bodies(bodies):
+    thread, is_queued = bodies._threads.of("t"), threading.Event()
+    first = weakref.ref(thread.submit(is_queued.wait))
+    second = thread.submit(first)
+    is_queued.set()
+
+    assert second.result() is None

@@ -7,7 +7,8 @@ import pytest
 from loki_py.api.push import lines_decoder
 from loki_py.api.push.lines_decoder import decode_lines
 from loki_py.api.push.lines_parameters import LinesParameters
-from loki_py.errors import BodyTooLarge, ValidationFailed
+from loki_py.config.limits import Limits
+from loki_py.errors import ValidationFailed
 from loki_py.wire.push import PushDecoder
 
 S = 10**9
@@ -42,11 +43,12 @@ UNTIMED = [
 
 def decoded(body, query=""):
     given = LinesParameters.parse(f"timezone=UTC&{query}".encode())
-    return decode_lines(body.encode() if isinstance(body, str) else body, given, NOW_NS)
+    data = body.encode() if isinstance(body, str) else body
+    return decode_lines([data], given, Limits(), NOW_NS)
 
 
 def entries_of(body, query=""):
-    batch, warnings = decoded(body, query)
+    batch, warnings, _ = decoded(body, query)
     assert warnings == []
     return [*zip(batch.timestamp_ns.tolist(), batch.line.to_pylist(), strict=True)]
 
@@ -88,7 +90,7 @@ def test_parameters_decide_the_time(line, query, expected_ns):
 
 
 def test_label_values_may_contain_any_text():
-    batch, _ = decoded("x", "label=a=b=c&label=d%3D%C3%BC%22%26&label=empty=")
+    batch, *_ = decoded("x", "label=a=b=c&label=d%3D%C3%BC%22%26&label=empty=")
 
     assert batch.streams[0].as_dict == {"a": "b=c", "d": 'ü"&'}
 
@@ -107,7 +109,7 @@ def test_warnings_do_not_name_options_of_the_import():
 
 @pytest.mark.parametrize("body", ["", "\n\n"])
 def test_empty_body_has_no_entries(body):
-    assert decoded(body) == (None, [])
+    assert decoded(body) == (None, [], 0)
 
 
 @pytest.mark.parametrize(
@@ -127,9 +129,28 @@ def test_invalid_request_is_refused(body, query, error):
         decoded(body, query)
 
 
-def test_millions_of_lines_are_refused_before_they_are_decoded():
-    with pytest.raises(BodyTooLarge):
-        decoded(b"\n" * 2_000_001)
+def test_decoding_stops_at_the_burst():
+    chunks, limits = (
+        iter([b"line\n" * 1_000] * 100),
+        Limits(ingestion_burst_size_mb=0.01),
+    )
+    result = decode_lines(chunks, LinesParameters(), limits, NOW_NS)
+
+    assert result.batch is None
+    assert result.refused_bytes > limits.ingestion_burst_bytes
+    assert len([*chunks]) > 90
+
+
+@pytest.mark.parametrize("truncates", [False, True])
+def test_bytes_that_are_not_stored_do_not_count_towards_the_burst(truncates):
+    limits = Limits(
+        ingestion_burst_size_mb=0.01,
+        max_line_size=100,
+        max_line_size_truncate=truncates,
+    )
+    body = b"x" * 20_000 + b"\n" * 20_000 + b"short"
+
+    assert len(decode_lines([body], LinesParameters(), limits, NOW_NS).batch) == 2
 
 
 @pytest.mark.parametrize("count", [1, 2])

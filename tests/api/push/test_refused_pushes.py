@@ -25,7 +25,7 @@ def body_of(lines):
     ).encode()
 
 
-@pytest.mark.parametrize(("size_mib", "delay_s"), [(8, 0.5), (100, 2)])
+@pytest.mark.parametrize(("size_mib", "delay_s"), [(8, 0.5), (100, 1.5)])
 async def test_rate_limited_push_frees_its_memory_then_waits_longer_the_larger_it_is(
     monkeypatch, size_mib, delay_s
 ):
@@ -41,6 +41,7 @@ async def test_rate_limited_push_frees_its_memory_then_waits_longer_the_larger_i
         return PushedBody(body_of(["line"]), JSON, "")
 
     monkeypatch.setattr(push.asyncio, "sleep", sleep)
+    monkeypatch.setattr(push.asyncio.get_running_loop(), "time", lambda: 0)
     with pytest.raises(IngestionRateExceeded):
         await acceptor.take("t", read)
 
