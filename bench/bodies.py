@@ -45,15 +45,15 @@ def protobuf_of(streams: Streams) -> bytes:
     request = bytearray()
     for labels, entries in streams:
         text = "{" + ", ".join(f'{k}="{v}"' for k, v in labels.items()) + "}"
-        stream = bytearray(_field(1, text.encode()))
+        stream = bytearray(field(1, text.encode()))
         for ns, line, *metadata in entries:
             seconds, nanos = divmod(ns, NS_PER_S)
             when = b"\x08" + varint(seconds) + b"\x10" + varint(nanos)
-            entry = _field(1, when) + _field(2, line.encode())
+            entry = field(1, when) + field(2, line.encode())
             for name, value in metadata[0].items() if metadata else ():
-                entry += _field(3, _field(1, name.encode()) + _field(2, value.encode()))
-            stream += _field(2, entry)
-        request += _field(1, stream)
+                entry += field(3, field(1, name.encode()) + field(2, value.encode()))
+            stream += field(2, entry)
+        request += field(1, stream)
     return bytes(cramjam.snappy.compress_raw(bytes(request)))
 
 
@@ -62,7 +62,7 @@ def otlp_of(streams: Streams) -> bytes:
 
     def attributes(number: int, pairs: Mapping[str, str]) -> bytes:
         return b"".join(
-            _field(number, _field(1, k.encode()) + _field(2, _field(1, v.encode())))
+            field(number, field(1, k.encode()) + field(2, field(1, v.encode())))
             for k, v in pairs.items()
         )
 
@@ -71,10 +71,10 @@ def otlp_of(streams: Streams) -> bytes:
         records = bytearray()
         for ns, line, *metadata in entries:
             record = b"\x09" + ns.to_bytes(8, "little")
-            record += _field(5, _field(1, line.encode()))
-            records += _field(2, record + b"".join(attributes(6, m) for m in metadata))
+            record += field(5, field(1, line.encode()))
+            records += field(2, record + b"".join(attributes(6, m) for m in metadata))
         resource = {RESOURCE_ATTRIBUTES.get(k, k): v for k, v in labels.items()}
-        request += _field(1, _field(1, attributes(1, resource)) + _field(2, records))
+        request += field(1, field(1, attributes(1, resource)) + field(2, records))
     return bytes(request)
 
 
@@ -121,5 +121,5 @@ def varint(value: int) -> bytes:
     return bytes(out)
 
 
-def _field(number: int, payload: bytes | bytearray) -> bytes:
+def field(number: int, payload: bytes | bytearray) -> bytes:
     return bytes((number << 3 | 2,)) + varint(len(payload)) + payload
