@@ -129,6 +129,12 @@ BODIES = {
     "protobuf": lambda: sender(PUSH, loki_proto(MILLION), "snappy"),
     "protobuf-grpc": lambda: sender(GRPC_PUSH, loki_proto(MILLION)),
     "protobuf-names": lambda: sender(PUSH, loki_proto(MILLION, b"8 bytes.", 100)),
+    "protobuf-95mb": lambda: sender(PUSH, loki_proto(420_000), "snappy"),
+    "json-95mb": lambda: sender(PUSH, loki_json(400_000)),
+    "json-streams": lambda: sender(
+        PUSH,
+        json_of([({"a": f"{n}"}, [(time.time_ns(), "x" * 99)]) for n in range(99_000)]),
+    ),
     "backfill": lambda: sender("/loki/api/v1/backfill", loki_json(2 * MILLION)),
     "lines": lambda: sender(LINES, (LINE + b"\n") * MILLION),
     "lines-tiny": lambda: sender(LINES, b"tiny\n" * 2 * MILLION),

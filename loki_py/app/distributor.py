@@ -20,6 +20,7 @@ from loki_py.api.push.otlp import OTLP, OTLP_ROUTES, otlp_acceptor
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
 from loki_py.app.ingester import Ingesters
+from loki_py.app.machine import with_bounded_pushes
 from loki_py.base.runtime.lifecycle import Service
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.hidden import HiddenEntries
@@ -34,7 +35,7 @@ def distributor_component(
     deletion: Deletion,
     api: ApiContext,
 ) -> Component[DistributorBackend]:
-    own = base.config.distributor
+    own = with_bounded_pushes(base.config.distributor, base.environment.memory_bytes())
     metrics, sink = DistributorMetrics(base.registry), ingesters.sink
     services: dict[str, Service] = {**deletion.services}
     if deletion.tombstones is not None:

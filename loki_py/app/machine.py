@@ -15,7 +15,7 @@ from pathlib import Path
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.system.folders import make_folder
 from loki_py.base.system.linux import cgroup_memory_limits, filesystem_of
-from loki_py.config.schema import Config, IngesterConfig
+from loki_py.config.schema import Config, DistributorConfig, IngesterConfig
 from loki_py.errors import ConfigInvalid, NotReady
 from loki_py.ingester.generation import SEALED_MAX
 
@@ -25,6 +25,10 @@ descriptors regardless of the data size, plus one per connection."""
 
 FILES_IF_UNLIMITED = 10_240
 """The open-file limit to set if there is no hard limit; macOS may refuse more."""
+
+PUSH_MEMORY_PARTS = {"decoded_bytes_max": 10, "inflight_bytes_max": 4}
+"""By default, each limit is at most the memory divided by this number. Decoding a body
+takes up to five times its decompressed size."""
 
 MEMORY_PARTS = 4
 """By default, the heads' memory limit is the available memory divided by this."""
@@ -102,6 +106,18 @@ def with_bounded_heads(config: IngesterConfig, memory_bytes: int) -> IngesterCon
     if config.head_bytes_max <= each:
         return config
     return config.model_copy(update={"head_bytes_max": each})
+
+
+def with_bounded_pushes(
+    config: DistributorConfig, memory_bytes: int
+) -> DistributorConfig:
+    """Return settings whose default limits on pushes fit into little memory."""
+    lowered = {
+        name: min(getattr(config, name), memory_bytes // parts)
+        for name, parts in PUSH_MEMORY_PARTS.items()
+        if name not in config.model_fields_set
+    }
+    return config.model_copy(update=lowered)
 
 
 LOCK_NAME = "lock"

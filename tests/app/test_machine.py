@@ -9,7 +9,9 @@ from loki_py.app.machine import (
     memory_bytes,
     raise_files_max,
     with_bounded_heads,
+    with_bounded_pushes,
 )
+from loki_py.config.loader import parse_config
 from loki_py.config.schema import IngesterConfig
 
 MIB = 1 << 20
@@ -118,3 +120,24 @@ def test_open_files_limit_is_raised_to_the_hard_limit():
     assert resource.getrlimit(resource.RLIMIT_NOFILE) == (granted, before[1])
     assert granted == before[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, before)
+
+
+@pytest.mark.parametrize(
+    ("memory_mib", "given", "wanted_mib"),
+    [
+        (1_000, "{}", (100, 250)),
+        (4_000, "{}", (256, 512)),
+        (1_000, "{max_decompressed_size: 256MB}", (256, 250)),
+    ],
+)
+def test_only_default_limits_on_pushes_shrink_with_memory(
+    memory_mib, given, wanted_mib
+):
+    config = parse_config(f"distributor: {given}").distributor
+
+    bounded = with_bounded_pushes(config, memory_mib << 20)
+
+    assert (
+        bounded.decoded_bytes_max >> 20,
+        bounded.inflight_bytes_max >> 20,
+    ) == wanted_mib
