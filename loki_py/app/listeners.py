@@ -15,8 +15,8 @@ from loki_py.config.schema import Config
 def _flight(context: ListenerContext) -> Listening | None:
     """Return the Arrow Flight listener, or None if it is disabled.
 
-    This function is not in `api.lake.flight`, because that module loads a second gRPC
-    library and so must be imported only if Flight is enabled.
+    This function is not in `api.lake.flight`, because that module loads gRPC, which
+    would slow every start.
     """
     config, querier, pushes = context.config, context.querier, context.pushes
     if not (config.lake.flight_listen_port and (querier or pushes)):
@@ -26,6 +26,7 @@ def _flight(context: ListenerContext) -> Listening | None:
     service = FlightService(
         context.api,
         config.server,
+        context.certificates.http,
         config.lake.flight_listen_port,
         querier.queries if querier else None,
         (pushes.distributor, pushes.caps) if pushes else None,

@@ -5,6 +5,6 @@ Reading order: `bodies`, `push`, `push_json`, `push_columns`, `push_proto`,
 pushes; `otlp`, `otlp_json`, `otlp_json_forms`, `otlp_proto`, `otlp_values`,
 `otlp_batch`, `otlp_responses` for OpenTelemetry; `remote_write` for Prometheus;
 `proto_parts` for protobuf encoding; `messages` and `payloads` for calls between
-processes. `push_arrow` decodes Arrow Flight pushes, and `syslog_frames` and
+processes. `flight_data` and `push_arrow` are for Arrow Flight, and `syslog_frames` and
 `syslog_messages` decode syslog.
 """

@@ -12,4 +12,9 @@ def number_field(field: int, value: int) -> bytes:
 
 def bytes_field(field: int, value: bytes) -> bytes:
     """Return a field with bytes, a string or a message."""
-    return varint(field << 3 | _BYTES) + varint(len(value)) + value
+    return bytes_prefix(field, len(value)) + value
+
+
+def bytes_prefix(field: int, size_bytes: int) -> bytes:
+    """Return what precedes the value of such a field."""
+    return varint(field << 3 | _BYTES) + varint(size_bytes)

@@ -151,6 +151,35 @@ def test_tokens_and_limits_apply_as_in_the_http_api(server):
 
 
 @pytest.mark.slow
+def test_compressed_batch_is_stored_unless_it_would_expand_too_far(server):
+    url = f"grpc://127.0.0.1:{server.settings['lake.flight_listen_port']}"
+    token = f"Bearer {secret_of('admin')}".encode()
+    options = flight.FlightCallOptions(
+        headers=[(b"authorization", token), (b"x-scope-orgid", b"zipped")],
+        write_options=pa.ipc.IpcWriteOptions(compression="lz4"),
+    )
+
+    def put(line):
+        table = pa.table({"timestamp": [MIDNIGHT], "line": [line], "app": ["a"]})
+        command = flight.FlightDescriptor.for_command('{"labels": ["app"]}')
+        with (
+            flight.connect(url) as raw,
+            raw.do_put(command, table.schema, options)[0] as writer,
+        ):
+            writer.write_table(table)
+
+    put("x" * 900)
+    with pytest.raises(
+        flight.FlightServerError, match="max_decompressed_size"
+    ) as failure:
+        put("x" * (257 << 20))
+
+    assert failure.value.extra_info == b"413"
+    with flight_of(server, "admin", "zipped") as client:
+        assert client.query(ALL, **SPAN)["line"].to_pylist() == ["x" * 900]
+
+
+@pytest.mark.slow
 def test_http_tls_config_applies_and_idle_client_does_not_block_stop(tmp_path):
     authority, port = Authority(tmp_path), free_port()
     settings = {"lake.flight_listen_port": str(port)}
