@@ -81,6 +81,11 @@ def loki_json(count):
     return json_of([({"a": "b"}, [(time.time_ns(), LINE.decode())] * count)])
 
 
+def many_streams(count):
+    entries = [(time.time_ns(), "x" * 99)]
+    return json_of([({"pod": str(number)}, entries) for number in range(count)])
+
+
 def loki_proto(count, line=LINE, names=0):
     """Return `count` equal entries, after one with `names` metadata names."""
     entry = field(1, b"\x08" + varint(int(time.time()))) + field(2, line)
@@ -131,10 +136,8 @@ BODIES = {
     "protobuf-names": lambda: sender(PUSH, loki_proto(MILLION, b"8 bytes.", 100)),
     "protobuf-95mb": lambda: sender(PUSH, loki_proto(420_000), "snappy"),
     "json-95mb": lambda: sender(PUSH, loki_json(400_000)),
-    "json-streams": lambda: sender(
-        PUSH,
-        json_of([({"a": f"{n}"}, [(time.time_ns(), "x" * 99)]) for n in range(99_000)]),
-    ),
+    "json-streams": lambda: sender(PUSH, many_streams(600_000)),
+    "json-100k-streams": lambda: sender(PUSH, many_streams(100_000)),
     "backfill": lambda: sender("/loki/api/v1/backfill", loki_json(2 * MILLION)),
     "lines": lambda: sender(LINES, (LINE + b"\n") * MILLION),
     "lines-tiny": lambda: sender(LINES, b"tiny\n" * 2 * MILLION),

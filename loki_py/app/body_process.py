@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from loki_py.app.memory import keep_freed_memory
+from loki_py.base.encoding.expansion import in_steps
 from loki_py.base.system.worker import call_back, serve
 
 # `wire.bodies` imports pyarrow, which must not load before `keep_freed_memory` has run.
@@ -13,30 +14,13 @@ if TYPE_CHECKING:
 _Request: TypeAlias = "tuple[type[Decoder], memoryview, dict[str, Any]]"
 
 
-STEP_BYTES = 4 << 20
-"""Smaller amounts are added up, because each reservation is a call to the parent."""
-
-
-class _ParentReservation:
-    """Reserves memory for one body in the server process."""
-
-    def __init__(self) -> None:
-        self._pending_bytes = 0
-
-    def add(self, size_bytes: int) -> None:
-        self._pending_bytes += size_bytes
-        if self._pending_bytes >= STEP_BYTES:
-            call_back(self._pending_bytes)
-            self._pending_bytes = 0
-
-
 def _handler_of(_settings: None) -> Callable[[_Request], object]:
     decoders: dict[type[Decoder], Decoder] = {}
 
     def decode(request: _Request) -> object:
         kind, body, options = request
         decoder = decoders.setdefault(kind, kind())
-        return decoder.decode(bytes(body), reserve=_ParentReservation().add, **options)
+        return decoder.decode(bytes(body), reserve=in_steps(call_back), **options)
 
     return decode
 

@@ -5,7 +5,7 @@ from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from loki_py.base.encoding.expansion import Expansion, Reserve, unreserved
+from loki_py.base.encoding.expansion import Expansion, Reserve, in_steps, unreserved
 from loki_py.model.batch import EntryBatch
 from loki_py.model.joined_batch import JoinedBatch
 
@@ -37,7 +37,7 @@ def expansion_of(bodies: Sequence[PlainBody]) -> Expansion:
         for body in bodies:
             body.reserve(size_bytes // len(bodies))
 
-    return Expansion(min(body.repeated_bytes_max for body in bodies), reserve)
+    return Expansion(min(body.repeated_bytes_max for body in bodies), in_steps(reserve))
 
 
 @dataclass(frozen=True, slots=True)

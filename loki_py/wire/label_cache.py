@@ -2,7 +2,10 @@
 
 import time
 from collections.abc import Callable, Sequence
+from itertools import compress
+from operator import not_
 
+from loki_py.base.encoding.expansion import LABEL_SET_BYTES, Reserve, unreserved
 from loki_py.base.runtime.generations import GenerationCache
 from loki_py.model.labels import LabelSet
 
@@ -12,6 +15,8 @@ PAIRS_MAX = 20_000
 """The maximum number of label pairs that are interned for label sets to share."""
 KEY_BYTES_MAX = 4096
 """The maximum size of a cached key; longer keys are parsed each time."""
+_PARSED_COPIES = 8
+"""About how many times its size a key takes as pairs and as canonical text."""
 
 
 class LabelCache:
@@ -30,15 +35,20 @@ class LabelCache:
         self._pairs: dict[tuple[str, str], tuple[str, str]] = {}
 
     def get_all(
-        self, keys: Sequence[bytes], parse: Callable[[bytes], LabelSet]
+        self,
+        keys: Sequence[bytes],
+        parse: Callable[[bytes], LabelSet],
+        reserve: Reserve = unreserved,
     ) -> list[LabelSet]:
         """Return the label set of each key, parsing and caching it on a miss.
 
-        Raises: whatever `parse` does.
+        Raises: whatever `parse` and `reserve` do.
         """
         found = self._cache.find_young(keys)
         if all(found):
             return found  # type: ignore[return-value]
+        new = set(compress(keys, map(not_, found)))
+        reserve(LABEL_SET_BYTES * len(new) + _PARSED_COPIES * sum(map(len, new)))
         return [
             labels or self.find(key) or self._parsed(key, parse)
             for key, labels in zip(keys, found, strict=True)

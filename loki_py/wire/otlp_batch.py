@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.base.encoding.expansion import Expansion
+from loki_py.base.encoding.expansion import LABEL_SET_BYTES, Expansion
 from loki_py.config.otlp import OtlpAction, OtlpRules
 from loki_py.model.batch import (
     METADATA_COLUMNS_MAX,
@@ -32,9 +32,6 @@ from loki_py.wire.otlp_values import flattened, prefix_bytes_of
 
 Strings: TypeAlias = pa.LargeStringArray
 Pairs: TypeAlias = tuple[tuple[str, str], ...]
-
-OBJECT_BYTES = 64
-"""A low estimate of the memory that a message or a value takes as a Python object."""
 
 SEVERITY_TEXT = "severity_text"
 _SCOPE_FIELDS = ("scope_name", "scope_version", "scope_dropped_attributes_count")
@@ -131,6 +128,7 @@ class Records:
 def resource_of(
     attributes: Iterable[tuple[str, Any]], rules: OtlpRules, expansion: Expansion
 ) -> OtlpResource:
+    expansion.reserve(LABEL_SET_BYTES)
     labels: dict[str, str] = {}
     metadata: list[tuple[str, str]] = []
     for name, value in attributes:
@@ -211,7 +209,7 @@ def pushes_of(
         columns[name] = (
             pc.coalesce(values, columns[name]) if name in columns else values
         )
-    streams, stream, stream_edges = _streams(records, resource, labels)
+    streams, stream, stream_edges = _streams(records, resource, labels, expansion)
     batch = EntryBatch(streams, stream, timestamp_ns, records.body, columns, rest)
     return JoinedBatch(within_columns_max(batch), records.row_edges, stream_edges)
 
@@ -273,7 +271,10 @@ def _shared_columns(
 
 
 def _streams(
-    records: Records, resource: Rows, labels: Mapping[str, Strings]
+    records: Records,
+    resource: Rows,
+    labels: Mapping[str, Strings],
+    expansion: Expansion,
 ) -> tuple[Sequence[LabelSet], StreamIndex, Sequence[int]]:
     """Return the label sets (resource plus record labels), and each row's set index.
 
@@ -288,6 +289,7 @@ def _streams(
     groups, stream = np.unique(
         np.stack([resource, *codes]), axis=1, return_inverse=True
     )
+    expansion.reserve(LABEL_SET_BYTES * groups.shape[1])
     texts = [each.dictionary.to_pylist() for each in encoded.values()]
     names = [normalized_name(name) for name in encoded]
     streams = [

@@ -13,14 +13,13 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from loki_py.base.encoding.expansion import Expansion
+from loki_py.base.encoding.expansion import OBJECT_BYTES, Expansion
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import Rows
 from loki_py.wire.label_text import check_count
 from loki_py.wire.otlp_batch import (
-    OBJECT_BYTES,
     SEVERITY_TEXT,
     Attributes,
     OtlpScope,

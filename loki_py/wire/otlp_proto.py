@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 from opentelemetry.proto.common.v1 import common_pb2
 from opentelemetry.proto.resource.v1 import resource_pb2
 
-from loki_py.base.encoding.expansion import Expansion
+from loki_py.base.encoding.expansion import OBJECT_BYTES, Expansion
 from loki_py.base.encoding.words import words_of
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.config.otlp import OtlpRules
@@ -24,7 +24,6 @@ from loki_py.errors import ValidationFailed
 from loki_py.model.batch import Rows, bytes_of, value_bytes_of
 from loki_py.wire.label_text import check_count
 from loki_py.wire.otlp_batch import (
-    OBJECT_BYTES,
     SEVERITY_TEXT,
     Attributes,
     OtlpResource,

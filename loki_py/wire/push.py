@@ -1,7 +1,7 @@
 """Decode push bodies, whatever their encoding and content type, into columns."""
 
 import re
-from collections.abc import Hashable, Sequence
+from collections.abc import Sequence
 from enum import Enum
 from functools import partial
 from itertools import pairwise
@@ -11,7 +11,7 @@ from loki_py.base.encoding.compression import decompress
 from loki_py.base.encoding.expansion import Reserve, unreserved
 from loki_py.errors import ValidationFailed
 from loki_py.model.joined_batch import JoinedBatch
-from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody
+from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody, expansion_of
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.push_json import JsonDecoder
 from loki_py.wire.push_proto import ProtoDecoder
@@ -60,29 +60,31 @@ class PushDecoder(Decoder):
         # Some clients label uncompressed JSON as "snappy"; Loki ignores that too.
         outer = "" if content_encoding.strip() == "snappy" else content_encoding.strip()
         if form is not _Form.PROTOBUF or options.get("is_grpc"):
-            return PlainBody(decoded(body, encoding=outer), form)
+            return PlainBody(decoded(body, encoding=outer), form, reserve=reserve)
         data = decoded(body, encoding=outer) if outer else body
         try:
-            return PlainBody(decoded(data, encoding="snappy"), form)
+            return PlainBody(decoded(data, encoding="snappy"), form, reserve=reserve)
         except ValidationFailed as error:
             if not outer:
                 raise _with_advice(error, body) from None
-        return PlainBody(data, form)
+        return PlainBody(data, form, reserve=reserve)
 
     def decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
         try:
-            return self._decode_all([body.data for body in bodies], bodies[0].form)
+            return self._decode_all(bodies)
         except ValidationFailed as error:
             # Only the error of a body that was decoded alone reaches a client.
             raise _with_advice(error, bodies[0].data) from None
 
-    def _decode_all(self, datas: Sequence[bytes], form: Hashable) -> JoinedBatch:
+    def _decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
+        datas, form = [body.data for body in bodies], bodies[0].form
+        reserve = expansion_of(bodies).reserve
         if form is _Form.PROTOBUF:
-            pushes = self._proto.decode_all(datas)
+            pushes = self._proto.decode_all(datas, reserve)
         elif form is _Form.JSON:
-            pushes = self._json.decode_all(datas)
+            pushes = self._json.decode_all(datas, reserve)
         else:
-            batches = map(self._json.decode_legacy, datas)
+            batches = (self._json.decode_legacy(each, reserve) for each in datas)
             pushes = JoinedBatch.concat([*map(JoinedBatch.of, batches)])
         if any(start == end for start, end in pairwise(pushes.stream_edges)):
             raise ValidationFailed(NO_STREAMS, status=422)

@@ -6,7 +6,12 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
-from loki_py.base.encoding.expansion import Expansion, Reserve, unreserved
+from loki_py.base.encoding.expansion import (
+    LABEL_SET_BYTES,
+    Expansion,
+    Reserve,
+    unreserved,
+)
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch, StreamIndex
 from loki_py.model.label_maps import joined_pairs, pairs_of_columns
@@ -55,7 +60,7 @@ def decode_batch(
         for name, each in texts.items()
     )
     Expansion(decoded_bytes_max, reserve).add(size_bytes)
-    streams, stream = _streams_of({n: texts.pop(n) for n in set(labels)}, rows)
+    streams, stream = _streams_of({n: texts.pop(n) for n in set(labels)}, rows, reserve)
     oldest = pl.CompatLevel.oldest()
     columns = {name: each.to_arrow(compat_level=oldest) for name, each in texts.items()}
     line = columns.pop(_LINE)
@@ -84,7 +89,7 @@ def _texts_of(name: str, column: "pa.Array") -> pl.Series:
 
 
 def _streams_of(
-    labels: dict[str, pl.Series], rows: int
+    labels: dict[str, pl.Series], rows: int, reserve: Reserve
 ) -> tuple[list[LabelSet], StreamIndex]:
     stream = np.zeros(rows, np.uint32)
     if not labels:
@@ -93,6 +98,7 @@ def _streams_of(
     numbered = frame.with_row_index("row")
     first = numbered.select(pl.col("row").min().over(frame.columns)).to_series()
     used, stream_of_row = np.unique(first.to_numpy(), return_inverse=True)
+    reserve(LABEL_SET_BYTES * len(used))
     streams = []
     for values in frame[used].rows():
         pairs = {n: v for n, v in zip(labels, values, strict=True) if v is not None}

@@ -8,6 +8,7 @@ from typing import Literal, NamedTuple
 import numpy as np
 import pyarrow as pa
 
+from loki_py.base.encoding.expansion import OBJECT_BYTES, Reserve, unreserved
 from loki_py.base.encoding.words import Bytes
 from loki_py.base.kernels.sandbox import RETAINED_BYTES_MAX, Output, run
 from loki_py.errors import ValidationFailed
@@ -72,11 +73,10 @@ def ends_of(bodies: Sequence[bytes]) -> bytes:
 def columns_of(
     bodies: Sequence[bytes],
     form: Literal["json", "proto"],
+    reserve: Reserve = unreserved,
     capacity: Sequence[int] = (),
 ) -> PushColumns | None:
-    """Decode all bodies into columns.
-
-    Returns None if a body is malformed, or is JSON in an undocumented form.
+    """Decode all bodies; None if one is malformed, or JSON in an undocumented form.
 
     Args:
         capacity: the numbers of streams, entries and fields, if known.
@@ -106,7 +106,8 @@ def columns_of(
         for count, (what, limit) in zip(found, COUNTS_MAX.items(), strict=True):
             check_count(count, what=what, count_max=limit)
         del counts, after, outcome, stream, time, pair_row, texts  # the kernel's memory
-        return columns_of(bodies, form, found)
+        return columns_of(bodies, form, reserve, found)
+    reserve(OBJECT_BYTES * (2 * streams + pairs))
     start, end, stream_rows = stream[: 3 * streams].reshape(-1, 3).T
     line, name, value = map(copied_texts, texts[::2], texts[1::2], (rows, pairs, pairs))
     return PushColumns(

@@ -10,6 +10,7 @@ Other bodies are decoded again by a more tolerant decoder that gives Loki's erro
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -17,6 +18,7 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
+from loki_py.base.encoding.expansion import OBJECT_BYTES, Reserve, unreserved
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch
@@ -92,53 +94,58 @@ class JsonDecoder:
         self._loose_labels = msgspec.json.Decoder(dict[str, msgspec.Raw])
         self._metadata = msgspec.json.Decoder(list[dict[str, str]])
 
-    def decode(self, body: bytes) -> EntryBatch:
+    def decode(self, body: bytes, reserve: Reserve = unreserved) -> EntryBatch:
         """Return the entries of a v1 body, which may have no streams.
 
         Raises: ValidationFailed, BodyTooLarge.
         """
-        return _guarded(self._decode, body)
+        return _guarded(partial(self._decode, reserve), body)
 
-    def decode_all(self, bodies: Sequence[bytes]) -> JoinedBatch:
+    def decode_all(
+        self, bodies: Sequence[bytes], reserve: Reserve = unreserved
+    ) -> JoinedBatch:
         """Decode v1 bodies together; a body in an undocumented form is decoded alone.
 
         Raises: ValidationFailed, BodyTooLarge, NotJoinable.
         """
         if len(bodies) == 1:
-            return JoinedBatch.of(self.decode(bodies[0]))
+            return JoinedBatch.of(self.decode(bodies[0], reserve))
         with suppress(UnicodeDecodeError):
-            if (pushes := self._by_kernel(bodies)) is not None:
+            if (pushes := self._by_kernel(bodies, reserve)) is not None:
                 return pushes
         halves = bodies[: len(bodies) // 2], bodies[len(bodies) // 2 :]
-        return JoinedBatch.concat([*map(self.decode_all, halves)])
+        return JoinedBatch.concat([self.decode_all(each, reserve) for each in halves])
 
-    def decode_legacy(self, body: bytes) -> EntryBatch:
+    def decode_legacy(self, body: bytes, reserve: Reserve = unreserved) -> EntryBatch:
         """Return the entries of a body of `/api/prom/push`.
 
         Raises: ValidationFailed, BodyTooLarge.
         """
-        return _guarded(self._decode_legacy, body)
+        return _guarded(partial(self._decode_legacy, reserve), body)
 
-    def _by_kernel(self, bodies: Sequence[bytes]) -> JoinedBatch | None:
+    def _by_kernel(
+        self, bodies: Sequence[bytes], reserve: Reserve
+    ) -> JoinedBatch | None:
         """Return the entries if all bodies have the documented form."""
-        columns = columns_of(bodies, "json")
+        columns = columns_of(bodies, "json", reserve)
         if columns is not None:
             # If labels are not an object of strings, fall back to the tolerant decoder.
             with suppress(msgspec.DecodeError):
                 return columns.pushes(
-                    self._cache.get_all(columns.labels, self._parsed_labels)
+                    self._cache.get_all(columns.labels, self._parsed_labels, reserve)
                 )
         return None
 
-    def _decode(self, body: bytes) -> EntryBatch:
-        if (pushes := self._by_kernel([body])) is not None:
+    def _decode(self, reserve: Reserve, body: bytes) -> EntryBatch:
+        if (pushes := self._by_kernel([body], reserve)) is not None:
             return pushes.batch
+        reserve(_parsed_bytes(body))
         streams = list(filter(None, self._tolerant.decode(body).streams or ()))
         values = [list(filter(None, stream.values or ())) for stream in streams]
         entries = list(chain.from_iterable(values))
         return EntryBatch(
             self._cache.get_all(
-                [bytes(s.stream) for s in streams], self._parsed_labels
+                [bytes(s.stream) for s in streams], self._parsed_labels, reserve
             ),
             _stream_column(values),
             parse_timestamps([entry.timestamp for entry in entries]),
@@ -172,7 +179,8 @@ class JsonDecoder:
             labels = {name: _text_of(value) for name, value in loose.items()}
         return labels_of_json(labels)
 
-    def _decode_legacy(self, body: bytes) -> EntryBatch:
+    def _decode_legacy(self, reserve: Reserve, body: bytes) -> EntryBatch:
+        reserve(_parsed_bytes(body))
         streams = self._legacy.decode(body).streams
         values = [stream.entries for stream in streams]
         entries = list(chain.from_iterable(values))
@@ -180,11 +188,17 @@ class JsonDecoder:
             self._cache.get_all(
                 [stream.labels.encode() for stream in streams],
                 lambda key: parse_labels(key.decode()),
+                reserve,
             ),
             _stream_column(values),
             _parse_times([entry.ts for entry in entries]),
             pa.array([entry.line for entry in entries], pa.large_string()),
         )
+
+
+def _parsed_bytes(body: bytes) -> int:
+    """Estimate the size of a body as Python objects, from the number of its strings."""
+    return len(body) + OBJECT_BYTES * (body.count(b'"') - body.count(b'\\"')) // 2
 
 
 def _check_brackets(body: bytes) -> None:

@@ -9,6 +9,7 @@ LabelPair   := name=1: text  value=2: text
 
 from collections.abc import Sequence
 
+from loki_py.base.encoding.expansion import Reserve, unreserved
 from loki_py.errors import ValidationFailed
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import LabelSet
@@ -24,15 +25,19 @@ class ProtoDecoder:
     def __init__(self, cache: LabelCache) -> None:
         self._cache = cache
 
-    def decode_all(self, bodies: Sequence[bytes]) -> JoinedBatch:
+    def decode_all(
+        self, bodies: Sequence[bytes], reserve: Reserve = unreserved
+    ) -> JoinedBatch:
         """Return the entries of uncompressed bodies, which may have no streams.
 
         Raises: ValidationFailed, BodyTooLarge.
         """
-        columns = columns_of(bodies, "proto")
+        columns = columns_of(bodies, "proto", reserve)
         if columns is None:
             raise ValidationFailed("proto: illegal or truncated field")
-        return columns.pushes(self._cache.get_all(columns.labels, _parsed_labels))
+        return columns.pushes(
+            self._cache.get_all(columns.labels, _parsed_labels, reserve)
+        )
 
 
 def _parsed_labels(key: bytes) -> LabelSet:

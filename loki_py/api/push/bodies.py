@@ -125,6 +125,6 @@ class PushBody:
             batch = await self.decoded_separately()
         else:
             self.reserve(len(plain.data))
-            batch = self.decoder.decode_all([plain]).batch
+            batch = self.decoder.decode_all([plain._replace(reserve=self._add)]).batch
         self.reserve(batch.held_bytes)
         return batch

@@ -7,12 +7,34 @@ from typing import TypeAlias
 
 from loki_py.errors import BodyTooLarge
 
+STEP_BYTES = 1 << 20
+
+OBJECT_BYTES = 64
+"""A low estimate of the memory that a message or a value takes as a Python object."""
+
+LABEL_SET_BYTES = 1_536
+"""The memory that a new stream of a push takes, apart from its labels."""
+
 Reserve: TypeAlias = Callable[[int], None]
 """Is called with a number of bytes before they are allocated; raises to refuse them."""
 
 
 def unreserved(_size_bytes: int) -> None:
     """The `Reserve` of a caller that shares no memory limit with others."""
+
+
+def in_steps(reserve: Reserve) -> Reserve:
+    """Return a `Reserve` that passes amounts on once they add up to STEP_BYTES."""
+    pending_bytes = 0
+
+    def add(size_bytes: int) -> None:
+        nonlocal pending_bytes
+        pending_bytes += size_bytes
+        if pending_bytes >= STEP_BYTES:
+            due_bytes, pending_bytes = pending_bytes, 0
+            reserve(due_bytes)
+
+    return add
 
 
 class ExpansionTooLarge(BodyTooLarge):

@@ -17,6 +17,7 @@ from bench.oversized import (
     export,
     loki_json,
     loki_proto,
+    many_streams,
     names_of,
     repeated,
     sender,
@@ -51,6 +52,14 @@ REFUSED = {
     "names": (lambda: sender(OTLP, export(4_000, names_of(1, 1_000))), 413, IN_FLIGHT),
     "maps": (
         lambda: sender(OTLP, export(500, record=attribute(6, b"m", 1_000))),
+        413,
+        IN_FLIGHT,
+    ),
+    "streams": (lambda: sender(PUSH, many_streams(50_000)), 413, IN_FLIGHT),
+    "unusual JSON": (
+        lambda: sender(
+            PUSH, b'{"streams":[null,{"values":[%s[]]}]}' % (b'["",""],' * 600_000)
+        ),
         413,
         IN_FLIGHT,
     ),
