@@ -75,10 +75,7 @@ def remove_node(world, _rng, *, node, by):
 
 
 def _leaves(node: Node, by: str) -> bool:
-    if not node.is_running:
-        node.start()
-    while node.is_running and not node.is_ready:
-        SCHEDULER.sleep(POLL_S)
+    node.run_until_ready()
     if by == "signal":
         response = node.server.request("POST", "/ingester/prepare_shutdown")
         node.end("stop")

@@ -7,9 +7,12 @@ from pathlib import Path
 from unittest.mock import patch
 
 from loki_py.chunks.block.reader import BlockFile
+from loki_py.ingester.repair import Repairer
+from loki_py.ingester.selection import HeadFragment
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
 
 _open_block_file = BlockFile.__init__
+_key_of_head = HeadFragment.cache_key.fget
 
 
 def _name_by_generation(file: BlockFile, *args: object, **options: object) -> None:
@@ -60,6 +63,20 @@ DEFECTS: dict[str, dict[str, object]] = {
     },
     "no-wal-fsync": {"ingester.wal.log.SegmentWriter._sync_now": lambda *_: None},
     "one-replica": {"distributor.replication.quorum_of": lambda _: 1},
+    # An ingester signs a repair marker before queriers can have seen its flush.
+    "early-signature": {
+        "app.cluster.Repairer": lambda *a, **options: Repairer(
+            *a, **options | {"index_s": 0}
+        )
+    },
+    "cache-key-without-tenant": {
+        "ingester.selection.HeadFragment.cache_key": property(
+            lambda fragment: _key_of_head(fragment).partition("/")[2]
+        )
+    },
+    "unchecked-store": {"storage.identity.CheckedStore._difference": lambda *_: ""},
+    # An ingester trusts etcd, even if that was emptied or the disk was used alone.
+    "no-disk-history": {"ingester.history_files.HistoryFiles.read": lambda _: None},
 }
 """For each defect: the attributes of `loki_py` to patch, and their replacements."""
 

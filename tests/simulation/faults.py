@@ -12,6 +12,8 @@ from simulation.recovery import end_steps, heal
 from simulation.steps import NODES, NotPossible, in_cluster, step, with_bucket
 from simulation.world import World
 
+from loki_py.base.runtime.tasks import RESTART_S_MAX
+
 SECONDS = (1, 8, 30, 150)
 """The possible fault durations; the longest exceeds heartbeat timeout and lease."""
 
@@ -94,6 +96,33 @@ def _cause_writes(world: World, rng, node, by: str) -> None:
             administration.flush(world, rng, node=node.number)
         else:
             administration.compact(world, rng, node=node.number, closed="true")
+
+
+@step(
+    2,
+    share=0.4,
+    node=NODES,
+    where=("task", "ingester", "write"),
+    times=(1, 1, 2, 8),
+    seconds=(8, 30),
+)
+def raise_exception(world, rng, *, node, where, times, seconds):
+    """Raise unexpected exceptions in any task, an ingester's task, or a write."""
+    chosen = world.serving(node)
+    if where == "write":
+        with _fault(world, seconds, lingers_s=RESTART_S_MAX):
+            chosen.failing_writes = times
+        chosen.failing_writes = 0
+        return
+    tasks = chosen.server.tasks
+    names = sorted({t.get_name() for t in tasks if where in f"task {t.get_name()}"})
+    if not names:
+        raise NotPossible
+    world.note(f"  {(name := rng.choice(names))} of {chosen} will fail")
+    work = rng.choice([tasks[each] for each in tasks if each.get_name() == name])
+    with _fault(world, seconds, lingers_s=RESTART_S_MAX):
+        work.failures = times
+    work.failures = 0
 
 
 @step(1, share=0.4, node=NODES, seconds=SECONDS)

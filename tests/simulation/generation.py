@@ -12,6 +12,8 @@ from simulation import (
     faults,
     lost_disks,
     lost_objects,
+    maintenance,
+    mistakes,
     operations,
     senders,
 )

@@ -10,7 +10,8 @@ from simulation.model import DeleteRequest, Retention, SizeLimit, TenantModel
 from simulation.platform.scheduler import SCHEDULER
 from simulation.queries import some_of
 from simulation.recovery import recover, wait_for_index
-from simulation.world import Violation, World
+from simulation.steps import Violation
+from simulation.world import World
 
 TEMPORARY = ("flush", "compactor", "chunks/.unfinished")
 

@@ -106,10 +106,7 @@ def _note_missing_volume(world: World, node: Node) -> list:
 
 def _stop_cleanly(node: Node) -> None:
     while True:
-        if not node.is_running:
-            node.start()
-        while node.is_running and not node.is_ready:
-            SCHEDULER.sleep(POLL_S)
+        node.run_until_ready()
         node.end("stop")
         if node.server.has_stopped_cleanly and not any(node.data.glob("wal/*.wal")):
             return
@@ -201,9 +198,9 @@ def _forget(world: World, node: Node) -> None:
         others = [each for each in world.members() if each.is_ready]
         if others:
             server = SCHEDULER.rng.choice(others).server
-            response = server.request("POST", "/ring", forget=node.name)
+            response = server.request("POST", "/ring", forget=node.instance_id)
             world.note(f"  forget {node}: {response}")
-            if response.is_ok or not world.etcd.holds(node.name):
+            if response.is_ok or not world.etcd.holds(node.instance_id):
                 return
         elif world.members() == [node]:
             return

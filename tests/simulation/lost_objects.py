@@ -8,8 +8,8 @@ from simulation.deletions import cancel_request
 from simulation.model import Absence, DeleteRequest, Retention, SizeLimit
 from simulation.platform.scheduler import SCHEDULER
 from simulation.recovery import heal, recover, run_compactors, wait_for_index
-from simulation.steps import TENANTS, NotPossible, step
-from simulation.world import Violation, World
+from simulation.steps import TENANTS, NotPossible, Violation, step
+from simulation.world import World
 
 DELAY_ROUNDS_MAX = 5
 

@@ -5,14 +5,17 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from simulation.platform.disks import Disk
+from simulation.platform.loop import Injected
 from simulation.platform.scheduler import SCHEDULER, Process, Signal
 from simulation.servers import Server, Surroundings
-from simulation.steps import NotPossible
+from simulation.steps import NotPossible, Violation
 
 from loki_py.config.schema import Config
 
 RESTART_S = 3.0
 """How long the supervisor waits before restarting a server that exited by itself."""
+
+READY_S_MAX = 2_000
 
 ENDINGS = ("stop", "kill", "power")
 """How a server ends: by SIGTERM, by SIGKILL, or by a power cut."""
@@ -22,6 +25,9 @@ class Node:
     """One machine.
 
     Attributes:
+        name, instance_id: the names of the machine, and of its process in the ring.
+        mistakes: wrong settings for the next start.
+        failing_writes: how many of the next writes raise an unexpected exception.
         is_member: whether the node currently belongs to the deployment.
         skew_ns: by how much its clock is ahead.
         backup: a `lost_disks.DiskBackup`, if one was made.
@@ -37,7 +43,9 @@ class Node:
     ) -> None:
         self.number, self.name = number, f"node-{number}"
         self.address = f"10.0.0.{number + 1}"
-        self.target = "all"
+        self.target, self.instance_id = "all", self.name
+        self.mistakes: dict[str, object] = {}
+        self.failing_writes = 0
         self.disk = Disk(folder / self.name, around.network.reached)
         self.data = self.disk.root / "var" / "data"
         self.is_member = self.is_reserved = False
@@ -103,6 +111,16 @@ class Node:
             self._children += [each for each in self.server.children if each.is_alive]
         self.server = Server(config, process, self._around)
 
+    def run_until_ready(self) -> None:
+        """Start the server of a reserved node, as often as it takes to become ready."""
+        for _ in range(READY_S_MAX):
+            if self.is_ready:
+                return
+            if not self.is_running:
+                self.start()
+            SCHEDULER.sleep(1)
+        raise Violation(f"a node does not become ready: {self}: {self.server}")
+
     def wait_for_end(self, timeout_s: float | None = None) -> bool:
         return self._changed.wait_for(lambda: not self.is_running, timeout_s)
 
@@ -134,6 +152,9 @@ class Node:
                     SCHEDULER.kill(process)
 
     def _on_io(self, what: str) -> None:
+        if self.failing_writes and self.is_ready:
+            self.failing_writes -= 1
+            raise Injected
         if self._crash_in and what.endswith(self._crash_kind):
             self._crash_in -= 1
             if not self._crash_in:

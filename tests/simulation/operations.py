@@ -29,8 +29,8 @@ from simulation.queries import (
     some_of,
 )
 from simulation.servers import Response
-from simulation.steps import NODES, TENANTS, NotPossible, step
-from simulation.world import Violation, World
+from simulation.steps import NODES, TENANTS, NotPossible, Violation, step
+from simulation.world import World
 
 PUSH, BACKFILL = "/loki/api/v1/push", "/loki/api/v1/backfill"
 QUERY_RANGE, SERIES = "/loki/api/v1/query_range", "/loki/api/v1/series"
@@ -96,6 +96,22 @@ def push_at_once(world, rng, *, node, clients, retries, idle_s=0):
     finished.wait_for(lambda: not left[0])
 
 
+@step(2, share=0.8, node=NODES, pushes=(1, 3))
+def use_alike(world, rng, *, node, pushes):
+    """Two tenants push to streams with equal labels, and open the same dashboard."""
+    tenants, service = rng.sample(TENANTS, 2), rng.choice(SERVICES)
+    streams: dict[str, set] = {tenant: set() for tenant in tenants}
+    for tenant in tenants * pushes:
+        entries = _new_entries(world, rng, tenant, [service], 6, 0)
+        streams[tenant].update(entry.stream for entry in entries)
+        send(world, node, world.tenants[tenant], entries, PUSH, retries=0)
+    panel = _panel_of(world, rng)
+    for tenant in tenants:
+        check_query(world, world.serving(node, "querier"), world.tenants[tenant], panel)
+    if set.intersection(*streams.values()):
+        world.reach("tenants with equal label sets")
+
+
 @step(
     4,
     share=0.8,
@@ -133,8 +149,7 @@ def query(world, rng, *, node, tenant, kind):
     """Send a query, and compare its response with the model."""
     model = world.tenants[tenant]
     if kind == "dashboard":
-        start_ns = world.first_day_ns
-        chosen = rng.choice(dashboard(start_ns, start_ns + DASHBOARD_DAYS * DAY_NS))
+        chosen = _panel_of(world, rng)
     elif kind == "random" and model.sent:
         chosen = random_query(rng, rng.choice(list(model.sent.values())))
     else:
@@ -145,8 +160,7 @@ def query(world, rng, *, node, tenant, kind):
 @step(5, share=0.3, node=NODES, tenant=("large", *TENANTS), after_ms=(1, 3, 10, 30))
 def abandon_query(world, rng, *, node, tenant, after_ms):
     """The client disconnects before the response; later queries must be unaffected."""
-    start_ns = world.first_day_ns
-    chosen = rng.choice(dashboard(start_ns, start_ns + DASHBOARD_DAYS * DAY_NS))
+    chosen = _panel_of(world, rng)
     server = world.serving(node, "querier").server
     response = server.abandon(after_ms / 1e3, QUERY_RANGE, tenant, **chosen.params())
     world.reached["query abandoned"] += not response.is_whole
@@ -191,6 +205,20 @@ def tail(world, _rng, *, node, tenant, seconds):
     world.reached["tailed lines required"] += len(due)
     if missing := [e for e in due if e.id not in shown]:
         raise Violation(f"a tail misses lines: {tenant}: {some_of(missing)}")
+
+
+def _panel_of(world: World, rng: random.Random) -> Query:
+    start_ns = world.first_day_ns
+    return rng.choice(dashboard(start_ns, start_ns + DASHBOARD_DAYS * DAY_NS))
+
+
+def use_all_nodes(world: World, rng: random.Random) -> None:
+    """Push to one node, and query every running one for all of that tenant's lines."""
+    with contextlib.suppress(NotPossible):
+        push(world, rng, node=rng.choice(NODES), tenant="small", lines=3)
+    for node in world.members("querier"):
+        if node.is_running:
+            check_query(world, node, world.tenants["small"], all_of(world))
 
 
 def all_of(world: World, *, series: bool = False) -> Query:

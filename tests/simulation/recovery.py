@@ -7,8 +7,8 @@ from simulation.model import DeleteRequest, Retention, TenantModel
 from simulation.operations import all_of, check_query, push
 from simulation.platform.scheduler import SCHEDULER
 from simulation.queries import some_of
-from simulation.steps import NODES, step
-from simulation.world import Violation, World
+from simulation.steps import NODES, Violation, step
+from simulation.world import World
 
 RECOVERY_S_MAX = 600
 """The timeout for running steps to end, and then for the store to become healthy."""
@@ -113,7 +113,7 @@ def _problem_of(world: World) -> str:
             return f"{node} is not ready (reserved: {node.is_reserved}; {node.server})"
     if not world.setup.is_cluster:
         return ""
-    ingesters = {(node.name, "ACTIVE") for node in world.members("ingester")}
+    ingesters = {(node.instance_id, "ACTIVE") for node in world.members("ingester")}
     for node in members:
         if not (response := node.server.request("GET", "/ring")).is_ok:
             return f"{node} does not respond"
@@ -130,7 +130,7 @@ def _problem_of_compactors(world: World) -> str:
     for node in nodes if world.setup.is_cluster else ():
         ring = world.request(node, "GET", "/compactor/ring").json()
         active = {each["id"] for each in ring["shards"] if each["state"] == "ACTIVE"}
-        if active != {each.name for each in nodes}:
+        if active != {each.instance_id for each in nodes}:
             return f"{node} shows {sorted(active)}"
     return ""
 

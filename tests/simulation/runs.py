@@ -29,11 +29,12 @@ from simulation.entries import DAY_NS, SECOND_NS
 from simulation.generation import THRESHOLDS
 from simulation.history import History, Step
 from simulation.housekeeping import finish
+from simulation.platform.loop import Injected
 from simulation.platform.network import Broken
 from simulation.platform.scheduler import SCHEDULER, Process
 from simulation.recovery import end_steps, heal, note_calm
-from simulation.steps import KINDS, NotPossible
-from simulation.world import Violation, World
+from simulation.steps import KINDS, NotPossible, Violation
+from simulation.world import World
 
 from loki_py.base.kernels.sandbox import compiled
 from loki_py.base.runtime import scheduler
@@ -56,7 +57,7 @@ PRELOADED = (
 """Modules that servers import lazily."""
 
 MEMORY_FOLDER = Path("/dev/shm")
-FORESEEN = (LokiError, OSError, grpc.aio.AioRpcError, Broken)
+FORESEEN = (LokiError, OSError, grpc.aio.AioRpcError, Broken, Injected)
 """The exception types that faults may cause.
 
 Any other exception that ends a task or is logged is a bug, and so is `CorruptData`.
@@ -67,6 +68,10 @@ EVENTS = {
     "handed over": "chunks handed over",
     "packs merged": "packs merged",
     "merge undone": "merge undone",
+    "object store refused": "store refused",
+    "ingester runs, but cannot be called": "unreachable ingester reported",
+    "this disk has a new instance id": "holder renamed",
+    "etcd has lost its holders; writing back those of this disk": "holders restored",
     "repair ended": "ring repaired",
     "day is over a size limit, and hidden until it is removed": "day over a size limit",
     "pack had no index file, and was indexed again": "pack indexed again",
@@ -143,9 +148,12 @@ class Run:
         """Handle a log event of a server; a structlog processor."""
         fiber, message = SCHEDULER.current, event.pop("event")
         if fiber is not None and fiber.process.is_alive and level != "debug":
-            if event.pop("exc_info", None) and (error := sys.exception()):
+            error = event.pop("exc_info", None)
+            if error := sys.exception() if error is True else error:
                 self._check_error(error)
                 event["exception"] = repr(error)
+            if message == "background task failed":
+                self._check_task_failure(error, is_fatal=event["exiting"] == "true")
             if message in EVENTS:
                 self.world.reach(EVENTS[message])
             if self._options.is_verbose:
@@ -167,6 +175,13 @@ class Run:
             fiber.ended.wait_for(lambda: fiber.is_done, STEP_S_MAX)
         else:
             SCHEDULER.sleep(step.then_ms / 1_000)
+
+    def _check_task_failure(self, error: BaseException, *, is_fatal: bool) -> None:
+        """Only injected exceptions may reach the supervisor; tasks handle faults."""
+        self.world.reach(f"task failed: {'exit' if is_fatal else 'restart'}")
+        if not isinstance(error, Injected):
+            text = "".join(traceback.format_exception(error))
+            SCHEDULER.fail(Violation(f"a background task has failed:\n{text}"))
 
     def _check_error(self, error: BaseException) -> None:
         if not isinstance(error, FORESEEN) or isinstance(error, CorruptData):

@@ -40,7 +40,7 @@ class Surroundings:
     """
 
     network: Network
-    bucket: MemoryStore
+    buckets: dict[str, MemoryStore]
     memcached: Memcached
     on_error: Callable[[BaseException], None]
 
@@ -121,7 +121,8 @@ class Server:
         return 4 << 30
 
     def buckets_of(self, places, _registry) -> list[BucketClient]:
-        return [BucketClient(self._around.network, self._around.bucket) for _ in places]
+        network, buckets = self._around.network, self._around.buckets
+        return [BucketClient(network, buckets[each.remote.bucket]) for each in places]
 
     def shared_cache_of(self, _config, _metrics) -> Memcached:
         return self._around.memcached
@@ -152,6 +153,11 @@ class Server:
         return (
             self.is_listening and bool(wired) and not wired.lifecycle.reason_not_ready()
         )
+
+    @property
+    def tasks(self) -> Mapping:
+        """The supervised tasks, each with a coroutine that can be made to fail."""
+        return self._loop.supervised
 
     def __str__(self) -> str:
         """Describe the state of the process, for the report of a failure."""

@@ -18,6 +18,10 @@ ONLY_CHOICES = ("node", "taken_by", "factor")
 """Numeric arguments for which a history file may use only the registered choices."""
 
 
+class Violation(Exception):
+    """The store violated a guarantee; the message up to the first colon says which."""
+
+
 class NotPossible(Exception):
     """The step cannot run in the current state; it is skipped and not counted."""
 

@@ -17,7 +17,7 @@ from simulation.platform.network import Network
 from simulation.platform.scheduler import SCHEDULER, Fiber, Process, Signal
 from simulation.platform.services import ETCD, Etcd, Memcached
 from simulation.servers import Response, Surroundings
-from simulation.steps import NODES, TENANTS, NotPossible
+from simulation.steps import NODES, TENANTS, NotPossible, Violation
 
 from loki_py.config.loader import parse_config
 from loki_py.config.schema import Config
@@ -43,10 +43,6 @@ FIXED_SETTINGS = {
     "limits_config.reject_old_samples": "false",
     "limits_config.retention_period": f"{DEFAULT_RETENTION_HOURS}h",
 }
-
-
-class Violation(Exception):
-    """The store violated a guarantee; the message up to the first colon says which."""
 
 
 class World:
@@ -95,7 +91,8 @@ class World:
         self.network = Network(self.reach)
         self.etcd = Etcd(self.network) if setup.is_cluster else None
         bucket = MemoryStore()
-        around = Surroundings(self.network, bucket, Memcached(), on_error)
+        self.buckets = {"logs": bucket}
+        around = Surroundings(self.network, self.buckets, Memcached(), on_error)
         count = len(NODES) if setup.is_cluster else 1
         self.nodes = [Node(n, folder, around, self.config_of) for n in range(count)]
         self.objects, self.backup = bucket, MemoryStore()
@@ -108,6 +105,7 @@ class World:
 
     def start(self) -> None:
         self.write_overrides()
+        self.reach(f"replicas: {self.factor}")
         for node in self.nodes:
             if self.setup.readers:
                 is_reader = 0 <= self.setup.nodes - 1 - node.number < self.setup.readers
@@ -118,9 +116,10 @@ class World:
     # Settings.
 
     def config_of(self, node: Node) -> Config:
-        key = node.name, node.address, self.factor
+        key = node.instance_id, node.address, self.factor, *node.mistakes.items()
         if key not in self._configs:
             settings = FIXED_SETTINGS | self._own_settings(node) | self.setup.settings
+            settings |= node.mistakes
             assignments = [f"{name}={value}" for name, value in settings.items()]
             self._configs[key] = parse_config("", assignments=assignments)
         return self._configs[key]
@@ -134,7 +133,7 @@ class World:
         settings = {
             "target": node.target,
             "common.path_prefix": node.data,
-            "common.instance_id": node.name,
+            "common.instance_id": node.instance_id,
             "runtime_config.file": self.folder / "overrides.yaml",
         }
         if self.setup.store == "bucket":

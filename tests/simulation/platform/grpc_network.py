@@ -56,6 +56,9 @@ class Channel:
 
     unary_stream = unary_unary
 
+    def get_state(self) -> grpc.ChannelConnectivity:
+        return grpc.ChannelConnectivity.READY  # each call makes its own connection
+
     async def close(self, grace: float | None = None) -> None:
         self._is_closed = True
         if grace and self._calls:

@@ -8,6 +8,8 @@ from collections.abc import Callable, Coroutine
 
 from simulation.platform.scheduler import SCHEDULER, Process
 
+from loki_py.base.runtime.tasks import _restarting
+
 ITERATION_S = 2e-5
 """The virtual time that one loop iteration takes, so that a busy loop has to yield."""
 
@@ -19,6 +21,36 @@ Named tasks belong to services; an exception that nobody retrieves fails the run
 
 SHORT_TASKS = ("compaction",)
 """Name prefixes of tasks that may fail unobserved, after their caller has gone."""
+
+
+class Injected(MemoryError):
+    """An unexpected exception that a step has caused."""
+
+
+class _Breakable(Coroutine):
+    """A task's coroutine; whatever it awaits can be made to raise `Injected`."""
+
+    def __init__(self, work: Coroutine) -> None:
+        self.work, self.failures = work, 0
+
+    def send(self, value: object) -> object:
+        if self.failures and self._may_fail():
+            self.failures -= 1
+            return self.work.throw(Injected())
+        return self.work.send(value)
+
+    def throw(self, *error: object) -> object:
+        return self.work.throw(*error)
+
+    def __await__(self):
+        return self.work.__await__()
+
+    def _may_fail(self) -> bool:
+        """Whether the task waits in its work, not in the supervisor or for a lock."""
+        names, inner = [], self.work
+        while hasattr(inner := inner.cr_await, "cr_code"):
+            names.append(inner.cr_code.co_name)
+        return names not in ([], ["sleep"]) and "acquire" not in names
 
 
 class Task(asyncio.Task):
@@ -43,6 +75,7 @@ class Loop(asyncio.BaseEventLoop):
         super().__init__()
         self.process = process
         self.task_numbers = itertools.count()
+        self.supervised: dict[Task, _Breakable] = {}
         self._on_error = on_error
         self._selector = self
         self._clock_resolution = 1e-6
@@ -83,7 +116,12 @@ class Loop(asyncio.BaseEventLoop):
         pass
 
     def _new_task(self, _loop: "Loop", work: Coroutine, **options: object) -> Task:
-        task = Task(work, loop=self, **options)
+        if getattr(work, "cr_code", None) is _restarting.__code__:
+            task = Task(breakable := _Breakable(work), loop=self, **options)
+            self.supervised[task] = breakable
+            task.add_done_callback(self.supervised.pop)
+        else:
+            task = Task(work, loop=self, **options)
         task.add_done_callback(self._check)
         return task
 

@@ -53,6 +53,9 @@ class Etcd:
 
         self._loop.call_soon_threadsafe(change)
 
+    def wipe(self) -> None:
+        self._loop.call_soon_threadsafe(self.kv.restore)
+
     def holds(self, instance_id: str) -> bool:
         """Return whether etcd lists this ingester as a holder."""
         keys = (key for key in self.kv._entries if "-holders/" in key)
