@@ -31,6 +31,17 @@ groups:
             {{ $labels.instance }}: {{ $value }} requests failed unexpectedly;
             its log has the tracebacks.
 
+      # A task has no series before its first failure.
+      - alert: LokiPyTaskFailed
+        expr: |
+          increase(loki_py_task_failures_total[10m]) > 0
+            or (loki_py_task_failures_total unless loki_py_task_failures_total offset 10m)
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: the background task {{ $labels.task }} failed;
+            its log has the traceback.
+
       - alert: LokiPyRequestLatency
         expr: |
           histogram_quantile(0.99, sum by (instance, route, le) (
@@ -98,6 +109,13 @@ groups:
           summary: >-
             A repair does not end, and queries fail if an ingester is down; /ring says
             whose flush it waits for.
+
+      - alert: LokiPyMisconfigured
+        expr: max by (job) (loki_py_ring_misconfigurations) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: A member has a wrong store, address or setting; /ring has the remedy.
 
       - alert: LokiPyMixedVersions
         expr: max by (job) (loki_py_ring_releases) > 1
