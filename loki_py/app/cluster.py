@@ -382,8 +382,10 @@ class _ThisCallee:
     def is_outdated(self, stamp: str) -> bool:
         return self.ring.is_outdated(stamp)
 
+    def note_probe(self, address: str) -> None:
+        self.reporter.note_probe(address)
+
     async def admit(self) -> None:
-        self.reporter.was_called = True
         if self.holder is not None:
             await self.holder.admit()
 

@@ -34,7 +34,6 @@ class Reporter(TaskService):
         ingester_id: the id of our ingester; empty without one.
         settings: see `Report.settings`.
         probes: None if this process calls no ingesters, and so may be unable to.
-        was_called: whether any call of another process has arrived here.
     """
 
     ring: DataRing
@@ -45,7 +44,7 @@ class Reporter(TaskService):
     settings: dict[str, str]
     store_refusal: ReadinessCheck
     probes: AddressProbes | None
-    was_called: bool = False
+    _was_reached: bool = False
     _listening_ns: int | None = None  # since when our ingester can be called; monotonic
     _logged: frozenset[Misconfiguration] = frozenset()
 
@@ -61,13 +60,17 @@ class Reporter(TaskService):
         ingesters = self.ring.ring.instances
         return reports.misconfigurations(self.processes.writable(), ingesters)
 
+    def note_probe(self, address: str) -> None:
+        """Record a probe; one to the address of our previous process proves nothing."""
+        self._was_reached |= address == self.own.desc.address
+
     def reason_not_ready(self) -> str | None:
         """Return why our ingester's address is in doubt, so that a rollout waits.
 
         A host name is exempt, because it may resolve only once the process is ready.
         """
         address = self.own.desc.address
-        if self.was_called or not self.ingester_id or not _has_ip(address):
+        if self._was_reached or not self.ingester_id or not _has_ip(address):
             return None
         for each in self.misconfigurations():
             if (each.kind, each.subject) == ("address", self.ingester_id):

@@ -124,6 +124,7 @@ class GrpcIngester:
         self._message_bytes_max = config.grpc.message_bytes_max
         self._compares = caller.placement.replication_factor > 1
         self._callee = names.CALLEE_KEY, instance.identity
+        self._probed = names.PROBE_KEY, instance.address
         self._placed = (
             names.PLACEMENT_KEY,
             msgspec.json.encode(caller.placement).decode(),
@@ -167,7 +168,9 @@ class GrpcIngester:
         request = encode_message(wire.ReleaseRequest(""))
         with failures_of(self.instance_id):
             call = self._methods["Release"]
-            await call(request, timeout=timeout_s, metadata=[self._callee])
+            await call(
+                request, timeout=timeout_s, metadata=[self._callee, self._probed]
+            )
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store the batch on the remote ingester; see `IngesterClient.push`.

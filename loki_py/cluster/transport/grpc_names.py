@@ -18,6 +18,9 @@ ERROR_KEY = "loki-py-error-bin"
 CALLEE_KEY = "loki-py-callee"
 """The metadata key for the callee's identity, as the caller found it in the ring."""
 
+PROBE_KEY = "loki-py-probe"
+"""The metadata key for the address that a probe was sent to."""
+
 PLACEMENT_KEY = "loki-py-placement"
 """The metadata key for the `Placement` of a push, as JSON."""
 

@@ -52,6 +52,9 @@ class Callee(Protocol):
     def is_outdated(self, stamp: str) -> bool:
         """See `DataRing.is_outdated`."""
 
+    def note_probe(self, address: str) -> None:
+        """Record that another process has reached us at this address."""
+
     async def admit(self) -> None:
         """Return when a call may be served, or raise LokiError."""
 
@@ -203,6 +206,8 @@ async def _refusal_of(callee: Callee, call: Any, name: str) -> str | None:
     wanted = metadata.get(names.CALLEE_KEY)
     if wanted is not None and wanted != callee.identity:
         return f"its address belongs to another process, {callee.identity}"
+    if address := metadata.get(names.PROBE_KEY):
+        callee.note_probe(address)
     stamp = metadata.get(names.RING_KEY)
     if stamp is not None and callee.is_outdated(stamp):
         return "the ring has changed since the caller last heard from etcd"

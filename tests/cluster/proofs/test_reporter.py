@@ -51,7 +51,7 @@ class Process:
         self.calls += 1
         if not (self.is_connected and self.is_alive):
             raise InstanceLost(self.name, "refused")
-        self.reporter.was_called = True
+        self.reporter.note_probe(self.entries[0].desc.address)
 
     def messages(self):
         return [each.message for each in self.reporter.misconfigurations()]
@@ -83,6 +83,7 @@ def world():
 async def test_ingester_that_nobody_reaches_is_never_ready_until_somebody_does(world):
     a, b = Process(world, "a"), Process(world, "b")
     b.is_connected = False
+    b.reporter.note_probe("10.0.0.2:1")
 
     for _ in range(30):
         await world.run(1)
