@@ -30,12 +30,18 @@ def simulate(*arguments):
 
 
 def test_fixed_seeds_find_no_failure(nightly):
-    status, text, summary = simulate(
-        "--seeds", "0-29", "--seconds", 600 if nightly else 60
-    )
+    """A new step changes what seeds draw; if coverage is lost, choose other seeds."""
+    status, text, summary = simulate("--seeds", "10-40" if nightly else "37-40")
 
     assert (status, summary["failures"], text) == (0, 0, "")
     assert summary["reached"]["responses compared"] > 100
+    assert summary["reached"].keys() >= {
+        "replicas: 1",
+        "replicas: 3",
+        "disk lost within the tolerance",
+        "ring repaired",
+        "tenants with equal label sets",
+    }
 
 
 @pytest.mark.nightly
