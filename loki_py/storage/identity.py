@@ -14,13 +14,16 @@ from typing import NamedTuple
 
 from loki_py.base.encoding.ulid import ULID_PATTERN
 from loki_py.base.runtime.clock import new_ulid
-from loki_py.errors import NotReady, ObjectNotFound
+from loki_py.errors import NotReady, ObjectNotFound, Unavailable
 from loki_py.storage.abc import ObjectStore, StoreRefused
 from loki_py.storage.deferred import ForwardingStore
 from loki_py.storage.removal import Reason, remove_object
 
 FOLDER = "@store"
 VERSION = 1
+
+CHECKS_MAX = 10
+"""How often a call checks the store, if the mark changes during each check."""
 
 _KEY = re.compile(rf"{FOLDER}/({ULID_PATTERN})/({ULID_PATTERN})")
 
@@ -66,7 +69,7 @@ class Expected(NamedTuple):
     """What a process knows about the store that it should have.
 
     Attributes:
-        mark: the cluster's mark; None if etcd has none, or was not read yet.
+        mark: the cluster's mark; None if etcd has none.
         disk_store_id: the id of the store that our ingester's disk was last used with.
     """
 
@@ -85,7 +88,7 @@ class CheckedStore(ForwardingStore):
         history_files: names the files that hold `Expected.disk_store_id`.
 
     Attributes:
-        expected: None until etcd or the disk has been read.
+        expected: None until etcd has been read.
         refusal: why the store must not be used; empty if it may.
         proven: the cluster's mark at the last check that found it.
     """
@@ -103,8 +106,12 @@ class CheckedStore(ForwardingStore):
         return self.unchecked.has_slow_reads
 
     def chosen(self) -> ObjectStore:
-        if not self.proven and not (self.expected and self.expected == self._checked):
+        for _ in range(CHECKS_MAX):
+            if self.proven or (self.expected and self.expected == self._checked):
+                break
             self.check()
+        else:
+            raise Unavailable("the store's mark keeps changing while it is checked")
         if self.refusal:
             raise StoreRefused(self.refusal)
         return self.unchecked
@@ -113,7 +120,10 @@ class CheckedStore(ForwardingStore):
         """Compare the store with `expected`. Raises: Unavailable."""
         if (expected := self.expected) is None:
             raise NotReady("the object store is not used before etcd has been read")
-        why = self._difference(expected)
+        try:
+            why = self._difference(expected)
+        except ObjectNotFound as error:  # a proxy without a route answers 404 to all
+            raise Unavailable(f"the object store cannot be listed: {error}") from error
         if expected == self.expected:  # otherwise a newer check decides
             self.refusal = why and f"{self._place}, {why}"
             self.proven = self.proven if why else expected.mark
@@ -121,7 +131,7 @@ class CheckedStore(ForwardingStore):
 
     def _difference(self, expected: Expected) -> str:
         store, (mark, disk_store_id) = self.unchecked, expected
-        if mark and not (self._has(mark) or self._has_only_lost(mark)):
+        if mark and not (self.has(mark) or self._was_deleted(mark)):
             kind = "an outdated copy of" if marks_in(store, mark.store_id) else "not"
             return (
                 f"which is {kind} the cluster's store: it lacks {mark.key}. Give all "
@@ -138,14 +148,15 @@ class CheckedStore(ForwardingStore):
             )
         return ""
 
-    def _has(self, mark: Mark) -> bool:
+    def has(self, mark: Mark) -> bool:
+        """Return whether the store has this mark or a later one."""
         # Look the key up first: NFS serves listings from a cache.
         with suppress(ObjectNotFound):
             self.unchecked.size(mark.key)
             return True
         return any(each >= mark for each in marks_in(self.unchecked, mark.store_id))
 
-    def _has_only_lost(self, mark: Mark) -> bool:
+    def _was_deleted(self, mark: Mark) -> bool:
         """Whether somebody has deleted the mark, rather than unmounted the store."""
         folders = self.unchecked.folders("") if mark == self.proven else ()
         return any(name != FOLDER for name in folders)

@@ -16,15 +16,17 @@ from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, backoff_s, in_own_thread
 from loki_py.config.units import NS_PER_S
-from loki_py.errors import Unavailable, ValidationFailed
+from loki_py.errors import LokiError, Unavailable, ValidationFailed
 from loki_py.ring.kv.abc import KvStore, RevisionConflict
 from loki_py.ring.kv.notifications import Notifications
 from loki_py.ring.lifecycler import Lifecycler
+from loki_py.ring.mirror import GRACE_HEARTBEATS
 from loki_py.ring.reports import older_writers_count
 from loki_py.ring.watcher import RingWatcher
 from loki_py.storage.identity import (
     CheckedStore,
     Expected,
+    Mark,
     mark_of,
     remove_marks_before,
     write_mark,
@@ -39,7 +41,7 @@ CHECK_S = 60.0
 """The longest time between two checks; a volume may be unmounted at any time."""
 
 RETRY_S_MAX = 5.0
-"""The longest pause after a check that could not be made, or that refused the store."""
+"""The longest pause after a check that failed, or that left the store in doubt."""
 
 RENEWAL_S = 600.0
 """How often the mark is renewed, so that no lifecycle rule of the bucket expires it."""
@@ -82,7 +84,9 @@ class StoreProof(TaskService):
         self._newcomer_s = math.inf  # when one was first seen since the last renewal
         self._renewed_s = self._now_s()
         self._expected = Expected(None)
-        self._may_be_copy = False  # whether the mark for our own start is yet to come
+        # True until an older ingester has written a mark since our start, or none runs.
+        self._may_be_copy = True
+        self._unrecorded: Mark | None = None  # written to the store, but not to etcd
         self._logged = ""
         processes.on_change = self._note_processes
 
@@ -94,8 +98,7 @@ class StoreProof(TaskService):
 
     def note_disk(self, store_id: str) -> None:
         """Expect the store that our ingester's disk was used with; before `start`."""
-        if store_id:
-            self._store.expected = self._expected = Expected(None, store_id)
+        self._expected = Expected(None, store_id)
 
     async def start(self) -> None:
         await super().start()
@@ -112,7 +115,6 @@ class StoreProof(TaskService):
         """Keep the components from starting, and from taking work, on a wrong store."""
         with suppress(TimeoutError):
             async with asyncio.timeout(START_S_MAX):
-                await self._tried.wait()
                 while self._may_be_copy:
                     await self._next_check()
         while self._store.refusal:
@@ -121,25 +123,32 @@ class StoreProof(TaskService):
     async def accept(self) -> None:
         """Make our store the cluster's; processes with another are then refused.
 
-        Raises: ValidationFailed if our store is not refused; Unavailable.
+        Raises: ValidationFailed if our store has the mark; Unavailable.
         """
-        if not self._store.refusal:
-            raise ValidationFailed("the store of this process is the cluster's already")
-        if not await self._renew(await self._read()):
+        revision, mark = await self._read(), self._expected.mark
+        if mark is None or await _blocking(partial(self._store.has, mark)):
+            raise ValidationFailed(
+                self._store.refusal or "this process has the cluster's store already"
+            )
+        if not await self._renew(revision):
             raise Unavailable("the store's mark was renewed meanwhile; try again")
         _log.warning("an operator accepts the store of this process for the cluster")
         self._wakeup.set()
 
     async def check(self) -> None:
         """Check the store, and renew its mark if that is due. Raises: Unavailable."""
-        revision = await self._read()
-        await _blocking(self._store.check)
+        try:
+            revision = await self._read()
+        finally:  # without etcd, against the last known mark
+            if self._store.expected is not None:
+                await _blocking(self._store.check)
+        if self._may_be_copy and self._own.desc.instance_id in self._known:
+            is_old = 0 < revision < self._own.first_revision
+            self._may_be_copy = is_old and self._older_writers_count() > 0
         if self._is_writer and (not revision or self._renewal_s() <= self._now_s()):
             await self._renew(revision)
-            revision = await self._read()
+            await self._read()
             await _blocking(self._store.check)
-        is_old = 0 < revision < self._own.first_revision
-        self._may_be_copy = is_old and self._older_writers_count() > 0
 
     async def _next_check(self) -> None:
         self._tried.clear()
@@ -151,10 +160,11 @@ class StoreProof(TaskService):
             self._wakeup.clear()
             try:
                 await self.check()
-                failures, pause_s = 0, RETRY_S_MAX if self._store.refusal else CHECK_S
+                is_in_doubt = self._store.refusal or self._may_be_copy
+                failures, pause_s = 0, RETRY_S_MAX if is_in_doubt else CHECK_S
                 if self._is_writer:
                     pause_s = min(pause_s, self._renewal_s() - self._now_s())
-            except Unavailable as error:
+            except LokiError as error:
                 failures += 1
                 pause_s = backoff_s(failures, max_s=RETRY_S_MAX)
                 if failures == 1:
@@ -171,8 +181,10 @@ class StoreProof(TaskService):
         """Read the cluster's mark; return the revision of its key, 0 if it has none."""
         entry = (await self._kv.read(self._key)).entries.get(self._key)
         if mark := mark_of(entry.value.decode(errors="replace")) if entry else None:
-            if mark != self._expected.mark and self._expected.mark:
-                self._renewed_s, self._newcomer_s = self._now_s(), math.inf
+            if mark != self._expected.mark:
+                self._unrecorded = None
+                if self._expected.mark:
+                    self._renewed_s, self._newcomer_s = self._now_s(), math.inf
             self._expected = self._expected._replace(mark=mark)
         self._store.expected = self._expected
         return entry.revision if entry else 0
@@ -182,19 +194,25 @@ class StoreProof(TaskService):
         store, now_ns, known = self._store.unchecked, self._clock.now_ns(), self._known
         last = self._expected.mark
         store_id = last.store_id if last else self.store_id or new_ulid(now_ns)
+        # Retries record the same mark, or they would pile up while etcd is full.
+        is_retry = self._unrecorded is not None
         write = partial(write_mark, store, store_id, after=last, now_ns=now_ns)
-        mark = await _blocking(write)
+        mark = self._unrecorded = self._unrecorded or await _blocking(write)
         try:
             await self._kv.write(
                 {self._key: mark.key.encode()}, expected={self._key: revision}
             )
         except RevisionConflict:
-            remove = partial(remove_object, store, mark.key, Reason.FAILED_WRITE)
-            await _blocking(partial(remove, quiet=True))
+            self._unrecorded = None
+            if not is_retry:  # otherwise the conflict may be our own delayed write
+                remove = partial(remove_object, store, mark.key, Reason.FAILED_WRITE)
+                await _blocking(partial(remove, quiet=True))
             return False
+        self._unrecorded = None
         self._expected = self._expected._replace(mark=mark)
         self._renewed_s = self._now_s()
-        if self._known <= known:  # a process that started meanwhile needs another mark
+        # A process that has started since the mark was written needs another one.
+        if self._known <= known and not is_retry:
             self._newcomer_s = math.inf
         await _blocking(partial(remove_marks_before, store, mark))
         return True
@@ -202,14 +220,17 @@ class StoreProof(TaskService):
     @property
     def _is_writer(self) -> bool:
         """Whether we may write marks; other processes may have read-only access."""
-        return bool(self._own.desc.disk_id) and not self._store.refusal
+        is_trusted = not (self._store.refusal or self._may_be_copy)
+        return is_trusted and bool(self._own.desc.disk_id)
 
     def _renewal_s(self) -> float:
         due_s = min(self._newcomer_s, self._renewed_s + RENEWAL_S)
         return due_s + self._older_writers_count() * STAGGER_S
 
     def _older_writers_count(self) -> int:
-        return older_writers_count(self._processes.writable(), self._own.desc)
+        silence_ns = GRACE_HEARTBEATS * self._processes.settings.heartbeat_period_ns
+        running = self._processes.ring.writable(heartbeat_ns_max=silence_ns)
+        return older_writers_count(running, self._own.desc)
 
     def _note_processes(self) -> None:
         running = {each.instance_id for each in self._processes.writable()}

@@ -1,12 +1,14 @@
 """A member uses only the cluster's object store; outages and lost marks stop nobody."""
 
+from unittest.mock import Mock
+
 import pytest
 from fakes.memory_kv import MemoryKv
 from fakes.memory_store import MemoryStore
 
 from loki_py.base.runtime.clock import ManualClock, new_ulid
 from loki_py.cluster.proofs.store import RENEWAL_S, STAGGER_S, StoreProof
-from loki_py.errors import NotReady, Unavailable, ValidationFailed
+from loki_py.errors import NotReady, ObjectNotFound, Unavailable, ValidationFailed
 from loki_py.ring.desc import Report
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
@@ -14,7 +16,7 @@ from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.storage.abc import StoreRefused
 from loki_py.storage.deferred import ForwardingStore
-from loki_py.storage.identity import CheckedStore
+from loki_py.storage.identity import CheckedStore, Expected, Mark
 
 SETTINGS = RingSettings("member", "p/", heartbeat_timeout_ns=10**13)
 
@@ -110,13 +112,64 @@ async def test_whole_cluster_moves_to_a_copy_that_was_made_while_it_was_down(wor
 
 
 async def test_next_ingester_renews_the_mark_if_the_oldest_does_not(world):
-    await world.start("dead")
-    b, before = await world.start("b"), world.marks()
+    a, b = await world.start("a"), await world.start("b")
+    for each in (a, b):
+        await each.check()
+    await world.start("c")
+    await b.check()
+    before = world.marks()
 
     world.clock.advance(int(STAGGER_S * 1e9))
     await b.check()
 
     assert world.marks() != before
+
+
+async def test_newcomer_with_a_copy_does_not_take_over_while_the_bucket_is_down(world):
+    a = await world.start("a")
+    b = await world.start("b", Bucket(world.bucket))
+
+    for _ in range(10):
+        world.clock.advance(5 * 10**9)
+        await a.entry.beat()
+        await b.check()
+
+    assert await a.check() is None
+    assert await b.check()
+
+
+async def test_marks_do_not_pile_up_while_etcd_is_full(world):
+    a = await world.start("a")
+    world.clock.advance(int(RENEWAL_S * 1e9))
+    world.kv.is_full = True
+
+    for _ in range(5):
+        with pytest.raises(Unavailable):
+            await a.proof.check()
+
+    assert len(world.marks()) == 2
+    world.kv.is_full = False
+    assert (await a.check(), len(world.marks())) == (None, 1)
+
+
+async def test_proxy_that_answers_404_to_everything_is_an_outage(world):
+    a = await world.start("a")
+    world.bucket.chosen = Mock(side_effect=ObjectNotFound("404"))
+
+    with pytest.raises(Unavailable):
+        await a.check()
+
+    assert a.proof.reason_not_ready() is None
+
+
+def test_check_is_repeated_if_the_mark_changes_meanwhile():
+    first, second = (Expected(Mark(new_ulid(1), new_ulid(n))) for n in (1, 2))
+    store = CheckedStore(bucket := Bucket(), "a uses a bucket", "")
+    store.expected = first
+    bucket.chosen = lambda: setattr(store, "expected", second) or bucket.objects
+
+    with pytest.raises(StoreRefused):
+        store.put("t/packs/1", b"")
 
 
 async def test_process_without_an_ingester_writes_nothing_and_needs_no_mark(world):
@@ -141,18 +194,19 @@ async def test_wrong_store_that_was_down_at_the_start_is_refused_at_its_first_us
         b.store.put("t/packs/1", b"")
 
 
-async def test_store_is_used_without_etcd_only_if_the_disk_knows_it(world):
-    store_id = (await world.start("a")).proof.store_id
-    new, right = (Process(world, name, world.bucket) for name in "bc")
-    wrong = Process(world, "d", Bucket())
-    for each in (right, wrong):
-        each.proof.note_disk(store_id)
-
-    right.store.put("t/packs/1", b"")
+async def test_store_is_not_used_before_etcd_was_read(world):
     with pytest.raises(NotReady):
-        new.store.get("t/packs/1")
-    with pytest.raises(StoreRefused, match="its disk was used with another store"):
-        wrong.store.get("t/packs/1")
+        Process(world, "a", world.bucket).store.get("t/packs/1")
+
+
+async def test_disk_of_a_cluster_with_another_store_is_refused(world):
+    await world.start("a")
+    b = Process(world, "b", world.bucket)
+    b.proof.note_disk(new_ulid(1))
+
+    assert "its disk was used with another store" in await b.check()
+    with pytest.raises(ValidationFailed, match="delete the history"):
+        await b.proof.accept()
 
 
 @pytest.mark.parametrize(
