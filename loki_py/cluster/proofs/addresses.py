@@ -39,7 +39,7 @@ class _Target:
     Attributes:
         reached_ns: when its last probe began, if that succeeded.
         failed_heartbeat_ns: its last heartbeat when its probes began to fail.
-        error: set if a probe failed after a further heartbeat, so it is not just dead.
+        error: set if a probe failed after a further heartbeat showed it to be alive.
     """
 
     desc: InstanceDesc

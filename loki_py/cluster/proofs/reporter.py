@@ -44,7 +44,7 @@ class Reporter(TaskService):
     settings: dict[str, str]
     store_refusal: ReadinessCheck
     probes: AddressProbes | None
-    _was_reached: bool = False
+    _is_address_settled: bool = False
     _listening_ns: int | None = None  # since when our ingester can be called; monotonic
     _logged: frozenset[Misconfiguration] = frozenset()
 
@@ -62,7 +62,7 @@ class Reporter(TaskService):
 
     def note_probe(self, address: str) -> None:
         """Record a probe; one to the address of our previous process proves nothing."""
-        self._was_reached |= address == self.own.desc.address
+        self._is_address_settled |= address == self.own.desc.address
 
     def reason_not_ready(self) -> str | None:
         """Return why our ingester's address is in doubt, so that a rollout waits.
@@ -70,7 +70,7 @@ class Reporter(TaskService):
         A host name is exempt, because it may resolve only once the process is ready.
         """
         address = self.own.desc.address
-        if self._was_reached or not self.ingester_id or not _has_ip(address):
+        if self._is_address_settled or not self.ingester_id or not _has_ip(address):
             return None
         for each in self.misconfigurations():
             if (each.kind, each.subject) == ("address", self.ingester_id):
@@ -92,6 +92,9 @@ class Reporter(TaskService):
             self._listening_ns = now_ns
         if self.probes is not None:
             self.probes.start_due([*serving.values()], now_ns=now_ns)
+        # Once we serve, a newcomer that cannot call us must not end our readiness.
+        if self._listening_ns is not None and not self.reason_not_ready():
+            self._is_address_settled = True
         self._publish()
         found = self.misconfigurations()
         self.ring.warnings = reports.warnings_of(found)

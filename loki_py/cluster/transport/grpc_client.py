@@ -164,7 +164,7 @@ class GrpcIngester:
 
     async def probe(self, timeout_s: float) -> None:
         """Check that the right process responds at the address. Raises: LokiError."""
-        # Releasing no session has no effect, and all releases serve that call.
+        # `Release` without a session has no effect, and earlier versions serve it too.
         request = encode_message(wire.ReleaseRequest(""))
         with failures_of(self.instance_id):
             call = self._methods["Release"]

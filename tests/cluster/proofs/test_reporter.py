@@ -143,3 +143,14 @@ async def test_setting_differs_until_its_process_is_restarted(world, key, warnin
     Process(world, "c", **{key: "true"})  # the entry of the killed process stays
     await world.run(2)
     assert (a.messages(), a.reporter.ring.read_set().warnings) == ([], ())
+
+
+async def test_newcomer_that_cannot_call_leaves_a_sole_member_ready(world):
+    a = Process(world, "a")
+    a.is_connected = False
+    await world.run(2)
+
+    Process(world, "b")
+    await world.run(6)
+
+    assert (len(a.messages()), a.reporter.reason_not_ready()) == (1, None)
