@@ -51,8 +51,11 @@ class DiskId:
         if len(ids) == 1 and "" not in ids:
             self.id, self.serial = min(found)
         else:
-            self.id = new_id
-            self.advance()
+            self.reset(new_id)
+
+    def reset(self, new_id: str) -> None:
+        self.id, self.serial = new_id, 0
+        self.advance()
 
     def advance(self) -> None:
         """Increment the serial, if the new value can be stored durably."""

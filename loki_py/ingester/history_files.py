@@ -55,8 +55,14 @@ class HistoryFiles:
         if not any((folder / disk_id.NAME).exists() for folder in self.folders):
             return ()
         self.read()
-        if not self.stored.ran_alone:
-            self.write(replace(self.stored, ran_alone=True))
+        try:
+            if not self.stored.ran_alone:
+                self.write(replace(self.stored, ran_alone=True))
+        except OSError as error:
+            # This needs no space, and makes the cluster treat the disk as a new one.
+            log.warning("history not stored; deleting the disk id", reason=str(error))
+            (self.folders[0] / disk_id.NAME).unlink(missing_ok=True)
+            sync_folder(self.folders[0])
         own_id = self.stored.instance_id
         if not (others := sorted(holders_in(self.stored.keys).keys() - {own_id})):
             return ()

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import backoff_s
 from loki_py.errors import NotReady
@@ -227,16 +227,10 @@ class OwnHolder:
             keys = await ring.writes.read()
         former = history.former_name(own, keys)
         former = "" if former == own.instance_id else former
-        if (entry := ring.ring.instances.get(former)) and entry.disk_id == own.disk_id:
-            # Both times count from our start, and only while etcd responds.
-            grace_ns = GRACE_HEARTBEATS * ring.settings.heartbeat_period_ns
-            if ring.ring.as_of_ns - entry.seen_ns <= grace_ns:
-                if entry.seen_ns <= grace_ns:
-                    return
-                log.warning("this disk is a copy of a running ingester's", of=former)
-                former = ""
-        # Reads count a marker and a holder of one name as one failure. That is wrong
-        # if the holder had another name while both disks were in use.
+        if own.disk_id != self._disk.id or await self._may_still_run(former):
+            return
+        # Reads count a marker and a holder with the same name as one failure. If we
+        # take another disk's name they are two, so our entries count as unreplicated.
         names = {each.instance_id for each in keys.values()}
         is_reused = bool(former) and own.instance_id in names
         is_unknown = history.ran_alone or self._was_key_lost or is_reused
@@ -248,6 +242,23 @@ class OwnHolder:
         if former:
             log.info("this disk has a new instance id", former=former)
         self._log_if_weak()
+
+    async def _may_still_run(self, name: str) -> bool:
+        """Return whether a process with our disk id sends heartbeats under this name.
+
+        If it keeps doing so, our disk is a copy of its disk, and gets a new id.
+        """
+        ring = self._ring.ring
+        entry = ring.instances.get(name)
+        if entry is None or entry.disk_id != self._disk.id:
+            return False
+        grace_ns = GRACE_HEARTBEATS * self._ring.settings.heartbeat_period_ns
+        if entry.seen_ns > grace_ns:  # `seen_ns` counts from the start of our process
+            log.warning("this disk is a copy of a running ingester's", of=name)
+            await asyncio.to_thread(self._disk.reset, new_ulid(self._clock.now_ns()))
+            self._lifecycler.set_disk_id(self._disk.id)
+            return True
+        return ring.is_healthy(name, heartbeat_ns_max=grace_ns)
 
     async def _store_history(self) -> None:
         own, ring, stored = self._lifecycler.desc, self._ring, self.history.stored

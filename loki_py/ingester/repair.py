@@ -37,7 +37,7 @@ class Repairer(TaskService):
         index_s: how long queriers may take to notice a flush.
     """
 
-    is_essential = False  # it flushes all tenants, and `/ring` shows a stalled repair
+    is_essential = False  # one tenant's failing flush must not end the process
 
     ring: DataRing
     holder: OwnHolder | None

@@ -54,7 +54,7 @@ class History:
         return max(names, key=lambda n: _serial_of(keys[n]), default=own.instance_id)
 
     def facts(self) -> object:
-        """Return the parts whose change is worth a write, unlike that of a serial."""
+        """Return the fields whose change requires rewriting the file."""
         keys = {
             name: (
                 key.disk_id,

@@ -91,10 +91,12 @@ class HolderKeys:
         """
 
         def changes_of(name: str, keys: Keys, *, marks: bool) -> Changes:
-            key, disks = remembered[name], {each.disk_id for each in keys.values()}
+            key = remembered[name]
             if key.repair or not key.disk_id:
                 return {} if name in keys else {name: key}
-            if key.disk_id in disks:
+            # Earlier releases let copies of a disk share its id; each needs its key.
+            copies = _names_of(key.disk_id, remembered) - {name}
+            if _names_of(key.disk_id, keys) - copies:
                 return {}
             if name not in keys:
                 return {name: key}
@@ -224,6 +226,10 @@ class HolderKeys:
                 f"the ring entry of {owner.instance_id} is not that of this process"
             )
         return {key: entry.revision}
+
+
+def _names_of(disk_id: str, keys: Keys) -> set[str]:
+    return {name for name, each in keys.items() if each.disk_id == disk_id}
 
 
 def _log_marker(name: str, marker: InstanceDesc) -> None:

@@ -163,6 +163,12 @@ class Lifecycler(TaskService):
             self._report = report
             self._wakeup.set()
 
+    def set_disk_id(self, disk_id: str) -> None:
+        """Change the disk id in all of our entries, at their next heartbeat."""
+        assert self._identity is not None
+        self._identity.disk_id = disk_id
+        self._wakeup.set()
+
     async def stop(self) -> None:
         """End the task and remove our entry from the ring.
 
@@ -277,8 +283,10 @@ class Lifecycler(TaskService):
         raise KvUnavailable(f"{CLAIMS_MAX} attempts to register conflicted")
 
     def _current(self) -> InstanceDesc:
+        disk_id = self._identity.disk_id if self._identity else ""
+        now_ns = self._clock.now_ns()
         return replace(
-            self.desc, heartbeat_ns=self._clock.now_ns(), report=self._report
+            self.desc, heartbeat_ns=now_ns, disk_id=disk_id, report=self._report
         )
 
     def _desc_among(

@@ -1,12 +1,14 @@
 """A disk is found under any name, and remembers what etcd has lost or never knew."""
 
 import shutil
+from unittest.mock import patch
 
 import pytest
 from fakes.format_pages import json_example
 from fakes.holders import Process, World
 
 from loki_py.errors import CorruptData
+from loki_py.ingester import history_files
 from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ring.desc import Placement
 from loki_py.ring.history import decode_history, encode_history
@@ -153,7 +155,19 @@ async def test_copy_of_a_disk_does_not_take_the_key_of_its_running_original(worl
         await beat_for(world, 1, a, x)
         assert "a" in (await a.reload()).keys
 
-    assert set(a.ring.keys) == {"a", "x"}
+    assert (
+        a.disk.id == a.ring.keys["a"].disk_id != a.ring.keys["x"].disk_id == x.disk.id
+    )
+
+
+async def test_member_runs_alone_on_a_full_disk_and_is_repaired_afterwards(world):
+    a, b, _ = await settled(world, "abc")
+
+    with patch.object(history_files, "write_durably", side_effect=OSError("no space")):
+        assert HistoryFiles(a.disk.folders).note_running_alone()
+    [a] = await world.start("a", since_ns=0)
+
+    assert (await a.placement(), len(await b.running_repairs())) == (Placement(1), 1)
 
 
 async def test_renamed_backup_of_a_disk_starts_a_repair(world):
