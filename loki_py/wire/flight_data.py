@@ -82,6 +82,10 @@ class BatchReader:
         except (pa.ArrowException, OSError, TruncatedData) as error:
             raise ValidationFailed(f"invalid batch: {error}") from None
 
+    def close(self) -> None:
+        """Break the cycle through pyarrow, which the garbage collector cannot see."""
+        self._batches = None
+
     def read(self, size_bytes: int) -> Buffer:
         """Return the next part of a message; pyarrow reads each part in one call."""
         while size_bytes and not self._parts:

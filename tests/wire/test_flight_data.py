@@ -1,6 +1,7 @@
 """Flight's batches are sized before they are decompressed; damage is a client error."""
 
 import contextlib
+import weakref
 
 import pyarrow as pa
 import pytest
@@ -66,3 +67,13 @@ def test_truncated_or_damaged_message_is_refused_or_stays_within_the_limit():
         with contextlib.suppress(RequestRejected):
             batch = first_batch([schema, flipped], 1 << 20)
             assert batch is None or batch.get_total_buffer_size() <= 1 << 20
+
+
+def test_closed_reader_is_freed():
+    reader = BatchReader(iter(messages_of(pa.record_batch({"line": LINES}))))
+    reader.next_batch(Expansion())
+
+    reader.close()
+    reader = weakref.ref(reader)
+
+    assert reader() is None

@@ -201,9 +201,9 @@ class FlightService:
                 raise ValidationFailed("this process runs no distributor")
             first = next(messages, b"")
             labels = _decoded(command_of(first), _Put).labels
-            reader = BatchReader(chain([first], messages))
-            while self._put_batch(call, reader, labels, self.pushes[1]):
-                pass
+            with contextlib.closing(BatchReader(chain([first], messages))) as reader:
+                while self._put_batch(call, reader, labels, self.pushes[1]):
+                    pass
         return iter(())
 
     def _put_batch(

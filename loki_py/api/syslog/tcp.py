@@ -12,7 +12,7 @@ import ssl
 from loki_py.api.syslog.connection import Connection
 from loki_py.api.syslog.inbox import Inbox
 from loki_py.api.syslog.metrics import SyslogMetrics
-from loki_py.base.runtime.tasks import Tasks, TaskService, end_task
+from loki_py.base.runtime.tasks import Tasks, TaskService, end_task, report_failure
 
 BACKLOG = 1_024
 
@@ -107,5 +107,7 @@ class TcpPort(TaskService):
             self._metrics.warn(
                 "syslog connection failed", client=connection.address, error=repr(error)
             )
+        except Exception as error:  # noqa: BLE001  # its slot must be freed
+            report_failure("tcp-port", error, client=connection.address)
         await connection.taken()
         self._connections.remove(connection)

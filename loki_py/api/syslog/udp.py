@@ -29,6 +29,7 @@ class UdpPort(TaskService):
         self, bound: socket.socket, inbox: Inbox, metrics: SyslogMetrics
     ) -> None:
         self._socket, self._inbox, self._metrics = bound, inbox, metrics
+        self._counted = 0  # the kernel's count of drops, when we last read it
         with contextlib.suppress(OSError):  # macOS refuses more than its limit
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
 
@@ -51,9 +52,8 @@ class UdpPort(TaskService):
         self._metrics.dropped("queue_full", dropped)
 
     async def _run(self) -> None:
-        counted = 0
         while True:
             total = dropped_datagrams(self._socket)
-            self._metrics.dropped("socket_buffer_full", (total - counted) % 2**32)
-            counted = total
+            self._metrics.dropped("socket_buffer_full", (total - self._counted) % 2**32)
+            self._counted = total
             await asyncio.sleep(COUNT_PERIOD_S)

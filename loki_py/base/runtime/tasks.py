@@ -48,7 +48,7 @@ class TaskFailure(NamedTuple):
 
 
 class _Unrecoverable(Exception):
-    """Its cause has interrupted a change of state that cannot be repeated."""
+    """Wraps an exception after which the task must not restart."""
 
 
 def report_failure(
