@@ -17,7 +17,12 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.base.runtime.tasks import Tasks, end_task, supervise
 from loki_py.errors import LokiError
-from loki_py.ruler.alert_store import AlertStore, StoredAlerts, alerts_prefix
+from loki_py.ruler.alert_store import (
+    AlertStore,
+    GroupAlerts,
+    StoredAlerts,
+    alerts_prefix,
+)
 from loki_py.ruler.deliveries import Delivery
 from loki_py.ruler.group_run import GroupRun, RuleContext
 from loki_py.ruler.group_task import STORED_NS, GroupTask, end_alerts
@@ -230,13 +235,18 @@ class Ruler:
         others = [d for at in stored if at in existing for d in stored[at].deliveries]
         for prefix in stored.keys() - existing - self._removing:
             self._unresolved.add(tenant)
-            if self._may_resolve(tenant, prefix, stored_ns=stored[prefix].at_ns):
+            if self._may_resolve(tenant, prefix, stored[prefix]):
                 self._remove(tenant, prefix, self._resolve(tenant, prefix, others))
 
-    def _may_resolve(self, tenant: str, prefix: str, *, stored_ns: int) -> bool:
-        is_old = self._clock.now_ns() - stored_ns > ABANDONED_NS
+    def _may_resolve(self, tenant: str, prefix: str, stored: GroupAlerts) -> bool:
+        # A renamed group is a new one, in which the same alerts may be about to fire.
+        new = (run for run in self.runs(tenant) if not run.evaluated_ns)
+        awaited = {rule.alert for run in new for rule in run.group.rules}
+        if any(each.subject[0] in awaited for each in stored.deliveries):
+            return False
+        is_old = self._clock.now_ns() - stored.at_ns > ABANDONED_NS
         if self._owns is None:  # what was stored since our start is another store's
-            return is_old or stored_ns <= self._started_ns
+            return is_old or stored.at_ns <= self._started_ns
         # The group's names are not stored, so its prefix chooses the ruler.
         return is_old and bool(self._owns((tenant, prefix, "")))
 

@@ -198,6 +198,15 @@ async def test_tenant_whose_rules_were_removed_during_a_restart_is_resolved(setu
     assert await final_statuses(setup) == ["firing", "resolved"]
 
 
+async def test_group_that_was_renamed_during_a_restart_is_not_resolved(setup):
+    await fire_and_remove_while_stopped(setup)
+    setup.rulers.put(RULE, name="renamed")
+
+    await setup.start()
+
+    assert "resolved" not in await final_statuses(setup)
+
+
 async def test_resolution_of_a_removed_group_outlasts_an_outage(setup, monkeypatch):
     monkeypatch.setattr(group_task, "DELETED_SEND_S", 0)
     await setup.start()
