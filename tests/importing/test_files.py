@@ -151,6 +151,13 @@ def test_without_line_ends_only_records_of_dockers_part_size_are_joined():
     assert [line for _, line in timed("\n".join(records))] == ["a", f"{part}b", "c"]
 
 
+def test_shippers_record_is_not_joined_to_a_partial_line():
+    fields = *[{"log": "a\n"}] * 4, {"log": "b"}, {"log": "c", "pod": "p"}
+    records = container_records(*fields)
+
+    assert [line for _, line in timed("\n".join(records))][-2:] == ["b", records[-1]]
+
+
 JOURNALED = {"__REALTIME_TIMESTAMP": "1700000000000001", "MESSAGE": [97]}
 
 

@@ -105,9 +105,12 @@ def _docker(batch: pl.DataFrame, file: FileContext) -> pl.DataFrame:
     is_partial = is_unwrapped & ~text.str.ends_with("\n")
     if is_partial.sum() > is_unwrapped.sum() / 2:  # a shipper may remove line ends
         is_partial &= text.str.len_bytes() >= DOCKER_PART_BYTES
-    return frame.with_columns(
-        fields.column("stream").alias(f"{LABEL}stream"), is_partial=is_partial
-    )
+    stream = fields.column("stream").alias(f"{LABEL}stream")
+    if not is_unwrapped.all():  # a record that is stored whole continues no line
+        goes_on = pl.col("part").shift(-1, fill_value=True).over(stream.name)
+        parts = stream.to_frame().with_columns(part=is_unwrapped)
+        is_partial &= parts.select(goes_on).to_series()
+    return frame.with_columns(stream, is_partial=is_partial)
 
 
 def _cri(batch: pl.DataFrame, file: FileContext) -> pl.DataFrame:
