@@ -81,7 +81,7 @@ def _texts_of(name: str, column: "pa.Array") -> pl.Series:
     if pa.types.is_dictionary(column.type):
         return _texts_of(name, column.dictionary).gather(pl.Series(column.indices))
     kind, types = column.type, pa.types
-    if types.is_primitive(kind) or types.is_decimal(kind):
+    if types.is_primitive(kind) or types.is_decimal(kind) or types.is_null(kind):
         return pl.Series(column.cast(pa.large_string()))
     if kind not in {pa.string(), pa.large_string(), pa.string_view()}:
         raise ValidationFailed(f"column {name!r} is {kind}, not text or a number")

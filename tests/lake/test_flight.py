@@ -221,3 +221,9 @@ def test_size_limit_applies_to_the_decoded_size_of_dictionary_columns():
 
     with pytest.raises(BodyTooLarge):
         decode_batch(batch, [], decoded_bytes_max=1 << 20)
+
+
+def test_column_of_nulls_is_no_metadata():
+    batch = pa.record_batch({"timestamp": [1], "line": ["x"], "pod": [None]})
+
+    assert decode_batch(batch, [], decoded_bytes_max=1 << 20).batch.metadata == {}
