@@ -121,7 +121,7 @@ class ApiContext:
     def check_running(self) -> None:
         """Raise NotReady while the process starts or stops."""
         if not self.is_running():
-            raise NotReady("the server is starting or stopping")
+            raise NotReady("the server is starting or stopping; /ready says why")
 
 
 @dataclass(slots=True)

@@ -137,7 +137,7 @@ class Cluster:
             *shared,
             ingester_id=self._own.instance_id if self._ingester else "",
             settings=shared_settings(self._config, base.roles),
-            store_refusal=self.store_proof.reason_not_ready,
+            store=self.store_proof,
             probes=probes,
         )
 
@@ -289,7 +289,7 @@ class Cluster:
             self.membership.holder.was_member = had_tokens and self._disk.had_folders
             history = self.membership.holder.history
             await asyncio.to_thread(history.read)
-            self.store_proof.note_disk(history.stored.store_id)
+            self.store_proof.note_disk(history.stored.store_mark)
 
     def _membership_of(self, ingester: Ingester) -> IngesterMembership:
         config, ring, clock = self._config, self._ring, self._clock
@@ -308,7 +308,7 @@ class Cluster:
         holder = OwnHolder(
             ring, lifecycler, self._disk, ingester.unflushed_since_ns, clock
         )
-        holder.store_id = lambda: self.store_proof.store_id
+        holder.store_mark = lambda: self.store_proof.mark_key
         membership = IngesterMembership(
             ring,
             lifecycler,

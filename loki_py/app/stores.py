@@ -91,7 +91,9 @@ def store_of(
     if member_id:
         place = f"{member_id} uses {config.place_of(storage)}"
         history = HistoryFiles(disk_folders_of(config))
-        checked = CheckedStore(wired.store, place, str(history))
+        checked = CheckedStore(
+            wired.store, place, str(history), is_directory=not storage.remote
+        )
         wired = replace(wired, store=checked, reads=checked)
     is_shared = caches.memcached.is_enabled or bool(caches.redis.addresses)
     if not (is_shared or caches.embedded.enabled):

@@ -54,7 +54,7 @@ class OwnHolder:
     Attributes:
         was_member: whether the disk has been in a ring before; set before `update`.
         history: the disk's history; read before `update`.
-        store_id: returns the id of our object store, for the history.
+        store_mark: returns the key of our object store's mark, for the history.
 
     Args:
         unflushed_since_ns: see `Ingester.unflushed_since_ns`.
@@ -70,7 +70,7 @@ class OwnHolder:
     ) -> None:
         self.was_member = False
         self.history = HistoryFiles(disk.folders)
-        self.store_id: Callable[[], str] = str
+        self.store_mark: Callable[[], str] = str
         self._ring = ring
         self._lifecycler = lifecycler
         self._disk = disk
@@ -262,7 +262,7 @@ class OwnHolder:
 
     async def _store_history(self) -> None:
         own, ring, stored = self._lifecycler.desc, self._ring, self.history.stored
-        ids = own.cluster_id, self.store_id(), own.instance_id
+        ids = own.cluster_id, self.store_mark(), own.instance_id
         history = History(*ids, ring.keys_revision, keys=ring.keys)
         is_new = history.facts() != stored.facts() or history.revision < stored.revision
         now_ns = self._clock.monotonic_ns()

@@ -101,12 +101,14 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
         settings: the values of the settings that must be equal in all processes.
         probes: whether it calls ingesters, and so probes their addresses.
         store_refusal: why it does not use its object store; empty if it does.
+        foreign_mark: the key of a mark that shows another cluster in its object store.
     """
 
     settings: dict[str, str] = {}
     probes: bool = False
     failed_probes: tuple[FailedProbe, ...] = ()
     store_refusal: str = ""
+    foreign_mark: str = ""
 
 
 @dataclass(frozen=True, slots=True)

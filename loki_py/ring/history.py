@@ -4,13 +4,11 @@ The holder keys in etcd are right only if etcd has kept its data, and if the dis
 used nowhere else. The history (docs/formats/ring.md) shows when either is not so.
 """
 
-import re
 from dataclasses import dataclass, field
 
 import msgspec
 
 from loki_py.base.encoding.typed_json import decoder_of
-from loki_py.base.encoding.ulid import ULID_PATTERN
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ring.desc import InstanceDesc, decode_instance, encode_instance
 from loki_py.ring.repairs import Keys, holders_in
@@ -23,13 +21,14 @@ class History:
     """The defaults are those of a disk that has not been in a cluster.
 
     Attributes:
+        store_mark: the key of the last mark that its object store had.
         instance_id: the name under which the disk was a holder.
         keys, revision: the holder keys and markers, and etcd's revision at that time.
         ran_alone: whether a process outside any cluster has used the disk since.
     """
 
     cluster_id: str = ""
-    store_id: str = ""
+    store_mark: str = ""
     instance_id: str = ""
     revision: int = 0
     ran_alone: bool = False
@@ -64,7 +63,7 @@ class History:
             )
             for name, key in self.keys.items()
         }
-        return self.cluster_id, self.store_id, self.instance_id, self.ran_alone, keys
+        return self.cluster_id, self.store_mark, self.instance_id, self.ran_alone, keys
 
 
 def _serial_of(key: InstanceDesc | None) -> int:
@@ -84,7 +83,7 @@ class _Wire(msgspec.Struct):
 
 
 def encode_history(history: History) -> bytes:
-    ids = history.cluster_id, history.store_id, history.instance_id
+    ids = history.cluster_id, history.store_mark, history.instance_id
     keys = {name: msgspec.Raw(encode_instance(k)) for name, k in history.keys.items()}
     wire = _Wire(VERSION, *ids, history.revision, history.ran_alone, keys)
     return msgspec.json.encode(wire)
@@ -98,8 +97,6 @@ def decode_history(data: bytes) -> History:
         raise CorruptData(f"history does not parse: {error}") from error
     if wire.version != VERSION:
         raise UnknownVersion(f"history has version {wire.version}, not {VERSION}")
-    if wire.store and not re.fullmatch(ULID_PATTERN, wire.store):
-        raise CorruptData(f"history has the store id {wire.store!r}")
     keys = {name: decode_instance(bytes(raw)) for name, raw in wire.keys.items()}
     return History(
         wire.cluster, wire.store, wire.id, wire.revision, wire.ran_alone, keys

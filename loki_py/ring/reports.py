@@ -65,12 +65,7 @@ def misconfigurations(
     processes: Sequence[InstanceDesc], ingesters: Mapping[str, InstanceDesc]
 ) -> tuple[Misconfiguration, ...]:
     running = reporting(processes)
-    stores = (
-        Misconfiguration("store", name, report.store_refusal)
-        for name, _, report in running
-        if report.store_refusal
-    )
-    return (*stores, *_addresses(running, ingesters), *_settings(running))
+    return (*_stores(running), *_addresses(running, ingesters), *_settings(running))
 
 
 def warnings_of(found: Sequence[Misconfiguration]) -> tuple[str, ...]:
@@ -80,6 +75,21 @@ def warnings_of(found: Sequence[Misconfiguration]) -> tuple[str, ...]:
         for each in found
         if each.kind == "setting" and each.subject in TENANCY_KEYS
     )
+
+
+def _stores(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
+    for name, _, report in running:
+        if report.store_refusal:
+            yield Misconfiguration("store", name, report.store_refusal)
+        elif report.foreign_mark:
+            yield Misconfiguration(
+                "store",
+                name,
+                f"another cluster has written {report.foreign_mark} to the store of "
+                f"{name}, and its unflushed entries are not queried here. Give all "
+                "members the same common.ring.kvstore, or each cluster its own "
+                "common.storage.prefix",
+            )
 
 
 def _addresses(

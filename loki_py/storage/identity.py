@@ -9,6 +9,7 @@ later one is another store, or an outdated copy. Blocking; called on threads.
 """
 
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -44,9 +45,9 @@ def mark_of(key: str) -> Mark | None:
     return Mark(match[1], match[2]) if match else None
 
 
-def marks_in(store: ObjectStore, store_id: str) -> list[Mark]:
-    """Return the marks with this store id, the oldest first."""
-    return [*filter(None, map(mark_of, store.list(f"{FOLDER}/{store_id}/")))]
+def marks_in(store: ObjectStore, store_id: str = "") -> list[Mark]:
+    """Return the marks with this store id, or all of them, in ascending order."""
+    return [*filter(None, map(mark_of, store.list(f"{FOLDER}/{store_id}")))]
 
 
 def write_mark(
@@ -69,7 +70,7 @@ class Expected(NamedTuple):
     """What a process knows about the store that it should have.
 
     Attributes:
-        mark: the cluster's mark; None if etcd has none.
+        mark: the cluster's last known mark, from etcd or else from our ingester's disk.
         disk_store_id: the id of the store that our ingester's disk was last used with.
     """
 
@@ -86,6 +87,8 @@ class CheckedStore(ForwardingStore):
     Args:
         place: names the process and its store, at the beginning of a refusal.
         history_files: names the files that hold `Expected.disk_store_id`.
+        is_directory: whether each listing checks again, because a directory that was
+            unmounted looks like an empty store.
 
     Attributes:
         expected: None until etcd has been read.
@@ -93,7 +96,15 @@ class CheckedStore(ForwardingStore):
         proven: the cluster's mark at the last check that found it.
     """
 
-    def __init__(self, unchecked: ObjectStore, place: str, history_files: str) -> None:
+    def __init__(
+        self,
+        unchecked: ObjectStore,
+        place: str,
+        history_files: str,
+        *,
+        is_directory: bool = False,
+    ) -> None:
+        self._is_directory = is_directory
         self.unchecked = unchecked
         self.expected: Expected | None = None
         self.refusal = ""
@@ -104,6 +115,11 @@ class CheckedStore(ForwardingStore):
     @property
     def has_slow_reads(self) -> bool:
         return self.unchecked.has_slow_reads
+
+    def list(self, prefix: str) -> Iterator[str]:
+        if self._is_directory:
+            self.check()
+        return super().list(prefix)
 
     def chosen(self) -> ObjectStore:
         for _ in range(CHECKS_MAX):

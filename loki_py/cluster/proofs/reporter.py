@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.base.runtime.lifecycle import ReadinessCheck
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService
 from loki_py.cluster.proofs.addresses import PROBE_S_MAX, AddressProbes
+from loki_py.cluster.proofs.store import StoreProof
 from loki_py.config.units import NS_PER_S
 from loki_py.ring import reports
 from loki_py.ring.desc import InstanceState, Report
@@ -42,7 +42,7 @@ class Reporter(TaskService):
     clock: Clock
     ingester_id: str
     settings: dict[str, str]
-    store_refusal: ReadinessCheck
+    store: StoreProof
     probes: AddressProbes | None
     _is_address_settled: bool = False
     _listening_ns: int | None = None  # since when our ingester can be called; monotonic
@@ -99,8 +99,8 @@ class Reporter(TaskService):
         found = self.misconfigurations()
         self.ring.warnings = reports.warnings_of(found)
         for each in found:
-            if each.kind == "setting" and each not in self._logged:
-                _log.warning("settings differ", reason=each.message)
+            if each not in self._logged:
+                _log.warning("misconfiguration found", reason=each.message)
         self._logged = frozenset(found)
 
     async def _run(self) -> None:
@@ -110,8 +110,8 @@ class Reporter(TaskService):
 
     def _publish(self) -> None:
         failed = self.probes.failures() if self.probes else ()
-        refusal = self.store_refusal() or ""
-        self.own.publish(Report(self.settings, bool(self.probes), failed, refusal))
+        of_store = self.store.reason_not_ready() or "", self.store.foreign_mark
+        self.own.publish(Report(self.settings, bool(self.probes), failed, *of_store))
 
     def _awaits_probe(self) -> bool:
         """Whether another process may still call us, or report that it cannot."""

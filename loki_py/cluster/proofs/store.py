@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
+from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, backoff_s, in_own_thread
@@ -28,6 +29,7 @@ from loki_py.storage.identity import (
     Expected,
     Mark,
     mark_of,
+    marks_in,
     remove_marks_before,
     write_mark,
 )
@@ -60,6 +62,10 @@ class StoreProof(TaskService):
 
     Args:
         processes, own: the ring of all processes, and our entry in it.
+
+    Attributes:
+        foreign_mark: the key of a mark that another cluster has recently written to our
+            store. Only the oldest ingester looks for one.
     """
 
     def __init__(
@@ -84,6 +90,8 @@ class StoreProof(TaskService):
         self._newcomer_s = math.inf  # when one was first seen since the last renewal
         self._renewed_s = self._now_s()
         self._expected = Expected(None)
+        self._disk_mark: Mark | None = None
+        self.foreign_mark = ""
         # True until an older ingester has written a mark since our start, or none runs.
         self._may_be_copy = True
         self._unrecorded: Mark | None = None  # written to the store, but not to etcd
@@ -91,14 +99,15 @@ class StoreProof(TaskService):
         processes.on_change = self._note_processes
 
     @property
-    def store_id(self) -> str:
-        """The id of our store, as far as it is known."""
-        proven = self._store.proven
-        return proven.store_id if proven else self._expected.disk_store_id
+    def mark_key(self) -> str:
+        """The key of the last mark that our store had, for the disk's history."""
+        mark = self._store.proven or self._disk_mark
+        return mark.key if mark else ""
 
-    def note_disk(self, store_id: str) -> None:
+    def note_disk(self, mark_key: str) -> None:
         """Expect the store that our ingester's disk was used with; before `start`."""
-        self._expected = Expected(None, store_id)
+        if mark := mark_of(mark_key):
+            self._disk_mark, self._expected = mark, Expected(mark, mark.store_id)
 
     async def start(self) -> None:
         await super().start()
@@ -149,6 +158,24 @@ class StoreProof(TaskService):
             await self._renew(revision)
             await self._read()
             await _blocking(self._store.check)
+        looks = self._is_writer and not self._older_writers_count()
+        self.foreign_mark = await _blocking(self._find_foreign_mark) if looks else ""
+
+    def _find_foreign_mark(self) -> str:
+        """Return the key of another cluster's mark from after our start. Blocking."""
+        own, now_ns = self._store.proven, self._clock.now_ns()
+        since_ns = now_ns - int((RENEWAL_S + CHECK_S) * NS_PER_S)
+        # A very new mark may be that of an ingester that lost the race for the first.
+        until_ns = now_ns - int(RETRY_S_MAX * NS_PER_S)
+        recent = range(max(since_ns, self._own.desc.started_ns), until_ns)
+        for mark in marks_in(self._store.unchecked):
+            if (
+                own
+                and mark.store_id != own.store_id
+                and created_ns_of(mark.ulid) in recent
+            ):
+                return mark.key
+        return ""
 
     async def _next_check(self) -> None:
         self._tried.clear()
@@ -180,12 +207,13 @@ class StoreProof(TaskService):
     async def _read(self) -> int:
         """Read the cluster's mark; return the revision of its key, 0 if it has none."""
         entry = (await self._kv.read(self._key)).entries.get(self._key)
-        if mark := mark_of(entry.value.decode(errors="replace")) if entry else None:
-            if mark != self._expected.mark:
-                self._unrecorded = None
-                if self._expected.mark:
-                    self._renewed_s, self._newcomer_s = self._now_s(), math.inf
-            self._expected = self._expected._replace(mark=mark)
+        mark = mark_of(entry.value.decode(errors="replace")) if entry else None
+        known = self._expected.mark
+        # An older mark than the known one comes from a snapshot of etcd.
+        if mark and not (known and known.store_id == mark.store_id and known >= mark):
+            self._expected, self._unrecorded = self._expected._replace(mark=mark), None
+            if self._store.expected is not None:  # another ingester has renewed it
+                self._renewed_s, self._newcomer_s = self._now_s(), math.inf
         self._store.expected = self._expected
         return entry.revision if entry else 0
 
@@ -193,11 +221,13 @@ class StoreProof(TaskService):
         """Write and record a new mark; return False if another process was first."""
         store, now_ns, known = self._store.unchecked, self._clock.now_ns(), self._known
         last = self._expected.mark
-        store_id = last.store_id if last else self.store_id or new_ulid(now_ns)
+        store_id = last.store_id if last else new_ulid(now_ns)
         # Retries record the same mark, or they would pile up while etcd is full.
         is_retry = self._unrecorded is not None
         write = partial(write_mark, store, store_id, after=last, now_ns=now_ns)
-        mark = self._unrecorded = self._unrecorded or await _blocking(write)
+        if self._unrecorded is None:
+            self._unrecorded = await _blocking(write)
+        mark = self._unrecorded
         try:
             await self._kv.write(
                 {self._key: mark.key.encode()}, expected={self._key: revision}

@@ -1,6 +1,7 @@
 """Unreachable ingesters and differing settings are reported, and nothing else is."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 from fakes.memory_kv import MemoryKv
@@ -40,7 +41,7 @@ class Process:
             clock,
             name,
             settings,
-            lambda: None,
+            SimpleNamespace(reason_not_ready=lambda: None, foreign_mark=""),
             AddressProbes(
                 lambda each: world.processes[each.instance_id], period_ns=5 * SECOND_NS
             ),

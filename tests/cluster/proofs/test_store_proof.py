@@ -16,7 +16,8 @@ from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.storage.abc import StoreRefused
 from loki_py.storage.deferred import ForwardingStore
-from loki_py.storage.identity import CheckedStore, Expected, Mark
+from loki_py.storage.filesystem import FilesystemStore
+from loki_py.storage.identity import CheckedStore, Expected, Mark, write_mark
 
 SETTINGS = RingSettings("member", "p/", heartbeat_timeout_ns=10**13)
 
@@ -202,7 +203,7 @@ async def test_store_is_not_used_before_etcd_was_read(world):
 async def test_disk_of_a_cluster_with_another_store_is_refused(world):
     await world.start("a")
     b = Process(world, "b", world.bucket)
-    b.proof.note_disk(new_ulid(1))
+    b.proof.note_disk(Mark(new_ulid(1), new_ulid(1)).key)
 
     assert "its disk was used with another store" in await b.check()
     with pytest.raises(ValidationFailed, match="delete the history"):
@@ -250,3 +251,46 @@ async def test_operator_makes_a_refused_store_that_of_the_cluster(world):
 
     assert await b.check() is None
     assert await a.check()
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+async def test_disk_refuses_an_old_copy_after_etcd_has_lost_the_mark(
+    world, has_snapshot
+):
+    a = await world.start("a")
+    copy, snapshot = Bucket(world.bucket), world.kv.snapshot()
+    world.clock.advance(int(RENEWAL_S * 1e9))
+    await a.check()
+    world.kv.restore(*[snapshot] * has_snapshot)
+
+    again = Process(world, "a", copy)
+    again.proof.note_disk(a.proof.mark_key)
+
+    assert "an outdated copy" in await again.check()
+    await again.proof.accept()
+    assert await again.check() is None
+
+
+async def test_other_cluster_in_the_store_is_reported_while_it_renews_its_mark(world):
+    a = await world.start("a")
+    world.kv = MemoryKv(world.clock)  # as with a mistyped prefix
+    stray = await world.start("stray")
+
+    for seconds, wanted in ((60, stray.proof.mark_key), (700, "")):
+        world.clock.advance(seconds * 10**9)
+        assert (await a.check(), a.proof.foreign_mark) == (None, wanted)
+
+
+def test_unmounted_directory_is_never_listed_as_empty(tmp_path):
+    (files := FilesystemStore(root := tmp_path / "mounted")).start()
+    files.put("t/index/1", b"")
+    store = CheckedStore(files, "a uses a directory", "", is_directory=True)
+    store.expected = Expected(write_mark(files, new_ulid(1), after=None, now_ns=1))
+    store.check()
+
+    root.rename(tmp_path / "away")
+    with pytest.raises(StoreRefused):
+        store.list("t/")
+    (tmp_path / "away").rename(root)
+
+    assert list(store.list("t/")) == ["t/index/1"]
