@@ -14,7 +14,7 @@ from pathlib import Path
 
 from e2e_cluster.harness import Cluster, Node
 
-ARCHIVES = Path(__file__).parents[1] / "stored"
+ARCHIVES = Path(__file__).parents[1] / "stored" / "clusters"
 START_NS = 1_741_392_000_000_000_000
 LINES = [(START_NS + number, f"line {number}") for number in range(40)]
 SURVIVORS = "a", "b"
@@ -46,7 +46,7 @@ def write(name, release, folder):
         keys = cluster.etcd.call("kv/range", **ALL_KEYS)["kvs"]
     lasting = {each["key"]: each["value"] for each in keys if "lease" not in each}
     (folder / "etcd.json").write_text(json.dumps(lasting))
-    with tarfile.open(ARCHIVES / f"{name}-cluster.tar.gz", "w:gz") as archive:
+    with tarfile.open(ARCHIVES / f"{name}.tar.gz", "w:gz") as archive:
         for part in ("chunks", "etcd.json", *(f"{each}/data" for each in SURVIVORS)):
             archive.add(folder / part, arcname=part)
 
@@ -55,7 +55,7 @@ def restore(name, cluster):
     """Fill an empty cluster from an archive; return its members, not started."""
     for each in SURVIVORS:
         cluster.nodes[each] = Node(cluster, each, {"target": "all"})
-    with tarfile.open(ARCHIVES / f"{name}-cluster.tar.gz") as archive:
+    with tarfile.open(ARCHIVES / f"{name}.tar.gz") as archive:
         archive.extractall(cluster.folder, filter="data")
     for key, value in json.loads((cluster.folder / "etcd.json").read_text()).items():
         cluster.etcd.call("kv/put", key=key, value=value)
