@@ -148,9 +148,11 @@ class StoreProof(TaskService):
         """Check the store, and renew its mark if that is due. Raises: Unavailable."""
         try:
             revision = await self._read()
-        finally:  # without etcd, against the last known mark
+        except LokiError:  # without etcd, check against the last known mark
             if self._store.expected is not None:
                 await _blocking(self._store.check)
+            raise
+        await _blocking(self._store.check)
         if self._may_be_copy and self._own.desc.instance_id in self._known:
             is_old = 0 < revision < self._own.first_revision
             self._may_be_copy = is_old and self._older_writers_count() > 0
