@@ -150,15 +150,20 @@ class JsonDecoder:
             _stream_column(values),
             parse_timestamps([entry.timestamp for entry in entries]),
             pa.array([entry.line for entry in entries], pa.large_string()),
-            *self._metadata_of(entries),
+            *self._metadata_of(entries, reserve),
         )
 
-    def _metadata_of(self, entries: Sequence[_Entry]) -> tuple[Any, Any]:
+    def _metadata_of(
+        self, entries: Sequence[_Entry], reserve: Reserve
+    ) -> tuple[Any, Any]:
         texts = [bytes(entry.metadata) or b"{}" for entry in entries]
         # Refuse huge metadata before it is decoded.
         check_labels_bytes(max(map(len, texts), default=0))
-        objects = self._metadata.decode(b"[" + b",".join(texts) + b"]")
+        joined = b"[" + b",".join(texts) + b"]"
         del texts  # frees a copy of all metadata
+        reserve(OBJECT_BYTES * _strings_count(joined))
+        objects = self._metadata.decode(joined)
+        del joined
         return metadata_columns(
             np.repeat(np.arange(len(objects)), list(map(len, objects))),
             pa.array(list(chain.from_iterable(objects)), pa.large_string()),
@@ -197,8 +202,14 @@ class JsonDecoder:
 
 
 def _parsed_bytes(body: bytes) -> int:
-    """Estimate the size of a body as Python objects, from the number of its strings."""
-    return len(body) + OBJECT_BYTES * (body.count(b'"') - body.count(b'\\"')) // 2
+    """Estimate the size of a body's entries as Python objects, without metadata."""
+    # An entry has a bracket and two strings. The strings of unknown keys are skipped.
+    entries_max = body.count(b"[") + body.count(b"{")
+    return len(body) + OBJECT_BYTES * min(_strings_count(body), 2 * entries_max)
+
+
+def _strings_count(text: bytes) -> int:
+    return (text.count(b'"') - text.count(b'\\"')) // 2
 
 
 def _check_brackets(body: bytes) -> None:
