@@ -22,11 +22,12 @@ class Misconfiguration(msgspec.Struct, frozen=True):
     """A failed check.
 
     Attributes:
+        kind: "cluster" means that another cluster uses the same store.
         subject: the instance whose store or address is wrong, or the setting's key.
         message: names the processes, the setting and the remedy.
     """
 
-    kind: Literal["store", "address", "setting"]
+    kind: Literal["store", "cluster", "address", "setting"]
     subject: str
     message: str
 
@@ -70,11 +71,15 @@ def misconfigurations(
 
 def warnings_of(found: Sequence[Misconfiguration]) -> tuple[str, ...]:
     """Return the warnings that responses must have."""
-    return tuple(
-        f"entries may be stored under another tenant: {each.message}"
-        for each in found
-        if each.kind == "setting" and each.subject in TENANCY_KEYS
-    )
+    warnings = []
+    for each in found:
+        if each.kind == "cluster":
+            warnings.append(f"entries may be missing: {each.message}")
+        elif each.kind == "setting" and each.subject in TENANCY_KEYS:
+            warnings.append(
+                f"entries may be stored under another tenant: {each.message}"
+            )
+    return tuple(warnings)
 
 
 def _stores(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
@@ -83,7 +88,7 @@ def _stores(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
             yield Misconfiguration("store", name, report.store_refusal)
         elif report.foreign_mark:
             yield Misconfiguration(
-                "store",
+                "cluster",
                 name,
                 f"another cluster has written {report.foreign_mark} to the store of "
                 f"{name}, and its unflushed entries are not queried here. Give all "

@@ -161,14 +161,17 @@ class StoreProof(TaskService):
             await self._read()
             await _blocking(self._store.check)
         looks = self._is_writer and not self._older_writers_count()
-        self.foreign_mark = await _blocking(self._find_foreign_mark) if looks else ""
+        foreign_mark = await _blocking(self._find_foreign_mark) if looks else ""
+        if foreign_mark and not self.foreign_mark:
+            self._newcomer_s = self._now_s()  # a new mark shows us to the other cluster
+        self.foreign_mark = foreign_mark
 
     def _find_foreign_mark(self) -> str:
         """Return the key of another cluster's mark from after our start. Blocking."""
         own, now_ns = self._store.proven, self._clock.now_ns()
         since_ns = now_ns - int((RENEWAL_S + CHECK_S) * NS_PER_S)
         # A very new mark may be that of an ingester that lost the race for the first.
-        until_ns = now_ns - int(RETRY_S_MAX * NS_PER_S)
+        until_ns = now_ns - (0 if self.foreign_mark else int(RETRY_S_MAX * NS_PER_S))
         recent = range(max(since_ns, self._own.desc.started_ns), until_ns)
         for mark in marks_in(self._store.unchecked):
             if (

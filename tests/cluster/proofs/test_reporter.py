@@ -155,3 +155,13 @@ async def test_newcomer_that_cannot_call_leaves_a_sole_member_ready(world):
     await world.run(6)
 
     assert (len(a.messages()), a.reporter.reason_not_ready()) == (1, None)
+
+
+async def test_responses_warn_while_another_cluster_uses_the_store(world):
+    a, b = (Process(world, name) for name in "ab")
+    a.reporter.store.foreign_mark = "@store/x/y"
+
+    await world.run(2)
+
+    [warning] = b.reporter.ring.read_set().warnings
+    assert "may be missing: another cluster has written @store/x/y" in warning

@@ -281,6 +281,18 @@ async def test_other_cluster_in_the_store_is_reported_while_it_renews_its_mark(w
         assert (await a.check(), a.proof.foreign_mark) == (None, wanted)
 
 
+async def test_second_cluster_in_the_store_learns_of_the_first(world):
+    a = await world.start("a")
+    world.kv = MemoryKv(world.clock)
+    stray = await world.start("stray")
+
+    for process in (a, a, stray):  # find the other mark, renew ours, find that
+        world.clock.advance(10 * 10**9)
+        await process.check()
+
+    assert stray.proof.foreign_mark == a.proof.mark_key != ""
+
+
 def test_unmounted_directory_is_never_listed_as_empty(tmp_path):
     (files := FilesystemStore(root := tmp_path / "mounted")).start()
     files.put("t/index/1", b"")
