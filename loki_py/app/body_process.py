@@ -1,9 +1,10 @@
 """The worker process that decodes large bodies for `api/push/large_bodies.py`."""
 
+import gc
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from loki_py.app.memory import keep_freed_memory
+from loki_py.app.memory import GC_THRESHOLDS, keep_freed_memory
 from loki_py.base.encoding.expansion import in_steps
 from loki_py.base.system.worker import call_back, serve
 
@@ -27,4 +28,5 @@ def _handler_of(_settings: None) -> Callable[[_Request], object]:
 
 if __name__ == "__main__":
     keep_freed_memory()
+    gc.set_threshold(*GC_THRESHOLDS)
     serve(_handler_of)

@@ -9,6 +9,9 @@ With those defaults, this costs a third of the CPU time of pushes
 import ctypes
 import os
 
+GC_THRESHOLDS = (50_000, 50, 50)
+"""High thresholds make garbage collection rare; requests leave few objects behind."""
+
 _MALLOPT_TRIM_THRESHOLD = -1
 _MALLOPT_MMAP_THRESHOLD = -3
 _MALLOPT_ARENA_MAX = -8

@@ -23,7 +23,7 @@ from starlette.concurrency import run_in_threadpool
 from loki_py.api.http.path_prefix import with_path_prefix
 from loki_py.app.http_protocol import ClientTimeouts, HttpProtocol
 from loki_py.app.machine import check_address_space, keep_private, raise_files_max
-from loki_py.app.memory import give_back_free_memory
+from loki_py.app.memory import GC_THRESHOLDS, give_back_free_memory
 from loki_py.app.stop_deadline import StopDeadline
 from loki_py.app.websockets import (
     MESSAGE_BYTES_MAX,
@@ -42,9 +42,6 @@ from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 
 BACKLOG = 2_048
-GC_THRESHOLDS = (50_000, 50, 50)
-"""High thresholds make garbage collection rare; requests leave few objects behind."""
-
 FULL_GC_S = 600
 """The interval of forced full garbage collections. Python collects old objects only
 when their number grows, which does not happen under a steady load. But a few old

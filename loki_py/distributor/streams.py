@@ -2,9 +2,10 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from itertools import pairwise
+
+import msgspec
 
 from loki_py.base.runtime.generations import GenerationCache
 from loki_py.config.limits import Limits, PolicySelector
@@ -38,8 +39,7 @@ _CHARACTER_BYTES_MAX = 4
 _OWN_STREAM_LABELS = frozenset({"__aggregated_metric__", "__pattern__"})
 
 
-@dataclass(frozen=True, slots=True)
-class ResolvedStream:
+class ResolvedStream(msgspec.Struct, frozen=True, gc=False):
     """The properties of a stream that depend only on its labels and the limits.
 
     Attributes:

@@ -110,7 +110,11 @@ class LabelSet:
         return hash(self.text)
 
     def __reduce__(self) -> "tuple[Callable[[str], LabelSet], tuple[str]]":
-        return LabelSet.of_text, (self.text,)
+        return _of_text, (self.text,)
+
+
+_of_text = LabelSet.of_text
+"""Bound once, so that a pickle of many label sets stores the method once."""
 
 
 def _text_of(labels: LabelSet) -> str:
