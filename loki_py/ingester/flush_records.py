@@ -17,6 +17,12 @@ VERSION = 2
 OBSOLETE_VERSION = 1
 """Records of this version are ignored: they name block files by reusable numbers."""
 
+DUPLICATES_UNCOUNTED = 1
+"""The `duplicates` value of a flush that left entries out, as after a handover.
+
+It is not 0, because those entries were not compared and may contain duplicates.
+"""
+
 
 class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
     """A flush that is durable in the object store.

@@ -8,6 +8,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from enum import Enum
 
+import msgspec
+
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
@@ -15,7 +17,7 @@ from loki_py.base.runtime.tasks import end_task, report_failure, supervise
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import LokiError, Unavailable
 from loki_py.ingester.blockstore import BlockStore, LocalFile
-from loki_py.ingester.flush_records import FlushRecord
+from loki_py.ingester.flush_records import DUPLICATES_UNCOUNTED, FlushRecord
 from loki_py.ingester.flusher import Flusher, FlushOutcome
 from loki_py.ingester.generation import IngesterState
 from loki_py.ingester.handover import (
@@ -165,7 +167,12 @@ class FlushScheduler:
             self._on_flushed(tenant, outcome.index_key, outcome.index)
             if outcome.damage:
                 await asyncio.to_thread(self._blocks.quarantine_damaged, outcome.damage)
-            await self._record_flush(outcome.record, files)
+            record = outcome.record
+            if elsewhere or outcome.damage:  # those entries were not compared
+                record = msgspec.structs.replace(
+                    record, duplicates=DUPLICATES_UNCOUNTED
+                )
+            await self._record_flush(record, files)
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
         self._metrics.flush_seconds.observe(seconds)
         self._metrics.chunks_sent.inc(len(elsewhere))

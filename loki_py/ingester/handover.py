@@ -18,18 +18,12 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.cluster.protocols import EntrySink, PushResult, ServedIngester
 from loki_py.errors import LokiError
 from loki_py.ingester.blockstore import LocalFile
-from loki_py.ingester.flush_records import FlushRecord
+from loki_py.ingester.flush_records import DUPLICATES_UNCOUNTED, FlushRecord
 from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.scan.spec import Columns
-
-DUPLICATES_UNCOUNTED = 1
-"""The `duplicates` value in the flush record of a handover.
-
-It is not 0, because the files were not compared and may contain duplicates.
-"""
 
 _log = logger_of("ingester")
 

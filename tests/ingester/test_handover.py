@@ -6,7 +6,7 @@ from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
 from prometheus_client import CollectorRegistry
 from test_failing_flushes import AwayStore
-from test_ingester_service import THREE, A, B, IngesterRig, expected, rows_of
+from test_ingester_service import ALL, THREE, A, B, IngesterRig, expected, rows_of
 
 from loki_py.cluster.protocols import PushResult
 from loki_py.config.limits import Limits, StaticOverrides
@@ -102,6 +102,22 @@ async def test_large_chunks_are_uploaded_and_small_ones_handed_over(tmp_path):
         assert await rows_of(ingester) == expected(rig, *MANY)
     assert successors.rows() == expected(rig, MANY[0])
     assert uploaded(rig) == [(A.text, 4)]
+
+
+@pytest.mark.parametrize("chunk_bytes_max", [10, 1_000], ids=["some", "all"])
+async def test_files_are_still_checked_for_duplicates_after_a_handover(
+    tmp_path, chunk_bytes_max
+):
+    rig = IngesterRig(tmp_path)
+    for rows in (MANY, MANY[:1]):  # the small chunk is in two files
+        async with rig.ingester() as ingester:
+            await ingester.push("t", rig.batch(*rows))
+    async with rig.ingester() as ingester:
+        await ingester.flush(FakeSuccessors(chunk_bytes_max=chunk_bytes_max))
+
+        found = await ingester.select("t", ALL)
+
+        assert len({fragment.origin for fragment in found.fragments}) == 2
 
 
 async def test_chunk_size_is_summed_over_all_block_files(tmp_path):
