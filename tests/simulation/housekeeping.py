@@ -9,7 +9,7 @@ from simulation.entries import DAY_NS
 from simulation.model import DeleteRequest, Retention, SizeLimit, TenantModel
 from simulation.platform.scheduler import SCHEDULER
 from simulation.queries import some_of
-from simulation.recovery import recover, wait_for_index
+from simulation.recovery import end_steps, recover, wait_for_index
 from simulation.steps import Violation
 from simulation.world import World
 
@@ -25,6 +25,7 @@ Each round skips `ROUND_HOURS` hours, then lets the servers run for `ROUND_S` se
 def finish(world: World) -> None:
     """Let time pass until all pending flushes, merges and deletions are done."""
     rng = random.Random(world.setup.seed)
+    end_steps(world)  # or one of them could restart a node whose end we wait for
     for node in world.members():
         # A temporary file that a failing disk could not delete stays until the next
         # start; see docs/deletion.md.
