@@ -53,6 +53,24 @@ def reporting(processes: Sequence[InstanceDesc]) -> list[Reporting]:
     ]
 
 
+def corrected_by(own: InstanceDesc, processes: Sequence[InstanceDesc]) -> set[str]:
+    """Return the ids of misconfigured processes that the start of `own` replaced."""
+    name = own.instance_id.rpartition("~")[0]
+    settings = own.report.settings if own.report else {}
+    return {
+        each.instance_id
+        for each in processes
+        if each.instance_id.rpartition("~")[0] == name
+        and max(each.started_ns, each.heartbeat_ns) < own.started_ns
+        and (report := each.report) is not None
+        and (
+            report.store_refusal
+            or report.foreign_mark
+            or any(settings.get(k, v) != v for k, v in report.settings.items())
+        )
+    }
+
+
 def older_writers_count(processes: Sequence[InstanceDesc], own: InstanceDesc) -> int:
     """Count the ingesters that have the cluster's store, and started before `own`."""
     return sum(

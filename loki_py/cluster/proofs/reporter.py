@@ -4,6 +4,7 @@ Owns one task, and the probes.
 """
 
 import asyncio
+from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 
@@ -13,6 +14,7 @@ from loki_py.base.runtime.tasks import TaskService
 from loki_py.cluster.proofs.addresses import PROBE_S_MAX, AddressProbes
 from loki_py.cluster.proofs.store import StoreProof
 from loki_py.config.units import NS_PER_S
+from loki_py.errors import LokiError
 from loki_py.ring import reports
 from loki_py.ring.desc import InstanceState, Report
 from loki_py.ring.holders import DataRing
@@ -46,6 +48,7 @@ class Reporter(TaskService):
     probes: AddressProbes | None
     _is_address_settled: bool = False
     _listening_ns: int | None = None  # since when our ingester can be called; monotonic
+    _forgotten: frozenset[str] = frozenset()
     _logged: frozenset[Misconfiguration] = frozenset()
 
     def __post_init__(self) -> None:
@@ -103,9 +106,21 @@ class Reporter(TaskService):
                 _log.warning("misconfiguration found", reason=each.message)
         self._logged = frozenset(found)
 
+    async def forget_corrected(self) -> None:
+        """Remove the reports of killed predecessors, which would count after our stop.
+
+        A process that still runs registers again, and is then left alone.
+        """
+        found = reports.corrected_by(self.own.desc, self.processes.writable())
+        with suppress(LokiError):
+            for process_id in sorted(found - self._forgotten):
+                await self.processes.forget(process_id)
+                self._forgotten |= {process_id}
+
     async def _run(self) -> None:
         while True:
             self.update()
+            await self.forget_corrected()
             await asyncio.sleep(TICK_S)
 
     def _publish(self) -> None:

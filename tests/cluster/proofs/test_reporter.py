@@ -165,3 +165,17 @@ async def test_responses_warn_while_another_cluster_uses_the_store(world):
 
     [warning] = b.reporter.ring.read_set().warnings
     assert "may be missing: another cluster has written @store/x/y" in warning
+
+
+async def test_corrected_setting_is_not_reported_again_when_its_process_stops(world):
+    a = Process(world, "a", auth_enabled="true")
+    Process(world, "b", auth_enabled="false")
+    await world.run(2)
+    corrected = Process(world, "b", auth_enabled="true").reporter
+    await world.run(2)
+
+    await corrected.forget_corrected()
+    await corrected.processes.forget(corrected.own.desc.instance_id)
+    await a.reporter.processes.load()
+
+    assert (len(a.reporter.processes.writable()), a.messages()) == (1, [])
