@@ -139,7 +139,6 @@ def test_patterns_of_replicas_are_counted_once(cluster):
 
 
 @pytest.mark.nightly
-@pytest.mark.nightly
 def test_ingester_that_left_permanently_is_not_needed_for_queries(own_cluster):
     """The ingester's entries are in object storage before it leaves the ring."""
     cluster = own_cluster
