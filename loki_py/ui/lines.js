@@ -332,7 +332,11 @@ export class LineList {
     const focused = /** @type {HTMLElement} */ (document.activeElement);
     const sorted = [...this.#rows].sort(([a], [b]) => a - b).map(([, row]) => row);
     if (sorted.every((row, at) => row === this.space.children[at])) return;
-    this.space.append(...sorted);
+    // The row under the pointer stays in place: moving it would cancel a click in progress.
+    const fixed = sorted.find((row) => row.matches(":hover, :active")) ?? sorted[0];
+    const at = sorted.indexOf(fixed);
+    fixed.before(...sorted.slice(0, at));
+    fixed.after(...sorted.slice(at + 1));
     if (this.space.contains(focused)) focused.focus({ preventScroll: true });
   }
 }

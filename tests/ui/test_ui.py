@@ -508,6 +508,22 @@ def test_leaving_the_context_view_restores_the_scroll_position(open_page):
         assert page.locator("#lines").evaluate("lines => lines.scrollTop") == 4200
 
 
+def test_click_opens_a_line_although_the_rows_are_sorted_during_it(open_page):
+    page = open_page(query=SHOP)
+    expect(page.locator("#run")).to_have_text("Run")
+    expect(page.locator(".field").first).to_be_visible()
+    page.locator('.row[aria-posinset="15"] .head').hover()
+
+    page.mouse.down()
+    # A reused row is out of order like this until scrolling has stopped.
+    page.locator('.row[aria-posinset="1"]').evaluate("r => r.parentNode.append(r)")
+    page.locator("#lines").dispatch_event("scroll")
+    expect(page.locator(".row").first).to_have_attribute("aria-posinset", "1")
+    page.mouse.up()
+
+    expect(page.locator(".row.open")).to_have_attribute("aria-posinset", "15")
+
+
 def test_opened_line_is_restored_from_the_url(open_page):
     page = open_page(query=SHOP, order="oldest")
     page.locator('.row[aria-posinset="4"] .head').click()
