@@ -251,8 +251,9 @@ def run(history: History, options: Options) -> Outcome:
         try:
             status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         except KeyboardInterrupt:
-            os.kill(pid, signal.SIGKILL)
-            os.waitpid(pid, 0)
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+                os.waitpid(pid, 0)
             raise
         if path.exists():
             return pickle.loads(path.read_bytes())
@@ -268,7 +269,10 @@ def _run_here(history: History, folder: str, options: Options) -> Outcome:
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)  # the parent ends this process
     faulthandler.enable()
-    faulthandler.dump_traceback_later(REAL_S_MAX, exit=True)
+    # The alarm keeps the trace, but cannot end a fiber that never waits.
+    signal.signal(signal.SIGALRM, lambda *_: SCHEDULER.fail(Violation("the run hangs")))
+    signal.alarm(REAL_S_MAX)
+    faulthandler.dump_traceback_later(REAL_S_MAX + 30, exit=True)
     warnings.simplefilter("ignore")
     setup = history.setup
     for path, value in setup.thresholds.items():
