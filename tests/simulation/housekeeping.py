@@ -9,7 +9,7 @@ from simulation.entries import DAY_NS
 from simulation.model import DeleteRequest, Retention, SizeLimit, TenantModel
 from simulation.platform.scheduler import SCHEDULER
 from simulation.queries import some_of
-from simulation.recovery import end_steps, recover, wait_for_index
+from simulation.recovery import recover, wait_for_index
 from simulation.steps import Violation
 from simulation.world import World
 
@@ -25,13 +25,13 @@ Each round skips `ROUND_HOURS` hours, then lets the servers run for `ROUND_S` se
 def finish(world: World) -> None:
     """Let time pass until all pending flushes, merges and deletions are done."""
     rng = random.Random(world.setup.seed)
-    end_steps(world)  # or one of them could restart a node whose end we wait for
     for node in world.members():
         # A temporary file that a failing disk could not delete stays until the next
         # start; see docs/deletion.md.
         if node.disk.has_failed:
             world.disturb()
-            node.end("stop")
+            with node.reserved():
+                node.end("stop")
     recover(world, rng)
     wait_for_index(world)
     expired_ns = SCHEDULER.true_ns()

@@ -126,6 +126,7 @@ class Node:
 
     def end(self, how: str) -> None:
         """End the server and wait until it is gone; `how` is one of ENDINGS."""
+        assert self.is_reserved, "the supervisor could start the next server meanwhile"
         if how == "stop" and self.is_running:
             self.server.terminate()
             self.wait_for_end()
