@@ -377,7 +377,8 @@ def test_no_request_fails_when_etcd_is_restored_from_an_old_snapshot(new_cluster
 
     report("etcd restored", load, whole_s)
     assert_no_request_failed(load)
-    assert front.status()["problems"] == []
+    # The disk of `new` shows that etcd was set back, so it flushes once.
+    until(lambda: not front.status()["problems"], seconds=REPAIR_S_MAX)
 
 
 @pytest.mark.parametrize("lost", ["leader", "quorum"])
