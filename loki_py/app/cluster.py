@@ -81,6 +81,7 @@ class Cluster:
         config, clock, registry = base.config, base.clock, base.registry
         ring, factor = config.common.ring, config.common.replication_factor
         self._config, self._clock, self._ingester = config, clock, ingester
+        self._registry = registry
         self._own = OwnInstance(base.instance_id, address_of(config), zone=ring.zone)
         self.kv = kv = base.environment.kv_of(config)
         self._network = network = base.environment.network()
@@ -361,7 +362,11 @@ class Cluster:
             self.identity, self._own.instance_id, self._ring, holder, self._reporter
         )
         return GrpcServer(
-            self._config.server, why_not, network=self._network, callee=callee
+            self._config.server,
+            why_not,
+            network=self._network,
+            registry=self._registry,
+            callee=callee,
         )
 
 

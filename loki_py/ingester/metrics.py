@@ -59,6 +59,7 @@ class IngesterMetrics:
         self.flush_seconds = _flush_seconds(registry)
         self.wal_bytes_in_use = gauge("wal_bytes_in_use", "Bytes of WAL segments.")
         self.wal_records = gauge("wal_records_logged", "WAL records since the start.")
+        self.wal_bytes = counter("wal_logged_bytes_total", "Bytes written to the WAL.")
         self.wal_fsyncs = gauge("wal_fsyncs", "Calls of fsync since the start.")
         self.wal_corruptions = counter(
             "wal_corruptions_total", "Damaged parts found in the WAL.", "type"

@@ -135,6 +135,8 @@ class Ingester:
         sync = config.wal.sync, config.wal.sync_interval_ns
         wal = LogSettings(settings.instance_id, *sync)
         self._wal = Log(settings.wal_folder, wal, disk=disk)
+        metrics.wal_records.set_function(lambda: self._wal.stats.records)
+        metrics.wal_fsyncs.set_function(lambda: self._wal.stats.syncs)
         self._cutter = Cutter(
             self._state,
             self._wal,
@@ -472,6 +474,7 @@ class Ingester:
         if self._is_due(now_ns):
             self._cutter.seal()
         await durable
+        self._metrics.wal_bytes.inc(sum(len(b) for r in records for b in r.payload))
         return runs.ref
 
     def _refs_known_to(
@@ -527,8 +530,6 @@ class Ingester:
         metrics = self._metrics
         metrics.head_bytes.set(self._state.head_bytes)
         metrics.wal_bytes_in_use.set(self._wal.size_bytes)
-        metrics.wal_records.set(self._wal.stats.records)
-        metrics.wal_fsyncs.set(self._wal.stats.syncs)
         files = self._blocks.files.values()
         metrics.block_file_bytes.set(sum(local.file.file_bytes for local in files))
         for tenant in self._state.forget_idle_tenants():

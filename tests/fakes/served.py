@@ -2,6 +2,8 @@
 
 import contextlib
 
+from prometheus_client import CollectorRegistry
+
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.cluster.transport.grpc_client import CallerIdentity
 from loki_py.cluster.transport.grpc_server import GrpcServer
@@ -29,7 +31,13 @@ async def served(
         **({"grpc_tls_config": tls} if tls else {}),
     )
     server = GrpcServer(
-        given, lambda: None, calls, network=TcpNetwork(), callee=callee, grace_s=0
+        given,
+        lambda: None,
+        calls,
+        network=TcpNetwork(),
+        registry=CollectorRegistry(),
+        callee=callee,
+        grace_s=0,
     )
     await server.start()
     settings = {"grpc_client_config": {"max_recv_msg_size": 4 << 20}}

@@ -10,9 +10,11 @@ from typing import Any, Protocol, TypeAlias
 
 import grpc
 import msgspec
+from prometheus_client import CollectorRegistry, Counter
 
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.metrics import Metrics
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport.grpc_calls import rejection_of
 from loki_py.cluster.transport.network import Network
@@ -86,11 +88,15 @@ class GrpcServer:
         reason_not_ready: Callable[[], str | None],
         *calls: Calls,
         network: Network,
+        registry: CollectorRegistry,
         callee: Callee | None = None,
         grace_s: float = 5.0,
     ) -> None:
         self._network = network
         self._callee = callee
+        self._received = Metrics(registry, "loki_py_").counter(
+            "grpc_calls_total", "Calls received from other members.", "method"
+        )
         self.port = settings.grpc_listen_port
         self.calls = list(calls)
         self.other_handlers: list[Any] = []
@@ -138,7 +144,7 @@ class GrpcServer:
 
     def _handlers(self) -> tuple[Any, ...]:
         table = {
-            name: _handler_of(name, method, self._callee)
+            name: _handler_of(name, method, self._callee, self._received.labels(name))
             for calls in self.calls
             for name, method in calls.methods().items()
         }
@@ -171,10 +177,13 @@ def reported(error: Exception) -> Rejection:
     return rejection_of(error)
 
 
-def _handler_of(name: str, method: Method, callee: Callee | None) -> Any:
+def _handler_of(
+    name: str, method: Method, callee: Callee | None, received: Counter
+) -> Any:
     """Return gRPC's handler for a method; it sends errors to the caller."""
 
     async def unary(data: bytes, call: Any) -> Any:
+        received.inc()
         await _end_unless_served(callee, call, name)
         try:
             return await method(*checked_request(data, name))
@@ -182,6 +191,7 @@ def _handler_of(name: str, method: Method, callee: Callee | None) -> Any:
             await _abort(call, error)
 
     async def streamed(data: bytes, call: Any) -> AsyncIterator[bytes]:
+        received.inc()
         await _end_unless_served(callee, call, name)
         try:
             async for message in method(*checked_request(data, name)):
