@@ -41,26 +41,44 @@ class Agent:
     sent_until_ns: int
 
 
+def tenants_of(agents: int, tenants: int, *, is_unequal: bool, seed: int) -> list[str]:
+    """Return the tenant of each agent; every tenant has one.
+
+    If tenants are unequal, the other agents follow Zipf's law: the last tenant is the
+    largest, and the nth from the end gets about 1/n as many.
+    """
+    names = [f"tenant-{n}" for n in range(tenants)]
+    if not is_unequal:
+        return [names[n % tenants] for n in range(agents)]
+    weights = [1 / rank for rank in range(tenants, 0, -1)]
+    return names + random.Random(seed).choices(names, weights, k=agents - tenants)
+
+
 class Agents:
-    """Builds the requests of all agents, which start at `start_ns`."""
+    """Builds the requests of all agents, which start at `start_ns`.
+
+    Args:
+        tenants: the tenant of each agent.
+        lines, period_s: each agent logs this many lines in this time.
+    """
 
     def __init__(
         self,
         *,
         seed: int,
-        count: int,
+        tenants: Sequence[str],
         lines: int,
-        tenants: int,
+        period_s: int,
         form: str,
         start_ns: int,
     ) -> None:
-        self.lines, self._form = lines, form
+        self.lines, self.period_ns, self._form = lines, period_s * NS_PER_S, form
         self._rng = random.Random(seed)
         self._workload = Workload(seed=seed, megabytes=POOL_MEGABYTES)
         self._pools = self._entries_by_service()
         self.all = [
-            Agent(f"tenant-{n % tenants}", [self._pod() for _ in range(PODS)], start_ns)
-            for n in range(count)
+            Agent(tenant, [self._pod() for _ in range(PODS)], start_ns)
+            for tenant in tenants
         ]
         self.tenants = list(dict.fromkeys(agent.tenant for agent in self.all))
         # Two panels read nested JSON fields, so give the first tenant a pod that logs
@@ -97,11 +115,11 @@ class Agents:
     def history(self, until_ns: int) -> Iterator[Request]:
         """Yield the entries up to `until_ns` as a backlog of large JSON pushes."""
         by_tenant = [[a for a in self.all if a.tenant == t] for t in self.tenants]
-        body_s = max(BODY_LINES // (self.lines * len(by_tenant[0])), 1)
+        most = max(BODY_LINES // (self.lines * max(map(len, by_tenant))), 1)
         sent_ns = self.all[0].sent_until_ns
-        while (seconds := min(body_s, (until_ns - sent_ns) // NS_PER_S)) > 0:
-            sent_ns += seconds * NS_PER_S
-            lines = seconds * self.lines
+        while (periods := min(most, (until_ns - sent_ns) // self.period_ns)) > 0:
+            sent_ns += periods * self.period_ns
+            lines = periods * self.lines
             for agents in by_tenant:
                 streams = [
                     ({self._label(name): v for name, v in labels.items()}, entries)

@@ -9,6 +9,14 @@ import httptools
 RESPONSE_S_MAX = 300
 
 
+class StatusError(RuntimeError):
+    """A response whose status is not 2xx."""
+
+    def __init__(self, status: int, body: bytes) -> None:
+        super().__init__(f"{status}: {body[:300].decode(errors='replace').strip()}")
+        self.status = status
+
+
 class Request(NamedTuple):
     """A serialized HTTP request, with its tenant and the number of lines it pushes."""
 
@@ -47,7 +55,7 @@ class Connection(asyncio.Protocol):
     async def send(self, request: Request) -> bytes:
         """Send the request and return the response body.
 
-        Raises: RuntimeError if the status is not 2xx; OSError if the connection fails.
+        Raises: StatusError; OSError if the connection fails.
         """
         loop = asyncio.get_running_loop()
         if self._transport is None:
@@ -58,7 +66,7 @@ class Connection(asyncio.Protocol):
         async with asyncio.timeout(RESPONSE_S_MAX):
             status, body = await self._response, b"".join(self._parts)
         if status >= 300:
-            raise RuntimeError(f"{status}: {body[:300].decode(errors='replace')}")
+            raise StatusError(status, body)
         return body
 
     def close(self) -> None:
@@ -80,4 +88,5 @@ class Connection(asyncio.Protocol):
         self._parts.append(body)
 
     def on_message_complete(self) -> None:
-        self._response.set_result(self._parser.get_status_code())
+        if not self._response.cancelled():
+            self._response.set_result(self._parser.get_status_code())

@@ -1,178 +1,132 @@
 """Compare this store with Loki while agents push and a dashboard refreshes.
 
     live.py                          one process: 100 agents, 20 lines a push
-            --replicas 3             three processes with etcd, replication factor 3
+            --members 12             a ring with etcd; replication factor --replicas (3)
             --agents 40 --lines 5 --tenants 50 --format otlp
-            --seconds 300            duration of `agents`, `panels` and `merge`
+            --agents 1000 --period 10 --tenants 100 --unequal
+            --seconds 300            duration of `idle`, `agents`, `panels` and `merge`
             --phases agents,panels   only some of the phases
             --program PATH           the `loki-py` of another version
-            --loki URL PID           an empty Loki; give it once for each replica
+            --loki URL PID           an empty Loki; give it once for each member
 
 Stores run one after the other. Prints a JSON line for each phase, then one for each
-target. Exits with status 1 if this store lost a line. README.md describes the method.
+target. Exits with status 1 if this store lost a line or failed a push. README.md
+describes the method.
 """
 
 import argparse
 import asyncio
-import collections
 import contextlib
 import itertools
 import json
-import re
+import resource
 import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import numpy as np
 import uvloop
 
-from bench.agents import DASHBOARD_S, PANELS, Agents, count_query
+from bench.agents import DASHBOARD_S, PANELS, Agents, count_query, tenants_of
 from bench.bodies import FORMATS
 from bench.connections import Connection, Request
 from bench.etcd import Etcd
+from bench.live_costs import counters_of, etcd_costs, push_costs, resources
+from bench.live_pushes import Pusher, connections_to, summary_of
 from bench.live_targets import targets_of
 from bench.options import add_server_options, some_of
-from bench.server import (
-    Server,
-    cpu_s_of,
-    main_thread_cpu_s_of,
-    memory_of,
-    reset_peak_memory,
-    settled_cpu_s_of,
-)
-from bench.stores import Loki, Store, request
+from bench.server import Server, settled_cpu_s_of
+from bench.stores import Loki, Store
 from bench.workload import NS_PER_S
 
-PHASES = ("agents", "panels", "most_panels", "most_pushes", "half_load", "merge")
-CLIENTS = 50
-"""The number of concurrent connections in the phase `most_pushes`."""
+PHASES = (
+    "idle", "agents", "panels", "most_panels", "most_pushes", "half_load", "merge",
+    "overload",
+)  # fmt: skip
+CLIENTS, OVERLOAD_CLIENTS = 48, 192
+"""The number of concurrent connections in the phases `most_pushes` and `overload`."""
 REFRESH_S = 5
 """The dashboard's refresh interval.
 
 As in Grafana, a refresh is skipped while the previous refresh is still running.
 """
+IDLE_S_MIN = 30
+"""The shortest `idle` phase; it must span several heartbeats."""
 BURST_S = 8
-"""The duration of the phases `most_panels`, `most_pushes` and `half_load`."""
+"""The duration of `most_panels`, `most_pushes`, `half_load` and `overload`."""
 BURST_PUSHES_MAX, BURST_LINES_MAX = 25_000, 1_000_000
-"""The most pushes and lines prebuilt for `most_pushes`; it ends when they run out."""
-HOUSEKEEPING = {
-    "cuts": "loki_ingester_cuts_total",
-    "flushes": "loki_ingester_flush_seconds_count",
-    "merges": "loki_compactor_merges_total",
-}
+"""The most pushes and lines prebuilt for a burst; it ends when they run out."""
+STARTING_MAX = 4
+"""How many members start at the same time."""
+HOUSEKEEPING = ("cuts", "flushes", "merges")
+REPORTED_OPTIONS = (
+    "members", "replicas", "agents", "period", "lines", "tenants", "unequal", "format",
+    "seed",
+)  # fmt: skip
 
 
 class Run:
     """Runs the benchmark phases against one store, whose processes are `nodes`."""
 
-    def __init__(self, args: argparse.Namespace, nodes: Sequence[Store]) -> None:
-        self._args, self._nodes = args, nodes
+    def __init__(
+        self, args: argparse.Namespace, nodes: Sequence[Store], etcd: Etcd | None
+    ) -> None:
+        self._args, self._nodes, self._etcd = args, nodes, etcd
         self._start_ns = time.time_ns() - args.history * NS_PER_S
         self._agents = Agents(
             seed=args.seed,
-            count=args.agents,
+            tenants=tenants_of(
+                args.agents, args.tenants, is_unequal=args.unequal, seed=args.seed
+            ),
             lines=args.lines,
-            tenants=args.tenants,
+            period_s=args.period,
             form=args.format,
             start_ns=self._start_ns,
         )
-        self._acknowledged: collections.Counter[str] = collections.Counter()
+        self._pusher = Pusher(nodes)
         self._most_pushes_per_s = 0.0
         self.records: list[dict] = []
 
     async def run(self) -> None:
-        await self._history()
         for phase in PHASES:
             if phase in self._args.phases:
                 self._report(phase, **await getattr(self, f"_{phase}_phase")())
-        self._report("counts", problem=await self._wrong_counts(), **self._counters())
+            if phase == "idle":  # only this phase has an empty store
+                await self._history()
+        counters = counters_of(self._nodes)
+        done = {n: round(counters[n].sum()) for n in HOUSEKEEPING if n in counters}
+        self._report("counts", problem=await self._wrong_counts(), **done)
 
     def _report(self, measured: str, **figures: object) -> None:
-        names = ("replicas", "agents", "lines", "tenants", "format", "seed")
         record = {"measured": measured, "store": self._nodes[0].name}
-        record |= {name: getattr(self._args, name) for name in names}
+        record |= {name: getattr(self._args, name) for name in REPORTED_OPTIONS}
         for name, value in figures.items():
-            record[name] = round(value, 3) if isinstance(value, float) else value
+            record[name] = round(float(value), 3) if isinstance(value, float) else value
         self.records.append(record)
         print(json.dumps(record), flush=True)
 
-    @contextlib.contextmanager
-    def _connections(self, count: int) -> Iterator[list[Connection]]:
-        """Yield connections that are spread evenly over the processes."""
-        nodes = itertools.islice(itertools.cycle(self._nodes), count)
-        with contextlib.ExitStack() as stack:
-            closing = (contextlib.closing(Connection(node.url)) for node in nodes)
-            yield [*map(stack.enter_context, closing)]
-
-    @contextlib.contextmanager
-    def _measured(self) -> Iterator[dict[str, float]]:
-        """Yield a dict that is filled on exit with the block's time, CPU and memory."""
-        pids, figures = [node.pid for node in self._nodes], {}
-        for pid in pids:
-            reset_peak_memory(pid)
-
-        def clocks() -> np.ndarray:
-            cpu_s = (sum(map(of, pids)) for of in (cpu_s_of, main_thread_cpu_s_of))
-            return np.array([time.monotonic(), *cpu_s])
-
-        before = clocks()
-        yield figures
-        seconds, cpu_s, loop_s = (clocks() - before).tolist()
-        figures |= {"seconds": seconds, "cores": cpu_s / seconds}
-        memories = [*map(memory_of, pids)]
-        figures["memory_mib"] = max(each["resident_mib_highest"] for each in memories)
-        figures["anonymous_mib"] = max(each["anonymous_mib"] for each in memories)
-        if self._nodes[0].name == Store.name:
-            figures["event_loop_share"] = loop_s / cpu_s
-
-    async def _push(self, connection: Connection, push: Request) -> None:
-        await connection.send(push)
-        self._acknowledged[push.tenant] += push.lines
-
-    async def _push_all(self, pushes: Iterable[Request], clients: int) -> int:
-        """Send pushes as fast as the server responds; return how many were sent."""
-        pushes = iter(pushes)
-
-        async def client(connection: Connection) -> int:
-            return len([await self._push(connection, push) for push in pushes])
-
-        with self._connections(clients) as connections:
-            return sum(await asyncio.gather(*map(client, connections)))
-
     async def _push_paced(
         self, push_of: Callable[[int], Request], count: int, per_s: float
-    ) -> dict[str, float]:
-        """Send pushes at a fixed rate; a latency counts from when the push was due."""
-        begin_s, agents, latencies_s = time.monotonic(), len(self._agents.all), []
-        # Agents are not synchronized, so some of their pushes come close together.
-        offsets = np.random.default_rng(self._args.seed).uniform(0, agents, agents)
+    ) -> dict[str, object]:
+        args = self._args
+        sent = await self._pusher.push_paced(
+            push_of, count=count, per_s=per_s, agents=args.agents, seed=args.seed
+        )
+        return summary_of(sent)
 
-        async def agent(number: int, connection: Connection) -> None:
-            for each in range(number, count, agents):
-                due_s = begin_s + (each - number + offsets[number]) / per_s
-                push = push_of(each)
-                await asyncio.sleep(due_s - time.monotonic())
-                await self._push(connection, push)
-                latencies_s.append(time.monotonic() - due_s)
-
-        with self._connections(agents) as connections:
-            await asyncio.gather(*itertools.starmap(agent, enumerate(connections)))
-        median_s, p99_s = np.quantile(latencies_s, (0.5, 0.99)).tolist()
-        return {"push_ms": median_s * 1e3, "push_p99_ms": p99_s * 1e3}
-
-    async def _push_live(self) -> dict[str, float]:
-        """Let each agent push the lines of its last second, once a second."""
-        agents, begin_ns = self._agents.all, time.time_ns()
+    async def _push_live(self) -> dict[str, object]:
+        """Let each agent push the lines of its last period, once a period."""
+        args, agents, begin_ns = self._args, self._agents, time.time_ns()
 
         def push_of(number: int) -> Request:
-            second, agent = divmod(number, len(agents))
-            return self._agents.push(agents[agent], begin_ns + second * NS_PER_S)
+            periods, agent = divmod(number, args.agents)
+            return agents.push(agents.all[agent], begin_ns + periods * agents.period_ns)
 
-        count = self._args.seconds * len(agents)
-        return await self._push_paced(push_of, count, len(agents))
+        count = args.seconds // args.period * args.agents
+        return await self._push_paced(push_of, count, args.agents / args.period)
 
     def _prepared_pushes(self, count: int) -> list[Request]:
         """Build pushes in advance, so that the client uses little CPU when sending."""
@@ -182,15 +136,30 @@ class Run:
     async def _history(self) -> None:
         """Push the lines that predate the run, and wait for background flushes."""
         for wait_s in (self._args.settle, 0):
-            await self._push_all(self._agents.history(time.time_ns()), 1)
+            sent = await self._pusher.push_all(self._agents.history(time.time_ns()), 1)
+            if errors := [each.error for each in sent if each.error]:
+                raise errors[0]
             await asyncio.sleep(wait_s)
-            for node in self._nodes:
-                settled_cpu_s_of(node.pid)
+            await self._settled()
 
-    async def _agents_phase(self) -> dict[str, float]:
-        with self._measured() as figures:
-            latencies = await self._push_live()
-        return figures | latencies
+    async def _settled(self) -> None:
+        """Wait until no member is busy."""
+        waits = (asyncio.to_thread(settled_cpu_s_of, node.pid) for node in self._nodes)
+        await asyncio.gather(*waits)
+
+    async def _idle_phase(self) -> dict[str, float]:
+        await self._settled()
+        growth = contextlib.nullcontext({})
+        if self._etcd is not None:
+            growth = etcd_costs(self._etcd.endpoint, len(self._nodes))
+        with growth as of_etcd, resources(self._nodes) as figures:
+            await asyncio.sleep(max(self._args.seconds, IDLE_S_MIN))
+        return figures | of_etcd
+
+    async def _agents_phase(self) -> dict[str, object]:
+        with push_costs(self._nodes) as figures:
+            figures.update(await self._push_live())
+        return figures
 
     async def _refresh(self, connections: Sequence[Connection]) -> dict[str, float]:
         """Request all panels concurrently; return each panel's latency in ms."""
@@ -214,9 +183,9 @@ class Run:
                     times.append(await self._refresh(connections))
             return times
 
-        with self._connections(PANELS) as connections:
+        with connections_to(self._nodes, PANELS) as connections:
             first = await self._refresh(connections)
-            with self._measured() as figures:
+            with resources(self._nodes) as figures:
                 latencies, times = await asyncio.gather(self._push_live(), refreshes())
         by_panel = {n: round(statistics.median(t[n] for t in times), 1) for n in first}
         return figures | latencies | {
@@ -227,30 +196,40 @@ class Run:
 
     async def _most_panels_phase(self) -> dict[str, float]:
         count = 0
-        with self._connections(PANELS) as connections:
+        with connections_to(self._nodes, PANELS) as connections:
             await self._refresh(connections)
             end_s = time.monotonic() + BURST_S
-            with self._measured() as figures:
+            with resources(self._nodes) as figures:
                 while time.monotonic() < end_s:
                     count += len(await self._refresh(connections))
-        return figures | {"panels_per_s": count / figures["seconds"]}
+        per_s = count / figures["seconds"]
+        cpu_ms = figures["cores"] / per_s * 1e3
+        return figures | {"panels_per_s": per_s, "cpu_ms_per_panel": cpu_ms}
 
-    async def _most_pushes_phase(self) -> dict[str, float]:
+    async def _burst(self, clients: int, *, may_refuse: bool) -> dict[str, object]:
         most = min(BURST_PUSHES_MAX, BURST_LINES_MAX // self._args.lines)
         pushes = self._prepared_pushes(most)
-        end_s = time.monotonic() + BURST_S
-        in_time = itertools.takewhile(lambda _: time.monotonic() < end_s, pushes)
-        with self._measured() as figures:
-            count = await self._push_all(in_time, CLIENTS)
-        self._most_pushes_per_s = count / figures["seconds"]
-        return figures | {"pushes_per_s": self._most_pushes_per_s}
+        with push_costs(self._nodes) as figures:
+            end_s = time.monotonic() + BURST_S
+            in_time = itertools.takewhile(lambda _: time.monotonic() < end_s, pushes)
+            sent = await self._pusher.push_all(in_time, clients)
+            figures.update(summary_of(sent, may_refuse=may_refuse))
+        return figures
 
-    async def _half_load_phase(self) -> dict[str, float]:
-        per_s = self._most_pushes_per_s / 2
-        pushes = self._prepared_pushes(round(per_s * BURST_S))
-        with self._measured() as figures:
-            latencies = await self._push_paced(pushes.__getitem__, len(pushes), per_s)
-        return figures | latencies | {"pushes_per_s": per_s}
+    async def _most_pushes_phase(self) -> dict[str, object]:
+        figures = await self._burst(CLIENTS, may_refuse=False)
+        self._most_pushes_per_s = figures["pushes_per_s"]
+        return figures
+
+    async def _overload_phase(self) -> dict[str, object]:
+        return await self._burst(OVERLOAD_CLIENTS, may_refuse=True)
+
+    async def _half_load_phase(self) -> dict[str, object]:
+        per_s = max(self._most_pushes_per_s / 2, 1)
+        pushes = self._prepared_pushes(count := round(per_s * BURST_S))
+        with push_costs(self._nodes) as figures:
+            figures.update(await self._push_paced(pushes.__getitem__, count, per_s))
+        return figures
 
     async def _merge_phase(self) -> dict[str, object]:
         """Repeat the phase `panels` during a forced merge.
@@ -264,51 +243,46 @@ class Run:
     async def _wrong_counts(self) -> str:
         """Describe the first mismatch of stored and acknowledged line counts."""
         times = {"start_ns": self._start_ns, "end_ns": time.time_ns()}
-        with self._connections(1) as [connection]:
-            for tenant, expected in self._acknowledged.items():
+        with connections_to(self._nodes, 1) as [connection]:
+            for tenant, sent in self._pusher.sent.items():
                 body = await connection.send(count_query(tenant, **times))
                 result = json.loads(body)["data"]["result"]
                 found = sum(int(series["value"][1]) for series in result)
-                if found != expected:
+                least = self._pusher.acknowledged[tenant]
+                if not least <= found <= sent:
+                    expected = sent if least == sent else f"{least} to {sent}"
                     return f"{tenant} has {found} lines, not {expected}"
         return ""
 
-    def _counters(self) -> dict[str, int]:
-        """Return how many cuts, flushes and merges this store has run."""
-        if self._nodes[0].name != Store.name:
-            return {}
-        text = "".join(request(f"{node.url}/metrics").decode() for node in self._nodes)
-        return {
-            name: round(sum(map(float, re.findall(rf"(?m)^{metric} (\S+)", text))))
-            for name, metric in HOUSEKEEPING.items()
-        }
-
 
 @contextlib.contextmanager
-def started(args: argparse.Namespace) -> Iterator[list[Store]]:
-    """Start this store as one process, or as replicas that share a directory."""
+def started(args: argparse.Namespace) -> Iterator[tuple[list[Store], Etcd | None]]:
+    """Start this store as one process, or as a ring whose members share a directory."""
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="live-")))
-        etcd = stack.enter_context(Etcd(folder / "etcd")) if args.replicas > 1 else None
-        nodes = []
-        for number in range(args.replicas):
+        etcd = stack.enter_context(Etcd(folder / "etcd")) if args.members > 1 else None
+        servers = []
+        for number in range(args.members):
             settings = {"auth_enabled": "true"}
             if etcd is not None:
                 name, chunks = f"node-{number}", folder / "chunks"
                 settings |= etcd.member_settings(name, args.replicas, chunks)
             settings |= dict(args.set)
-            server = stack.enter_context(Server(settings, program=args.program))
-            server.start()
-            nodes.append(Store(server.url, server.pid))
-        yield nodes
+            servers.append(stack.enter_context(Server(settings, program=args.program)))
+        with ThreadPoolExecutor(STARTING_MAX) as threads:
+            list(threads.map(Server.start, servers))
+        yield [Store(server.url, server.pid) for server in servers], etcd
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--replicas", type=int, default=1)
+    parser.add_argument("--members", type=int, help="default: --replicas, or 1")
+    parser.add_argument("--replicas", type=int, help="default: --members, at most 3")
     parser.add_argument("--agents", type=int, default=100)
     parser.add_argument("--lines", type=int, default=20, help="lines per push")
+    parser.add_argument("--period", type=int, default=1, help="seconds between pushes")
     parser.add_argument("--tenants", type=int, default=1)
+    parser.add_argument("--unequal", action="store_true", help="tenants' sizes differ")
     parser.add_argument("--format", choices=FORMATS, default="protobuf")
     parser.add_argument("--seconds", type=int, default=300)
     parser.add_argument("--history", type=int, default=DASHBOARD_S, metavar="SECONDS")
@@ -318,36 +292,48 @@ def arguments() -> argparse.Namespace:
     add_server_options(parser)
     parser.add_argument("--loki", nargs=2, action="append", metavar=("URL", "PID"))
     args = parser.parse_args()
-    counts = args.replicas, args.agents, args.lines, args.tenants
-    if min(counts) < 1:
-        parser.error(f"replicas, agents, lines and tenants are {counts}; minimum is 1")
+    for name in ("members", "replicas", "agents", "lines", "period", "tenants"):
+        if (value := getattr(args, name)) is not None and value < 1:
+            parser.error(f"--{name} is {value}; minimum is 1")
+    args.members = args.members or args.replicas or 1
+    args.replicas = args.replicas or min(args.members, 3)
+    if args.replicas > args.members:
+        parser.error(f"{args.replicas} replicas need as many members")
+    if args.unequal and args.agents == args.tenants:
+        parser.error("--unequal needs more agents than tenants")
+    if args.seconds < args.period:
+        parser.error(f"--seconds is {args.seconds}; minimum is --period, {args.period}")
     if args.tenants > args.agents:
         parser.error(f"{args.tenants} tenants need as many agents, not {args.agents}")
     if args.seconds < 2:
         parser.error(f"--seconds is {args.seconds}; a refresh needs at least 2")
     if "half_load" in args.phases and "most_pushes" not in args.phases:
         parser.error("half_load needs most_pushes")
-    if args.loki and len(args.loki) != args.replicas:
-        parser.error("give --loki once for each replica")
+    if args.loki and len(args.loki) != args.members:
+        parser.error("give --loki once for each member")
     return args
 
 
-def measured(args: argparse.Namespace, nodes: Sequence[Store]) -> list[dict]:
-    run = Run(args, nodes)
+def measured(
+    args: argparse.Namespace, nodes: Sequence[Store], etcd: Etcd | None = None
+) -> list[dict]:
+    run = Run(args, nodes, etcd)
     uvloop.run(run.run())
     return run.records
 
 
 def main() -> int:
     args = arguments()
-    with started(args) as nodes:
-        records = measured(args, nodes)
-    problem = records[-1]["problem"]
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # one per agent
+    with started(args) as (nodes, etcd):
+        records = measured(args, nodes, etcd)
+    has_problem = any(record.get("problem") for record in records)
     if args.loki:
         records += measured(args, [Loki(url, int(pid)) for url, pid in args.loki])
     for target in targets_of(records):
         print(json.dumps(target))
-    return bool(problem)
+    return has_problem
 
 
 if __name__ == "__main__":

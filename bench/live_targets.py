@@ -9,7 +9,7 @@ class Target(NamedTuple):
 
     Attributes:
         ratio: how the figure is compared with Loki's: "of Loki's", "times as fast as
-            Loki", or "" for an absolute target.
+            Loki". Or "of most_pushes", our own figure there; "" for an absolute target.
         must, aim: the required value and the goal. Higher is better if `aim` is above
             `must`.
     """
@@ -22,12 +22,18 @@ class Target(NamedTuple):
 
 
 OF_LOKIS, AS_FAST = "of Loki's", "times as fast as Loki"
+OF_MOST = "of most_pushes"
 TARGETS = (
+    Target("idle", "etcd_mb_per_member_day", "", 5, 0),
     Target("agents", "cores", OF_LOKIS, 1, 0.5),
+    Target("agents", "push_ms", "", 10, 5),
     Target("most_pushes", "pushes_per_s", OF_LOKIS, 1, 2),
     Target("most_pushes", "event_loop_share", "", 0.5, 0.25),
+    Target("most_pushes", "busiest_ingester", "", 1.5, 1.2),
+    Target("overload", "pushes_per_s", OF_MOST, 1, 2),
     Target("panels", "panel_ms", AS_FAST, 3, 10),
     Target("most_panels", "panels_per_s", OF_LOKIS, 3, 10),
+    Target("most_panels", "cpu_ms_per_panel", OF_LOKIS, 1, 0.3),
     Target("half_load", "push_p99_ms", "", 50, 0),
     Target("half_load", "memory_mib", "", 500e6 / 2**20, 0),
 )
@@ -37,12 +43,13 @@ def targets_of(records: Sequence[dict]) -> Iterator[dict]:
     """Yield a record for each target that was measured."""
     found = {(record["store"], record["measured"]): record for record in records}
     for phase, figure, ratio, must, aim in TARGETS:
-        ours, lokis = found.get(("this", phase)), found.get(("loki", phase))
-        if ours is None or (ratio and lokis is None):
+        compared = ("this", "most_pushes") if ratio == OF_MOST else ("loki", phase)
+        ours, other = found.get(("this", phase), {}), found.get(compared, {})
+        if figure not in ours or (ratio and not other.get(figure)):
             continue
-        if figure == "event_loop_share" and ours["replicas"] > 1:
+        if figure == "event_loop_share" and ours["members"] > 1:
             continue
-        value = ours[figure] / lokis[figure] if ratio else ours[figure]
+        value = ours[figure] / other[figure] if ratio else ours[figure]
         value = 1 / value if ratio == AS_FAST else value
         yield {
             "measured": "target",

@@ -3,10 +3,14 @@
 import json
 import subprocess
 import sys
+from collections import Counter
 
 import pytest
 
 from bench import live
+from bench.agents import tenants_of
+from bench.connections import StatusError
+from bench.live_pushes import Sent, summary_of
 
 pytestmark = pytest.mark.slow
 SMALL = "--agents 3 --tenants 3 --seconds 2 --history 60 --settle 0 --phases panels"
@@ -36,3 +40,31 @@ def test_acknowledged_lines_that_were_not_stored_fail_the_run():
 
     assert status == 1
     assert records["counts"]["problem"].startswith("tenant-0 has 0 lines, not ")
+
+
+def test_costs_of_a_ring_are_counted_per_push():
+    """One agent's pushes never overlap, so each has its own call and fsyncs."""
+    status, records = run("--members=2", "--agents=1", "--tenants=1", "--phases=agents")
+
+    agents = records["agents"]
+    assert (status, agents["pushes"], agents["replicas"]) == (0, 2, 2)
+    assert (agents["calls_per_push"], agents["fsyncs_per_push"]) == (1, 2)
+    assert agents["busiest_ingester"] == pytest.approx(1, abs=0.1)
+
+
+@pytest.mark.parametrize(("status", "problem"), [(429, ""), (503, ""), (500, "500: x")])
+def test_only_refusals_are_allowed_under_overload(status, problem):
+    sent = [Sent(0.1, None), Sent(0.1, StatusError(status, b"x"))]
+
+    summary = summary_of(sent, may_refuse=True)
+
+    assert (summary["pushes"], summary["problem"]) == (1, problem)
+    assert summary_of(sent)["problem"] == f"{status}: x"
+
+
+def test_unequal_tenants_all_have_agents_and_the_dashboard_reads_a_small_one():
+    tenants = tenants_of(1_000, 100, is_unequal=True, seed=1)
+
+    sizes = Counter(tenants)
+    assert (len(tenants), len(sizes)) == (1_000, 100)
+    assert sizes["tenant-99"] > 30 * sizes[tenants[0]]
