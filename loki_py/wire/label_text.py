@@ -20,6 +20,9 @@ _TOKEN = re.compile(
     r"""|(?P<string>"(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|`[^`]*`))""",
     re.DOTALL,
 )
+_PLAIN_PAIR = re.compile(r'([a-zA-Z_][a-zA-Z0-9_]*+)="([^"\\\n]*+)"')
+_PLAIN_LABELS = re.compile(rf"\{{(?:{_PLAIN_PAIR.pattern}(?:, ?|(?=\}})))*+\}}")
+"""Matches labels as agents print them, unless a value has an escape."""
 _SPACE = re.compile(r"[ \t\r\n]*")
 _ESCAPE = re.compile(
     r"(?P<bytes>(?:\\x[0-9a-fA-F]{2}|\\[0-7]{3})+)|\\(?:(?P<short>[abfnrtv\\'\"])"
@@ -38,6 +41,8 @@ def parse_labels(text: str) -> LabelSet:
     Raises: ValidationFailed with Loki's message; BodyTooLarge.
     """
     check_labels_bytes(len(text))
+    if _PLAIN_LABELS.fullmatch(text):
+        return LabelSet.of(_PLAIN_PAIR.findall(text))
     return LabelSet.of(_Parser(text).pairs())
 
 

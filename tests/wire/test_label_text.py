@@ -1,5 +1,7 @@
 """Label strings: the grammar and Prometheus' error messages."""
 
+from itertools import product
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,7 +10,7 @@ from loki_py.base.runtime.generations import GENERATION_S
 from loki_py.errors import RequestRejected
 from loki_py.model.labels import LabelSet
 from loki_py.wire.label_cache import LabelCache
-from loki_py.wire.label_text import parse_labels
+from loki_py.wire.label_text import _Parser, parse_labels
 
 names = st.from_regex(r"[a-zA-Z_][a-zA-Z0-9_]{0,5}", fullmatch=True)
 values = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=10)
@@ -107,3 +109,19 @@ def test_the_cache_evicts_unused_streams():
         assert cache.find(b"often") is often
 
     assert cache.find(b"gone") is None
+
+
+def test_text_without_escapes_is_accepted_or_refused_as_by_the_full_parser():
+    def outcome(parse, text):
+        try:
+            return parse(text).pairs
+        except RequestRejected as error:
+            return str(error)
+
+    pieces = 'a="1"', 'b=""', 'c="d=e, }"', 'f="\n"', ",", " ", "}", "1"
+    for inner in product(["", *pieces], repeat=4):
+        text = "{" + "".join(inner) + "}"
+
+        assert outcome(parse_labels, text) == outcome(
+            lambda text: LabelSet.of(_Parser(text).pairs()), text
+        )
