@@ -11,6 +11,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from loki_py.distributor.writes import undivided
+
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests" / "wire"))
 
 import push_bodies
@@ -84,8 +86,8 @@ def _seconds(run: Callable[[], object]) -> float:
 class NowhereIngester:
     """Accepts and discards every push."""
 
-    async def push(self, _tenant, _batch):
-        """Discard the batch."""
+    async def push(self, _group):
+        """Discard the group."""
         return PushResult()
 
 
@@ -95,7 +97,7 @@ def new_distributor() -> Distributor:
         {"ingestion_rate_mb": 1_000_000, "ingestion_burst_size_mb": 1_000_000}
     )
     return Distributor(
-        NowhereIngester(),
+        undivided(NowhereIngester()),
         overrides=StaticOverrides(limits),
         metrics=DistributorMetrics(CollectorRegistry()),
         clock=ManualClock(START_NS),
@@ -150,7 +152,7 @@ def main() -> None:
             report(
                 f"levels {kind} {count}",
                 sum(map(len, lines)),
-                lambda column=column: detector.codes_of(column),
+                lambda column=column: detector.levels_of(column),
             )
 
 

@@ -27,7 +27,7 @@ SERIES = {
 """For each store and counter, a regular expression for the series to add up."""
 
 METRICS_LAG_S = 1.2
-"""The wait for the slowest replica, and for the WAL's metrics of earlier releases."""
+"""The wait for the slowest replica, and for the WAL's metrics."""
 
 
 def values_of(series: str, metrics: str) -> list[float]:

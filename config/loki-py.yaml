@@ -146,7 +146,7 @@ distributor:
   max_recv_msg_size: 100MB          # a push body as received
   max_decompressed_size: 256MB      # and after decompression
   max_inflight_size: 512MB          # all pushes in flight; beyond this, 503
-  max_group_wait: 200ms             # how long a small push may wait for others
+  max_group_wait: 200ms             # how long a small push may wait for the ones before it
   otlp_config:
     default_resource_attributes_as_index_labels:
       [service.name, service.namespace, service.instance.id, deployment.environment,

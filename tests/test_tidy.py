@@ -30,7 +30,11 @@ LAYERS = {
     ],
     "base": [["encoding", "kernels"], ["system"], ["runtime"]],
     "chunks": [["sorting", "tables"], ["block", "pack"], ["inspect"]],
-    "cluster": [["protocols", "peer_fragments"], ["replicas"], ["transport", "proofs"]],
+    "cluster": [
+        ["protocols", "peer_fragments"],
+        ["replicas"],
+        ["transport", "proofs", "loads"],
+    ],
     "analysis": [["patterns", "saved_views", "usage"], ["insights"]],
 }
 
@@ -40,8 +44,8 @@ MAY_DO_IO = {
     "base.system", "base.runtime",
     "config.certificates", "config.overrides",
     "ring.kv", "ring.holders", "ring.holder_keys", "ring.identity", "ring.mirror",
-    "ring.lifecycler", "ring.watcher",
-    "cluster.proofs", "cluster.replicas", "cluster.transport",
+    "ring.heartbeats", "ring.kv_compaction", "ring.lifecycler", "ring.watcher",
+    "cluster.loads.exchange", "cluster.proofs", "cluster.replicas", "cluster.transport",
     "deletion.active", "deletion.service", "deletion.store",
     "distributor.backfill", "distributor.groups", "distributor.hidden",
     "distributor.replicated", "distributor.metrics", "distributor.service",
@@ -52,7 +56,7 @@ MAY_DO_IO = {
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",
     "ingester.recovery", "ingester.service", "ingester.tails",
     "ingester.damaged_files", "ingester.eviction", "ingester.hot_tier",
-    "ingester.history_files",
+    "ingester.history_files", "ingester.idle_streams", "ingester.intake",
     "ingester.disk_id", "ingester.own_holder", "ingester.repair", "ingester.unflushed",
     "compaction.cleaning", "compaction.disk_share", "compaction.external_sort",
     "compaction.holds", "compaction.index_jobs", "compaction.installations",

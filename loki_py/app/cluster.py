@@ -1,7 +1,7 @@
 """Construct the cluster services of a process: etcd, rings and gRPC."""
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from importlib.metadata import version as version_of
@@ -28,10 +28,10 @@ from loki_py.app.shared_formats import READS
 from loki_py.app.stateful_set import is_scaled_away
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Hooks, ReadinessCheck, Service
+from loki_py.cluster.loads.exchange import LoadExchange
 from loki_py.cluster.proofs.addresses import AddressProbes
 from loki_py.cluster.proofs.reporter import Reporter
 from loki_py.cluster.proofs.store import StoreProof
-from loki_py.cluster.protocols import EntrySink
 from loki_py.cluster.replicas.copies import ReplicatedCopies
 from loki_py.cluster.replicas.remote_fragments import Peer
 from loki_py.cluster.replicas.source import ReplicatedSource
@@ -40,12 +40,10 @@ from loki_py.cluster.transport.grpc_server import GrpcServer
 from loki_py.cluster.transport.ingester_calls import IngesterCalls
 from loki_py.cluster.transport.pool import IngesterPool
 from loki_py.config.units import NS_PER_S
-from loki_py.distributor.backfill import BackfillSink
-from loki_py.distributor.busy_streams import BusyStreams
-from loki_py.distributor.rate_limits import RateLimiter
-from loki_py.distributor.replicated import ReplicatedSink, ReplicationMetrics
+from loki_py.distributor.replicated import ReplicatedSink
+from loki_py.distributor.routing import Router
 from loki_py.ingester.disk_id import DiskId
-from loki_py.ingester.handover import NextOwner, Successors
+from loki_py.ingester.handover import Successors
 from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.repair import Repairer
@@ -54,12 +52,18 @@ from loki_py.querier.exec.served import ServedLeaves, ShardCalls
 from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.tail.replicated_feed import ReplicatedFeed
 from loki_py.ring.desc import InstanceDesc, Placement, identity_of
+from loki_py.ring.heartbeats import Heartbeats
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
+from loki_py.ring.kv_compaction import KvCompaction
 from loki_py.ring.lifecycler import Lifecycler
+from loki_py.ring.lookup import EVERYTHING, Ownership
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_in
 from loki_py.storage.identity import CheckedStore
+
+PROCESS_ID_CHARS = 12
+"""This many characters at the end of a ULID are 60 random bits."""
 
 
 class Cluster:
@@ -67,7 +71,7 @@ class Cluster:
 
     Attributes:
         sink: replicates pushes to the ingesters.
-        backfill_sink: replicates backfills to the ingesters.
+        loads: shares global rates and sizes the shards of tenants.
         source: reads from the ingesters for queries.
         feed: streams new entries from the ingesters for tails.
         copies: gives the compactor access to the ingesters' local copies of entries.
@@ -99,11 +103,8 @@ class Cluster:
         self._pool = pool(caller=caller, local=self._local_of)
         self._queriers_pool = pool(caller=CallerIdentity(settings.placement))
         self._sent = TransferCounters(registry, "sent")
-        self._replication = ReplicationMetrics(registry)
         client_of, zones = self._pool.client_of, ring.zone_awareness_enabled
-        busy = BusyStreams(base.overrides, clock.monotonic_ns)
-        self.sink = self._sink(client_of, busy)
-        self.backfill_sink = self._sink(lambda each: BackfillSink(client_of(each)))
+        self._make_sink(base)
         self.source = ReplicatedSource(
             self._ring,
             client_of,
@@ -124,6 +125,28 @@ class Cluster:
             self.checks.append(self.membership.reason_not_ready)
             self.checks.append(self._reporter.reason_not_ready)
 
+    def _make_sink(self, base: Base) -> None:
+        """Construct the services that route pushes and replicate them."""
+        pool, ingester = self._pool, self._ingester
+        self.loads = LoadExchange(
+            process=self._heartbeats.process_id,
+            ingester_id=self._own.instance_id if ingester else "",
+            is_distributor="distributor" in base.roles,
+            replication_factor=self._ring.settings.replication_factor,
+            ingesters=self._ring.writable,
+            distributors_count=lambda: len(self._distributors.watcher.writable()),
+            call=lambda peer, *arguments: pool.peer_of(peer).loads(*arguments),
+            active_streams=ingester.active_streams if ingester else lambda _: {},
+            overrides=base.overrides,
+            clock=base.clock,
+            registry=base.registry,
+        )
+        sets_of, settings = self.loads.replica_sets_of, base.config.ingester_client
+        self._router = Router(base.overrides, sets_of, base.clock.monotonic_ns)
+        self.sink = ReplicatedSink(
+            self._ring, self._router, pool.client_of, settings, base.registry
+        )
+
     def _make_proofs(self, base: Base) -> None:
         """Construct the services that check the store, the addresses and settings."""
         store, probes = base.store.store, None
@@ -143,14 +166,18 @@ class Cluster:
         )
 
     def _make_rings(self) -> None:
-        """Construct the rings whose members hold no data."""
-        config, own = self._config, self._own
-        shared = self.identity, self._clock
+        """Construct the heartbeat, and the rings whose members hold no data."""
+        config, own, ulid = self._config, self._own, new_ulid(self._clock.now_ns())
+        self._heartbeats = heartbeats = Heartbeats(
+            self.kv, self._ring.settings, ulid[-PROCESS_ID_CHARS:], self._clock
+        )
+        heartbeats.add_watcher(self._ring)
+        self._ring.other_rollbacks = lambda: heartbeats.watcher.rollbacks
+        shared = self.identity, heartbeats, self._clock
         listed = replace(own, tokens_count=0)
         # Processes without data may share an instance id, but each needs its own entry
         # in the ring of all processes, so append a unique suffix.
-        process_id = f"{own.instance_id}~{new_ulid(self._clock.now_ns())}"
-        process = replace(listed, instance_id=process_id)
+        process = replace(listed, instance_id=f"{own.instance_id}~{ulid}")
         self._processes = Member.of(config, "member", process, *shared)
         self._distributors = Member.of(config, "distributor", listed, *shared)
         self._queriers = self.member_of("querier")
@@ -165,7 +192,8 @@ class Cluster:
 
     def member_of(self, name: str) -> Member:
         """Return this process's membership in the named ring, which shards work."""
-        return Member.of(self._config, name, self._own, self.identity, self._clock)
+        shared = self.identity, self._heartbeats, self._clock
+        return Member.of(self._config, name, self._own, *shared)
 
     def status(self) -> ClusterStatus:
         """Return the cluster status for status pages and metrics."""
@@ -177,7 +205,7 @@ class Cluster:
         return ClusterStatus(
             id=self.identity.cluster_id,
             read_error=ring.store_error,
-            write_error=self._processes.lifecycler.store_error,
+            write_error=self._heartbeats.store_error,
             missing=tuple(each.instance_id for each in ring.read_set().missing),
             repairs=repairs_in(keys, ring.settings.placement),
             losses=losses_in(keys),
@@ -209,6 +237,8 @@ class Cluster:
         """
         services: dict[str, Service] = {
             "kv": Hooks(self._open_disk, self.kv.close),
+            "heartbeats": self._heartbeats,
+            "kv-compaction": KvCompaction(self.kv, self._heartbeats),
             "ring": self._ring,
             "member-ring": self._processes,
             "ingester-clients": self._pool,
@@ -230,7 +260,9 @@ class Cluster:
         assert self.membership is not None
         assert self._ingester is not None
         self._grpc.calls.append(IngesterCalls(self._ingester, leaves=ServedLeaves()))
+        self._grpc.calls.append(self.loads)
         return {
+            "loads": self.loads,
             "grpc": self._grpc,
             "ring-membership": self.membership,
             "ring-repair": self._repairer(),
@@ -261,14 +293,12 @@ class Cluster:
 
         return QueryShards(own_id, peers, self._clock)
 
-    def distributor_services(self, limiter: RateLimiter) -> dict[str, Service]:
+    def distributor_services(self) -> dict[str, Service]:
         """Return the services that replicate pushes and share rate limits."""
-        watcher = self._distributors.watcher
-        limiter.distributors_count = lambda: len(watcher.writable())
         return {
             "replication": self.sink,
-            "backfill-replication": self.backfill_sink,
             "distributor-ring": self._distributors,
+            "loads": self.loads,
         }
 
     def serve_pushes(self, methods: Sequence[PushMethod]) -> None:
@@ -302,10 +332,10 @@ class Cluster:
             tokens_path=self._tokens_path,
             identity=self.identity,
         )
+        self._heartbeats.add_entry(lifecycler)
         successors = None
         if size_bytes := config.ingester.handover_bytes_max:
-            sink = self._sink(lambda each: NextOwner(self._pool.client_of(each)))
-            successors = Successors(sink, self._sent, size_bytes)
+            successors = Successors(self.sink, self._sent, size_bytes)
         holder = OwnHolder(
             ring, lifecycler, self._disk, ingester.unflushed_since_ns, clock
         )
@@ -319,8 +349,15 @@ class Cluster:
             successors,
             blocks_rollouts=bool(config.ingester.stateful_set.name),
         )
-        ingester.ownership = membership.ownership
+        ingester.rules.ownership = self._ownership
         return membership
+
+    def _ownership(self, tenant: str, shard_size: int) -> Ownership:
+        """Return which of a tenant's streams we own; all if the ring assigns none."""
+        shard = self._router.shards.shard_of(
+            self._ring.write_table(), tenant, shard_size
+        )
+        return shard.ownership_of(self._own.instance_id) or EVERYTHING
 
     def _repairer(self) -> Repairer:
         return Repairer(
@@ -338,20 +375,6 @@ class Cluster:
             return None
         is_ours = instance.started_ns == self.membership.lifecycler.desc.started_ns
         return self._ingester if is_ours and self.membership.holder.is_claimed else None
-
-    def _sink(
-        self,
-        client_of: Callable[[InstanceDesc], EntrySink],
-        busy: BusyStreams | None = None,
-    ) -> ReplicatedSink:
-        return ReplicatedSink(
-            self._ring,
-            client_of,
-            self._replication,
-            replication_factor=self._config.common.replication_factor,
-            inflight_bytes_max=self._config.ingester_client.inflight_bytes_max,
-            busy=busy,
-        )
 
     @cached_property
     def _grpc(self) -> GrpcServer:
@@ -372,7 +395,7 @@ class Cluster:
 
 @dataclass(frozen=True, slots=True)
 class _ThisCallee:
-    """Our identity and admission checks for incoming calls; a `grpc_server.Callee`."""
+    """Our identity and admission checks for incoming calls; a `dispatch.Callee`."""
 
     own: OwnIdentity
     instance_id: str

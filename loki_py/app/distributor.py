@@ -26,6 +26,7 @@ from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
+from loki_py.distributor.writes import StoreGroup, undivided
 from loki_py.model.backfill import BACKFILL_PATH
 
 
@@ -36,16 +37,18 @@ def distributor_component(
     api: ApiContext,
 ) -> Component[DistributorBackend]:
     own = with_bounded_pushes(base.config.distributor, base.environment.memory_bytes())
-    metrics, sink = DistributorMetrics(base.registry), ingesters.sink
+    metrics, cluster = DistributorMetrics(base.registry), ingesters.cluster
+    store: StoreGroup = cluster.sink.push if cluster else undivided(ingesters.sink)
     services: dict[str, Service] = {**deletion.services}
     if deletion.tombstones is not None:
-        hidden = HiddenEntries(sink, deletion.tombstones, metrics, base.clock)
-        sink = services["hidden-entries"] = hidden
+        hidden = HiddenEntries(store, deletion.tombstones, metrics, base.clock)
+        store, services["hidden-entries"] = hidden.push, hidden
     distributor = Distributor(
-        sink,
+        store,
         overrides=base.overrides,
         clock=base.clock,
         metrics=metrics,
+        shares=cluster.loads if cluster else None,
         group_wait_ns_max=own.group_wait_ns_max,
     )
     in_flight = BytesInFlight(own.inflight_bytes_max)
@@ -53,9 +56,9 @@ def distributor_component(
     exports = otlp_acceptor(distributor, base.overrides, api, caps, own.otlp_config)
     pushes = loki_acceptor(distributor, api, caps)
     methods = PushMethod(OTLP_ROUTE, exports), PushMethod(GRPC_PATH, pushes)
-    if ingesters.cluster is not None:
-        services |= ingesters.cluster.distributor_services(distributor.rate_limiter)
-        ingesters.cluster.serve_pushes(methods)
+    if cluster is not None:
+        services |= cluster.distributor_services()
+        cluster.serve_pushes(methods)
     backfill = backfill_of(base, ingesters, deletion, metrics, distributor)
     routes: dict[str, ASGIApp] = {
         **dict.fromkeys(PUSH_ROUTES, PushRoute(pushes, LOKI)),
@@ -78,7 +81,7 @@ def backfill_of(
 ) -> Backfill:
     """Return the write path for old entries; it slows down while `live` gets pushes."""
     return Backfill(
-        ingesters.backfill_sink,
+        ingesters.sink,
         overrides=base.overrides,
         tombstones=deletion.tombstones,
         metrics=metrics,

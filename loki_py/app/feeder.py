@@ -55,7 +55,7 @@ def feeder_component(
     lister = Lister(feeder, base.clock, own.list_interval_ns)
     if cluster is not None:
         ring = cluster.member_of("feeder")
-        services |= {"backfill-replication": cluster.backfill_sink, "feeder-ring": ring}
+        services |= {"replication": cluster.sink, "feeder-ring": ring}
         lister = Lister(feeder, base.clock, own.list_interval_ns, ring.has)
     services |= {"feeder": feeder, "feeder-listing": lister}
     queue = None

@@ -14,7 +14,6 @@ from typing import Any
 import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-from loki_py.api.push.handler import IDLE_KEY
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.config.units import NS_PER_S
 
@@ -69,7 +68,6 @@ class HttpProtocol(HttpToolsProtocol):
     _timeout_timer: asyncio.TimerHandle | None = None
     _write_timer: asyncio.TimerHandle | None = None
     _cert_expiry_timer: asyncio.TimerHandle | None = None
-    _responded_s: float | None = None
     _is_refused = False
     _overhead_bytes = 0
     """The received bytes that count towards `HEADERS_BYTES_MAX`: headers, trailers and
@@ -125,14 +123,6 @@ class HttpProtocol(HttpToolsProtocol):
         """Start the read timeout, because a request has begun."""
         self._set_timeout(self._timeouts.read_s_max, self._request_is_late)
         super().on_message_begin()
-        if self._responded_s is not None:
-            scope: Any = self.scope
-            scope[IDLE_KEY] = self.loop.time() - self._responded_s
-            self._responded_s = None
-
-    def on_response_complete(self) -> None:
-        self._responded_s = self.loop.time()
-        super().on_response_complete()
 
     def on_headers_complete(self) -> None:
         """Start handling the request, unless its headers exceed a limit."""

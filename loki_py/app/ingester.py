@@ -22,7 +22,6 @@ from loki_py.cluster.protocols import (
     LocalCopies,
     PatternSources,
 )
-from loki_py.distributor.backfill import BackfillSink
 from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
@@ -81,7 +80,6 @@ class Ingesters:
     own: Ingester | None
     cluster: "Cluster | None"
     sink: EntrySink
-    backfill_sink: EntrySink
     source: LabelledSource
     patterns: PatternSources
     feed: EntryFeed
@@ -93,7 +91,7 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
     if not is_clustered(base.config):
         assert own is not None  # `roles_of` requires an ingester outside a cluster
         sources = own, OneInstance(own, lambda: own.missing), own, own
-        return Ingesters(own, None, own, BackfillSink(own), *sources)
+        return Ingesters(own, None, own, *sources)
     # Only a cluster needs gRPC, and startup is faster without importing it.
     from loki_py.app.cluster import Cluster  # noqa: PLC0415
 
@@ -102,7 +100,6 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         own,
         cluster,
         sink=cluster.sink,
-        backfill_sink=cluster.backfill_sink,
         source=cluster.source,
         patterns=cluster.source,
         feed=cluster.feed,

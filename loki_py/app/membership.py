@@ -22,11 +22,11 @@ from loki_py.ingester.handover import Successors
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.service import Ingester
 from loki_py.ring.desc import InstanceState
+from loki_py.ring.heartbeats import Heartbeats
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import Lifecycler
-from loki_py.ring.lookup import EVERYTHING, Ownership
 from loki_py.ring.repairs import running_in
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher
@@ -135,11 +135,6 @@ class IngesterMembership:
             for marker in running_in(self.ring.keys).values()
         )
 
-    def ownership(self) -> Ownership:
-        """Return which streams we own; all streams while the ring assigns us none."""
-        table = self.ring.write_table()
-        return table.ownership_of(self.lifecycler.desc.instance_id) or EVERYTHING
-
     async def _run(self) -> None:
         failures = 0
         while True:
@@ -170,14 +165,16 @@ class Member:
         name: str,
         own: OwnInstance,
         identity: OwnIdentity,
+        heartbeats: Heartbeats,
         clock: Clock,
     ) -> Self:
         kv = identity.kv
         settings = RingSettings.of(config.common.ring, name=name, replication_factor=1)
-        return cls(
-            Lifecycler(kv, settings, own, clock=clock, identity=identity),
-            RingWatcher(kv, settings, clock=clock),
-        )
+        lifecycler = Lifecycler(kv, settings, own, clock=clock, identity=identity)
+        watcher = RingWatcher(kv, settings, clock=clock)
+        heartbeats.add_entry(lifecycler)
+        heartbeats.add_watcher(watcher)
+        return cls(lifecycler, watcher)
 
     @property
     def own_id(self) -> str:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 from loki_py.analysis.patterns import store as pattern_store
 from loki_py.chunks.pack import format as pack_format
+from loki_py.cluster.protocols import CALLS
 from loki_py.cluster.transport import grpc_names
 from loki_py.deletion import requests
 from loki_py.index import files
@@ -21,7 +22,7 @@ from loki_py.storage import identity
 from loki_py.wire import messages
 
 READS: Mapping[str, int] = {
-    grpc_names.CALLS: grpc_names.CALLS_VERSION,
+    CALLS: grpc_names.CALLS_VERSION,
     "alerts": alert_store.VERSION,
     "deletes": requests.VERSION,
     "index": files.FORMAT_VERSION,

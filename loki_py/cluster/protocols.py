@@ -5,19 +5,32 @@ distributor and the querier call one ingester, or an object that represents all 
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
+from loki_py.config.limits import Limits
 from loki_py.errors import LokiError, Unavailable
 from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.pattern_rows import NO_ROWS, PatternRows
+from loki_py.ring.desc import InstanceDesc
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.range_digests import RangeDigests
 from loki_py.scan.spec import NOTHING_SKIPPED, Scan, Skipped
 
 T_co = TypeVar("T_co", covariant=True)
+
+CALLS = "calls"
+"""The name under which a ring entry advertises its version of the gRPC protocol."""
+
+GROUPS_VERSION = 4
+"""The version that added groups, shards, load reports and call streams."""
+
+
+def supports_groups(instance: InstanceDesc) -> bool:
+    return instance.reads.get(CALLS, 1) >= GROUPS_VERSION
 
 
 class InstanceLost(Unavailable):
@@ -62,6 +75,15 @@ class PushResult:
 
     rejected: Mapping[int, LokiError] = field(default_factory=dict)
     discards: Sequence[Discard] = ()
+
+    def renumbered(self, positions: Sequence[int]) -> "PushResult":
+        """Return the result with stream n at `positions[n]`."""
+        if not self.rejected:
+            return self
+        return PushResult(
+            {positions[stream]: error for stream, error in self.rejected.items()},
+            [replace(d, stream=positions[max(d.stream, 0)]) for d in self.discards],
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,12 +131,34 @@ def warnings_of(results: Iterable[WithWarnings[object]]) -> tuple[str, ...]:
 class EntrySink(Protocol):
     """One ingester, or all of them, as a distributor sees it."""
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store the batch; returns once the accepted entries are fsynced.
+    async def push(self, group: GroupBatch) -> PushResult:
+        """Store the group; returns once the accepted entries are fsynced.
 
-        Raises: Unavailable if nothing of the batch was accepted.
+        Raises: Unavailable if it is unknown which entries were stored.
         """
         ...
+
+
+class RateShare(NamedTuple):
+    """The fractions of a tenant's global rate and burst that one distributor has."""
+
+    rate: float = 1
+    burst: float = 1
+
+
+class RateShares(Protocol):
+    """The other distributors, as a rate limiter sees them.
+
+    Attributes:
+        before_change: called with a tenant, its limits and the monotonic time before
+            its share changes, so that the old share counts for the time until then.
+    """
+
+    before_change: Callable[[str, Limits, int], object]
+
+    def note_push(self, tenant: str, size_bytes: int, *, is_accepted: bool) -> None: ...
+
+    def share_of(self, tenant: str) -> RateShare: ...
 
 
 class EntrySource(Protocol):
@@ -270,12 +314,8 @@ class ReadSource(EntrySource, PatternSource, Protocol):
 class PatternCounter(PatternSource, Protocol):
     """Counts the patterns of the lines that an ingester stores."""
 
-    def offer(self, tenant: str, batch: EntryBatch, skip: Sequence[int]) -> None:
-        """Take a sample of a batch that was stored; returns at once.
-
-        Args:
-            skip: positions of streams that were rejected.
-        """
+    def offer(self, group: GroupBatch) -> None:
+        """Take a sample of a group that was stored; returns at once."""
         ...
 
     async def persist(self) -> None:
@@ -325,18 +365,3 @@ class LocalCopies(Protocol):
 
 class ServedIngester(IngesterClient, EntryFeed, PatternSource, LocalCopies, Protocol):
     """The full interface that one ingester serves to other components."""
-
-    async def backfill(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store entries like `push`, but in any order and without a rate limit.
-
-        Their streams do not count as active, and tails and patterns do not see them.
-        """
-        ...
-
-    async def take_over(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store entries that another ingester accepted and has not flushed.
-
-        Like `push`, but the other ingester has already checked rate and age limits and
-        notified the tails.
-        """
-        ...

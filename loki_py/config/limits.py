@@ -71,6 +71,13 @@ def _mebibytes(value: object) -> int:
     return int(value * MIB)
 
 
+def _shard_size(value: object) -> object:
+    text = str(value)
+    if text != "auto" and not (text.isascii() and text.isdigit()):
+        raise WrongValue("neither 'auto' nor a whole number of 0 or more", value)
+    return value
+
+
 def _check_period(period_ns: int) -> int:
     if period_ns < DAY_NS:
         period = print_duration(period_ns)
@@ -81,6 +88,7 @@ def _check_period(period_ns: int) -> int:
 Mebibytes = Annotated[
     int, BeforeValidator(_mebibytes), PlainSerializer(lambda size: size / MIB)
 ]
+ShardSize = Annotated[int | Literal["auto"], BeforeValidator(_shard_size)]
 # Unlike in other sections, a duration in the limits must have a unit.
 Duration = Annotated[
     int, BeforeValidator(parse_duration_ns), PlainSerializer(print_duration)
@@ -179,6 +187,7 @@ class Limits(Section):
     stream_rate_bytes: SizeBytes = Field(3 * MIB, alias="per_stream_rate_limit")
     stream_burst_bytes: SizeBytes = Field(15 * MIB, alias="per_stream_rate_limit_burst")
     shard_streams: Annotated[ShardStreams, ONLY_SET] = ShardStreams.model_construct()
+    shard_size: ShardSize = Field("auto", alias="ingestion_tenant_shard_size")
     streams_local_max: NonNegativeInt = Field(0, alias="max_streams_per_user")
     streams_global_max: NonNegativeInt = Field(
         5000, alias="max_global_streams_per_user"
@@ -281,8 +290,7 @@ class Limits(Section):
     def __eq__(self, other: object) -> bool:
         return self is other
 
-    def __hash__(self) -> int:
-        return id(self)
+    __hash__ = object.__hash__
 
     @property
     def given(self) -> frozenset[str]:

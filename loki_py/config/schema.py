@@ -150,7 +150,7 @@ class DistributorConfig(Section):
         decoded_bytes_max: the maximum size of a body after decompression.
         inflight_bytes_max: the maximum decompressed size of all pushes in flight;
             further pushes get 503.
-        group_wait_ns_max: how long a push may wait to be processed with others.
+        group_wait_ns_max: how long a push may wait while the previous group is stored.
     """
 
     body_bytes_max: SizeBytes = Field(100 * MIB, alias="max_recv_msg_size")

@@ -2,6 +2,6 @@
 
 Reading order: `service`, `groups`, `group_work`, `preparation`, `validation`,
 `streams`, `refusals`, `rate_limits`, `writes`, `discovery`, `generic_fields`, `levels`,
-`level_words`, `metrics`, `hidden`, `backfill`; with several ingesters `busy_streams`,
-`replication` and `replicated`.
+`level_words`, `metrics`, `hidden`, `backfill`; with several ingesters `stream_sets`,
+`routing`, `busy_streams`, `quorum` and `replicated`.
 """

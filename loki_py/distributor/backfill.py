@@ -9,13 +9,12 @@ Owns a thread; nothing to start or stop.
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import lru_cache
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.metrics import TENANTS_MAX
 from loki_py.base.runtime.scheduler import FairSemaphore, FairThreadPool
-from loki_py.cluster.protocols import EntrySink, PushResult, ServedIngester
+from loki_py.cluster.protocols import EntrySink
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.deletion.active import ActiveTombstones
@@ -29,6 +28,7 @@ from loki_py.distributor.refusals import Refusals
 from loki_py.errors import RequestRejected
 from loki_py.model.backfill import RETENTION, BackfillResult
 from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.tombstones import NO_TOMBSTONES, Tombstones
 
@@ -46,16 +46,6 @@ _VERBATIM: dict[str, object] = {
     "discover_generic_fields": {},
     "increment_duplicate_timestamp": False,
 }
-
-
-@dataclass(frozen=True, slots=True)
-class BackfillSink:
-    """Adapts an ingester to an `EntrySink` that bypasses its rate and order limits."""
-
-    ingester: ServedIngester
-
-    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
-        return await self.ingester.backfill(tenant, batch)
 
 
 class Backfill:
@@ -141,7 +131,8 @@ class Backfill:
             # Ingestion is blocked. Its usual status, 260, would look like a success.
             raise RequestRejected(str(error), status=max(error.status, 403))
         if len(batch):
-            response = await self._sink.push(tenant, batch)
+            group = GroupBatch.of_tenant(tenant, batch, PushKind.BACKFILL)
+            response = await self._sink.push(group)
             for rejection in response.rejected.values():
                 raise rejection
         errors = [] if error is None else [str(error)]

@@ -1,4 +1,4 @@
-"""Spread the pushes of busy streams over all ingesters.
+"""Spread the pushes of busy streams over all ingesters of their tenant's shard.
 
 Loki shards such a stream with a label, `__stream_shard__`. Here only its ring token
 changes from push to push. Queries read from all ingesters anyway, so the labels can
@@ -11,7 +11,7 @@ import numpy as np
 
 from loki_py.config.limits import Overrides
 from loki_py.config.units import NS_PER_S
-from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch
 from loki_py.ring.lookup import Tokens
 
 WINDOW_S = 2
@@ -40,8 +40,9 @@ class BusyStreams:
         self._bytes = np.zeros((2, COUNTERS))  # of this window and the one before
         self._rotations = np.zeros(COUNTERS, np.uint32)
 
-    def tokens_of(self, tenant: str, batch: EntryBatch, tokens: Tokens) -> Tokens:
-        """Return the streams' ring tokens; a busy stream gets a new one per push."""
+    def tokens_of(self, group: GroupBatch, part: int, tokens: Tokens) -> Tokens:
+        """Return a part's ring tokens; a busy stream gets a new one per push."""
+        tenant = group.tenants[part]
         rate_bytes = self._overrides.limits_of(tenant).shard_streams.busy_rate_bytes
         if not rate_bytes:
             return tokens
@@ -51,8 +52,10 @@ class BusyStreams:
             self._bytes[0] = 0
             self._window = window
         counter = tokens % COUNTERS
-        sizes = batch.line_bytes() + batch.metadata_bytes()
-        pushed = np.bincount(batch.stream, sizes, minlength=len(tokens))
+        own = group.batch.slice(*group.row_edges[part : part + 2])
+        sizes = own.line_bytes() + own.metadata_bytes()
+        start, end = group.stream_edges[part : part + 2]
+        pushed = np.bincount(own.stream, sizes, minlength=end)[start:]
         np.add.at(self._bytes[0], counter, pushed)
         is_busy = self._bytes[:, counter].max(axis=0) > rate_bytes * WINDOW_S
         if not is_busy.any():

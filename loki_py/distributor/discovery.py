@@ -4,19 +4,16 @@ from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import TypeAlias
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.config.limits import Limits
 from loki_py.distributor.level_words import (
-    LEVELS,
     level_of_severity_number,
-    normalised_level,
 )
 from loki_py.distributor.levels import LevelDetector
 from loki_py.distributor.streams import SEVERITY_NUMBER, ResolvedStream
-from loki_py.model.batch import EntryBatch, null_mask_of, with_names_as_columns
+from loki_py.model.batch import EntryBatch, with_names_as_columns
 from loki_py.model.levels import DETECTED_LEVEL
 
 Strings: TypeAlias = pa.LargeStringArray
@@ -32,7 +29,6 @@ class LevelDiscovery:
 
     def __init__(self) -> None:
         self._detectors: dict[tuple[tuple[str, ...], int, bool], LevelDetector] = {}
-        self._levels = pa.array(LEVELS, pa.large_string())
 
     def with_levels(
         self, batch: EntryBatch, streams: Sequence[ResolvedStream], limits: Limits
@@ -43,17 +39,7 @@ class LevelDiscovery:
         sources = DETECTED_LEVEL, *limits.log_level_fields, SEVERITY_NUMBER
         batch = with_names_as_columns(batch, sources)
         known = self._known(batch, streams, limits)
-        detector = self._detector(limits)
-        if known is None:
-            found = self._levels.take(pa.array(detector.codes_of(batch.line)))
-        elif known.null_count:
-            rows = np.flatnonzero(null_mask_of(known))
-            assert batch.line is not None
-            codes = np.zeros(len(batch), np.uint8)
-            codes[rows] = detector.codes_of(batch.line.take(pa.array(rows)))
-            found = pc.coalesce(known, self._levels.take(pa.array(codes)))
-        else:
-            found = known
+        found = self._detector(limits).levels_of(batch.line, known)
         return batch.with_metadata(DETECTED_LEVEL, found)
 
     def _known(
@@ -67,13 +53,11 @@ class LevelDiscovery:
         metadata = batch.metadata
         sources = []
         if DETECTED_LEVEL in metadata:
-            sources.append(_mapped(metadata[DETECTED_LEVEL], normalised_level))
+            sources.append(metadata[DETECTED_LEVEL])
         if any(map(attrgetter("level"), streams)):
             sources.append(_of_streams([s.level for s in streams], batch))
         sources += [
-            _mapped(metadata[name], normalised_level)
-            for name in limits.log_level_fields
-            if name in metadata
+            metadata[name] for name in limits.log_level_fields if name in metadata
         ]
         if SEVERITY_NUMBER in metadata:
             sources.append(_mapped(metadata[SEVERITY_NUMBER], level_of_severity_number))
@@ -81,7 +65,7 @@ class LevelDiscovery:
             sources.append(_of_streams([s.severity for s in streams], batch))
         if not sources:
             return None
-        return pc.coalesce(*sources)
+        return sources[0] if len(sources) == 1 else pc.coalesce(*sources)
 
     def _detector(self, limits: Limits) -> LevelDetector:
         names, depth_max = limits.log_level_fields, limits.log_level_json_depth_max

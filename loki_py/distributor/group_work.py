@@ -4,11 +4,11 @@ Pushes are joined if they have the same format and the same validation settings,
 across tenants. If a joined batch fails, each half is retried, so an error affects only
 the push that causes it.
 
-Pure; runs on the thread of `groups`.
+Pure.
 """
 
-from collections.abc import Hashable, Iterable, Sequence
-from typing import NamedTuple, Protocol, TypeAlias
+from collections.abc import Hashable, Sequence
+from typing import NamedTuple, Protocol
 
 from loki_py.config.limits import Limits
 from loki_py.distributor.preparation import (
@@ -35,7 +35,14 @@ failed.
 
 
 class TooLargeForGroup(Exception):
-    """Raised by `PlainBody.reserve` if the body must be decoded separately."""
+    """The push must be prepared on its own, in parts.
+
+    Attributes:
+        batch: its entries; None if its body is also too large to be decoded in a group.
+    """
+
+    def __init__(self, batch: EntryBatch | None = None) -> None:
+        self.batch = batch
 
 
 class RawBody(Protocol):
@@ -47,16 +54,17 @@ class RawBody(Protocol):
     @property
     def decoder(self) -> Decoder: ...
 
-    @property
-    def idle_s(self) -> float:
-        """How long the connection was idle before this request; 0 if unknown."""
+    def size_bytes(self, exact_bytes_max: int) -> int:
+        """Return the decompressed size, or a guess above the maximum if it is larger.
 
-    def plain(self) -> PlainBody | None:
-        """Return the decompressed body; None if it is too large for a group.
+        Raises: RequestRejected, Overloaded.
+        """
 
-        Callable from any thread.
+    def plain(self) -> PlainBody:
+        """Return the decompressed body, and reserve its size; for any thread.
 
-        Raises: RequestRejected.
+        Raises: RequestRejected, Overloaded; TooLargeForGroup, which the result's
+            `reserve` may also raise.
         """
 
     def reserve(self, size_bytes: int) -> None:
@@ -73,26 +81,12 @@ class RawBody(Protocol):
 
 
 class QueuedPush(NamedTuple):
-    """A push or part of a large push, with its tenant's limits and its arrival time."""
+    """A push, with its tenant's limits and its arrival time."""
 
     tenant: str
     source: RawBody | EntryBatch
     limits: Limits
     now_ns: int
-
-
-class PushOutcome(NamedTuple):
-    """The outcome of one push of a group.
-
-    Attributes:
-        result: the prepared push or its error. It is an unprepared `EntryBatch` if the
-            push has too many entries for a group, and None if the body is too large to
-            be decoded in a group.
-        body_bytes: the size of its body after decompression, if it was decoded.
-    """
-
-    result: Prepared | EntryBatch | Exception | None
-    body_bytes: int = 0
 
 
 class _Opened(NamedTuple):
@@ -101,18 +95,15 @@ class _Opened(NamedTuple):
     content: PlainBody | EntryBatch
 
 
-_Result: TypeAlias = Prepared | EntryBatch | Exception | None
-
-
 class GroupWork:
     """Decodes and prepares groups of pushes. Not thread-safe."""
 
     def __init__(self) -> None:
         self._preparation = Preparation()
 
-    def run(self, pushes: Sequence[QueuedPush]) -> list[PushOutcome]:
+    def run(self, pushes: Sequence[QueuedPush]) -> list[Prepared | Exception]:
         """Process pushes in order, up to PART_BYTES_MAX; return their outcomes."""
-        outcomes: list[PushOutcome] = []
+        outcomes: dict[int, Prepared | Exception] = {}
         joinable: dict[Hashable, list[_Opened]] = {}
         total_bytes = 0
         for position, push in enumerate(pushes):
@@ -121,49 +112,36 @@ class GroupWork:
             source, rules = push.source, rules_of(push.limits)
             if isinstance(source, EntryBatch):
                 joinable.setdefault(rules, []).append(_Opened(position, push, source))
-                outcomes.append(PushOutcome(None))
                 total_bytes += source.held_bytes
                 continue
             try:
                 plain = source.plain()
             except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
-                outcomes.append(PushOutcome(error))
+                outcomes[position] = error
+                if isinstance(error, TooLargeForGroup):
+                    break  # trying to decompress it was enough work for one group
                 total_bytes += PART_BYTES_MAX // FAILED_BODIES_MAX
                 continue
-            # The body is too large for a group. Trying to decompress it was enough work
-            # for one group, so the remaining pushes wait for the next.
-            if plain is None:
-                return self._completed(
-                    [*outcomes, PushOutcome(None)], joinable.values()
-                )
             is_joined = len(plain.data) <= JOINED_BYTES_MAX
             key = (rules, source.decoder, plain.form) if is_joined else position
             joinable.setdefault(key, []).append(_Opened(position, push, plain))
-            outcomes.append(PushOutcome(None, len(plain.data)))
             total_bytes += len(plain.data)
-        return self._completed(outcomes, joinable.values())
-
-    def _completed(
-        self, outcomes: list[PushOutcome], joinable: Iterable[list[_Opened]]
-    ) -> list[PushOutcome]:
-        """Fill in the results of the pushes that can be joined with each other."""
-        for opened in joinable:
+        for opened in joinable.values():
             opened.sort(key=lambda each: each.push.tenant)
             for each, result in zip(opened, self._results_of(opened), strict=True):
-                body_bytes = outcomes[each.position].body_bytes
-                outcomes[each.position] = PushOutcome(result, body_bytes)
-        return outcomes
+                outcomes[each.position] = result
+        return [outcomes.pop(position) for position in range(len(outcomes))]
 
-    def _results_of(self, opened: Sequence[_Opened]) -> Sequence[_Result]:
+    def _results_of(self, opened: Sequence[_Opened]) -> Sequence[Prepared | Exception]:
         try:
             return self._joined_results(opened)
         except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
             if len(opened) == 1:
-                return [None if isinstance(error, TooLargeForGroup) else error]
+                return [error]
         half = len(opened) // 2
         return [*self._results_of(opened[:half]), *self._results_of(opened[half:])]
 
-    def _joined_results(self, opened: Sequence[_Opened]) -> Sequence[_Result]:
+    def _joined_results(self, opened: Sequence[_Opened]) -> Sequence[Prepared]:
         first, contents = opened[0].push, [each.content for each in opened]
         if isinstance(first.source, EntryBatch):
             batches = [c for c in contents if isinstance(c, EntryBatch)]
@@ -176,8 +154,8 @@ class GroupWork:
             if has_too_many_rows or joined.batch.metadata_rest is not None:
                 raise NotJoinable
             check_distinct_names(joined.batch.metadata)
-        elif has_too_many_rows and not isinstance(first.source, EntryBatch):
-            return [joined.batch]
+        elif has_too_many_rows:
+            raise TooLargeForGroup(joined.batch)
         tenants = [each.push.tenant for each in opened]
         now_ns = max(each.push.now_ns for each in opened)
         return self._preparation.prepare(

@@ -18,13 +18,16 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.metrics import TENANTS_MAX
 from loki_py.base.runtime.tasks import TaskService, in_own_thread, isolated
-from loki_py.cluster.protocols import EntrySink, PushResult
+from loki_py.cluster.protocols import PushResult
 from loki_py.config.units import MINUTE_NS, NS_PER_S
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.distributor.metrics import DistributorMetrics
+from loki_py.distributor.writes import OnDecided, StoreGroup
 from loki_py.errors import LokiError
 from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch
 from loki_py.model.tombstones import Tombstone, Tombstones
+from loki_py.scan.scopes import END_NS
 
 LATE_NS = 10 * NS_PER_S
 """Only pushes with entries older than this trigger a listing of delete requests.
@@ -35,6 +38,10 @@ time could hide a younger entry.
 
 RETRY_NS = MINUTE_NS
 """After a listing has failed, it is not retried for this long."""
+
+LISTING_NS, LISTINGS_AT_ONCE = NS_PER_S, 10
+"""On average there is at most one listing per LISTING_NS. After an outage the agents of
+all tenants send late entries, and must not cause as many requests to the bucket."""
 
 WAITING_BYTES_MAX = 32 << 20
 PUSH_BYTES_MIN = 4 << 10
@@ -56,46 +63,52 @@ class _Stored:
 
 
 class HiddenEntries(TaskService):
-    """Wraps an `EntrySink` and counts hidden entries; used on one event loop."""
+    """Wraps a `StoreGroup` and counts hidden entries; used on one event loop."""
 
     def __init__(
         self,
-        sink: EntrySink,
+        store_group: StoreGroup,
         tombstones: ActiveTombstones,
         metrics: DistributorMetrics,
         clock: Clock,
     ) -> None:
-        self._sink = sink
+        self._store_group = store_group
         self._tombstones = tombstones
         self._metrics = metrics
         self._clock = clock
         self._waiting: deque[_Stored] = deque()
         self._waiting_bytes = 0
         self._added = asyncio.Event()
-        self._retry_ns = 0
+        self._next_listing_ns = clock.monotonic_ns() - LISTINGS_AT_ONCE * LISTING_NS
         self._logged_ns = Lru[int](TENANTS_MAX)
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
-        response = await self._sink.push(tenant, batch)
-        if self._waiting_bytes < WAITING_BYTES_MAX and self._may_hide(tenant, batch):
-            size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
-            size_bytes = max(size_bytes, PUSH_BYTES_MIN)
-            refused = tuple(response.rejected)
-            self._waiting.append(_Stored(tenant, batch, refused, size_bytes))
-            self._waiting_bytes += size_bytes
-            self._added.set()
-        return response
+    async def push(self, group: GroupBatch, on_decided: OnDecided) -> PushResult:
+        result = await self._store_group(group, on_decided)
+        times, starts = group.batch.timestamp_ns, group.row_edges[:-1]
+        late_ns = self._clock.now_ns() - LATE_NS
+        for part, oldest_ns in enumerate(np.minimum.reduceat(times, starts).tolist()):
+            tenant = group.tenants[part]
+            if (oldest_ns < late_ns and self._needs_listing(tenant)) or (
+                (tombstones := self._tombstones.of(tenant))
+                and tombstones.within(start_ns=oldest_ns, end_ns=END_NS)
+            ):
+                self._queue(group, part, result)
+        return result
 
-    def _may_hide(self, tenant: str, batch: EntryBatch) -> bool:
-        now_ns = self._clock.now_ns()
-        is_late = int(batch.timestamp_ns.min(initial=now_ns)) < now_ns - LATE_NS
-        if is_late and self._needs_listing(tenant):
-            return True
-        return bool(self._tombstones_of(tenant, batch))
+    def _queue(self, group: GroupBatch, part: int, result: PushResult) -> None:
+        if self._waiting_bytes >= WAITING_BYTES_MAX:
+            return
+        batch = group.batch_of(part, part + 1)
+        size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
+        size_bytes = max(size_bytes, PUSH_BYTES_MIN)
+        refused = tuple(n - group.stream_edges[part] for n in result.rejected)
+        self._waiting.append(_Stored(group.tenants[part], batch, refused, size_bytes))
+        self._waiting_bytes += size_bytes
+        self._added.set()
 
     def _needs_listing(self, tenant: str) -> bool:
-        is_known = self._tombstones.is_prepared(tenant)
-        return not is_known and self._clock.monotonic_ns() >= self._retry_ns
+        is_allowed = self._clock.monotonic_ns() >= self._next_listing_ns
+        return is_allowed and not self._tombstones.is_prepared(tenant)
 
     def _tombstones_of(self, tenant: str, batch: EntryBatch) -> Tombstones:
         tombstones, times = self._tombstones.of(tenant), batch.timestamp_ns
@@ -114,10 +127,12 @@ class HiddenEntries(TaskService):
 
     async def _check(self, push: _Stored) -> None:
         if self._needs_listing(push.tenant):
+            earliest_ns = self._clock.monotonic_ns() - LISTINGS_AT_ONCE * LISTING_NS
+            self._next_listing_ns = max(self._next_listing_ns, earliest_ns) + LISTING_NS
             try:
                 await self._tombstones.prepare(push.tenant)
             except (LokiError, OSError) as error:
-                self._retry_ns = self._clock.monotonic_ns() + RETRY_NS
+                self._next_listing_ns = self._clock.monotonic_ns() + RETRY_NS
                 log.warning("delete requests cannot be listed", reason=str(error))
         if tombstones := self._tombstones_of(push.tenant, push.batch):
             batch = push.batch.filter(~np.isin(push.batch.stream, push.refused))

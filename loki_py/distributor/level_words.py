@@ -106,12 +106,6 @@ _SEVERITIES = ("trace", "debug", "info", "warn", "error", "fatal")
 _INTEGER = re.compile(r"[+-]?[0-9]{1,18}")
 
 
-def normalised_level(value: str) -> str:
-    """Return Loki's name for a level; the value itself if it is not a known level."""
-    code = CODE_OF_VALUE.get(value.lower().encode())
-    return value if code is None else LEVELS[code]
-
-
 def level_of_severity_number(value: str) -> str:
     """Return the level of an OpenTelemetry severity number."""
     if not _INTEGER.fullmatch(value):

@@ -6,16 +6,17 @@ The kernel `levels.c` does the work and documents the rules.
 from collections.abc import Iterable, Mapping, Sequence
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.distributor import level_words as words
-from loki_py.model.batch import bytes_of, offsets_of
+from loki_py.model.batch import buffers_of
 
 _WORD_BYTES_MAX = 255
 """The maximum length of a level field's name; longer names are ignored."""
 _RANK_MAX = 254
+_NAME_BYTES_MAX = max(map(len, words.LEVELS))
+_NULL = 0
 _DEPTH_MAX = 2**32 - 1
 
 # These three are also defined in `levels.c`.
@@ -40,25 +41,42 @@ class LevelDetector:
         folded = dict.fromkeys(name.lower().encode() for name in (*names, *more))
         ranked = {name: min(rank, _RANK_MAX) for rank, name in enumerate(folded)}
         values = words.EXTENDED_CODE_OF_VALUE if is_extended else words.CODE_OF_VALUE
-        self._arguments = [
-            json_depth_max or _DEPTH_MAX,
-            int(is_extended),
+        tables = [
             _encode_words({name.encode(): _LEVEL_KEY for name in names}),
             _encode_words(_EXTENDED_KEYS if is_extended else {}),
             _encode_words(ranked),
             _encode_words(values),
             *_TABLES,
         ]
+        depth_max = json_depth_max or _DEPTH_MAX
+        self._arguments = depth_max, int(is_extended), b"".join(tables)
 
-    def codes_of(self, line: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
-        """Return for each line a position in `level_words.LEVELS`."""
-        text, offsets = bytes_of(line), offsets_of(line)
-        _, code = run(
+    def levels_of(
+        self, line: "pa.LargeStringArray", stated: "pa.LargeStringArray | None" = None
+    ) -> "pa.LargeStringArray":
+        """Return the level of each line.
+
+        Args:
+            stated: levels that take precedence where they are not null. A known
+                spelling becomes one of `level_words.LEVELS`; others stay as they are.
+        """
+        count, (text, offsets) = len(line), buffers_of(line)
+        given: tuple[object, ...] = _NULL, _NULL, _NULL, 0
+        size_bytes = _NAME_BYTES_MAX * count
+        if stated is not None:
+            values, ends = buffers_of(stated)
+            validity = stated.buffers()[0] if stated.null_count else _NULL
+            given = values, ends, validity, stated.offset
+            size_bytes += len(values)
+            text = text if stated.null_count else text[:0]
+        _, names, starts = run(
             "find_levels",
-            *(text, offsets, len(line), *self._arguments),
-            *(Output(np.uint8, len(text)), Output(np.uint8, len(line))),
+            *(text, offsets, *given, count, *self._arguments),
+            Output(np.uint8, len(text)),
+            *(Output(np.uint8, size_bytes), Output(np.int64, count + 1)),
         )
-        return code.copy()
+        copies = map(pa.py_buffer, (starts.copy(), names[: starts[-1]].copy()))
+        return pa.Array.from_buffers(pa.large_string(), count, [None, *copies])
 
 
 def _encode_words(codes: Mapping[bytes, int]) -> bytes:
@@ -82,6 +100,7 @@ _EXTENDED_KEYS = {name.encode(): _LEVEL_KEY for name in words.EXTENDED_JSON_FIEL
     for name in scale.fields
 }
 _TABLES = (
+    _encode_words(words.CODE_OF_VALUE),
     _encode_words(words.CODE_OF_WORD),
     _encode_words(
         {
@@ -89,6 +108,7 @@ _TABLES = (
             for word, code in words.EXTENDED_CODE_OF_VALUE.items()
         }
     ),
+    _encode_words({name.encode(): code for code, name in enumerate(words.LEVELS)}),
     _set_of(words.BEFORE_WORD),
     _set_of(words.AFTER_WORD),
     bytes(

@@ -67,14 +67,17 @@ class DistributorMetrics:
             "Pushed entries that a delete request or retention hid at once.",
             ("reason", "tenant"),
         )
-        self._of = TenantSeries().of
+        self._series = TenantSeries()
+        self._of = self._series.of
 
     def received(self, sender: Sender, received: Received) -> None:
-        tenant, labels = sender.tenant, sender.labels()
-        entries_count, line_bytes, metadata_bytes = received
-        self._of(self._bytes, tenant, labels).inc(line_bytes + metadata_bytes)
-        self._of(self._metadata_bytes, tenant, labels).inc(metadata_bytes)
-        self._of(self._lines, tenant, labels).inc(entries_count)
+        counters = self._bytes, self._metadata_bytes, self._lines
+        total, metadata, lines = self._series.of_each(
+            counters, sender.tenant, sender.labels()
+        )
+        total.inc(received.line_bytes + received.metadata_bytes)
+        metadata.inc(received.metadata_bytes)
+        lines.inc(received.entries_count)
 
     def discarded(self, sender: Sender, discard: Discard, policy: str = "") -> None:
         tenant, hours, push_format = sender.labels()

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 from itertools import pairwise
 from operator import add
@@ -80,18 +80,17 @@ def _parts_count(batch: EntryBatch) -> int:
     return max(by_rows, -(-batch.total_line_bytes() // PART_BYTES_MAX))
 
 
-def is_large_and_unsplit(batch: EntryBatch, limits: Limits) -> bool:
-    """Return whether a push is large but must not be split.
-
-    Incrementing duplicate timestamps needs all entries of the push at once.
-    """
-    return limits.increment_duplicate_timestamp and _parts_count(batch) > 1
+def is_large(batch: EntryBatch) -> bool:
+    return _parts_count(batch) > 1
 
 
 def parts_of(batch: EntryBatch, limits: Limits) -> Sequence[EntryBatch]:
-    """Split a push into parts that each take a few milliseconds to process."""
+    """Split a push into parts that each take a few milliseconds to process.
+
+    Incrementing duplicate timestamps needs all entries of the push at once.
+    """
     count = _parts_count(batch)
-    if count <= 1 or is_large_and_unsplit(batch, limits):
+    if count <= 1 or limits.increment_duplicate_timestamp:
         return [batch]
     rows = -(-len(batch) // count)
     parts = (batch.slice(at, at + rows) for at in range(0, len(batch), rows))
@@ -112,12 +111,12 @@ class Received(NamedTuple):
     metadata_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
-class Prepared:
+class Prepared(NamedTuple):
     """One push after its preparation.
 
     Attributes:
-        joined, position: the accepted entries of several pushes, and this push's index.
+        joined, tenants: the accepted entries and the tenants of several pushes.
+        position: this push's index among them.
         size_bytes: the line and metadata bytes of the accepted entries, before
             enrichment.
         truncated_count: the number of lines that were truncated.
@@ -125,6 +124,7 @@ class Prepared:
     """
 
     joined: JoinedBatch
+    tenants: Sequence[str]
     position: int
     received: Received
     size_bytes: int
@@ -136,18 +136,12 @@ class Prepared:
         """Count entries without validating them; the result must not be stored."""
         sizes = batch.total_line_bytes(), batch.total_metadata_bytes()
         received = Received(len(batch), *sizes)
-        return cls(JoinedBatch.of(batch), 0, received, sum(sizes), 0, None)
+        return cls(JoinedBatch.of(batch), (), 0, received, sum(sizes), 0, None)
 
     @property
     def entries_count(self) -> int:
         edges = self.joined.row_edges
         return edges[self.position + 1] - edges[self.position]
-
-    def follows(self, other: "Prepared") -> bool:
-        """Return whether its entries directly follow `other`'s in the same batch."""
-        edges = self.joined.row_edges
-        is_joined = self.joined is other.joined
-        return is_joined and edges[self.position] == edges[other.position + 1]
 
 
 class Preparation:
@@ -175,7 +169,8 @@ class Preparation:
         if now_ns >= limits.block_ingestion_until_ns:
             batch, is_truncated = with_lines_truncated(batch, line_bytes, limits)
         verdict = self._verdict(tenants[0], batch, metadata_bytes, limits, now_ns)
-        accepted = replace(pushes, batch=self._enriched(verdict, limits))
+        edges = pushes.row_edges, pushes.stream_edges
+        accepted = JoinedBatch(self._enriched(verdict, limits), *edges)
         accepted_bytes = [*map(add, *sizes)]
         reasons: list[Refusals | None] = [None] * len(pushes)
         if is_truncated is not None or verdict.refused is not None:
@@ -201,7 +196,7 @@ class Preparation:
             reasons,
         )
         rows = enumerate(zip(*columns, strict=True))
-        return [Prepared(accepted, position, *row) for position, row in rows]
+        return [Prepared(accepted, tenants, at, *row) for at, row in rows]
 
     def _verdict(
         self,

@@ -1,11 +1,12 @@
 """Per-tenant ingestion rate limits, in bytes per second: one token bucket each."""
 
-from collections.abc import Callable
+import math
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.runtime.lru import Lru
+from loki_py.cluster.protocols import RateShare, RateShares
 from loki_py.config.limits import Limits
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import IngestionRateExceeded
@@ -27,6 +28,8 @@ REMEMBERED_NS = 10 * NS_PER_S
 
 The time is limited because the same body may yield fewer entries after limits change.
 """
+
+_EVERYTHING = RateShare()
 
 
 class BodyKey(NamedTuple):
@@ -52,6 +55,7 @@ class _TokenBucket:
 
     bytes_left: float
     updated_ns: int
+    rate_bytes: int = 0
     refused: dict[BodyKey, _RefusedBody] = field(default_factory=dict)
 
 
@@ -60,14 +64,18 @@ class RateLimiter:
 
     A push is accepted or refused as a whole. Only the retry of a refused body can be
     refused before decoding; other bodies are decoded first, because the size of a body
-    says nothing about the size of its lines. With the strategy `global`, the rate is
-    divided among the distributors, but the burst is not.
+    says nothing about the size of its lines. With the strategy `global`, a bucket has
+    only this distributor's share of the rate and of the burst, but room for two pushes.
+
+    Args:
+        shares: None if there are no other distributors.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, shares: RateShares | None = None) -> None:
         self._buckets = Lru[_TokenBucket](TENANTS_MAX)
-        self.distributors_count: Callable[[], int] = lambda: 1
-        """Returns how many live distributors share a `global` rate, as far as known."""
+        self._shares = shares
+        if shares is not None:
+            shares.before_change = self._filled
 
     def take(
         self,
@@ -82,10 +90,11 @@ class RateLimiter:
 
         Raises: IngestionRateExceeded; then nothing was taken.
         """
-        bucket = self._filled(tenant, limits, now_ns)
-        if size_bytes > bucket.bytes_left:
-            raise self._exceeded(tenant, limits, bucket, entries_count, size_bytes)
+        bucket = self._filled(tenant, limits, now_ns, size_bytes)
+        self._check(tenant, limits, bucket, entries_count, size_bytes)
         bucket.bytes_left -= size_bytes
+        if self._shares is not None:
+            self._shares.note_push(tenant, size_bytes, is_accepted=True)
 
     def note_refused(
         self, tenant: str, body: BodyKey, error: IngestionRateExceeded, *, now_ns: int
@@ -110,38 +119,43 @@ class RateLimiter:
         known = None if bucket is None else bucket.refused.get(body)
         if known is None or now_ns >= known.until_ns:
             return
-        bucket = self._filled(tenant, limits, now_ns)
-        if known.size_bytes > bucket.bytes_left:
-            raise self._exceeded(
-                tenant, limits, bucket, known.entries_count, known.size_bytes
-            )
+        bucket = self._filled(tenant, limits, now_ns, known.size_bytes)
+        self._check(tenant, limits, bucket, known.entries_count, known.size_bytes)
 
-    def _rate_of(self, limits: Limits) -> int:
-        if limits.ingestion_rate_strategy == "global":
-            return limits.ingestion_rate_bytes // max(self.distributors_count(), 1)
-        return limits.ingestion_rate_bytes
-
-    def _filled(self, tenant: str, limits: Limits, now_ns: int) -> _TokenBucket:
-        burst_bytes = limits.ingestion_burst_bytes
+    def _filled(
+        self, tenant: str, limits: Limits, now_ns: int, size_bytes: float = math.inf
+    ) -> _TokenBucket:
+        """Return the tenant's bucket, refilled for a push of this size."""
+        burst_bytes, share = limits.ingestion_burst_bytes, _EVERYTHING
+        if self._shares is not None and limits.ingestion_rate_strategy == "global":
+            share = self._shares.share_of(tenant)
         bucket = self._buckets.get(tenant)
         if bucket is None:
             self._buckets.put(tenant, bucket := _TokenBucket(burst_bytes, now_ns))
+        bucket.rate_bytes = math.ceil(limits.ingestion_rate_bytes * share.rate)
         elapsed_ns = max(now_ns - bucket.updated_ns, 0)
-        filled = bucket.bytes_left + elapsed_ns * self._rate_of(limits) / NS_PER_S
-        bucket.bytes_left, bucket.updated_ns = min(filled, burst_bytes), now_ns
+        filled = bucket.bytes_left + elapsed_ns * bucket.rate_bytes / NS_PER_S
+        own_burst_bytes = max(burst_bytes * share.burst, 2 * size_bytes)
+        bucket.bytes_left = min(filled, own_burst_bytes, burst_bytes)
+        bucket.updated_ns = now_ns
         return bucket
 
-    def _exceeded(
+    def _check(
         self,
         tenant: str,
         limits: Limits,
         bucket: _TokenBucket,
         entries_count: int,
         size_bytes: int,
-    ) -> IngestionRateExceeded:
-        rate_bytes, lacking = self._rate_of(limits), size_bytes - bucket.bytes_left
+    ) -> None:
+        """Raise IngestionRateExceeded unless the bucket has room for the push."""
+        rate_bytes, lacking = bucket.rate_bytes, size_bytes - bucket.bytes_left
+        if lacking <= 0:
+            return
         never = size_bytes > limits.ingestion_burst_bytes or not rate_bytes
-        return IngestionRateExceeded(
+        if self._shares is not None and not never:
+            self._shares.note_push(tenant, size_bytes, is_accepted=False)
+        raise IngestionRateExceeded(
             f"ingestion rate limit exceeded for user {tenant} (limit: {rate_bytes} "
             f"bytes/sec) while attempting to ingest '{entries_count}' lines totaling "
             f"'{size_bytes}' bytes, reduce log volume or contact your Loki "

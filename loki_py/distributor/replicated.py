@@ -1,4 +1,4 @@
-"""Send a push to the replicas of its streams, and return at quorum.
+"""Send a group to the replicas of its streams, and return at quorum.
 
 `ReplicatedSink` is an `EntrySink` over all ingesters of a ring. A push returns as soon
 as the outcome of every stream is known; later responses are only counted. `stop` waits
@@ -6,33 +6,35 @@ for running calls.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from functools import cache
 from typing import Protocol
 
-import numpy as np
 from prometheus_client import CollectorRegistry
 
-from loki_py.base.runtime.generations import GenerationCache
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
-from loki_py.base.runtime.tasks import Tasks
-from loki_py.cluster.protocols import Discard, EntrySink, PushResult
-from loki_py.distributor.busy_streams import BusyStreams
-from loki_py.distributor.replication import (
-    QuorumOutcome,
-    QuorumTracker,
-    ReplicaBatch,
-    check_enough_replicas,
-    route,
-)
+from loki_py.base.runtime.tasks import Tasks, settle
+from loki_py.cluster.protocols import EntrySink, PushResult
+from loki_py.config.grpc_schema import IngesterClientConfig
+from loki_py.config.units import NS_PER_S
+from loki_py.distributor.quorum import QuorumTracker, too_few_replicas
+from loki_py.distributor.routing import Router, Routes
+from loki_py.distributor.stream_sets import StreamSet, mask_of, set_of_range
+from loki_py.distributor.writes import OnDecided
 from loki_py.errors import LokiError, Overloaded, Unavailable
-from loki_py.model.batch import EntryBatch
-from loki_py.model.labels import LabelSet, token_of
+from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.lookup import ReplicaTable, Tokens
+from loki_py.ring.lookup import ReplicaTable
+from loki_py.ring.replication import quorum_of
+from loki_py.wire.group_messages import encode_group
 
-TOKENS_MAX = 100_000
-"""How many streams fill one of the two dictionaries of the ring token cache."""
+BEHIND_SHARE = 0.5
+"""An ingester is *behind* if a live push has waited for this share of its deadline.
+
+Streams whose quorum needs such an ingester are refused at once, and not sent. They
+would probably time out, after adding to its backlog.
+"""
 
 STOP_S_MAX = 5.0
 _log = logger_of("distributor")
@@ -46,72 +48,95 @@ class WriteRing(Protocol):
     def unhealthy(self) -> Sequence[InstanceDesc]: ...
 
 
-class ReplicationMetrics:
-    """Counters of batches per ingester, named like Loki's."""
+class _Write:
+    """One group on its way to its replicas.
 
-    def __init__(self, registry: CollectorRegistry) -> None:
-        counter = Metrics(registry, "loki_distributor_ingester_").counter
-        self.appends = counter(
-            "appends_total", "Batches sent to each ingester.", "ingester"
+    Attributes:
+        done: completes when all streams are decided.
+    """
+
+    def __init__(
+        self, group: GroupBatch, ring: ReplicaTable, on_decided: OnDecided | None
+    ) -> None:
+        count = len(group.batch.streams)
+        self.group, self._on_decided = group, on_decided
+        self.done: asyncio.Future[PushResult] = asyncio.Future()
+        self.tracker = QuorumTracker(
+            count,
+            replicas_count=ring.replicas_count,
+            replication_factor=ring.replication_factor,
         )
-        self.failures = counter(
-            "append_failures_total",
-            "Batches that an ingester did not store, or whose outcome is unknown.",
-            "ingester",
-        )
+        self._tenants = {t: set_of_range(a, b) for t, a, b in group.stream_spans()}
+        self._unreported = set_of_range(0, count)
+        self._selections: dict[StreamSet, tuple[GroupBatch, Sequence[int]]] = {
+            self._unreported: (group, range(count))
+        }
+
+    def selection_of(self, streams: StreamSet) -> tuple[GroupBatch, Sequence[int]]:
+        """Return the rows of some streams, and the positions of these streams.
+
+        Replicas with the same streams get the same object, so it is encoded once.
+        """
+        if streams not in self._selections:
+            self._selections[streams] = self._selected(streams)
+        return self._selections[streams]
+
+    def _selected(self, streams: StreamSet) -> tuple[GroupBatch, Sequence[int]]:
+        group, batch, parts = self.group, self.group.batch, [*self._tenants.values()]
+        if streams in parts:
+            part = parts.index(streams)
+            return group.part(part), range(*group.stream_edges[part : part + 2])
+        return group.filter(mask_of(streams, len(batch.streams)).take(batch.stream))
+
+    def report(self) -> None:
+        """Report the tenants whose streams have all been decided."""
+        new = self.tracker.decided & self._unreported
+        if self.done.done():
+            return
+        if new == self._unreported:
+            settle(self.done, self.tracker.result_of(self._tenants.values()))
+        elif new and self._on_decided is not None:
+            ready = {t: own for t, own in self._tenants.items() if own & new == own}
+            self._unreported -= sum(ready.values())
+            self._on_decided(ready, self.tracker.result_of(ready.values()))
 
 
-class TokenCache:
-    """The ring tokens of the streams that were pushed recently."""
+class _Backlog:
+    """The unacknowledged pushes to one ingester.
+
+    Attributes:
+        sent_s: when each live push was sent, oldest first.
+    """
 
     def __init__(self) -> None:
-        self._cache = GenerationCache[tuple[str, str], int](TOKENS_MAX)
-
-    def tokens_of(self, tenant: str, streams: Sequence[LabelSet]) -> Tokens:
-        """Return the token (uint32) of each of `streams`."""
-        keys = [(tenant, labels.text) for labels in streams]
-        found = self._cache.find_young(keys)
-        if None in found:
-            self._cache.rotate_if_due()
-            for at, key in enumerate(keys):
-                if found[at] is not None:
-                    continue
-                if (token := self._cache.find(key)) is None:
-                    token = token_of(tenant, streams[at])
-                    self._cache.put(key, token)
-                found[at] = token
-        return np.array(found, np.uint32)
+        self.bytes = 0
+        self.sent_s: dict[_Write, float] = {}
 
 
 class ReplicatedSink:
-    """Replicates pushes to the ingesters of a ring; used on one event loop.
-
-    Args:
-        client_of: returns the client for an instance.
-        inflight_bytes_max: the limit on unacknowledged bytes per instance. Beyond it, a
-            call fails at once, so a hanging instance costs no more memory than that.
-        busy: spreads busy streams; None leaves each stream with its owners.
-    """
+    """Replicates groups to the ingesters of a ring; used on one event loop."""
 
     def __init__(
         self,
         ring: WriteRing,
+        router: Router,
         client_of: Callable[[InstanceDesc], EntrySink],
-        metrics: ReplicationMetrics,
-        *,
-        replication_factor: int,
-        inflight_bytes_max: int,
-        busy: BusyStreams | None = None,
+        config: IngesterClientConfig,
+        registry: CollectorRegistry,
     ) -> None:
-        self._ring = ring
-        self._client_of = client_of
-        self._metrics = metrics
-        self._replication_factor = replication_factor
-        self._inflight_bytes_max = inflight_bytes_max
-        self._inflight_bytes: dict[str, int] = {}
-        self._tokens = TokenCache()
-        self._busy = busy
+        self._ring, self._router, self._client_of = ring, router, client_of
+        self._inflight_bytes_max = config.inflight_bytes_max
+        self._behind_s = BEHIND_SHARE * config.call_ns_max / NS_PER_S
+        self._backlogs: dict[str, _Backlog] = {}
         self._sends = Tasks()
+        counter = Metrics(registry, "loki_distributor_ingester_").counter
+        appends = counter("appends_total", "Batches sent to each ingester.", "ingester")
+        self._appends_of = cache(appends.labels)
+        self._failures = counter(
+            "append_failures_total",
+            "Batches that an ingester did not store, or whose outcome is unknown.",
+            "ingester",
+        )
 
     async def start(self) -> None:
         """Do nothing: there is nothing to start."""
@@ -121,81 +146,82 @@ class ReplicatedSink:
         if self._sends:
             await asyncio.wait(self._sends, timeout=STOP_S_MAX)
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store the batch with a quorum of replicas of every stream.
+    async def push(
+        self, group: GroupBatch, on_decided: OnDecided | None = None
+    ) -> PushResult:
+        """Store the group with a quorum of replicas of every stream; a `StoreGroup`.
 
-        Returns as soon as the outcome is known, without waiting for further responses.
+        A stream without a quorum is rejected with an `Unavailable`.
 
-        Raises: QuorumNotReached.
+        Raises: QuorumNotReached if the whole ring has too few instances.
         """
-        table = self._ring.write_table()
-        tokens = self._tokens.tokens_of(tenant, batch.streams)
-        if self._busy is not None and len(table.instances) > self._replication_factor:
-            tokens = self._busy.tokens_of(tenant, batch, tokens)
-        routes = route(batch, tokens, table)
-        check_enough_replicas(
-            routes,
-            replication_factor=self._replication_factor,
-            unhealthy=self._ring.unhealthy(),
-        )
-        tracker = QuorumTracker(routes, self._replication_factor)
-        decided = asyncio.Event()
-        discards: list[Discard] = []
-
-        async def send(part: ReplicaBatch) -> None:
-            self._metrics.appends.labels(part.instance.instance_id).inc()
-            try:
-                response = await self._send_part(tenant, part)
-            except LokiError as error:
-                self._metrics.failures.labels(part.instance.instance_id).inc()
-                tracker.fail(part, error)
-            else:
-                discards.extend(response.discards)
-                tracker.ack(part, response.rejected)
-            if tracker.outcome is not QuorumOutcome.PENDING:
-                decided.set()
-
-        for part in routes.parts:
-            self._sends.start(send(part))
-        if tracker.outcome is QuorumOutcome.PENDING:
-            await decided.wait()
-        if tracker.outcome is QuorumOutcome.LOST:
-            raise tracker.error()
-        return _response_of(tracker.refusals, discards)
-
-    async def _send_part(self, tenant: str, part: ReplicaBatch) -> PushResult:
-        name = part.instance.instance_id
-        size_bytes = part.batch.total_line_bytes() + 12 * len(part.batch)
-        inflight = self._inflight_bytes.get(name, 0)
-        if inflight and inflight + size_bytes > self._inflight_bytes_max:
-            raise Overloaded(
-                f"ingester {name} has {inflight} bytes in flight, and {size_bytes} "
-                f"more arrived; limit is {self._inflight_bytes_max}"
+        ring = self._ring.write_table()
+        if ring.replicas_count < quorum_of(ring.replication_factor):
+            raise too_few_replicas(
+                ring.replicas_count,
+                replication_factor=ring.replication_factor,
+                unhealthy=self._ring.unhealthy(),
             )
-        self._inflight_bytes[name] = inflight + size_bytes
+        routes = self._router.route(group, ring)
+        write = _Write(routes.group, ring, on_decided)
+        self._shed(routes, write.tracker)
+        for name, streams in routes.streams.items():
+            if wanted := streams & ~write.tracker.decided:
+                self._sends.start(self._send(write, routes.instances[name], wanted))
+        write.report()
+        return await write.done
+
+    def _shed(self, routes: Routes, tracker: QuorumTracker) -> None:
+        """Fail the streams whose quorum needs an ingester that is behind."""
+        since_s = asyncio.get_running_loop().time() - self._behind_s
+        behind = {
+            name: streams
+            for name, streams in routes.streams.items()
+            if (backlog := self._backlogs.get(name))
+            and next(iter(backlog.sent_s.values()), since_s) < since_s
+        }
+        if behind and (lost := tracker.lost_without(behind.values())):
+            error = Overloaded(f"earlier pushes have waited for {self._behind_s:g} s")
+            for name, streams in behind.items():
+                tracker.fail(name, streams & lost, error)
+
+    async def _send(
+        self, write: _Write, instance: InstanceDesc, streams: StreamSet
+    ) -> None:
+        name = instance.instance_id
+        self._appends_of(name).inc()
         try:
-            return await self._client_of(part.instance).push(tenant, part.batch)
-        except LokiError:
-            raise
-        except Exception as error:
-            _log.exception("push to an ingester failed unexpectedly", ingester=name)
-            raise Unavailable(repr(error)) from error
+            result = await self._stored(write, instance, streams)
+        except Exception as error:  # noqa: BLE001  # it fails only this replica
+            self._failures.labels(name).inc()
+            if not isinstance(error, LokiError):
+                _log.exception("push to an ingester failed unexpectedly", ingester=name)
+                error = Unavailable(repr(error))
+            write.tracker.fail(name, streams, error)
+        else:
+            write.tracker.ack(name, streams, result)
+        write.report()
+
+    async def _stored(
+        self, write: _Write, instance: InstanceDesc, streams: StreamSet
+    ) -> PushResult:
+        """Call one ingester, unless its backlog would take too much memory."""
+        name, (group, positions) = instance.instance_id, write.selection_of(streams)
+        size_bytes = sum(map(len, encode_group(group)))
+        backlog = self._backlogs.get(name) or _Backlog()
+        if backlog.bytes and backlog.bytes + size_bytes > self._inflight_bytes_max:
+            raise Overloaded(
+                f"ingester {name} has {backlog.bytes} bytes in flight, and "
+                f"{size_bytes} more arrived; limit is {self._inflight_bytes_max}"
+            )
+        self._backlogs[name] = backlog
+        backlog.bytes += size_bytes
+        if group.kind is PushKind.LIVE:  # a backfill may wait for its tenant's flush
+            backlog.sent_s[write] = asyncio.get_running_loop().time()
+        try:
+            return (await self._client_of(instance).push(group)).renumbered(positions)
         finally:
-            left = self._inflight_bytes[name] - size_bytes
-            if left:
-                self._inflight_bytes[name] = left
-            else:
-                del self._inflight_bytes[name]
-
-
-def _response_of(
-    refusals: Mapping[int, LokiError], discards: list[Discard]
-) -> PushResult:
-    """Build the result of a push; refusals by a minority of replicas are ignored."""
-    # Replicas report the same entries, so keep the largest count per stream and reason.
-    largest = {
-        (each.stream, each.reason): each
-        for each in sorted(discards, key=lambda each: each.entries_count)
-        if each.stream in refusals or (each.stream < 0 and refusals)
-    }
-    return PushResult(refusals, tuple(largest.values()))
+            backlog.sent_s.pop(write, None)
+            backlog.bytes -= size_bytes
+            if not backlog.bytes:
+                del self._backlogs[name]

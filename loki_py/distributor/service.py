@@ -1,36 +1,46 @@
 """Accept pushes: decode, validate, detect levels, rate limit, send to the ingester.
 
 Every push takes the same steps. It is decoded and prepared with the other pushes of its
-group (`groups`, `group_work`), rate limited on its own, and stored together with the
-pushes of the same tenant (`writes`). A large push is prepared and stored in parts.
-Nothing to start or stop.
+group (`groups`, `group_work`), rate limited on its own, and stored together with them
+(`writes`). A large push is prepared and stored alone, in parts.
+
+Owns threads; nothing to start or stop.
 """
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Collection, Sequence
+from collections.abc import Sequence
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.cluster.protocols import TOO_FAR_BEHIND, Discard, EntrySink
+from loki_py.base.runtime.scheduler import FairThreadPool
+from loki_py.cluster.protocols import TOO_FAR_BEHIND, Discard, PushResult, RateShares
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.schema import GROUP_WAIT_NS_MAX
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor import refusals
-from loki_py.distributor.group_work import GroupWork, PushOutcome, QueuedPush, RawBody
-from loki_py.distributor.groups import PushGroups
+from loki_py.distributor.group_work import (
+    GroupWork,
+    QueuedPush,
+    RawBody,
+    TooLargeForGroup,
+)
+from loki_py.distributor.groups import ENOUGH_BYTES, INLINE_BYTES_MAX, PushGroups
 from loki_py.distributor.metrics import FORMAT, DistributorMetrics, Sender
-from loki_py.distributor.preparation import Prepared, is_large_and_unsplit, parts_of
+from loki_py.distributor.preparation import Preparation, Prepared, is_large, parts_of
 from loki_py.distributor.rate_limits import BodyKey, RateLimiter
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import under_policy
-from loki_py.distributor.writes import GroupedWrites
+from loki_py.distributor.writes import GroupedWrites, StoreGroup
 from loki_py.errors import (
     IngestionRateExceeded,
-    LokiError,
     RequestRejected,
     Unavailable,
 )
 from loki_py.model.batch import EntryBatch
+from loki_py.model.joined_batch import JoinedBatch
+
+LARGE_THREADS = 2
+"""How many tenants can have a large push prepared at the same time."""
 
 
 class Distributor:
@@ -41,22 +51,24 @@ class Distributor:
 
     def __init__(
         self,
-        ingester: EntrySink,
+        store_group: StoreGroup,
         *,
         overrides: Overrides,
         metrics: DistributorMetrics,
         clock: Clock,
+        shares: RateShares | None = None,
         group_wait_ns_max: int = GROUP_WAIT_NS_MAX,
     ) -> None:
         self._overrides = overrides
         self._metrics = metrics
         self._clock = clock
         wait_s_max = group_wait_ns_max / NS_PER_S
-        self._groups = PushGroups(GroupWork().run, wait_s_max=wait_s_max)
-        # For large pushes that cannot be split, so that they do not delay others.
-        self._unsplit = PushGroups(GroupWork().run)
-        self._writes = GroupedWrites(ingester)
-        self.rate_limiter = RateLimiter()
+        self._groups = PushGroups[QueuedPush, Prepared](
+            GroupWork().run, wait_s_max=wait_s_max
+        )
+        self._large = FairThreadPool(LARGE_THREADS, each_max=1, name="large-pushes")
+        self._writes = GroupedWrites(store_group)
+        self._rate_limiter = RateLimiter(shares)
         self.pushes_count = 0
 
     async def push(
@@ -90,15 +102,19 @@ class Distributor:
         key = None if isinstance(source, EntryBatch) else source.key
         if key is not None:
             self._check_retry(sender, limits, key)
-        with self._groups.in_progress():
-            parts = await self._prepared(tenant, source, limits)
-            refused = self._counted(sender, parts)
-            accepted = [part for part in parts if part.entries_count]
-            if accepted:
-                entries_count = sum(part.entries_count for part in accepted)
-                size_bytes = sum(part.size_bytes for part in accepted)
-                self.take_from_rate(sender, limits, entries_count, size_bytes, key)
-            await self._store(sender, accepted, refused)
+        parts = await self._prepared(tenant, source, limits)
+        accepted = self._accepted(sender, limits, parts, key)
+        results = []
+        for part in accepted:
+            storing = self._writes.store(part)
+            if part.size_bytes < ENOUGH_BYTES:
+                self._groups.note_storing(storing)
+            if (result := await storing).rejected:
+                self._count_rejected(sender, result)
+                results.append((part, result))
+        is_refused = results or any(part.refusals for part in parts)
+        if is_refused and (error := _error_of(parts, results)):
+            raise error
         latency_ns = limits.simulated_push_latency_ns
         if latency_ns:  # a testing aid: the entries are stored, only the reply waits
             took_ns = self._clock.monotonic_ns() - began_ns
@@ -108,7 +124,7 @@ class Distributor:
         """Refuse a body before it is decoded, if it is known to exceed the rate."""
         now_ns = self._clock.monotonic_ns()
         try:
-            self.rate_limiter.check_body(sender.tenant, limits, key, now_ns=now_ns)
+            self._rate_limiter.check_body(sender.tenant, limits, key, now_ns=now_ns)
         except IngestionRateExceeded as error:
             self._count_limited(sender, error)
             raise
@@ -117,52 +133,54 @@ class Distributor:
         self, tenant: str, source: RawBody | EntryBatch, limits: Limits
     ) -> list[Prepared]:
         """Decode and prepare a push; a large push is returned in several parts."""
-
-        def in_group(
-            part: RawBody | EntryBatch, size_bytes: int
-        ) -> Awaitable[PushOutcome]:
-            push = QueuedPush(tenant, part, limits, self._clock.now_ns())
-            if not isinstance(part, EntryBatch):
-                return self._groups.submit(tenant, push, size_bytes, idle_s=part.idle_s)
-            groups = (
-                self._unsplit if is_large_and_unsplit(part, limits) else self._groups
-            )
-            return groups.submit(tenant, push, size_bytes)
-
         if not isinstance(source, EntryBatch):
-            result, body_bytes = await in_group(source, source.key.length)
-            if isinstance(result, Exception):
-                raise result
-            source.reserve(body_bytes)
-            if isinstance(result, Prepared):
-                return [result]
-            batch = await source.decoded_separately() if result is None else result
-            source.reserve(batch.held_bytes)
-            source = batch
+            size_bytes = source.size_bytes(INLINE_BYTES_MAX)
+        elif is_large(source):
+            return await self._prepared_in_parts(tenant, source, limits)
+        else:
+            size_bytes = source.held_bytes
+        push = QueuedPush(tenant, source, limits, self._clock.now_ns())
+        try:
+            return [await self._groups.submit(tenant, push, size_bytes)]
+        except TooLargeForGroup as large:
+            # Its traceback is in a reference cycle with the bodies of the group.
+            batch = large.with_traceback(None).batch
+        assert not isinstance(source, EntryBatch)
+        batch = batch or await source.decoded_separately()
+        source.reserve(batch.held_bytes)
+        return await self._prepared_in_parts(tenant, batch, limits)
+
+    async def _prepared_in_parts(
+        self, tenant: str, batch: EntryBatch, limits: Limits
+    ) -> list[Prepared]:
+        prepare, thread = Preparation().prepare, self._large.of(tenant)
         parts, accepted_bytes = [], 0
-        for part in parts_of(source, limits):
+        for part in parts_of(batch, limits):
             if accepted_bytes > limits.ingestion_burst_bytes:  # all will be refused
                 parts.append(Prepared.unchecked(part))
                 continue
-            result, _ = await in_group(part, part.held_bytes)
-            if isinstance(result, Exception):
-                raise result
-            assert isinstance(result, Prepared)
-            parts.append(result)
-            accepted_bytes += result.size_bytes
+            arguments = JoinedBatch.of(part), [tenant], limits, self._clock.now_ns()
+            parts += await asyncio.wrap_future(thread.submit(prepare, *arguments))
+            accepted_bytes += parts[-1].size_bytes
         return parts
 
-    def _counted(self, sender: Sender, parts: Sequence[Prepared]) -> Refusals:
-        """Count received, truncated and refused entries; return the refusals."""
-        refused = Refusals()
+    def _accepted(
+        self, sender: Sender, limits: Limits, parts: list[Prepared], key: BodyKey | None
+    ) -> list[Prepared]:
+        """Count a push and apply the rate limit; return the parts that have entries."""
+        accepted, entries_count, size_bytes = [], 0, 0
         for part in parts:
             self._metrics.received(sender, part.received)
             self._metrics.truncated(sender.tenant, part.truncated_count)
-            if part.refusals is not None:
-                refused.add(part.refusals)
-        for discard, policy in refused.discards:
-            self._metrics.discarded(sender, discard, policy)
-        return refused
+            for discard, policy in part.refusals.discards if part.refusals else ():
+                self._metrics.discarded(sender, discard, policy)
+            if count := part.entries_count:
+                accepted.append(part)
+                entries_count += count
+                size_bytes += part.size_bytes
+        if accepted:
+            self.take_from_rate(sender, limits, entries_count, size_bytes, key)
+        return accepted
 
     def take_from_rate(
         self,
@@ -175,7 +193,7 @@ class Distributor:
         """Apply the rate limit to a push; count and raise IngestionRateExceeded."""
         now_ns = self._clock.monotonic_ns()
         try:
-            self.rate_limiter.take(
+            self._rate_limiter.take(
                 sender.tenant,
                 limits,
                 entries_count=entries_count,
@@ -185,58 +203,52 @@ class Distributor:
         except IngestionRateExceeded as error:
             self._count_limited(sender, error)
             if key is not None:
-                self.rate_limiter.note_refused(sender.tenant, key, error, now_ns=now_ns)
+                self._rate_limiter.note_refused(
+                    sender.tenant, key, error, now_ns=now_ns
+                )
             raise
 
     def _count_limited(self, sender: Sender, error: IngestionRateExceeded) -> None:
         limited = Discard(refusals.RATE_LIMITED, error.entries_count, error.size_bytes)
         self._metrics.discarded(sender, limited)
 
-    async def _store(
-        self, sender: Sender, parts: Sequence[Prepared], refused: Refusals
-    ) -> None:
-        """Send the accepted entries to the ingester.
-
-        Raises: RequestRejected if we or the ingester refused any entry; Unavailable.
-        """
-        stored = refused_by_ingester = 0
-        rejected: list[LokiError] = []
-        late: Counter[str] = Counter()
-        reasons = {discard.reason for discard, _ in refused.discards}
-        for part in parts:
-            errors, discards, streams = await self._writes.store(sender.tenant, part)
-            stored += part.entries_count
-            for discard in discards:
-                self._metrics.discarded(sender, discard)
-                refused_by_ingester += discard.entries_count
-                reasons.add(discard.reason)
-                if discard.reason == TOO_FAR_BEHIND and discard.stream >= 0:
-                    late[streams[discard.stream].text] += discard.entries_count
-            rejected += errors
-        error = _aggregated(rejected) if rejected else refused.error()
-        if isinstance(error, RequestRejected):
-            error.entries_refused = refused.entries_count + refused_by_ingester
-            error.entries_stored = max(stored - refused_by_ingester, 0)
-            error.reasons = frozenset(reasons)
-            error.late_streams = tuple(late.items())
-        if error is not None:
-            raise error
+    def _count_rejected(self, sender: Sender, result: PushResult) -> None:
+        """Count the discards; raise a server error, because the client can retry it."""
+        for discard in result.discards:
+            self._metrics.discarded(sender, discard)
+        for error in result.rejected.values():
+            if not isinstance(error, RequestRejected):
+                raise (
+                    error if isinstance(error, Unavailable) else Unavailable(str(error))
+                )
 
 
-def _aggregated(rejected: Collection[LokiError]) -> LokiError:
-    """Return one error for the streams that an ingester refused.
+def _error_of(
+    parts: Sequence[Prepared], results: Sequence[tuple[Prepared, PushResult]]
+) -> RequestRejected | None:
+    """Return the error for what we and the ingesters refused of a push.
 
-    A server error takes precedence, because the client can retry it. Among client
-    errors, an exceeded limit (429) takes precedence over permanent errors.
+    The ingesters' messages take precedence, and among them an exceeded limit (429).
     """
-    for error in rejected:
-        if not isinstance(error, RequestRejected):
-            return error if isinstance(error, Unavailable) else Unavailable(str(error))
-    errors = [e for e in rejected if isinstance(e, RequestRejected)]
-    found = Refusals()
-    status = max(error.status for error in errors)
-    for error in errors:
-        found.say(str(error), status=status)
-    combined = found.error()
-    assert combined is not None
-    return combined
+    own, theirs, late = Refusals(), Refusals(), Counter[str]()
+    for part in parts:
+        own.add(part.refusals or Refusals())
+    rejected = [error for _, result in results for error in result.rejected.values()]
+    status = max(
+        (e.status for e in rejected if isinstance(e, RequestRejected)), default=0
+    )
+    for each in rejected:
+        theirs.say(str(each), status=status)
+    for part, result in results:
+        for discard in result.discards:
+            theirs.discards.append((discard, ""))
+            if discard.reason == TOO_FAR_BEHIND:
+                labels = part.joined.batch.streams[discard.stream]
+                late[labels.text] += discard.entries_count
+    if error := theirs.error() or own.error():
+        sent_count = sum(part.entries_count for part in parts)
+        error.entries_refused = own.entries_count + theirs.entries_count
+        error.entries_stored = max(sent_count - theirs.entries_count, 0)
+        error.reasons = frozenset(d.reason for d, _ in own.discards + theirs.discards)
+        error.late_streams = tuple(late.items())
+    return error

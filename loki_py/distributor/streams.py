@@ -12,7 +12,6 @@ from loki_py.config.limits import Limits, PolicySelector
 from loki_py.distributor import refusals
 from loki_py.distributor.level_words import (
     level_of_severity_number,
-    normalised_level,
 )
 from loki_py.logql.parser import parse_selector
 from loki_py.model.labels import LabelSet
@@ -48,7 +47,7 @@ class ResolvedStream(msgspec.Struct, frozen=True, gc=False):
         fault: (reason, message) why the stream is refused, or None.
         missing: enforced labels that it does not have.
         policy: its ingestion policy, "" for none.
-        level: the level of its lines according to a level label, or None.
+        level: the value of its level label, or None.
         severity: the level according to a severity number label, or None.
         suspect: whether it has a fault or lacks enforced labels.
     """
@@ -206,7 +205,7 @@ def _service_of(labels: Mapping[str, str], sources: Sequence[str]) -> str:
 def level_of_labels(labels: Mapping[str, str], names: Sequence[str]) -> str | None:
     for name in names:
         if name in labels:
-            return normalised_level(labels[name])
+            return labels[name]
     return None
 
 

@@ -1,13 +1,13 @@
-"""Decide which entries of a push to accept, by stream count, rate and time window.
+"""Decide which entries of a group to accept, by stream count, rate and time window.
 
-Refused entries are reported with Loki's messages. Pure: works on columns, and changes
-only the stream table that it is given.
+Each check runs once for all tenants, with their limits as arrays. Refused entries are
+reported with Loki's messages. Pure: changes only the streams of the given state.
 """
 
-import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -17,12 +17,16 @@ from loki_py.cluster.protocols import (
     STREAM_LIMIT,
     TOO_FAR_BEHIND,
     Discard,
+    PushResult,
 )
-from loki_py.config.limits import Limits
+from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S, print_bytes, print_time
 from loki_py.errors import LimitExceeded, LokiError, ValidationFailed
-from loki_py.ingester.stream_table import NEVER_NS, Refs, TenantStreams
-from loki_py.model.batch import EntryBatch, Rows, Timestamps
+from loki_py.ingester.generation import IngesterState
+from loki_py.ingester.stream_slots import NEVER_NS, NO_SLOT, Slots
+from loki_py.ingester.stream_table import Refs
+from loki_py.model.batch import Rows, Timestamps
+from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Mask
 from loki_py.model.runs import run_starts
@@ -35,57 +39,74 @@ RETURNED_ERRORS_MAX = 10
 Tokens = npt.NDArray[np.float64]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class AdmissionRules:
-    """The limits for one push.
+    """The limits of an ingester.
 
     Attributes:
-        streams_max: the limit on the tenant's active streams in this ingester; 0 is
-            unlimited.
         window_ns: how much older an entry may be than the newest entry of its stream; 0
             is unlimited.
         stream_idle_ns: after this long without appends, a stream is not active and its
             window is reset.
-        limits: the tenant's limits, for the per-stream rate.
-        is_backfill: if true, no limit applies and new streams do not count as active.
-        streams_global_max: the limit on active streams across all ingesters; each
-            ingester enforces its share.
-        ownership: returns the streams that the ring currently assigns to this ingester.
-            Only assigned streams count against the limit.
+        ownership: given a tenant and its shard size, returns which of its streams the
+            ring assigns to this ingester. Only these count against the ingester's share
+            of the global stream limit.
     """
 
-    streams_max: int
+    overrides: Overrides
     window_ns: int
     stream_idle_ns: int
-    limits: Limits
-    is_backfill: bool = False
-    streams_global_max: int = 0
-    ownership: Callable[[], Ownership] = lambda: EVERYTHING
+    ownership: Callable[[str, int], Ownership] = lambda *_: EVERYTHING
 
 
-class Admission:
-    """The progress and the result of the admission checks for one push.
+class Admitted(NamedTuple):
+    """The outcome of the admission of a group.
 
     Attributes:
-        keep: the rows that passed all checks so far; None if all did.
-        accepted: the accepted rows, with refs in the `stream` column; None if no row
-            was accepted.
-        new_refs: streams that this push created.
-        rejected: the error for each stream, by its position in the push.
-        discards: what was refused, by stream and reason.
+        group, refs: the accepted rows, and the ref of each one's stream.
+        result: what was refused; its positions are those of the pushed group.
+        created: how many streams were created, by tenant.
     """
 
-    ref_of_stream: Refs
+    group: GroupBatch
+    refs: Refs
+    result: PushResult
+    created: Mapping[str, int]
 
-    def __init__(self, tenant: str, batch: EntryBatch, table: TenantStreams) -> None:
-        self.tenant = tenant
-        self.batch = batch
-        self.table = table
+
+class _Admission:
+    """The progress of the checks for one group.
+
+    Attributes:
+        limits: those of each part.
+        slots: the slot of each label set; NO_SLOT if its stream was refused.
+        keep: the rows that passed all checks so far; None if all did.
+    """
+
+    slots: Slots
+
+    def __init__(
+        self,
+        group: GroupBatch,
+        state: IngesterState,
+        rules: AdmissionRules,
+        now_ns: int,
+    ) -> None:
+        self.group, self.batch, self.state, self.rules = (
+            group,
+            group.batch,
+            state,
+            rules,
+        )
+        self.now_ns = now_ns
+        self.limits = [*map(rules.overrides.limits_of, group.tenants)]
         self.keep: Mask | None = None
-        self.accepted: EntryBatch | None = None
-        self.new_refs: list[int] = []
+        self.created: dict[str, int] = {}
         self.rejected: dict[int, LokiError] = {}
         self.discards: list[Discard] = []
+
+    def by_stream(self, by_part: Sequence[float]) -> npt.NDArray[Any]:
+        return np.repeat(by_part, np.diff(self.group.stream_edges))
 
     def refuse_rows(
         self, rows: Mask, reason: str, error_of: Callable[[int, Rows], LokiError]
@@ -118,7 +139,8 @@ class Admission:
                 for row in refused[:RETURNED_ERRORS_MAX].tolist()
             )
             return error(
-                f"{listed}user '{self.tenant}', total ignored: {len(refused)} out of "
+                f"{listed}user '{self.group.tenant_of(stream)}', "
+                f"total ignored: {len(refused)} out of "
                 f"{counts[stream]} for stream: {batch.streams[stream].text}"
             )
 
@@ -132,120 +154,118 @@ def _go_time_of(timestamp_ns: int) -> str:
 
 
 def admit(
-    tenant: str,
-    batch: EntryBatch,
-    table: TenantStreams,
-    rules: AdmissionRules,
-    *,
-    now_ns: int,
-) -> Admission:
-    """Decide which rows of a push are accepted, and create the streams they need.
+    group: GroupBatch, state: IngesterState, rules: AdmissionRules, *, now_ns: int
+) -> Admitted:
+    """Decide which rows of a group are accepted, and create the streams they need.
 
-    A label set may occur several times in the push. All occurrences are the same
-    stream, but each occurrence gets its own error.
+    A label set may occur several times in a part. All occurrences are the same stream,
+    but each occurrence gets its own error.
     """
-    push = Admission(tenant, batch, table)
-    _resolve_streams(push, rules, now_ns=now_ns)
-    limits = rules.limits
-    # Loki splits a busy stream into shards, so that it never hits the per-stream rate
-    # limit. We therefore skip that limit, unless it is below the rate for sharding.
-    is_sharded = 0 < limits.shard_streams.busy_rate_bytes <= limits.stream_rate_bytes
-    if limits.stream_rate_bytes and not (is_sharded or rules.is_backfill):
-        _check_rates(push, limits, now_ns=now_ns)
-    accepts_any_order = limits.shard_streams.accepts_any_order or rules.is_backfill
-    if rules.window_ns and not accepts_any_order:
-        table.reset_idle(push.ref_of_stream, before_ns=now_ns - rules.stream_idle_ns)
-        _check_window(push, rules.window_ns)
-    kept = batch if push.keep is None else batch.filter(push.keep)
-    if len(kept):
-        refs = push.ref_of_stream[kept.stream]
-        push.accepted = EntryBatch(
-            (), refs, kept.timestamp_ns, kept.line, kept.metadata, kept.metadata_rest
-        )
-    return push
+    push = _Admission(group, state, rules, now_ns)
+    _resolve_streams(push)
+    if group.kind is PushKind.LIVE and any(map(_stream_rate_of, push.limits)):
+        _check_rates(push)
+    slots = push.slots.take(group.batch.stream)
+    if rules.window_ns:
+        _check_window(push, slots)
+    if push.keep is not None:
+        group, slots = group.filter(push.keep)[0], slots[push.keep]
+    if group.kind is not PushKind.BACKFILL:
+        state.slots.appended_ns[slots] = now_ns
+    result = PushResult(push.rejected, tuple(push.discards))
+    return Admitted(group, state.slots.ref[slots], result, push.created)
 
 
-def _resolve_streams(push: Admission, rules: AdmissionRules, *, now_ns: int) -> None:
-    """Fill `ref_of_stream`, creating streams up to the tenant's limit."""
-    table, streams = push.table, push.batch.streams
-    texts = [labels.text for labels in streams]
-    refs = table.find_all(texts)
-    over: list[int] = []
-    if None in refs:
-        room = _room_for_streams(push, rules, refs.count(None), now_ns=now_ns)
-        new: dict[str, LabelSet] = {}
-        for text, labels, ref in zip(texts, streams, refs, strict=True):
-            if ref is None and len(new) < room:
-                new.setdefault(text, labels)
-        push.new_refs = table.add_all(list(new.values()), now_ns=now_ns)
-        if rules.is_backfill:
-            table.appended_ns[push.new_refs] = 0
-        refs = table.find_all(texts)
-        over = [position for position, ref in enumerate(refs) if ref is None]
-        refs = [ref or 0 for ref in refs]
-    push.ref_of_stream = np.array(refs, np.uint32)
-    if over:
+def _resolve_streams(push: _Admission) -> None:
+    """Fill `slots`, creating streams up to each tenant's limit."""
+    texts = [labels.text for labels in push.batch.streams]
+    slots: list[int] = []
+    for part, (tenant, start, end) in enumerate(push.group.stream_spans()):
+        table, own = push.state.table_of(tenant), texts[start:end]
+        if NO_SLOT in (found := table.find_slots(own)):
+            pairs = zip(own, push.batch.streams[start:end], found, strict=True)
+            new = {text: labels for text, labels, slot in pairs if slot == NO_SLOT}
+            _create_streams(push, part, [*new.values()])
+            found = table.find_slots(own)
+        slots += found
+    push.slots = np.array(slots, np.intp)
+    if NO_SLOT in slots:
         push.refuse_rows(
-            np.isin(push.batch.stream, over),
+            (push.slots == NO_SLOT)[push.batch.stream],
             STREAM_LIMIT,
             lambda stream, _: LimitExceeded(
                 "maximum active stream limit exceeded when trying to create stream "
                 f"{texts[stream]}, reduce the number of active streams (reduce labels "
                 "or reduce label values), or contact your Loki administrator to see if "
-                f"the limit can be increased, user: '{push.tenant}'"
+                f"the limit can be increased, user: '{push.group.tenant_of(stream)}'"
             ),
         )
 
 
-def _room_for_streams(
-    push: Admission, rules: AdmissionRules, wanted: int, *, now_ns: int
-) -> float:
-    """Return how many more streams the tenant may create.
+def _create_streams(push: _Admission, part: int, new: Sequence[LabelSet]) -> None:
+    tenant, is_backfill = push.group.tenants[part], push.group.kind is PushKind.BACKFILL
+    if not is_backfill:
+        new = new[: max(_room_for_streams(push, part, len(new)), 0)]
+    if new:
+        active_ns = 0 if is_backfill else push.now_ns
+        push.state.tables[tenant].add_all(new, now_ns=active_ns)
+        push.created[tenant] = len(new)
+
+
+def _room_for_streams(push: _Admission, part: int, wanted: int) -> int:
+    """Return how many more streams the part's tenant may create.
 
     A result of `wanted` or more may be an underestimate; a smaller result is exact.
     """
-    if rules.is_backfill or not (rules.streams_max or rules.streams_global_max):
-        return math.inf
-    ownership = rules.ownership()
-    shared_max = max(int(rules.streams_global_max * ownership.share), 1)
-    streams_max = min(
-        rules.streams_max or math.inf,
-        shared_max if rules.streams_global_max else math.inf,
+    tenant, limits, rules = push.group.tenants[part], push.limits[part], push.rules
+    if not (limits.streams_local_max or limits.streams_global_max):
+        return wanted
+    ownership = rules.ownership(tenant, push.group.shard_sizes[part])
+    shared_max = limits.streams_global_max and max(
+        int(limits.streams_global_max * ownership.share), 1
     )
-    active = push.table.active(appended_since_ns=now_ns - rules.stream_idle_ns)
+    streams_max = min(filter(None, (limits.streams_local_max, shared_max)))
+    table = push.state.tables[tenant]
+    active = table.active(appended_since_ns=push.now_ns - rules.stream_idle_ns)
     room = streams_max - int(np.count_nonzero(active))
     if room >= wanted or ownership.share == 1:
         return room
-    tokens = push.table.ring_tokens_of(push.tenant, np.flatnonzero(active))
+    tokens = table.ring_tokens_of(tenant, np.flatnonzero(active))
     return streams_max - ownership.count_of(tokens)
 
 
-def _check_rates(push: Admission, limits: Limits, *, now_ns: int) -> None:
+def _stream_rate_of(limits: Limits) -> int:
+    """Return the per-stream rate limit that is in effect; 0 if there is none."""
+    # Loki splits a busy stream into shards, so that it never hits the per-stream rate
+    # limit. We therefore skip that limit, unless it is below the rate for sharding.
+    is_sharded = 0 < limits.shard_streams.busy_rate_bytes <= limits.stream_rate_bytes
+    return 0 if is_sharded else limits.stream_rate_bytes
+
+
+def _check_rates(push: _Admission) -> None:
     """Apply the per-stream rate limit; a stream's entries pass or fail together."""
-    batch, table = push.batch, push.table
+    batch, known = push.batch, push.state.slots
+    rates = push.by_stream([float(_stream_rate_of(each)) for each in push.limits])
+    bursts = push.by_stream([float(each.stream_burst_bytes) for each in push.limits])
     sizes = batch.line_bytes() + batch.metadata_bytes()
     wanted: Tokens = np.bincount(
         batch.stream, weights=sizes, minlength=len(batch.streams)
     ).astype(np.float64)
-    present = wanted > 0
-    if push.keep is not None:
-        refused = np.unique(batch.stream[~push.keep])
-        present[refused] = False
-    streams = np.flatnonzero(present)
-    refs = push.ref_of_stream[streams]
-    elapsed = np.maximum(now_ns - table.refilled_ns[refs], 0) / NS_PER_S
-    filled: Tokens = table.tokens[refs] + elapsed * limits.stream_rate_bytes
-    filled = np.minimum(filled, float(limits.stream_burst_bytes))
-    passes = _spend(table.tokens, refs, filled, wanted[streams])
-    table.refilled_ns[refs] = now_ns
+    streams = np.flatnonzero((wanted > 0) & (rates > 0) & (push.slots != NO_SLOT))
+    slots = push.slots[streams]
+    elapsed = np.maximum(push.now_ns - known.refilled_ns[slots], 0) / NS_PER_S
+    filled = np.minimum(known.tokens[slots] + elapsed * rates[streams], bursts[streams])
+    passes = _spend(known.tokens, slots, filled, wanted[streams])
+    known.refilled_ns[slots] = push.now_ns
     if passes.all():
         return
 
     def why(row: int) -> str:
+        stream = batch.stream[row]
         return (
             "Per stream rate limit exceeded "
-            f"(limit: {print_bytes(limits.stream_rate_bytes)}/sec) while attempting to "
-            f"ingest for stream '{batch.streams[batch.stream[row]].text}' totaling "
+            f"(limit: {print_bytes(int(rates[stream]))}/sec) while attempting to "
+            f"ingest for stream '{batch.streams[stream].text}' totaling "
             f"{print_bytes(int(sizes[row]))}, consider splitting a stream via "
             "additional labels or contact your Loki administrator to see if the limit "
             "can be increased"
@@ -255,47 +275,56 @@ def _check_rates(push: Admission, limits: Limits, *, now_ns: int) -> None:
     push.refuse_entries(over, PER_STREAM_RATE_LIMIT, why)
 
 
-def _spend(tokens: Tokens, refs: Refs, filled: Tokens, wanted: Tokens) -> Mask:
+def _spend(tokens: Tokens, slots: Slots, filled: Tokens, wanted: Tokens) -> Mask:
     """Take the `wanted` bytes from the token buckets; return which requests fit.
 
     `filled` has the current level of each request's bucket.
     """
-    order = np.argsort(refs, kind="stable")
-    ordered = refs[order]
+    order = np.argsort(slots, kind="stable")
+    ordered = slots[order]
     starts = run_starts(ordered)
     distinct, filled_once = ordered[starts], filled[order[starts]]
     after = filled_once - np.add.reduceat(wanted[order], starts)
     if after.min(initial=0) >= 0:
         tokens[distinct] = after
-        return np.ones(len(refs), np.bool_)
+        return np.ones(len(slots), np.bool_)
     # At least one bucket runs out, so grant the requests one by one, in order.
-    passes = np.zeros(len(refs), np.bool_)
-    left = dict(zip(refs.tolist(), filled.tolist(), strict=True))
-    for position, (ref, size) in enumerate(
-        zip(refs.tolist(), wanted.tolist(), strict=True)
+    passes = np.zeros(len(slots), np.bool_)
+    left = dict(zip(slots.tolist(), filled.tolist(), strict=True))
+    for position, (slot, size) in enumerate(
+        zip(slots.tolist(), wanted.tolist(), strict=True)
     ):
-        if size <= left[ref]:
+        if size <= left[slot]:
             passes[position] = True
-            left[ref] -= size
+            left[slot] -= size
     tokens[list(left)] = list(left.values())
     return passes
 
 
-def _check_window(push: Admission, window_ns: int) -> None:
-    """Refuse entries that lag their stream's newest entry by more than `window_ns`."""
+def _check_window(push: _Admission, slots: Slots) -> None:
+    """Advance the streams' windows, and refuse live entries that are before them."""
+    known, times, rules = push.state.slots, push.batch.timestamp_ns, push.rules
+    is_live, ends_ns = push.group.kind is PushKind.LIVE, known.window_end_ns
+    if is_live:
+        is_idle = known.appended_ns[push.slots] < push.now_ns - rules.stream_idle_ns
+        ends_ns[push.slots[is_idle]] = NEVER_NS
+    if push.keep is not None:
+        slots = np.where(push.keep, slots, NO_SLOT)
+    before_ns = ends_ns[slots]
+    np.maximum.at(ends_ns, slots, times)
+    if is_live and len(lagging := slots[times < ends_ns[slots] - rules.window_ns]):
+        any_order = [each.shard_streams.accepts_any_order for each in push.limits]
+        exempt = np.append(push.slots[push.by_stream(any_order)], NO_SLOT)
+        rows = np.flatnonzero(np.isin(slots, np.setdiff1d(lagging, exempt)))
+        floor_ns = np.full(len(slots), NEVER_NS)
+        newest_ns = _newest_before(slots[rows], times[rows], before_ns[rows])
+        floor_ns[rows] = newest_ns - rules.window_ns
+        _refuse_before(push, floor_ns)
+
+
+def _refuse_before(push: _Admission, floor_ns: Timestamps) -> None:
+    """Refuse each entry that is older than its floor."""
     batch = push.batch
-    refs: Refs = push.ref_of_stream[batch.stream]
-    newest_ns = push.table.window_end_ns[refs]
-    batch_newest_ns = int(batch.timestamp_ns.max())
-    batch_oldest_ns = int(batch.timestamp_ns.min())
-    if batch_oldest_ns >= max(batch_newest_ns, int(newest_ns.max())) - window_ns:
-        return
-    # Check only the rows that were kept so far: a refused stream has no valid ref.
-    rows = slice(None) if push.keep is None else np.flatnonzero(push.keep)
-    floor_ns = np.full(len(batch), NEVER_NS)
-    floor_ns[rows] = -window_ns + _newest_before(
-        refs[rows], batch.timestamp_ns[rows], newest_ns[rows]
-    )
     is_too_old = batch.timestamp_ns < floor_ns
     if not is_too_old.any():
         return
@@ -311,7 +340,7 @@ def _check_window(push: Admission, window_ns: int) -> None:
 
 
 def _newest_before(
-    refs: Refs, timestamp_ns: Timestamps, newest_ns: Timestamps
+    slots: Slots, timestamp_ns: Timestamps, newest_ns: Timestamps
 ) -> Timestamps:
     """Return for each row the running maximum of its stream's timestamps.
 
@@ -319,9 +348,9 @@ def _newest_before(
     The result is at least NEVER_NS + the widest window, so that the caller can subtract
     a window without overflow.
     """
-    order = np.argsort(refs, kind="stable")
-    starts = run_starts(refs[order])
-    result = np.empty(len(refs), np.int64)
+    order = np.argsort(slots, kind="stable")
+    starts = run_starts(slots[order])
+    result = np.empty(len(slots), np.int64)
     bounds = [*starts.tolist(), len(order)]
     for start, end in pairwise(bounds):
         rows = order[start:end]

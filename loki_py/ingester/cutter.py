@@ -69,8 +69,9 @@ def snapshots_of(
     """
     snapshots = []
     for tenant, head in sorted(generation.heads.items()):
-        if head.rows:
-            wanted = all_of(head.refs(), tables[tenant])
+        head.index_arrivals()
+        if len(refs := head.refs()):
+            wanted = all_of(refs, tables[tenant])
             fingerprints = tables[tenant].fingerprints[wanted.refs]
             held = head.held(merged=False)
             snapshots.append(HeadSnapshot(tenant, wanted, held, fingerprints))
@@ -111,6 +112,9 @@ ROOM_WAIT_SECONDS_MAX = 10.0
 """How long a push waits for a cut before it is refused."""
 
 RETRY_SECONDS = 1.0
+
+INDEXED_AT_ONCE_MAX = 256
+"""A cut lets the event loop run after indexing this many arrivals of heads."""
 
 log = logger_of("ingester")
 
@@ -230,6 +234,12 @@ class Cutter:
         return True
 
     async def _cut(self, generation: Generation) -> None:
+        indexed_count = 0
+        for head in generation.heads.values():
+            indexed_count += head.index_arrivals()
+            if indexed_count >= INDEXED_AT_ONCE_MAX:
+                indexed_count = 0
+                await asyncio.sleep(0)
         snapshots = snapshots_of(generation, self._state.tables)
         result = CutResult()
         background = BackgroundJob(is_urgent=lambda: len(self._state.sealed) > 1)
@@ -318,7 +328,9 @@ def register(
         runs = local.file.stream_runs(tenant)
         if is_recovered:
             table.note_times(refs[runs.stream], runs.min_ns, runs.max_ns)
-            table.appended_ns[refs] = local.created_ns
+            slots = table.slot[refs]
+            np.maximum.at(state.slots.window_end_ns, slots[runs.stream], runs.max_ns)
+            state.slots.appended_ns[slots] = local.created_ns
         table.holders[refs] += 1
         extent = local.file.extent(tenant)
         local.parts[tenant] = TenantPart(

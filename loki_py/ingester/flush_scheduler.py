@@ -239,7 +239,8 @@ class FlushScheduler:
     def forget_idle_streams(self) -> None:
         """Remove the idle streams that have no entries in any head or block file."""
         idle_ns = self._clock.now_ns() - self._config.chunk_idle_ns
-        for tenant, table in self._state.tables.items():
-            removed = table.remove_unused(appended_before_ns=idle_ns)
+        state = self._state
+        for tenant in state.tables:
+            removed = state.remove_unused_streams(tenant, appended_before_ns=idle_ns)
             if removed:
                 self._metrics.streams_removed.labels(tenant).inc(removed)

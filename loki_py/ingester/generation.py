@@ -9,13 +9,20 @@ the event loop only. Pure.
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from loki_py.ingester.head import Head, PushRuns
-from loki_py.ingester.stream_table import TenantStreams
-from loki_py.model.batch import EntryBatch
+from loki_py.ingester.head import Head, size_of
+from loki_py.ingester.stream_slots import StreamSlots
+from loki_py.ingester.stream_table import Refs, TenantStreams
+from loki_py.model.group_batch import GroupBatch
 from loki_py.model.segment_refs import SegmentRef
 
 SEALED_MAX = 2
 """When this many sealed generations are waiting to be cut, pushes have to wait."""
+
+RECORD_RATIO_MAX = 2
+"""Entries count as at least their WAL record divided by this.
+
+That bounds the WAL, and the memory of arrivals, if labels are longer than lines.
+"""
 
 
 @dataclass(slots=True)
@@ -43,25 +50,6 @@ class Generation:
     bytes: int = 0
     file_id: str = ""
 
-    def append(
-        self,
-        tenant: str,
-        batch: EntryBatch,
-        runs: PushRuns,
-        table: TenantStreams,
-        *,
-        now_ns: int,
-    ) -> None:
-        """Add a push's accepted rows; their `stream` column holds refs of `table`."""
-        head = self.heads.get(tenant)
-        if head is None:
-            head = self.heads[tenant] = Head()
-        if not self.created_ns:
-            self.created_ns = now_ns
-        before = head.bytes
-        head.append(batch, runs, table)
-        self.bytes += head.bytes - before
-
     def is_due(self, *, bytes_max: int, age_ns_max: int, now_ns: int) -> bool:
         """Return whether the generation is large or old enough to be sealed."""
         if not self.created_ns:
@@ -75,13 +63,15 @@ class IngesterState:
     """An ingester's in-memory state: its stream tables and uncut generations.
 
     Attributes:
-        tables: the streams of each tenant.
+        tables: the streams of each tenant; readers use `indexed_table_of`.
+        slots: what admission knows about the streams.
         appended_ns: wall clock at each tenant's last append.
         open: the generation that takes appends.
         sealed: generations that wait for their cut, oldest first.
     """
 
     tables: dict[str, TenantStreams] = field(default_factory=dict)
+    slots: StreamSlots = field(default_factory=StreamSlots)
     appended_ns: dict[str, int] = field(default_factory=dict)
     open: Generation = field(default_factory=lambda: Generation(1))
     sealed: list[Generation] = field(default_factory=list)
@@ -90,8 +80,38 @@ class IngesterState:
         """Return the tenant's streams, an empty table for a new tenant."""
         table = self.tables.get(tenant)
         if table is None:
-            table = self.tables[tenant] = TenantStreams()
+            table = self.tables[tenant] = TenantStreams(self.slots)
         return table
+
+    def append(self, group: GroupBatch, refs: Refs, *, now_ns: int) -> None:
+        """Add a group to the open generation, given the ref of each row's stream."""
+        batch, generation = group.batch.with_streams((), refs), self.open
+        logged_bytes = sum(map(len, group.encoded))
+        size_bytes = max(size_of(batch), logged_bytes // RECORD_RATIO_MAX)
+        generation.bytes += size_bytes
+        generation.created_ns = generation.created_ns or now_ns
+        for tenant, start, end in group.row_spans():
+            if start == end:
+                continue
+            head = generation.heads.get(tenant)
+            if head is None:
+                head = generation.heads[tenant] = Head(self.tables[tenant])
+            head.append((batch, start, end), size_bytes * (end - start) // len(refs))
+            self.appended_ns[tenant] = now_ns
+
+    def indexed_table_of(self, tenant: str) -> TenantStreams | None:
+        """Return the tenant's streams, after indexing the arrivals of its heads."""
+        for _, head in self.heads_of(tenant):
+            head.index_arrivals()
+        return self.tables.get(tenant)
+
+    def remove_unused_streams(self, tenant: str, *, appended_before_ns: int) -> int:
+        """Remove idle streams without local entries; return how many were removed."""
+        table = self.tables[tenant]
+        if refs := table.unused(appended_before_ns=appended_before_ns):
+            self.indexed_table_of(tenant)  # arrivals may have entries of them
+            table.remove(refs := table.unused(appended_before_ns=appended_before_ns))
+        return len(refs)
 
     def forget_idle_tenants(self) -> list[str]:
         """Forget the tenants without streams, and return them.

@@ -15,13 +15,14 @@ import numpy as np
 
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
-from loki_py.cluster.protocols import EntrySink, PushResult, ServedIngester
-from loki_py.errors import LokiError
+from loki_py.cluster.protocols import EntrySink
+from loki_py.errors import LokiError, Unavailable
 from loki_py.ingester.blockstore import LocalFile
 from loki_py.ingester.flush_records import DUPLICATES_UNCOUNTED, FlushRecord
 from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.labels import LabelSet
 from loki_py.scan.spec import Columns
 
@@ -42,16 +43,6 @@ class Successors:
     chunk_bytes_max: int
 
 
-@dataclass(frozen=True, slots=True)
-class NextOwner:
-    """Adapts an ingester to an `EntrySink` that takes over a leaving peer's chunks."""
-
-    ingester: ServedIngester
-
-    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
-        return await self.ingester.take_over(tenant, batch)
-
-
 async def handed_over(
     tenant: str, files: Sequence[LocalFile], successors: Successors
 ) -> frozenset[LabelSet]:
@@ -63,10 +54,16 @@ async def handed_over(
         while left and (batch := await asyncio.to_thread(next, batches, None)):
             # A stream that was refused once is uploaded in full instead.
             is_left = np.array([s in left for s in batch.streams], np.bool_)
-            batch = batch.filter(is_left[batch.stream])
-            response = await successors.sink.push(tenant, batch)
-            successors.sent.note(batch, response.rejected)
-            left.difference_update(batch.streams[n] for n in response.rejected)
+            group = GroupBatch.of_tenant(tenant, batch, PushKind.HANDOVER)
+            group, _ = group.filter(is_left[batch.stream])
+            if not group.tenants:
+                continue
+            rejected = (await successors.sink.push(group)).rejected
+            for error in rejected.values():
+                if isinstance(error, Unavailable):
+                    raise error  # each further batch might wait for a timeout
+            successors.sent.note(group.batch, rejected)
+            left.difference_update(group.batch.streams[n] for n in rejected)
     except LokiError as error:
         _log.warning("handover failed", tenant=tenant, reason=str(error))
         return frozenset()

@@ -1,9 +1,12 @@
 """Heads: the newest entries of one tenant, uncompressed, in arrival order.
 
-A head stores whole pushes as batches and never processes single rows in Python. Short
-batches are merged, so that a query touches few arrays. It records which streams may
-have duplicates; in the usual case, a push is newer than all earlier entries and needs
-no duplicate check. Pure.
+A head stores batches and never processes single rows in Python. A small push is only
+noted as a range of rows in its group. These *arrivals* are copied and summarized
+together, when enough have accumulated or before the head is read. Short batches are
+merged, so that a query touches few arrays.
+
+A head records which streams may have duplicates; in the usual case, a push is newer
+than all earlier entries and needs no duplicate check. Pure.
 """
 
 from collections.abc import Sequence
@@ -13,8 +16,10 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.ingester.head_rows import HeadRows, HeadSection
-from loki_py.ingester.stream_table import NEVER_NS, Refs, TenantStreams, grown
+from loki_py.ingester.stream_slots import NEVER_NS, grown
+from loki_py.ingester.stream_table import Refs, TenantStreams
 from loki_py.model.batch import EntryBatch, Timestamps, concat
+from loki_py.model.joined_batch import RowRange, own_rows_of
 from loki_py.model.runs import run_starts
 
 SECTION_BYTES = 2 << 20
@@ -29,6 +34,9 @@ LONG_BYTES = 512 << 10
 
 UNMERGED_MAX = 64
 """Batches are merged when this many have arrived, and when a query reads them."""
+
+ARRIVALS_MAX = 128
+"""A head indexes its arrivals when it has this many, or when they have LONG_BYTES."""
 
 ROW_OVERHEAD_BYTES = 24
 """The bytes that a row needs for its ref, timestamp and line offset."""
@@ -77,33 +85,50 @@ def runs_of(refs: Refs, timestamp_ns: Timestamps) -> PushRuns:
     )
 
 
+def size_of(batch: EntryBatch) -> int:
+    """Return the bytes that the entries take in a head."""
+    size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
+    return size_bytes + ROW_OVERHEAD_BYTES * len(batch)
+
+
 class Head:
     """Batches of one tenant since the last cut, and their time bounds by stream.
 
-    The `stream` column of each batch holds refs; the `streams` list stays empty.
-
-    Attributes:
-        bytes: the size of the batches: lines, metadata and overhead.
-        rows: the number of entries.
+    The `stream` column of each batch holds refs of `table`; the `streams` list stays
+    empty. Neither the table nor the methods that read know of a row before
+    `index_arrivals` has run.
     """
 
-    def __init__(self) -> None:
-        self.bytes = 0
-        self.rows = 0
+    def __init__(self, table: TenantStreams) -> None:
+        self._table = table
+        self._arrivals: list[RowRange] = []
+        self._arrived_bytes = 0
         self._closed: tuple[HeadSection, ...] = ()
         self._open = _OpenSection()
         self._oldest_ns = np.zeros(0, np.int64)
         self._newest_ns = np.zeros(0, np.int64)
 
-    def append(self, batch: EntryBatch, runs: PushRuns, table: TenantStreams) -> None:
-        """Add a batch whose `stream` column holds refs of `table`."""
-        size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
-        size_bytes += ROW_OVERHEAD_BYTES * len(batch)
+    def append(self, rows: RowRange, size_bytes: int) -> None:
+        """Add rows of about this size."""
+        if size_bytes >= LONG_BYTES:
+            self.index_arrivals()  # so that the large push need not be copied
+        self._arrivals.append(rows)
+        self._arrived_bytes += size_bytes
+        if self._arrived_bytes >= LONG_BYTES or len(self._arrivals) >= ARRIVALS_MAX:
+            self.index_arrivals()
+
+    def index_arrivals(self) -> int:
+        """Make the arrivals readable; return how many there were."""
+        if count := len(self._arrivals):
+            self._add(own_rows_of(self._arrivals))
+            self._arrivals, self._arrived_bytes = [], 0
+        return count
+
+    def _add(self, batch: EntryBatch) -> None:
+        runs, table = runs_of(batch.stream, batch.timestamp_ns), self._table
         is_newer = runs.ascending & (runs.oldest_ns > table.newest_ns[runs.ref])
         self._note_bounds(runs, table)
-        self.bytes += size_bytes
-        self.rows += len(batch)
-        self._open.append(batch, size_bytes, runs.ref[~is_newer])
+        self._open.append(batch, size_of(batch), runs.ref[~is_newer])
         if self._open.bytes >= SECTION_BYTES:
             self._open.merge()
             self._closed += (self._open.snapshot(self._closed, is_closed=True),)
@@ -139,6 +164,7 @@ class Head:
             merged: whether to merge short batches first. A cut does not, because it
                 snapshots the heads of all tenants at once and would delay pushes.
         """
+        assert not self._arrivals
         if not self._open.bytes:
             return HeadRows(self._closed)
         if merged:

@@ -1,6 +1,6 @@
 """Replay the WAL at startup, except for the segments that block files cover.
 
-Blocking; runs on a worker thread before the ingester serves. Lines are not copied: they
+Blocking; runs on a worker thread before the ingester serves. The lines of large pushes
 stay in the mapped segments until they are cut. Memory stays bounded, because full heads
 are sealed as in normal operation, with the same limit on sealed generations.
 """
@@ -12,13 +12,14 @@ from pathlib import Path
 import numpy as np
 
 from loki_py.ingester.blockstore import LocalFile
-from loki_py.ingester.generation import Generation
-from loki_py.ingester.head import runs_of
-from loki_py.ingester.stream_table import Refs, TenantStreams, grown
-from loki_py.ingester.wal.records import EntriesRecord, SeriesRecord
+from loki_py.ingester.generation import Generation, IngesterState
+from loki_py.ingester.stream_slots import NO_SLOT, Slots, grown
+from loki_py.ingester.wal.old_records import EntriesRecord, SeriesRecord
 from loki_py.ingester.wal.replay import Replayed
 from loki_py.ingester.wal.segment_file import delete_covered, is_covered
 from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch
+from loki_py.model.segment_refs import SegmentRef
 
 UNCUT_HEADS_MAX = 2
 """The multiple of `head_bytes_max` at which replay seals a generation mid-segment.
@@ -27,7 +28,7 @@ Normally replay seals only between WAL segments. A segment large enough to reach
 limit was written with different settings.
 """
 
-_UNKNOWN = np.iinfo(np.uint32).max
+_NO_SLOTS = np.zeros(0, np.intp)
 
 
 def delete_cut_segments(wal_folder: Path, files: Iterable[LocalFile]) -> None:
@@ -49,15 +50,14 @@ class Replay:
     """Rebuilds the heads from WAL records.
 
     Attributes:
-        generation: the open generation; it is replaced by the result of `full`.
+        state: its open generation is replaced by the result of `full`.
         full: seals a full generation and returns the next one. Generations normally end
             at a segment boundary, so that the segment need not be replayed again.
         entries: entries replayed.
         orphans: entries that were dropped because their series record was damaged.
     """
 
-    generation: Generation
-    tables: dict[str, TenantStreams]
+    state: IngesterState
     head_bytes_max: int
     full: Callable[[Generation], Generation]
     now_ns: int
@@ -66,54 +66,63 @@ class Replay:
 
     def run(self, records: Iterable[Replayed]) -> Generation:
         """Replay the records in order; return the open generation."""
-        refs: dict[str, Refs] = {}
+        state = self.state
+        slots: dict[str, Slots] = {}  # by tenant and ref of the segment's old records
         began_in = None  # the generation with the first entries of the segment
         for record in records:
-            if isinstance(record, SeriesRecord):
-                self._add_series(record, refs)
-            elif isinstance(record, EntriesRecord):
-                heads = 1 if began_in is None else UNCUT_HEADS_MAX
-                if self.generation.bytes >= heads * self.head_bytes_max:
-                    self.generation = self.full(self.generation)
-                began_in = began_in or self.generation
-                self._add_entries(record, refs)
-            else:
-                last = self.generation
+            if isinstance(record, SegmentRef):
+                last = state.open
                 is_whole = record.crc is None and (began_in or last) is last
                 (last.segments if is_whole else last.partial_segments).append(record)
-                refs, began_in = {}, None
-        return self.generation
+                slots, began_in = {}, None
+            elif isinstance(record, SeriesRecord):
+                self._add_series(record, slots)
+            else:
+                heads = 1 if began_in is None else UNCUT_HEADS_MAX
+                if state.open.bytes >= heads * self.head_bytes_max:
+                    state.open = self.full(state.open)
+                began_in = began_in or state.open
+                if isinstance(record, GroupBatch):
+                    self._add_group(record)
+                else:
+                    self._add_entries(record, slots.get(record.tenant, _NO_SLOTS))
+        for tenant in state.tables:
+            state.indexed_table_of(tenant)  # `active` needs the newest timestamps
+        return state.open
 
-    def _add_series(self, record: SeriesRecord, refs: dict[str, Refs]) -> None:
-        """Map the WAL segment's refs to refs in the tenant's stream table."""
-        table = self.tables.setdefault(record.tenant, TenantStreams())
-        known = refs.get(record.tenant, np.zeros(0, np.uint32))
+    def _add_group(self, group: GroupBatch) -> None:
+        texts = [labels.text for labels in group.batch.streams]
+        slots: list[int] = []
+        for tenant, start, end in group.stream_spans():
+            table = self.state.table_of(tenant)
+            slots += table.slots_of(texts[start:end], now_ns=self.now_ns)
+        self._append(group, np.array(slots, np.intp).take(group.batch.stream))
+
+    def _add_series(self, record: SeriesRecord, slots: dict[str, Slots]) -> None:
+        known = slots.get(record.tenant, _NO_SLOTS)
         highest = int(record.ref.max(initial=0))
         if highest >= len(known):
-            known = grown(known, max(highest + 1, 2 * len(known)), _UNKNOWN)
-        known[record.ref] = table.refs_of(record.labels, now_ns=self.now_ns)
-        refs[record.tenant] = known
+            known = grown(known, max(highest + 1, 2 * len(known)), NO_SLOT)
+        table = self.state.table_of(record.tenant)
+        known[record.ref] = table.slots_of(record.labels, now_ns=self.now_ns)
+        slots[record.tenant] = known
 
-    def _add_entries(self, record: EntriesRecord, refs: dict[str, Refs]) -> None:
-        known = refs.get(record.tenant, np.zeros(0, np.uint32))
+    def _add_entries(self, record: EntriesRecord, known: Slots) -> None:
         in_range = record.ref < len(known)
-        placed = np.full(len(record.ref), _UNKNOWN, np.uint32)
-        placed[in_range] = known[record.ref[in_range]]
-        batch = EntryBatch(
-            (),
-            placed,
-            record.timestamp_ns,
-            record.line,
-            record.metadata,
-            record.metadata_rest,
-        )
-        is_known = placed != _UNKNOWN
+        slots = np.full(len(record.ref), NO_SLOT, np.intp)
+        slots[in_range] = known[record.ref[in_range]]
+        is_known = slots != NO_SLOT
         self.orphans += int(np.count_nonzero(~is_known))
-        batch = batch.filter(is_known)
-        if not len(batch):
-            return
-        table = self.tables[record.tenant]
-        runs = runs_of(batch.stream, batch.timestamp_ns)
-        self.generation.append(record.tenant, batch, runs, table, now_ns=self.now_ns)
-        table.appended_ns[runs.ref] = self.now_ns
-        self.entries += len(batch)
+        columns = record.timestamp_ns, record.line, record.metadata
+        batch = EntryBatch((), record.ref, *columns, record.metadata_rest)
+        group = GroupBatch.of_tenant(record.tenant, batch.filter(is_known))
+        self._append(group, slots[is_known])
+
+    def _append(self, group: GroupBatch, slots: Slots) -> None:
+        """Add a group to the heads, given the slot of each row's stream."""
+        if len(slots):
+            known = self.state.slots
+            np.maximum.at(known.window_end_ns, slots, group.batch.timestamp_ns)
+            known.appended_ns[slots] = self.now_ns
+            self.state.append(group, known.ref[slots], now_ns=self.now_ns)
+            self.entries += len(slots)

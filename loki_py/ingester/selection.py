@@ -10,7 +10,8 @@ import numpy.typing as npt
 
 from loki_py.ingester.head import Head
 from loki_py.ingester.head_rows import HeadSection
-from loki_py.ingester.stream_table import NEVER_NS, Refs, TenantStreams
+from loki_py.ingester.stream_slots import NEVER_NS
+from loki_py.ingester.stream_table import Refs, TenantStreams
 from loki_py.model.batch import EntryBatch, Rows, concat, joined_arrays
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns

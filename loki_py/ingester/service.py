@@ -10,13 +10,10 @@ data.
 
 import asyncio
 import shutil
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-
-import numpy as np
-import numpy.typing as npt
 
 from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import Clock
@@ -32,45 +29,35 @@ from loki_py.cluster.protocols import (
 )
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
-from loki_py.errors import NotReady, Overloaded
-from loki_py.ingester.admission import AdmissionRules, admit
+from loki_py.ingester.admission import AdmissionRules
 from loki_py.ingester.block_fragments import fragment_size_of, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cutter import Cutter, register
 from loki_py.ingester.damaged_files import DamagedFiles
 from loki_py.ingester.eviction import Eviction
 from loki_py.ingester.flush_scheduler import (
-    FlushReason,
     FlushScheduler,
     OnFlushed,
 )
 from loki_py.ingester.flusher import Flusher
 from loki_py.ingester.generation import Generation, IngesterState
 from loki_py.ingester.handover import Successors
-from loki_py.ingester.head import runs_of
 from loki_py.ingester.hot_tier import HotTier
+from loki_py.ingester.idle_streams import IdleStreams
+from loki_py.ingester.intake import Intake
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.range_digests import DigestCache, Snapshot
 from loki_py.ingester.recovery import Replay, delete_cut_segments
 from loki_py.ingester.selection import select_head, wanted_of
-from loki_py.ingester.stream_table import Refs, TenantStreams
 from loki_py.ingester.tails import Tails
 from loki_py.ingester.wal.log import Log, LogSettings
-from loki_py.ingester.wal.records import encode_entries, encode_series
 from loki_py.ingester.wal.replay import ReplayStats, quarantined_copies, replay
 from loki_py.ingester.wal.segment_file import Disk
-from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.ring.lookup import EVERYTHING, Ownership
 from loki_py.scan.spec import Scan, Skipped
 from loki_py.storage.abc import ObjectStore
-
-BACKFILL_STREAMS_MAX = 500_000
-"""The maximum number of a tenant's idle or backfilled streams in memory.
-
-The tenant's stream limit does not bound these: it counts only active streams.
-"""
 
 WAL_WARNINGS_MAX = 10
 """The maximum number of quarantined WAL files that a response lists."""
@@ -125,7 +112,6 @@ class Ingester:
         self._patterns = patterns
         self._settings = settings
         self._config = config = settings.config
-        self._overrides = overrides
         self._clock = clock
         self._metrics = metrics
         self._state = IngesterState()
@@ -148,16 +134,13 @@ class Ingester:
         self._flusher = Flusher(store, settings.instance_id, settings.flush_folder)
         self._listeners: list[OnFlushed] = []
         self._connect_flushes()
-        self._known_refs: dict[str, npt.NDArray[np.bool_]] = {}
-        self._known_segment = -1
-        self._disk_error = ""
+        self._connect_pushes(overrides)
         self._wal_missing: tuple[str, ...] = ()
         self.missing_elsewhere: tuple[str, ...] = ()
         self._ticks: asyncio.Task[None] | None = None
-        self._serving = self._is_running = False
+        self._is_running = False
         self.flush_on_stop = config.flush_on_shutdown
-        self.ownership: Callable[[], Ownership] = lambda: EVERYTHING  # set in a cluster
-        self._started_ns = 0
+        self._started_ns = self._logged_bytes = 0
 
     def _connect_flushes(self) -> None:
         """Construct the components that flush block files and delete them."""
@@ -186,6 +169,25 @@ class Ingester:
             self._cutter, blocks, self._flushes, hot_tier, self._damaged, self._patterns
         )
 
+    def _connect_pushes(self, overrides: Overrides) -> None:
+        """Construct the write path."""
+        config, idle_ns = self._config, self._config.chunk_idle_ns
+        self.rules = AdmissionRules(overrides, config.unordered_window_ns, idle_ns)
+        self._intake = Intake(
+            state=self._state,
+            rules=self.rules,
+            wal=self._wal,
+            cutter=self._cutter,
+            tails=self._tails,
+            patterns=self._patterns,
+            config=config,
+            metrics=self._metrics,
+            clock=self._clock,
+        )
+        self._idle_streams = IdleStreams(
+            self._state, self._eviction, self._clock, idle_ns
+        )
+
     @property
     def flushes_by_default(self) -> bool:
         """Whether the settings require a flush at shutdown."""
@@ -212,9 +214,18 @@ class Ingester:
             return None
         return min(found) if min(found) > self._started_ns else 0
 
+    def active_streams(self, count_min: int) -> dict[str, int]:
+        """Count the active streams of the tenants that may have at least this many."""
+        since_ns = self._clock.now_ns() - self._config.chunk_idle_ns
+        return {
+            tenant: int(table.active(appended_since_ns=since_ns).sum())
+            for tenant, table in self._state.tables.items()
+            if len(table) >= count_min
+        }
+
     def close_to_pushes(self) -> None:
         """Refuse pushes from now on; reads and flushes continue."""
-        self._serving = False
+        self._intake.is_open = False
 
     def on_flushed(self, listener: OnFlushed) -> None:
         """Call the listener with every index file that a flush writes."""
@@ -222,7 +233,7 @@ class Ingester:
 
     def reason_not_ready(self) -> str | None:
         """Return why pushes would be refused, None if they are accepted."""
-        if not self._serving:
+        if not self._intake.is_open:
             return "ingester is replaying its WAL or stopping"
         return None
 
@@ -238,14 +249,14 @@ class Ingester:
         self._cutter.start()
         self._flushes.start()
         self._ticks = supervise(self._tick_forever, "ingester-ticks", is_essential=True)
-        self._serving = self._is_running = True
+        self._intake.is_open = self._is_running = True
         self._started_ns = self._clock.now_ns()
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
         self._metrics.wal_replay_seconds.set(seconds)
 
     async def stop(self) -> None:
         """Stop accepting pushes, cut the heads, and close the WAL."""
-        self._serving = self._is_running = False
+        self._intake.is_open = self._is_running = False
         await end_task(self._ticks)
         self._cutter.seal()
         await self._cutter.stop()
@@ -254,94 +265,17 @@ class Ingester:
             await self._flushes.flush_all()
         await self._wal.stop()
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store the batch; see `cluster.protocols.IngesterClient.push`."""
-        response = await self._ingest(
-            tenant, batch, self._rules(tenant), notifies_tails=True
-        )
-        if self._patterns is not None:
-            self._patterns.offer(tenant, batch, tuple(response.rejected))
-        return response
-
-    async def backfill(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store imported entries; see `ServedIngester.backfill`."""
-        if self._idle_streams_count(tenant) >= BACKFILL_STREAMS_MAX:
-            # A flush that outlasts the request continues, so that a retry succeeds.
-            await asyncio.shield(self._release_streams(tenant))
-        if (count := self._idle_streams_count(tenant)) >= BACKFILL_STREAMS_MAX:
-            raise Overloaded(
-                f"an ingester holds {count} imported or idle streams of '{tenant}' "
-                f"until queriers know of their flush; limit is {BACKFILL_STREAMS_MAX}"
-            )
-        rules = replace(self._rules(tenant), is_backfill=True)
-        return await self._ingest(tenant, batch, rules, notifies_tails=False)
-
-    def _idle_streams_count(self, tenant: str) -> int:
-        """Count the idle and backfilled streams, which the stream limit ignores."""
-        table = self._state.tables.get(tenant)
-        if table is None:
-            return 0
-        since_ns = self._clock.now_ns() - self._config.chunk_idle_ns
-        return len(table) - int(table.active(appended_since_ns=since_ns).sum())
-
-    async def _release_streams(self, tenant: str) -> None:
-        """Flush a tenant and drop it from the hot tier, so that idle streams are freed.
-
-        The flush is skipped if few streams are unflushed. That is so on a retry, when
-        an earlier call has flushed but the hot tier has not dropped the files yet.
-        """
-        unflushed = [head.refs() for _, head in self._state.heads_of(tenant)]
-        unflushed += [f.parts[tenant].refs for f in self._blocks.unflushed(tenant)]
-        if sum(map(len, unflushed)) >= BACKFILL_STREAMS_MAX // 2:
-            self._cutter.seal()
-            await self._cutter.drained()
-            await self._flushes.flush(tenant, FlushReason.FULL)
-        await self._eviction.drop_replaced(tenant, self._blocks.packs_covered(tenant))
-        self._flushes.forget_idle_streams()
-
-    async def take_over(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store another ingester's chunks; see `ServedIngester.take_over`.
-
-        The stream limit applies; the rate limit and the out-of-order window do not.
-        """
-        rules = self._rules(tenant)
-        limits = rules.limits.model_copy(update={"stream_rate_bytes": 0})
-        rules = replace(rules, limits=limits, window_ns=0)
-        response = await self._ingest(tenant, batch, rules, notifies_tails=False)
-        self._eviction.forget_tokens(tenant)
-        self._metrics.received.note(batch, response.rejected)
-        return response
-
-    async def _ingest(
-        self,
-        tenant: str,
-        batch: EntryBatch,
-        rules: AdmissionRules,
-        *,
-        notifies_tails: bool,
-    ) -> PushResult:
-        if self._disk_error:
-            raise Overloaded(self._disk_error)
-        await self._cutter.room()
-        if not self._serving:  # the final flush may have begun during the wait
-            raise NotReady("Ingester is shutting down")
-        self._wal.check()
-        now_ns = self._clock.now_ns()
-        table = self._state.table_of(tenant)
-        admission = admit(tenant, batch, table, rules, now_ns=now_ns)
-        if admission.new_refs:
-            self._metrics.streams_created.labels(tenant).inc(len(admission.new_refs))
-        if admission.accepted is not None:
-            refs = await self._store(
-                tenant,
-                table,
-                admission.accepted,
-                now_ns=now_ns,
-                is_live=not rules.is_backfill,
-            )
-            if notifies_tails:
-                self._tails.publish(tenant, table, admission.accepted, refs)
-        return PushResult(admission.rejected, tuple(admission.discards))
+    async def push(self, group: GroupBatch) -> PushResult:
+        """Store the group; see `cluster.protocols.EntrySink.push`."""
+        if group.kind is PushKind.BACKFILL:
+            for tenant in group.tenants:
+                await self._idle_streams.make_room(tenant)
+        result = await self._intake.push(group)
+        if group.kind is PushKind.HANDOVER:
+            for tenant in group.tenants:
+                self._eviction.forget_tokens(tenant)
+            self._metrics.received.note(group.batch, result.rejected)
+        return result
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return the fragments that match a scan; see `IngesterClient.select`."""
@@ -352,7 +286,7 @@ class Ingester:
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[LabelSet]]:
         """Return matching label sets; see `IngesterClient.series`."""
-        table = self._state.tables.get(tenant)
+        table = self._state.indexed_table_of(tenant)
         if table is None:
             return WithWarnings((), self.missing)
         refs = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
@@ -368,7 +302,7 @@ class Ingester:
         end_ns: int,
     ) -> WithWarnings[Collection[str]]:
         """Return label names, or values of one label; see `LabelledSource.labels`."""
-        table = self._state.tables.get(tenant)
+        table = self._state.indexed_table_of(tenant)
         if table is None:
             return WithWarnings((), self.missing)
         selected = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
@@ -431,77 +365,6 @@ class Ingester:
         await self._hot_tier.trim(bytes_max)
         return max(before - self.hot_tier_bytes(), 0)
 
-    def _rules(self, tenant: str) -> AdmissionRules:
-        limits = self._overrides.limits_of(tenant)
-        return AdmissionRules(
-            limits.streams_local_max,
-            self._config.unordered_window_ns,
-            self._config.chunk_idle_ns,
-            limits,
-            streams_global_max=limits.streams_global_max,
-            ownership=self.ownership,
-        )
-
-    async def _store(
-        self,
-        tenant: str,
-        table: TenantStreams,
-        batch: EntryBatch,
-        *,
-        now_ns: int,
-        is_live: bool,
-    ) -> Refs:
-        """Append to WAL and head in one step, wait for the disk; return the refs.
-
-        Both appends happen before the first await, so that a generation holds exactly
-        the entries of its WAL segments. If the disk fails, the entries stay in memory
-        unacknowledged; a retry by the client creates duplicates, which are dropped.
-        """
-        runs = runs_of(batch.stream, batch.timestamp_ns)
-        segment = self._wal.segment
-        known = self._refs_known_to(tenant, table, segment)
-        fresh = runs.ref[~known[runs.ref]]
-        records = [encode_entries(tenant, batch.stream, batch)]
-        if len(fresh):
-            texts = [labels.text for labels in table.labels_of(fresh)]
-            records.insert(0, encode_series(tenant, fresh, texts))
-        durable = self._wal.append(records, segment=segment)
-        known[fresh] = True  # not earlier: the append may fail for lack of memory
-        self._state.open.append(tenant, batch, runs, table, now_ns=now_ns)
-        if is_live:
-            table.appended_ns[runs.ref] = now_ns
-        self._state.appended_ns[tenant] = now_ns
-        if self._is_due(now_ns):
-            self._cutter.seal()
-        await durable
-        self._metrics.wal_bytes.inc(sum(len(b) for r in records for b in r.payload))
-        return runs.ref
-
-    def _refs_known_to(
-        self, tenant: str, table: TenantStreams, segment: int
-    ) -> npt.NDArray[np.bool_]:
-        """Return a mask of the streams whose labels are in the WAL segment.
-
-        The mask is indexed by stream ref.
-        """
-        if segment != self._known_segment:
-            self._known_refs.clear()
-            self._known_segment = segment
-        known = self._known_refs.get(tenant)
-        if known is None or len(known) < table.capacity:
-            grown = np.zeros(2 * table.capacity, np.bool_)
-            if known is not None:
-                grown[: len(known)] = known
-            known = self._known_refs[tenant] = grown
-        return known
-
-    def _is_due(self, now_ns: int) -> bool:
-        return self._state.open.is_due(
-            bytes_max=self._config.head_bytes_max,
-            age_ns_max=self._config.head_age_ns_max,
-            now_ns=now_ns,
-        )
-
     async def _tick_forever(self) -> None:
         while True:
             self._tick()
@@ -516,12 +379,11 @@ class Ingester:
             log.warning("damaged file not emptied", reason=str(error))
 
     def _tick(self) -> None:
-        if self._is_due(self._clock.now_ns()):
-            self._cutter.seal()
+        self._intake.seal_if_due(self._clock.now_ns())
         usage = shutil.disk_usage(self._settings.block_folder)
         # As `df` counts: space reserved for root is neither used nor free.
         ratio = usage.used / max(usage.used + usage.free, 1)
-        self._disk_error = (
+        self._intake.disk_error = (
             f"local disk is {ratio:.1%} full, limit is "
             f"{self._config.disk_ratio_max:.1%}; {usage.free} bytes are free"
             if ratio >= self._config.disk_ratio_max
@@ -529,6 +391,8 @@ class Ingester:
         )
         metrics = self._metrics
         metrics.head_bytes.set(self._state.head_bytes)
+        before, self._logged_bytes = self._logged_bytes, self._wal.stats.bytes
+        metrics.wal_bytes.inc(self._logged_bytes - before)
         metrics.wal_bytes_in_use.set(self._wal.size_bytes)
         files = self._blocks.files.values()
         metrics.block_file_bytes.set(sum(local.file.file_bytes for local in files))
@@ -562,8 +426,7 @@ class Ingester:
         self._state.open = Generation(self._blocks.next_generation())
         stats = ReplayStats()
         replayed = Replay(
-            self._state.open,
-            self._state.tables,
+            self._state,
             self._config.head_bytes_max,
             self._cutter.seal_replayed,
             self._clock.now_ns(),
@@ -601,7 +464,7 @@ def select(
     digests: DigestCache,
 ) -> Selection:
     """Return the fragments that match the scan; see `IngesterClient.select`."""
-    table = state.tables.get(tenant)
+    table = state.indexed_table_of(tenant)
     if table is None:
         return Selection([])
     wanted = wanted_of(table, scan)

@@ -5,30 +5,22 @@ nothing refers to them. Pure: callers supply the clock.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Any, cast
+from itertools import repeat
+from typing import cast
 
 import numpy as np
 import numpy.typing as npt
 
 from loki_py.index.postings import LabelIndex
+from loki_py.ingester.stream_slots import NEVER_NS, NO_SLOT, StreamSlots, grow_columns
 from loki_py.model.batch import Timestamps
 from loki_py.model.labels import LabelSet, token_of
 from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import LISTED_MIN, StreamList
 
-NEVER_NS = np.iinfo(np.int64).min
-"""Means "no timestamp yet" in the arrays of newest timestamps."""
-
 _FIRST_CAPACITY = 64
 
 Refs = npt.NDArray[np.uint32]
-
-
-def grown(column: npt.NDArray[Any], size: int, fill: int = 0) -> npt.NDArray[Any]:
-    """Return a longer copy of the column, with `fill` in the new rows."""
-    longer = np.full(size, fill, column.dtype) if fill else np.zeros(size, column.dtype)
-    longer[: len(column)] = column
-    return longer
 
 
 class TenantStreams:
@@ -39,12 +31,9 @@ class TenantStreams:
     Attributes:
         newest_ns: the newest timestamp ever appended to each stream.
         oldest_ns: the oldest timestamp ever appended to each stream.
-        window_end_ns: each stream's newest timestamp since the stream was last idle.
-        appended_ns: the wall-clock time of each stream's last append.
+        slot: each stream's row in `slots`, which all tenants share.
         recovered_ns: the wall-clock time at which startup finished loading the streams
             on disk.
-        tokens: the bytes left in each stream's token bucket for rate limiting.
-        refilled_ns: the wall-clock time of each token bucket's last refill.
         holders: how many heads and block files hold entries of each stream.
         fingerprints: the fingerprint of each stream's label set.
         ring_tokens: each stream's ring token; -1 until it is first needed.
@@ -52,35 +41,33 @@ class TenantStreams:
             reuse.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, slots: StreamSlots) -> None:
+        self.slots = slots
         self.labels: list[LabelSet | None] = []
         self.index = LabelIndex()
-        self._refs: dict[str, int] = {}  # by canonical text
+        self._slots: dict[str, int] = {}  # by canonical text
         self._free: list[int] = []
         self.removals = 0
         self._listed = 0, np.zeros(0, np.uint32), StreamList.of(())
         self.newest_ns = np.full(_FIRST_CAPACITY, NEVER_NS, np.int64)
         self.oldest_ns = np.full(_FIRST_CAPACITY, -NEVER_NS - 1, np.int64)
-        self.window_end_ns = np.full(_FIRST_CAPACITY, NEVER_NS, np.int64)
-        self.appended_ns = np.zeros(_FIRST_CAPACITY, np.int64)
+        self.slot = np.zeros(_FIRST_CAPACITY, np.intp)
         self.recovered_ns = 0
-        self.tokens = np.zeros(_FIRST_CAPACITY, np.float64)
-        self.refilled_ns = np.zeros(_FIRST_CAPACITY, np.int64)
         self.holders = np.zeros(_FIRST_CAPACITY, np.int32)
         self.fingerprints = np.zeros(_FIRST_CAPACITY, np.uint64)
         self.ring_tokens = np.zeros(_FIRST_CAPACITY, np.int64)
 
     def __len__(self) -> int:
-        return len(self._refs)
+        return len(self._slots)
 
     @property
     def capacity(self) -> int:
         """One more than the largest ref ever assigned."""
         return len(self.labels)
 
-    def find_all(self, texts: Iterable[str]) -> list[int | None]:
-        """Return the refs of streams by canonical text; None for unknown streams."""
-        return list(map(self._refs.get, texts))
+    def find_slots(self, texts: Iterable[str]) -> list[int]:
+        """Return the slots of streams by canonical text; NO_SLOT for unknown ones."""
+        return list(map(self._slots.get, texts, repeat(NO_SLOT)))
 
     def add_all(self, labels: Sequence[LabelSet], *, now_ns: int) -> list[int]:
         """Add streams, which must be new and distinct; return their refs."""
@@ -90,54 +77,51 @@ class TenantStreams:
         for ref, each in zip(reused, labels, strict=False):
             self.labels[ref] = each
         self.labels += labels[len(reused) :]
-        while len(self.labels) > len(self.newest_ns):
-            for name, column in vars(self).items():
-                if isinstance(column, np.ndarray):
-                    setattr(self, name, grown(column, 2 * len(column)))
-        count_before = len(self._refs)
-        self._refs.update(zip([each.text for each in labels], refs, strict=True))
-        assert len(self._refs) == count_before + len(refs), "stream already exists"
+        grow_columns(self, len(self.labels))
+        count_before, slots = len(self), self.slots.add(refs, now_ns=now_ns)
+        self._slots.update(zip([each.text for each in labels], slots, strict=True))
+        assert len(self) == count_before + len(refs), "stream already exists"
         self.index.add_all(refs, labels)
-        rows = np.array(refs, np.uint32)
-        self.newest_ns[rows] = self.window_end_ns[rows] = NEVER_NS
+        rows = np.array(refs, np.intp)
+        self.slot[rows] = slots
+        self.newest_ns[rows] = NEVER_NS
         self.oldest_ns[rows] = -NEVER_NS - 1
-        self.appended_ns[rows] = now_ns
-        self.tokens[rows] = np.inf  # capped to the burst at the first refill
-        self.refilled_ns[rows] = now_ns
         self.holders[rows] = 0
         self.ring_tokens[rows] = -1
         self.fingerprints[rows] = [each.fingerprint for each in labels]
         return refs
 
-    def refs_of(self, texts: Sequence[str], *, now_ns: int) -> Refs:
-        """Return the refs of streams by canonical text, adding those that are new."""
-        refs = self.find_all(texts)
-        if None in refs:
-            new = dict.fromkeys(
-                text for text, ref in zip(texts, refs, strict=True) if ref is None
-            )
-            self.add_all(list(map(LabelSet.of_text, new)), now_ns=now_ns)
-            refs = self.find_all(texts)
-        return np.array(refs, np.uint32)
+    def slots_of(self, texts: Sequence[str], *, now_ns: int) -> list[int]:
+        """Return the slots of streams by canonical text, adding those that are new."""
+        slots = self.find_slots(texts)
+        if NO_SLOT not in slots:
+            return slots
+        new = dict.fromkeys(text for text in texts if text not in self._slots)
+        self.add_all(list(map(LabelSet.of_text, new)), now_ns=now_ns)
+        return self.find_slots(texts)
 
-    def remove_unused(self, *, appended_before_ns: int) -> int:
-        """Remove idle streams without local entries; return how many were removed."""
-        used = self.capacity
-        idle = (self.holders[:used] == 0) & (
-            self.appended_ns[:used] < appended_before_ns
-        )
-        removed = 0
-        for ref in np.flatnonzero(idle).tolist():
+    def refs_of(self, texts: Sequence[str], *, now_ns: int) -> Refs:
+        """Like `slots_of`, but return the refs."""
+        slots = self.slots_of(texts, now_ns=now_ns)
+        return self.slots.ref[slots]
+
+    def unused(self, *, appended_before_ns: int) -> list[int]:
+        """Return the refs of idle streams that no head or block file holds."""
+        slots = self.slot[: self.capacity]
+        is_idle = self.slots.appended_ns[slots] < appended_before_ns
+        is_idle &= (self.holders[: self.capacity] == 0) & (slots != NO_SLOT)
+        refs: list[int] = np.flatnonzero(is_idle).tolist()
+        return refs
+
+    def remove(self, refs: Sequence[int]) -> None:
+        for ref in refs:
             labels = self.labels[ref]
-            if labels is None:
-                continue
-            del self._refs[labels.text]
+            assert labels is not None
+            self.slots.remove(self._slots.pop(labels.text))
             self.index.remove(ref)
-            self.labels[ref] = None
-            self._free.append(ref)
-            removed += 1
-        self.removals += removed
-        return removed
+            self.labels[ref], self.slot[ref] = None, NO_SLOT
+        self._free += refs
+        self.removals += len(refs)
 
     def active(self, *, appended_since_ns: int) -> npt.NDArray[np.bool_]:
         """Return a mask of the streams that had an append since `appended_since_ns`.
@@ -146,7 +130,7 @@ class TenantStreams:
         record which entries were backfilled, so a stream recovered from disk is active
         only if its newest timestamp is recent too.
         """
-        appended_ns = self.appended_ns[: self.capacity]
+        appended_ns = self.slots.appended_ns[self.slot[: self.capacity]]
         active = appended_ns >= appended_since_ns
         if appended_since_ns <= self.recovered_ns:
             is_recent = self.newest_ns[: self.capacity] >= appended_since_ns
@@ -205,8 +189,3 @@ class TenantStreams:
         """Widen the streams' time bounds; refs may repeat."""
         np.minimum.at(self.oldest_ns, refs, oldest_ns)
         np.maximum.at(self.newest_ns, refs, newest_ns)
-        np.maximum.at(self.window_end_ns, refs, newest_ns)
-
-    def reset_idle(self, refs: Refs, *, before_ns: int) -> None:
-        """Reset the out-of-order window of streams idle since before `before_ns`."""
-        self.window_end_ns[refs[self.appended_ns[refs] < before_ns]] = NEVER_NS

@@ -287,6 +287,11 @@ class Tails:
         tails = self._tenants.setdefault(tenant, _TenantTails())
         return tails.follow(matchers, table, self._room)
 
+    def followed_among(self, tenants: Sequence[str]) -> list[str]:
+        """Return those of the tenants that have a tail."""
+        known = filter(self._tenants.__contains__, tenants)
+        return [tenant for tenant in known if self._tenants[tenant].groups]
+
     def publish(
         self, tenant: str, table: TenantStreams, entries: EntryBatch, refs: Refs
     ) -> None:

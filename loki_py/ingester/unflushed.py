@@ -16,17 +16,22 @@ from loki_py.ingester.flush_records import decode_record
 from loki_py.ingester.wal.records import RecordKind
 from loki_py.ingester.wal.segment import decode, iter_records_or_damage
 from loki_py.ingester.wal.segment_file import SEGMENT_SUFFIX
+from loki_py.model.group_batch import GroupBatch
 
 
 def unflushed_tenants(wal: Path, blocks: Path) -> set[str]:
     """Return the tenants; the folders need not exist. Raises: OSError."""
-    tenants, parts = set(), set()
+    tenants, parts = set[str](), set[tuple[str, str]]()
     # The files are read in the order in which entries pass through them.
     for path in wal.glob(f"*{SEGMENT_SUFFIX}"):
         with suppress(FileNotFoundError, CorruptData):
             for frame in iter_records_or_damage(pa.py_buffer(path.read_bytes())):
                 if isinstance(frame, ValidFrame) and frame.kind != RecordKind.ENTRIES:
-                    tenants.add(decode(frame).tenant)
+                    found = decode(frame)
+                    if isinstance(found, GroupBatch):
+                        tenants.update(found.tenants)
+                    else:
+                        tenants.add(found.tenant)
     for path in blocks.glob(f"*{BLOCKS_SUFFIX}"):
         with suppress(FileNotFoundError, CorruptData):
             file = open_file(path).file

@@ -143,9 +143,26 @@ class EntryBatch:
             lambda c: c.slice(start, end - start),
         )
 
+    def copy(self) -> "EntryBatch":
+        """Return the rows in buffers that have nothing else."""
+        return self._with_columns(
+            self.stream.copy(),
+            self.timestamp_ns.copy(),
+            lambda c: pa.concat_arrays([c]),
+        )
+
+    def with_streams(
+        self, streams: Sequence[LabelSet], stream: StreamIndex
+    ) -> "EntryBatch":
+        """Return the entries with another numbering of their streams."""
+        columns = self.timestamp_ns, self.line, self.metadata, self.metadata_rest
+        return EntryBatch(streams, stream, *columns, self.fields, self.found)
+
     def with_metadata(self, name: str, values: "pa.LargeStringArray") -> "EntryBatch":
         """Return the batch with one more (or replaced) metadata column."""
-        return replace(self, metadata={**self.metadata, name: values})
+        rows = self.streams, self.stream, self.timestamp_ns, self.line
+        metadata = {**self.metadata, name: values}
+        return EntryBatch(*rows, metadata, self.metadata_rest, self.fields, self.found)
 
     def _with_columns(self, stream, timestamp_ns, change) -> "EntryBatch":  # type: ignore[no-untyped-def] # noqa: ANN001
         rest = None if self.metadata_rest is None else change(self.metadata_rest)
@@ -225,10 +242,26 @@ def bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
     return np.frombuffer(values.buffers()[2] or b"", np.uint8)[offsets[0] : offsets[-1]]
 
 
+def buffers_of(values: "pa.LargeStringArray") -> tuple[memoryview, memoryview]:
+    """Return `bytes_of` and `offsets_of` for a kernel, without the cost of numpy."""
+    _, offsets, data = values.buffers()
+    first = _OFFSET.size * values.offset
+    own = memoryview(offsets)[first : first + _OFFSET.size * (len(values) + 1)].cast(
+        "q"
+    )
+    return memoryview(data or b"")[own[0] : own[-1]], own
+
+
 def array_of(kind: "pa.DataType", values: npt.NDArray[Any]) -> "pa.Array":
     """Return `pa.array(values)`, several times faster for short columns."""
     data = pa.py_buffer(np.ascontiguousarray(values))
     return pa.Array.from_buffers(kind, len(values), [None, data])
+
+
+def numbers_of(values: "pa.Array", kind: type[np.generic]) -> npt.NDArray[Any]:
+    """Return `values.to_numpy()`, several times faster; nulls are not noticed."""
+    start, data = values.offset, values.buffers()[1] or b""
+    return np.frombuffer(data, kind, start + len(values))[start:]
 
 
 def joined_arrays(parts: Sequence[npt.NDArray[Any]]) -> npt.NDArray[Any]:

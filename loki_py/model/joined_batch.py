@@ -5,15 +5,18 @@ result that it would get in its own push, or raise `NotJoinable`. Pure.
 """
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import accumulate
+from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
-import pyarrow as pa
 
-from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, joined, with_pairs
+from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, concat, joined
 from loki_py.model.labels import normalized_name
+
+RowRange: TypeAlias = tuple[EntryBatch, int, int]
+"""A batch, and the start and the end of some of its rows."""
 
 
 class NotJoinable(Exception):
@@ -65,38 +68,49 @@ class JoinedBatch:
         return sums
 
     def batch_of(self, first: int, end: int) -> EntryBatch:
-        """Return the entries of the pushes [first, end).
-
-        They are copied: a slice would keep the bytes of other tenants in memory, and
-        Arrow would write some of them as padding. Metadata names that only other
-        pushes use are dropped too.
-        """
-        batch = self.batch
+        """Return the entries of the pushes [first, end); see `own_rows_of`."""
         if end - first == len(self):
-            return batch
-        start, stop = self.row_edges[first], self.row_edges[end]
+            return self.batch
+        own = own_rows_of([(self.batch, self.row_edges[first], self.row_edges[end])])
         first_stream = self.stream_edges[first]
-
-        def copied(column: "pa.Array") -> "pa.Array":
-            return pa.concat_arrays([column.slice(start, stop - start)])
-
-        columns = {name: copied(values) for name, values in batch.metadata.items()}
-        rest = None
-        if batch.metadata_rest is not None:
-            rest = copied(batch.metadata_rest)
-            rest = with_pairs(rest, np.ones(len(rest.keys), np.bool_))
-        return EntryBatch(
-            batch.streams[first_stream : self.stream_edges[end]],
-            batch.stream[start:stop] - np.uint32(first_stream),
-            batch.timestamp_ns[start:stop].copy(),
-            copied(batch.line),
-            {
-                n: values
-                for n, values in columns.items()
-                if values.null_count < len(values)
-            },
-            rest,
+        return own.with_streams(
+            own.streams[first_stream : self.stream_edges[end]],
+            own.stream - np.uint32(first_stream),
         )
+
+
+def own_rows_of(ranges: Sequence[RowRange]) -> EntryBatch:
+    """Concatenate one tenant's rows of batches that have the same `streams` object.
+
+    The rows are copied: a slice would keep the bytes of other tenants in memory, and
+    Arrow would write some of them as padding. Metadata names that only other tenants
+    use are dropped too.
+    """
+    batch, start, end = ranges[0]
+    if len(ranges) == 1 and end - start == len(batch):
+        return batch
+    slices = [_own_slice(*each) for each in ranges]
+    own = concat(slices) if len(slices) > 1 else slices[0].copy()
+    if (rest := own.metadata_rest) is not None and not len(rest.keys):
+        return replace(own, metadata_rest=None)
+    return own
+
+
+def _own_slice(batch: EntryBatch, start: int, end: int) -> EntryBatch:
+    assert batch.line is not None
+    count, rest = end - start, batch.metadata_rest
+    return EntryBatch(
+        batch.streams,
+        batch.stream[start:end],
+        batch.timestamp_ns[start:end],
+        batch.line.slice(start, count),
+        {
+            name: own
+            for name, values in batch.metadata.items()
+            if (own := values.slice(start, count)).null_count < count
+        },
+        None if rest is None else rest.slice(start, count),
+    )
 
 
 def check_distinct_names(names: Collection[str]) -> None:

@@ -1,12 +1,13 @@
 """Which instances exist, which of them own a stream, and which may hold data.
 
 Reading order: `desc` (instances and their encoding), `tokens` (choosing an instance's
-tokens), `lookup` (the owners of a token), `replication` (quorums), `repairs` (recovery
-from a lost disk), `history` (what a disk remembers), `views` (detecting stale readers),
-`reports` (detecting misconfiguration), `settings`, `status` (for operators); then the
-modules that use the store or the clock: `identity`, `lifecycler` (maintains our own
-entry), `mirror` (the last known state), `watcher` (feeds a mirror), `holder_keys`
-(records which instances may hold data) and `holders` (reads those keys).
+tokens), `lookup` (the owners of a token), `shards` (a tenant's part of the ring),
+`replication` (quorums), `repairs` (recovery from a lost disk), `history` (what a disk
+remembers), `views` (detecting stale readers), `reports` (detecting misconfiguration),
+`settings`, `status` (for operators); then the modules that use the store or the clock:
+`identity`, `lifecycler` (maintains our own entry), `mirror` (the last known state),
+`watcher` (feeds a mirror), `heartbeats`, `kv_compaction`, `holder_keys` (records which
+instances may hold data) and `holders` (reads those keys).
 
 This package does not depend on the ingester's code.
 """

@@ -127,6 +127,8 @@ class InstanceDesc:
         reads: the newest version of each shared format that it can read, by name.
         holding, repair: set only in holder keys and repair markers; see `holders`.
         report: set only in the ring of all processes.
+        process_id: names its heartbeat key (`heartbeats`). If empty, each write of the
+            entry is a heartbeat, as in `c6be589c` and earlier.
         seen_ns: when we saw the heartbeat, in contact time (`RingDesc`); not stored.
     """
 
@@ -145,6 +147,7 @@ class InstanceDesc:
     holding: Holding | None = None
     repair: Repair | None = None
     report: Report | None = field(default=None, hash=False)
+    process_id: str = ""
     seen_ns: int = field(default=0, compare=False)
 
     @property
@@ -223,6 +226,7 @@ class _Wire(msgspec.Struct, omit_defaults=True):
     holding: Holding | None = None
     repair: Repair | None = None
     report: Report | None = None
+    process_id: str = msgspec.field(default="", name="process")
 
 
 class _WireVersion(msgspec.Struct):

@@ -11,7 +11,7 @@ instance that has been down for hours would silently be left out of query result
 Owns two watchers. Start it before the components that use it, and stop it after them.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
 import mmh3
@@ -36,6 +36,8 @@ class DataRing(RingWatcher):
     Attributes:
         writes: changes the holder keys.
         warnings: further warnings for all responses, besides those of possible losses.
+        other_rollbacks: counts those that the watcher of heartbeats has found. Only
+            its keys change often enough to reveal every rollback.
     """
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
@@ -45,6 +47,7 @@ class DataRing(RingWatcher):
         self.on_change, self._holders.on_change = self._drop_forgotten, self._note_keys
         self.writes = HolderKeys(kv, settings, clock)
         self.warnings: tuple[str, ...] = ()
+        self.other_rollbacks: Callable[[], int] = int
 
     async def start(self) -> None:
         await super().start()
@@ -75,8 +78,8 @@ class DataRing(RingWatcher):
 
     @property
     def all_rollbacks(self) -> int:
-        """How often either watcher has found that the store was rolled back."""
-        return self.rollbacks + self._holders.rollbacks
+        """How often any watcher has found that the store was rolled back."""
+        return self.rollbacks + self._holders.rollbacks + self.other_rollbacks()
 
     def stamp(self) -> str:
         """Return the version of the holder keys that a read relies on; see `views`."""

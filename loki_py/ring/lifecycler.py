@@ -1,4 +1,4 @@
-"""Maintain this process's entry in a ring: register, send heartbeats, leave.
+"""Maintain this process's entry in a ring: register, update it, leave.
 
 Owns one task, one lease and the tokens file. Start the lifecycler early and stop it
 last. Call `join` when pushes can be accepted, and `leave` when they should end. If the
@@ -84,6 +84,10 @@ CLAIMS_MAX = 1_000
 """Maximum attempts to claim tokens; a retry is needed only if another instance claimed
 tokens at the same time."""
 
+CLAIM_PAUSE_S_MIN = 0.01
+"""The first pause after such a conflict. Without pauses, n instances that start
+together would read the ring n * n / 2 times."""
+
 
 class InstanceSuperseded(Unavailable):
     """Another process registered with our instance id after us."""
@@ -93,7 +97,7 @@ class Lifecycler(TaskService):
     """Maintains this process's membership in one ring. Used on one event loop.
 
     Attributes:
-        store_error: why the store rejected the last heartbeat; empty if it did not.
+        key, revision: our entry in the store; the revision is 0 while we have none.
         first_revision: the store's revision when we first registered; 0 until then.
     """
 
@@ -108,7 +112,6 @@ class Lifecycler(TaskService):
         identity: OwnIdentity | None = None,
     ) -> None:
         self.settings = settings
-        self.store_error = ""
         self.first_revision = 0
         self._identity = identity
         self._kv = kv
@@ -130,14 +133,15 @@ class Lifecycler(TaskService):
         self._wanted = InstanceState.PENDING
         self._report: Report | None = None
         self._lease = 0
-        self._revision = 0
+        self.revision = 0
+        self._must_write = False
         self._trouble = "not registered yet"
-        self._key = settings.instance_key(own.instance_id)
+        self.key = settings.instance_key(own.instance_id)
         self._wakeup = asyncio.Event()
         self._heartbeat_attempted = asyncio.Event()
 
     async def start(self) -> None:
-        """Register as PENDING and begin to send heartbeats.
+        """Register as PENDING, and keep the entry up to date.
 
         Returns after the first try, even if it fails.
         """
@@ -147,7 +151,16 @@ class Lifecycler(TaskService):
     @property
     def is_registered(self) -> bool:
         """Whether this process owned its ring entry at the last heartbeat."""
-        return bool(self._revision)
+        return bool(self.revision)
+
+    def rely_on(self, process_id: str) -> None:
+        """Write the entry only when it changes, because the process has a heartbeat."""
+        self.desc = replace(self.desc, process_id=process_id)
+
+    def rewrite(self) -> None:
+        """Write the entry at once, even if it has not changed."""
+        self._must_write = True
+        self._wakeup.set()
 
     def join(self) -> None:
         """Become JOINING and then ACTIVE, as soon as the store can be written."""
@@ -164,7 +177,7 @@ class Lifecycler(TaskService):
             self._wakeup.set()
 
     def set_disk_id(self, disk_id: str) -> None:
-        """Change the disk id in all of our entries, at their next heartbeat."""
+        """Change the disk id in this entry at once, and in our others soon."""
         assert self._identity is not None
         self._identity.disk_id = disk_id
         self._wakeup.set()
@@ -175,13 +188,13 @@ class Lifecycler(TaskService):
         If the store cannot be reached, the entry is deleted when its lease ends.
         """
         await super().stop()
-        if not self._revision:
+        if not self.revision:
             return
         try:
-            await self._kv.delete(self._key)
+            await self._kv.delete(self.key)
         except KvUnavailable as error:
             _log.warning("our entry stays until its lease expires", error=str(error))
-        self._revision = 0
+        self.revision = 0
 
     async def give_up_tokens(self) -> None:
         """Stop, and delete the tokens file.
@@ -205,7 +218,7 @@ class Lifecycler(TaskService):
         if state is not InstanceState.ACTIVE:
             why = f": {self._trouble}" if self._trouble else ""
             return f"{name} ring: this instance is {state.value}{why}"
-        if self.first_revision and not self._revision:
+        if self.first_revision and not self.revision:
             return f"{name} ring: {self._trouble}"
         return None
 
@@ -220,16 +233,18 @@ class Lifecycler(TaskService):
             # The lease ended, or the store lost its data: register again.
             self._lease = 0
             await self._advance()
-        self._trouble = self.store_error = ""
+        self._trouble = ""
 
     async def _advance(self) -> None:
         if not self._lease:
             self._lease = await self._kv.grant(self.settings.lease_s)
+            self._must_write = True
         await self._kv.keep_alive(self._lease)
-        if not self._revision:
+        if not self.revision:
             await self._register()
-        else:
+        elif self._is_write_due():
             await self._refresh(self.desc.state)
+        self._must_write = False
         is_pending = self.desc.state is InstanceState.PENDING
         if is_pending and self._wanted is InstanceState.ACTIVE:
             await self._register(joins=True)
@@ -239,14 +254,18 @@ class Lifecycler(TaskService):
         ):
             await self._refresh(self._wanted)
 
+    def _is_write_due(self) -> bool:
+        current = replace(self._current(), heartbeat_ns=self.desc.heartbeat_ns)
+        return self._must_write or not current.process_id or current != self.desc
+
     async def _refresh(self, state: InstanceState) -> None:
         """Write our entry again; register if another process changed it."""
         desc = replace(self._current(), state=state)
         try:
-            self._revision = await self._kv.write(
-                {self._key: encode_instance(desc)},
+            self.revision = await self._kv.write(
+                {self.key: encode_instance(desc)},
                 lease=self._lease,
-                expected={self._key: self._revision},
+                expected={self.key: self.revision},
             )
         except RevisionConflict:
             await self._register()
@@ -260,23 +279,24 @@ class Lifecycler(TaskService):
         """
         if self._identity is not None:
             self.desc = await self._identity.added_to(self.desc)
-        for _ in range(CLAIMS_MAX):
+        for conflicts in range(CLAIMS_MAX):
             listing = await self._kv.read(self.settings.keys_prefix)
             others = self._instances_in(listing)
             found = others.pop(self._own.instance_id, None)
             self._check_not_superseded(found)
             desc = self._desc_among(others, found, joins=joins)
-            puts = {self._key: encode_instance(desc)}
+            puts = {self.key: encode_instance(desc)}
             if found is None or found.tokens != desc.tokens:
                 puts[self.settings.epoch_key] = desc.instance_id.encode()
             expected = {key: listing.revision_of(key) for key in puts}
             try:
-                self._revision = await self._kv.write(
+                self.revision = await self._kv.write(
                     puts, lease=self._lease, expected=expected
                 )
             except RevisionConflict:
+                await asyncio.sleep(backoff_s(conflicts, min_s=CLAIM_PAUSE_S_MIN))
                 continue
-            self.first_revision = self.first_revision or self._revision
+            self.first_revision = self.first_revision or self.revision
             await self._save_tokens(desc)
             self._note_state(desc)
             return
@@ -336,7 +356,7 @@ class Lifecycler(TaskService):
             and self.first_revision
             and found.started_ns > self.desc.started_ns
         ):
-            self._revision = 0
+            self.revision = 0
             raise InstanceSuperseded(
                 f"instance id {self._own.instance_id} is used by another process, "
                 f"at {found.address}"
@@ -374,13 +394,12 @@ class Lifecycler(TaskService):
             try:
                 await self.beat()
                 failures = 0
+                if self.desc.process_id:
+                    pause_s = self.settings.renewal_ns / NS_PER_S
             except LokiError as error:
                 failures += 1
                 pause_s = min(pause_s, backoff_s(failures))
                 self._note_error(str(error))
-                self.store_error = (
-                    str(error) if isinstance(error, KvUnavailable) else ""
-                )
             finally:
                 self._heartbeat_attempted.set()
             with contextlib.suppress(TimeoutError):
@@ -389,5 +408,5 @@ class Lifecycler(TaskService):
 
     def _note_error(self, why: str) -> None:
         if self._trouble in {"", "not registered yet"}:
-            _log.warning("heartbeat not written", ring=self.settings.name, error=why)
+            _log.warning("ring entry not written", ring=self.settings.name, error=why)
         self._trouble = why

@@ -23,8 +23,7 @@ from loki_py.ring.desc import TOKEN_END, InstanceDesc
 Tokens = npt.NDArray[np.uint32]
 Replicas = npt.NDArray[np.int32]
 
-NOBODY = -1
-"""Fills a replica set that is smaller than the replication factor."""
+_UNCHOSEN = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,33 +57,45 @@ class ReplicaTable:
         instances: the instances in the table; replica sets are indices into this.
         tokens: ascending; may be empty.
         replicas: an array with one row per token and one column per replica. Each row
-            is in ring order and padded with NOBODY.
+            is in ring order.
     """
 
     instances: tuple[InstanceDesc, ...]
     tokens: Tokens
     replicas: Replicas
     replication_factor: int
+    zone_aware: bool
+
+    @property
+    def replicas_count(self) -> int:
+        """The size of every replica set; at most the replication factor."""
+        return int(self.replicas.shape[1])
+
+    @property
+    def is_one_replica_set(self) -> bool:
+        """Whether every instance owns every token."""
+        return len(self.instances) == self.replicas_count
 
     def replicas_of(self, tokens: Tokens) -> Replicas:
         """Return a row for each token, with its owners as indices into `instances`."""
         if not len(self.tokens):
-            return np.full((len(tokens), self.replication_factor), NOBODY, np.int32)
-        after = np.searchsorted(self.tokens, tokens, side="right")
-        after[after == len(self.tokens)] = 0
-        found: Replicas = self.replicas[after]
+            return np.zeros((len(tokens), 0), np.int32)
+        after = self.tokens.searchsorted(tokens, side="right")
+        found: Replicas = self.replicas.take(after, axis=0, mode="wrap")
         return found
 
     def owners_of(self, token: int) -> tuple[InstanceDesc, ...]:
         """Return the owners of one token, first owner first."""
         row = self.replicas_of(np.array([token], np.uint32))[0]
-        return tuple(self.instances[i] for i in row.tolist() if i != NOBODY)
+        return tuple(self.instances[i] for i in row.tolist())
 
     def ownership_of(self, instance_id: str) -> Ownership | None:
         """Return the token ranges that an instance owns; None if it owns none."""
         names = [instance.instance_id for instance in self.instances]
         if instance_id not in names:
             return None
+        if self.is_one_replica_set:
+            return EVERYTHING
         is_own = (self.replicas == names.index(instance_id)).any(axis=1)
         if not is_own.any():
             return None
@@ -111,7 +122,9 @@ def build_table(
     names = [i.zone if zone_aware else i.instance_id for i in ordered]
     domains = np.unique(names, return_inverse=True)[1].astype(np.int32)
     replicas = _walk(owners[order], domains, replication_factor)
-    return ReplicaTable(ordered, tokens[order], replicas, replication_factor)
+    return ReplicaTable(
+        ordered, tokens[order], replicas, replication_factor, zone_aware
+    )
 
 
 class TableCache:
@@ -121,10 +134,14 @@ class TableCache:
         self._replication_factor = replication_factor
         self._zone_aware = zone_aware
         self._table: ReplicaTable | None = None
+        self._instances: Sequence[InstanceDesc] = ()
         self._keys: list[tuple[str, tuple[int, ...], str, str, int]] = []
 
     def table_of(self, instances: Sequence[InstanceDesc]) -> ReplicaTable:
         """Return the instances' table, reusing the cache if only heartbeats changed."""
+        if self._table is not None and instances is self._instances:
+            return self._table
+        self._instances = instances
         # A restarted instance needs a new table, because callers must see its new start
         # time. Otherwise they would keep the old connection, which is in backoff.
         keys = [
@@ -144,10 +161,10 @@ class TableCache:
 def _walk(owners: Replicas, domains: Replicas, replication_factor: int) -> Replicas:
     """Walk clockwise from all tokens at once until every replica set is full."""
     count = len(owners)
-    replicas = np.full((count, replication_factor), NOBODY, np.int32)
     owner_domains = domains[owners]
     wanted = min(replication_factor, len(np.unique(owner_domains)))
-    chosen = np.full((count, replication_factor), NOBODY, np.int32)
+    replicas = np.zeros((count, wanted), np.int32)
+    chosen = np.full((count, wanted), _UNCHOSEN, np.int32)
     sizes = np.zeros(count, np.int64)
     open_rows = np.arange(count)
     for step in range(count):

@@ -56,11 +56,15 @@ class RingMirror:
         self._settings = settings
         self._clock = clock
         self._instances: dict[str, InstanceDesc] = {}
+        self._ring: RingDesc | None = None
         self._revisions: dict[str, int] = {}  # the revision of each stored key
         self.revision = 0
         self._outdated: set[str] = set()
         self._unconfirmed: set[str] = set()  # ids with no heartbeat since an outage
         self._grace_ns: dict[str, int] = {}  # end of the grace period, monotonic
+        self._heartbeats: Mapping[str, int] = {}  # by process id
+        # Entries that a rollback may have outdated, by process id, with their names.
+        self._doubted: dict[str, tuple[str, KvEntry]] = {}
         self._contact_ns = 0
         self._last_heartbeat_ns = 0  # monotonic
         self.heard_ns = 0
@@ -69,9 +73,14 @@ class RingMirror:
         self.is_unreachable = True
 
     def ring(self) -> RingDesc:
-        """Return the ring; instances silent for too long are not in it."""
-        ring = RingDesc(self._instances, self._contact_ns)
-        return ring.without_forgotten(forget_ns=self._settings.forget_ns)
+        """Return the ring; instances silent for too long are not in it.
+
+        The result is the same object until the mirror changes.
+        """
+        if self._ring is None:
+            ring = RingDesc(self._instances, self._contact_ns)
+            self._ring = ring.without_forgotten(forget_ns=self._settings.forget_ns)
+        return self._ring
 
     def away(self) -> None:
         """Record that the store does not respond."""
@@ -98,7 +107,7 @@ class RingMirror:
                 so the listing is newer than our state.
         """
         found = {self._name_of(key): entry for key, entry in listing.entries.items()}
-        self._instances = dict(self._instances)
+        self._ring = None
         if self.was_rolled_back(listing) and not is_corrected:
             self._load_after_rollback(found)
         else:
@@ -120,7 +129,7 @@ class RingMirror:
     def apply(self, changes: Sequence[KvChange]) -> None:
         """Apply a batch of watch events."""
         self._pass_time(has_heartbeat=any(change.entry for change in changes))
-        self._instances = dict(self._instances)
+        self._ring = None
         for change in changes:
             name = self._name_of(change.key)
             if change.entry is None:
@@ -131,6 +140,28 @@ class RingMirror:
                 self.revision = max(self.revision, change.entry.revision)
         self._drop_expired()
         self.heard_ns = self._clock.now_ns()
+
+    def note_heartbeats(self, heartbeats: Mapping[str, int]) -> None:
+        """Apply the latest heartbeat of each process to its entry."""
+        new = dict(heartbeats.items() - self._heartbeats.items())
+        self._heartbeats, self._ring = heartbeats, None
+        self._pass_time(has_heartbeat=bool(new))
+        # A heartbeat shows that the process has found its stored entry up to date.
+        for name, entry in map(self._doubted.pop, self._doubted.keys() & new.keys()):
+            if self._revisions.get(name) == entry.revision:
+                self._put(name, entry)
+        for name, each in self._instances.items():
+            if each.process_id in new and name in self._revisions:
+                self._instances[name] = replace(
+                    each, heartbeat_ns=new[each.process_id], seen_ns=self._contact_ns
+                )
+                self._unconfirmed.discard(name)
+        self._drop_expired()
+
+    def has_all(self, listing: KvListing) -> bool:
+        """Whether the listing shows no change, so that `load` ignores its values."""
+        found = {self._name_of(k): each.revision for k, each in listing.entries.items()}
+        return found == self._revisions and listing.revision >= self.revision
 
     def corrections(self) -> list[Correction]:
         """Return the writes that correct a rolled-back store; repair markers last."""
@@ -146,6 +177,7 @@ class RingMirror:
 
     def drop_unstored(self, *, but: Container[str]) -> None:
         """Drop the instances that have no key in the store, except those in `but`."""
+        self._ring = None
         self._instances = {
             name: each
             for name, each in self._instances.items()
@@ -173,7 +205,12 @@ class RingMirror:
         self._outdated.discard(name)
         self._grace_ns.pop(name, None)
         if (instance := self._decoded(name, entry)) is not None:
-            self._instances[name] = replace(instance, seen_ns=self._contact_ns)
+            latest_ns = self._heartbeats.get(instance.process_id, 0)
+            self._instances[name] = replace(
+                instance,
+                heartbeat_ns=max(instance.heartbeat_ns, latest_ns),
+                seen_ns=self._contact_ns,
+            )
 
     def _delete(self, name: str) -> None:
         self._revisions.pop(name, None)
@@ -207,7 +244,7 @@ class RingMirror:
         """After a rollback, accept only the keys that were written since then."""
         self.away()
         self._pass_time(has_heartbeat=False)
-        self._revisions, self.refused = {}, {}
+        self._revisions, self.refused, self._doubted = {}, {}, {}
         # Leased entries need no correction: each instance rewrites its own.
         self._outdated = set() if self._settings.is_leased else set(self._instances)
         for name, entry in found.items():
@@ -216,6 +253,7 @@ class RingMirror:
                 self._put(name, entry)
             else:
                 self._revisions[name] = entry.revision
+                self._doubted[stored.process_id] = name, entry
                 if known is None:
                     self._outdated.add(name)
 

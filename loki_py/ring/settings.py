@@ -10,6 +10,8 @@ from loki_py.ring.tokens import TOKENS_PER_INSTANCE
 FORGET_TIMEOUTS = 2
 """An instance is forgotten after this many heartbeat timeouts of silence."""
 
+RENEWALS_PER_LEASE = 4
+
 
 @dataclass(frozen=True, slots=True)
 class RingSettings:
@@ -60,6 +62,11 @@ class RingSettings:
         return replace(self, name=name, heartbeat_timeout_ns=0, is_leased=False)
 
     @property
+    def of_heartbeats(self) -> "RingSettings":
+        """The settings of the heartbeat keys: a ring of processes, without tokens."""
+        return replace(self, name="heartbeat", announces_leaving=False)
+
+    @property
     def keys_prefix(self) -> str:
         return f"{self.prefix}{self.name}/"
 
@@ -94,6 +101,11 @@ class RingSettings:
         """The lease TTL: how long a ring entry remains after its instance dies."""
         silence_ns = self.forget_ns or 100 * self.heartbeat_period_ns
         return max(-(-silence_ns // NS_PER_S), 1)
+
+    @property
+    def renewal_ns(self) -> int:
+        """How often a lease is renewed."""
+        return self.lease_s * NS_PER_S // RENEWALS_PER_LEASE
 
 
 @dataclass(frozen=True, slots=True)

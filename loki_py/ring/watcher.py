@@ -8,7 +8,7 @@ ready.
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
@@ -42,7 +42,7 @@ class RingWatcher(TaskService):
 
     Attributes:
         rollbacks: how often the store was rolled back.
-        on_change: called after each change of the snapshot.
+        on_change: called after each change of the ring's keys.
     """
 
     is_essential = False  # the last snapshot stays in use, and `/ring` says so
@@ -59,6 +59,7 @@ class RingWatcher(TaskService):
             replication_factor=settings.replication_factor,
             zone_aware=settings.zone_aware,
         )
+        self._writable: tuple[RingDesc, tuple[InstanceDesc, ...]] = RingDesc(), ()
         self._tried = asyncio.Event()
         self._trouble = "not read yet"
 
@@ -99,8 +100,15 @@ class RingWatcher(TaskService):
         """Remove an instance; if it is still running, it will register again."""
         await self._kv.delete(self.settings.instance_key(instance_id))
 
+    def note_heartbeats(self, heartbeats: Mapping[str, int]) -> None:
+        """Take the time of each process's latest heartbeat; see `heartbeats`."""
+        self._mirror.note_heartbeats(heartbeats)
+
     def writable(self) -> tuple[InstanceDesc, ...]:
-        return self.ring.writable(heartbeat_ns_max=self.settings.heartbeat_timeout_ns)
+        ring, timeout_ns = self.ring, self.settings.heartbeat_timeout_ns
+        if ring is not self._writable[0]:
+            self._writable = ring, ring.writable(heartbeat_ns_max=timeout_ns)
+        return self._writable[1]
 
     def unhealthy(self) -> tuple[InstanceDesc, ...]:
         return self.ring.unhealthy(heartbeat_ns_max=self.settings.heartbeat_timeout_ns)
@@ -125,7 +133,13 @@ class RingWatcher(TaskService):
 
         Raises: KvUnavailable.
         """
-        listing = await self._kv.read(self.settings.instances_prefix)
+        prefix, is_check = (
+            self.settings.instances_prefix,
+            not self._mirror.is_unreachable,
+        )
+        listing = await self._kv.read(prefix, keys_only=is_check)
+        if is_check and not self._mirror.has_all(listing):
+            listing = await self._kv.read(prefix)
         if self._tried.is_set() and not self._mirror.is_loaded:
             self._settled_ns = self._clock.monotonic_ns() + SETTLE_NS
         is_corrected = False

@@ -17,8 +17,10 @@ from typing import Annotated, Any, TypeVar
 
 import msgspec
 
+from loki_py.base.encoding.checksum import Buffer
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
+from loki_py.model.group_batch import PushKind
 from loki_py.model.matchers import Matcher
 from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.scopes import Spans
@@ -54,8 +56,20 @@ class BatchShape(msgspec.Struct):
     has_rest: bool = False
 
 
+class GroupRequest(msgspec.Struct):
+    """A `GroupBatch`. Payload: the batch, then the label strings of all parts."""
+
+    tenants: Sequence[str]
+    row_edges: Sequence[int]
+    stream_edges: Sequence[int]
+    shard_sizes: Sequence[Annotated[int, msgspec.Meta(ge=0)]]
+    kind: PushKind
+    batch_bytes: int
+    batch: BatchShape
+
+
 class PushRequest(msgspec.Struct):
-    """A push. Payload: the batch, then the label strings that its rows refer to."""
+    """One tenant's push from or to an earlier release. Payload: as `GroupRequest`."""
 
     tenant: str
     batch_bytes: int
@@ -397,6 +411,35 @@ class CopiesResponse(msgspec.Struct):
     are_gone: bool
 
 
+class LoadReport(msgspec.Struct):
+    """The load of one process, by tenant; small loads are left out.
+
+    Attributes:
+        demand, accepted: bytes per second, with and without rate-limited pushes.
+        streams: the active streams in its ingester.
+    """
+
+    process: str
+    is_distributor: bool
+    demand: dict[str, int] = {}
+    accepted: dict[str, int] = {}
+    streams: dict[str, int] = {}
+
+
+class LoadTotals(msgspec.Struct):
+    """The response to a `LoadReport`.
+
+    Attributes:
+        distributors_count: how many distributors have reported.
+        demand: their total, for the tenants in the report's `demand`.
+        replica_sets: see `LoadBoard.replica_sets`.
+    """
+
+    distributors_count: int
+    demand: dict[str, int]
+    replica_sets: dict[str, int]
+
+
 class Done(msgspec.Struct):
     """A response without content."""
 
@@ -408,7 +451,7 @@ def encode_message(header: msgspec.Struct, payload: Sequence[Any] = ()) -> bytes
     return b"".join((_HEAD.pack(MAGIC, VERSION, len(encoded)), encoded, *payload))
 
 
-def decode_message(data: bytes, kind: type[Header]) -> tuple[Header, memoryview]:
+def decode_message(data: Buffer, kind: type[Header]) -> tuple[Header, memoryview]:
     """Return the header and the payload, which is not copied.
 
     Raises: UnknownVersion if a newer program sent it; CorruptData.
@@ -453,10 +496,12 @@ class PatternsResponse(msgspec.Struct):
 
 
 REQUESTS: Mapping[str, type[Any]] = {
+    "PushGroup": GroupRequest,
     "Push": PushRequest,
     "PushMany": PushManyRequest,
     "Backfill": PushRequest,
     "Transfer": TransferRequest,
+    "Loads": LoadReport,
     "Select": SelectRequest,
     "Read": ReadRequest,
     "Digests": DigestsRequest,
@@ -473,8 +518,11 @@ REQUESTS: Mapping[str, type[Any]] = {
 }
 """The methods that processes call on each other, with the header of each request."""
 
-PUSHES = frozenset({"Push", "PushMany", "Backfill", "Transfer"})
+PUSHES = frozenset({"PushGroup", "Push", "PushMany", "Backfill", "Transfer"})
 """The methods that store entries."""
+
+MULTIPLEXED = frozenset({"PushGroup", "Loads", "Select", "Series", "Release"})
+"""The frequent methods, whose calls may share a stream; see `call_streams`."""
 
 STREAMED = frozenset({"Read", "Map", "MapPacks", "Tail"})
 """The methods that respond with several messages."""

@@ -30,6 +30,7 @@ from loki_py.model.batch import (
     REST_TYPE,
     EntryBatch,
     array_of,
+    numbers_of,
     within_columns_max,
 )
 from loki_py.model.labels import LabelSet
@@ -76,6 +77,14 @@ def encode_batch(
     batch: EntryBatch, stream: npt.NDArray[np.uint32]
 ) -> tuple[BatchShape, pa.Buffer]:
     """Return shape and bytes of a batch, with `stream` as its stream column."""
+    shape, rows = record_batch_of(batch, stream)
+    return shape, rows.serialize()
+
+
+def record_batch_of(
+    batch: EntryBatch, stream: npt.NDArray[np.uint32]
+) -> tuple[BatchShape, pa.RecordBatch]:
+    """Like `encode_batch`, before serialization."""
     batch = within_columns_max(batch)
     line, rest = batch.line, batch.metadata_rest
     shape = BatchShape(
@@ -87,7 +96,7 @@ def encode_batch(
     ]
     columns += (c for c in (line, *batch.metadata.values(), rest) if c is not None)
     schema = _schema_of(*shape.names, line=shape.has_line, rest=shape.has_rest)
-    return shape, pa.RecordBatch.from_arrays(columns, schema=schema).serialize()
+    return shape, pa.RecordBatch.from_arrays(columns, schema=schema)
 
 
 def split_batch(batch: EntryBatch) -> Iterator[EntryBatch]:
@@ -140,7 +149,8 @@ def decode_batch(
         found.validate()
     except (pa.ArrowException, OSError, EOFError) as error:
         raise CorruptData(f"message holds no record batch: {error}") from error
-    stream = found.column(0).to_numpy()
+    columns = found.columns
+    stream = numbers_of(columns[0], np.uint32)
     if len(stream) != shape.rows:
         raise CorruptData(f"batch has {len(stream)} rows; its header {shape.rows}")
     _check_streams("row", stream, streams)
@@ -148,10 +158,10 @@ def decode_batch(
     return EntryBatch(
         streams,
         stream,
-        found.column(1).to_numpy(),
-        found.column(2) if shape.has_line else None,
-        dict(zip(shape.names, found.columns[first:], strict=False)),
-        found.columns[-1] if shape.has_rest else None,
+        numbers_of(columns[1], np.int64),
+        columns[2] if shape.has_line else None,
+        dict(zip(shape.names, columns[first:], strict=False)),
+        columns[-1] if shape.has_rest else None,
     )
 
 
@@ -235,7 +245,7 @@ def _decode_columns(
 
 
 def _check_streams(what: str, stream: Any, streams: Sequence[LabelSet]) -> None:
-    if len(stream) and int(stream.max()) >= len(streams):
+    if len(stream) and np.maximum.reduce(stream) >= len(streams):
         raise CorruptData(f"{what} refers to stream {stream.max()} of {len(streams)}")
 
 

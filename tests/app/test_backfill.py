@@ -95,7 +95,7 @@ async def test_backfill_pauses_only_while_live_pushes_arrive(monkeypatch):
     clock, pauses, live = ManualClock(), [], [0]
 
     class Sink:
-        async def push(self, tenant, batch):
+        async def push(self, group):
             clock.advance(100_000_000)
             return PushResult()
 

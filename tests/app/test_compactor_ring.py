@@ -7,8 +7,9 @@ from fakes.memory_kv import MemoryKv
 from loki_py.app.membership import CompactorRing
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.schema import Config
+from loki_py.ring.heartbeats import Heartbeats
 from loki_py.ring.identity import OwnIdentity
-from loki_py.ring.settings import OwnInstance
+from loki_py.ring.settings import OwnInstance, RingSettings
 
 
 async def until(condition):
@@ -23,9 +24,15 @@ async def test_every_tenant_belongs_to_one_compactor():
     """When a compactor leaves, the remaining compactor takes over all tenants."""
     clock = SystemClock()
     identity = OwnIdentity(MemoryKv(clock), "p/", f"{1:026}")
+    heartbeats = Heartbeats(identity.kv, RingSettings(""), "P", clock)
     rings = [
         CompactorRing.of(
-            Config(), "compactor", OwnInstance(f"c-{n}", ""), identity, clock
+            Config(),
+            "compactor",
+            OwnInstance(f"c-{n}", ""),
+            identity,
+            heartbeats,
+            clock,
         )
         for n in range(2)
     ]

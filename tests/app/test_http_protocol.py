@@ -6,7 +6,6 @@ import pytest
 import uvicorn
 from uvicorn.server import ServerState
 
-from loki_py.api.push.handler import IDLE_KEY
 from loki_py.app.http_protocol import ClientTimeouts, HttpProtocol
 
 REQUEST = b"GET /ready HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -234,18 +233,3 @@ async def test_websocket_connection_has_no_timeout(protocol, loop):
     protocol.data_received(UPGRADE)
 
     assert loop.pending == []
-
-
-async def test_asgi_scope_says_how_long_the_connection_was_idle_before_the_request(
-    protocol, loop
-):
-    protocol.data_received(REQUEST)
-    first = protocol.scope
-    protocol.cycle.response_complete = True
-    protocol.on_response_complete()
-    loop.time = lambda: 3.5
-
-    protocol.data_received(REQUEST)
-
-    assert IDLE_KEY not in first
-    assert protocol.scope[IDLE_KEY] == 2.5

@@ -82,6 +82,8 @@ def test_limits_round_trip_through_a_mapping():
         ({"ingestion_rate_mb": 10**400}, "not a finite number of MB"),
         ({"ingestion_rate_mb": -1}, "not a finite number of MB"),
         ({"ingestion_rate_mb": True}, "not a number of MB: True"),
+        ({"ingestion_tenant_shard_size": -1}, "size: neither 'auto' nor a .*: -1$"),
+        ({"ingestion_tenant_shard_size": True}, "size: neither 'auto' nor a .*: True$"),
         ({"reject_old_samples": "si"}, "reject_old_samples: .* valid boolean.*: 'si'"),
         ({"deletion_mode": "x"}, "deletion_mode: .* 'disabled', .*: 'x'"),
         ({"retention_stream": [{"p": 1}]}, "retention_stream.0.p: Extra"),

@@ -8,6 +8,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.ingesters import batches_of
 from fakes.push_bodies import push_body_of
 from prometheus_client import CollectorRegistry
 
@@ -18,6 +19,7 @@ from loki_py.distributor import preparation
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.preparation import PART_ROWS_MAX
 from loki_py.distributor.service import Distributor
+from loki_py.distributor.writes import undivided
 from loki_py.errors import (
     IngestionRateExceeded,
     LimitExceeded,
@@ -42,8 +44,8 @@ class FakeIngester:
         self.rejected = {}
         self.discards = ()
 
-    async def push(self, tenant, batch):
-        self.batches.append((tenant, batch))
+    async def push(self, group):
+        self.batches += batches_of(group)
         return PushResult(self.rejected, self.discards)
 
     def rows(self):
@@ -79,7 +81,7 @@ class Store:
         self.clock = ManualClock(NOW_NS)
         self.registry = CollectorRegistry()
         self.distributor = Distributor(
-            self.ingester,
+            undivided(self.ingester),
             overrides=StaticOverrides(Limits.from_mapping(limits)),
             metrics=DistributorMetrics(self.registry),
             clock=self.clock,
@@ -703,10 +705,12 @@ def test_received_entries_are_counted_before_validation():
 @pytest.mark.parametrize("push_format", ["loki", "otlp"])
 def test_entries_discarded_by_the_ingester_are_counted(push_format):
     store = Store()
-    store.ingester.discards = (Discard("stream_limit", 3, 70),)
+    store.ingester.discards = (Discard("stream_limit", 3, 70, 0),)
+    store.ingester.rejected = {0: RequestRejected("too many")}
     batch = batch_of(({"app": "a"}, [(NOW_NS, "x")]))
 
-    asyncio.run(store.distributor.push("t", batch, push_format=push_format))
+    with pytest.raises(RequestRejected):
+        asyncio.run(store.distributor.push("t", batch, push_format=push_format))
 
     labels = {
         "reason": "stream_limit",

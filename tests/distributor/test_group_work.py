@@ -23,7 +23,6 @@ from loki_py.distributor.group_work import (
 )
 from loki_py.distributor.preparation import PART_BYTES_MAX, PART_ROWS_MAX, Prepared
 from loki_py.distributor.refusals import Refusals
-from loki_py.model.batch import EntryBatch
 from loki_py.wire import otlp_batch
 from loki_py.wire.otlp import OtlpDecoder
 from loki_py.wire.push import PushDecoder
@@ -117,9 +116,9 @@ def test_each_push_gets_the_result_that_it_gets_alone(seed):
     ]
     work = GroupWork()
 
-    together = [described(outcome.result) for outcome in work.run(pushes)]
+    together = [described(outcome) for outcome in work.run(pushes)]
 
-    assert together == [described(work.run([push])[0].result) for push in pushes]
+    assert together == [described(work.run([push])[0]) for push in pushes]
 
 
 def json_push(tenant, *entries, limits=DEFAULTS, app="a"):
@@ -134,10 +133,10 @@ def test_tenants_whose_limits_differ_only_in_rate_share_a_batch():
         json_push("u", ("z",), limits=LIMITS[0]),
     ]
 
-    first, second, third = (outcome.result for outcome in GroupWork().run(pushes))
+    first, second, third = GroupWork().run(pushes)
 
     assert first.joined is second.joined is third.joined
-    assert third.follows(first)
+    assert third.position == first.position + 1
     assert (first.refusals, second.refusals.entries_count) == (None, 1)
 
 
@@ -147,7 +146,7 @@ def test_batch_of_a_tenant_contains_no_names_or_bytes_of_another():
         json_push("u", ("secret", {"theirs": "secret", "mine": "secret"})),
     ]
 
-    own = GroupWork().run(pushes)[0].result.joined.batch_of(0, 1)
+    own = GroupWork().run(pushes)[0].joined.batch_of(0, 1)
 
     assert [*own.metadata] == ["mine", "detected_level"]
     buffers = filter(None, own.line.buffers() + own.metadata["mine"].buffers())
@@ -163,7 +162,7 @@ def test_two_pushes_that_each_hold_half_of_a_json_body_are_both_refused(cut):
 
     outcomes = GroupWork().run([QueuedPush("t", b, DEFAULTS, NOW_NS) for b in halves])
 
-    assert [outcome.result.status for outcome in outcomes] == [400, 400]
+    assert [outcome.status for outcome in outcomes] == [400, 400]
 
 
 def test_group_ends_once_its_decompressed_bodies_are_large():
@@ -180,7 +179,7 @@ def test_body_that_is_large_once_decompressed_is_not_decoded_in_the_group():
 
     small, apart = GroupWork().run([json_push("u", ("x",)), large, large])
 
-    assert (type(small.result), apart.result) == (Prepared, None)
+    assert (type(small), apart.batch) == (Prepared, None)
 
 
 def test_group_ends_after_too_many_corrupt_compressed_bodies():
@@ -188,25 +187,21 @@ def test_group_ends_after_too_many_corrupt_compressed_bodies():
 
     outcomes = GroupWork().run([QueuedPush("t", broken, DEFAULTS, 0)] * 99)
 
-    assert [outcome.result.status for outcome in outcomes] == [400] * FAILED_BODIES_MAX
+    assert [outcome.status for outcome in outcomes] == [400] * FAILED_BODIES_MAX
 
 
 def test_body_with_too_many_rows_is_decoded_but_not_validated_in_the_group():
     pushes = [json_push("t", *[("",)] * (PART_ROWS_MAX + 1)), json_push("t", ("x",))]
 
-    many, few = (outcome.result for outcome in GroupWork().run(pushes))
+    many, few = GroupWork().run(pushes)
 
-    assert (type(many), len(many), type(few)) == (
-        EntryBatch,
-        PART_ROWS_MAX + 1,
-        Prepared,
-    )
+    assert (len(many.batch), type(few)) == (PART_ROWS_MAX + 1, Prepared)
 
 
 def assert_as_alone(pushes):
     """Assert that grouping does not change any push's result; return the results."""
-    together = [described(outcome.result) for outcome in GroupWork().run(pushes)]
-    assert together == [described(GroupWork().run([p])[0].result) for p in pushes]
+    together = [described(outcome) for outcome in GroupWork().run(pushes)]
+    assert together == [described(GroupWork().run([p])[0]) for p in pushes]
     return together
 
 
@@ -266,7 +261,7 @@ def test_otlp_push_with_many_attributes_adds_no_columns_to_other_pushes(monkeypa
 def test_large_body_does_not_share_a_batch_with_other_pushes():
     large, small = json_push("t", ("x" * JOINED_BYTES_MAX,)), json_push("t", ("y",))
 
-    results = [outcome.result for outcome in GroupWork().run([small, large, small])]
+    results = GroupWork().run([small, large, small])
 
     assert [len(each.joined) for each in results] == [2, 1, 2]
 
@@ -277,7 +272,7 @@ def test_lines_of_a_blocked_tenant_are_discarded_without_truncation():
         | {"block_ingestion_until": "2100-01-01T00:00:00Z"}
     )
 
-    [(result, _)] = GroupWork().run([json_push("t", ("x" * 100,), limits=limits)])
+    [result] = GroupWork().run([json_push("t", ("x" * 100,), limits=limits)])
 
     [(discard, _)] = result.refusals.discards
     assert (result.truncated_count, discard.bytes) == (0, 100)

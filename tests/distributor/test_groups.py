@@ -2,29 +2,30 @@
 
 import asyncio
 import threading
-from contextlib import ExitStack
 
 import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.ingesters import batches_of
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import Discard, PushResult
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.distributor import groups, preparation
+from loki_py.distributor import preparation
 from loki_py.distributor.groups import (
     ENOUGH_BYTES,
-    ENOUGH_PUSHES,
-    FEW_PUSHES,
+    INLINE_BYTES_MAX,
     PushGroups,
 )
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
+from loki_py.distributor.writes import undivided
 from loki_py.errors import (
     DurabilityFailed,
     IngestionRateExceeded,
     LimitExceeded,
+    QuorumNotReached,
     ValidationFailed,
 )
 from loki_py.model.batch import EntryBatch
@@ -40,164 +41,102 @@ class Recorder:
     The worker takes at most `taken_max` pushes from each group.
     """
 
-    def __init__(self, taken_max=None, **options):
-        self.seen, self.may_run = [], threading.Event()
-        self.may_run.set()
-        self.groups = PushGroups(self._run, **options)
+    def __init__(self, taken_max=None, wait_s_max=3_600):
+        self.seen, self.threads = [], []
+        self.groups = PushGroups(self._run, wait_s_max=wait_s_max)
         self._taken_max = taken_max
 
     def _run(self, pushes):
-        assert self.may_run.wait(10)
+        self.threads.append(threading.current_thread())
         self.seen.append(list(pushes[: self._taken_max]))
         return self.seen[-1]
 
-    def submit(self, *pushes, size_bytes=1, idle_s=0):
+    def submit(self, *pushes, size_bytes=1):
         """Submit pushes; the first letter of each is its tenant."""
-        waiting = (
-            self.groups.submit(p[0], p, size_bytes, idle_s=idle_s) for p in pushes
+        return asyncio.gather(
+            *(self.groups.submit(p[0], p, size_bytes) for p in pushes)
         )
-        return asyncio.wait_for(asyncio.gather(*waiting), 10)
 
-    def with_clients(self, clients):
-        stack = ExitStack()
-        for _ in range(clients):
-            stack.enter_context(self.groups.in_progress())
-        return stack
-
-
-@pytest.fixture
-def long_wait(monkeypatch):
-    monkeypatch.setattr(groups, "WAIT_S_MAX", 3_600)
+    async def begin_storing(self, push):
+        """Prepare a push; it is being stored until the returned future is done."""
+        await self.groups.submit(push[0], push, 1)
+        self.groups.note_storing(stored := asyncio.Future())
+        return stored
 
 
-@pytest.mark.usefixtures("long_wait")
-@pytest.mark.parametrize(
-    ("clients", "count", "size_bytes"),
-    [(1, 1, 1), (2, 1, 1), (6, 3, 1), (500, ENOUGH_PUSHES, 1), (500, 1, ENOUGH_BYTES)],
-)
-async def test_push_group_is_processed_once_it_has_enough_pushes_or_bytes(
-    clients, count, size_bytes
-):
-    """A group also has enough pushes once half of the concurrent clients are in it.
-
-    So a lone client never waits.
-    """
-    recorder, pushes = Recorder(), [f"t{n}" for n in range(count)]
-
-    with recorder.with_clients(clients):
-        assert await recorder.submit(*pushes, size_bytes=size_bytes) == pushes
-
-    assert recorder.seen == [pushes]
-
-
-async def test_push_of_a_previously_idle_client_waits_longer_for_its_group_to_fill():
-    recorder, pushes = Recorder(), [f"t{n}" for n in range(FEW_PUSHES)]
-
-    with recorder.with_clients(2):
-        first = asyncio.ensure_future(recorder.submit(pushes[0], idle_s=1e6))
-        await asyncio.sleep(3 * groups.WAIT_S_MAX)
-        await recorder.submit(*pushes[1:], idle_s=1e6)
-        await first
-
-    assert recorder.seen == [pushes]
-
-
-async def test_push_of_a_busy_client_ends_the_wait_of_idle_clients():
+async def test_push_to_an_idle_distributor_is_prepared_without_any_wait():
     recorder = Recorder()
 
-    with recorder.with_clients(2):
-        await asyncio.gather(recorder.submit("t1", idle_s=1e6), recorder.submit("u1"))
-
-    assert recorder.seen == [["t1", "u1"]]
-
-
-@pytest.mark.parametrize(
-    ("clients", "idle_s", "options"),
-    [(1, 1e6, {}), (2, 0.05, {}), (2, 1e6, {"wait_s_max": 0.01})],
-    ids=["alone", "share of the idle time", "setting"],
-)
-async def test_push_of_a_previously_idle_client_waits_a_bounded_time_for_its_group(
-    clients, idle_s, options
-):
-    recorder = Recorder(**options)
-
-    with recorder.with_clients(clients):
-        assert await recorder.submit("t1", idle_s=idle_s) == ["t1"]
-
-
-@pytest.mark.usefixtures("long_wait")
-async def test_pushes_do_not_wait_for_a_group_if_the_maximum_wait_is_zero():
-    recorder = Recorder(wait_s_max=0)
-
-    with recorder.with_clients(100):
-        await recorder.submit("t1", "t2", idle_s=1e6)
-
-    assert recorder.seen == [["t1"], ["t2"]]
-
-
-async def test_cancelled_pushes_leave_their_queue():
-    recorder = Recorder()
-    recorder.may_run.clear()
-    running, *queued = (recorder.groups.submit(p[0], p, 1) for p in ("t1", "t2", "u1"))
-    last = recorder.groups.submit("t", "t3", 1)
-
-    for each in (running, *queued):
-        each.cancel()
+    recorder.submit("t1", "u1")
     await asyncio.sleep(0)
-    recorder.may_run.set()
-
-    assert await last == "t3"
-    assert recorder.seen == [["t1"], ["t3"]]
-
-
-async def test_later_push_is_processed_after_the_only_waiting_push_was_cancelled():
-    recorder = Recorder()
-    with recorder.with_clients(10):
-        recorder.groups.submit("t", "t1", 1).cancel()
-        await asyncio.sleep(2 * groups.WAIT_S_MAX)
-
-        await recorder.submit("t2")
-
-    assert recorder.seen == [["t2"]]
-
-
-async def test_incomplete_group_is_processed_after_the_maximum_wait():
-    recorder = Recorder()
-
-    with recorder.with_clients(10):
-        await recorder.submit("t1", "u1")
 
     assert recorder.seen == [["t1", "u1"]]
 
 
-@pytest.mark.usefixtures("long_wait")
-async def test_clients_that_have_left_are_not_waited_for(monkeypatch):
-    monkeypatch.setattr(groups, "PEAK_S", 0.01)
+async def test_pushes_that_arrive_while_a_group_is_stored_form_the_next_group():
     recorder = Recorder()
-    with recorder.with_clients(4):
-        await recorder.submit("t1", "t2")
-    await asyncio.sleep(0.03)
+    stored = await recorder.begin_storing("t1")
 
-    assert await recorder.submit("t3") == ["t3"]
+    for push in ("u1", "v1", "t2"):
+        last = recorder.submit(push)
+        await asyncio.sleep(0.001)
+    stored.set_result(None)
+    await last
+
+    assert recorder.seen == [["t1"], ["u1", "v1", "t2"]]
+
+
+@pytest.mark.parametrize(
+    ("wait_s_max", "size_bytes"), [(0, 1), (0.01, 1), (3_600, ENOUGH_BYTES)]
+)
+async def test_hanging_group_holds_up_only_a_small_next_group_for_a_limited_time(
+    wait_s_max, size_bytes
+):
+    recorder = Recorder(wait_s_max=wait_s_max)
+    await recorder.begin_storing("t1")
+
+    await asyncio.wait_for(recorder.submit("u1", size_bytes=size_bytes), 10)
+    recorder.submit("u2")
+    await asyncio.sleep(0)
+
+    assert recorder.seen == [["t1"], ["u1"], ["u2"]]
+
+
+async def test_cancelled_pushes_are_not_prepared():
+    recorder = Recorder()
+    recorder.groups.submit("t", "t1", 1).cancel()
+    await asyncio.sleep(0)
+    recorder.groups.submit("t", "t2", 1).cancel()
+
+    await recorder.submit("t3", "u1")
+
+    assert [*filter(None, recorder.seen)] == [["t3", "u1"]]
+
+
+async def test_only_a_small_group_is_prepared_on_the_event_loop():
+    recorder = Recorder()
+
+    await recorder.submit("t1", size_bytes=INLINE_BYTES_MAX)
+    await recorder.submit("t2", "t3", size_bytes=INLINE_BYTES_MAX)
+
+    assert [t is threading.current_thread() for t in recorder.threads] == [True, False]
 
 
 async def test_tenants_are_served_round_robin_even_if_a_group_ends_early():
     recorder = Recorder(taken_max=2)
-    recorder.may_run.clear()
-    pushes = "t0", "t1", "t2", "t3", "u1", "u2", "v1"
-    waiting = recorder.submit(*pushes)
-    recorder.may_run.set()
+    pushes = "t1", "t2", "t3", "u1", "u2", "v1"
 
-    assert await waiting == list(pushes)
-    assert recorder.seen == [["t0"], ["u1", "v1"], ["t1", "u2"], ["t2", "t3"]]
+    assert await recorder.submit(*pushes) == list(pushes)
+    assert recorder.seen == [["t1", "u1"], ["v1", "t2"], ["u2", "t3"]]
 
 
-async def test_error_in_a_group_fails_its_pushes_but_not_later_ones():
-    queue = PushGroups(lambda pushes: [1 / push for push in pushes])
+@pytest.mark.parametrize("size_bytes", [1, ENOUGH_BYTES])
+async def test_error_in_a_group_fails_its_pushes_but_not_later_ones(size_bytes):
+    queue = PushGroups(lambda pushes: [1 / push for push in pushes], wait_s_max=0)
 
     with pytest.raises(ZeroDivisionError):
-        await queue.submit("t", 0, 1)
-    assert await queue.submit("t", 2, 1) == 0.5
+        await queue.submit("t", 0, size_bytes)
+    assert await queue.submit("t", 2, size_bytes) == 0.5
 
 
 class Store:
@@ -205,30 +144,28 @@ class Store:
 
     def __init__(self, response=None, **limits):
         self.batches, self.response = [], response or PushResult()
-        self.registry = CollectorRegistry()
+        self.registry, self.calls_count = CollectorRegistry(), 0
         self.distributor = Distributor(
-            self,
+            undivided(self),
             overrides=StaticOverrides(Limits.from_mapping(limits)),
             metrics=DistributorMetrics(self.registry),
             clock=ManualClock(NOW_NS),
         )
 
-    async def push(self, tenant, batch):
-        self.batches.append((tenant, batch))
+    async def push(self, group):
+        self.batches += batches_of(group)
+        self.calls_count += 1
         if isinstance(self.response, Exception):
             raise self.response
         return self.response
 
     async def together(self, *pushes, cancelled=None):
         """Send (tenant, batch) pairs as one group; return their errors or None."""
-        with ExitStack() as stack:
-            for _ in range(2 * ENOUGH_PUSHES):
-                stack.enter_context(self.distributor._groups.in_progress())
-            tasks = [asyncio.create_task(self.distributor.push(*p)) for p in pushes]
-            await asyncio.sleep(0)
-            if cancelled is not None:
-                tasks[cancelled].cancel()
-            return await asyncio.gather(*tasks, return_exceptions=True)
+        tasks = [asyncio.create_task(self.distributor.push(*p)) for p in pushes]
+        await asyncio.sleep(0)
+        if cancelled is not None:
+            tasks[cancelled].cancel()
+        return await asyncio.gather(*tasks, return_exceptions=True)
 
     def lines(self):
         return [(tenant, batch.line.to_pylist()) for tenant, batch in self.batches]
@@ -254,7 +191,7 @@ def push_of(*rows, tenant="t", **metadata):
     )
 
 
-async def test_ingester_gets_one_batch_for_each_tenant_of_a_group():
+async def test_ingester_gets_one_group_with_a_part_for_each_tenant():
     store = Store()
 
     errors = await store.together(
@@ -263,7 +200,7 @@ async def test_ingester_gets_one_batch_for_each_tenant_of_a_group():
         push_of((A, "z"), trace_id="1"),
     )
 
-    assert errors == [None] * 3
+    assert (errors, store.calls_count) == ([None] * 3, 1)
     assert store.lines() == [("t", ["x", "y", "z"]), ("u", ["w"])]
     (_, own), (_, other) = store.batches
     assert [own.streams[s] for s in own.stream] == [A, B, A]
@@ -293,7 +230,7 @@ async def test_only_the_push_over_the_rate_limit_is_rejected_in_a_group():
     )
 
     assert [type(e) for e in errors] == [type(None), IngestionRateExceeded, type(None)]
-    assert store.lines() == [("t", ["x"]), ("t", ["y"])]
+    assert store.lines() == [("t", ["x", "y"])]
 
 
 async def test_refusals_of_the_ingester_reach_the_push_they_concern():
@@ -304,6 +241,18 @@ async def test_refusals_of_the_ingester_reach_the_push_they_concern():
     assert good is None
     assert (type(error), str(error)) == (ValidationFailed, "too fast")
     assert (error.entries_refused, error.entries_stored) == (1, 1)
+
+
+async def test_ingesters_error_reaches_its_push_if_an_earlier_push_was_left_out():
+    result = PushResult({1: QuorumNotReached("down")})
+    store = Store(result, ingestion_burst_size_mb=1, max_line_size=0)
+    lines = {"a": "l" * (2**20 + 1), "b": "x", "c": "y", "d": "z"}
+
+    errors = await store.together(
+        *(push_of((A, v), tenant=t) for t, v in lines.items())
+    )
+
+    assert [error and error.status for error in errors] == [429, None, 500, None]
 
 
 async def test_failure_of_the_disk_reaches_every_push():

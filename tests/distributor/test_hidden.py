@@ -5,7 +5,7 @@ import threading
 from types import SimpleNamespace
 
 import pytest
-from fakes.ingesters import FakeIngester, batch_of
+from fakes.ingesters import FakeIngester, batch_of, group_of_all
 from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
@@ -17,6 +17,7 @@ from loki_py.deletion.store import DeleteStore
 from loki_py.distributor import hidden
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
+from loki_py.distributor.writes import undivided
 from loki_py.errors import Unavailable
 
 
@@ -32,17 +33,19 @@ async def store(monkeypatch):
     overrides = StaticOverrides(Limits.from_mapping({"retention_period": "7d"}))
     tombstones = ActiveTombstones(requests, overrides, clock)
     sink = HiddenEntries(
-        FakeIngester(), tombstones, DistributorMetrics(registry), clock
+        undivided(FakeIngester()), tombstones, DistributorMetrics(registry), clock
     )
     logged = []
     log = SimpleNamespace(warning=lambda _, **fields: logged.append(fields))
     monkeypatch.setattr(hidden, "log", log)
 
-    async def push(*rows):
+    async def push(*rows, tenant="t"):
         """Push rows, each given as (app, age in hours, line)."""
         now_ns = clock.now_ns()
         entries = [({"app": a}, now_ns - h * HOUR_NS, line) for a, h, line in rows]
-        assert (await sink.push("t", batch_of(entries))).rejected == {}
+        other = batch_of([({"app": "a"}, now_ns, "x")])
+        group = group_of_all(other=other, **{tenant: batch_of(entries)})
+        assert (await sink.push(group, None)).rejected == {}
 
     async def count(reason):
         async with asyncio.timeout(10):
@@ -100,3 +103,14 @@ async def test_hanging_object_store_delays_no_push_and_the_queue_stays_bounded(
 
     assert await store.count("retention") == 3
     assert len(listings) == 1
+
+
+async def test_late_pushes_of_many_tenants_cause_few_listings(store, monkeypatch):
+    listed = []
+    monkeypatch.setattr(DeleteStore, "list", lambda _, t: listed.append(t) or [])
+
+    for number in range(50):
+        await store.push(("a", 2, "x"), tenant=f"t{number}")
+    await store.count("retention")
+
+    assert len(listed) == hidden.LISTINGS_AT_ONCE + 1

@@ -7,9 +7,7 @@ from hypothesis import strategies as st
 from slow_levels import NAMES, level_of
 
 from loki_py.distributor.level_words import (
-    LEVELS,
     level_of_severity_number,
-    normalised_level,
 )
 from loki_py.distributor.levels import LevelDetector
 
@@ -18,7 +16,7 @@ DETECTOR = LevelDetector(NAMES, json_depth_max=2, is_extended=False)
 
 def levels_of(lines, detector=DETECTOR):
     column = pa.array(lines, pa.large_string())
-    return [LEVELS[code] for code in detector.codes_of(column).tolist()]
+    return detector.levels_of(column).to_pylist()
 
 
 CASES = [
@@ -224,7 +222,10 @@ def test_level_is_read_from_the_fields_that_the_tenant_configures():
     [("WARNING", "warn"), ("inf", "info"), ("Custom", "Custom"), ("fatal", "fatal")],
 )
 def test_known_level_is_normalised_and_a_custom_level_is_kept(value, level):
-    assert normalised_level(value) == level
+    lines = pa.array(["level=debug"] * 2, pa.large_string())
+    stated = pa.array([None, value, None], pa.large_string())[1:]
+
+    assert DETECTOR.levels_of(lines, stated).to_pylist() == [level, "debug"]
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from e2e_cluster.harness import Cluster, Load, check_found
 SETTINGS = {
     "common.replication_factor": "2",
     "limits_config.shard_streams": "{desired_rate: 1B}",
+    "limits_config.ingestion_tenant_shard_size": "0",
     "pattern_ingester.enabled": "true",
 }
 

@@ -8,7 +8,6 @@ from fakes.entry_batches import rows_of
 
 from loki_py.config.limits import Limits
 from loki_py.config.units import print_time, unix_ns_of
-from loki_py.distributor.level_words import LEVELS
 from loki_py.distributor.levels import LevelDetector
 from loki_py.importing.files import batches_of
 from loki_py.importing.notes import Notes
@@ -64,8 +63,8 @@ def messages(data, **options):
 
 def level_of(line, metadata):
     """Return the level that a store with default limits gives an imported entry."""
-    [code] = _DETECTOR.codes_of(pa.array([line], pa.large_string()))
-    return metadata.get("detected_level", LEVELS[code])
+    [level] = _DETECTOR.levels_of(pa.array([line], pa.large_string()))
+    return metadata.get("detected_level", level.as_py())
 
 
 def levels(data, **options):

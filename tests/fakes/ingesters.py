@@ -7,10 +7,25 @@ import pyarrow as pa
 
 from loki_py.cluster.protocols import Arrivals, PushResult, Selection, WithWarnings
 from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch, PushKind
+from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
 from loki_py.scan.fragments import BatchFragment
 from loki_py.scan.spec import NOTHING_SKIPPED
+
+group_of = GroupBatch.of_tenant
+
+
+def group_of_all(**batches):
+    """Return a group with a part for each tenant's batch."""
+    joined = JoinedBatch.concat([*map(JoinedBatch.of, batches.values())])
+    return GroupBatch.of_pushes(joined, [*batches])
+
+
+def batches_of(group):
+    """Return each tenant of a group with its batch."""
+    return [(t, group.batch_of(n, n + 1)) for n, t in enumerate(group.tenants)]
 
 
 def batch_of(rows, *, metadata=None):
@@ -46,7 +61,7 @@ class FakeIngester:
 
     def __init__(self, origin="head"):
         self.origin = origin
-        self.batches = []
+        self.groups, self.batches = [], []
         self.taken_over = []
         self.error = None
         self.hangs = False
@@ -62,14 +77,11 @@ class FakeIngester:
         self.tails.append(tail)
         return tail
 
-    async def push(self, tenant, batch):
+    async def push(self, group):
         await self._inject_fault()
-        self.batches.append((tenant, batch))
-        return self.result
-
-    async def take_over(self, tenant, batch):
-        await self._inject_fault()
-        self.taken_over.append((tenant, batch))
+        self.groups.append(group)
+        stored = self.taken_over if group.kind is PushKind.HANDOVER else self.batches
+        stored += batches_of(group)
         return self.result
 
     async def select(self, tenant, scan):

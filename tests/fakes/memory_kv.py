@@ -60,10 +60,12 @@ class MemoryKv:
         self._is_reachable = value
         self._wake()
 
-    async def read(self, prefix: str) -> KvListing:
+    async def read(self, prefix: str, *, keys_only: bool = False) -> KvListing:
         """Return the current entries under the prefix."""
         await self._round_trip()
         found = {k: e for k, e in self._entries.items() if k.startswith(prefix)}
+        if keys_only:
+            found = {key: KvEntry(b"", each.revision) for key, each in found.items()}
         return KvListing(self._revision, found)
 
     async def write(
@@ -151,6 +153,13 @@ class MemoryKv:
             raise LeaseGone(f"lease {lease:x} is gone")
         found.ends_ns = self._clock.monotonic_ns() + found.ttl_ns
 
+    async def compact_if_only(self, prefix: str, revision: int) -> None:
+        await self._round_trip()
+        is_ours = all(key.startswith(prefix) for key in self._entries)
+        if is_ours and self._compacted < revision <= self._revision:
+            self._compacted = revision
+            self._history = [c for c in self._history if c[0] > revision]
+
     async def close(self) -> None:
         """End every watch."""
         self.is_reachable = False
@@ -159,6 +168,8 @@ class MemoryKv:
         """Remove expired leases and their keys."""
         now_ns = self._clock.monotonic_ns()
         ended = {n for n, lease in self._leases.items() if lease.ends_ns <= now_ns}
+        if not ended:
+            return
         for lease in ended:
             del self._leases[lease]
         self._remove([key for key, n in self._lease_of.items() if n in ended])

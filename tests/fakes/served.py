@@ -6,6 +6,7 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.cluster.transport.grpc_client import CallerIdentity
+from loki_py.cluster.transport.grpc_names import CALLS_VERSION
 from loki_py.cluster.transport.grpc_server import GrpcServer
 from loki_py.cluster.transport.ingester_calls import IngesterCalls
 from loki_py.cluster.transport.network import TcpNetwork
@@ -18,15 +19,26 @@ from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
 
 @contextlib.asynccontextmanager
 async def served(
-    ingester, *, client=None, tls=None, name="i-1", callee=None, stamp=None, **entry
+    ingester,
+    *,
+    client=None,
+    tls=None,
+    name="i-1",
+    callee=None,
+    stamp=None,
+    grace_s=0,
+    calls_max=1_000,
+    **entry,
 ):
     """Serve the ingester over gRPC; yield a client for it, and the server.
 
     `entry` sets fields of the ingester's ring entry, from which the client is built.
     """
+    entry.setdefault("reads", {"calls": CALLS_VERSION})
     calls = IngesterCalls(ingester, leaves=ServedLeaves())
     given = ServerConfig(
         grpc_listen_port=0,
+        grpc_calls_max=calls_max,
         grpc_message_bytes_max=4 << 20,
         **({"grpc_tls_config": tls} if tls else {}),
     )
@@ -37,7 +49,7 @@ async def served(
         network=TcpNetwork(),
         registry=CollectorRegistry(),
         callee=callee,
-        grace_s=0,
+        grace_s=grace_s,
     )
     await server.start()
     settings = {"grpc_client_config": {"max_recv_msg_size": 4 << 20}}

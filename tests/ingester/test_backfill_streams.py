@@ -3,10 +3,12 @@
 import os
 
 import pytest
+from fakes.ingesters import group_of
 from test_ingester_service import SECOND, IngesterRig
 
 from loki_py.errors import Overloaded
-from loki_py.ingester import service
+from loki_py.ingester import idle_streams
+from loki_py.model.group_batch import PushKind
 from loki_py.model.labels import LabelSet
 
 STREAMS_MAX = 10
@@ -14,7 +16,7 @@ STREAMS_MAX = 10
 
 @pytest.fixture(autouse=True)
 def _low_limit(monkeypatch):
-    monkeypatch.setattr(service, "BACKFILL_STREAMS_MAX", STREAMS_MAX)
+    monkeypatch.setattr(idle_streams, "BACKFILL_STREAMS_MAX", STREAMS_MAX)
 
 
 def full_batch(rig, name):
@@ -33,7 +35,7 @@ async def test_backfill_at_the_stream_limit_frees_old_streams_and_continues(
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         for part in range(3):
-            await ingester.backfill("t", full_batch(rig, part))
+            await ingester.push(group_of("t", full_batch(rig, part), PushKind.BACKFILL))
             if is_flushed:
                 await ingester.flush()
 
@@ -45,14 +47,18 @@ async def test_backfill_retries_do_not_flush_again_while_queriers_catch_up(tmp_p
     rig = IngesterRig(tmp_path)
     rig.settings["index_lag_ns"] = 30 * SECOND
     async with rig.ingester() as ingester:
-        await ingester.backfill("t", full_batch(rig, "first"))
+        await ingester.push(group_of("t", full_batch(rig, "first"), PushKind.BACKFILL))
         for retry in range(3):
-            await ingester.push("t", rig.batch((0, retry, "live")))
+            await ingester.push(group_of("t", rig.batch((0, retry, "live"))))
             with pytest.raises(Overloaded, match="10 imported or idle streams"):
-                await ingester.backfill("t", full_batch(rig, "second"))
+                await ingester.push(
+                    group_of("t", full_batch(rig, "second"), PushKind.BACKFILL)
+                )
         rig.clock.advance(30 * SECOND)
 
-        response = await ingester.backfill("t", full_batch(rig, "second"))
+        response = await ingester.push(
+            group_of("t", full_batch(rig, "second"), PushKind.BACKFILL)
+        )
 
         assert (response.rejected, packs_count(rig)) == ({}, 1)
 
@@ -60,9 +66,11 @@ async def test_backfill_retries_do_not_flush_again_while_queriers_catch_up(tmp_p
 async def test_live_streams_do_not_count_toward_the_backfill_stream_limit(tmp_path):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", full_batch(rig, "live"))
+        await ingester.push(group_of("t", full_batch(rig, "live")))
 
-        response = await ingester.backfill("t", full_batch(rig, "old"))
+        response = await ingester.push(
+            group_of("t", full_batch(rig, "old"), PushKind.BACKFILL)
+        )
 
         assert (response.rejected, packs_count(rig)) == ({}, 0)
 
@@ -70,8 +78,10 @@ async def test_live_streams_do_not_count_toward_the_backfill_stream_limit(tmp_pa
 async def test_imported_streams_are_not_active_after_a_restart(tmp_path):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.backfill("t", rig.batch((0, -86_400, "imported")))
-        await ingester.push("t", rig.batch((1, 0, "live")))
+        await ingester.push(
+            group_of("t", rig.batch((0, -86_400, "imported")), PushKind.BACKFILL)
+        )
+        await ingester.push(group_of("t", rig.batch((1, 0, "live"))))
     [file] = tmp_path.glob("blocks/*.blocks")
     os.utime(file, ns=(rig.clock.now_ns(),) * 2)
 
@@ -81,5 +91,7 @@ async def test_imported_streams_are_not_active_after_a_restart(tmp_path):
         assert table.active(**since).sum() == 1
 
         rig.clock.advance(SECOND)
-        await ingester.push("t", rig.batch((0, -86_400, "late, but pushed now")))
+        await ingester.push(
+            group_of("t", rig.batch((0, -86_400, "late, but pushed now")))
+        )
         assert table.active(**since).sum() == 2

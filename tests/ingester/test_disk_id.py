@@ -5,6 +5,7 @@ restored from a backup can be detected.
 """
 
 import pytest
+from fakes.ingesters import group_of
 from test_ingester_service import SECOND, IngesterRig
 
 from loki_py.ingester import disk_id
@@ -65,7 +66,7 @@ async def test_time_of_the_oldest_unflushed_push_is_known_until_a_restart(tmp_pa
     async with rig.ingester() as ingester:
         assert ingester.unflushed_since_ns() is None
         rig.clock.advance(SECOND)
-        await ingester.push("t", rig.batch((0, -100, "old")))
+        await ingester.push(group_of("t", rig.batch((0, -100, "old"))))
         pushed_ns = rig.clock.now_ns()
         rig.clock.advance(SECOND)
         assert ingester.unflushed_since_ns() == pushed_ns

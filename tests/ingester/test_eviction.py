@@ -6,6 +6,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from fakes.ingesters import group_of
 from test_failing_flushes import AwayStore
 from test_hot_files import entries_flushed
 from test_ingester_service import SECOND, THREE, IngesterRig, expected, rows_of
@@ -16,6 +17,7 @@ from loki_py.chunks.block import format as blocks
 from loki_py.config.units import DAY_NS
 from loki_py.errors import UnknownVersion
 from loki_py.ingester import blockstore
+from loki_py.model.group_batch import PushKind
 from loki_py.model.object_keys import parts_of_key
 
 SECRET = (0, 0, "card=4111111111111111")
@@ -39,8 +41,8 @@ async def test_evict_flushes_a_line_and_then_removes_it_from_all_local_files(
         tmp_path, chunk_retain_ns=0 if where == "dropped part" else DAY_NS
     )
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(SECRET))
-        await ingester.push("other", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(SECRET)))
+        await ingester.push(group_of("other", rig.batch(*THREE)))
         if where == "block file":
             ingester._cutter.seal()
         elif where != "head":
@@ -60,7 +62,7 @@ async def test_evict_flushes_a_line_and_then_removes_it_from_all_local_files(
 async def test_files_of_other_time_ranges_and_tenants_are_not_evicted(tmp_path):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         end_ns = rig.clock.time_ns + SECOND
 
         assert await ingester.evict("t", start_ns=0, end_ns=end_ns, token="a")
@@ -74,11 +76,11 @@ async def test_eviction_waits_for_queriers_and_finishes_despite_new_pushes(tmp_p
     rig = IngesterRig(tmp_path)
     rig.settings = {"index_lag_ns": 35 * SECOND}
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(SECRET))
+        await ingester.push(group_of("t", rig.batch(SECRET)))
         for seconds in (34, 1):
             assert not await ingester.evict("t", **ALWAYS, token="a")
             assert SECRET[2] in [line for _, _, line in await rows_of(ingester)]
-            await ingester.push("t", rig.batch((0, 0, "later")))
+            await ingester.push(group_of("t", rig.batch((0, 0, "later"))))
             rig.clock.advance(seconds * SECOND)
 
         assert await ingester.evict("t", **ALWAYS, token="a")
@@ -91,7 +93,7 @@ async def test_entries_that_are_handed_over_later_are_evicted_too(tmp_path):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
         assert await ingester.evict("t", **ALWAYS, token="a")
-        await ingester.take_over("t", rig.batch(SECRET))
+        await ingester.push(group_of("t", rig.batch(SECRET), PushKind.HANDOVER))
 
         assert await ingester.evict("t", **ALWAYS, token="a")
         assert files_with_secret(rig) == []
@@ -101,7 +103,7 @@ async def test_nothing_is_evicted_while_the_bucket_is_unavailable(tmp_path):
     rig = IngesterRig(tmp_path)
     bucket, rig.store = rig.store, AwayStore()
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(SECRET))
+        await ingester.push(group_of("t", rig.batch(SECRET)))
 
         assert not await ingester.evict("t", **ALWAYS, token="a")
         assert await rows_of(ingester) == expected(rig, SECRET)
@@ -120,7 +122,7 @@ async def test_undeletable_file_is_not_reported_as_evicted(tmp_path, monkeypatch
         unlink(path, **options)
 
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(SECRET))
+        await ingester.push(group_of("t", rig.batch(SECRET)))
         with monkeypatch.context() as patched:
             patched.setattr(Path, "unlink", refusing)
             assert not await ingester.evict("t", **ALWAYS, token="a")
@@ -132,7 +134,7 @@ async def test_undeletable_file_is_not_reported_as_evicted(tmp_path, monkeypatch
 
 async def block_file_with_secret(rig):
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(SECRET))
+        await ingester.push(group_of("t", rig.batch(SECRET)))
     (path,) = rig.folder.glob("blocks/*.blocks")
     return path
 
@@ -192,9 +194,9 @@ async def test_drop_copies_deletes_only_flushed_entries_and_outlasts_a_restart(
     rig = IngesterRig(tmp_path)
     end_ns = rig.clock.time_ns + 10 * SECOND
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(SECRET))
+        await ingester.push(group_of("t", rig.batch(SECRET)))
         await ingester.flush()
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
     async with rig.ingester() as ingester:
         assert await ingester.drop_copies("t", end_ns=end_ns)
     async with rig.ingester() as ingester:
@@ -206,7 +208,7 @@ async def test_shrinking_the_hot_tier_deletes_the_oldest_file_first(tmp_path):
     rig = IngesterRig(tmp_path, chunk_retain_ns=DAY_NS)
     async with rig.ingester() as ingester:
         for row in THREE:
-            await ingester.push("t", rig.batch(row))
+            await ingester.push(group_of("t", rig.batch(row)))
             await ingester.flush()
         before = ingester.hot_tier_bytes()
         assert before == sum(p.stat().st_size for p in tmp_path.glob("*/*.blocks"))
@@ -220,7 +222,7 @@ async def test_shrinking_the_hot_tier_deletes_the_oldest_file_first(tmp_path):
 async def test_idle_ingester_deletes_flushed_block_files_after_a_day(tmp_path):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(SECRET))
+        await ingester.push(group_of("t", rig.batch(SECRET)))
         await ingester.flush()
         rig.clock.advance(DAY_NS + SECOND)
         await ingester._flushes.flush_due()
@@ -234,7 +236,9 @@ async def test_keys_of_flushed_objects_use_the_day_of_the_newest_entry(
 ):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, -3 * 86_400, "old"), (1, 0, "new")))
+        await ingester.push(
+            group_of("t", rig.batch((0, -3 * 86_400, "old"), (1, 0, "new")))
+        )
     rig.clock.time_ns += days_off * DAY_NS
     async with rig.ingester() as ingester:
         await ingester.flush()
@@ -252,7 +256,7 @@ async def test_cancelled_call_does_not_let_two_threads_delete_the_same_files(
     """A compactor's disconnect cancels its call, but not the thread deleting files."""
     rig, began, gate = IngesterRig(tmp_path), threading.Semaphore(0), threading.Event()
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(SECRET))
+        await ingester.push(group_of("t", rig.batch(SECRET)))
         await ingester.flush()
         packs, syncs = list(rig.store.list("t/packs/")), []
 

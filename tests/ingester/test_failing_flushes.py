@@ -7,6 +7,7 @@ import random
 
 import pyarrow.parquet as pq
 import pytest
+from fakes.ingesters import group_of
 from fakes.memory_store import MemoryStore
 from test_ingester_service import ALL, THREE, A, IngesterRig, expected, rows_of
 
@@ -35,7 +36,7 @@ async def test_flushes_during_a_store_outage_do_not_fill_the_disk(tmp_path):
     rig = IngesterRig(tmp_path)
     rig.store = AwayStore()
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         for _ in range(3):
             with pytest.raises(Unavailable, match="not reached"):
                 await ingester.flush()
@@ -52,7 +53,7 @@ async def test_flush_works_on_a_full_disk(tmp_path):
     """Packs are then built in memory, so that the disk can be emptied."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         ingester._flusher._free_bytes = lambda _: 0
         (tmp_path / "flush").rmdir()
         await ingester.flush()
@@ -94,7 +95,7 @@ async def test_flush_continues_in_memory_when_the_disk_fills_up(
     rows = [(0, n, random.Random(n).randbytes(450).hex()) for n in range(10)]
     async with rig.ingester() as ingester:
         for _ in range(2):
-            await ingester.push("t", rig.batch(*rows, streams=(A,)))
+            await ingester.push(group_of("t", rig.batch(*rows, streams=(A,))))
             await cut(ingester)
         ingester._flusher._open_pack = open_pack
         await ingester.flush()
@@ -115,14 +116,14 @@ async def test_damaged_block_does_not_block_other_flushes(tmp_path, is_cut):
     """
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 1, "a needle in the hay")))
+        await ingester.push(group_of("t", rig.batch((0, 1, "a needle in the hay"))))
     (path,) = (tmp_path / "blocks").glob("*.blocks")
     async with rig.ingester() as ingester:
         if is_cut:
             os.truncate(path, 0)
         else:
             path.write_bytes(path.read_bytes().replace(b"needle", b"noodle"))
-        await ingester.push("t", rig.batch((0, 2, "more")))
+        await ingester.push(group_of("t", rig.batch((0, 2, "more"))))
         await ingester.flush()
 
         assert lines_of_packs(rig) == ["more"]
@@ -155,7 +156,7 @@ async def test_pack_size_is_limited_even_if_metadata_is_larger_than_the_lines(
     rows = [(n % 2, n, "ok") for n in range(100)]
     values = [random.Random(n).randbytes(500).hex() for n in range(100)]
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*rows, m=values))
+        await ingester.push(group_of("t", rig.batch(*rows, m=values)))
         if is_full:
             ingester._flusher._free_bytes = lambda _: 0
         await ingester.flush()
@@ -173,7 +174,7 @@ async def test_flush_succeeds_if_the_disk_is_too_full_for_its_record(tmp_path):
         raise OSError(errno.ENOSPC, "no room")
 
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         ingester._blocks.write_record = write_record
         for _ in range(2):
             await ingester.flush()
@@ -201,7 +202,7 @@ async def test_unexpected_error_in_one_flush_does_not_stop_the_others(tmp_path):
 
         ingester._flusher.flush = flush
         for tenant in ("broken", "whole"):
-            await ingester.push(tenant, rig.batch(*THREE))
+            await ingester.push(group_of(tenant, rig.batch(*THREE)))
             await cut(ingester)
         for _ in range(2):
             await ingester._flushes.flush_due()

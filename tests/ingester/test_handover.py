@@ -2,20 +2,17 @@
 
 import numpy as np
 import pytest
-from fakes.ingesters import FakeIngester, batch_of
-from fakes.rings import joined
+from fakes.ingesters import batch_of, group_of
 from prometheus_client import CollectorRegistry
 from test_failing_flushes import AwayStore
 from test_ingester_service import ALL, THREE, A, B, IngesterRig, expected, rows_of
 
 from loki_py.cluster.protocols import PushResult
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.distributor.replicated import ReplicatedSink, ReplicationMetrics
 from loki_py.errors import LimitExceeded, QuorumNotReached, Unavailable
 from loki_py.index.files import decode_index_file
-from loki_py.ingester.handover import NextOwner
 from loki_py.ingester.metrics import TransferCounters
-from loki_py.ring.lookup import build_table
+from loki_py.model.group_batch import PushKind
 
 MANY = ((1, 1, "other"), *((0, n, "lines") for n in range(4)))
 
@@ -33,7 +30,9 @@ class FakeSuccessors:
         self.refuses_from = refuses_from
         self.error = None
 
-    async def push(self, tenant, batch):
+    async def push(self, group):
+        [tenant], batch = group.tenants, group.batch
+        assert group.kind is PushKind.HANDOVER
         if self.error is not None:
             raise self.error
         refused = self.refused if len(self.batches) >= self.refuses_from else ()
@@ -69,7 +68,7 @@ async def test_small_chunks_are_handed_over_instead_of_uploaded(tmp_path):
     rig = IngesterRig(tmp_path)
     successors = FakeSuccessors()
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         await ingester.flush(successors)
 
         assert successors.rows() == expected(rig, *THREE)
@@ -81,7 +80,7 @@ async def test_handed_over_entries_are_not_flushed_after_a_restart(tmp_path):
     """The receiving ingesters flush these entries together with their own."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         await ingester.flush(FakeSuccessors())
     async with rig.ingester() as ingester:
         await ingester.flush()
@@ -95,7 +94,7 @@ async def test_large_chunks_are_uploaded_and_small_ones_handed_over(tmp_path):
     rig = IngesterRig(tmp_path)
     successors = FakeSuccessors(chunk_bytes_max=10)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*MANY))
+        await ingester.push(group_of("t", rig.batch(*MANY)))
         await ingester.flush(successors)
         await ingester.flush()
 
@@ -111,7 +110,7 @@ async def test_files_are_still_checked_for_duplicates_after_a_handover(
     rig = IngesterRig(tmp_path)
     for rows in (MANY, MANY[:1]):  # the small chunk is in two files
         async with rig.ingester() as ingester:
-            await ingester.push("t", rig.batch(*rows))
+            await ingester.push(group_of("t", rig.batch(*rows)))
     async with rig.ingester() as ingester:
         await ingester.flush(FakeSuccessors(chunk_bytes_max=chunk_bytes_max))
 
@@ -126,7 +125,7 @@ async def test_chunk_size_is_summed_over_all_block_files(tmp_path):
     for line in ("seven 1", "seven 2"):
         async with rig.ingester() as ingester:
             await ingester.push(
-                "t", rig.batch((0, 1, line), (0, 2, line), (1, 1, line))
+                group_of("t", rig.batch((0, 1, line), (0, 2, line), (1, 1, line)))
             )
     async with rig.ingester() as ingester:
         await ingester.flush(successors)
@@ -146,9 +145,9 @@ async def test_chunks_that_the_receivers_reject_are_uploaded_entirely(
     rig = IngesterRig(tmp_path)
     successors = FakeSuccessors(refused=(A,), refuses_from=refuses_from)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 3, "of another file")))
+        await ingester.push(group_of("t", rig.batch((0, 3, "of another file"))))
         await ingester.flush(successors)
         await ingester.flush()
 
@@ -162,7 +161,7 @@ async def test_rejected_chunk_is_not_offered_again(tmp_path):
     successors = FakeSuccessors(refused=(A,))
     for line in ("one", "two", "three"):
         async with rig.ingester() as ingester:
-            await ingester.push("t", rig.batch((0, 1, line), (1, 1, line)))
+            await ingester.push(group_of("t", rig.batch((0, 1, line), (1, 1, line))))
     async with rig.ingester() as ingester:
         await ingester.flush(successors)
         sent = ingester._metrics.chunks_sent._value.get()
@@ -177,7 +176,7 @@ async def test_chunks_are_counted_as_sent_once_the_rest_is_uploaded(tmp_path):
     rig = IngesterRig(tmp_path)
     rig.store = AwayStore()
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*MANY))
+        await ingester.push(group_of("t", rig.batch(*MANY)))
         with pytest.raises(Unavailable, match="flush failed: not reached"):
             await ingester.flush(FakeSuccessors(chunk_bytes_max=10))
         rig.store.is_unreachable = False
@@ -193,46 +192,18 @@ async def test_chunks_are_uploaded_if_no_quorum_accepts_them(tmp_path):
     successors = FakeSuccessors()
     successors.error = QuorumNotReached("two are down")
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         await ingester.flush(successors)
 
     assert uploaded(rig) == [(A.text, 2), (B.text, 1)]
 
 
-async def test_handover_is_replicated_like_a_push():
-    """Every reachable replica gets every entry; one replica may be down."""
-    instances = joined(3)
-    ingesters = {i.instance_id: FakeIngester() for i in instances}
-    away = ingesters["ingester-1"]
-    away.error = Unavailable("down")
-
-    class Ring:
-        def write_table(self):
-            return build_table(instances, replication_factor=3, zone_aware=False)
-
-        def unhealthy(self):
-            return ()
-
-    sink = ReplicatedSink(
-        Ring(),
-        lambda i: NextOwner(ingesters[i.instance_id]),
-        ReplicationMetrics(CollectorRegistry()),
-        replication_factor=3,
-        inflight_bytes_max=1 << 20,
-    )
-    rows = [({"app": str(n)}, n, f"line {n}") for n in range(9)]
-    response = await sink.push("t", batch_of(rows))
-    await sink.stop()
-
-    assert response == PushResult()
-    assert [len(i.taken_over) for i in ingesters.values()] == [1, 0, 1]
-    assert {len(batch) for i in ingesters.values() for _, batch in i.taken_over} == {9}
-
-
 async def test_taken_over_entries_survive_a_kill(tmp_path):
     rig = IngesterRig(tmp_path)
     async with rig.ingester(stop=False) as ingester:
-        response = await ingester.take_over("t", rig.batch(*THREE))
+        response = await ingester.push(
+            group_of("t", rig.batch(*THREE), PushKind.HANDOVER)
+        )
     async with rig.ingester() as ingester:
         assert await rows_of(ingester) == expected(rig, *THREE)
     assert response.rejected == {}
@@ -245,11 +216,15 @@ async def test_take_over_skips_the_rate_and_timestamp_checks(tmp_path):
         stream_rate_bytes=1, stream_burst_bytes=1, streams_global_max=1
     )
     async with rig.ingester() as ingester:
-        ingester._overrides = StaticOverrides(limits)
+        ingester.rules.overrides = StaticOverrides(limits)
         for rows in ([(0, 9_000, "new")], [(0, 0, "old, and more than a byte")]):
-            response = await ingester.take_over("t", rig.batch(*rows, streams=(A,)))
+            response = await ingester.push(
+                group_of("t", rig.batch(*rows, streams=(A,)), PushKind.HANDOVER)
+            )
             assert response.rejected == {}
-        response = await ingester.take_over("t", rig.batch((0, 1, "x"), streams=(B,)))
+        response = await ingester.push(
+            group_of("t", rig.batch((0, 1, "x"), streams=(B,)), PushKind.HANDOVER)
+        )
 
         assert len(await rows_of(ingester)) == 2
     assert isinstance(response.rejected[0], LimitExceeded)
@@ -261,8 +236,8 @@ async def test_tails_do_not_see_taken_over_entries(tmp_path):
     async with rig.ingester() as ingester:
         following = ingester.tail("t", ())
         await following.begun()
-        await ingester.take_over("t", rig.batch((0, 1, "old")))
-        await ingester.push("t", rig.batch((0, 2, "new")))
+        await ingester.push(group_of("t", rig.batch((0, 1, "old")), PushKind.HANDOVER))
+        await ingester.push(group_of("t", rig.batch((0, 2, "new"))))
         [batch] = (await following.arrivals()).batches
         following.close()
 

@@ -3,22 +3,33 @@
 import numpy as np
 import pyarrow as pa
 
-from loki_py.ingester.head import LONG_BYTES, SECTION_BYTES, UNMERGED_MAX, Head, runs_of
+from loki_py.ingester.head import (
+    ARRIVALS_MAX,
+    LONG_BYTES,
+    SECTION_BYTES,
+    UNMERGED_MAX,
+    Head,
+    size_of,
+)
+from loki_py.ingester.stream_slots import StreamSlots
 from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 
 
-def head_of(*lines_of_pushes):
+def head_of(*lines_of_pushes, is_read=False):
     """Return a head that received one push per second; each push is a list of lines."""
-    table, head = TenantStreams(), Head()
+    head = Head(table := TenantStreams(StreamSlots()))
     table.add_all([LabelSet((("app", "a"),))], now_ns=0)
     for second, lines in enumerate(lines_of_pushes):
         refs = np.zeros(len(lines), np.uint32)
         times = second * 10**9 + np.arange(len(lines))
         column = pa.array(lines, pa.large_string())
         batch = EntryBatch((), refs, times, column)
-        head.append(batch, runs_of(refs, times), table)
+        head.append((batch, 0, len(batch)), size_of(batch))
+        if is_read:
+            head.index_arrivals()
+    head.index_arrivals()
     return head
 
 
@@ -44,16 +55,22 @@ def test_query_sees_short_batches_merged_into_one_in_order_of_arrival():
 
 
 def test_snapshot_for_a_cut_does_not_merge_short_batches():
-    head = head_of(["a"], ["b"])
+    head = head_of(["a"], ["b"], is_read=True)
 
     assert [len(batch) for batch in head.held(merged=False).after(0)] == [1, 1]
     assert rows_by_batch(head) == [[2]]
 
 
 def test_short_batches_do_not_pile_up_without_queries():
-    head = head_of(*[["a"]] * (3 * UNMERGED_MAX))
+    head = head_of(*[["a"]] * (3 * UNMERGED_MAX), is_read=True)
 
     assert len(head._open._batches) == 1
+
+
+def test_small_pushes_are_indexed_in_bounded_batches():
+    head = head_of(*[["a"]] * (ARRIVALS_MAX + 1))
+
+    assert [*map(len, head.held(merged=False).after(0))] == [ARRIVALS_MAX, 1]
 
 
 def test_merged_batches_and_sections_are_bounded_in_bytes():

@@ -7,8 +7,9 @@ import pyarrow as pa
 import pytest
 
 from loki_py.ingester import head as heads
-from loki_py.ingester.head import Head, runs_of
+from loki_py.ingester.head import Head
 from loki_py.ingester.selection import select_head, wanted_of
+from loki_py.ingester.stream_slots import StreamSlots
 from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
@@ -29,7 +30,8 @@ class Filled:
     """A head, and the (app, timestamp, line, user) of its rows in order of arrival."""
 
     def __init__(self):
-        self.table, self.head, self.rows = TenantStreams(), Head(), []
+        self.table = TenantStreams(StreamSlots())
+        self.head, self.rows = Head(self.table), []
         labels = [LabelSet.of({"app": str(n)}) for n in range(APPS)]
         self.table.add_all(labels, now_ns=0)
 
@@ -41,7 +43,8 @@ class Filled:
         batch = EntryBatch(
             (), np.array(apps, np.uint32), np.array(times), line, metadata
         )
-        self.head.append(batch, runs_of(batch.stream, batch.timestamp_ns), self.table)
+        self.head.append((batch, 0, len(batch)), 0)
+        self.head.index_arrivals()
 
     def fragments(self, apps=".+", start_ns=0, end_ns=10**9, **options):
         matchers = (Matcher("app", MatchType.REGEXP, apps),)

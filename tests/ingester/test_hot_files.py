@@ -3,6 +3,7 @@
 import os
 
 import pytest
+from fakes.ingesters import group_of
 from test_ingester_service import (
     ALL,
     SECOND,
@@ -27,7 +28,7 @@ async def test_hot_tier_limits_the_number_of_small_block_files(tmp_path, monkeyp
     rig = IngesterRig(tmp_path, hot_tier_bytes_max=1 << 20)
     async with rig.ingester() as ingester:
         for second in range(12):
-            await ingester.push("t", rig.batch((0, 0, f"line {second}")))
+            await ingester.push(group_of("t", rig.batch((0, 0, f"line {second}"))))
             await ingester.flush()
             rig.clock.advance(SECOND)
 
@@ -48,15 +49,15 @@ async def test_entries_dropped_from_the_hot_tier_are_not_flushed_again_after_a_r
     """The block file is retained because it also holds another tenant's entries."""
     rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
     async with rig.ingester() as ingester:
-        await ingester.push("other", rig.batch(*THREE))
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("other", rig.batch(*THREE)))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
     for second in range(3):
         async with rig.ingester() as ingester:
             await ingester._flushes.flush("t", FlushReason.FULL)
             await ingester._flushes._enforce_limits()
             assert entries_flushed(rig) == 3 + second
             assert len(list((tmp_path / "blocks").glob("*.blocks"))) == 1
-            await ingester.push("t", rig.batch((0, second, "more")))
+            await ingester.push(group_of("t", rig.batch((0, second, "more"))))
     async with rig.ingester() as ingester:
         await ingester.flush()
 
@@ -72,9 +73,9 @@ async def test_block_file_truncated_while_mapped_fails_its_queries(
     rig = IngesterRig(tmp_path)
     long = [(0, second, f"{second}" * 50_000) for second in range(10)]
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*long))
+        await ingester.push(group_of("t", rig.batch(*long)))
     async with rig.ingester() as ingester:
-        await ingester.push("other", rig.batch(*THREE))
+        await ingester.push(group_of("other", rig.batch(*THREE)))
         (path,) = (tmp_path / "blocks").glob("*.blocks")
         os.truncate(path, left_bytes % path.stat().st_size // 4096 * 4096)
 
@@ -88,7 +89,7 @@ async def test_tenant_without_streams_is_forgotten_until_it_pushes_again(tmp_pat
     rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
     async with rig.ingester() as ingester:
         tail = ingester.tail("t", (Matcher("app", MatchType.EQUAL, A.get("app")),))
-        await ingester.push("t", rig.batch((0, 0, "old")))
+        await ingester.push(group_of("t", rig.batch((0, 0, "old"))))
         await tail.arrivals()
         await ingester.flush()
         ingester._tick()
@@ -100,8 +101,8 @@ async def test_tenant_without_streams_is_forgotten_until_it_pushes_again(tmp_pat
         assert shown_tenants(ingester) == set()
         assert ingester._state.tables == ingester._state.appended_ns == {}
 
-        await ingester.push("t", rig.batch((0, 0, "of b"), streams=(B,)))
-        await ingester.push("t", rig.batch((0, 0, "new")))
+        await ingester.push(group_of("t", rig.batch((0, 0, "of b"), streams=(B,))))
+        await ingester.push(group_of("t", rig.batch((0, 0, "new"))))
         [batch] = (await tail.arrivals()).batches
         assert batch.line.to_pylist() == ["new"]
         assert expected(rig, (0, 0, "new"))[0] in await rows_of(ingester)

@@ -4,7 +4,7 @@ import contextlib
 from dataclasses import replace
 
 import pytest
-from fakes.ingesters import batch_of
+from fakes.ingesters import batch_of, group_of
 from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
@@ -68,8 +68,8 @@ async def test_digests_of_heads_and_files_are_equal(tmp_path, monkeypatch):
     """Replicas that were sealed at different times compare equal."""
     monkeypatch.setattr(module, "ROWS_PER_DIGEST", 1)
     async with started(tmp_path) as ingester:
-        await ingester.push("t", batch_of(ROWS[:30]))
-        await ingester.push("t", batch_of(ROWS[30:]))
+        await ingester.push(group_of("t", batch_of(ROWS[:30])))
+        await ingester.push(group_of("t", batch_of(ROWS[30:])))
         in_head = await select_digests(ingester)
     async with started(tmp_path) as ingester:
         in_file = await select_digests(ingester)
@@ -81,9 +81,9 @@ async def test_digests_of_heads_and_files_are_equal(tmp_path, monkeypatch):
 async def test_digests_reflect_the_time_of_the_selection(tmp_path):
     """A selection's digests exclude entries pushed later, and count no entry twice."""
     async with started(tmp_path) as ingester:
-        await ingester.push("t", batch_of(ROWS[:10]))
+        await ingester.push(group_of("t", batch_of(ROWS[:10])))
         early = await ingester.select("t", ALL)
-        await ingester.push("t", batch_of(ROWS[10:]))
+        await ingester.push(group_of("t", batch_of(ROWS[10:])))
         late = await ingester.select("t", ALL)
 
         assert digests_in(late) == expected_digests(ROWS)
@@ -104,9 +104,9 @@ async def test_digests_count_as_cached_until_the_next_push(tmp_path, monkeypatch
         is_cached.append((await ingester.select("t", ALL)).are_digests_cached)
 
     async with started(tmp_path) as ingester:
-        await ingester.push("t", batch_of(ROWS[:30]))
+        await ingester.push(group_of("t", batch_of(ROWS[:30])))
         await record_cache_state(ingester)
-        await ingester.push("t", batch_of(ROWS[30:]))
+        await ingester.push(group_of("t", batch_of(ROWS[30:])))
         await record_cache_state(ingester)
     async with started(tmp_path) as ingester:
         await record_cache_state(ingester)
@@ -118,10 +118,10 @@ async def test_digests_count_as_cached_until_the_next_push(tmp_path, monkeypatch
 
 async def test_empty_head_does_not_invalidate_cached_digests(tmp_path):
     async with started(tmp_path) as ingester:
-        await ingester.push("t", batch_of(ROWS))
+        await ingester.push(group_of("t", batch_of(ROWS)))
         await ingester.flush()
         await select_digests(ingester)
-        await ingester.push("other", batch_of(ROWS))
+        await ingester.push(group_of("other", batch_of(ROWS)))
 
         assert (await ingester.select("t", ALL)).are_digests_cached
 
@@ -129,7 +129,7 @@ async def test_empty_head_does_not_invalidate_cached_digests(tmp_path):
 async def test_block_file_with_few_rows_uses_longer_time_slices_for_digests(tmp_path):
     """Cached digests stay small relative to the rows, and have the same sums."""
     async with started(tmp_path) as ingester:
-        await ingester.push("t", batch_of(ROWS))
+        await ingester.push(group_of("t", batch_of(ROWS)))
     async with started(tmp_path) as ingester:
         selection = await ingester.select("t", ALL)
         digests = selection.range_digests(DIGESTS_MAX)
@@ -144,7 +144,7 @@ async def test_only_streams_of_the_scan_have_digests(tmp_path, monkeypatch, few_
     monkeypatch.setattr(module, "FEW_STREAMS_MAX", few_max)
     monkeypatch.setattr(module, "ROWS_PER_DIGEST", 1)
     async with started(tmp_path) as ingester:
-        await ingester.push("t", batch_of(ROWS))
+        await ingester.push(group_of("t", batch_of(ROWS)))
         only_b = replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, "b"),))
         in_head = await select_digests(ingester, only_b)
     async with started(tmp_path) as ingester:
@@ -156,7 +156,7 @@ async def test_only_streams_of_the_scan_have_digests(tmp_path, monkeypatch, few_
 async def test_only_time_slices_that_overlap_the_scan_have_digests(tmp_path):
     """A slice that the scan partly covers is counted whole, as on every replica."""
     async with started(tmp_path) as ingester:
-        await ingester.push("t", batch_of(ROWS))
+        await ingester.push(group_of("t", batch_of(ROWS)))
         middle_ns = ROWS[40][1]
         found = await select_digests(ingester, replace(ALL, end_ns=middle_ns))
 
@@ -167,7 +167,9 @@ async def test_only_time_slices_that_overlap_the_scan_have_digests(tmp_path):
 async def test_damaged_block_yields_no_digests(tmp_path):
     """Unreadable data must not be considered equal to another replica's."""
     async with started(tmp_path) as ingester:
-        await ingester.push("t", batch_of([(A, CLOCK.time_ns, "a needle in the hay")]))
+        await ingester.push(
+            group_of("t", batch_of([(A, CLOCK.time_ns, "a needle in the hay")]))
+        )
     path = next((tmp_path / "blocks").glob("*.blocks"))
     path.write_bytes(path.read_bytes().replace(b"needle", b"noodle"))
     async with started(tmp_path) as ingester:
@@ -179,7 +181,7 @@ async def test_damaged_block_yields_no_digests(tmp_path):
 async def test_uncached_digests_are_recomputed(tmp_path, monkeypatch):
     monkeypatch.setattr(module, "CACHED_DIGESTS_MAX", 1)
     async with started(tmp_path) as ingester:
-        await ingester.push("t", batch_of(ROWS))
+        await ingester.push(group_of("t", batch_of(ROWS)))
 
         assert (
             await select_digests(ingester)
@@ -196,7 +198,7 @@ async def test_cached_digests_stay_correct_for_other_streams_times_and_new_files
     edge_ns = ROWS[30][1] >> SHIFT_MIN << SHIFT_MIN
     async with started(tmp_path) as ingester:
         for count in (40, 80):
-            await ingester.push("t", batch_of(ROWS[count - 40 : count]))
+            await ingester.push(group_of("t", batch_of(ROWS[count - 40 : count])))
             await ingester.flush()
             late = [row for row in ROWS[:count:2] if row[1] >= edge_ns]
 

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.ingesters import group_of
 from fakes.memory_store import MemoryStore
 from fakes.scans import batches_of
 from prometheus_client import CollectorRegistry
@@ -116,7 +117,7 @@ async def test_pushed_entries_are_read_back(tmp_path):
     """A scan returns the pushed entries, filtered by stream and time."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        response = await ingester.push("t", rig.batch(*THREE))
+        response = await ingester.push(group_of("t", rig.batch(*THREE)))
 
         assert response.rejected == {}
         assert await rows_of(ingester) == expected(rig, *THREE)
@@ -136,7 +137,7 @@ async def test_chunks_skipped_by_a_scan_are_counted(tmp_path, is_cut):
     late = dataclasses.replace(ALL, start_ns=rig.clock.time_ns + 2 * SECOND)
     none = dataclasses.replace(only_a, start_ns=rig.clock.time_ns + 9 * SECOND)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         if not is_cut:
             await check_skipped(ingester, only_a, late, none)
     if is_cut:
@@ -155,8 +156,8 @@ async def test_tenants_never_see_each_other(tmp_path):
     """The same labels in two tenants are two streams."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 1, "mine")))
-        await ingester.push("other", rig.batch((0, 1, "theirs")))
+        await ingester.push(group_of("t", rig.batch((0, 1, "mine"))))
+        await ingester.push(group_of("other", rig.batch((0, 1, "theirs"))))
 
         assert await rows_of(ingester) == expected(rig, (0, 1, "mine"))
         assert await rows_of(ingester, tenant="nobody") == []
@@ -166,7 +167,7 @@ async def test_stop_cuts_heads_so_that_nothing_is_replayed(tmp_path):
     """After a graceful stop the WAL is empty and block files hold everything."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
 
     assert list((tmp_path / "wal").glob("*.wal")) == []
     assert len(list((tmp_path / "blocks").glob("*.blocks"))) == 1
@@ -178,7 +179,7 @@ async def test_wal_restores_entries_after_a_crash(tmp_path):
     """Entries that were only in heads are replayed after an unclean shutdown."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester(stop=False) as ingester:
-        await ingester.push("t", rig.batch(*THREE, trace=["x", None, "z"]))
+        await ingester.push(group_of("t", rig.batch(*THREE, trace=["x", None, "z"])))
     async with rig.ingester() as ingester:
         assert await rows_of(ingester) == expected(rig, *THREE)
         selection = await ingester.select("t", ALL)
@@ -192,7 +193,7 @@ async def test_replay_cuts_block_files_when_heads_are_full(tmp_path):
     rows = [(0, i, f"line {i}" * 10) for i in range(200)]
     async with rig.ingester(stop=False) as ingester:
         for row in rows:
-            await ingester.push("t", rig.batch(row))
+            await ingester.push(group_of("t", rig.batch(row)))
 
     rig.config = with_changes(rig.config, head_bytes_max=1000)
     async with rig.ingester() as ingester:
@@ -206,7 +207,7 @@ async def test_generations_are_cut_by_size_and_wal_segments_deleted(tmp_path):
     rows = [(i % 2, i, f"line {i}" * 10) for i in range(100)]
     async with rig.ingester() as ingester:
         for row in rows:
-            await ingester.push("t", rig.batch(row))
+            await ingester.push(group_of("t", rig.batch(row)))
 
         assert await rows_of(ingester) == expected(rig, *rows)
         while len(list((tmp_path / "wal").glob("*.wal"))) > 1:  # noqa: ASYNC110 - no event for it
@@ -217,8 +218,10 @@ async def test_duplicates_are_stored_once(tmp_path):
     """Duplicates within and across pushes are dropped, in heads and in block files."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 1, "x"), (0, 1, "x"), (0, 1, "y")))
-        await ingester.push("t", rig.batch((0, 1, "x")))
+        await ingester.push(
+            group_of("t", rig.batch((0, 1, "x"), (0, 1, "x"), (0, 1, "y")))
+        )
+        await ingester.push(group_of("t", rig.batch((0, 1, "x"))))
 
         assert await rows_of(ingester) == expected(rig, (0, 1, "x"), (0, 1, "y"))
     async with rig.ingester() as ingester:
@@ -229,7 +232,7 @@ async def test_flush_writes_a_pack_and_an_index_file_that_lists_the_pack(tmp_pat
     """Both objects are uploaded, listeners are notified, and entries stay readable."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         await ingester.flush()
 
         packs = list(rig.store.list("t/packs/"))
@@ -245,7 +248,7 @@ async def test_flushed_files_stay_in_the_hot_tier_across_a_restart(tmp_path):
     """A start finds flushed block files again and does not flush them twice."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         await ingester.flush()
     async with rig.ingester() as ingester:
         await ingester.flush()
@@ -258,7 +261,7 @@ async def test_flush_leaves_no_block_file_if_the_hot_tier_is_disabled(tmp_path):
     """With a hot tier of 0 bytes, flushed files and records are deleted at once."""
     rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         await ingester.flush()
 
         assert list((tmp_path / "blocks").iterdir()) == []
@@ -272,9 +275,9 @@ async def test_block_files_of_a_flush_are_dropped_at_startup_if_one_is_missing(
     """Queries then read the flush's pack instead of its remaining block files."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 1, "first")))
+        await ingester.push(group_of("t", rig.batch((0, 1, "first"))))
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 2, "second")))
+        await ingester.push(group_of("t", rig.batch((0, 2, "second"))))
         await ingester.flush()
     next((tmp_path / "blocks").glob("*.blocks")).unlink()
 
@@ -296,11 +299,11 @@ async def test_failed_fsync_is_never_acknowledged(tmp_path):
     rig.disk = Disk(sync=sync)
     async with rig.ingester() as ingester:
         with pytest.raises(DurabilityFailed):
-            await ingester.push("t", rig.batch((0, 1, "lost?")))
+            await ingester.push(group_of("t", rig.batch((0, 1, "lost?"))))
         failing[0] = False
         while True:
             try:
-                await ingester.push("t", rig.batch((0, 2, "kept")))
+                await ingester.push(group_of("t", rig.batch((0, 2, "kept"))))
                 break
             except DurabilityFailed:
                 await asyncio.sleep(0.01)
@@ -315,7 +318,7 @@ async def test_push_after_stop_is_refused(tmp_path):
         pass
 
     with pytest.raises(NotReady):
-        await ingester.push("t", rig.batch((0, 1, "late")))
+        await ingester.push(group_of("t", rig.batch((0, 1, "late"))))
 
 
 class SlowStore(MemoryStore):
@@ -336,7 +339,7 @@ async def test_retain_period_starts_at_the_end_of_the_flush(tmp_path):
     rig.store = SlowStore(rig.clock)
     rows = expected(rig, *THREE)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*THREE))
+        await ingester.push(group_of("t", rig.batch(*THREE)))
         await ingester.flush()
         rig.clock.advance(34 * SECOND)
         await ingester._flushes.flush_due()
@@ -355,7 +358,7 @@ async def test_large_stream_is_flushed_in_slices_of_time(tmp_path, monkeypatch):
     rig = IngesterRig(tmp_path)
     rows = [(0, (i * 37) % 100, f"line {i:03d} " * 5) for i in range(100)]
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch(*rows))
+        await ingester.push(group_of("t", rig.batch(*rows)))
         await ingester.flush()
 
         (pack,) = rig.store.list("t/packs/")
@@ -374,10 +377,10 @@ async def test_corrupt_file_is_quarantined_and_the_rest_served(tmp_path, pattern
     """A damaged footer or flush record does not keep the ingester from starting."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 1, "first")))
+        await ingester.push(group_of("t", rig.batch((0, 1, "first"))))
         await ingester.flush()
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 2, "second")))
+        await ingester.push(group_of("t", rig.batch((0, 2, "second"))))
     path = min((tmp_path / "blocks").glob(pattern))
     changed = bytearray(path.read_bytes())
     changed[-5] ^= 1
@@ -397,7 +400,7 @@ async def test_read_of_a_damaged_block_fails_with_an_error_that_names_the_block(
     """A corrupted block must cause an error, never a wrong line."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 1, "a needle in the hay")))
+        await ingester.push(group_of("t", rig.batch((0, 1, "a needle in the hay"))))
     path = next((tmp_path / "blocks").glob("*.blocks"))
     data = path.read_bytes()
     path.write_bytes(data.replace(b"needle", b"noodle"))
@@ -413,7 +416,7 @@ async def test_many_medium_pushes_are_merged_in_bounded_work(tmp_path):
     async with rig.ingester() as ingester:
         for second in range(70):
             rows = [(0, second * 10_000 + i, "x") for i in range(9_000)]
-            await ingester.push("t", rig.batch(*rows))
+            await ingester.push(group_of("t", rig.batch(*rows)))
 
         selection = await ingester.select("t", ALL)
         assert sum(fragment.rows_max for fragment in selection.fragments) == 70 * 9_000
@@ -430,9 +433,9 @@ async def test_disk_usage_matches_df(tmp_path, monkeypatch):
 
     async with rig.ingester(stop=False) as ingester:
         tick_with(ingester, total=100, used=84, free=11)
-        assert ingester._disk_error == ""
+        assert ingester._intake.disk_error == ""
         tick_with(ingester, total=100, used=90, free=5)
-        assert "94.7% full" in ingester._disk_error
+        assert "94.7% full" in ingester._intake.disk_error
         await ingester.stop()
 
 
@@ -442,9 +445,9 @@ async def test_entry_in_two_overlapping_block_files_counts_once(
 ):
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, 1, "x"), (0, 3, "x")))
+        await ingester.push(group_of("t", rig.batch((0, 1, "x"), (0, 3, "x"))))
     async with rig.ingester() as ingester:
-        await ingester.push("t", rig.batch((0, second, "x"), (0, 4, "x")))
+        await ingester.push(group_of("t", rig.batch((0, second, "x"), (0, 4, "x"))))
     async with rig.ingester() as ingester:
         scan = dataclasses.replace(ALL, columns=Columns(line=False))
         batches = batches_of((await ingester.select("t", scan)).fragments, scan)

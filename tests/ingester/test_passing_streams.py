@@ -1,5 +1,6 @@
 """Stream churn does not leak memory."""
 
+from loki_py.ingester.stream_slots import StreamSlots
 from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
@@ -18,13 +19,13 @@ def labels_of(minute):
 
 def test_tables_do_not_grow_with_removed_streams():
     """Refs and the slots of label values are reused."""
-    table = TenantStreams()
+    table = TenantStreams(StreamSlots())
     for minute in range(MINUTES):
         table.add_all(labels_of(minute), now_ns=minute)
-        table.remove_unused(appended_before_ns=minute - IDLE_MINUTES)
+        table.remove(table.unused(appended_before_ns=minute - IDLE_MINUTES))
         table.select(ONE_POD, start_ns=0, end_ns=1)
 
     size_max = (IDLE_MINUTES + 2) * NEW_EACH
     assert len(table) == (IDLE_MINUTES + 1) * NEW_EACH
-    assert table.capacity <= size_max
+    assert max(table.capacity, table.slot.max()) <= size_max
     assert len(table.index._columns["pod"]._values) <= size_max

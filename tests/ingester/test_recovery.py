@@ -3,9 +3,12 @@
 import numpy as np
 import pyarrow as pa
 
-from loki_py.ingester.generation import Generation
+from loki_py.ingester.generation import Generation, IngesterState
 from loki_py.ingester.recovery import UNCUT_HEADS_MAX, Replay
-from loki_py.ingester.wal.records import EntriesRecord, SeriesRecord
+from loki_py.ingester.wal.old_records import (
+    EntriesRecord,
+    SeriesRecord,
+)
 from loki_py.model.segment_refs import SegmentRef
 
 LINE_BYTES = 1_000
@@ -31,11 +34,11 @@ def generations_of(*segments):
         sealed.append(generation)
         return Generation(generation.number + 1)
 
-    replayed = Replay(Generation(1), {}, HEAD_BYTES_MAX, full, now_ns=1)
+    replayed = Replay(IngesterState(), HEAD_BYTES_MAX, full, now_ns=1)
     rest = replayed.run(record for each in segments for record in each)
     return [
         (
-            each.heads["t"].rows,
+            each.bytes // LINE_BYTES,
             [ref.number for ref in each.segments],
             [ref.number for ref in each.partial_segments],
         )

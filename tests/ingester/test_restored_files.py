@@ -4,6 +4,7 @@ import shutil
 
 import pyarrow as pa
 import pytest
+from fakes.ingesters import group_of
 from test_ingester_service import ALL, IngesterRig, rows_of
 
 from loki_py.chunks.pack.reader import Pack, row_read
@@ -15,7 +16,9 @@ from loki_py.scan.spec import Columns
 
 async def push(rig, ingester, line, tenant="t"):
     rig.clock.advance(10**9)
-    assert (await ingester.push(tenant, rig.batch((0, 0, line)))).rejected == {}
+    assert (
+        await ingester.push(group_of(tenant, rig.batch((0, 0, line))))
+    ).rejected == {}
 
 
 async def stopped_after(rig, *lines, tenant="t"):

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
+from fakes.ingesters import group_of
 from fakes.served import served
 from test_ingester_service import SECOND, IngesterRig
 
@@ -24,7 +25,9 @@ async def head(tmp_path):
     )
     scan = Scan((Matcher("app", MatchType.REGEXP, ".+"),), *inside, Columns())
     async with rig.ingester() as ingester, served(ingester) as (client, _):
-        await ingester.push("t", rig.batch((0, 1, "a"), (0, 11, "b"), (0, 21, "c")))
+        await ingester.push(
+            group_of("t", rig.batch((0, 1, "a"), (0, 11, "b"), (0, 21, "c")))
+        )
         [fragment] = (await client.select("t", scan)).fragments
         yield fragment, Scope(np.ones(1, np.bool_), (before, after))
 

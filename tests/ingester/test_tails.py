@@ -6,9 +6,11 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.disks import FakeDisk
+from fakes.ingesters import group_of
 
 from loki_py.errors import DurabilityFailed
 from loki_py.ingester import tails as module
+from loki_py.ingester.stream_slots import StreamSlots
 from loki_py.ingester.stream_table import TenantStreams
 from loki_py.ingester.tails import Tails
 from loki_py.model.batch import EntryBatch
@@ -25,7 +27,7 @@ class TailBench:
 
     def __init__(self):
         self.tails = Tails()
-        self.table = TenantStreams()
+        self.table = TenantStreams(StreamSlots())
 
     def follow(self, matchers, tenant="t"):
         return self.tails.follow(tenant, matchers, self.table)
@@ -134,7 +136,7 @@ async def test_tail_does_not_follow_a_ref_that_is_reused_for_another_stream():
     tail = bench.follow(APP_A)
     bench.publish((A, 1, "one"))
     await rows_of(tail)
-    assert bench.table.remove_unused(appended_before_ns=1) == 1
+    bench.table.remove([0])
 
     bench.publish((C, 2, "two"))
     bench.publish((A, 3, "three"))
@@ -211,11 +213,11 @@ async def test_tails_get_only_durable_entries(tmp_path):
     bench.disk = disk.calls
     async with bench.ingester() as ingester:
         tail = ingester.tail("t", APP_A)
-        await ingester.push("t", bench.batch((0, 0, "kept"), (1, 0, "other")))
+        await ingester.push(group_of("t", bench.batch((0, 0, "kept"), (1, 0, "other"))))
         received = await rows_of(tail)
         disk.sync_error = OSError("disk is gone")
         with pytest.raises(DurabilityFailed):
-            await ingester.push("t", bench.batch((0, 1, "lost")))
+            await ingester.push(group_of("t", bench.batch((0, 1, "lost"))))
 
         assert [line for *_, line in received] == ["kept"]
         assert is_idle(tail)

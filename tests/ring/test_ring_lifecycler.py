@@ -1,6 +1,7 @@
 """The lifecycler: joining, heartbeats, leaving, and outages of the store."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 from fakes.memory_kv import MemoryKv
@@ -295,6 +296,14 @@ async def test_five_concurrent_joiners_choose_tokens_one_at_a_time(spawn):
     shares = shares_of({i.desc.instance_id: i.desc.tokens for i in five})
     assert max(shares.values()) < 0.25
     assert all(i.desc.state is InstanceState.ACTIVE for i in five)
+
+
+async def test_many_concurrent_joiners_need_few_reads_each(spawn, kv, monkeypatch):
+    monkeypatch.setattr(kv, "read", AsyncMock(wraps=kv.read))
+
+    await asyncio.gather(*(joined(spawn(f"ingester-{n}")) for n in range(40)))
+
+    assert kv.read.await_count < 40 * 15
 
 
 async def test_tokens_are_not_chosen_while_a_ring_entry_has_a_newer_version(spawn, kv):

@@ -9,7 +9,7 @@ from fakes.rings import instance, joined
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.ring.lookup import NOBODY, TableCache, build_table
+from loki_py.ring.lookup import TableCache, build_table
 
 
 def table(*instances, rf=3, zone_aware=False):
@@ -71,14 +71,14 @@ def test_too_few_instances_make_smaller_replica_sets():
     found = table(instance("a", tokens=[10]), instance("b", tokens=[20]), rf=3)
 
     assert names(found.owners_of(0)) == ["a", "b"]
-    assert found.replicas_of(np.array([0], np.uint32)).tolist() == [[0, 1, NOBODY]]
+    assert found.replicas_of(np.array([0], np.uint32)).tolist() == [[0, 1]]
 
 
 def test_empty_ring_owns_nothing():
     found = table(rf=3)
 
     assert found.owners_of(1) == ()
-    assert found.replicas_of(np.zeros(4, np.uint32)).shape == (4, 3)
+    assert found.replicas_of(np.zeros(4, np.uint32)).shape == (4, 0)
 
 
 def test_token_claimed_by_two_instances_belongs_to_the_lower_id():
@@ -165,5 +165,5 @@ def test_lookup_runs_no_more_python_code_for_many_streams_than_for_few():
 def test_every_replica_set_of_a_large_ring_is_full(rf):
     found = table(*joined(20, tokens_count=16), rf=rf)
 
-    assert (found.replicas != NOBODY).all()
+    assert found.replicas_count == rf
     assert all(len(set(row)) == rf for row in found.replicas.tolist())

@@ -9,7 +9,7 @@ from fakes.rings import joined
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.ring.lookup import NOBODY, build_table
+from loki_py.ring.lookup import build_table
 from loki_py.ring.tokens import choose_tokens, claim_tokens, shares_of
 
 STREAMS_COUNT = 100_000
@@ -42,7 +42,7 @@ def loads_of(instances, replication_factor, *, zone_aware=False):
     """Return each instance's stream count, divided by the mean of all instances."""
     found = table(instances, replication_factor, zone_aware=zone_aware)
     replicas = found.replicas_of(stream_tokens())
-    counts = np.bincount(replicas[replicas != NOBODY], minlength=len(instances))
+    counts = np.bincount(replicas.ravel(), minlength=len(instances))
     return counts / counts.mean()
 
 

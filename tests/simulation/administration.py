@@ -2,7 +2,7 @@
 
 from simulation.nodes import Node
 from simulation.platform.scheduler import SCHEDULER
-from simulation.steps import NODES, NotPossible, in_cluster, step
+from simulation.steps import NODES, TENANTS, NotPossible, in_cluster, step
 from simulation.world import World
 
 POLL_S = 1.0
@@ -103,6 +103,16 @@ def set_factor(world, _rng, *, factor):
             stale[0].end("stop")
         while stale[0].is_member and not stale[0].is_ready:
             SCHEDULER.sleep(POLL_S)
+
+
+@step(3, share=0.6, fits=in_cluster, tenant=TENANTS, size=(-1, -1, 0, 1, 2, 4, 6))
+def set_shard_size(world, _rng, *, tenant, size):
+    """Change a tenant's shard size in the overrides; -1 is automatic.
+
+    This is no fault, although each process notices the change at another time.
+    """
+    world.shard_sizes[tenant] = "auto" if size < 0 else size
+    world.write_overrides()
 
 
 def can_spare(world: World, node: Node) -> bool:

@@ -21,6 +21,7 @@ from simulation.history import History, parse_history
 from simulation.runs import Options, constant_of, prepare, run
 from simulation.shrinking import shrink
 from simulation.steps import KINDS, check_step, usage_of
+from simulation.traffic import measure, quiet_history
 
 from loki_py.config.loader import parse_config
 from loki_py.errors import ConfigInvalid
@@ -44,6 +45,9 @@ def main() -> int:
             _print(history)
         return 0
     prepare()
+    if options.traffic:
+        counting = Options(finishes=False, first=measure, real_s_max=3_600)
+        sys.exit(run(quiet_history(options.traffic), counting).failure or 0)
     if options.defect:
         inject(options.defect)
     summary = _simulate(_histories(options.seeds, files), options)
@@ -114,6 +118,8 @@ def _parser() -> argparse.ArgumentParser:
     add("--seeds", type=_seeds_of, metavar="A-B", help="one seed, or a range of them")
     add("--replay", type=Path, nargs="+", metavar="FILE", help="histories as text")
     add("--steps", action="store_true", help="list the steps and their arguments")
+    members, text = partial(_number_of, 3), "count the calls of so many healthy members"
+    add("--traffic", type=members, metavar="N", help=text)
     for name, default, least, meaning in (
         ("--seconds", math.inf, 1, "begin no further history after this time"),
         ("--failures", 1, 1, "stop after so many failures"),

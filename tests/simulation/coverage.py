@@ -14,7 +14,7 @@ _CRASH_POINTS = (
     "put", "response to put", "delete", "response to delete",
 )  # fmt: skip
 _CALLS = (
-    "Push", "PushMany", "Backfill", "Transfer", "Select", "Read", "Digests", "Map",
+    "PushGroup", "Calls", "Loads", "Select", "Read", "Digests", "Map",
     "MapPacks", "Release", "Series", "Tail", "Evict", "DropCopies", "DropReplaced",
 )  # fmt: skip
 

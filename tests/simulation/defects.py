@@ -62,7 +62,7 @@ DEFECTS: dict[str, dict[str, object]] = {
         "app.cluster._ThisCallee.identity": property(lambda _: _Anybody())
     },
     "no-wal-fsync": {"ingester.wal.log.SegmentWriter._sync_now": lambda *_: None},
-    "one-replica": {"distributor.replication.quorum_of": lambda _: 1},
+    "one-replica": {"distributor.quorum.quorum_of": lambda _: 1},
     # An ingester signs a repair marker before queriers can have seen its flush.
     "early-signature": {
         "app.cluster.Repairer": lambda *a, **options: Repairer(

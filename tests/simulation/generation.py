@@ -20,7 +20,7 @@ from simulation import (
 
 # ruff: enable[F401]
 from simulation.history import History, Setup, Step
-from simulation.steps import KINDS, TENANTS
+from simulation.steps import KINDS, NODES, TENANTS
 
 STEPS = 300
 FOCUS_KINDS, FOCUS_FACTOR = 2, 4
@@ -76,6 +76,9 @@ THRESHOLDS = {
     "compaction.merge.SLICE_BYTES_MIN": (4 << 10,),
     "compaction.output.PACK_BYTES": (20 << 10,),
     "compaction.rewrite.PASS_BYTES": (64 << 10,),
+    "distributor.groups.INLINE_BYTES_MAX": (0, 1_000),
+    "ingester.cutter.INDEXED_AT_ONCE_MAX": (1,),
+    "ingester.head.ARRIVALS_MAX": (3,),
     "ingester.head.LONG_BYTES": (500,),
     "ingester.head.SECTION_BYTES": (300, 2_000),
     "ingester.hot_tier.HOT_FILES_MIN": (2,),
@@ -87,12 +90,22 @@ THRESHOLDS = {
     "querier.sources.packs.INLINE_CHUNKS_MAX": (0,),
     "cluster.replicas.assignment.INLINE_RUNS_MAX": (0,),
     "cluster.replicas.assignment.SPREAD_ROWS_MIN": (5,),
+    "cluster.transport.call_streams.MESSAGE_BYTES_MAX": (2_000,),
     "wire.payloads.MESSAGE_BYTES": (4 << 10,),
 }
 """Lowered values for constants of `loki_py`.
 
 With them, a few hundred lines take the code paths that are meant for millions.
 """
+
+SHARD_THRESHOLDS = {
+    "cluster.loads.board.SMALL_RATE_BYTES": 500,
+    "cluster.loads.board.SET_RATE_BYTES": 2_000,
+    "cluster.loads.board.SHRINK_NS": 10**10,
+    "cluster.loads.exchange.ACCEPTED_HALF_LIFE_S": 2,
+    "cluster.loads.exchange.ACCEPTED_BYTES_MIN": 100,
+}
+"""With these, shards grow and shrink within seconds; most clusters have them."""
 
 ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
 """The relative weights with which steps pick each tenant; a seed uses one triple."""
@@ -107,11 +120,14 @@ def history_of(seed: int) -> History:
     overlap = rng.choice((0.1, 0.5, 0.9))
     activity = dict(zip(TENANTS, rng.choice(ACTIVITIES), strict=True))
     steps = []
+
+    def drawn(choices):
+        if choices is NODES:
+            return rng.randrange(setup.machines_count)
+        return rng.choices(choices, [activity.get(value, 1) for value in choices])[0]
+
     for name in rng.choices(list(weights), list(weights.values()), k=STEPS):
-        arguments = {
-            key: rng.choices(each, [activity.get(value, 1) for value in each])[0]
-            for key, each in KINDS[name].choices.items()
-        }
+        arguments = {key: drawn(each) for key, each in KINDS[name].choices.items()}
         overlaps = rng.random() < overlap and not KINDS[name].is_exclusive
         then_ms = rng.choice(PAUSES_MS) if overlaps else -1
         steps.append(Step(name, arguments, then_ms, rng.randrange(100_000)))
@@ -133,12 +149,14 @@ def _weights_of(rng: random.Random, setup: Setup) -> dict[str, float]:
 
 
 def _setup_of(rng: random.Random, seed: int) -> Setup:
-    nodes = rng.choice((1, 1, 1, 1, 1, 1, 2, 3, 3, 3, 3, 4, 5))
+    nodes = rng.choice((1, 1, 1, 1, 1, 1, 2, 3, 3, 3, 4, 4, 5, 6, 9))
     readers = int(nodes > 1 and rng.random() < 0.25)
     factor = rng.choice([f for f in (1, 1, 2, 3, 3, 3, 3, 5) if f <= nodes - readers])
     store = rng.choice(("bucket", "directory")) if nodes == 1 else "bucket"
     settings = SETTINGS | (BUCKET_SETTINGS if store == "bucket" else {})
     settings |= EAGER_SETTINGS if rng.random() < 0.35 else {}
+    thresholds = _some_of(rng, THRESHOLDS, rng.choice((0, 0.5, 0.8)))
+    thresholds |= SHARD_THRESHOLDS if nodes > 1 and rng.random() < 0.7 else {}
     return Setup(
         seed,
         nodes,
@@ -148,7 +166,7 @@ def _setup_of(rng: random.Random, seed: int) -> Setup:
         store=store,
         jitter_us=rng.choice((20, 200, 2_000)),
         settings=_some_of(rng, settings, rng.choice((0.1, 0.6, 0.8))),
-        thresholds=_some_of(rng, THRESHOLDS, rng.choice((0, 0.5, 0.8))),
+        thresholds=thresholds,
     )
 
 

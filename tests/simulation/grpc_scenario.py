@@ -26,6 +26,7 @@ class Service:
             name: unary(getattr(self, name)) for name in ("echo", "fail", "hang")
         }
         methods["count"] = grpc.unary_stream_rpc_method_handler(self.count)
+        methods["talk"] = grpc.stream_stream_rpc_method_handler(self.talk)
         return grpc.method_handlers_generic_handler("test", methods)
 
     async def echo(self, data, call):
@@ -40,6 +41,10 @@ class Service:
             await asyncio.Event().wait()
         finally:
             self.cancelled.put_nowait("cancelled")
+
+    async def talk(self, _requests, call):
+        while data := await call.read():
+            await call.write(data * 2)
 
     async def count(self, data, call):
         yield b"1"
@@ -83,6 +88,13 @@ async def observe(network, address: str) -> dict[str, str]:
         stream.cancel()
         return await service.cancelled.get()
 
+    async def talk():
+        stream, heard = channel.stream_stream("/test/talk")(), []
+        for data in (b"a", b"b", b""):
+            await stream.write(data)
+            heard.append(await stream.read())
+        return heard
+
     async def interrupted(running, interrupt):
         await service.hanging.get()
         await interrupt()
@@ -101,6 +113,7 @@ async def observe(network, address: str) -> dict[str, str]:
         "the end of a stream": read_to_end,
         "an error in a stream": lambda: whole(b"fail"),
         "a cancelled stream": cancel_stream,
+        "a stream in both directions": talk,
         "a deadline": lambda: interrupted(call("hang", timeout=1), wait),
         "a channel that closes": lambda: interrupted(call("hang", other), other.close),
         "a closed channel": lambda: call("echo", other),

@@ -11,7 +11,7 @@ Every step has its own seed, so it behaves much the same when other steps are re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields, replace
 
-NODES_MAX = 5
+NODES_MAX = 9
 
 Arguments = Mapping[str, int | str]
 
@@ -59,6 +59,11 @@ class Setup:
     @property
     def is_cluster(self) -> bool:
         return self.nodes > 1
+
+    @property
+    def machines_count(self) -> int:
+        """The nodes that run at first, and those that steps can add."""
+        return 1 if not self.is_cluster else 5 if self.nodes <= 5 else NODES_MAX
 
 
 @dataclass(frozen=True)

@@ -77,15 +77,15 @@ def push(world, rng, *, node, tenant, lines, age_hours=0, retries=0):
     send(world, node, world.tenants[tenant], entries, PUSH, retries)
 
 
-@step(8, share=0.8, node=NODES, clients=(2, 5, 14), retries=(0, 3), idle_s=(0, 1))
-def push_at_once(world, rng, *, node, clients, retries, idle_s=0):
+@step(8, share=0.8, node=NODES, clients=(2, 5, 14), retries=(0, 3))
+def push_at_once(world, rng, *, node, clients, retries):
     """Push from several tenants at once, so that the distributor groups the pushes."""
     world.serving(node, "distributor")
     left, finished = [clients], Signal()
 
     def client(tenant: str, entries: list[Entry]) -> None:
         with contextlib.suppress(NotPossible):
-            send(world, node, world.tenants[tenant], entries, PUSH, retries, idle_s)
+            send(world, node, world.tenants[tenant], entries, PUSH, retries)
         left[0] -= 1
         finished.notify()
 
@@ -233,27 +233,19 @@ def send(
     entries: list[Entry],
     path: str,
     retries: int,
-    idle_s: int = 0,
 ) -> None:
-    """Push to node `number`; each retry after a failure goes to the next node.
-
-    Args:
-        idle_s: how long the connection was idle before the push. After an idle period,
-            the distributor waits longer to group the push with other pushes.
-    """
+    """Push to node `number`; each retry after a failure goes to the next node."""
     body, is_new = push_body(entries), not tenant.sendings[entries[0]]
     for attempt in range(retries + 1):
         try:
-            node = world.serving((number + attempt) % len(NODES), "distributor")
+            node = world.serving((number + attempt) % len(world.nodes), "distributor")
         except NotPossible:
             if attempt:
                 return
             raise
         tenant.send(entries)
         world.pushes_count, began_s = world.pushes_count + 1, SCHEDULER.now_s
-        response = world.request(
-            node, "POST", path, tenant.name, body=body, idle_s=idle_s
-        )
+        response = world.request(node, "POST", path, tenant.name, body=body)
         world.pushes_count -= 1
         world.note(f"  {len(entries)} lines of {tenant.name} to {node}: {response}")
         refusals = _refusals_in(response, path)

@@ -20,6 +20,7 @@ import tempfile
 import traceback
 import warnings
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -66,6 +67,8 @@ Any other exception that ends a task or is logged is a bug, and so is `CorruptDa
 EVENTS = {
     "WAL replayed": "WAL replayed",
     "handed over": "chunks handed over",
+    "shard grows": "shard grows",
+    "shard shrinks": "shard shrinks",
     "packs merged": "packs merged",
     "merge undone": "merge undone",
     "object store refused": "store refused",
@@ -114,10 +117,13 @@ class Options:
     Attributes:
         is_verbose: whether the outcome gets a trace, with the logs of the servers.
         finishes: whether the store must recover and finish its work after the steps.
+        first: runs when the store is ready, before the steps.
     """
 
     is_verbose: bool = False
     finishes: bool = True
+    first: Callable[[World], None] = lambda _: None
+    real_s_max: int = REAL_S_MAX
 
 
 class Run:
@@ -133,6 +139,7 @@ class Run:
         world = self.world = World(self._history.setup, self._folder, self._check_error)
         world.start()
         heal(world)
+        self._options.first(world)
         for step in self._history.steps:
             self.outcome.steps_begun += 1
             world.wait_for_a_node()
@@ -271,8 +278,8 @@ def _run_here(history: History, folder: str, options: Options) -> Outcome:
     faulthandler.enable()
     # The alarm keeps the trace, but cannot end a fiber that never waits.
     signal.signal(signal.SIGALRM, lambda *_: SCHEDULER.fail(Violation("the run hangs")))
-    signal.alarm(REAL_S_MAX)
-    faulthandler.dump_traceback_later(REAL_S_MAX + 30, exit=True)
+    signal.alarm(options.real_s_max)
+    faulthandler.dump_traceback_later(options.real_s_max + 30, exit=True)
     warnings.simplefilter("ignore")
     setup = history.setup
     for path, value in setup.thresholds.items():

@@ -16,7 +16,6 @@ from simulation.platform.network import Network
 from simulation.platform.scheduler import SCHEDULER, Process, Signal
 from simulation.platform.services import BucketClient, EtcdClient, Memcached
 
-from loki_py.api.push.handler import IDLE_KEY
 from loki_py.app.merge_process import workspace_of
 from loki_py.app.stop_deadline import STOP_S_MAX
 from loki_py.app.wiring import wire
@@ -172,12 +171,9 @@ class Server:
             f"/ready: {lifecycle.reason_not_ready()!r}; services: {states}"
         )
 
-    def request(
-        self, method, path, tenant="", *, body=b"", idle_s=0, **params
-    ) -> Response:
+    def request(self, method, path, tenant="", *, body=b"", **params) -> Response:
         """Return the response when it is complete, or when the process has ended."""
         scope = _scope_of("http", path, tenant, params) | {"method": method}
-        scope[IDLE_KEY] = idle_s
         with self._opened(scope, {"type": "http.request", "body": body}) as response:
             self.changed.wait_for(lambda: self._is_over(response))
         return response

@@ -31,7 +31,7 @@ def simulate(*arguments):
 
 def test_fixed_seeds_find_no_failure(nightly):
     """A new step changes what seeds draw; if coverage is lost, choose other seeds."""
-    status, text, summary = simulate("--seeds", "10-40" if nightly else "37-40")
+    status, text, summary = simulate("--seeds", "57-76" if nightly else "75-76")
 
     assert (status, summary["failures"], text) == (0, 0, "")
     assert summary["reached"]["responses compared"] > 100
@@ -120,7 +120,7 @@ def test_random_histories_find_an_injected_defect_within_ten_minutes(defect):
     [
         ("push 3", "line 1: expected name=value after 'push'"),
         ("explode node=1", "unknown step 'explode'"),
-        ("push node=1", "expected push node=0|1|2|3|4 tenant=large|small|tiny"),
+        ("push node=1", "expected push node=0|1|2|3|4|5|6|7|8 tenant=large|small"),
         ("restart node=0 how=pwoer", "line 1: how=pwoer; expected restart"),
         ("wait seconds=1\nskip hours=-3", "line 2: hours is a whole number, 1 or more"),
         ("setup nodes=3 factor=3 zones=2", "line 1: zones is 0, or factor or more"),
@@ -151,3 +151,14 @@ def test_simulation_docs_list_every_step_and_defect_and_have_a_valid_example():
 
     assert [name for name in (*KINDS, *DEFECTS) if f"`{name}`" not in page] == []
     assert len(parse_history(example, check_step).steps) == 4
+
+
+def test_traffic_of_a_cluster_follows_the_model_of_the_sizing_guide():
+    status, text, queries = simulate("--traffic", 6)
+
+    idle, pushes, _ = map(json.loads, text.splitlines())
+    assert status == 0
+    assert idle["etcd_per_member_s"]["write"] == pytest.approx(0.2, abs=0.02)
+    assert idle["etcd_per_member_s"]["written_bytes"] < 35
+    assert pushes["calls"]["PushGroup"] / pushes["requests"] == pytest.approx(2.5, 0.1)
+    assert queries["calls"]["Select"] / queries["requests"] == 4

@@ -82,6 +82,7 @@ class World:
         self.lost_disks: set[str] = set()
         self.lost_s: float | None = None
         self.live_entries: set[Entry] = set()
+        self.shard_sizes = dict.fromkeys(TENANTS, "auto")
         self.foreign: set[str] = set()
         self.skew_span_ns = 0, 0
         self.resumed_s = self.quiet_s = 0.0
@@ -93,7 +94,7 @@ class World:
         bucket = MemoryStore()
         self.buckets = {"logs": bucket}
         around = Surroundings(self.network, self.buckets, Memcached(), on_error)
-        count = len(NODES) if setup.is_cluster else 1
+        count = setup.machines_count
         self.nodes = [Node(n, folder, around, self.config_of) for n in range(count)]
         self.objects, self.backup = bucket, MemoryStore()
         if setup.store == "directory":
@@ -159,7 +160,10 @@ class World:
             own = [each for each in tenant.active(Retention) if each.destroys]
             size_bytes = sum(each.size_bytes for each in tenant.active(SizeLimit))
             retention = own[-1] if own else Retention(since_s=0)
-            return retention.overrides() | {"retention_bytes": f"{size_bytes}B"}
+            return retention.overrides() | {
+                "retention_bytes": f"{size_bytes}B",
+                "ingestion_tenant_shard_size": self.shard_sizes[tenant.name],
+            }
 
         overrides = {name: limits_of(each) for name, each in self.tenants.items()}
         text = "" if self.are_overrides_empty else json.dumps({"overrides": overrides})

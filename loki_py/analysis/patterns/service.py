@@ -33,6 +33,7 @@ from loki_py.cluster.protocols import PatternsInMemory
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import Unavailable
 from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch
 from loki_py.model.levels import DETECTED_LEVEL
 from loki_py.model.matchers import Matcher
 from loki_py.model.pattern_rows import selected_rows
@@ -119,12 +120,9 @@ class PatternService:
         self._overdrawn = 0.0
         self._forgot_ns = clock.monotonic_ns()
 
-    def offer(self, tenant: str, batch: EntryBatch, skip: Sequence[int] = ()) -> None:
-        """Queue a sample of the batch for the pattern thread, without waiting.
-
-        Args:
-            skip: positions of streams that were rejected.
-        """
+    def offer(self, group: GroupBatch) -> None:
+        """Queue a sample of the group for the pattern thread, without waiting."""
+        batch = group.batch
         count = min(len(batch), self._lines_allowed())
         if not count or self._stopped or self._pending >= PENDING_MAX:
             self._left_out(len(batch))
@@ -135,13 +133,7 @@ class PatternService:
         self._pending += 1
         loop = asyncio.get_running_loop()
         task = loop.run_in_executor(
-            self._pool,
-            self._process_sample,
-            tenant,
-            batch,
-            rows,
-            frozenset(skip),
-            weight,
+            self._pool, self._process_sample, group, rows, weight
         )
         task.add_done_callback(self._on_sample_done)
 
@@ -293,18 +285,13 @@ class PatternService:
         return max(int(self._credit), 0)
 
     def _process_sample(
-        self,
-        tenant: str,
-        batch: EntryBatch,
-        rows: "np.typing.NDArray[np.int64]",
-        skip: frozenset[int],
-        weight: float,
+        self, group: GroupBatch, rows: "np.typing.NDArray[np.int64]", weight: float
     ) -> None:
         took_s = 0.0
         for first in range(0, len(rows), LINES_AT_ONCE):
             began_s = time.thread_time()
-            sample = batch.take(rows[first : first + LINES_AT_ONCE])
-            self._count(tenant, sample, skip, weight)
+            sample = group.batch.take(rows[first : first + LINES_AT_ONCE])
+            self._count(group, sample, weight)
             worked_s = time.thread_time() - began_s
             took_s += worked_s
             if not (self._awaited or self._stopped):
@@ -315,9 +302,7 @@ class PatternService:
             self._forgot_ns = now_ns
             self._table.forget(before_ns=now_ns - RETAINED_NS)
 
-    def _count(
-        self, tenant: str, sample: EntryBatch, skip: frozenset[int], weight: float
-    ) -> None:
+    def _count(self, group: GroupBatch, sample: EntryBatch, weight: float) -> None:
         assert sample.line is not None
         lines = sample.line.to_pylist()
         times = sample.timestamp_ns.tolist()
@@ -327,11 +312,10 @@ class PatternService:
         for row, (stream, level) in enumerate(
             zip(sample.stream.tolist(), levels, strict=True)
         ):
-            if stream not in skip:
-                groups.setdefault((stream, level or ""), []).append(row)
+            groups.setdefault((stream, level or ""), []).append(row)
         for (stream, level), chosen in groups.items():
             self._table.add(
-                (tenant, sample.streams[stream], level),
+                (group.tenant_of(stream), sample.streams[stream], level),
                 [lines[row] for row in chosen],
                 [times[row] for row in chosen],
                 weight=weight,

@@ -1,7 +1,6 @@
 """The body of a push, from its arrival until it is decoded."""
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -38,6 +37,17 @@ def reserve_decoded(reservation: BodyReservation, size_bytes: int) -> None:
     reservation.add(size_bytes)
 
 
+class _PushReservation(BodyReservation):
+    """Holds the memory of one push; names the setting if it expands too far."""
+
+    __slots__ = ()
+
+    def __exit__(self, *failure: object) -> None:
+        super().__exit__()
+        if isinstance(error := failure[1], ExpansionTooLarge):
+            error.args = (f"{error}; see distributor.max_decompressed_size",)
+
+
 @dataclass(frozen=True, slots=True)
 class PushCaps:
     """The size limits of push bodies, and the worker process for large bodies."""
@@ -47,15 +57,8 @@ class PushCaps:
     inflight: BytesInFlight
     large: LargeBodies = field(default_factory=LargeBodies)
 
-    @contextmanager
-    def reservation(self, tenant: str) -> Iterator[BodyReservation]:
-        """Hold the memory of one push; name the setting if it expands too far."""
-        try:
-            with BodyReservation(self.inflight, tenant) as reservation:
-                yield reservation
-        except ExpansionTooLarge as error:
-            error.args = (f"{error}; see distributor.max_decompressed_size",)
-            raise
+    def reservation(self, tenant: str) -> BodyReservation:
+        return _PushReservation(self.inflight, tenant)
 
 
 @dataclass(slots=True)
@@ -72,17 +75,30 @@ class PushBody:
     arguments: Mapping[str, Any]
     caps: PushCaps
     holding: BodyReservation
-    idle_s: float = 0
     key: BodyKey = field(init=False)
+    _plain: PlainBody | None = field(default=None, init=False)
     _decoded_bytes: int = field(default=0, init=False)
 
     def __post_init__(self) -> None:
         self.key = BodyKey.of(self.data)
 
-    def plain(self) -> PlainBody | None:
-        if len(self.data) > SMALL_BYTES_MAX:
+    def size_bytes(self, exact_bytes_max: int) -> int:
+        self._plain = self._plain_up_to(exact_bytes_max)
+        if self._plain is None:
+            return exact_bytes_max + len(self.data)
+        return len(self._plain.data)
+
+    def plain(self) -> PlainBody:
+        plain, self._plain = self._plain or self._plain_up_to(SMALL_BYTES_MAX), None
+        if plain is None:
+            raise TooLargeForGroup
+        return plain._replace(reserve=self._add_in_group)
+
+    def _plain_up_to(self, bytes_max: int) -> PlainBody | None:
+        """Decompress the body and reserve its size; None if it is larger."""
+        if len(self.data) > bytes_max:
             return None
-        bytes_max = min(self.caps.decoded_bytes_max, SMALL_BYTES_MAX)
+        bytes_max = min(self.caps.decoded_bytes_max, bytes_max)
         try:
             plain = self.decoder.plain(
                 self.data, decoded_bytes_max=bytes_max, **self.arguments
@@ -91,7 +107,8 @@ class PushBody:
             if bytes_max == self.caps.decoded_bytes_max:
                 raise
             return None
-        return plain._replace(reserve=self._add_in_group)
+        self.reserve(len(plain.data))
+        return plain
 
     def reserve(self, size_bytes: int) -> None:
         if size_bytes > self._decoded_bytes:
@@ -121,10 +138,9 @@ class PushBody:
 
     async def decoded(self) -> EntryBatch:
         """Decode this body alone, not in a push group, and reserve its decoded size."""
-        if (plain := self.plain()) is None:
+        if (plain := self._plain_up_to(SMALL_BYTES_MAX)) is None:
             batch = await self.decoded_separately()
         else:
-            self.reserve(len(plain.data))
             batch = self.decoder.decode_all([plain._replace(reserve=self._add)]).batch
         self.reserve(batch.held_bytes)
         return batch

@@ -34,9 +34,6 @@ LEGACY_PATH = "/api/prom/push"
 GRPC_PATH = "/logproto.Pusher/Push"
 POLICY_HEADER = b"x-loki-ingestion-policy"
 
-IDLE_KEY = "loki_py.idle_s"
-"""The key of `PushedBody.idle_s` in a request's scope, if the server provides it."""
-
 REFUSED_BYTES_PER_S = 16 << 20
 """The rate to which a connection is slowed while its pushes exceed the rate limit."""
 
@@ -55,8 +52,6 @@ class PushedBody(NamedTuple):
     """A body as it was received, and the headers that say how to decode it.
 
     Attributes:
-        idle_s: how long the connection was idle between the previous response and this
-            request.
         policy: the value of POLICY_HEADER.
         path, query: the parts of the URL, or the route of a gRPC call.
     """
@@ -64,7 +59,6 @@ class PushedBody(NamedTuple):
     body: bytes
     content_type: str
     content_encoding: str
-    idle_s: float = 0
     policy: str = ""
     path: str = ""
     query: bytes = b""
@@ -112,9 +106,7 @@ class DecodingStore:
             "content_encoding": pushed.content_encoding,
             **self.how(tenant, pushed.path),
         }
-        body = PushBody(
-            pushed.body, self.decoder, arguments, self.caps, reservation, pushed.idle_s
-        )
+        body = PushBody(pushed.body, self.decoder, arguments, self.caps, reservation)
         policy = pushed.policy
         del pushed  # so that `body` has the only reference and can free it early
         return await self.destination.push(
@@ -227,7 +219,6 @@ class PushRoute:
                 ),
                 headers.get(b"content-type", b"").decode("latin-1"),
                 headers.get(b"content-encoding", b"").decode("latin-1"),
-                scope.get(IDLE_KEY, 0),
                 headers.get(POLICY_HEADER, b"").decode(errors="replace"),
                 scope["path"],
                 scope.get("query_string", b""),

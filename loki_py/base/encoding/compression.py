@@ -9,6 +9,7 @@ import zlib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 
 import cramjam
 import pyarrow as pa
@@ -36,10 +37,12 @@ def decompress(
 ) -> bytes:
     """Return the decoded body; see `chunks_of`."""
     chunks = chunks_of(body, encoding, Expansion(decoded_bytes_max, reserve))
+    first = next(chunks, b"")
+    if (second := next(chunks, None)) is None:
+        return first
     # Unlike `join`, this grows one buffer in place, and returns it without a copy.
-    whole = io.BytesIO(next(chunks, b""))
-    whole.seek(0, io.SEEK_END)
-    whole.writelines(chunks)
+    whole = io.BytesIO()
+    whole.writelines(chain((first, second), chunks))
     return whole.getvalue()
 
 
@@ -63,6 +66,10 @@ def check_body_bytes(size_bytes: int, *, bytes_max: int) -> None:
         )
 
 
+def _chunk_bytes(expansion: Expansion) -> int:
+    return min(CHUNK_BYTES, expansion.bytes_max + 1)
+
+
 def _identity(body: bytes, expansion: Expansion) -> Iterator[bytes]:
     expansion.add(len(body))
     yield body
@@ -84,7 +91,7 @@ def _snappy(body: bytes, expansion: Expansion) -> Iterator[bytes]:
 def _streamed(codec: str, body: bytes, expansion: Expansion) -> Iterator[bytes]:
     try:
         with pa.CompressedInputStream(pa.BufferReader(body), codec) as stream:
-            while chunk := stream.read(CHUNK_BYTES):
+            while chunk := stream.read(_chunk_bytes(expansion)):
                 expansion.add(len(chunk))
                 yield chunk
     except OSError as error:
@@ -101,7 +108,7 @@ def _zstd(body: bytes, expansion: Expansion) -> Iterator[bytes]:
     # which is decoded only if the body ends at a frame boundary.
     with suppress(zstandard.ZstdError), reader_of(body + _ZSTD_END_FRAME) as reader:
         end = b""
-        while read := reader.read(CHUNK_BYTES):
+        while read := reader.read(_chunk_bytes(expansion)):
             read = end + read
             chunk, end = read[: -len(_ZSTD_END)], read[-len(_ZSTD_END) :]
             expansion.add(len(chunk))
@@ -125,7 +132,7 @@ def _deflate(body: bytes, expansion: Expansion) -> Iterator[bytes]:
     while not inflater.eof:
         data = inflater.unconsumed_tail or source.read(CHUNK_BYTES)
         try:
-            chunk = inflater.decompress(data, CHUNK_BYTES)
+            chunk = inflater.decompress(data, _chunk_bytes(expansion))
         except zlib.error as error:
             raise ValidationFailed(f"flate: corrupt input: {error}") from None
         if not (data or chunk or inflater.eof):

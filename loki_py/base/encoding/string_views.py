@@ -104,7 +104,12 @@ def joined(columns: "Sequence[pa.Array]") -> "pa.Array":
     if len(columns) == 1:
         return columns[0]
     if not all(map(is_viewed, columns)):
-        return pa.concat_arrays([column.cast(pa.large_string()) for column in columns])
+        return pa.concat_arrays(
+            [
+                each.cast(pa.large_string()) if is_viewed(each) else each
+                for each in columns
+            ]
+        )
     roots = [root_of(column) for column in columns]
     places = {None if root is None else (root.address, root.size) for root in roots}
     if len(places) > 1 or None in places:

@@ -1,5 +1,7 @@
 /* Detect the log level of each line, from a field or a word (distributor/levels.py).
  *
+ * A level that labels or metadata state is only normalized; its line is not read.
+ *
  * Loki's rules: a line within braces is JSON, and the first level key with a string value is
  * used. In other lines, a field `name=value` outside quotes is used; earlier names in the list
  * take precedence. If that gives no level, the first standalone level word is used.
@@ -19,13 +21,19 @@ typedef const u8 *words;
 struct levels {
     const u8 *text;
     const i64 *line; /* count + 1 offsets; `text` begins at the first of them */
-    u32 count, json_depth_max, is_extended;
+    const u8 *stated_text;
+    const i64 *stated; /* like `line`; NULL if no entry has a stated level */
+    const u8 *validity; /* Arrow's bitmap of `stated`; NULL if it has no nulls */
+    u32 first_bit, count, json_depth_max, is_extended;
+    const u8 *tables; /* those below, one after the other */
+    u8 *key; /* scratch space of the same size as `text` */
+    u8 *level_text;
+    i64 *level; /* count + 1 offsets */
+    /* The remaining fields are set by `find_tables`. */
     words json_names, more_json_names; /* results: LEVEL_KEY, or the bit of a scale */
-    words names, values, texts, marked_texts;
+    words names, values, stated_values, texts, marked_texts, level_names;
     const u8 *before, *behind; /* lookup tables: may a byte precede, or follow, a level word? */
     const u8 *scales; /* NUMBERS_COUNT levels for each scale; the first is syslog's */
-    u8 *key; /* scratch space of the same size as `text` */
-    u8 *code;
 };
 
 enum { UNKNOWN, NUMBERS_COUNT = 64, LEVEL_KEY = 0x80, ONLY_SET_OFF = 0x80, HEAD_BYTES = 200 };
@@ -314,7 +322,43 @@ static void add_json_names(words names) {
         json_name_sizes[names[2] % 32] |= 1ull << *names % 64;
 }
 
+static void find_tables(struct levels *levels) {
+    words *lists[] = {
+        &levels->json_names, &levels->more_json_names, &levels->names, &levels->values,
+        &levels->stated_values, &levels->texts, &levels->marked_texts, &levels->level_names};
+    const u8 *at = levels->tables;
+    for (u32 i = 0; i < sizeof lists / sizeof *lists; i++, at++)
+        for (*lists[i] = at; *at;)
+            at += 2 + *at;
+    levels->before = at;
+    levels->behind = at + 256;
+    levels->scales = at + 512;
+}
+
+static struct span text_of(const u8 *text, const i64 *offset, u32 row) {
+    return (struct span){text + (offset[row] - *offset), text + (offset[row + 1] - *offset)};
+}
+
+static struct span name_of(struct levels *levels, u8 code) {
+    words word = levels->level_names;
+    while (word[1] != code)
+        word += 2 + *word;
+    return (struct span){word + 2, word + 2 + *word};
+}
+
+static struct span level_of_row(struct levels *levels, u32 row) {
+    u32 bit = levels->first_bit + row;
+    if (levels->stated && (!levels->validity || levels->validity[bit / 8] >> bit % 8 & 1)) {
+        struct span stated = text_of(levels->stated_text, levels->stated, row);
+        words known = find(levels->stated_values, stated.at, stated.end - stated.at, true);
+        return known ? name_of(levels, known[1]) : stated;
+    }
+    struct span line = text_of(levels->text, levels->line, row);
+    return name_of(levels, level_of_line(levels, line.at, line.end));
+}
+
 KERNEL(find_levels, struct levels)(struct levels *levels) {
+    find_tables(levels);
     for (words word = levels->texts; *word; word += 2 + *word)
         begins_word[pair_at(word + 2)] = true;
     for (words word = levels->marked_texts; *word; word += 2 + *word)
@@ -322,9 +366,11 @@ KERNEL(find_levels, struct levels)(struct levels *levels) {
     __builtin_memset(json_name_sizes, 0, sizeof json_name_sizes);
     add_json_names(levels->json_names);
     add_json_names(levels->more_json_names);
+    u8 *to = levels->level_text;
+    *levels->level = 0;
     for (u32 row = 0; row < levels->count; row++) {
-        const u8 *first = levels->text + (levels->line[row] - levels->line[0]);
-        const u8 *end = first + (levels->line[row + 1] - levels->line[row]);
-        levels->code[row] = level_of_line(levels, first, end);
+        struct span level = level_of_row(levels, row);
+        to = copy(to, level.at, level.end - level.at);
+        levels->level[row + 1] = to - levels->level_text;
     }
 }

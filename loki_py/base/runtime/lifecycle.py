@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from operator import countOf
 from typing import Any, Protocol
 
 from loki_py.base.runtime.logs import logger_of
@@ -77,9 +78,8 @@ class Lifecycle:
     @property
     def is_running(self) -> bool:
         """Whether all services are running and shutdown has not begun."""
-        return not self.draining and all(
-            state is ServiceState.RUNNING for state in self.states.values()
-        )
+        running_count = countOf(self.states.values(), ServiceState.RUNNING)
+        return not self.draining and running_count == len(self.states)
 
     def fail(self, reason: str) -> None:
         """Refuse further work, and have the process stop with an error."""

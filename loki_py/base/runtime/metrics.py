@@ -45,8 +45,8 @@ class Metrics:
         return Histogram(name, text, buckets=_SECONDS, registry=self.registry)
 
 
-_Series = dict[tuple[Counter, tuple[str, ...]], Counter]
-"""One tenant's metric series, keyed by counter and label values."""
+_Series = dict[tuple[tuple[Counter, ...], tuple[str, ...]], list[Counter]]
+"""One tenant's metric series, keyed by counters and label values."""
 
 
 class TenantSeries:
@@ -57,18 +57,25 @@ class TenantSeries:
 
     def of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
         """Return the counter's series, and mark the tenant as recently used."""
+        return self.of_each((counter,), tenant, labels)[0]
+
+    def of_each(
+        self, counters: tuple[Counter, ...], tenant: str, labels: tuple[str, ...]
+    ) -> list[Counter]:
+        """Like `of`, for counters that are always used together."""
         own = self._series.get(tenant)
         if own is None:
             self._series.put(tenant, own := {})
-        child = own.get((counter, labels))
-        if child is None:
-            child = own[counter, labels] = counter.labels(*labels)
-        return child
+        found = own.get((counters, labels))
+        if found is None:
+            found = own[counters, labels] = [each.labels(*labels) for each in counters]
+        return found
 
 
 def _unregister(series: _Series) -> None:
-    for counter, labels in series:
-        counter.remove(*labels)
+    for counters, labels in series:
+        for counter in counters:
+            counter.remove(*labels)
 
 
 def new_registry(version: str) -> CollectorRegistry:

@@ -169,10 +169,11 @@ class Tasks(set[asyncio.Task[None]]):
     The set keeps them alive; the event loop holds only weak references.
     """
 
-    def start(self, work: Coroutine[Any, Any, None]) -> None:
+    def start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
         self.add(task)
         task.add_done_callback(self._ended)
+        return task
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self.discard(task)

@@ -9,8 +9,10 @@ import pyarrow as pa
 from loki_py.base.encoding.framing import DamagedRange, ValidFrame
 from loki_py.cli.times import print_timestamp
 from loki_py.errors import CorruptData, UnknownVersion
-from loki_py.ingester.wal.records import SeriesRecord
+from loki_py.ingester.wal.old_records import SeriesRecord
 from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_damage
+from loki_py.model.batch import Timestamps
+from loki_py.model.group_batch import GroupBatch
 
 
 def wal_rows(buffer: "pa.Buffer") -> Iterator[dict[str, Any]]:
@@ -43,10 +45,22 @@ def _described(frame: ValidFrame) -> tuple[str, int, str]:
         pairs = zip(record.ref.tolist(), record.labels, strict=True)
         series = ", ".join(f"{ref}={labels}" for ref, labels in pairs)
         return "series", frame.end, f"{record.tenant} {series}"
-    rows = len(record.timestamp_ns)
-    detail = f"{record.tenant} {rows} entries"
-    if rows:
-        first = print_timestamp(int(record.timestamp_ns.min()), UTC, digits=True)
-        last = print_timestamp(int(record.timestamp_ns.max()), UTC, digits=True)
+    if not isinstance(record, GroupBatch):
+        return "entries", frame.end, _entries(record.tenant, record.timestamp_ns)
+    times, streams = record.batch.timestamp_ns, record.batch.streams
+    parts = (
+        " ".join([_entries(tenant, times[start:end]), *map(str, streams[first:last])])
+        for (tenant, start, end), (_, first, last) in zip(
+            record.row_spans(), record.stream_spans(), strict=True
+        )
+    )
+    return "entries", frame.end, "; ".join(parts)
+
+
+def _entries(tenant: str, times: Timestamps) -> str:
+    detail = f"{tenant} {len(times)} entries"
+    if len(times):
+        first = print_timestamp(int(times.min()), UTC, digits=True)
+        last = print_timestamp(int(times.max()), UTC, digits=True)
         detail += f" {first} to {last}"
-    return "entries", frame.end, detail
+    return detail

@@ -72,8 +72,8 @@ def _printed(batch: EntryBatch) -> Iterator[str]:
         is_extended=limits.extended_level_detection,
     )
     stated = batch.metadata.get("detected_level")
-    for row, code in enumerate(detector.codes_of(batch.line)):
-        level = (stated is not None and stated[row].as_py()) or LEVELS[code]
+    for row, found in enumerate(detector.levels_of(batch.line).to_pylist()):
+        level = (stated is not None and stated[row].as_py()) or found
         when = print_time(int(batch.timestamp_ns[row]), fraction=True)
         text = batch.line[row].as_py()[:CHARS_SHOWN].replace("\n", "\n      ")
         yield f"  {when} {'' if level == LEVELS[UNKNOWN] else f'[{level}] '}{text}"

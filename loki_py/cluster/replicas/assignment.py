@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.cluster.protocols import Selection
+from loki_py.cluster.replicas.epochs import Epoch, epochs_of
 from loki_py.model.labels import LabelSet
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.range_digests import DIGESTS_MAX, RangeDigests
@@ -89,57 +90,20 @@ def assigned(
         _are_equal(numbers[0], digests[0], *rest)
         for rest in zip(numbers[1:], digests[1:], strict=True)
     ):
-        owners = (fraction * len(replicas)).astype(np.int64)
+        epochs = [Epoch((fraction * len(replicas)).astype(np.int64))]
         differing = np.zeros(0, np.int64)
     else:
-        owners, differing = _compared(digests, numbers, fraction)
+        epochs, differing = epochs_of(digests, numbers, fraction)
     equal, unequal = _spans_of(differing, shift)
     found: list[Fragment] = []
     for position, (replica, own) in enumerate(zip(replicas, numbers, strict=True)):
-        owned = owners[own] == position
-        if equal and owned.any():
-            found += _cut(replica.fragments, Scope(owned, equal))
+        for epoch in epochs:
+            owned = epoch.owners[own] == position
+            if owned.any() and (spans := _within(epoch, equal)):
+                found += _cut(replica.fragments, Scope(owned, spans))
         if unequal:
             found += _cut(replica.fragments, Scope(np.ones_like(owned), unequal))
     return found
-
-
-def _compared(
-    digests: Sequence[RangeDigests],
-    numbers: Sequence[_Ints],
-    fraction: npt.NDArray[np.float64],
-) -> tuple[_Ints, _Ints]:
-    """Return the replica that is read for each stream, and the slices that differ.
-
-    The chosen replica is among those that have the stream in the most time slices.
-    Streams with similar fingerprints are stored side by side and go to the same
-    replica.
-    """
-    stream = np.concatenate(
-        [n[c.stream] for n, c in zip(numbers, digests, strict=True)]
-    )
-    slices = np.concatenate([each.slice for each in digests])
-    replica = np.repeat(np.arange(len(digests)), [len(each) for each in digests])
-    slice_counts = np.zeros((len(fraction), len(digests)), np.int64)
-    np.add.at(slice_counts, (stream, replica), 1)
-    best = slice_counts == slice_counts.max(axis=1, keepdims=True)
-    wanted = (fraction * best.sum(axis=1)).astype(np.int64)
-    owners = (np.cumsum(best, axis=1) > wanted[:, None]).argmax(axis=1)
-
-    # Group the digests by stream and slice. A group is fine if its digests are all
-    # equal and include the digest of the replica chosen for the stream.
-    order = np.lexsort((replica, slices, stream))
-    stream, slices, replica = stream[order], slices[order], replica[order]
-    count = np.concatenate([each.count for each in digests])[order]
-    total = np.concatenate([each.total for each in digests])[order]
-    is_first = np.ones(len(stream), np.bool_)
-    is_first[1:] = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
-    is_equal = is_first.copy()
-    is_equal[1:] |= (count[1:] == count[:-1]) & (total[1:] == total[:-1])
-    starts = np.flatnonzero(is_first)
-    is_fine = np.logical_and.reduceat(is_equal, starts)
-    is_fine &= np.logical_or.reduceat(replica == owners[stream], starts)
-    return owners, np.unique(slices[starts[~is_fine]])
 
 
 def _numbers_of(replicas: Sequence[Replica]) -> list[_Ints]:
@@ -214,6 +178,11 @@ def _spans_of(differing: _Ints, shift: int) -> tuple[Spans, Spans]:
     edges = [FIRST_NS, *(edge for span in unequal for edge in span), END_NS]
     equal = tuple(zip(edges[::2], edges[1::2], strict=True))
     return equal, unequal
+
+
+def _within(epoch: Epoch, spans: Spans) -> Spans:
+    clipped = ((max(a, epoch.start_ns), min(b, epoch.end_ns)) for a, b in spans)
+    return tuple((start, end) for start, end in clipped if start < end)
 
 
 def _cut(fragments: Sequence[Fragment], scope: Scope) -> list[Fragment]:

@@ -32,6 +32,7 @@ from loki_py.base.runtime.scheduler import (
 )
 from loki_py.cluster.protocols import Selection, ServedIngester
 from loki_py.cluster.replicas.assignment import are_few
+from loki_py.cluster.replicas.epochs import EPOCHS_MAX
 from loki_py.cluster.replicas.outbox import Take, responses
 from loki_py.cluster.replicas.partials import encode_counts, leaf_spec_of
 from loki_py.errors import CorruptData, TenantInvalid, Unavailable
@@ -56,9 +57,9 @@ from loki_py.wire.payloads import (
 SESSIONS_MAX = 4_096
 IDLE_S_MAX = 120
 
-SCOPES_MAX = 4
-"""Maximum number of scopes that a session caches. A reader needs two: one for the time
-ranges in which the replicas are equal, and one for those in which they differ."""
+SCOPES_MAX = EPOCHS_MAX + 1
+"""Maximum number of scopes that a session caches. A reader needs one for each epoch,
+and one for the time ranges in which the replicas differ."""
 
 READ_THREADS = 2
 """The number of reading threads per tenant."""

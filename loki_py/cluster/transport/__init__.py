@@ -1,6 +1,7 @@
 """Calls between processes, over gRPC.
 
-Reading order: `grpc_names`, `grpc_calls`; `grpc_server` and `ingester_calls` serve
-calls; `grpc_client`, `push_calls` and `pool` make them. `network` opens the
+Reading order: `grpc_names`, `grpc_calls`; `grpc_server`, `dispatch` and
+`ingester_calls` serve calls; `grpc_client` and `pool` make them. `call_streams` carries
+the small ones, and `old_pushes` those of earlier releases. `network` opens the
 connections.
 """

@@ -14,10 +14,10 @@ import grpc
 import msgspec
 
 from loki_py import errors
-from loki_py.cluster.protocols import InstanceLost
+from loki_py.cluster.protocols import Discard, InstanceLost, PushResult
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.errors import CorruptData, LokiError, RequestRejected, Unavailable
-from loki_py.wire.messages import Rejection
+from loki_py.wire.messages import Discarded, PushResponse, Rejection
 
 TEXT_CHARS_MAX = 4_096
 """Longer messages are truncated, because they are sent in a call's trailers."""
@@ -90,3 +90,21 @@ def error_of(rejection: Rejection) -> LokiError:
     if issubclass(kind, CorruptData):
         return Unavailable(rejection.text)
     return kind(rejection.text)
+
+
+def response_of(result: PushResult) -> PushResponse:
+    """Return the result of a push as it is sent to the peer."""
+    return PushResponse(
+        [rejection_of(error, stream=n) for n, error in result.rejected.items()],
+        [
+            Discarded(d.reason, d.entries_count, d.bytes, d.stream)
+            for d in result.discards
+        ],
+    )
+
+
+def result_of(response: PushResponse) -> PushResult:
+    return PushResult(
+        {each.stream: error_of(each) for each in response.rejected},
+        [Discard(d.reason, d.entries, d.bytes, d.stream) for d in response.discards],
+    )

@@ -5,7 +5,7 @@ Every call has a deadline. Errors are those of `grpc_calls`.
 
 import asyncio
 import weakref
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -16,35 +16,37 @@ import msgspec
 
 from loki_py.base.runtime.tasks import Tasks
 from loki_py.cluster.protocols import (
+    CALLS,
     Arrivals,
-    Discard,
     InstanceLost,
     PatternsInMemory,
     PushResult,
     Selection,
     Subscription,
     WithWarnings,
+    supports_groups,
 )
 from loki_py.cluster.replicas.remote_fragments import MAP_S_MAX, RemoteSelection
 from loki_py.cluster.transport import grpc_names as names
-from loki_py.cluster.transport.grpc_calls import error_of, failures_of
-from loki_py.cluster.transport.push_calls import PushCalls
+from loki_py.cluster.transport.call_streams import CallStream, shared_bytes_max
+from loki_py.cluster.transport.grpc_calls import failures_of, result_of
+from loki_py.cluster.transport.old_pushes import push_to_old
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import BodyTooLarge, LokiError
-from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.ring.desc import InstanceDesc, Placement
 from loki_py.scan.spec import Scan
 from loki_py.wire import messages as wire
+from loki_py.wire.group_messages import encode_group
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import Header, decode_message, encode_message
 from loki_py.wire.payloads import (
     decode_entries,
     decode_labels,
     decode_patterns,
-    encode_entries,
 )
 
 LONG_CALLS_S_MAX = {
@@ -74,36 +76,13 @@ class CallerIdentity:
     stamp: Callable[[], str | None] = lambda: None
 
 
-class PushEncoder:
-    """Encodes a push once for all instances that get the same batch.
-
-    The last encoded message is cached until the next iteration of the event loop.
-    """
-
-    def __init__(self) -> None:
-        self._last: tuple[EntryBatch, str, bytes, Sequence[int]] | None = None
-
-    def encode(self, tenant: str, batch: EntryBatch) -> tuple[bytes, Sequence[int]]:
-        """Return the message, and the positions of its streams in the batch."""
-        last = self._last
-        if last is not None and last[0] is batch and last[1] == tenant:
-            return last[2], last[3]
-        data, positions = encode_entries(wire.PushRequest, batch, tenant=tenant)
-        self._last = (batch, tenant, data, positions)
-        asyncio.get_running_loop().call_soon(self._forget)
-        return data, positions
-
-    def _forget(self) -> None:
-        self._last = None
-
-
 class GrpcIngester:
     """A client for an ingester or querier in another process; used on one event loop.
 
     Args:
         instance: the peer's ring entry. Every call carries the instance's identity, and
             uses the newest protocol version that the instance supports.
-        encoder, labels: shared by the clients of a pool.
+        labels: shared by the clients of a pool.
     """
 
     def __init__(
@@ -111,14 +90,12 @@ class GrpcIngester:
         instance: InstanceDesc,
         channel: Any,
         config: IngesterClientConfig,
-        encoder: PushEncoder,
         labels: LabelCache,
         *,
         caller: CallerIdentity,
     ) -> None:
         self.instance_id = instance.instance_id
         self.channel = channel
-        self._encoder = encoder
         self._labels = labels
         self._deadline_s = config.call_ns_max / NS_PER_S
         self._message_bytes_max = config.grpc.message_bytes_max
@@ -131,17 +108,21 @@ class GrpcIngester:
         )
         self._stamp = caller.stamp
         self._methods = {}
-        version = min(instance.reads.get(names.CALLS, 1), names.CALLS_VERSION)
+        version = min(instance.reads.get(CALLS, 1), names.CALLS_VERSION)
         for name in wire.REQUESTS:
             new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
             self._methods[name] = new(names.method_of(name, version))
-        self._pushes = None
-        if version >= names.PUSH_MANY_VERSION:
-            self._pushes = PushCalls(
-                self.instance_id,
-                partial(self._call, timeout_s=self._deadline_s),
-                message_bytes_max=self._message_bytes_max,
-            )
+        self._supports_groups = supports_groups(instance)
+        self._shared_bytes_max = shared_bytes_max(self._message_bytes_max)
+        open_stream = partial(
+            channel.stream_stream(names.method_of(names.CALL_STREAM, version)),
+            metadata=[self._callee, self._placed],
+        )
+        # Two streams, so that pushes do not wait for a long response to a read.
+        self._push_stream, self._read_stream = (
+            CallStream(self.instance_id, open_stream, self._shared_bytes_max)
+            for _ in range(2)
+        )
         self._ended: list[str] = []
         self._releases = Tasks()
 
@@ -158,6 +139,18 @@ class GrpcIngester:
             metadata.append((names.RING_KEY, stamp))
         return self._methods[method](data, timeout=timeout_s, metadata=metadata)
 
+    def _response_to(
+        self, method: str, data: bytes, timeout_s: float
+    ) -> Awaitable[bytes]:
+        """Make a call that has one response, on a call stream if possible."""
+        is_small = len(data) <= self._shared_bytes_max
+        if not (self._supports_groups and is_small and method in wire.MULTIPLEXED):
+            call: Awaitable[bytes] = self._call(method, data, timeout_s)
+            return call
+        if method in wire.PUSHES:
+            return self._push_stream.call(method, data, None, timeout_s)
+        return self._read_stream.call(method, data, self._stamp(), timeout_s)
+
     @property
     def is_connected(self) -> bool:
         return self.channel.get_state() is grpc.ChannelConnectivity.READY
@@ -172,43 +165,47 @@ class GrpcIngester:
                 request, timeout=timeout_s, metadata=[self._callee, self._probed]
             )
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
-        """Store the batch on the remote ingester; see `IngesterClient.push`.
+    async def push(self, group: GroupBatch) -> PushResult:
+        """Store the group on the remote ingester; see `EntrySink.push`.
 
-        Raises: InstanceLost if it is not known whether the batch was stored.
+        Raises: InstanceLost if it is not known whether the group was stored.
         """
-        return await self._push("Push", tenant, batch)
+        data = b"".join(encode_group(group)) if self._supports_groups else b""
+        if len(group) > 1 and not 0 < len(data) <= self._message_bytes_max:
+            return await self._push_by_tenant(group)
+        with failures_of(self.instance_id):
+            if not self._supports_groups:
+                return await push_to_old(group, self._store)
+            response = await self._store("PushGroup", data)
+            return result_of(decode_message(response, wire.PushResponse)[0])
 
-    async def backfill(self, tenant: str, batch: EntryBatch) -> PushResult:
-        return await self._push("Backfill", tenant, batch)
+    async def _push_by_tenant(self, group: GroupBatch) -> PushResult:
+        async def push_part(part: int) -> PushResult:
+            positions = range(*group.stream_edges[part : part + 2])
+            try:
+                return (await self.push(group.part(part))).renumbered(positions)
+            except LokiError as error:
+                return PushResult(dict.fromkeys(positions, error))
 
-    async def _push(self, method: str, tenant: str, batch: EntryBatch) -> PushResult:
-        data, positions = self._encoder.encode(tenant, batch)
-        if self._pushes and method == "Push" and len(data) <= self._message_bytes_max:
-            response = await self._pushes.send(data)
-        else:
-            response = await self._store(method, data, wire.PushResponse)
-        rejected = {positions[r.stream]: error_of(r) for r in response.rejected}
-        discards = []
-        for each in response.discards:
-            stream = -1 if each.stream < 0 else positions[each.stream]
-            discards.append(Discard(each.reason, each.entries, each.bytes, stream))
-        return PushResult(rejected, discards)
+        results = await asyncio.gather(*map(push_part, range(len(group))))
+        return PushResult(
+            {n: error for each in results for n, error in each.rejected.items()},
+            [discard for each in results for discard in each.discards],
+        )
 
-    async def take_over(self, tenant: str, batch: EntryBatch) -> PushResult:
-        data, positions = encode_entries(wire.TransferRequest, batch, tenant=tenant)
-        response = await self._store("Transfer", data, wire.TransferResponse)
-        return PushResult({positions[r.stream]: error_of(r) for r in response.refused})
-
-    async def _store(self, method: str, data: bytes, kind: type[Header]) -> Header:
+    def _store(self, method: str, data: bytes) -> Awaitable[bytes]:
         if len(data) > self._message_bytes_max:
             raise BodyTooLarge(
                 f"push is {len(data)} bytes between components; limit is "
                 f"{self._message_bytes_max}"
             )
+        return self._response_to(method, data, self._deadline_s)
+
+    async def loads(self, report: wire.LoadReport, timeout_s: float) -> wire.LoadTotals:
+        """Exchange our load report; see `cluster.loads.exchange`."""
         with failures_of(self.instance_id):
-            response = await self._call(method, data, self._deadline_s)
-            return decode_message(response, kind)[0]
+            data = await self._response_to("Loads", encode_message(report), timeout_s)
+            return decode_message(data, wire.LoadTotals)[0]
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return the instance's matching fragments, which are read on demand."""
@@ -276,9 +273,9 @@ class GrpcIngester:
         clock = asyncio.get_running_loop().time
         found: list[bytes] = []
         with failures_of(self.instance_id):
-            call = self._call(method, data, timeout_s)
             if method not in wire.STREAMED:
-                return [await call]
+                return [await self._response_to(method, data, timeout_s)]
+            call = self._call(method, data, timeout_s)
             try:
                 async with asyncio.timeout(self._deadline_s) as bound:
                     async for message in call:
@@ -291,7 +288,7 @@ class GrpcIngester:
     async def _unary(
         self, method: str, request: Any, kind: type[Header]
     ) -> tuple[Header, memoryview]:
-        call = self._call(method, encode_message(request), self._deadline_s)
+        call = self._response_to(method, encode_message(request), self._deadline_s)
         return decode_message(await call, kind)
 
     def _on_collected(self, loop: asyncio.AbstractEventLoop, session: str) -> None:

@@ -2,14 +2,14 @@
 
 from typing import TypeAlias
 
-CALLS = "calls"
-CALLS_VERSION = 3
-"""The newest version of this protocol, which a ring entry advertises under `CALLS`.
+CALLS_VERSION = 4
+"""The newest version of this protocol, which a ring entry advertises.
 From version 2 on, the callee checks that a call is addressed to its identity. The
 version is part of the gRPC service name, so a process that lacks this check cannot
 serve such a call."""
 
-PUSH_MANY_VERSION = 3
+CALL_STREAM = "Calls"
+"""The method that carries the calls of other methods; see `call_streams`."""
 
 HEALTH_SERVICE = "grpc.health.v1.Health"
 ERROR_KEY = "loki-py-error-bin"

@@ -4,26 +4,27 @@ When a push is acknowledged, its accepted entries are on disk.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import closing
-from functools import cached_property
-from itertools import accumulate, pairwise
-from typing import TypeAlias
+from functools import cached_property, partial
 
 import numpy as np
 import pyarrow as pa
 
-from loki_py.cluster.protocols import PushResult
 from loki_py.cluster.replicas.serving import ReadCalls
-from loki_py.cluster.transport.grpc_calls import rejection_of
-from loki_py.cluster.transport.grpc_server import Method, checked_request, reported
-from loki_py.errors import CorruptData, Overloaded
+from loki_py.cluster.transport.dispatch import Method
+from loki_py.cluster.transport.grpc_calls import response_of
+from loki_py.cluster.transport.old_pushes import OldPushCalls
+from loki_py.errors import Overloaded
 from loki_py.model.batch import EntryBatch
+from loki_py.model.group_batch import GroupBatch
+from loki_py.model.tenants import check_tenant
 from loki_py.wire import messages as wire
+from loki_py.wire.group_messages import decode_group
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import encode_message
 from loki_py.wire.payloads import (
-    decode_entries,
+    decode_labels,
     encode_entries,
     encode_labels,
     encode_patterns,
@@ -32,16 +33,13 @@ from loki_py.wire.payloads import (
 PUSHES_BYTES_MAX = 512 << 20
 """Maximum total size of the pushes in progress; further pushes are refused."""
 
-Store: TypeAlias = Callable[[str, EntryBatch], Awaitable[PushResult]]
-
-
 _NOTHING = EntryBatch(
     (), np.zeros(0, np.uint32), np.zeros(0, np.int64), pa.nulls(0, pa.large_string())
 )
 
 
 class IngesterCalls(ReadCalls):
-    """All calls of an ingester; a `grpc_server.Calls`."""
+    """All calls of an ingester; a `dispatch.Calls`."""
 
     _pushes_bytes = 0
 
@@ -51,10 +49,8 @@ class IngesterCalls(ReadCalls):
 
     def methods(self) -> Mapping[str, Method]:
         return {
-            "Push": self.push,
-            "PushMany": self.push_many,
-            "Backfill": self.backfill,
-            "Transfer": self.transfer,
+            **OldPushCalls(self._stored, self._labels).methods(),
+            "PushGroup": self.push_group,
             "Select": self.select,
             "Read": self.read,
             "Digests": self.digests,
@@ -69,62 +65,27 @@ class IngesterCalls(ReadCalls):
             "DropReplaced": self.drop_replaced,
         }
 
-    async def push(self, request: wire.PushRequest, payload: memoryview) -> bytes:
-        return encode_message(await self._pushed(request, payload))
-
-    async def push_many(
-        self, request: wire.PushManyRequest, payload: memoryview
+    async def push_group(
+        self, request: wire.GroupRequest, payload: memoryview
     ) -> bytes:
-        """Store each push independently; they share the fsync."""
-        edges = [0, *accumulate(request.sizes)]
-        if edges[-1] != len(payload):
-            raise CorruptData(f"pushes have {len(payload)} bytes, not {edges[-1]}")
-        # Copy each push, so that a tenant's head does not keep other tenants' pushes in
-        # memory.
-        messages = (bytes(payload[start:end]) for start, end in pairwise(edges))
-        responses = await asyncio.gather(*map(self._response_to, messages))
-        return encode_message(wire.PushManyResponse(responses))
+        for tenant in request.tenants:
+            check_tenant(tenant)
+        group = decode_group(
+            request, payload, partial(decode_labels, cache=self._labels)
+        )
+        return encode_message(await self._stored(group, len(payload)))
 
-    async def _response_to(self, message: bytes) -> wire.PushResponse:
-        try:
-            return await self._pushed(*checked_request(message, "Push"))
-        except Exception as error:  # noqa: BLE001  # it fails only this push
-            return wire.PushResponse(error=reported(error))
-
-    async def _pushed(
-        self, request: wire.PushRequest, payload: memoryview
-    ) -> wire.PushResponse:
-        response = await self._stored(request, payload, self._ingester.push)
-        discards = [
-            wire.Discarded(d.reason, d.entries_count, d.bytes, d.stream)
-            for d in response.discards
-        ]
-        return wire.PushResponse(_rejections(response), discards)
-
-    async def backfill(self, request: wire.PushRequest, payload: memoryview) -> bytes:
-        response = await self._stored(request, payload, self._ingester.backfill)
-        return encode_message(wire.PushResponse(_rejections(response), []))
-
-    async def transfer(self, request: wire.PushRequest, payload: memoryview) -> bytes:
-        """Store chunks of a leaving ingester."""
-        response = await self._stored(request, payload, self._ingester.take_over)
-        return encode_message(wire.TransferResponse(_rejections(response)))
-
-    async def _stored(
-        self, request: wire.PushRequest, data: memoryview, store: Store
-    ) -> PushResult:
-        if self._pushes_bytes + len(data) > PUSHES_BYTES_MAX:
+    async def _stored(self, group: GroupBatch, size_bytes: int) -> wire.PushResponse:
+        if self._pushes_bytes + size_bytes > PUSHES_BYTES_MAX:
             raise Overloaded(
-                f"pushes in progress have {self._pushes_bytes} bytes, and {len(data)} "
+                f"pushes in progress have {self._pushes_bytes} bytes, and {size_bytes} "
                 f"more arrived; limit is {PUSHES_BYTES_MAX}"
             )
-        self._pushes_bytes += len(data)
+        self._pushes_bytes += size_bytes
         try:
-            return await store(
-                request.tenant, decode_entries(request, data, self._labels)
-            )
+            return response_of(await self._ingester.push(group))
         finally:
-            self._pushes_bytes -= len(data)
+            self._pushes_bytes -= size_bytes
 
     async def series(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
         found, missing = await self._ingester.series(
@@ -202,7 +163,3 @@ class IngesterCalls(ReadCalls):
 
 def _tail_update(batch: EntryBatch, **fields: int) -> bytes:
     return encode_entries(wire.TailUpdate, batch, **fields)[0]
-
-
-def _rejections(response: PushResult) -> list[wire.Rejection]:
-    return [rejection_of(error, stream=n) for n, error in response.rejected.items()]

@@ -20,7 +20,6 @@ from loki_py.cluster.protocols import ServedIngester
 from loki_py.cluster.transport.grpc_client import (
     CallerIdentity,
     GrpcIngester,
-    PushEncoder,
 )
 from loki_py.cluster.transport.grpc_names import client_options
 from loki_py.cluster.transport.network import Network
@@ -80,7 +79,6 @@ class IngesterPool:
         self._local = local
         self._caller = caller
         self._clients: dict[str, _InstanceClient] = {}
-        self._encoder = PushEncoder()
         self._labels = LabelCache()
         self._credentials: Any = None
         self._files: ClientFiles = ()
@@ -142,7 +140,6 @@ class IngesterPool:
             instance,
             channel,
             self._config,
-            self._encoder,
             self._labels,
             caller=self._caller,
         )

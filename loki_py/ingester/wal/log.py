@@ -8,9 +8,8 @@ Guarantees:
 - An append that returned is on disk, fsynced (with sync "always").
 - Appends are in the file in the order of their calls.
 - A failed write or sync is never retried. The segment is abandoned: all unacknowledged
-  appends fail with DurabilityFailed, and the log moves on to the next segment. Callers
-  rely on this invariant: *after an append to segment n failed, nothing is ever appended
-  to n again*, so no entry depends on a series record that may be lost.
+  appends fail with DurabilityFailed, and the log moves on to the next segment. After an
+  append to segment n failed, nothing is ever appended to n again.
 
 Start: `start()`, then appends on the event loop. Stop: `await stop()`.
 """
@@ -198,7 +197,6 @@ class _Append(NamedTuple):
     header: SegmentHeader
     buffers: list[Buffer]
     bytes: int
-    records: int
     done: "asyncio.Future[None]"
 
 
@@ -277,7 +275,7 @@ class Log:
             return sum(self._bytes_by_segment.values())
 
     def check(self) -> None:
-        """Refuse a push early, before refs are assigned and anything is encoded.
+        """Refuse a push early, before streams are created or anything is encoded.
 
         Raises:
             Overloaded: too many bytes are queued for the disk.
@@ -294,28 +292,16 @@ class Log:
         if self._stopping:
             raise NotReady("the write-ahead log is stopping")
 
-    def append(
-        self, records: Sequence[WalRecord], *, segment: int
-    ) -> "asyncio.Future[None]":
-        """Return an awaitable that is done once the records are on disk.
+    def append(self, record: WalRecord) -> "asyncio.Future[None]":
+        """Return an awaitable that is done once the record is on disk.
 
-        Awaiting it raises DurabilityFailed if they may not be durable. The log's
-        `segment` has then advanced, and refs assigned for the old segment are invalid.
-
-        Args:
-            records: written next to each other, in order.
-            segment: the value of `Log.segment` at the time the records' refs were
-                chosen. If the segment has changed since, the append fails.
+        Awaiting it raises DurabilityFailed if the record may not be durable.
         """
         assert self._loop is not None
-        assert records
         done = self._loop.create_future()
         header = self._header
-        buffers: list[Buffer] = []
-        if segment == header.number:
-            for record in records:
-                buffers += encode_record(record, header)
-        item = _Append(header, buffers, sum(map(len, buffers)), len(records), done)
+        segment, buffers = header.number, encode_record(record, header)
+        item = _Append(header, buffers, sum(map(len, buffers)), done)
         with self._changed:
             if segment != self._header.number:
                 done.set_exception(
@@ -326,7 +312,7 @@ class Log:
             else:
                 if not self._queue:
                     # Wake the writer only in the next loop iteration, so that other
-                    # tenants' pending appends share the sync.
+                    # pending appends share the sync.
                     self._loop.call_soon(self._wake)
                 self._queue.append(item)
                 self._queued_bytes += item.bytes
@@ -438,7 +424,7 @@ class Log:
             return
         with self._changed:
             self._bytes_by_segment[header.number] = length
-        self.stats.records += sum(item.records for item in items)
+        self.stats.records += len(items)
         self.stats.bytes += sum(item.bytes for item in items)
         self._settle(items, None)
 

@@ -1,65 +1,37 @@
-"""Encode the streams and entries of a push as WAL records, and decode them.
+"""Encode a group of pushes as a WAL record, and decode it.
 
-Format of the payloads (docs/formats/wal.md, version 1), integers little-endian:
-
-    series  := tenant_bytes:u32  tenant:u8[tenant_bytes]  zeros:u8[to a multiple of 8]
-               Arrow record batch message, without its schema
-    old_series := tenant_bytes:u32  count:u32  tenant:u8[tenant_bytes]  one_series*
-    one_series := ref:u32  texts:u32  text_bytes:u32[texts]  text*
-    entries := tenant_bytes:u32  names:u32  flags:u32  name_bytes:u32[names]
-               tenant:u8[tenant_bytes]  name*  zeros:u8[to a multiple of 8]
-               Arrow record batch message, without its schema
-
-The columns of a series record are `ref` u32 and `labels` large_string, the canonical
-text. Old series records are only read; they have strings in label order: name, value,
-name, value, … The columns of an entries record are `ref` u32, `timestamp` i64 (ns),
-`line` large_string, one large_string `md:<name>` per name of the header, and
-`metadata_rest` map<large_string, large_string> if the lowest bit of `flags` is set.
-
-A ref identifies a stream of the tenant within one segment: a series record
-comes before the first entry with its ref, in the same segment, so that every
-segment can be read without the others.
+The payload is the group's message (`wire.group_messages`), so a replica writes the
+bytes that it received. It has its own label sets, and depends on no other record.
 
 Pure: bytes in, bytes out. Framing and checksums are the job of `ingester.wal.segment`.
 """
 
-import struct
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from enum import IntEnum
-from functools import lru_cache
-from itertools import accumulate, pairwise
 from typing import NamedTuple
 
-import numpy as np
-import numpy.typing as npt
-import pyarrow as pa
-
-from loki_py.base.encoding.arrow_message import message_of
 from loki_py.base.encoding.checksum import Buffer
-from loki_py.base.encoding.decbuf import Decbuf
 from loki_py.base.encoding.framing import FRAME_PAYLOAD_BYTES_MAX
 from loki_py.errors import BodyTooLarge, CorruptData
-from loki_py.model.batch import REST_TYPE, EntryBatch, Timestamps, array_of
+from loki_py.model.group_batch import GroupBatch
 from loki_py.model.labels import LabelSet
-
-Refs = npt.NDArray[np.uint32]
+from loki_py.wire.group_messages import decode_group, encode_group
+from loki_py.wire.messages import GroupRequest, decode_message
 
 RECORD_BYTES_MAX = FRAME_PAYLOAD_BYTES_MAX
 """A batch whose record would be longer is refused before it is written."""
 
-_HAS_REST = 1
-_SERIES_SCHEMA = pa.schema([("ref", pa.uint32()), ("labels", pa.large_string())])
-_HEADERS_CACHED_MAX = 256
-_SCHEMAS_CACHED_MAX = 256
-
 
 class RecordKind(IntEnum):
-    """The type of a record; the numbers are stored on disk and never reused."""
+    """The type of a record; the numbers are stored on disk and never reused.
+
+    Only GROUP is written; see `old_records` for the others.
+    """
 
     OLD_SERIES = 1
     ENTRIES = 2
     SERIES = 3
+    GROUP = 4
 
 
 class WalRecord(NamedTuple):
@@ -74,177 +46,31 @@ class WalRecord(NamedTuple):
     payload: Sequence[Buffer]
 
 
-class SeriesRecord(NamedTuple):
-    """Streams of one tenant, as canonical label strings, with their refs."""
+def record_of(group: GroupBatch) -> WalRecord:
+    """Return the group's record.
 
-    tenant: str
-    ref: Refs
-    labels: Sequence[str]
-
-
-@dataclass(frozen=True, slots=True)
-class EntriesRecord:
-    """Entries of one tenant; the columns point into the bytes they were read from.
-
-    Attributes:
-        ref: u32[n], which stream of the segment each row belongs to.
-        timestamp_ns: i64[n].
-        line: large_string[n].
-        metadata: name to nullable large_string[n].
-        metadata_rest: as in `EntryBatch`.
+    Raises: BodyTooLarge if it would exceed RECORD_BYTES_MAX.
     """
-
-    tenant: str
-    ref: Refs
-    timestamp_ns: Timestamps
-    line: "pa.LargeStringArray"
-    metadata: Mapping[str, "pa.LargeStringArray"]
-    metadata_rest: "pa.MapArray | None"
-
-
-def encode_series(tenant: str, refs: Refs, labels: Sequence[str]) -> WalRecord:
-    """Return the record that maps each ref to its canonical label string."""
-    columns = [array_of(pa.uint32(), refs), pa.array(labels, pa.large_string())]
-    message = pa.RecordBatch.from_arrays(columns, schema=_SERIES_SCHEMA).serialize()
-    tenant_raw = tenant.encode()
-    head = struct.pack("<I", len(tenant_raw)) + tenant_raw
-    head += bytes(-len(head) % 8)
-    _check_size(len(head) + len(message), tenant)
-    return WalRecord(RecordKind.SERIES, [head, message])
-
-
-def decode_series(payload: Buffer) -> SeriesRecord:
-    """Decode a record written by `encode_series`.
-
-    Raises: CorruptData if the payload is not of the format.
-    """
-    buf = Decbuf(payload)
-    tenant = buf.text(buf.u32le())
-    buf.align(8)
-    batch = _record_batch(payload, buf.offset, _SERIES_SCHEMA)
-    try:
-        labels = batch[1].to_pylist()
-    except UnicodeDecodeError as error:
-        raise CorruptData("labels of a series record are not UTF-8") from error
-    return SeriesRecord(tenant, batch[0].to_numpy(), labels)
-
-
-def decode_old_series(payload: Buffer) -> SeriesRecord:
-    """Decode a series record in the format that earlier versions wrote.
-
-    Raises: CorruptData if the payload is not of the format.
-    """
-    buf = Decbuf(payload)
-    tenant_bytes, count = buf.u32le(), buf.u32le()
-    tenant = buf.text(tenant_bytes)
-    series = [_one_series(buf) for _ in range(count)]
-    refs = np.array([ref for ref, _ in series], np.uint32)
-    return SeriesRecord(tenant, refs, [labels.text for _, labels in series])
-
-
-def _one_series(buf: Decbuf) -> tuple[int, LabelSet]:
-    ref, count = buf.u32le(), buf.u32le()
-    if count % 2:
-        raise CorruptData(
-            f"series {ref} has {count} label strings, which is an odd number"
-        )
-    ends = list(accumulate(buf.u32le_array(count)))
-    raw = buf.take(ends[-1] if ends else 0)
-    try:
-        texts = [raw[start:end].decode() for start, end in pairwise([0, *ends])]
-    except UnicodeDecodeError as error:
-        raise CorruptData(f"labels of series {ref} are not UTF-8") from error
-    return ref, LabelSet(tuple(zip(texts[0::2], texts[1::2], strict=True)))
-
-
-def encode_entries(tenant: str, refs: Refs, batch: EntryBatch) -> WalRecord:
-    """Encode the batch's rows as an entries record.
-
-    Args:
-        refs: u32[n], the ref of each row's stream.
-
-    Raises: BodyTooLarge if the record would exceed RECORD_BYTES_MAX.
-    """
-    assert len(refs) == len(batch)
-    assert batch.line is not None
-    names = tuple(batch.metadata)
-    rest = batch.metadata_rest
-    columns = [
-        array_of(pa.uint32(), refs),
-        array_of(pa.int64(), batch.timestamp_ns),
-        batch.line,
-        *batch.metadata.values(),
-    ]
-    if rest is not None:
-        columns.append(rest)
-    schema = _schema_of(names, has_rest=rest is not None)
-    message = message_of(pa.RecordBatch.from_arrays(columns, schema=schema))
-    head = _entries_head(tenant, names, has_rest=rest is not None)
-    _check_size(len(head) + sum(map(len, message)), tenant)
-    return WalRecord(RecordKind.ENTRIES, [head, *message])
-
-
-def decode_entries(payload: Buffer) -> EntriesRecord:
-    """Return the rows of a record; columns share the payload's memory.
-
-    Raises: CorruptData if the payload is not of the format.
-    """
-    buf = Decbuf(payload)
-    tenant_bytes, names_count, flags = buf.u32le(), buf.u32le(), buf.u32le()
-    lengths = buf.u32le_array(names_count)
-    tenant = buf.text(tenant_bytes)
-    names = tuple(buf.text(length) for length in lengths)
-    buf.align(8)
-    schema = _schema_of(names, has_rest=bool(flags & _HAS_REST))
-    columns = _record_batch(payload, buf.offset, schema).columns
-    return EntriesRecord(
-        tenant,
-        columns[0].to_numpy(),
-        columns[1].to_numpy(),
-        columns[2],
-        dict(zip(names, columns[3:], strict=False)),
-        columns[-1] if flags & _HAS_REST else None,
-    )
-
-
-def _record_batch(
-    payload: Buffer, offset: int, schema: "pa.Schema"
-) -> "pa.RecordBatch":
-    message = pa.py_buffer(payload).slice(offset)
-    try:
-        return pa.ipc.read_record_batch(message, schema)
-    except (pa.ArrowException, OSError, EOFError) as error:
-        raise CorruptData(f"record holds no record batch: {error}") from error
-
-
-@lru_cache(maxsize=_HEADERS_CACHED_MAX)
-def _entries_head(tenant: str, names: tuple[str, ...], *, has_rest: bool) -> bytes:
-    tenant_raw = tenant.encode()
-    raw = [name.encode() for name in names]
-    flags = _HAS_REST if has_rest else 0
-    head = struct.pack(
-        f"<{3 + len(raw)}I", len(tenant_raw), len(raw), flags, *map(len, raw)
-    )
-    head = b"".join((head, tenant_raw, *raw))
-    return head + bytes(-len(head) % 8)
-
-
-@lru_cache(maxsize=_SCHEMAS_CACHED_MAX)
-def _schema_of(names: tuple[str, ...], *, has_rest: bool) -> "pa.Schema":
-    fields = [
-        pa.field("ref", pa.uint32()),
-        pa.field("timestamp", pa.int64()),
-        pa.field("line", pa.large_string()),
-        *(pa.field(f"md:{name}", pa.large_string()) for name in names),
-    ]
-    if has_rest:
-        fields.append(pa.field("metadata_rest", REST_TYPE))
-    return pa.schema(fields)
-
-
-def _check_size(payload_bytes: int, tenant: str) -> None:
-    if payload_bytes > RECORD_BYTES_MAX:
+    payload = encode_group(group)
+    if (size_bytes := sum(map(len, payload))) > RECORD_BYTES_MAX:
         raise BodyTooLarge(
-            f"batch of tenant {tenant} is {payload_bytes} bytes in the write-ahead "
-            f"log; limit is {RECORD_BYTES_MAX}"
+            f"push is {size_bytes} bytes in the write-ahead log; "
+            f"limit is {RECORD_BYTES_MAX}"
         )
+    return WalRecord(RecordKind.GROUP, payload)
+
+
+def decode_group_record(payload: Buffer) -> GroupBatch:
+    """Return the group, whose columns share the payload's memory.
+
+    Raises: CorruptData if the payload is not of the format.
+    """
+    return decode_group(*decode_message(payload, GroupRequest), _label_sets_of)
+
+
+def _label_sets_of(data: memoryview) -> list[LabelSet]:
+    """Return the label sets unparsed; they were checked before they were logged."""
+    try:
+        return [*map(LabelSet.of_text, filter(None, str(data, "utf-8").split("\n")))]
+    except UnicodeDecodeError as error:
+        raise CorruptData("labels of a record are not UTF-8") from error

@@ -26,8 +26,13 @@ from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.base.system.linux import sync_file
 from loki_py.base.system.mapped_file import MappedFile
 from loki_py.errors import CorruptData, UnknownVersion
-from loki_py.ingester.wal.records import EntriesRecord, RecordKind, SeriesRecord
-from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_damage
+from loki_py.ingester.wal.records import RecordKind
+from loki_py.ingester.wal.segment import (
+    Decoded,
+    decode,
+    decode_header,
+    iter_records_or_damage,
+)
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
 from loki_py.model.segment_refs import SegmentRef
 
@@ -57,7 +62,7 @@ class ReplayStats:
     reasons: list[str] = field(default_factory=list)
 
 
-Replayed: TypeAlias = SeriesRecord | EntriesRecord | SegmentRef
+Replayed: TypeAlias = Decoded | SegmentRef
 """An item that `replay` yields: a record, or a `SegmentRef` that ends a segment."""
 
 
@@ -103,7 +108,7 @@ def _seed_of(segment: "pa.Buffer") -> int | None:
 
 def _records_of(
     path: Path, segment: "pa.Buffer", stats: ReplayStats
-) -> Iterator[SeriesRecord | EntriesRecord]:
+) -> Iterator[Decoded]:
     stats.segments += 1
     stats.bytes += len(segment)
     copied = None
@@ -113,7 +118,8 @@ def _records_of(
             continue
         if copied is not None and item.payload.equals(copied):
             continue  # the second copy of a series record
-        copied = None if item.kind == RecordKind.ENTRIES else item.payload
+        is_series = item.kind in {RecordKind.SERIES, RecordKind.OLD_SERIES}
+        copied = item.payload if is_series else None
         try:
             record = decode(item)
         except UnknownVersion as error:

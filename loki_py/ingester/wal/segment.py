@@ -8,9 +8,7 @@ Format (docs/formats/wal.md, version 1), integers little-endian:
 
 `crc` is the CRC-32C of the 124 bytes before it. The header is written twice, since
 without its `seed` no frame can be checked. Frames are those of `base.encoding.framing`
-with that seed; a frame's kind is a `RecordKind`. A series record is written as two
-equal frames, one after the other: without that record, the labels of its streams'
-entries would be unknown.
+with that seed; a frame's kind is a `RecordKind`.
 
 Pure: bytes in, bytes out. Files, fsync and rotation are the job of `ingester.wal.log`.
 
@@ -18,12 +16,13 @@ Invariants:
 - A record is never split across two segments.
 - Only the last record of a segment may be torn, and only if it was never
   acknowledged.
-- One flipped bit loses at most one entries record.
+- One flipped bit loses at most one record.
 """
 
 import struct
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from typing import TypeAlias
 
 import pyarrow as pa
 
@@ -41,15 +40,15 @@ from loki_py.errors import (
     TruncatedData,
     UnknownVersion,
 )
-from loki_py.ingester.wal.records import (
+from loki_py.ingester.wal.old_records import (
     EntriesRecord,
-    RecordKind,
     SeriesRecord,
-    WalRecord,
     decode_entries,
     decode_old_series,
     decode_series,
 )
+from loki_py.ingester.wal.records import RecordKind, WalRecord, decode_group_record
+from loki_py.model.group_batch import GroupBatch
 
 SEGMENT_MAGIC = b"lokiwal\n"
 SEGMENT_VERSION = 1
@@ -61,8 +60,10 @@ _COPY_BYTES = _HEADER.size + _CRC.size
 _COPIES = 2
 SEGMENT_HEADER_BYTES = _COPIES * _COPY_BYTES
 
-_FRAMES_PER_RECORD = {RecordKind.SERIES: 2, RecordKind.ENTRIES: 1}
-_DECODERS: dict[int, Callable[[Buffer], SeriesRecord | EntriesRecord]] = {
+Decoded: TypeAlias = GroupBatch | SeriesRecord | EntriesRecord
+
+_DECODERS: dict[int, Callable[[Buffer], Decoded]] = {
+    RecordKind.GROUP: decode_group_record,
     RecordKind.OLD_SERIES: decode_old_series,
     RecordKind.SERIES: decode_series,
     RecordKind.ENTRIES: decode_entries,
@@ -118,8 +119,7 @@ def decode_header(buffer: Buffer) -> SegmentHeader:
 
 def encode_record(record: WalRecord, header: SegmentHeader) -> list[Buffer]:
     """Return the buffers that append the record to the segment of the header."""
-    frame = encode_frame(record.kind, record.payload, seed=header.seed)
-    return frame * _FRAMES_PER_RECORD[record.kind]
+    return encode_frame(record.kind, record.payload, seed=header.seed)
 
 
 def iter_records_or_damage(buffer: Buffer) -> Iterator[ValidFrame | DamagedRange]:
@@ -151,7 +151,7 @@ def iter_records_or_damage(buffer: Buffer) -> Iterator[ValidFrame | DamagedRange
     )
 
 
-def decode(frame: ValidFrame) -> SeriesRecord | EntriesRecord:
+def decode(frame: ValidFrame) -> Decoded:
     """Decode the record in a frame.
 
     Raises:

@@ -103,7 +103,7 @@ class _SampleSender:
 
 
 class ShardCalls:
-    """Evaluates packs for other queriers; a `grpc_server.Calls`."""
+    """Evaluates packs for other queriers; a `dispatch.Calls`."""
 
     def __init__(self, sources: Sources, leaves: ServedLeaves) -> None:
         self._sources = sources

@@ -72,8 +72,11 @@ class KvStore(Protocol):
     Used on one event loop.
     """
 
-    async def read(self, prefix: str) -> KvListing:
-        """Return all keys that start with `prefix`, read at the same revision."""
+    async def read(self, prefix: str, *, keys_only: bool = False) -> KvListing:
+        """Return all keys that start with `prefix`, read at the same revision.
+
+        With `keys_only`, the values are empty.
+        """
         ...
 
     async def write(
@@ -119,6 +122,13 @@ class KvStore(Protocol):
         """Renew the lease for its full TTL.
 
         Raises: LeaseGone.
+        """
+        ...
+
+    async def compact_if_only(self, prefix: str, revision: int) -> None:
+        """Discard the changes before a revision, if all keys start with `prefix`.
+
+        Does nothing if our user may not do that, or if it has been done.
         """
         ...
 

@@ -66,6 +66,7 @@ _SIGN_IN_AGAIN = (
     "user name is empty",
 )
 _NO_AUTHENTICATION = "authentication is not enabled"
+_NOT_COMPACTED = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.OUT_OF_RANGE
 
 
 def _is_signed_out(error: grpc.aio.AioRpcError) -> bool:
@@ -88,9 +89,9 @@ class EtcdKv:
         self._files: ClientFiles = ()
         self._metadata: Metadata | None = None
 
-    async def read(self, prefix: str) -> KvListing:
+    async def read(self, prefix: str, *, keys_only: bool = False) -> KvListing:
         """Read linearizably: earlier writes of all processes are included."""
-        request = rpc.RangeRequest(**_range_of(prefix))
+        request = rpc.RangeRequest(**_range_of(prefix), keys_only=keys_only)
         response = await self._unary(rpc.KVStub, "Range", request)
         entries = {kv.key.decode(): _entry_of(kv) for kv in response.kvs}
         return KvListing(response.header.revision, entries)
@@ -176,6 +177,24 @@ class EtcdKv:
             raise KvUnavailable(f"etcd at {self._endpoint} closed a keep-alive")
         if response.TTL <= 0:
             raise LeaseGone(f"lease {lease:x} is gone")
+
+    async def compact_if_only(self, prefix: str, revision: int) -> None:
+        own = _range_of(prefix)
+
+        async def call(channel: Any, metadata: Metadata) -> None:
+            stub = rpc.KVStub(channel)
+            options = {"timeout": self._timeout_s, "metadata": metadata}
+            try:
+                for key, end in ((b"\0", own["key"]), (own["range_end"], b"\0")):
+                    others = rpc.RangeRequest(key=key, range_end=end, count_only=True)
+                    if (await stub.Range(others, **options)).count:
+                        return
+                await stub.Compact(rpc.CompactionRequest(revision=revision), **options)
+            except grpc.aio.AioRpcError as error:
+                if error.code() not in _NOT_COMPACTED:
+                    raise
+
+        await self.call(call)
 
     async def close(self) -> None:
         """Close the channel; the next call opens a new one."""

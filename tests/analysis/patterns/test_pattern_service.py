@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from fakes.entry_batches import batch_of
+from fakes.ingesters import group_of, group_of_all
 from fakes.memory_store import MemoryStore
 
 from loki_py.analysis.patterns import service as service_module
@@ -37,7 +38,13 @@ class Refusing(MemoryStore):
 class Patterns:
     """A pattern service and its store, with helpers to push and query."""
 
-    def __init__(self, objects=None, *, disk=None, writer="i-1", rejected=()):
+    def __init__(
+        self,
+        objects=None,
+        *,
+        disk=None,
+        writer="i-1",
+    ):
         self.objects = MemoryStore() if objects is None else objects
         self.disk = MemoryStore() if disk is None else disk
         self.clock = ManualClock(1_000 * S)
@@ -50,10 +57,9 @@ class Patterns:
             writer=writer,
             left_out=self.left_out.append,
         )
-        self.rejected = tuple(rejected)
 
     async def push(self, rows):
-        self.service.offer("t", batch_of(rows), self.rejected)
+        self.service.offer(group_of("t", batch_of(rows)))
 
     async def found(
         self, *, tenant="t", step_ns=10 * S, matchers=ANY, end_ns=1_000 * S
@@ -71,11 +77,11 @@ class Patterns:
         self.store.close()
 
 
-def found(rows, *, rejected=(), **options):
+def found(rows, **options):
     """Push rows and return [(pattern, level, samples)] of the tenant."""
 
     async def run():
-        patterns = Patterns(rejected=rejected)
+        patterns = Patterns()
         await patterns.push(rows)
         shown, _ = await patterns.found(**options)
         await patterns.stop()
@@ -101,9 +107,8 @@ def test_lines_are_counted_by_pattern_level_and_ten_second_interval():
     assert found(rows, step_ns=60 * S)[0][2] == [(0, 25)]
 
 
-def test_other_tenants_and_rejected_or_unmatched_streams_are_excluded():
+def test_other_tenants_and_unmatched_streams_are_excluded():
     assert found(lines(2), tenant="other") == []
-    assert found(lines(2), rejected=[0]) == []
     nope = (Matcher("app", MatchType.EQUAL, "web"),)
     assert found(lines(2), matchers=nope) == []
 
@@ -252,8 +257,7 @@ async def test_buffered_counts_are_bounded_during_a_store_outage(monkeypatch):
 async def test_tenants_have_files_of_their_own():
     patterns = Patterns()
     tenants = [f"t{number}" for number in range(20)]
-    for tenant in tenants:
-        patterns.service.offer(tenant, batch_of(lines(1)))
+    patterns.service.offer(group_of_all(**dict.fromkeys(tenants, batch_of(lines(1)))))
     await patterns.service.persist()
 
     keys = sorted(patterns.objects.list(""))

@@ -24,6 +24,7 @@ from loki_py.config.loader import parse_config
 from loki_py.config.units import HOUR_NS, MINUTE_NS, print_time
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
+from loki_py.distributor.writes import undivided
 from loki_py.errors import ConfigInvalid, LimitExceeded, NotReady, QuorumNotReached
 
 
@@ -45,7 +46,7 @@ class Receiver:
         )
         pushes = SimpleNamespace(
             distributor=Distributor(
-                self, overrides=overrides, metrics=metrics, clock=clock
+                undivided(self), overrides=overrides, metrics=metrics, clock=clock
             )
         )
         api, certificates, _ = api_of(config, clock, self.registry, lambda: True)
@@ -64,7 +65,8 @@ class Receiver:
         self.is_blocked = False
         await self.service.stop()
 
-    async def push(self, _tenant, batch):
+    async def push(self, group):
+        batch = group.batch
         self.times.update(batch.timestamp_ns.tolist())
         await until(lambda: not self.is_blocked)
         if not self.outcomes:

@@ -3,11 +3,13 @@
 import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.ingesters import batch_of, group_of_all
+from fakes.old_wal import encode_entries, encode_record, encode_series
 
 from loki_py.cli.admin.inspect_wal import wal_rows
 from loki_py.errors import CorruptData
-from loki_py.ingester.wal.records import encode_entries, encode_series
-from loki_py.ingester.wal.segment import SegmentHeader, encode_header, encode_record
+from loki_py.ingester.wal.records import record_of
+from loki_py.ingester.wal.segment import SegmentHeader, encode_header
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 
@@ -66,3 +68,13 @@ def test_changed_byte_is_listed_as_a_damaged_range():
 def test_file_that_is_not_a_segment_is_refused():
     with pytest.raises(CorruptData):
         rows(b"no segment" * 100)
+
+
+def test_group_record_lists_each_tenant_with_its_streams():
+    group = group_of_all(**{t: batch_of([({"app": t}, T, "x")]) for t in "ab"})
+    data = b"".join([encode_header(HEADER), *encode_record(record_of(group), HEADER)])
+
+    times = "2026-01-01T00:00:00Z to 2026-01-01T00:00:00Z"
+    assert rows(data)[-1]["detail"] == (
+        f'a 1 entries {times} {{app="a"}}; b 1 entries {times} {{app="b"}}'
+    )

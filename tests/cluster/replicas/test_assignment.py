@@ -1,6 +1,7 @@
 """Assigning reads to replicas: equal data is read once, differing data is compared."""
 
 from dataclasses import replace
+from itertools import pairwise
 
 import numpy as np
 import pytest
@@ -11,6 +12,7 @@ from hypothesis import strategies as st
 
 from loki_py.cluster.replicas import assignment
 from loki_py.cluster.replicas.assignment import SPANS_MAX, Replica, assigned
+from loki_py.cluster.replicas.epochs import EPOCHS_MAX
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.scan.fragments import BatchFragment
 from loki_py.scan.range_digests import SHIFT_MIN, added, range_digests_of
@@ -158,3 +160,18 @@ def test_each_entry_is_read_once_whatever_the_replicas_hold(spreads, replica_row
         patched.setattr(assignment, "SPREAD_ROWS_MIN", 0 if spreads else 1_000)
         found = read_once(assigned(replicas))
     assert found == rows_of(batch_of([ROWS[n] for n in sorted(expected)]))
+
+
+@pytest.mark.parametrize("moves", [(2,), (1, 4), (1, 2, 3, 4)])
+def test_streams_that_moved_to_other_replicas_are_compared_only_after_many_moves(moves):
+    """At each of these slices, all streams move to two new replicas."""
+    periods = [
+        [row for row in ROWS if start <= row[1] // SLICE_NS < end]
+        for start, end in pairwise((0, *moves, 5))
+    ]
+    replicas = [replica_of(rows, name=f"i-{n}") for n, rows in enumerate(periods * 2)]
+
+    fragments = assigned(replicas)
+
+    assert read_once(fragments) == rows_of(batch_of(ROWS))
+    assert (len(read(fragments)) == len(ROWS)) == (len(moves) < EPOCHS_MAX)

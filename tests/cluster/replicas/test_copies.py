@@ -7,7 +7,7 @@ import contextlib
 from types import SimpleNamespace
 
 import pytest
-from fakes.ingesters import batch_of
+from fakes.ingesters import batch_of, group_of
 from fakes.memory_store import MemoryStore
 from fakes.served import served
 from prometheus_client import CollectorRegistry
@@ -41,7 +41,7 @@ async def cluster(tmp_path):
             )
             await ingester.start()
             stack.push_async_callback(ingester.stop)
-            await ingester.push("t", batch_of([({"app": "a"}, 5, "secret")]))
+            await ingester.push(group_of("t", batch_of([({"app": "a"}, 5, "secret")])))
             pair = await stack.enter_async_context(served(ingester, name=name))
             clients[name], servers[name] = pair
         ring = SimpleNamespace(

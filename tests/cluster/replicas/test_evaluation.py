@@ -6,7 +6,7 @@ from dataclasses import replace
 import msgspec
 import numpy as np
 import pytest
-from fakes.ingesters import FakeIngester, batch_of
+from fakes.ingesters import FakeIngester, batch_of, group_of
 from fakes.served import served
 
 from loki_py.cluster.replicas.outbox import Outbox
@@ -87,8 +87,8 @@ def encoded(partial):
 async def test_remote_result_equals_local_result(text):
     """Covers log queries, metric queries and pipeline errors."""
     ingester = FakeIngester()
-    await ingester.push("t", batch_of(ROWS[:70]))
-    await ingester.push("t", batch_of(ROWS[70:]))
+    await ingester.push(group_of("t", batch_of(ROWS[:70])))
+    await ingester.push(group_of("t", batch_of(ROWS[70:])))
     spec = question_about(text)
     leaf = leaf_of(spec)
     local = (await ingester.select("t", leaf.scan)).fragments
@@ -154,7 +154,7 @@ async def test_older_fragments_are_skipped_once_the_line_limit_is_reached():
 async def test_rows_larger_than_a_message_arrive_in_several_messages():
     ingester = FakeIngester()
     await ingester.push(
-        "t", batch_of([({"app": "a"}, n, "x" * 10**6) for n in range(9)])
+        group_of("t", batch_of([({"app": "a"}, n, "x" * 10**6) for n in range(9)]))
     )
     spec = question_about('{app="a"}', limit=100)
     async with served(ingester) as (client, _):
@@ -171,7 +171,7 @@ async def test_rows_larger_than_a_message_arrive_in_several_messages():
 async def test_only_rows_in_the_scope_are_evaluated():
     """Rows of other streams or time ranges are not counted."""
     ingester = FakeIngester()
-    await ingester.push("t", batch_of(ROWS))
+    await ingester.push(group_of("t", batch_of(ROWS)))
     spec = question_about('count_over_time({app=~".+"}[60s])', step_ns=60 * S)
     async with served(ingester) as (client, _):
         found = await client.select("t", spec.scan())
@@ -207,7 +207,7 @@ def grouped(fragments):
 async def test_many_fragments_are_evaluated_in_few_calls():
     ingester = FakeIngester()
     for n, row in enumerate(ROWS[:40]):
-        await ingester.push("t", batch_of([row, ({"app": "c"}, n, "x")]))
+        await ingester.push(group_of("t", batch_of([row, ({"app": "c"}, n, "x")])))
     spec = question_about('count_over_time({app=~".+"}[60s])')
     async with served(ingester) as (client, _):
         found = await client.select("t", spec.scan())
@@ -244,7 +244,7 @@ async def test_slow_evaluation_sends_heartbeats():
 
 async def test_peer_with_another_plan_version_is_not_asked_to_evaluate_fragments():
     ingester = FakeIngester()
-    await ingester.push("t", batch_of(ROWS))
+    await ingester.push(group_of("t", batch_of(ROWS)))
     async with served(ingester) as (client, _):
         found = await client.select("t", question_about('{app="a"}').scan())
         fragment = found.fragments[0]

@@ -4,7 +4,7 @@ import contextlib
 from dataclasses import replace
 
 import pytest
-from fakes.ingesters import batch_of, rows_of
+from fakes.ingesters import batch_of, group_of, rows_of
 from fakes.memory_store import MemoryStore
 from fakes.scans import batches_of, run_leaf
 from prometheus_client import CollectorRegistry
@@ -50,7 +50,7 @@ async def flushed(folder, rows):
         cut = len(received) // (number + 2)
         for part in (received[:cut], received[cut:]):
             metadata = {"user": [line[-1] for _, _, line in part]}
-            await ingester.push("t", batch_of(part, metadata=metadata))
+            await ingester.push(group_of("t", batch_of(part, metadata=metadata)))
             await ingester.flush()
         await ingester.stop()
     reader = StoreReader(store, clock)

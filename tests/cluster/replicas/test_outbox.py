@@ -4,7 +4,7 @@ import asyncio
 import threading
 
 import pytest
-from fakes.ingesters import FakeIngester, batch_of
+from fakes.ingesters import FakeIngester, batch_of, group_of
 from test_evaluation import ROWS, question_about
 
 from loki_py.base.runtime.scheduler import FairSemaphore
@@ -118,7 +118,7 @@ def reads_of(ingester, leaves):
 async def test_evaluation_ends_when_the_reader_disconnects():
     """The producer thread must not stay blocked."""
     ingester, leaves = FakeIngester(), FullLeaves()
-    await ingester.push("t", batch_of(ROWS))
+    await ingester.push(group_of("t", batch_of(ROWS)))
     reads = reads_of(ingester, leaves)
     streams = batch_of(ROWS).streams
     session = reads.open(Session("t", None, [], streams))

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from fakes.ingesters import FakeIngester, batch_of
+from fakes.ingesters import FakeIngester, batch_of, group_of
 from fakes.rings import joined
 from fakes.scans import batches_of
 
@@ -45,7 +45,7 @@ class Cluster:
 
     async def push_to_all(self, batch):
         for ingester in self.ingesters:
-            await ingester.push("t", batch)
+            await ingester.push(group_of("t", batch))
 
 
 async def test_entry_of_three_replicas_is_read_once():
@@ -59,7 +59,7 @@ async def test_entry_of_three_replicas_is_read_once():
 async def test_read_succeeds_if_one_instance_fails():
     cluster = Cluster()
     cluster.ingesters[0].error = DOWN
-    await cluster.ingesters[1].push("t", batch_of([(APP, 1, "a")]))
+    await cluster.ingesters[1].push(group_of("t", batch_of([(APP, 1, "a")])))
 
     assert len((await cluster.source.select("t", SCAN)).fragments) == 1
 
@@ -107,7 +107,7 @@ async def test_suspected_replica_is_skipped_if_the_read_is_complete_without_it()
 async def test_suspected_replica_is_queried_if_another_replica_fails():
     """Suspecting an instance must not fail a read that could succeed."""
     cluster = Cluster()
-    await cluster.ingesters[1].push("t", batch_of([(APP, 1, "a")]))
+    await cluster.ingesters[1].push(group_of("t", batch_of([(APP, 1, "a")])))
     cluster.source.suspect("ingester-1")
     cluster.ingesters[0].error = DOWN
 

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from fakes.ingesters import FakeIngester, batch_of
+from fakes.ingesters import FakeIngester, batch_of, group_of
 from fakes.rings import joined
 
 from loki_py.base.runtime.clock import SystemClock
@@ -70,7 +70,7 @@ async def test_both_remaining_replicas_are_queried_if_one_is_missing():
 async def test_spare_is_queried_if_another_replica_fails_or_hangs(trouble):
     ring = RecordingRing(3)
     for ingester in ring.ingesters.values():
-        await ingester.push("t", batch_of([({"app": "a"}, 1, "a")]))
+        await ingester.push(group_of("t", batch_of([({"app": "a"}, 1, "a")])))
     first = next(iter(ring.ingesters.values()))
     first.hangs = trouble == "hangs"
     first.error = Unavailable("down") if trouble == "fails" else None
@@ -88,7 +88,7 @@ async def test_all_replicas_are_queried_while_they_retain_flushed_entries():
     ring = RecordingRing(3)
     names = list(ring.ingesters)
     for name, ingester in ring.ingesters.items():
-        await ingester.push("t", batch_of([({"app": "a"}, 1, "a")]))
+        await ingester.push(group_of("t", batch_of([({"app": "a"}, 1, "a")])))
         ingester.packs_covered = frozenset({f"packs/{name}"})
     found = await ring.source.select("t", SCAN)
     queried = await ring.select()

@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
-from fakes.ingesters import FakeIngester, batch_of
+from fakes.ingesters import FakeIngester, batch_of, group_of
 from fakes.served import served
 
 from loki_py.cluster.protocols import InstanceLost
@@ -14,6 +14,11 @@ from loki_py.ring.desc import Placement
 
 ENTRY = {"name": "i-1", "cluster_id": "c", "disk_id": "d", "reads": {"calls": 2}}
 BATCH = batch_of([({"app": "a"}, 1, "one")])
+
+
+@pytest.fixture(autouse=True, params=[2, 4], ids=["single calls", "call streams"])
+def _version(request, monkeypatch):
+    monkeypatch.setitem(ENTRY, "reads", {"calls": request.param})
 
 
 class Callee:
@@ -35,7 +40,7 @@ class Callee:
 
 
 CALLS = {
-    "push": lambda client: client.push("t", BATCH),
+    "push": lambda client: client.push(group_of("t", BATCH)),
     "series": lambda client: client.series("t", (), start_ns=0, end_ns=1),
     "tail": lambda client: client.tail("t", ()).begun(),
 }
@@ -99,7 +104,7 @@ async def test_server_of_an_old_release_rejects_calls_addressed_to_a_newer_one(
     earlier = SimpleNamespace(**vars(names) | {"CALLS_VERSION": 1})
     monkeypatch.setattr(grpc_server, "names", earlier)
 
-    async with served(FakeIngester()) as (client, _):
+    async with served(FakeIngester(), reads={}) as (client, _):
         assert not (await CALLS["push"](client)).rejected
     async with served(FakeIngester(), **ENTRY) as (client, _):
         with pytest.raises(InstanceLost, match="unimplemented"):

@@ -10,7 +10,7 @@ import grpc
 import pyarrow as pa
 import pytest
 from fakes.certificates import Authority
-from fakes.ingesters import FakeIngester, batch_of, read_all, rows_of
+from fakes.ingesters import FakeIngester, batch_of, group_of, read_all, rows_of
 from fakes.served import served
 from fakes.wires import Wire
 
@@ -35,6 +35,7 @@ from loki_py.errors import (
     UnknownVersion,
     ValidationFailed,
 )
+from loki_py.model.group_batch import PushKind
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.querier.exec.served import ServedLeaves
@@ -64,7 +65,7 @@ async def test_pushed_batch_arrives_as_it_was_sent():
         metadata={"trace": ["t", None, ""]},
     )
     async with served(ingester) as (client, _):
-        await client.push("t", sent)
+        await client.push(group_of("t", sent))
 
     assert ingester.held("t") == rows_of(sent)
     arrived = ingester.batches[0][1]
@@ -78,8 +79,8 @@ async def test_rejections_refer_to_stream_indices_of_the_pushed_batch():
         {0: LimitExceeded("too fast")}, [Discard("rate_limited", 2, 20, 0)]
     )
     rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
-    async with served(ingester) as (client, _):
-        response = await client.push("t", rows)
+    async with served(ingester, reads={"calls": 3}) as (client, _):
+        response = await client.push(group_of("t", rows))
 
     assert list(response.rejected) == [1]
     assert isinstance(response.rejected[1], LimitExceeded)
@@ -92,8 +93,8 @@ async def test_chunks_of_a_leaving_ingester_arrive_like_a_push():
     ingester = FakeIngester()
     ingester.result = PushResult({0: LimitExceeded("too many streams")})
     rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
-    async with served(ingester) as (client, _):
-        response = await client.take_over("t", rows)
+    async with served(ingester, reads={"calls": 3}) as (client, _):
+        response = await client.push(group_of("t", rows, PushKind.HANDOVER))
 
     assert list(response.rejected) == [1]
     assert isinstance(response.rejected[1], LimitExceeded)
@@ -109,7 +110,7 @@ async def test_errors_of_the_ingester_are_raised_in_the_client(error):
     ingester.error = error
     async with served(ingester) as (client, _):
         with pytest.raises(type(error), match=str(error)) as raised:
-            await client.push("t", batch_of([(A, 1, "a")]))
+            await client.push(group_of("t", batch_of([(A, 1, "a")])))
 
     assert raised.value.status == error.status
 
@@ -139,7 +140,7 @@ async def test_ingester_with_a_slow_handshake_is_reached():
         )
         address = f"127.0.0.1:{wire.port}"
         client = pool.client_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))
-        push = asyncio.create_task(client.push("t", batch_of([(A, 1, "a")])))
+        push = asyncio.create_task(client.push(group_of("t", batch_of([(A, 1, "a")]))))
         done, _ = await asyncio.wait([push], timeout=3 * RECONNECT_MS_MIN / 1000)
         await asyncio.to_thread(wire.heal)
 
@@ -156,9 +157,9 @@ async def test_selection_is_read_fragment_by_fragment():
     ingester.packs_covered = frozenset({"t/packs/1"})
     for start in (0, 100):
         await ingester.push(
-            "t", batch_of([(A, start + 1, "one"), (B, start + 2, "two")])
+            group_of("t", batch_of([(A, start + 1, "one"), (B, start + 2, "two")]))
         )
-    await ingester.push("other", batch_of([(A, 5, "not yours")]))
+    await ingester.push(group_of("other", batch_of([(A, 5, "not yours")])))
     async with served(ingester) as (client, _):
         found = await client.select("t", scan_of())
         stats = ReadStats()
@@ -184,7 +185,7 @@ async def test_counts_of_skipped_chunks_reach_the_client(rows):
     ingester = FakeIngester()
     ingester.skipped = Skipped(outside_time=3, other_streams=4)
     if rows:
-        await ingester.push("t", batch_of(rows))
+        await ingester.push(group_of("t", batch_of(rows)))
     async with served(ingester) as (client, _):
         found = await client.select("t", scan_of())
 
@@ -203,7 +204,7 @@ async def test_missing_data_warnings_reach_the_client(rows):
     ingester = FakeIngester()
     ingester.missing = ("block 7 is set aside",)
     if rows:
-        await ingester.push("t", batch_of(rows))
+        await ingester.push(group_of("t", batch_of(rows)))
     async with served(ingester) as (client, _):
         found = await client.select("t", scan_of())
 
@@ -215,7 +216,7 @@ async def test_fragment_larger_than_a_message_is_read_completely():
     """The fragment's rows arrive in batches below the message size limit."""
     ingester = FakeIngester()
     rows = [(A, n, f"{n:>100000}") for n in range(120)]
-    await ingester.push("t", batch_of(rows))
+    await ingester.push(group_of("t", batch_of(rows)))
     async with served(ingester, client={"remote_timeout": 10**10}) as (client, _):
         found = await client.select("t", scan_of())
         got = await asyncio.to_thread(read_all, found, Columns(), ReadStats())
@@ -226,7 +227,7 @@ async def test_fragment_larger_than_a_message_is_read_completely():
 async def test_lines_that_fail_the_prefilter_are_not_sent():
     """Line filters are applied on the ingester."""
     ingester = FakeIngester()
-    await ingester.push("t", batch_of([(A, 1, "a needle"), (A, 2, "hay")]))
+    await ingester.push(group_of("t", batch_of([(A, 1, "a needle"), (A, 2, "hay")])))
     async with served(ingester) as (client, _):
         found = await client.select("t", scan_of(literals=("needle",)))
         stats = ReadStats()
@@ -238,7 +239,7 @@ async def test_lines_that_fail_the_prefilter_are_not_sent():
 
 async def test_columns_that_are_not_wanted_are_not_sent():
     ingester = FakeIngester()
-    await ingester.push("t", batch_of([(A, 1, "a")], metadata={"m": ["1"]}))
+    await ingester.push(group_of("t", batch_of([(A, 1, "a")], metadata={"m": ["1"]})))
     times = Columns(line=False, metadata=frozenset())
     async with served(ingester) as (client, _):
         found = await client.select("t", scan_of(columns=times))
@@ -251,7 +252,7 @@ async def test_columns_that_are_not_wanted_are_not_sent():
 async def test_session_ends_when_its_fragments_are_garbage_collected():
     """The ingester frees the memory as soon as the query is over."""
     ingester = FakeIngester()
-    await ingester.push("t", batch_of([(A, 1, "a")]))
+    await ingester.push(group_of("t", batch_of([(A, 1, "a")])))
     async with served(ingester) as (client, server):
         found = await client.select("t", scan_of())
         assert server.calls[0].sessions.size == 1
@@ -265,7 +266,7 @@ async def test_session_ends_when_its_fragments_are_garbage_collected():
 async def test_session_of_another_tenant_is_refused():
     """Knowing a session's id does not let another tenant read the session."""
     ingester = FakeIngester()
-    await ingester.push("t", batch_of([(A, 1, "a")]))
+    await ingester.push(group_of("t", batch_of([(A, 1, "a")])))
     async with served(ingester) as (client, _):
         found = await client.select("t", scan_of())
         session = found.fragments[0].selection.header.session
@@ -279,7 +280,7 @@ async def test_session_of_another_tenant_is_refused():
 async def test_invalid_tenant_is_rejected():
     async with served(FakeIngester()) as (client, _):
         with pytest.raises(TenantInvalid):
-            await client.push("../up", batch_of([(A, 1, "a")]))
+            await client.push(group_of("../up", batch_of([(A, 1, "a")])))
 
 
 async def test_message_of_another_version_is_rejected_with_a_clear_error():
@@ -304,7 +305,7 @@ async def test_call_to_a_hanging_ingester_times_out():
     ingester.hangs = True
     async with served(ingester, client={"remote_timeout": 50_000_000}) as (client, _):
         with pytest.raises(InstanceLost, match="timed out"):
-            await client.push("t", batch_of([(A, 1, "a")]))
+            await client.push(group_of("t", batch_of([(A, 1, "a")])))
 
 
 async def test_call_to_an_unreachable_ingester_raises_instance_lost():
@@ -348,7 +349,7 @@ async def test_full_pool_closes_the_least_recently_used_client(monkeypatch):
 async def test_read_from_a_stopped_instance_names_it_in_the_error():
     """The query needs the instance id to retry without that instance."""
     ingester = FakeIngester()
-    await ingester.push("t", batch_of([(A, 1, "a")]))
+    await ingester.push(group_of("t", batch_of([(A, 1, "a")])))
     async with served(ingester) as (client, server):
         found = await client.select("t", scan_of())
         await server._server.stop(0)
@@ -360,7 +361,7 @@ async def test_read_from_a_stopped_instance_names_it_in_the_error():
 
 async def test_series_and_flush_calls_reach_the_ingester():
     ingester = FakeIngester()
-    await ingester.push("t", batch_of([(A, 1, "a"), (B, 2, "b")]))
+    await ingester.push(group_of("t", batch_of([(A, 1, "a"), (B, 2, "b")])))
     ingester.missing = ("a file is damaged",)
     async with served(ingester) as (client, _):
         found, warnings = await client.series("t", EVERY_APP, start_ns=0, end_ns=9)
@@ -470,7 +471,7 @@ async def test_peers_with_a_trusted_certificate_are_served(tls_files):
     server_tls, known, _ = tls_files
     ingester = FakeIngester()
     async with served(ingester, client=known, tls=server_tls) as (client, _):
-        await client.push("t", batch_of([(A, 1, "a")]))
+        await client.push(group_of("t", batch_of([(A, 1, "a")])))
 
     assert len(ingester.held("t")) == 1
 
@@ -483,7 +484,7 @@ async def test_peers_without_a_trusted_certificate_are_rejected(tls_files, who):
     ingester = FakeIngester()
     async with served(ingester, client=client, tls=server_tls) as (client_of, _):
         with pytest.raises(InstanceLost):
-            await client_of.push("t", batch_of([(A, 1, "a")]))
+            await client_of.push(group_of("t", batch_of([(A, 1, "a")])))
 
     assert ingester.held("t") == []
 
@@ -510,7 +511,7 @@ async def test_rotated_certificates_are_picked_up_by_both_sides(tls_files):
         address = f"127.0.0.1:{server.port}"
         instance = InstanceDesc("i-1", address, InstanceState.ACTIVE)
         first = pool.client_of(instance)
-        await first.push("t", batch_of([(A, 1, "a")]))
+        await first.push(group_of("t", batch_of([(A, 1, "a")])))
 
         shutil.copy(untrusted["tls_cert_path"], trusted["tls_cert_path"])
         clock.advance(POLL_NS)
@@ -518,11 +519,11 @@ async def test_rotated_certificates_are_picked_up_by_both_sides(tls_files):
         shutil.copy(untrusted["tls_key_path"], trusted["tls_key_path"])
         clock.advance(POLL_NS)
         with pytest.raises(InstanceLost):
-            await pool.client_of(instance).push("t", batch_of([(A, 2, "b")]))
+            await pool.client_of(instance).push(group_of("t", batch_of([(A, 2, "b")])))
 
         trust_too(Path(server_tls.client_ca_file), "theirs.pem")
         clock.advance(POLL_NS)
-        await pool.client_of(instance).push("t", batch_of([(A, 3, "c")]))
+        await pool.client_of(instance).push(group_of("t", batch_of([(A, 3, "c")])))
         await pool.stop()
 
     assert len(ingester.held("t")) == 2
@@ -546,7 +547,7 @@ async def replaced(ingester):
 @pytest.mark.parametrize(
     "ask",
     [
-        lambda client: client.push("t", batch_of([(A, 1, "a")])),
+        lambda client: client.push(group_of("t", batch_of([(A, 1, "a")]))),
         lambda client: client.select("t", scan_of()),
         lambda client: client.series("t", (), start_ns=0, end_ns=1),
     ],
@@ -566,7 +567,7 @@ async def test_call_ended_by_a_closed_connection_raises_instance_lost():
     ingester = FakeIngester()
     ingester.hangs = True
     async with replaced(ingester) as (client, close):
-        push = asyncio.create_task(client.push("t", batch_of([(A, 1, "a")])))
+        push = asyncio.create_task(client.push(group_of("t", batch_of([(A, 1, "a")]))))
         await asyncio.wait([push], timeout=0.05)
         await close()
 

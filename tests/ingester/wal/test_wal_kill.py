@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 from fakes.entry_batches import batch_of
+from fakes.ingesters import group_of
 
 from loki_py.ingester.wal.log import Log, LogSettings
-from loki_py.ingester.wal.records import encode_entries
+from loki_py.ingester.wal.records import record_of
 from loki_py.ingester.wal.replay import ReplayStats, replay
 from loki_py.model.segment_refs import SegmentRef
 
@@ -32,8 +33,7 @@ async def write_until_killed(folder):
         for number in range(10**9):
             name = f"{os.getpid()}/{writer}/{number}"
             batch = batch_of([({"app": "a"}, number, line_of(name))])
-            record = encode_entries("t", batch.stream, batch)
-            await log.append([record], segment=log.segment)
+            await log.append(record_of(group_of("t", batch)))
             print(name, flush=True)  # noqa: T201
             if writer == 0 and number % 50 == 49:
                 log.rotate()
@@ -61,7 +61,7 @@ def test_acknowledged_lines_survive_a_kill_once_each(tmp_path, acked_min):
         line
         for record in replay(tmp_path, stats)
         if not isinstance(record, SegmentRef)
-        for line in record.line.to_pylist()
+        for line in record.batch.line.to_pylist()
     ]
 
     assert len(found) == len(set(found))

@@ -6,28 +6,25 @@ import errno
 import pytest
 from fakes.disks import FakeDisk
 from fakes.entry_batches import batch_of
+from fakes.ingesters import group_of
 
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
 from loki_py.ingester.wal.log import RETRY_NS_MIN, Log, LogSettings
-from loki_py.ingester.wal.records import EntriesRecord, encode_entries
+from loki_py.ingester.wal.records import record_of
 from loki_py.ingester.wal.replay import ReplayStats, replay
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
+from loki_py.model.group_batch import GroupBatch
 from loki_py.model.segment_refs import SegmentRef
 
 IO_ERROR = OSError(errno.EIO, "Input/output error")
-
-
-def record_of(line):
-    batch = batch_of([({"app": "a"}, 1, line)])
-    return encode_entries("t", batch.stream, batch)
 
 
 def lines_on_disk(folder):
     """Return {segment: lines} that a restart would find."""
     found, lines = {}, []
     for record in replay(folder, ReplayStats()):
-        if isinstance(record, EntriesRecord):
-            lines += record.line.to_pylist()
+        if isinstance(record, GroupBatch):
+            lines += record.batch.line.to_pylist()
         elif isinstance(record, SegmentRef) and lines:
             found[record.number], lines = lines, []
     return found
@@ -55,7 +52,8 @@ class LogBench:
         )
 
     def append(self, line):
-        return self.log.append([record_of(line)], segment=self.log.segment)
+        batch = batch_of([({"app": "a"}, 1, line)])
+        return self.log.append(record_of(group_of("t", batch)))
 
     async def append_while_syncing(self, *lines):
         """Append "first", then queue `lines` during its sync; return all appends."""
@@ -135,19 +133,6 @@ async def test_after_a_failure_the_segment_is_never_used_again(bench):
     assert lines_on_disk(bench.folder) == {1: ["kept"], 2: ["new"]}
     assert bench.log.unavailable == ""
     assert bench.log.stats.segments_abandoned == 1
-
-
-async def test_append_to_an_abandoned_segment_fails(bench):
-    """Refs chosen for the old segment mean nothing in the new one."""
-    stale = bench.log.segment
-    bench.disk.sync_error = IO_ERROR
-    with pytest.raises(DurabilityFailed):
-        await bench.append("lost")
-    bench.disk.sync_error = None
-    bench.clock.now_ns += RETRY_NS_MIN
-
-    with pytest.raises(DurabilityFailed, match="segment 1 was abandoned"):
-        await bench.log.append([record_of("stale")], segment=stale)
 
 
 async def test_partly_written_append_is_truncated_from_the_segment(bench):
@@ -313,12 +298,12 @@ async def test_first_segment_number_can_be_set(tmp_path):
 
 
 async def test_log_reports_overload_when_its_queue_exceeds_the_size_limit(tmp_path):
-    bench = LogBench(tmp_path, queue_bytes_max=1500)
+    bench = LogBench(tmp_path, queue_bytes_max=2000)
     bench.log.start()
     appends = await bench.append_while_syncing("x" * 500)
     bench.log.check()
     appends.append(bench.append("y" * 500))
-    with pytest.raises(Overloaded, match="limit is 1500"):
+    with pytest.raises(Overloaded, match="limit is 2000"):
         bench.log.check()
     bench.disk.gate.set()
     await asyncio.gather(*appends)

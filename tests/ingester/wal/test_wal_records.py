@@ -1,25 +1,26 @@
-"""WAL records: series and entries turn into payloads and back, unchanged."""
+"""WAL records: groups, and the series and entries of earlier releases."""
 
 import struct
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.attack import assert_cuts_are_noticed
 from fakes.entry_batches import batch_of, entry_rows, label_sets, rows_of, texts
+from fakes.ingesters import batches_of, group_of, group_of_all
+from fakes.old_wal import encode_entries, encode_series
 from hypothesis import given
 from hypothesis import strategies as st
 
 from loki_py.errors import BodyTooLarge, CorruptData, TruncatedData
 from loki_py.ingester.wal import records
-from loki_py.ingester.wal.records import (
-    RecordKind,
+from loki_py.ingester.wal.old_records import (
     decode_entries,
     decode_old_series,
     decode_series,
-    encode_entries,
-    encode_series,
 )
+from loki_py.ingester.wal.records import RecordKind, decode_group_record, record_of
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 
@@ -69,31 +70,57 @@ def test_entries_come_back_as_they_were_written(tenant, rows):
     assert rows_of(batch_in(payload, batch.streams)) == rows_of(batch)
 
 
+@given(entry_rows.filter(len), entry_rows.filter(len))
+def test_group_comes_back_with_the_entries_of_each_tenant(first, second):
+    batches = {"t": batch_of(first), "u": batch_of(second)}
+
+    read = decode_group_record(payload_of(record_of(group_of_all(**batches))))
+
+    assert {tenant: rows_of(batch) for tenant, batch in batches_of(read)} == {
+        tenant: rows_of(batch) for tenant, batch in batches.items()
+    }
+
+
 def test_slice_of_a_batch_is_encoded_without_the_other_rows():
     """Sliced columns carry their own rows only, however large their buffers are."""
     whole = batch_of([({"app": "a"}, n, f"line {n}", {"t": "x"}) for n in range(1000)])
     part = whole.slice(500, 503)
-    payload = payload_of(encode_entries("t", part.stream, part))
+    payload = payload_of(record_of(group_of("t", part)))
 
-    assert rows_of(batch_in(payload, whole.streams)) == rows_of(part)
+    assert rows_of(decode_group_record(payload).batch) == rows_of(part)
     assert len(payload) < 1000
 
 
-def test_refs_in_a_non_contiguous_array_are_encoded_correctly():
-    batch = batch_of([({"app": "a"}, 1, "x"), ({"app": "b"}, 2, "y")])
-    strided = np.array([7, 0, 9, 0], np.uint32)[::2]
-    entries = decode_entries(payload_of(encode_entries("t", strided, batch)))
-
-    assert entries.ref.tolist() == [7, 9]
-
-
-def test_lines_are_not_copied_out_of_the_payload():
+def test_replica_logs_the_bytes_that_it_received_and_does_not_copy_its_lines():
     batch = batch_of([({"app": "a"}, 1, "x" * 1000)])
-    payload = pa.py_buffer(payload_of(encode_entries("t", batch.stream, batch)))
-    data = decode_entries(payload).line.buffers()[2]
+    payload = pa.py_buffer(payload_of(record_of(group_of("t", batch))))
+    group = decode_group_record(payload)
+    data = group.batch.line.buffers()[2]
 
+    assert [each.address for each in record_of(group).payload] == [payload.address]
     assert payload.address <= data.address < payload.address + payload.size
     assert data.address % 8 == payload.address % 8
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"row_edges": [0, 1, 4]},
+        {"row_edges": [0, 3, 4]},
+        {"row_edges": [0, 4, 4]},
+        {"row_edges": [0, 2, 5]},
+        {"stream_edges": [0, 2]},
+        {"tenants": ["t", "t"]},
+        {"shard_sizes": [0]},
+        {"shard_sizes": [0, -1]},
+    ],
+)
+def test_group_is_refused_if_a_row_could_reach_another_tenant(fields):
+    batch = batch_of([({"app": "a"}, 1, "x")] * 2)
+    wrong = replace(group_of_all(t=batch, u=batch), **fields)
+
+    with pytest.raises(CorruptData):
+        decode_group_record(payload_of(record_of(wrong)))
 
 
 LABELS = LabelSet.of({"app": "a", "env": "ü"})
@@ -147,4 +174,4 @@ def test_batch_over_the_record_size_limit_is_rejected(monkeypatch):
     batch = batch_of([({"app": "a"}, 1, "x" * 500)])
 
     with pytest.raises(BodyTooLarge, match="limit is 500"):
-        encode_entries("acme", batch.stream, batch)
+        record_of(group_of("acme", batch))

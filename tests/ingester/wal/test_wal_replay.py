@@ -4,22 +4,20 @@ import numpy as np
 import pytest
 from fakes.attack import byte_flips, cuts
 from fakes.entry_batches import batch_of
+from fakes.old_wal import encode_entries, encode_record, encode_series
 
 from loki_py.base.encoding.framing import encode_frame
 from loki_py.errors import UnknownVersion
-from loki_py.ingester.wal.records import (
+from loki_py.ingester.wal.old_records import (
     EntriesRecord,
-    RecordKind,
     SeriesRecord,
-    encode_entries,
-    encode_series,
 )
+from loki_py.ingester.wal.records import RecordKind
 from loki_py.ingester.wal.replay import QUARANTINE_FOLDER, ReplayStats, replay
 from loki_py.ingester.wal.segment import (
     SEGMENT_HEADER_BYTES,
     SegmentHeader,
     encode_header,
-    encode_record,
 )
 from loki_py.ingester.wal.segment_file import segment_path
 from loki_py.model.labels import LabelSet

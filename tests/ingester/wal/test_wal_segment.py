@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 from fakes.attack import bit_flips, byte_flips, cuts
 from fakes.entry_batches import batch_of
+from fakes.old_wal import encode_entries, encode_record, encode_series
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.encoding.framing import DamagedRange, ValidFrame, encode_frame
@@ -11,7 +12,6 @@ from loki_py.errors import (
     BadMagic,
     UnknownVersion,
 )
-from loki_py.ingester.wal.records import encode_entries, encode_series
 from loki_py.ingester.wal.segment import (
     INGESTER_BYTES_MAX,
     SEGMENT_HEADER_BYTES,
@@ -19,7 +19,6 @@ from loki_py.ingester.wal.segment import (
     decode,
     decode_header,
     encode_header,
-    encode_record,
     iter_records_or_damage,
 )
 from loki_py.model.labels import LabelSet

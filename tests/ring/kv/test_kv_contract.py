@@ -225,3 +225,29 @@ async def test_deletes_and_puts_in_one_write_are_atomic(case):
     assert list((await kv.read("/")).entries) == ["/a"]
     await kv.write({"/a": None, "/b": b"2", "/c": None}, expected={"/a": revision})
     assert list((await kv.read("/")).entries) == ["/b"]
+
+
+async def test_read_of_keys_only_has_revisions_but_no_values(case):
+    revision = await case.kv.write({"/a": b"1"})
+
+    [entry] = (await case.kv.read("/", keys_only=True)).entries.values()
+
+    assert (entry.value, entry.revision) == (b"", revision)
+
+
+@pytest.mark.parametrize("other", ["/a", "/b0", "/b/2"])
+async def test_store_is_compacted_only_if_it_has_no_keys_of_others(case, other):
+    first = await case.kv.write({other: b""})
+    for value in (b"1", b"2"):
+        last = await case.kv.write({"/b/1": value})
+
+    for _ in range(2):
+        await case.kv.compact_if_only("/b/", last)
+
+    async with contextlib.aclosing(case.kv.watch("/", after_revision=first)) as watch:
+        if other.startswith("/b/"):
+            with pytest.raises(RevisionCompacted):
+                await drained(watch)
+        else:
+            await next_of(watch)
+            assert (await next_of(watch))[0].entry.value == b"1"

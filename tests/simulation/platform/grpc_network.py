@@ -1,12 +1,16 @@
 """The part of `grpc.aio` that the store uses, on the simulated network."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from functools import partial
 
 import grpc
+import msgspec
 from simulation.platform.network import Broken, Call, Listener, Network
+
+from loki_py.cluster.transport.call_streams import Request
+from loki_py.cluster.transport.grpc_names import CALL_STREAM
 
 
 @dataclass(frozen=True)
@@ -40,6 +44,21 @@ class _Request:
         raise _error_of(code, details, trailing_metadata)
 
 
+@dataclass(frozen=True)
+class _Requests(_Request):
+    """The server's end of a call that streams in both directions."""
+
+    received: asyncio.Queue
+    respond: Callable[[bytes], None]
+
+    async def read(self) -> bytes:
+        return await self.received.get()
+
+    async def write(self, message: bytes) -> None:
+        self.respond(message)
+        await asyncio.sleep(0)
+
+
 def _error_of(code, details, trailing=()) -> grpc.aio.AioRpcError:
     metadata = grpc.aio.Metadata
     return grpc.aio.AioRpcError(code, metadata(), metadata(*trailing), details)
@@ -56,6 +75,23 @@ class Channel:
 
     unary_stream = unary_unary
 
+    def stream_stream(self, method: str):
+        def begin(*, metadata=()) -> _Stream:
+            def respond(message: bytes) -> None:
+                call.respond(message)
+
+            requests = _Requests(method, b"", tuple(metadata), asyncio.Queue(), respond)
+            call = self._begin(requests, None)
+            return _Stream(call, partial(self._receive, requests))
+
+        return begin
+
+    def _receive(self, requests: _Requests, message: bytes) -> None:
+        requests.received.put_nowait(message)
+        if requests.method.endswith(CALL_STREAM):
+            for each in msgspec.msgpack.decode(message, type=list[Request]):
+                self._network.reached(f"call: {each.method}")
+
     def get_state(self) -> grpc.ChannelConnectivity:
         return grpc.ChannelConnectivity.READY  # each call makes its own connection
 
@@ -67,13 +103,16 @@ class Channel:
             call.end(asyncio.CancelledError())
 
     def _call(self, method: str, data: bytes, *, timeout=None, metadata=()):
+        request = _Request(method, bytes(data), tuple(metadata))
+        return _Responses(self._begin(request, timeout))
+
+    def _begin(self, request: _Request, timeout: float | None) -> Call:
         if self._is_closed:
             raise grpc.aio.UsageError("Channel is closed.")
-        request = _Request(method, bytes(data), tuple(metadata))
         call = Call(self._network, self._address, request, timeout)
         self._calls[call] = None
         call.on_end = partial(self._calls.pop, call)
-        return _Responses(call)
+        return call
 
 
 @dataclass(frozen=True)
@@ -100,6 +139,15 @@ class _Responses:
 
     def cancel(self) -> None:
         self._call.end(asyncio.CancelledError())
+
+
+@dataclass(frozen=True)
+class _Stream(_Responses):
+    _receive: Callable[[bytes], None]
+
+    async def write(self, message: bytes) -> None:
+        self._call.send_more(partial(self._receive, message))
+        await asyncio.sleep(0)
 
 
 class Server:
@@ -136,6 +184,9 @@ class Server:
         try:
             if handler.unary_unary is not None:
                 yield await handler.unary_unary(request.data, request)
+                return
+            if handler.stream_stream is not None:
+                await handler.stream_stream(None, request)
                 return
             async for message in handler.unary_stream(request.data, request):
                 yield message

@@ -1,7 +1,7 @@
 """Calls between event loops, over links that lose, delay and repeat messages.
 
-A call is a request and a stream of responses, as in gRPC. The messages of one call keep
-their order; if one is lost, so are all that follow it.
+A call is a request, perhaps more of them, and a stream of responses, as in gRPC. The
+messages of one call keep their order; if one is lost, so are all that follow it.
 """
 
 import asyncio
@@ -190,6 +190,19 @@ class Call:
             self._deadline.cancel()
         self._cancel_server(LATENCY_S_MAX)
 
+    def send_more(self, receive: Callable[[], object]) -> None:
+        """Send a further request; `receive` runs on the server's event loop."""
+
+        def deliver() -> None:
+            if self._listener is not None:
+                self._listener.loop.call_soon_threadsafe(receive)
+
+        if self._is_over:
+            raise asyncio.InvalidStateError("RPC already finished.")
+        self._send("request", deliver)
+        if self._network.repeats(*self._hosts):
+            SCHEDULER.call_at(self._last_arrival_s + SCHEDULER.rng.random(), deliver)
+
     def respond(self, message: object) -> None:
         receive = partial(self._loop.call_soon_threadsafe, self._receive, message)
         self._send("response", receive)
@@ -226,7 +239,8 @@ class Call:
             return
         listener.calls[self] = None
         listener.loop.call_soon_threadsafe(self._start, listener)
-        if self._network.repeats(*self._hosts):
+        is_single = not hasattr(self._request, "read")
+        if is_single and self._network.repeats(*self._hosts):
             again = partial(listener.loop.create_task, self._serve_again(listener))
             at_s = SCHEDULER.now_s + SCHEDULER.rng.random()
             SCHEDULER.call_at(at_s, partial(listener.loop.call_soon_threadsafe, again))

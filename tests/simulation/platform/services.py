@@ -7,7 +7,8 @@ simulated network.
 import asyncio
 import contextlib
 import itertools
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial, partialmethod
 from pathlib import Path
@@ -38,9 +39,14 @@ PAGE_KEYS = 7
 
 
 class Etcd:
-    """The simulated etcd server, which runs as its own process."""
+    """The simulated etcd server, which runs as its own process.
+
+    Attributes:
+        traffic: counts calls by name, watch events, and the bytes of keys and values.
+    """
 
     def __init__(self, network: Network) -> None:
+        self.traffic: Counter[str] = Counter()
         self.kv = MemoryKv(SystemClock())
         self._network = network
         self._loop = loop = Loop(Process("etcd"), SCHEDULER.fail)
@@ -66,14 +72,26 @@ class Etcd:
             self.kv.expire_leases()
         self._loop.call_later(EXPIRY_S, self._expire)
 
+    def _count(self, what: str, pairs: Iterable[tuple]) -> None:
+        for key, value in pairs:
+            self.traffic[what] += len(key) + len(getattr(value, "value", value) or b"")
+
     async def _serve(self, request: tuple) -> AsyncIterator[object]:
         name, args, options = request
+        self.traffic[name] += 1
         try:
             if name != "watch":
-                yield await getattr(self.kv, name)(*args, **options)
+                result = await getattr(self.kv, name)(*args, **options)
+                if name == "write":
+                    self._count("written_bytes", args[0].items())
+                elif name == "read":
+                    self._count("read_bytes", result.entries.items())
+                yield result
                 return
             async with contextlib.aclosing(self.kv.watch(*args, **options)) as watch:
                 async for changes in watch:
+                    self.traffic["events"] += len(changes)
+                    self._count("event_bytes", ((c.key, c.entry) for c in changes))
                     yield changes
         except LokiError as error:
             if isinstance(error, KvUnavailable):
@@ -96,6 +114,7 @@ class EtcdClient:
     read = partialmethod(_unary, "read")
     write = partialmethod(_unary, "write")
     delete = partialmethod(_unary, "delete")
+    compact_if_only = partialmethod(_unary, "compact_if_only")
     grant = partialmethod(_unary, "grant")
     keep_alive = partialmethod(_unary, "keep_alive")
 

@@ -1,0 +1,195 @@
+"""Report this process's load to the *coordinator*, and get the cluster's totals back.
+
+The coordinator is the longest-running ingester that responds. If none does, a process
+uses its own board. Pushes never wait for an exchange.
+
+A board divides only as much of a global rate as its reporters are of all distributors.
+So the shares add up to the limit even if distributors use different boards, and one
+that is alone gets an equal share.
+
+Owns one task. Used on one event loop.
+"""
+
+import asyncio
+import heapq
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.metrics import Metrics
+from loki_py.base.runtime.tasks import TaskService
+from loki_py.cluster.loads.board import LoadBoard
+from loki_py.cluster.loads.meter import RateMeter
+from loki_py.cluster.protocols import RateShare, supports_groups
+from loki_py.config.limits import Limits, Overrides
+from loki_py.config.units import NS_PER_S
+from loki_py.errors import LokiError
+from loki_py.ring.desc import InstanceDesc
+from loki_py.wire.messages import LoadReport, LoadTotals, encode_message
+
+TICK_S = 1.0
+UNCHANGED_NS = 5 * NS_PER_S
+"""A report is sent every TICK_S, but the same report again only after this long."""
+
+DEMAND_HALF_LIFE_S, ACCEPTED_HALF_LIFE_S = 1.5, 10.0
+"""Shares follow demand quickly, but a single large push should not grow a shard."""
+
+CALL_S_MAX = 2.0
+CANDIDATES_MAX = 2
+"""How many ingesters are tried as the coordinator."""
+
+TENANTS_MAX = 1_000
+"""How many tenants a report lists for each kind of load; it has the largest."""
+
+DEMAND_SHARE_MIN = 0.1
+"""Demand is reported from this part of a distributor's equal share of the limit on."""
+
+ACCEPTED_BYTES_MIN = 1 << 10
+STREAMS_MIN = 1_000
+"""Smaller rates and numbers of streams are not reported."""
+
+_log = logger_of("ring")
+
+
+@dataclass(kw_only=True)
+class LoadExchange(TaskService):
+    """A `cluster.protocols.RateShares`, and a `dispatch.Calls` for other processes.
+
+    Attributes:
+        process: identifies this process.
+        ingester_id: the id of its ingester; empty without one.
+        ingesters: returns those that accept pushes.
+        call: sends a report to an ingester, with a deadline in seconds.
+        active_streams: counts those of our ingester, for tenants with at least so many.
+    """
+
+    is_essential = False  # the last shares and sizes stay in use
+
+    process: str
+    ingester_id: str
+    is_distributor: bool
+    replication_factor: int
+    ingesters: Callable[[], Sequence[InstanceDesc]]
+    distributors_count: Callable[[], int]
+    call: Callable[[InstanceDesc, LoadReport, float], Awaitable[LoadTotals]]
+    active_streams: Callable[[int], Mapping[str, int]]
+    overrides: Overrides
+    clock: Clock
+    registry: CollectorRegistry
+
+    def __post_init__(self) -> None:
+        self.before_change: Callable[[str, Limits, int], object] = lambda *_: None
+        now_ns = self.clock.monotonic_ns()
+        self._demand = RateMeter(DEMAND_HALF_LIFE_S, now_ns)
+        self._accepted = RateMeter(ACCEPTED_HALF_LIFE_S, now_ns)
+        self._board = LoadBoard(self.replication_factor)
+        self._shares: dict[str, RateShare] = {}
+        self._sent: LoadReport | None = None
+        self._sent_ns = 0
+        gauge = Metrics(self.registry, "loki_py_").gauge
+        self._sizes = gauge(
+            "tenant_shard_size",
+            "Ingesters in a tenant's automatic shard, if more than one replica set.",
+            "tenant",
+        )
+        self._coordinated = gauge(
+            "coordinated_distributors", "Distributors that share rates by demand."
+        )
+
+    def note_push(self, tenant: str, size_bytes: int, *, is_accepted: bool) -> None:
+        self._demand.bytes[tenant] += size_bytes
+        if is_accepted:
+            self._accepted.bytes[tenant] += size_bytes
+
+    def share_of(self, tenant: str) -> RateShare:
+        return self._shares.get(tenant) or RateShare(self._equal_share())
+
+    def replica_sets_of(self, tenant: str) -> int:
+        return self._board.replica_sets.get(tenant, 1)
+
+    def methods(self) -> Mapping[str, Callable[..., Awaitable[bytes]]]:
+        return {"Loads": self._serve}
+
+    def close(self) -> None:
+        """Do nothing: there are no threads."""
+
+    async def update(self) -> None:
+        """Exchange our report for new shares and shard sizes, if that is due."""
+        now_ns = self.clock.monotonic_ns()
+        report = self._report(now_ns)
+        if report == self._sent and now_ns - self._sent_ns < UNCHANGED_NS:
+            return
+        self._sent, self._sent_ns = report, now_ns
+        totals = await self._totals_for(report)
+        divided = min(totals.distributors_count * self._equal_share(), 1)
+        now_ns, limits_of = self.clock.monotonic_ns(), self.overrides.limits_of
+        for tenant in {**self._shares, **totals.demand}:
+            self.before_change(tenant, limits_of(tenant), now_ns)
+        self._shares = {}
+        for tenant, total in totals.demand.items():
+            share = report.demand[tenant] / total
+            limit = limits_of(tenant).ingestion_rate_bytes * divided
+            self._shares[tenant] = RateShare(
+                share * divided, share if total > limit else 1
+            )
+        self._coordinated.set(totals.distributors_count)
+        self._sizes.clear()
+        for tenant, count in totals.replica_sets.items():
+            size = min(count * self.replication_factor, len(self.ingesters()))
+            self._sizes.labels(tenant).set(size)
+
+    async def _run(self) -> None:
+        while True:
+            await self.update()
+            await asyncio.sleep(TICK_S)
+
+    async def _serve(self, report: LoadReport, _: memoryview) -> bytes:
+        return encode_message(self._own_totals_for(report))
+
+    def _own_totals_for(self, report: LoadReport) -> LoadTotals:
+        before = dict(self._board.replica_sets)
+        totals = self._board.exchange(report, now_ns=self.clock.monotonic_ns())
+        for tenant in dict(before.items() ^ totals.replica_sets.items()):
+            count = self.replica_sets_of(tenant)
+            event = "shard grows" if count > before.get(tenant, 1) else "shard shrinks"
+            _log.info(event, tenant=tenant, replica_sets=count)
+        return totals
+
+    async def _totals_for(self, report: LoadReport) -> LoadTotals:
+        candidates = filter(supports_groups, self.ingesters())
+        for instance in sorted(candidates, key=lambda i: i.started_ns)[:CANDIDATES_MAX]:
+            if instance.instance_id == self.ingester_id:
+                break
+            with suppress(LokiError):
+                totals = await self.call(instance, report, CALL_S_MAX)
+                self._board.adopt(totals, now_ns=self.clock.monotonic_ns())
+                return totals
+        return self._own_totals_for(report)
+
+    def _equal_share(self) -> float:
+        return 1 / max(self.distributors_count(), 1)
+
+    def _report(self, now_ns: int) -> LoadReport:
+        demand, accepted = self._demand.advance(now_ns), self._accepted.advance(now_ns)
+        of_limit = {
+            tenant: rate / max(self.overrides.limits_of(tenant).ingestion_rate_bytes, 1)
+            for tenant, rate in demand.items()
+        }
+        demanding = _largest(of_limit, DEMAND_SHARE_MIN * self._equal_share())
+        streams = self.active_streams(STREAMS_MIN)
+        return LoadReport(
+            self.process,
+            self.is_distributor,
+            {tenant: int(demand[tenant]) + 1 for tenant in demanding},
+            {t: int(accepted[t]) for t in _largest(accepted, ACCEPTED_BYTES_MIN)},
+            {tenant: streams[tenant] for tenant in _largest(streams, STREAMS_MIN)},
+        )
+
+
+def _largest(values: Mapping[str, float], value_min: float) -> list[str]:
+    tenants = [tenant for tenant, value in values.items() if value >= value_min]
+    return heapq.nlargest(TENANTS_MAX, tenants, key=values.__getitem__)

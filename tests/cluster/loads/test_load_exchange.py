@@ -1,0 +1,166 @@
+"""Members share global rates by demand, and agree on the sizes of shards."""
+
+import random
+from dataclasses import replace
+
+import pytest
+from fakes.rings import joined
+from prometheus_client import CollectorRegistry
+
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.loads.board import SET_STREAMS, SHRINK_NS
+from loki_py.cluster.loads.exchange import TENANTS_MAX, LoadExchange
+from loki_py.cluster.protocols import InstanceLost
+from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.config.units import MIB, NS_PER_S
+from loki_py.distributor.rate_limits import RateLimiter
+from loki_py.errors import IngestionRateExceeded
+from loki_py.wire.messages import LoadTotals, decode_message
+
+COUNT = 6
+ALL = range(COUNT)
+RING = [
+    replace(each, started_ns=n, reads={"calls": 4})
+    for n, each in enumerate(joined(COUNT, tokens_count=1))
+]
+
+
+class Members:
+    """Six members; those in `cut_off` can neither call nor be called."""
+
+    def __init__(self, **limits):
+        self.clock, self.limits = ManualClock(), Limits.from_mapping(limits)
+        self.cut_off, self.streams, self.reports = set(), {}, []
+        self.exchanges = [*map(self._exchange, ALL)]
+        self.limiters = [*map(RateLimiter, self.exchanges)]
+        self._rng = random.Random(1)
+
+    def _exchange(self, number):
+        async def call(instance, report, _timeout_s):
+            if {number, instance.started_ns} & self.cut_off:
+                raise InstanceLost(instance.instance_id, "unreachable")
+            self.reports.append(report)
+            serve = self.exchanges[instance.started_ns].methods()["Loads"]
+            return decode_message(await serve(report, b""), LoadTotals)[0]
+
+        return LoadExchange(
+            process=str(number),
+            ingester_id=RING[number].instance_id,
+            is_distributor=True,
+            replication_factor=3,
+            ingesters=lambda: RING,
+            distributors_count=lambda: COUNT,
+            call=call,
+            active_streams=lambda _: self.streams if number < 3 else {},
+            overrides=StaticOverrides(self.limits),
+            clock=self.clock,
+            registry=CollectorRegistry(),
+        )
+
+    async def run(self, seconds, *, mib_per_s=0, through=ALL, per_s=COUNT * 5):
+        """Push to random members; return the accepted share of the rate limit."""
+        accepted_bytes, size_bytes = 0, int(mib_per_s * MIB / per_s)
+        for step in range(seconds * per_s):
+            self.clock.advance(NS_PER_S // per_s)
+            for exchange in self.exchanges[step % per_s :: per_s]:
+                await exchange.update()
+            try:
+                self.limiters[self._rng.choice(through)].take(
+                    "t",
+                    self.limits,
+                    entries_count=1,
+                    size_bytes=size_bytes,
+                    now_ns=self.clock.monotonic_ns(),
+                )
+            except IngestionRateExceeded:
+                continue
+            accepted_bytes += size_bytes
+        return accepted_bytes / seconds / self.limits.ingestion_rate_bytes
+
+    def replica_sets(self):
+        return {exchange.replica_sets_of("t") for exchange in self.exchanges}
+
+
+@pytest.mark.parametrize("through", [[3], ALL, [1, 1, 1, 1, 2]])
+@pytest.mark.parametrize(("mib_per_s", "per_s"), [(6, 30), (40, 30), (12, 3)])
+async def test_tenant_gets_its_rate_through_any_distributors(through, mib_per_s, per_s):
+    members = Members()
+    await members.run(10, mib_per_s=mib_per_s, through=through, per_s=per_s)
+
+    share = await members.run(60, mib_per_s=mib_per_s, through=through, per_s=per_s)
+
+    assert 0.85 < share < 1.15
+
+
+async def test_tenant_below_its_limit_is_not_refused_when_it_changes_distributors():
+    members = Members()
+
+    for through in ([0], [4], ALL, [5]):
+        share = await members.run(20, mib_per_s=3, through=through)
+
+        assert share == pytest.approx(0.75, abs=1e-4)
+
+
+@pytest.mark.parametrize(
+    ("cut_off", "through", "expected"),
+    [(ALL, [3], 1 / 6), (ALL, ALL, 1), ([3], ALL, 1), ([0], [3], 5 / 6)],
+)
+async def test_distributor_that_cannot_coordinate_has_an_equal_share(
+    cut_off, through, expected
+):
+    members = Members()
+    await members.run(10, mib_per_s=20, through=through)
+    members.cut_off = set(cut_off)
+    await members.run(15, mib_per_s=20, through=through)
+
+    share = await members.run(40, mib_per_s=20, through=through)
+
+    assert share == pytest.approx(expected, rel=0.1)
+
+
+async def test_local_rate_is_not_shared():
+    members = Members(ingestion_rate_strategy="local")
+
+    assert await members.run(40, mib_per_s=20, through=[1, 2]) > 1.9
+
+
+async def test_shard_grows_within_a_minute_and_shrinks_late():
+    members, found = Members(ingestion_rate_mb=100, ingestion_burst_size_mb=100), []
+    late_s = SHRINK_NS // NS_PER_S
+
+    for seconds, mib_per_s in ((60, 0.1), (60, 10), (late_s, 0.1), (late_s + 99, 0.1)):
+        await members.run(seconds, mib_per_s=mib_per_s, per_s=1)
+        found += members.replica_sets()
+
+    assert found == [1, 8, 8, 1]
+
+
+async def test_neither_one_large_push_nor_refused_pushes_grow_a_shard():
+    members = Members(ingestion_rate_mb=0.01, ingestion_burst_size_mb=2)
+
+    await members.run(60, mib_per_s=2, through=[1], per_s=1)
+
+    assert members.replica_sets() == {1}
+
+
+async def test_shard_follows_streams_and_outlasts_the_coordinator():
+    members = Members()
+    members.streams = {"t": 3 * SET_STREAMS}
+    await members.run(10, per_s=1)
+
+    members.streams, members.cut_off = {}, {0}
+    await members.run(30, per_s=1)
+
+    assert members.replica_sets() == {4}
+
+
+async def test_report_has_a_bounded_number_of_tenants_and_an_idle_member_sends_few():
+    members = Members()
+    await members.run(20, per_s=1)
+    assert len(members.reports) == 4 * (COUNT - 1)
+
+    for number in range(2 * TENANTS_MAX):
+        members.exchanges[-1].note_push(str(number), MIB + number, is_accepted=True)
+    await members.run(1, per_s=1)
+
+    assert min(map(int, members.reports[-1].demand)) == TENANTS_MAX
