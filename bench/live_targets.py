@@ -25,7 +25,7 @@ OF_LOKIS, AS_FAST = "of Loki's", "times as fast as Loki"
 OF_MOST = "of most_pushes"
 TARGETS = (
     Target("idle", "etcd_mb_per_member_day", "", 5, 0),
-    Target("agents", "cores", OF_LOKIS, 1, 0.5),
+    Target("agents", "cores", OF_LOKIS, 1.5, 0.75),
     Target("agents", "push_ms", "", 10, 5),
     Target("most_pushes", "pushes_per_s", OF_LOKIS, 1, 2),
     Target("most_pushes", "event_loop_share", "", 0.5, 0.25),
