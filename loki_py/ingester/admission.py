@@ -92,12 +92,8 @@ class _Admission:
         rules: AdmissionRules,
         now_ns: int,
     ) -> None:
-        self.group, self.batch, self.state, self.rules = (
-            group,
-            group.batch,
-            state,
-            rules,
-        )
+        self.group, self.batch = group, group.batch
+        self.state, self.rules = state, rules
         self.now_ns = now_ns
         self.limits = [*map(rules.overrides.limits_of, group.tenants)]
         self.keep: Mask | None = None

@@ -18,7 +18,7 @@ BACKFILL_STREAMS_MAX = 500_000
 
 @dataclass(frozen=True, slots=True)
 class IdleStreams:
-    """Used on the ingester's event loop."""
+    """Frees a tenant's idle streams before a backfill; used on the event loop."""
 
     state: IngesterState
     eviction: Eviction

@@ -246,9 +246,8 @@ def buffers_of(values: "pa.LargeStringArray") -> tuple[memoryview, memoryview]:
     """Return `bytes_of` and `offsets_of` for a kernel, without the cost of numpy."""
     _, offsets, data = values.buffers()
     first = _OFFSET.size * values.offset
-    own = memoryview(offsets)[first : first + _OFFSET.size * (len(values) + 1)].cast(
-        "q"
-    )
+    end = first + _OFFSET.size * (len(values) + 1)
+    own = memoryview(offsets)[first:end].cast("q")
     return memoryview(data or b"")[own[0] : own[-1]], own
 
 

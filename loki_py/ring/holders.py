@@ -36,8 +36,8 @@ class DataRing(RingWatcher):
     Attributes:
         writes: changes the holder keys.
         warnings: further warnings for all responses, besides those of possible losses.
-        other_rollbacks: counts those that the watcher of heartbeats has found. Only
-            its keys change often enough to reveal every rollback.
+        other_rollbacks: counts the rollbacks that the heartbeat watcher has found.
+            Only its keys change often enough to reveal every rollback.
     """
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:

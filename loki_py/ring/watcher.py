@@ -133,10 +133,8 @@ class RingWatcher(TaskService):
 
         Raises: KvUnavailable.
         """
-        prefix, is_check = (
-            self.settings.instances_prefix,
-            not self._mirror.is_unreachable,
-        )
+        prefix = self.settings.instances_prefix
+        is_check = not self._mirror.is_unreachable
         listing = await self._kv.read(prefix, keys_only=is_check)
         if is_check and not self._mirror.has_all(listing):
             listing = await self._kv.read(prefix)

@@ -71,10 +71,8 @@ class LoadBoard:
         _add_to(self._streams, report.streams, sign)
 
     def _resize(self, tenant: str, now_ns: int) -> None:
-        rate_bytes, streams = (
-            self._accepted[tenant],
-            self._streams[tenant] / self._factor,
-        )
+        rate_bytes = self._accepted[tenant]
+        streams = self._streams[tenant] / self._factor
         count = self.replica_sets.get(tenant, 1)
         roomy_count = replica_sets_for(2 * rate_bytes, 2 * streams)
         if roomy_count >= count:

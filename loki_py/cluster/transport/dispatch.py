@@ -138,10 +138,8 @@ class Dispatcher:
         return grpc.unary_unary_rpc_method_handler(unary)
 
     async def _serve_stream(self, _requests: object, stream: Any) -> None:
-        metadata, bytes_max = (
-            _metadata_of(stream),
-            self._settings.grpc_message_bytes_max,
-        )
+        metadata = _metadata_of(stream)
+        bytes_max = self._settings.grpc_message_bytes_max
 
         async def serve(request: Request) -> Response:
             number, name = request.number, request.method
