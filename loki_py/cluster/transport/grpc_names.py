@@ -39,6 +39,13 @@ started is busy, and after a timeout every call fails until the next attempt."""
 FRAME_BYTES_MAX = 4 << 20
 """HTTP/2's frame size; with the default of 16 KiB, framing costs more than the data."""
 
+WINDOW_BYTES = 4 << 20
+"""HTTP/2's flow control window for each call.
+
+By default gRPC adapts it with pings. On a connection with a few messages a second that
+adds a ping and its acknowledgement to nearly every message.
+"""
+
 Options: TypeAlias = list[tuple[str, int | str]]
 
 
@@ -61,6 +68,8 @@ def _shared_options(message_bytes_max: int) -> Options:
         ("grpc.max_send_message_length", message_bytes_max),
         ("grpc.max_receive_message_length", message_bytes_max),
         ("grpc.keepalive_permit_without_calls", 1),
+        ("grpc.http2.bdp_probe", 0),
+        ("grpc.http2.lookahead_bytes", WINDOW_BYTES),
         ("grpc.http2.max_frame_size", FRAME_BYTES_MAX),
     ]
 
