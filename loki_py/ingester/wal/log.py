@@ -19,12 +19,13 @@ import contextlib
 import os
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
+from operator import attrgetter
 from pathlib import Path
+from queue import Empty, SimpleQueue
 from typing import Literal, NamedTuple
 
 from loki_py.base.encoding.checksum import Buffer
@@ -200,6 +201,9 @@ class _Append(NamedTuple):
     done: "asyncio.Future[None]"
 
 
+_SEGMENT_OF, _BYTES_OF = attrgetter("header.number"), attrgetter("bytes")
+
+
 class Log:
     """A write-ahead log: one folder of segment files, written by a single thread.
 
@@ -223,9 +227,11 @@ class Log:
         self._thread = threading.Thread(target=self._run, name="wal", daemon=True)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._appended: dict[int, SegmentRef] = {}  # since `rotate`; event loop only
-        # Guarded by _changed; plain numbers may be read without it:
-        self._changed = threading.Condition()
-        self._queue: deque[_Append] = deque()
+        # One item for each rotation, and each time that `_queue` stops being empty.
+        self._wakeups: SimpleQueue[None] = SimpleQueue()
+        # Guarded by _lock; plain numbers may be read without it:
+        self._lock = threading.Lock()
+        self._queue: list[_Append] = []
         self._queued_bytes = 0
         self._header = SegmentHeader(0, 0, settings.ingester)
         self._bytes_by_segment: dict[int, int] = {}
@@ -271,7 +277,7 @@ class Log:
     @property
     def size_bytes(self) -> int:
         """Bytes of all existing segment files."""
-        with self._changed:
+        with self._lock:
             return sum(self._bytes_by_segment.values())
 
     def check(self) -> None:
@@ -302,7 +308,7 @@ class Log:
         header = self._header
         segment, buffers = header.number, encode_record(record, header)
         item = _Append(header, buffers, sum(map(len, buffers)), done)
-        with self._changed:
+        with self._lock:
             if segment != self._header.number:
                 done.set_exception(
                     DurabilityFailed(f"segment {segment} was abandoned meanwhile")
@@ -313,7 +319,7 @@ class Log:
                 if not self._queue:
                     # Wake the writer only in the next loop iteration, so that other
                     # pending appends share the sync.
-                    self._loop.call_soon(self._wake)
+                    self._loop.call_soon(self._wakeups.put, None)
                 self._queue.append(item)
                 self._queued_bytes += item.bytes
                 ref = self._appended.get(segment)
@@ -323,19 +329,15 @@ class Log:
                 self._appended[segment] = SegmentRef(segment, header.seed, size_bytes)
         return done
 
-    def _wake(self) -> None:
-        with self._changed:
-            self._changed.notify()
-
     def rotate(self) -> list[SegmentRef]:
         """Begin a new segment; return the segments appended to since the last call.
 
         Several segments are returned if a write failed. The call is cheap, because the
         writer thread does the I/O.
         """
-        with self._changed:
+        with self._lock:
             self._header = self._new_header(self._header.number + 1)
-            self._changed.notify()
+        self._wakeups.put(None)
         appended, self._appended = self._appended, {}
         return list(appended.values())
 
@@ -344,7 +346,7 @@ class Log:
 
         Callable from any thread.
         """
-        with self._changed:
+        with self._lock:
             self._released.update(refs)
 
     def delete_released(self) -> None:
@@ -352,13 +354,13 @@ class Log:
 
         Raises: OSError; the next call tries again.
         """
-        with self._changed:
+        with self._lock:
             refs = sorted(self._released)
             # Segments with unwritten appends stay marked for the next call, because the
             # writer thread may not have created their files yet.
             pending = {item.header.number for item in (*self._in_flight, *self._queue)}
         delete_covered(self._folder, refs)
-        with self._changed:
+        with self._lock:
             for ref in refs:
                 if ref.number not in pending:
                     self._released.discard(ref)
@@ -366,9 +368,9 @@ class Log:
 
     async def stop(self) -> None:
         """Write and sync what is queued, close the file, end the thread."""
-        with self._changed:
+        with self._lock:
             self._stopping = True
-            self._changed.notify()
+        self._wakeups.put(None)
         if self._thread.is_alive():
             await asyncio.to_thread(self._thread.join)
 
@@ -389,7 +391,7 @@ class Log:
             self._loop.call_soon_threadsafe(fail)
         finally:
             # Reached by `stop`, or after a bug: no append may wait forever.
-            with self._changed:
+            with self._lock:
                 self._stopping = True
                 waiting = [*self._in_flight, *self._queue]
                 self._queue.clear()
@@ -397,21 +399,19 @@ class Log:
 
     def _step(self) -> bool:
         """Wait for work and do it; return False once stopped and done."""
-        with self._changed:
-            while not (self._queue or self._stopping or self._is_file_done()):
-                if not self._changed.wait(self._writer.seconds_to_sync()):
-                    break
-            group = self._in_flight = list(self._queue)
-            self._queue.clear()
-            stopping = self._stopping
-        for _, items in groupby(group, key=lambda item: item.header.number):
+        with contextlib.suppress(Empty):
+            self._wakeups.get(timeout=self._writer.seconds_to_sync())
+        with self._lock:
+            group, self._queue = self._queue, []
+            self._in_flight, stopping = group, self._stopping
+        for _, items in groupby(group, _SEGMENT_OF):
             self._commit(list(items))
-        self._in_flight = []
-        with self._changed:
-            self._queued_bytes -= sum(item.bytes for item in group)
-            close = self._is_file_done() or (stopping and not group)
+        with self._lock:
+            self._in_flight = []
+            self._queued_bytes -= sum(map(_BYTES_OF, group))
+            close = stopping or self._is_file_done()
         self._sync_or_close(close=close)
-        return bool(group) or not stopping
+        return not stopping
 
     def _commit(self, items: list[_Append]) -> None:
         """Write the items, which belong to one segment, and settle their futures."""
@@ -422,10 +422,10 @@ class Log:
         except DurabilityFailed as error:
             self._fail(header.number, items, error)
             return
-        with self._changed:
+        with self._lock:
             self._bytes_by_segment[header.number] = length
         self.stats.records += len(items)
-        self.stats.bytes += sum(item.bytes for item in items)
+        self.stats.bytes += sum(map(_BYTES_OF, items))
         self._settle(items, None)
 
     def _sync_or_close(self, *, close: bool) -> None:
@@ -443,17 +443,17 @@ class Log:
         self, number: int, items: Sequence[_Append], error: DurabilityFailed
     ) -> None:
         """Advance past segment `number`, and fail all appends queued for it."""
-        with self._changed:
+        with self._lock:
             failed = [item for item in self._queue if item.header.number == number]
             remaining = [item for item in self._queue if item.header.number != number]
-            self._queue = deque(remaining)
-            self._queued_bytes -= sum(item.bytes for item in failed)
+            self._queue = remaining
+            self._queued_bytes -= sum(map(_BYTES_OF, failed))
             if self._header.number == number:
                 self._header = self._new_header(number + 1)
         self._settle([*items, *failed], error)
 
     def _is_file_done(self) -> bool:
-        """Return whether the open file gets no more appends; needs `_changed` held."""
+        """Return whether the open file gets no more appends; needs `_lock` held."""
         number = self._writer.number
         if number in {0, self._header.number}:
             return False

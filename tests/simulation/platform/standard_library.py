@@ -13,6 +13,7 @@ import importlib
 import io
 import logging
 import os
+import queue
 import secrets
 import shutil
 import sys
@@ -63,6 +64,7 @@ def _replace_threads() -> None:
     threading.Lock = threading._allocate_lock = threads.Lock
     threading.RLock, threading.Thread = threads.RLock, threads.Thread
     threading.local, threading.get_ident = threads.Local, threads.get_ident
+    queue.SimpleQueue = queue._PySimpleQueue
     concurrent.futures.ThreadPoolExecutor = threads.ThreadPoolExecutor
 
 
