@@ -86,6 +86,10 @@ class PushResult:
         )
 
 
+STORED = PushResult()
+"""The result of a push of which nothing was rejected."""
+
+
 @dataclass(frozen=True, slots=True)
 class Selection:
     """The fragments that an ingester holds for a scan.

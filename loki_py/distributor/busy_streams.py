@@ -52,7 +52,7 @@ class BusyStreams:
             self._bytes[0] = 0
             self._window = window
         counter = tokens % COUNTERS
-        own = group.batch.slice(*group.row_edges[part : part + 2])
+        own = group.rows.entries().slice(*group.row_edges[part : part + 2])
         sizes = own.line_bytes() + own.metadata_bytes()
         start, end = group.stream_edges[part : part + 2]
         pushed = np.bincount(own.stream, sizes, minlength=end)[start:]

@@ -84,7 +84,7 @@ class HiddenEntries(TaskService):
 
     async def push(self, group: GroupBatch, on_decided: OnDecided) -> PushResult:
         result = await self._store_group(group, on_decided)
-        times, starts = group.batch.timestamp_ns, group.row_edges[:-1]
+        times, starts = group.rows.timestamp_ns, group.row_edges[:-1]
         late_ns = self._clock.now_ns() - LATE_NS
         for part, oldest_ns in enumerate(np.minimum.reduceat(times, starts).tolist()):
             tenant = group.tenants[part]
@@ -98,7 +98,7 @@ class HiddenEntries(TaskService):
     def _queue(self, group: GroupBatch, part: int, result: PushResult) -> None:
         if self._waiting_bytes >= WAITING_BYTES_MAX:
             return
-        batch = group.batch_of(part, part + 1)
+        batch = group.batch_of(part)
         size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
         size_bytes = max(size_bytes, PUSH_BYTES_MIN)
         refused = tuple(n - group.stream_edges[part] for n in result.rejected)

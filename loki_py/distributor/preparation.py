@@ -185,7 +185,7 @@ class Preparation:
                 if len(pushes) == 1:
                     reasons[at] = verdict.refusals
                 elif count or not counts[at]:
-                    own = replace(pushes, batch=batch).batch_of(at, at + 1)
+                    own = replace(pushes, batch=batch).batch_of(at)
                     reasons[at] = self._verdict(
                         tenants[at], own, own.metadata_bytes(), limits, now_ns
                     ).refusals

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
-from loki_py.cluster.protocols import Discard, PushResult
+from loki_py.cluster.protocols import STORED, Discard, PushResult
 from loki_py.distributor.stream_sets import (
     StreamCounter,
     StreamSet,
@@ -109,6 +109,8 @@ class QuorumTracker:
                     errors[stream] = self._refusals[stream]
                 if lost := unstored & ~self._rejected():
                     errors |= dict.fromkeys(positions_of(lost), self._loss(lost, own))
+        if not errors:
+            return STORED
         # Replicas report the same entries; keep the most per stream and reason.
         largest = {
             (each.stream, each.reason): each

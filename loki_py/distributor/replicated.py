@@ -58,7 +58,7 @@ class _Write:
     def __init__(
         self, group: GroupBatch, ring: ReplicaTable, on_decided: OnDecided | None
     ) -> None:
-        count = len(group.batch.streams)
+        count = len(group.rows.streams)
         self.group, self._on_decided = group, on_decided
         self.done: asyncio.Future[PushResult] = asyncio.Future()
         self.tracker = QuorumTracker(
@@ -78,15 +78,10 @@ class _Write:
         Replicas with the same streams get the same object, so it is encoded once.
         """
         if streams not in self._selections:
-            self._selections[streams] = self._selected(streams)
+            rows = self.group.rows
+            is_kept = mask_of(streams, len(rows.streams)).take(rows.stream)
+            self._selections[streams] = self.group.filter(is_kept)
         return self._selections[streams]
-
-    def _selected(self, streams: StreamSet) -> tuple[GroupBatch, Sequence[int]]:
-        group, batch, parts = self.group, self.group.batch, [*self._tenants.values()]
-        if streams in parts:
-            part = parts.index(streams)
-            return group.part(part), range(*group.stream_edges[part : part + 2])
-        return group.filter(mask_of(streams, len(batch.streams)).take(batch.stream))
 
     def report(self) -> None:
         """Report the tenants whose streams have all been decided."""

@@ -57,7 +57,7 @@ class Router:
             # the stream limit that it has of the whole ring.
             self._uses_shards = all(map(supports_groups, ring.instances))
         if ring.is_one_replica_set:
-            everything = set_of_range(0, len(group.batch.streams))
+            everything = set_of_range(0, len(group.rows.streams))
             return Routes(
                 group, dict.fromkeys(self._instances, everything), self._instances
             )
@@ -91,7 +91,7 @@ class Router:
         if shard.is_one_replica_set:
             own = set_of_range(start, end)
             return [(instance, own) for instance in shard.instances]
-        tokens = self.tokens_of(group.tenants[part], group.batch.streams[start:end])
+        tokens = self.tokens_of(group.tenants[part], group.rows.streams[start:end])
         if group.kind is PushKind.LIVE:
             tokens = self._busy.tokens_of(group, part, tokens)
         owns = np.zeros((len(shard.instances), len(tokens)), np.bool_)

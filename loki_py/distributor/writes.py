@@ -12,7 +12,7 @@ from typing import TypeAlias
 import numpy as np
 
 from loki_py.base.runtime.tasks import Tasks, settle
-from loki_py.cluster.protocols import Discard, EntrySink, PushResult
+from loki_py.cluster.protocols import STORED, Discard, EntrySink, PushResult
 from loki_py.distributor.preparation import Prepared
 from loki_py.errors import LokiError
 from loki_py.model.group_batch import GroupBatch
@@ -28,8 +28,6 @@ It may report a tenant before it returns, so that none waits for another's inges
 
 _Waiting: TypeAlias = "dict[str, dict[int, asyncio.Future[PushResult]]]"
 """The pushes of one joined batch, by tenant and position."""
-
-_STORED = PushResult()
 
 
 def undivided(sink: EntrySink) -> StoreGroup:
@@ -66,7 +64,7 @@ class GroupedWrites:
             results = _by_push(result.renumbered(positions), joined.stream_edges)
             for tenant in tenants:
                 for position, done in waiting.pop(tenant).items():
-                    settle(done, results.get(position, _STORED))
+                    settle(done, results.get(position, STORED))
 
         try:
             group, positions = _group_of(first, waiting)

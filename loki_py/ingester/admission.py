@@ -14,6 +14,7 @@ import numpy.typing as npt
 
 from loki_py.cluster.protocols import (
     PER_STREAM_RATE_LIMIT,
+    STORED,
     STREAM_LIMIT,
     TOO_FAR_BEHIND,
     Discard,
@@ -92,7 +93,7 @@ class _Admission:
         rules: AdmissionRules,
         now_ns: int,
     ) -> None:
-        self.group, self.batch = group, group.batch
+        self.group, self.batch = group, group.rows
         self.state, self.rules = state, rules
         self.now_ns = now_ns
         self.limits = [*map(rules.overrides.limits_of, group.tenants)]
@@ -110,7 +111,7 @@ class _Admission:
         """Refuse the masked rows; `error_of(stream, rows)` builds a stream's error."""
         self.keep = ~rows if self.keep is None else self.keep & ~rows
         refused = np.flatnonzero(rows)
-        part = self.batch.take(refused)
+        part = self.batch.entries().take(refused)
         sizes = part.line_bytes() + part.metadata_bytes()
         for stream in np.unique(part.stream).tolist():
             own = part.stream == stream
@@ -161,14 +162,14 @@ def admit(
     _resolve_streams(push)
     if group.kind is PushKind.LIVE and any(map(_stream_rate_of, push.limits)):
         _check_rates(push)
-    slots = push.slots.take(group.batch.stream)
+    slots = push.slots.take(group.rows.stream)
     if rules.window_ns:
         _check_window(push, slots)
     if push.keep is not None:
         group, slots = group.filter(push.keep)[0], slots[push.keep]
     if group.kind is not PushKind.BACKFILL:
         state.slots.appended_ns[slots] = now_ns
-    result = PushResult(push.rejected, tuple(push.discards))
+    result = PushResult(push.rejected, push.discards) if push.rejected else STORED
     return Admitted(group, state.slots.ref[slots], result, push.created)
 
 
@@ -240,7 +241,7 @@ def _stream_rate_of(limits: Limits) -> int:
 
 def _check_rates(push: _Admission) -> None:
     """Apply the per-stream rate limit; a stream's entries pass or fail together."""
-    batch, known = push.batch, push.state.slots
+    batch, known = push.batch.entries(), push.state.slots
     rates = push.by_stream([float(_stream_rate_of(each)) for each in push.limits])
     bursts = push.by_stream([float(each.stream_burst_bytes) for each in push.limits])
     sizes = batch.line_bytes() + batch.metadata_bytes()

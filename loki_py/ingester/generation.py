@@ -9,11 +9,12 @@ the event loop only. Pure.
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from loki_py.ingester.head import Head, size_of
+from loki_py.ingester.head import Head
 from loki_py.ingester.stream_slots import StreamSlots
 from loki_py.ingester.stream_table import Refs, TenantStreams
 from loki_py.model.group_batch import GroupBatch
 from loki_py.model.segment_refs import SegmentRef
+from loki_py.wire.group_messages import encode_group
 
 SEALED_MAX = 2
 """When this many sealed generations are waiting to be cut, pushes have to wait."""
@@ -21,8 +22,17 @@ SEALED_MAX = 2
 RECORD_RATIO_MAX = 2
 """Entries count as at least their WAL record divided by this.
 
-That bounds the WAL, and the memory of arrivals, if labels are longer than lines.
+That bounds the WAL, and the memory of arrivals, if most metadata values are null.
 """
+
+_OFFSET_BYTES = 8
+
+
+def _size_of(group: GroupBatch) -> int:
+    """Estimate `head.size_of` from the group's message, without reading any column."""
+    shape, logged_bytes = group.rows.shape, sum(map(len, encode_group(group)))
+    offsets_bytes = _OFFSET_BYTES * shape.rows * len(shape.names)
+    return max(logged_bytes - offsets_bytes, logged_bytes // RECORD_RATIO_MAX)
 
 
 @dataclass(slots=True)
@@ -85,9 +95,7 @@ class IngesterState:
 
     def append(self, group: GroupBatch, refs: Refs, *, now_ns: int) -> None:
         """Add a group to the open generation, given the ref of each row's stream."""
-        batch, generation = group.batch.with_streams((), refs), self.open
-        logged_bytes = sum(map(len, group.encoded))
-        size_bytes = max(size_of(batch), logged_bytes // RECORD_RATIO_MAX)
+        generation, size_bytes = self.open, _size_of(group)
         generation.bytes += size_bytes
         generation.created_ns = generation.created_ns or now_ns
         for tenant, start, end in group.row_spans():
@@ -96,7 +104,8 @@ class IngesterState:
             head = generation.heads.get(tenant)
             if head is None:
                 head = generation.heads[tenant] = Head(self.tables[tenant])
-            head.append((batch, start, end), size_bytes * (end - start) // len(refs))
+            own_bytes = size_bytes * (end - start) // len(refs)
+            head.append((group.rows, start, end), refs[start:end], own_bytes)
             self.appended_ns[tenant] = now_ns
 
     def indexed_table_of(self, tenant: str) -> TenantStreams | None:

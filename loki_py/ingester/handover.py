@@ -62,8 +62,8 @@ async def handed_over(
             for error in rejected.values():
                 if isinstance(error, Unavailable):
                     raise error  # each further batch might wait for a timeout
-            successors.sent.note(group.batch, rejected)
-            left.difference_update(group.batch.streams[n] for n in rejected)
+            successors.sent.note(group.rows.entries(), rejected)
+            left.difference_update(group.rows.streams[n] for n in rejected)
     except LokiError as error:
         _log.warning("handover failed", tenant=tenant, reason=str(error))
         return frozenset()

@@ -18,8 +18,8 @@ import numpy.typing as npt
 from loki_py.ingester.head_rows import HeadRows, HeadSection
 from loki_py.ingester.stream_slots import NEVER_NS, grown
 from loki_py.ingester.stream_table import Refs, TenantStreams
+from loki_py.model.arrow_batch import RowRange, own_rows_of
 from loki_py.model.batch import EntryBatch, Timestamps, concat
-from loki_py.model.joined_batch import RowRange, own_rows_of
 from loki_py.model.runs import run_starts
 
 SECTION_BYTES = 2 << 20
@@ -102,17 +102,19 @@ class Head:
     def __init__(self, table: TenantStreams) -> None:
         self._table = table
         self._arrivals: list[RowRange] = []
+        self._arrived_refs: list[Refs] = []
         self._arrived_bytes = 0
         self._closed: tuple[HeadSection, ...] = ()
         self._open = _OpenSection()
         self._oldest_ns = np.zeros(0, np.int64)
         self._newest_ns = np.zeros(0, np.int64)
 
-    def append(self, rows: RowRange, size_bytes: int) -> None:
-        """Add rows of about this size."""
+    def append(self, rows: RowRange, refs: Refs, size_bytes: int) -> None:
+        """Add rows of about this size, given the ref of each one's stream."""
         if size_bytes >= LONG_BYTES:
             self.index_arrivals()  # so that the large push need not be copied
         self._arrivals.append(rows)
+        self._arrived_refs.append(refs)
         self._arrived_bytes += size_bytes
         if self._arrived_bytes >= LONG_BYTES or len(self._arrivals) >= ARRIVALS_MAX:
             self.index_arrivals()
@@ -120,8 +122,8 @@ class Head:
     def index_arrivals(self) -> int:
         """Make the arrivals readable; return how many there were."""
         if count := len(self._arrivals):
-            self._add(own_rows_of(self._arrivals))
-            self._arrivals, self._arrived_bytes = [], 0
+            self._add(own_rows_of(self._arrivals, np.concatenate(self._arrived_refs)))
+            self._arrivals, self._arrived_refs, self._arrived_bytes = [], [], 0
         return count
 
     def _add(self, batch: EntryBatch) -> None:

@@ -86,7 +86,7 @@ class Intake:
         for tenant in self.tails.followed_among(group.tenants):
             part = group.tenants.index(tenant)
             own = refs[group.row_edges[part] : group.row_edges[part + 1]]
-            entries = group.batch_of(part, part + 1).with_streams((), own)
+            entries = group.batch_of(part).with_streams((), own)
             self.tails.publish(
                 tenant, self.state.tables[tenant], entries, np.unique(own)
             )

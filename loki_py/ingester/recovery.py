@@ -91,12 +91,12 @@ class Replay:
         return state.open
 
     def _add_group(self, group: GroupBatch) -> None:
-        texts = [labels.text for labels in group.batch.streams]
+        texts = [labels.text for labels in group.rows.streams]
         slots: list[int] = []
         for tenant, start, end in group.stream_spans():
             table = self.state.table_of(tenant)
             slots += table.slots_of(texts[start:end], now_ns=self.now_ns)
-        self._append(group, np.array(slots, np.intp).take(group.batch.stream))
+        self._append(group, np.array(slots, np.intp).take(group.rows.stream))
 
     def _add_series(self, record: SeriesRecord, slots: dict[str, Slots]) -> None:
         known = slots.get(record.tenant, _NO_SLOTS)
@@ -122,7 +122,7 @@ class Replay:
         """Add a group to the heads, given the slot of each row's stream."""
         if len(slots):
             known = self.state.slots
-            np.maximum.at(known.window_end_ns, slots, group.batch.timestamp_ns)
+            np.maximum.at(known.window_end_ns, slots, group.rows.timestamp_ns)
             known.appended_ns[slots] = self.now_ns
             self.state.append(group, known.ref[slots], now_ns=self.now_ns)
             self.entries += len(slots)

@@ -274,7 +274,7 @@ class Ingester:
         if group.kind is PushKind.HANDOVER:
             for tenant in group.tenants:
                 self._eviction.forget_tokens(tenant)
-            self._metrics.received.note(group.batch, result.rejected)
+            self._metrics.received.note(group.rows.entries(), result.rejected)
         return result
 
     async def select(self, tenant: str, scan: Scan) -> Selection:

@@ -1,7 +1,7 @@
 """The values that all other packages exchange.
 
 Entries: `tenants`, `labels`, `matchers`, `stream_list`, `batch`, `joined_batch`,
-`group_batch`, `runs`, `label_maps`, `levels`. Outcomes: `results`, `backfill`,
-`ui_links`. Stored data: `object_keys`, `chunk_refs`, `segment_refs`, `rollups`,
-`pattern_rows`, `tombstones`.
+`arrow_batch`, `group_batch`, `runs`, `label_maps`, `levels`. Outcomes: `results`,
+`backfill`, `ui_links`. Stored data: `object_keys`, `chunk_refs`, `segment_refs`,
+`rollups`, `pattern_rows`, `tombstones`.
 """

@@ -2,14 +2,15 @@
 
 from bisect import bisect
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
 from enum import Enum
 from itertools import compress
 from operator import lt
 
+import msgspec
 import numpy as np
 
 from loki_py.base.encoding.checksum import Buffer
+from loki_py.model.arrow_batch import ArrowBatch, own_rows_of
 from loki_py.model.batch import EntryBatch
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.results import Mask
@@ -29,14 +30,14 @@ class PushKind(Enum):
     """Entries that a leaving ingester has accepted: only the stream limit applies."""
 
 
-@dataclass(frozen=True, slots=True)
-class GroupBatch(JoinedBatch):
-    """A joined batch in which each *part* belongs to one tenant.
+class GroupBatch(msgspec.Struct, frozen=True, eq=False):
+    """One batch in which each *part* belongs to one tenant.
 
-    The rows of a part refer only to its own label sets. So a position in
-    `batch.streams` determines the tenant, even if tenants use equal labels.
+    A part has its own contiguous rows and label sets. So a position in `rows.streams`
+    determines the tenant, even if tenants use equal labels.
 
     Attributes:
+        row_edges, stream_edges: where each part begins, and where the last one ends.
         tenants: the tenant of each part; they are distinct. Among several parts, none
             is empty.
         shard_sizes: for each part, over how many ingesters the sender spreads the
@@ -45,21 +46,20 @@ class GroupBatch(JoinedBatch):
             share it; see `wire.group_messages`.
     """
 
+    rows: ArrowBatch
+    row_edges: Sequence[int]
+    stream_edges: Sequence[int]
     tenants: Sequence[str]
     shard_sizes: Sequence[int]
     kind: PushKind = PushKind.LIVE
-    encoded: list[Buffer] = field(default_factory=list, init=False, compare=False)
+    encoded: list[Buffer] = []
 
     @classmethod
     def of_tenant(
-        cls,
-        tenant: str,
-        batch: EntryBatch,
-        kind: PushKind = PushKind.LIVE,
-        shard_size: int = WHOLE_RING,
+        cls, tenant: str, batch: EntryBatch, kind: PushKind = PushKind.LIVE
     ) -> "GroupBatch":
         edges = (0, len(batch)), (0, len(batch.streams))
-        return cls(batch, *edges, (tenant,), (shard_size,), kind)
+        return cls(ArrowBatch.of(batch), *edges, (tenant,), (WHOLE_RING,), kind)
 
     @classmethod
     def of_pushes(cls, pushes: JoinedBatch, tenants: Sequence[str]) -> "GroupBatch":
@@ -67,7 +67,7 @@ class GroupBatch(JoinedBatch):
         end_of = {tenant: end for end, tenant in enumerate(tenants, 1)}
         ends = [0, *end_of.values()]
         return cls(
-            pushes.batch,
+            ArrowBatch.of(pushes.batch),
             [pushes.row_edges[end] for end in ends],
             [pushes.stream_edges[end] for end in ends],
             [*end_of],
@@ -76,7 +76,7 @@ class GroupBatch(JoinedBatch):
 
     def with_shard_sizes(self, sizes: Sequence[int]) -> "GroupBatch":
         edges = self.row_edges, self.stream_edges
-        return GroupBatch(self.batch, *edges, self.tenants, sizes, self.kind)
+        return GroupBatch(self.rows, *edges, self.tenants, sizes, self.kind)
 
     def tenant_of(self, stream: int) -> str:
         return self.tenants[bisect(self.stream_edges, stream) - 1]
@@ -89,36 +89,37 @@ class GroupBatch(JoinedBatch):
         """Yield each tenant with the start and the end of its label sets."""
         return zip(self.tenants, self.stream_edges, self.stream_edges[1:], strict=False)
 
-    def part(self, number: int) -> "GroupBatch":
-        """Return a group of one part, without bytes or metadata names of the others."""
-        batch, size = self.batch_of(number, number + 1), self.shard_sizes[number]
-        return GroupBatch.of_tenant(self.tenants[number], batch, self.kind, size)
+    def batch_of(self, part: int) -> EntryBatch:
+        """Return the entries of one part, without bytes or names of the others."""
+        start, end = self.row_edges[part : part + 2]
+        first, last = self.stream_edges[part : part + 2]
+        stream = self.rows.stream[start:end] - np.uint32(first)
+        own = own_rows_of([(self.rows, start, end)], stream)
+        return own.with_streams(self.rows.streams[first:last], stream)
 
     def filter(self, is_kept: Mask) -> "tuple[GroupBatch, list[int]]":
-        """Return some rows, with only their parts, label sets and metadata names.
+        """Return some rows, with only their parts and label sets.
 
         Also returns the position here of each label set of the result.
         """
         rows = is_kept.nonzero()[0]
-        taken = self.batch.take(rows)
-        used = np.bincount(taken.stream).nonzero()[0]
+        stream = self.rows.stream[rows]
+        used = np.bincount(stream).nonzero()[0]
         positions: list[int] = used.tolist()
-        batch = EntryBatch(
-            [*map(taken.streams.__getitem__, positions)],
-            used.searchsorted(taken.stream).astype(np.uint32),
-            taken.timestamp_ns,
-            taken.line,
-            {n: own for n, own in taken.metadata.items() if own.null_count < len(rows)},
-            taken.metadata_rest,
-        )
+        streams = [*map(self.rows.streams.__getitem__, positions)]
         row_edges = rows.searchsorted(self.row_edges).tolist()
         stream_edges = used.searchsorted(self.stream_edges).tolist()
         has_rows = [*map(lt, row_edges, row_edges[1:])]
         return GroupBatch(
-            batch,
+            self.rows.take(rows, streams, used.searchsorted(stream).astype(np.uint32)),
             [0, *compress(row_edges[1:], has_rows)],
             [0, *compress(stream_edges[1:], has_rows)],
             [*compress(self.tenants, has_rows)],
             [*compress(self.shard_sizes, has_rows)],
             self.kind,
         ), positions
+
+    def part(self, number: int) -> "GroupBatch":
+        """Return a group of one part; see `batch_of`."""
+        own = self.of_tenant(self.tenants[number], self.batch_of(number), self.kind)
+        return own.with_shard_sizes([self.shard_sizes[number]])

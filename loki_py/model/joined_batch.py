@@ -7,16 +7,12 @@ result that it would get in its own push, or raise `NotJoinable`. Pure.
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, concat, joined
+from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, joined
 from loki_py.model.labels import normalized_name
-
-RowRange: TypeAlias = tuple[EntryBatch, int, int]
-"""A batch, and the start and the end of some of its rows."""
 
 
 class NotJoinable(Exception):
@@ -67,50 +63,16 @@ class JoinedBatch:
         sums: list[int] = (totals[1:] - totals[:-1]).tolist()
         return sums
 
-    def batch_of(self, first: int, end: int) -> EntryBatch:
-        """Return the entries of the pushes [first, end); see `own_rows_of`."""
-        if end - first == len(self):
-            return self.batch
-        own = own_rows_of([(self.batch, self.row_edges[first], self.row_edges[end])])
-        first_stream = self.stream_edges[first]
-        return own.with_streams(
-            own.streams[first_stream : self.stream_edges[end]],
-            own.stream - np.uint32(first_stream),
+    def batch_of(self, position: int) -> EntryBatch:
+        """Return the entries of one push, without the metadata names of the others."""
+        own = self.batch.slice(*self.row_edges[position : position + 2])
+        first, end = self.stream_edges[position : position + 2]
+        return replace(
+            own,
+            streams=own.streams[first:end],
+            stream=own.stream - np.uint32(first),
+            metadata={n: v for n, v in own.metadata.items() if v.null_count < len(v)},
         )
-
-
-def own_rows_of(ranges: Sequence[RowRange]) -> EntryBatch:
-    """Concatenate one tenant's rows of batches that have the same `streams` object.
-
-    The rows are copied: a slice would keep the bytes of other tenants in memory, and
-    Arrow would write some of them as padding. Metadata names that only other tenants
-    use are dropped too.
-    """
-    batch, start, end = ranges[0]
-    if len(ranges) == 1 and end - start == len(batch):
-        return batch
-    slices = [_own_slice(*each) for each in ranges]
-    own = concat(slices) if len(slices) > 1 else slices[0].copy()
-    if (rest := own.metadata_rest) is not None and not len(rest.keys):
-        return replace(own, metadata_rest=None)
-    return own
-
-
-def _own_slice(batch: EntryBatch, start: int, end: int) -> EntryBatch:
-    assert batch.line is not None
-    count, rest = end - start, batch.metadata_rest
-    return EntryBatch(
-        batch.streams,
-        batch.stream[start:end],
-        batch.timestamp_ns[start:end],
-        batch.line.slice(start, count),
-        {
-            name: own
-            for name, values in batch.metadata.items()
-            if (own := values.slice(start, count)).null_count < count
-        },
-        None if rest is None else rest.slice(start, count),
-    )
 
 
 def check_distinct_names(names: Collection[str]) -> None:

@@ -136,7 +136,8 @@ class Tombstones:
 
     def __bool__(self) -> bool:
         """Whether any entry can be removed."""
-        return bool(self.requests) or self.expiry_ns != FIRST_NS
+        expires = self.retention is not FOR_EVER and self.expiry_ns != FIRST_NS
+        return expires or bool(self.requests)
 
     def over(self, streams: Sequence[LabelSet]) -> "StreamTombstones":
         """Return the tombstones that apply to these streams."""

@@ -17,14 +17,13 @@ from loki_py.errors import CorruptData
 from loki_py.model.group_batch import GroupBatch
 from loki_py.model.labels import LabelSet
 from loki_py.wire.messages import GroupRequest, encode_message
-from loki_py.wire.payloads import decode_batch, encode_labels, record_batch_of
+from loki_py.wire.payloads import decode_arrow_batch, encode_labels
 
 
 def encode_group(group: GroupBatch) -> Sequence[Buffer]:
     """Return the buffers of the group's message; large columns are not copied."""
     if not group.encoded:
-        shape, rows = record_batch_of(group.batch, group.batch.stream)
-        columns = message_of(rows)
+        columns = message_of(group.rows.columns)
         header = GroupRequest(
             group.tenants,
             group.row_edges,
@@ -32,9 +31,9 @@ def encode_group(group: GroupBatch) -> Sequence[Buffer]:
             group.shard_sizes,
             group.kind,
             sum(map(len, columns)),
-            shape,
+            group.rows.shape,
         )
-        labels = encode_labels(group.batch.streams)
+        labels = encode_labels(group.rows.streams)
         group.encoded.extend((encode_message(header), *columns, labels))
     return group.encoded
 
@@ -53,25 +52,25 @@ def decode_group(
     """
     streams = decode_labels(payload[header.batch_bytes :])
     group = GroupBatch(
-        decode_batch(payload[: header.batch_bytes], header.batch, streams),
+        decode_arrow_batch(payload[: header.batch_bytes], header.batch, streams),
         header.row_edges,
         header.stream_edges,
         header.tenants,
         header.shard_sizes,
         header.kind,
+        [payload.obj],
     )
     if not (header.batch.has_line and _has_valid_parts(group)):
         raise CorruptData(f"group does not consist of {len(group.tenants)} parts")
-    group.encoded.append(payload.obj)
     return group
 
 
 def _has_valid_parts(group: GroupBatch) -> bool:
-    batch, count = group.batch, len(group.tenants)
+    batch, count = group.rows, len(group.tenants)
     rows, streams = group.row_edges, group.stream_edges
     if not (
         len(set(group.tenants)) == len(group.shard_sizes) == count
-        and _are_edges(rows, count, len(batch))
+        and _are_edges(rows, count, batch.shape.rows)
         and _are_edges(streams, count, len(batch.streams))
     ):
         return False

@@ -20,6 +20,7 @@ import msgspec
 from loki_py.base.encoding.checksum import Buffer
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
+from loki_py.model.arrow_batch import BatchShape
 from loki_py.model.group_batch import PushKind
 from loki_py.model.matchers import Matcher
 from loki_py.scan.prefilter import Prefilter
@@ -38,22 +39,6 @@ It must change whenever the meaning of a plan or of a partial result changes.
 Peers with the same version can evaluate queries for each other."""
 
 Header = TypeVar("Header", bound=msgspec.Struct)
-
-
-class BatchShape(msgspec.Struct):
-    """Describes the columns of the batch in a message's payload.
-
-    Attributes:
-        rows: the number of entries.
-        names: the names of the metadata columns, in order.
-        has_line: whether there is a line column.
-        has_rest: whether a map column holds further metadata.
-    """
-
-    rows: int
-    names: list[str] = []
-    has_line: bool = True
-    has_rest: bool = False
 
 
 class GroupRequest(msgspec.Struct):

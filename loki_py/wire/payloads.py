@@ -14,7 +14,6 @@ Pure. Decoders raise CorruptData, and their columns share the payload's memory.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from functools import lru_cache
 from itertools import accumulate, pairwise
 from typing import Any
 
@@ -25,14 +24,8 @@ import pyarrow as pa
 from loki_py.base.encoding.decbuf import Decbuf
 from loki_py.base.encoding.writer_options import ipc_options
 from loki_py.errors import CorruptData, RequestRejected
-from loki_py.model.batch import (
-    METADATA_COLUMNS_MAX,
-    REST_TYPE,
-    EntryBatch,
-    array_of,
-    numbers_of,
-    within_columns_max,
-)
+from loki_py.model.arrow_batch import ArrowBatch, BatchShape
+from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, numbers_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.pattern_rows import PatternRows, check_rows
 from loki_py.model.runs import StreamRuns
@@ -41,7 +34,6 @@ from loki_py.scan.range_digests import RangeDigests
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import parse_labels
 from loki_py.wire.messages import (
-    BatchShape,
     FragmentDesc,
     PushRequest,
     SelectResponse,
@@ -52,7 +44,6 @@ from loki_py.wire.messages import (
 MESSAGE_BYTES = 2 << 20
 """A batch is split into messages with about this many bytes of lines and metadata."""
 
-_SCHEMAS_CACHED_MAX = 256
 _RUN_COLUMNS = {"min_ns": "i8", "max_ns": "i8", "stream": "u4"}
 _DIGEST_COLUMNS = {"slice": "i8", "count": "i8", "total": "u8", "stream": "u4"}
 
@@ -77,26 +68,8 @@ def encode_batch(
     batch: EntryBatch, stream: npt.NDArray[np.uint32]
 ) -> tuple[BatchShape, pa.Buffer]:
     """Return shape and bytes of a batch, with `stream` as its stream column."""
-    shape, rows = record_batch_of(batch, stream)
-    return shape, rows.serialize()
-
-
-def record_batch_of(
-    batch: EntryBatch, stream: npt.NDArray[np.uint32]
-) -> tuple[BatchShape, pa.RecordBatch]:
-    """Like `encode_batch`, before serialization."""
-    batch = within_columns_max(batch)
-    line, rest = batch.line, batch.metadata_rest
-    shape = BatchShape(
-        len(batch), [*batch.metadata], line is not None, rest is not None
-    )
-    columns = [
-        array_of(pa.uint32(), stream),
-        array_of(pa.int64(), batch.timestamp_ns),
-    ]
-    columns += (c for c in (line, *batch.metadata.values(), rest) if c is not None)
-    schema = _schema_of(*shape.names, line=shape.has_line, rest=shape.has_rest)
-    return shape, pa.RecordBatch.from_arrays(columns, schema=schema)
+    rows = ArrowBatch.of(batch.with_streams((), stream))
+    return rows.shape, rows.columns.serialize()
 
 
 def split_batch(batch: EntryBatch) -> Iterator[EntryBatch]:
@@ -139,41 +112,29 @@ def decode_entries(
 def decode_batch(
     payload: memoryview, shape: BatchShape, streams: Sequence[LabelSet]
 ) -> EntryBatch:
+    return decode_arrow_batch(payload, shape, streams).entries()
+
+
+def decode_arrow_batch(
+    payload: memoryview, shape: BatchShape, streams: Sequence[LabelSet]
+) -> ArrowBatch:
     if len(shape.names) > METADATA_COLUMNS_MAX:
         raise CorruptData(
             f"batch has {len(shape.names)} names; limit is {METADATA_COLUMNS_MAX}"
         )
-    schema = _schema_of(*shape.names, line=shape.has_line, rest=shape.has_rest)
+    if len(set(shape.names)) < len(shape.names):
+        raise CorruptData("batch has two metadata columns of one name")
     try:
-        found = pa.ipc.read_record_batch(pa.py_buffer(payload), schema)
+        found = pa.ipc.read_record_batch(pa.py_buffer(payload), shape.schema)
         found.validate()
     except (pa.ArrowException, OSError, EOFError) as error:
         raise CorruptData(f"message holds no record batch: {error}") from error
-    columns = found.columns
-    stream = numbers_of(columns[0], np.uint32)
+    stream = numbers_of(found.column(0), np.uint32)
     if len(stream) != shape.rows:
         raise CorruptData(f"batch has {len(stream)} rows; its header {shape.rows}")
     _check_streams("row", stream, streams)
-    first = 2 + shape.has_line
-    return EntryBatch(
-        streams,
-        stream,
-        numbers_of(columns[1], np.int64),
-        columns[2] if shape.has_line else None,
-        dict(zip(shape.names, columns[first:], strict=False)),
-        columns[-1] if shape.has_rest else None,
-    )
-
-
-@lru_cache(maxsize=_SCHEMAS_CACHED_MAX)
-def _schema_of(*names: str, line: bool, rest: bool) -> "pa.Schema":
-    fields = [pa.field("stream", pa.uint32()), pa.field("timestamp", pa.int64())]
-    if line:
-        fields.append(pa.field("line", pa.large_string()))
-    fields += [pa.field(f"md:{name}", pa.large_string()) for name in names]
-    if rest:
-        fields.append(pa.field("metadata_rest", REST_TYPE))
-    return pa.schema(fields)
+    times = numbers_of(found.column(1), np.int64)
+    return ArrowBatch(streams, stream, times, shape, found)
 
 
 def encode_selection(

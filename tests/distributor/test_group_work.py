@@ -23,6 +23,7 @@ from loki_py.distributor.group_work import (
 )
 from loki_py.distributor.preparation import PART_BYTES_MAX, PART_ROWS_MAX, Prepared
 from loki_py.distributor.refusals import Refusals
+from loki_py.model.group_batch import GroupBatch
 from loki_py.wire import otlp_batch
 from loki_py.wire.otlp import OtlpDecoder
 from loki_py.wire.push import PushDecoder
@@ -92,7 +93,7 @@ def described(result):
     """Return the parts of a result that the distributor uses."""
     if isinstance(result, Exception):
         return type(result), str(result)
-    batch = result.joined.batch_of(result.position, result.position + 1)
+    batch = result.joined.batch_of(result.position)
     rows = []
     for row in range(len(batch)):
         pairs = [(n, values[row].as_py()) for n, values in batch.metadata.items()]
@@ -146,7 +147,8 @@ def test_batch_of_a_tenant_contains_no_names_or_bytes_of_another():
         json_push("u", ("secret", {"theirs": "secret", "mine": "secret"})),
     ]
 
-    own = GroupWork().run(pushes)[0].joined.batch_of(0, 1)
+    first, _ = GroupWork().run(pushes)
+    own = GroupBatch.of_pushes(first.joined, first.tenants).batch_of(0)
 
     assert [*own.metadata] == ["mine", "detected_level"]
     buffers = filter(None, own.line.buffers() + own.metadata["mine"].buffers())

@@ -4,7 +4,14 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from fakes.ingesters import FakeIngester, batch_of, group_of, group_of_all, rows_of
+from fakes.ingesters import (
+    FakeIngester,
+    batch_of,
+    batches_of,
+    group_of,
+    group_of_all,
+    rows_of,
+)
 from fakes.rings import joined
 from prometheus_client import CollectorRegistry
 
@@ -82,7 +89,7 @@ async def test_each_tenant_of_a_group_has_three_copies_of_its_rows_in_its_shard(
         assert sorted(stored) == sorted(rows_of(batch) * 3)
         assert len(cluster.holders(tenant)) == 3 * cluster.sets[tenant]
     for [group] in (each.groups for each in cluster.ingesters):
-        assert [*group.batch.metadata] == [*group.tenants]
+        assert all([*own.metadata] == [tenant] for tenant, own in batches_of(group))
         assert [*group.shard_sizes] == [3 * cluster.sets[t] for t in group.tenants]
 
 

@@ -25,7 +25,7 @@ def group_of_all(**batches):
 
 def batches_of(group):
     """Return each tenant of a group with its batch."""
-    return [(t, group.batch_of(n, n + 1)) for n, t in enumerate(group.tenants)]
+    return [(t, group.batch_of(n)) for n, t in enumerate(group.tenants)]
 
 
 def batch_of(rows, *, metadata=None):

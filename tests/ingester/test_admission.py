@@ -63,7 +63,7 @@ def test_only_the_stream_over_the_stream_limit_is_rejected():
 
     found = push(state, batch_of((0, 0, "x"), (1, 0, "yy")), streams_max=1)
 
-    assert found.group.batch.line.to_pylist() == ["x"]
+    assert found.group.rows.entries().line.to_pylist() == ["x"]
     assert list(found.result.rejected) == [1]
     assert isinstance(found.result.rejected[1], LimitExceeded)
     assert str(found.result.rejected[1]) == (
@@ -96,7 +96,7 @@ def test_entry_older_than_the_window_is_rejected_with_both_timestamps():
     late = batch_of((0, -3601, "old"), (0, -3600, "edge"), (1, -9999, "b"))
     found = push(state, late, window_ns=3600 * SECOND)
 
-    assert found.group.batch.line.to_pylist() == ["edge", "b"]
+    assert found.group.rows.entries().line.to_pylist() == ["edge", "b"]
     assert isinstance(found.result.rejected[0], ValidationFailed)
     assert str(found.result.rejected[0]) == (
         "entry with timestamp 2026-11-18 10:06:39 +0000 UTC ignored, reason: "
@@ -113,7 +113,7 @@ def test_newer_entry_in_the_same_push_moves_the_out_of_order_window():
 
     found = push(state, batch_of(*rows), window_ns=3600 * SECOND)
 
-    assert found.group.batch.line.to_pylist() == ["first", "newest"]
+    assert found.group.rows.entries().line.to_pylist() == ["first", "newest"]
 
 
 def test_any_order_is_accepted_without_an_out_of_order_window():
@@ -181,7 +181,7 @@ def test_stream_over_its_rate_limit_is_rejected_entirely_with_429():
 
     found = push(state, batch_of(*rows), limits=limits)
 
-    assert found.group.batch.line.to_pylist() == ["y" * 100]
+    assert found.group.rows.entries().line.to_pylist() == ["y" * 100]
     assert found.result.rejected[0].status == 429
     assert (
         "reason: 'Per stream rate limit exceeded (limit: 100B/sec) while attempting "
@@ -251,7 +251,7 @@ def test_label_set_repeated_in_a_push_is_one_stream():
 
     assert found.created == {"t": 1}
     assert found.refs.tolist() == [0, 0]
-    assert found.group.batch.line.to_pylist() == ["first", "newest"]
+    assert found.group.rows.entries().line.to_pylist() == ["first", "newest"]
     assert list(found.result.rejected) == [2]
 
 
@@ -265,7 +265,7 @@ def test_occurrences_of_one_stream_share_its_rate_limit():
 
     found = push(state, batch_of(*rows, streams=(A, A, A)), limits=limits)
 
-    assert found.group.batch.line.to_pylist() == ["six...", "four"]
+    assert found.group.rows.entries().line.to_pylist() == ["six...", "four"]
     assert list(found.result.rejected) == [1]
     assert state.slots.tokens[1] == 0
 
@@ -282,7 +282,7 @@ def test_rejected_stream_does_not_move_the_window_of_another():
         window_ns=3600 * SECOND,
     )
 
-    assert found.group.batch.line.to_pylist() == ["old"]
+    assert found.group.rows.entries().line.to_pylist() == ["old"]
 
 
 def test_push_with_only_streams_over_the_limit_gets_the_limit_error():
@@ -300,7 +300,7 @@ def test_push_with_only_streams_over_the_limit_gets_the_limit_error():
 def test_push_of_only_empty_lines_is_accepted():
     found = push(IngesterState(), batch_of((0, 0, "")))
 
-    assert found.group.batch.line.to_pylist() == [""]
+    assert found.group.rows.entries().line.to_pylist() == [""]
 
 
 def test_global_stream_limit_counts_only_streams_that_the_ingester_owns_now():

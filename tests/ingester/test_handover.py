@@ -31,7 +31,7 @@ class FakeSuccessors:
         self.error = None
 
     async def push(self, group):
-        [tenant], batch = group.tenants, group.batch
+        [tenant], batch = group.tenants, group.rows.entries()
         assert group.kind is PushKind.HANDOVER
         if self.error is not None:
             raise self.error

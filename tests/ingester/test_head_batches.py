@@ -13,6 +13,7 @@ from loki_py.ingester.head import (
 )
 from loki_py.ingester.stream_slots import StreamSlots
 from loki_py.ingester.stream_table import TenantStreams
+from loki_py.model.arrow_batch import ArrowBatch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 
@@ -26,7 +27,7 @@ def head_of(*lines_of_pushes, is_read=False):
         times = second * 10**9 + np.arange(len(lines))
         column = pa.array(lines, pa.large_string())
         batch = EntryBatch((), refs, times, column)
-        head.append((batch, 0, len(batch)), size_of(batch))
+        head.append((ArrowBatch.of(batch), 0, len(batch)), refs, size_of(batch))
         if is_read:
             head.index_arrivals()
     head.index_arrivals()

@@ -11,6 +11,7 @@ from loki_py.ingester.head import Head
 from loki_py.ingester.selection import select_head, wanted_of
 from loki_py.ingester.stream_slots import StreamSlots
 from loki_py.ingester.stream_table import TenantStreams
+from loki_py.model.arrow_batch import ArrowBatch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
@@ -43,7 +44,7 @@ class Filled:
         batch = EntryBatch(
             (), np.array(apps, np.uint32), np.array(times), line, metadata
         )
-        self.head.append((batch, 0, len(batch)), 0)
+        self.head.append((ArrowBatch.of(batch), 0, len(batch)), batch.stream, 0)
         self.head.index_arrivals()
 
     def fragments(self, apps=".+", start_ns=0, end_ns=10**9, **options):

@@ -11,7 +11,7 @@ from loki_py.ingester.wal.old_records import (
 )
 from loki_py.model.segment_refs import SegmentRef
 
-LINE_BYTES = 1_000
+LINE_BYTES = 10_000
 HEAD_BYTES_MAX = 2 * LINE_BYTES
 SERIES = SeriesRecord("t", np.zeros(1, np.uint32), ['{app="a"}'])
 

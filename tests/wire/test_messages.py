@@ -141,6 +141,15 @@ def test_rows_that_refer_to_unknown_streams_are_rejected():
         )
 
 
+def test_header_with_a_repeated_metadata_name_is_rejected():
+    batch = batch_of(ROWS, metadata={"a": [*"123"], "b": [*"456"]})
+    shape, columns = encode_batch(batch, batch.stream)
+    repeated = msgspec.structs.replace(shape, names=("a", "a"))
+
+    with pytest.raises(CorruptData, match="two metadata columns of one name"):
+        decode_batch(memoryview(columns), repeated, batch.streams)
+
+
 def test_header_with_a_wrong_row_count_is_rejected():
     batch = batch_of(ROWS)
     shape, columns = encode_batch(batch, batch.stream)

@@ -122,14 +122,14 @@ class PatternService:
 
     def offer(self, group: GroupBatch) -> None:
         """Queue a sample of the group for the pattern thread, without waiting."""
-        batch = group.batch
-        count = min(len(batch), self._lines_allowed())
+        total = group.rows.shape.rows
+        count = min(total, self._lines_allowed())
         if not count or self._stopped or self._pending >= PENDING_MAX:
-            self._left_out(len(batch))
+            self._left_out(total)
             return
         self._credit -= count
-        rows = np.arange(count) * len(batch) // count
-        weight = len(batch) / count
+        rows = np.arange(count) * total // count
+        weight = total / count
         self._pending += 1
         loop = asyncio.get_running_loop()
         task = loop.run_in_executor(
@@ -287,10 +287,10 @@ class PatternService:
     def _process_sample(
         self, group: GroupBatch, rows: "np.typing.NDArray[np.int64]", weight: float
     ) -> None:
-        took_s = 0.0
+        took_s, batch = 0.0, group.rows.entries()
         for first in range(0, len(rows), LINES_AT_ONCE):
             began_s = time.thread_time()
-            sample = group.batch.take(rows[first : first + LINES_AT_ONCE])
+            sample = batch.take(rows[first : first + LINES_AT_ONCE])
             self._count(group, sample, weight)
             worked_s = time.thread_time() - began_s
             took_s += worked_s

@@ -47,7 +47,7 @@ def _described(frame: ValidFrame) -> tuple[str, int, str]:
         return "series", frame.end, f"{record.tenant} {series}"
     if not isinstance(record, GroupBatch):
         return "entries", frame.end, _entries(record.tenant, record.timestamp_ns)
-    times, streams = record.batch.timestamp_ns, record.batch.streams
+    times, streams = record.rows.timestamp_ns, record.rows.streams
     parts = (
         " ".join([_entries(tenant, times[start:end]), *map(str, streams[first:last])])
         for (tenant, start, end), (_, first, last) in zip(

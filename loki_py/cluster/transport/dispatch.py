@@ -6,6 +6,7 @@ event loop.
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from functools import lru_cache
 from typing import Any, Protocol, TypeAlias
 
 import grpc
@@ -36,6 +37,7 @@ from loki_py.wire.messages import (
     decode_message,
 )
 
+_PLACEMENTS_CACHED_MAX = 16
 _log = logger_of("grpc")
 
 Method: TypeAlias = Callable[[Any, memoryview], Any]
@@ -195,12 +197,15 @@ class Dispatcher:
         try:
             await callee.admit()
             if name in PUSHES:
-                text = metadata.get(names.PLACEMENT_KEY)
-                await callee.admit_push(
-                    decoder_of(Placement).decode(text) if text else None
-                )
+                placement = _placement_of(metadata.get(names.PLACEMENT_KEY))
+                await callee.admit_push(placement)
         except (LokiError, msgspec.DecodeError) as error:
             raise _Refused(str(error)) from error
+
+
+@lru_cache(_PLACEMENTS_CACHED_MAX)
+def _placement_of(text: str | None) -> Placement | None:
+    return decoder_of(Placement).decode(text) if text else None
 
 
 def checked_request(data: bytes, method: str) -> tuple[Any, memoryview]:

@@ -14,14 +14,21 @@ import grpc
 import msgspec
 
 from loki_py import errors
-from loki_py.cluster.protocols import Discard, InstanceLost, PushResult
+from loki_py.cluster.protocols import STORED, Discard, InstanceLost, PushResult
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.errors import CorruptData, LokiError, RequestRejected, Unavailable
-from loki_py.wire.messages import Discarded, PushResponse, Rejection
+from loki_py.wire.messages import (
+    Discarded,
+    PushResponse,
+    Rejection,
+    decode_message,
+    encode_message,
+)
 
 TEXT_CHARS_MAX = 4_096
 """Longer messages are truncated, because they are sent in a call's trailers."""
 
+_STORED_MESSAGE = encode_message(PushResponse())
 _REJECTIONS = msgspec.json.Decoder(Rejection)
 _STATUS_MESSAGES = {
     grpc.StatusCode.DEADLINE_EXCEEDED: "timed out",
@@ -108,3 +115,14 @@ def result_of(response: PushResponse) -> PushResult:
         {each.stream: error_of(each) for each in response.rejected},
         [Discard(d.reason, d.entries, d.bytes, d.stream) for d in response.discards],
     )
+
+
+def encode_result(result: PushResult) -> bytes:
+    return encode_message(response_of(result)) if result.rejected else _STORED_MESSAGE
+
+
+def decode_result(data: bytes) -> PushResult:
+    """Return the result of a push. Raises: CorruptData."""
+    if data == _STORED_MESSAGE:
+        return STORED
+    return result_of(decode_message(data, PushResponse)[0])

@@ -29,7 +29,7 @@ from loki_py.cluster.protocols import (
 from loki_py.cluster.replicas.remote_fragments import MAP_S_MAX, RemoteSelection
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport.call_streams import CallStream, shared_bytes_max
-from loki_py.cluster.transport.grpc_calls import failures_of, result_of
+from loki_py.cluster.transport.grpc_calls import decode_result, failures_of
 from loki_py.cluster.transport.old_pushes import push_to_old
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
@@ -171,13 +171,12 @@ class GrpcIngester:
         Raises: InstanceLost if it is not known whether the group was stored.
         """
         data = b"".join(encode_group(group)) if self._supports_groups else b""
-        if len(group) > 1 and not 0 < len(data) <= self._message_bytes_max:
+        if len(group.tenants) > 1 and not 0 < len(data) <= self._message_bytes_max:
             return await self._push_by_tenant(group)
         with failures_of(self.instance_id):
             if not self._supports_groups:
                 return await push_to_old(group, self._store)
-            response = await self._store("PushGroup", data)
-            return result_of(decode_message(response, wire.PushResponse)[0])
+            return decode_result(await self._store("PushGroup", data))
 
     async def _push_by_tenant(self, group: GroupBatch) -> PushResult:
         async def push_part(part: int) -> PushResult:
@@ -187,7 +186,7 @@ class GrpcIngester:
             except LokiError as error:
                 return PushResult(dict.fromkeys(positions, error))
 
-        results = await asyncio.gather(*map(push_part, range(len(group))))
+        results = await asyncio.gather(*map(push_part, range(len(group.tenants))))
         return PushResult(
             {n: error for each in results for n, error in each.rejected.items()},
             [discard for each in results for discard in each.discards],

@@ -11,9 +11,10 @@ from functools import cached_property, partial
 import numpy as np
 import pyarrow as pa
 
+from loki_py.cluster.protocols import PushResult
 from loki_py.cluster.replicas.serving import ReadCalls
 from loki_py.cluster.transport.dispatch import Method
-from loki_py.cluster.transport.grpc_calls import response_of
+from loki_py.cluster.transport.grpc_calls import encode_result
 from loki_py.cluster.transport.old_pushes import OldPushCalls
 from loki_py.errors import Overloaded
 from loki_py.model.batch import EntryBatch
@@ -73,9 +74,9 @@ class IngesterCalls(ReadCalls):
         group = decode_group(
             request, payload, partial(decode_labels, cache=self._labels)
         )
-        return encode_message(await self._stored(group, len(payload)))
+        return encode_result(await self._stored(group, len(payload)))
 
-    async def _stored(self, group: GroupBatch, size_bytes: int) -> wire.PushResponse:
+    async def _stored(self, group: GroupBatch, size_bytes: int) -> PushResult:
         if self._pushes_bytes + size_bytes > PUSHES_BYTES_MAX:
             raise Overloaded(
                 f"pushes in progress have {self._pushes_bytes} bytes, and {size_bytes} "
@@ -83,7 +84,7 @@ class IngesterCalls(ReadCalls):
             )
         self._pushes_bytes += size_bytes
         try:
-            return response_of(await self._ingester.push(group))
+            return await self._ingester.push(group)
         finally:
             self._pushes_bytes -= size_bytes
 

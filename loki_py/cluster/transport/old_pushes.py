@@ -11,7 +11,7 @@ from itertools import accumulate, pairwise
 
 from loki_py.cluster.protocols import PushResult
 from loki_py.cluster.transport.dispatch import Method, checked_request, reported
-from loki_py.cluster.transport.grpc_calls import result_of
+from loki_py.cluster.transport.grpc_calls import decode_result, response_of, result_of
 from loki_py.errors import CorruptData
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.wire import messages as wire
@@ -31,12 +31,13 @@ async def push_to_old(
 ) -> PushResult:
     """Send a group of one tenant; `call` takes the method and the request."""
     [tenant], method = group.tenants, _METHODS[group.kind]
-    data, positions = encode_entries(wire.REQUESTS[method], group.batch, tenant=tenant)
+    batch = group.batch_of(0)
+    data, positions = encode_entries(wire.REQUESTS[method], batch, tenant=tenant)
     data = await call(method, data)
     if group.kind is PushKind.HANDOVER:
         refused = decode_message(data, wire.TransferResponse)[0].refused
         return result_of(wire.PushResponse(refused)).renumbered(positions)
-    return result_of(decode_message(data, wire.PushResponse)[0]).renumbered(positions)
+    return decode_result(data).renumbered(positions)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +48,7 @@ class OldPushCalls:
         store: stores a group, given the size of its message.
     """
 
-    store: Callable[[GroupBatch, int], Awaitable[wire.PushResponse]]
+    store: Callable[[GroupBatch, int], Awaitable[PushResult]]
     labels: LabelCache
 
     def methods(self) -> Mapping[str, Method]:
@@ -85,4 +86,4 @@ class OldPushCalls:
     ) -> wire.PushResponse:
         batch = decode_entries(request, payload, self.labels)
         group = GroupBatch.of_tenant(request.tenant, batch, kind)
-        return await self.store(group, len(payload))
+        return response_of(await self.store(group, len(payload)))

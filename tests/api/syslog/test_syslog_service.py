@@ -66,7 +66,7 @@ class Receiver:
         await self.service.stop()
 
     async def push(self, group):
-        batch = group.batch
+        batch = group.rows.entries()
         self.times.update(batch.timestamp_ns.tolist())
         await until(lambda: not self.is_blocked)
         if not self.outcomes:

@@ -61,7 +61,7 @@ def test_acknowledged_lines_survive_a_kill_once_each(tmp_path, acked_min):
         line
         for record in replay(tmp_path, stats)
         if not isinstance(record, SegmentRef)
-        for line in record.batch.line.to_pylist()
+        for line in record.rows.entries().line.to_pylist()
     ]
 
     assert len(found) == len(set(found))

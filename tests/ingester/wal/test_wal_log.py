@@ -24,7 +24,7 @@ def lines_on_disk(folder):
     found, lines = {}, []
     for record in replay(folder, ReplayStats()):
         if isinstance(record, GroupBatch):
-            lines += record.batch.line.to_pylist()
+            lines += record.rows.entries().line.to_pylist()
         elif isinstance(record, SegmentRef) and lines:
             found[record.number], lines = lines, []
     return found

@@ -1,7 +1,6 @@
 """WAL records: groups, and the series and entries of earlier releases."""
 
 import struct
-from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
@@ -12,6 +11,7 @@ from fakes.ingesters import batches_of, group_of, group_of_all
 from fakes.old_wal import encode_entries, encode_series
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from loki_py.errors import BodyTooLarge, CorruptData, TruncatedData
 from loki_py.ingester.wal import records
@@ -87,7 +87,7 @@ def test_slice_of_a_batch_is_encoded_without_the_other_rows():
     part = whole.slice(500, 503)
     payload = payload_of(record_of(group_of("t", part)))
 
-    assert rows_of(decode_group_record(payload).batch) == rows_of(part)
+    assert rows_of(decode_group_record(payload).rows.entries()) == rows_of(part)
     assert len(payload) < 1000
 
 
@@ -95,7 +95,7 @@ def test_replica_logs_the_bytes_that_it_received_and_does_not_copy_its_lines():
     batch = batch_of([({"app": "a"}, 1, "x" * 1000)])
     payload = pa.py_buffer(payload_of(record_of(group_of("t", batch))))
     group = decode_group_record(payload)
-    data = group.batch.line.buffers()[2]
+    data = group.rows.entries().line.buffers()[2]
 
     assert [each.address for each in record_of(group).payload] == [payload.address]
     assert payload.address <= data.address < payload.address + payload.size
