@@ -4,6 +4,7 @@ Each check runs once for all tenants, with their limits as arrays. Refused entri
 reported with Loki's messages. Pure: changes only the streams of the given state.
 """
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -36,6 +37,8 @@ from loki_py.ring.lookup import EVERYTHING, Ownership
 RETURNED_ERRORS_MAX = 10
 """The maximum number of refused entries that one stream's error message lists."""
 
+ALLOWANCE_RATIO_MAX = 0.1
+"""By how much an ingester may exceed its share of a global stream limit."""
 
 Tokens = npt.NDArray[np.float64]
 
@@ -218,9 +221,7 @@ def _room_for_streams(push: _Admission, part: int, wanted: int) -> int:
     if not (limits.streams_local_max or limits.streams_global_max):
         return wanted
     ownership = rules.ownership(tenant, push.group.shard_sizes[part])
-    shared_max = limits.streams_global_max and max(
-        int(limits.streams_global_max * ownership.share), 1
-    )
+    shared_max = _part_of(limits.streams_global_max, ownership.share)
     streams_max = min(filter(None, (limits.streams_local_max, shared_max)))
     table = push.state.tables[tenant]
     active = table.active(appended_since_ns=push.now_ns - rules.stream_idle_ns)
@@ -229,6 +230,17 @@ def _room_for_streams(push: _Admission, part: int, wanted: int) -> int:
         return room
     tokens = table.ring_tokens_of(tenant, np.flatnonzero(active))
     return streams_max - ownership.count_of(tokens)
+
+
+def _part_of(streams_max: int, share: float) -> int:
+    """Return the limit of an ingester that owns a share of the tokens; 0 for none.
+
+    Streams are spread by a hash, so it may get more than its share of a tenant that is
+    within the limit. That gets an allowance of three standard deviations.
+    """
+    mean = streams_max * share
+    allowance = min(3 * math.sqrt(mean * (1 - share)), ALLOWANCE_RATIO_MAX * mean)
+    return streams_max and max(int(mean + allowance), 1)
 
 
 def _stream_rate_of(limits: Limits) -> int:

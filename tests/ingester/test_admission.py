@@ -1,6 +1,7 @@
 """Admission: which entries of a push are accepted, and why others are rejected."""
 
 import random
+from dataclasses import replace
 from itertools import chain
 
 import numpy as np
@@ -16,7 +17,7 @@ from loki_py.ingester.generation import IngesterState
 from loki_py.ingester.stream_slots import NO_SLOT
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet, token_of
-from loki_py.ring.lookup import build_table
+from loki_py.ring.lookup import EVERYTHING, build_table
 
 SECOND = 10**9
 NOW = 1_795_000_000 * SECOND
@@ -327,7 +328,39 @@ def test_global_stream_limit_counts_only_streams_that_the_ingester_owns_now():
 
     assert 0.45 < ownership.share < 0.55
     assert found.result.rejected
-    assert sum(is_ours[:700]) + found.created["t"] == int(1_000 * ownership.share)
+    allowed = 1_000 * ownership.share + 47  # three standard deviations
+    assert sum(is_ours[:700]) + found.created["t"] == pytest.approx(allowed, abs=1)
+
+
+@pytest.mark.parametrize("count", [4, 6, 12])
+def test_tenant_at_its_stream_limit_loses_no_stream_when_its_shard_grows(count):
+    streams = [LabelSet.of_text(f'{{n="{n}"}}') for n in range(5_000)]
+    ring = build_table(joined(count), replication_factor=3, zone_aware=False)
+    tokens = np.array([token_of("t", each) for each in streams], np.uint32)
+    limits = Limits.from_mapping({"max_global_streams_per_user": len(streams)})
+
+    for number, instance in enumerate(ring.instances):
+        own = np.flatnonzero((ring.replicas_of(tokens) == number).any(axis=1))
+        batch = batch_of(
+            *((n, 0, "x") for n in range(len(own))), streams=[streams[n] for n in own]
+        )
+        ownership = ring.ownership_of(instance.instance_id)
+        found = push(
+            IngesterState(), batch, limits=limits, ownership=lambda *_, o=ownership: o
+        )
+
+        assert not found.result.rejected
+
+
+def test_small_stream_limit_is_exceeded_by_at_most_a_tenth():
+    streams = [LabelSet.of_text(f'{{n="{n}"}}') for n in range(100)]
+    batch = batch_of(*((n, 0, "x") for n in range(100)), streams=streams)
+    limits = Limits.from_mapping({"max_global_streams_per_user": 40})
+    half = replace(EVERYTHING, share=0.5)
+
+    found = push(IngesterState(), batch, limits=limits, ownership=lambda *_: half)
+
+    assert found.created == {"t": 22}
 
 
 LIMITS = [
