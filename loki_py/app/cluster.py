@@ -71,7 +71,7 @@ class Cluster:
 
     Attributes:
         sink: replicates pushes to the ingesters.
-        loads: shares global rates and sizes the shards of tenants.
+        loads: shares global rates and chooses the shards of tenants.
         source: reads from the ingesters for queries.
         feed: streams new entries from the ingesters for tails.
         copies: gives the compactor access to the ingesters' local copies of entries.
@@ -133,7 +133,8 @@ class Cluster:
             ingester_id=self._own.instance_id if ingester else "",
             is_distributor="distributor" in base.roles,
             replication_factor=self._ring.settings.replication_factor,
-            ingesters=self._ring.writable,
+            ring=self._ring.write_table,
+            shard_of=lambda ring, tenant: self._router.shard_of(ring, tenant),  # noqa: PLW0108  # it is constructed below
             distributors_count=lambda: len(self._distributors.watcher.writable()),
             call=lambda peer, *arguments: pool.peer_of(peer).loads(*arguments),
             active_streams=ingester.active_streams if ingester else lambda _: {},
@@ -141,8 +142,10 @@ class Cluster:
             clock=base.clock,
             registry=base.registry,
         )
-        sets_of, settings = self.loads.replica_sets_of, base.config.ingester_client
-        self._router = Router(base.overrides, sets_of, base.clock.monotonic_ns)
+        settings = base.config.ingester_client
+        self._router: Router = Router(
+            base.overrides, self.loads, base.clock.monotonic_ns
+        )
         self.sink = ReplicatedSink(
             self._ring, self._router, pool.client_of, settings, base.registry
         )
@@ -354,9 +357,7 @@ class Cluster:
 
     def _ownership(self, tenant: str, shard_size: int) -> Ownership:
         """Return which of a tenant's streams we own; all if the ring assigns none."""
-        shard = self._router.shards.shard_of(
-            self._ring.write_table(), tenant, shard_size
-        )
+        shard = self._router.shard_of(self._ring.write_table(), tenant, shard_size)
         return shard.ownership_of(self._own.instance_id) or EVERYTHING
 
     def _repairer(self) -> Repairer:

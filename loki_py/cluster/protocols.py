@@ -160,9 +160,23 @@ class RateShares(Protocol):
 
     before_change: Callable[[str, Limits, int], object]
 
-    def note_push(self, tenant: str, size_bytes: int, *, is_accepted: bool) -> None: ...
+    def note_accepted(
+        self, tenant: str, size_bytes: int, streams_count: int
+    ) -> None: ...
+
+    def note_refused(self, tenant: str, size_bytes: int) -> None: ...
 
     def share_of(self, tenant: str) -> RateShare: ...
+
+
+class TenantShards(Protocol):
+    """What the load of the cluster says about each tenant's shard."""
+
+    def replica_sets_of(self, tenant: str) -> int: ...
+
+    def token_of(self, tenant: str) -> int:
+        """Return the token at which the shard begins."""
+        ...
 
 
 class EntrySource(Protocol):

@@ -143,6 +143,11 @@ class Prepared(NamedTuple):
         edges = self.joined.row_edges
         return edges[self.position + 1] - edges[self.position]
 
+    @property
+    def streams_count(self) -> int:
+        edges = self.joined.stream_edges
+        return edges[self.position + 1] - edges[self.position]
+
 
 class Preparation:
     """Validates entries, and adds the levels and fields that their tenant wants.

@@ -85,6 +85,7 @@ class RateLimiter:
         entries_count: int,
         size_bytes: int,
         now_ns: int,
+        streams_count: int = 1,
     ) -> None:
         """Take the bytes of a push out of the tenant's bucket.
 
@@ -94,7 +95,7 @@ class RateLimiter:
         self._check(tenant, limits, bucket, entries_count, size_bytes)
         bucket.bytes_left -= size_bytes
         if self._shares is not None:
-            self._shares.note_push(tenant, size_bytes, is_accepted=True)
+            self._shares.note_accepted(tenant, size_bytes, streams_count)
 
     def note_refused(
         self, tenant: str, body: BodyKey, error: IngestionRateExceeded, *, now_ns: int
@@ -154,7 +155,7 @@ class RateLimiter:
             return
         never = size_bytes > limits.ingestion_burst_bytes or not rate_bytes
         if self._shares is not None and not never:
-            self._shares.note_push(tenant, size_bytes, is_accepted=False)
+            self._shares.note_refused(tenant, size_bytes)
         raise IngestionRateExceeded(
             f"ingestion rate limit exceeded for user {tenant} (limit: {rate_bytes} "
             f"bytes/sec) while attempting to ingest '{entries_count}' lines totaling "

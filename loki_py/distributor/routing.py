@@ -6,7 +6,7 @@ from typing import NamedTuple
 import numpy as np
 
 from loki_py.base.runtime.generations import GenerationCache
-from loki_py.cluster.protocols import supports_groups
+from loki_py.cluster.protocols import TenantShards, supports_groups
 from loki_py.config.limits import Overrides
 from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.stream_sets import StreamSet, set_of_mask, set_of_range
@@ -32,30 +32,39 @@ class Router:
     """Caches shards and the tokens of streams. Not thread-safe.
 
     Args:
-        replica_sets_of: returns how many replica sets a tenant's load needs.
+        loads: decides the sizes and the positions of automatic shards.
     """
 
     def __init__(
-        self,
-        overrides: Overrides,
-        replica_sets_of: Callable[[str], int],
-        monotonic_ns: Callable[[], int],
+        self, overrides: Overrides, loads: TenantShards, monotonic_ns: Callable[[], int]
     ) -> None:
-        self.shards = ShardCache()
-        self._overrides, self._replica_sets_of = overrides, replica_sets_of
+        self._shards = ShardCache()
+        self._overrides, self._loads = overrides, loads
         self._busy = BusyStreams(overrides, monotonic_ns)
         self._tokens = GenerationCache[tuple[str, str], int](TOKENS_MAX)
         self._ring: ReplicaTable | None = None
         self._instances: Mapping[str, InstanceDesc] = {}
         self._uses_shards = False
 
-    def route(self, group: GroupBatch, ring: ReplicaTable) -> Routes:
+    def shard_of(
+        self, ring: ReplicaTable, tenant: str, size: int | None = None
+    ) -> ReplicaTable:
+        """Return a tenant's shard; by default of the size that its live pushes use."""
+        if size is None:
+            self._use(ring)
+            size = self._size_of(tenant, PushKind.LIVE, ring.replication_factor)
+        return self._shards.shard_at(ring, self._loads.token_of(tenant), size)
+
+    def _use(self, ring: ReplicaTable) -> None:
         if ring is not self._ring:
             self._ring = ring
             self._instances = {each.instance_id: each for each in ring.instances}
             # An ingester of an earlier release would allow a tenant only the share of
             # the stream limit that it has of the whole ring.
             self._uses_shards = all(map(supports_groups, ring.instances))
+
+    def route(self, group: GroupBatch, ring: ReplicaTable) -> Routes:
+        self._use(ring)
         if ring.is_one_replica_set:
             everything = set_of_range(0, len(group.rows.streams))
             return Routes(
@@ -65,7 +74,7 @@ class Router:
         sizes = [self._size_of(tenant, group.kind, factor) for tenant in group.tenants]
         streams: dict[str, StreamSet] = {}
         for part, tenant in enumerate(group.tenants):
-            shard = self.shards.shard_of(ring, tenant, sizes[part])
+            shard = self.shard_of(ring, tenant, sizes[part])
             for instance, own in self._owners_in(shard, group, part):
                 name = instance.instance_id
                 streams[name] = streams.get(name, 0) | own
@@ -81,7 +90,7 @@ class Router:
         local_max, global_max = limits.streams_local_max, limits.streams_global_max
         if kind is PushKind.BACKFILL or (local_max and not 0 < global_max <= local_max):
             return WHOLE_RING
-        return factor * self._replica_sets_of(tenant)
+        return factor * self._loads.replica_sets_of(tenant)
 
     def _owners_in(
         self, shard: ReplicaTable, group: GroupBatch, part: int

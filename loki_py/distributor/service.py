@@ -179,7 +179,8 @@ class Distributor:
                 entries_count += count
                 size_bytes += part.size_bytes
         if accepted:
-            self.take_from_rate(sender, limits, entries_count, size_bytes, key)
+            sizes = entries_count, size_bytes, accepted[0].streams_count
+            self.take_from_rate(sender, limits, *sizes, key=key)
         return accepted
 
     def take_from_rate(
@@ -188,6 +189,8 @@ class Distributor:
         limits: Limits,
         entries_count: int,
         size_bytes: int,
+        streams_count: int = 1,
+        *,
         key: BodyKey | None = None,
     ) -> None:
         """Apply the rate limit to a push; count and raise IngestionRateExceeded."""
@@ -198,6 +201,7 @@ class Distributor:
                 limits,
                 entries_count=entries_count,
                 size_bytes=size_bytes,
+                streams_count=streams_count,
                 now_ns=now_ns,
             )
         except IngestionRateExceeded as error:

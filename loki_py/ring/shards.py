@@ -5,7 +5,7 @@ from all zones in turn. So a larger shard contains every smaller one, and an ins
 that leaves is replaced by a single other. Within a shard, the instances' tokens assign
 the streams, as they do in the whole ring.
 
-Queries read all ingesters, so processes need not agree on sizes. Pure.
+Queries read all ingesters, so processes need not agree on shards. Pure.
 """
 
 from collections import Counter
@@ -22,6 +22,11 @@ CACHED_BYTES_MAX = 64 << 20
 _TABLE_OVERHEAD_BYTES = 1 << 10
 
 
+def token_of_tenant(tenant: str) -> int:
+    """Return the token at which a tenant's shard begins, unless it was moved."""
+    return mmh3.hash(tenant.encode(), signed=False)
+
+
 class ShardCache:
     """Caches the tables of shards until the ring changes."""
 
@@ -29,18 +34,18 @@ class ShardCache:
         self._ring: ReplicaTable | None = None
         self._shards = Lru[ReplicaTable](CACHED_BYTES_MAX)
 
-    def shard_of(self, ring: ReplicaTable, tenant: str, size: int) -> ReplicaTable:
+    def shard_at(self, ring: ReplicaTable, token: int, size: int) -> ReplicaTable:
         """Return the table of a shard, which has at least one whole replica set."""
         if size == WHOLE_RING or size >= len(ring.instances):
             return ring
         if ring is not self._ring:
             self._ring = ring
             self._shards.clear()
-        shard = self._shards.get((tenant, size))
+        shard = self._shards.get((token, size))
         if shard is None:
-            shard = _shard_at(ring, mmh3.hash(tenant.encode(), signed=False), size)
+            shard = _shard_at(ring, token, size)
             size_bytes = shard.tokens.nbytes + shard.replicas.nbytes
-            self._shards.put((tenant, size), shard, size_bytes + _TABLE_OVERHEAD_BYTES)
+            self._shards.put((token, size), shard, size_bytes + _TABLE_OVERHEAD_BYTES)
         return shard
 
 

@@ -402,6 +402,8 @@ class LoadReport(msgspec.Struct):
     Attributes:
         demand, accepted: bytes per second, with and without rate-limited pushes.
         streams: the active streams in its ingester.
+        call_costs: `board.CALL_BYTES` for each accepted push with several streams, per
+            second.
     """
 
     process: str
@@ -409,6 +411,7 @@ class LoadReport(msgspec.Struct):
     demand: dict[str, int] = {}
     accepted: dict[str, int] = {}
     streams: dict[str, int] = {}
+    call_costs: dict[str, int] = {}
 
 
 class LoadTotals(msgspec.Struct):
@@ -418,11 +421,13 @@ class LoadTotals(msgspec.Struct):
         distributors_count: how many distributors have reported.
         demand: their total, for the tenants in the report's `demand`.
         replica_sets: see `LoadBoard.replica_sets`.
+        tokens: see `Balancer.tokens`.
     """
 
     distributors_count: int
     demand: dict[str, int]
     replica_sets: dict[str, int]
+    tokens: dict[str, int] = {}
 
 
 class Done(msgspec.Struct):

@@ -29,6 +29,7 @@ from loki_py.errors import LimitExceeded, QuorumNotReached, Unavailable
 from loki_py.model.group_batch import PushKind
 from loki_py.model.labels import LabelSet, token_of
 from loki_py.ring.lookup import build_table
+from loki_py.ring.shards import token_of_tenant
 
 DOWN = Unavailable("down")
 STREAMS = [{"app": str(n)} for n in range(20)]
@@ -48,7 +49,7 @@ class Cluster:
         self.registry, self.clock, self.sets = CollectorRegistry(), ManualClock(), {}
         self.router = Router(
             StaticOverrides(Limits.from_mapping(limits)),
-            lambda tenant: self.sets.get(tenant, 1),
+            self,
             self.clock.monotonic_ns,
         )
         self.sink = ReplicatedSink(
@@ -58,6 +59,11 @@ class Cluster:
             IngesterClientConfig.model_validate(client or {}),
             self.registry,
         )
+
+    token_of = staticmethod(token_of_tenant)
+
+    def replica_sets_of(self, tenant):
+        return self.sets.get(tenant, 1)
 
     def holders(self, tenant):
         return [each for each in self.ingesters if each.held(tenant)]

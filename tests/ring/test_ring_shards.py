@@ -7,7 +7,7 @@ import pytest
 from fakes.rings import joined
 
 from loki_py.ring.lookup import build_table
-from loki_py.ring.shards import ShardCache
+from loki_py.ring.shards import ShardCache, token_of_tenant
 
 INSTANCES = joined(12, tokens_count=32)
 TENANTS = [f"tenant-{n}" for n in range(20)]
@@ -19,8 +19,12 @@ def ring_of(instances=INSTANCES, zones=""):
     return build_table(instances, replication_factor=3, zone_aware=bool(zones))
 
 
+def shard_of(ring, tenant, size, cache=None):
+    return (cache or ShardCache()).shard_at(ring, token_of_tenant(tenant), size)
+
+
 def members_of(ring, tenant, size, cache=None):
-    shard = (cache or ShardCache()).shard_of(ring, tenant, size)
+    shard = shard_of(ring, tenant, size, cache)
     return {each.instance_id for each in shard.instances}
 
 
@@ -36,19 +40,19 @@ def test_larger_shard_contains_the_smaller_and_replicas_stay_in_distinct_zones(z
         small, medium, large = (members_of(ring, tenant, size) for size in (3, 4, 6))
         assert small < medium < large
         for size in (3, 4, 6):
-            owners = ShardCache().shard_of(ring, tenant, size).owners_of(7 << 28)
+            owners = shard_of(ring, tenant, size).owners_of(7 << 28)
             assert len({i.zone if zones else i.instance_id for i in owners}) == 3
 
 
 def test_shard_takes_equally_many_from_each_zone():
     ring = ring_of(zones="abc" * 4)
     for tenant in TENANTS:
-        shard = ShardCache().shard_of(ring, tenant, 6)
+        shard = shard_of(ring, tenant, 6)
         assert sorted(each.zone for each in shard.instances) == [*"aabbcc"]
 
 
 def test_ring_with_two_zones_gives_a_small_tenant_two_replicas():
-    shard = ShardCache().shard_of(ring_of(zones="ab" * 6), "t", 3)
+    shard = shard_of(ring_of(zones="ab" * 6), "t", 3)
 
     assert (shard.replicas_count, shard.is_one_replica_set) == (2, True)
 
@@ -63,7 +67,7 @@ def test_instance_that_leaves_is_replaced_by_one_other(size):
 
 @pytest.mark.parametrize("size", [3, 6, 0])
 def test_members_shares_of_the_stream_limit_add_up_to_the_replication_factor(size):
-    shard = ShardCache().shard_of(ring_of(), "t", size)
+    shard = shard_of(ring_of(), "t", size)
 
     shares = [shard.ownership_of(each.instance_id).share for each in shard.instances]
 

@@ -101,11 +101,15 @@ With them, a few hundred lines take the code paths that are meant for millions.
 SHARD_THRESHOLDS = {
     "cluster.loads.board.SMALL_RATE_BYTES": 500,
     "cluster.loads.board.SET_RATE_BYTES": 2_000,
+    "cluster.loads.board.CALL_BYTES": 500,
+    "cluster.loads.balance.BUSY_RATE_BYTES": 100,
+    "cluster.loads.balance.REST_NS": 10**10,
+    "cluster.loads.board.GROW_NS": 0,
     "cluster.loads.board.SHRINK_NS": 10**10,
     "cluster.loads.exchange.ACCEPTED_HALF_LIFE_S": 2,
     "cluster.loads.exchange.ACCEPTED_BYTES_MIN": 100,
 }
-"""With these, shards grow and shrink within seconds; most clusters have them."""
+"""With these, shards grow, shrink and move within seconds; most clusters have them."""
 
 ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
 """The relative weights with which steps pick each tenant; a seed uses one triple."""

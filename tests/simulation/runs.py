@@ -68,6 +68,7 @@ EVENTS = {
     "WAL replayed": "WAL replayed",
     "handed over": "chunks handed over",
     "shard grows": "shard grows",
+    "shard moves": "shard moves",
     "shard shrinks": "shard shrinks",
     "packs merged": "packs merged",
     "merge undone": "merge undone",

@@ -12,7 +12,7 @@ Owns one task. Used on one event loop.
 
 import asyncio
 import heapq
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -22,13 +22,16 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import TaskService
-from loki_py.cluster.loads.board import LoadBoard
+from loki_py.cluster.loads import board
+from loki_py.cluster.loads.balance import Balancer
 from loki_py.cluster.loads.meter import RateMeter
 from loki_py.cluster.protocols import RateShare, supports_groups
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.lookup import ReplicaTable
+from loki_py.ring.shards import token_of_tenant
 from loki_py.wire.messages import LoadReport, LoadTotals, encode_message
 
 TICK_S = 1.0
@@ -57,23 +60,25 @@ _log = logger_of("ring")
 
 @dataclass(kw_only=True)
 class LoadExchange(TaskService):
-    """A `cluster.protocols.RateShares`, and a `dispatch.Calls` for other processes.
+    """A `RateShares` and `TenantShards`, and a `dispatch.Calls` for other processes.
 
     Attributes:
         process: identifies this process.
         ingester_id: the id of its ingester; empty without one.
-        ingesters: returns those that accept pushes.
+        ring: returns the ingesters that accept pushes.
+        shard_of: returns a tenant's current shard in that ring.
         call: sends a report to an ingester, with a deadline in seconds.
         active_streams: counts those of our ingester, for tenants with at least so many.
     """
 
-    is_essential = False  # the last shares and sizes stay in use
+    is_essential = False  # the last shares and shards stay in use
 
     process: str
     ingester_id: str
     is_distributor: bool
     replication_factor: int
-    ingesters: Callable[[], Sequence[InstanceDesc]]
+    ring: Callable[[], ReplicaTable]
+    shard_of: Callable[[ReplicaTable, str], ReplicaTable]
     distributors_count: Callable[[], int]
     call: Callable[[InstanceDesc, LoadReport, float], Awaitable[LoadTotals]]
     active_streams: Callable[[int], Mapping[str, int]]
@@ -86,7 +91,10 @@ class LoadExchange(TaskService):
         now_ns = self.clock.monotonic_ns()
         self._demand = RateMeter(DEMAND_HALF_LIFE_S, now_ns)
         self._accepted = RateMeter(ACCEPTED_HALF_LIFE_S, now_ns)
-        self._board = LoadBoard(self.replication_factor)
+        self._call_costs = RateMeter(ACCEPTED_HALF_LIFE_S, now_ns)
+        self._board = board.LoadBoard(self.replication_factor)
+        self._balancer = Balancer(self.shard_of, self._is_automatic)
+        self._is_coordinator = False
         self._shares: dict[str, RateShare] = {}
         self._sent: LoadReport | None = None
         self._sent_ns = 0
@@ -99,17 +107,27 @@ class LoadExchange(TaskService):
         self._coordinated = gauge(
             "coordinated_distributors", "Distributors that share rates by demand."
         )
+        coordinates = gauge("coordinator", "1 if this process is the coordinator.")
+        coordinates.set_function(lambda: self._is_coordinator)
 
-    def note_push(self, tenant: str, size_bytes: int, *, is_accepted: bool) -> None:
+    def note_accepted(self, tenant: str, size_bytes: int, streams_count: int) -> None:
         self._demand.bytes[tenant] += size_bytes
-        if is_accepted:
-            self._accepted.bytes[tenant] += size_bytes
+        self._accepted.bytes[tenant] += size_bytes
+        if streams_count > 1:
+            self._call_costs.bytes[tenant] += board.CALL_BYTES
+
+    def note_refused(self, tenant: str, size_bytes: int) -> None:
+        self._demand.bytes[tenant] += size_bytes
 
     def share_of(self, tenant: str) -> RateShare:
         return self._shares.get(tenant) or RateShare(self._equal_share())
 
     def replica_sets_of(self, tenant: str) -> int:
         return self._board.replica_sets.get(tenant, 1)
+
+    def token_of(self, tenant: str) -> int:
+        token = self._balancer.tokens.get(tenant)
+        return token_of_tenant(tenant) if token is None else token
 
     def methods(self) -> Mapping[str, Callable[..., Awaitable[bytes]]]:
         return {"Loads": self._serve}
@@ -118,8 +136,10 @@ class LoadExchange(TaskService):
         """Do nothing: there are no threads."""
 
     async def update(self) -> None:
-        """Exchange our report for new shares and shard sizes, if that is due."""
+        """Exchange our report for new shares and shards, if that is due."""
         now_ns = self.clock.monotonic_ns()
+        if self._is_coordinator:
+            self._rebalance(now_ns)
         report = self._report(now_ns)
         if report == self._sent and now_ns - self._sent_ns < UNCHANGED_NS:
             return
@@ -139,13 +159,22 @@ class LoadExchange(TaskService):
         self._coordinated.set(totals.distributors_count)
         self._sizes.clear()
         for tenant, count in totals.replica_sets.items():
-            size = min(count * self.replication_factor, len(self.ingesters()))
+            size = min(count * self.replication_factor, len(self.ring().instances))
             self._sizes.labels(tenant).set(size)
 
     async def _run(self) -> None:
         while True:
             await self.update()
             await asyncio.sleep(TICK_S)
+
+    def _is_automatic(self, tenant: str) -> bool:
+        return self.overrides.limits_of(tenant).shard_size == "auto"
+
+    def _rebalance(self, now_ns: int) -> None:
+        ring, rates = self.ring(), self._board.accepted
+        for tenant in self._balancer.rebalance(ring, rates, now_ns=now_ns):
+            names = (each.instance_id for each in self.shard_of(ring, tenant).instances)
+            _log.info("shard moves", tenant=tenant, ingesters=",".join(names))
 
     async def _serve(self, report: LoadReport, _: memoryview) -> bytes:
         return encode_message(self._own_totals_for(report))
@@ -157,16 +186,20 @@ class LoadExchange(TaskService):
             count = self.replica_sets_of(tenant)
             event = "shard grows" if count > before.get(tenant, 1) else "shard shrinks"
             _log.info(event, tenant=tenant, replica_sets=count)
+        totals.tokens = self._balancer.tokens
         return totals
 
     async def _totals_for(self, report: LoadReport) -> LoadTotals:
-        candidates = filter(supports_groups, self.ingesters())
+        self._is_coordinator = False
+        candidates = filter(supports_groups, self.ring().instances)
         for instance in sorted(candidates, key=lambda i: i.started_ns)[:CANDIDATES_MAX]:
-            if instance.instance_id == self.ingester_id:
+            self._is_coordinator = instance.instance_id == self.ingester_id
+            if self._is_coordinator:
                 break
             with suppress(LokiError):
                 totals = await self.call(instance, report, CALL_S_MAX)
                 self._board.adopt(totals, now_ns=self.clock.monotonic_ns())
+                self._balancer.tokens = totals.tokens
                 return totals
         return self._own_totals_for(report)
 
@@ -181,12 +214,15 @@ class LoadExchange(TaskService):
         }
         demanding = _largest(of_limit, DEMAND_SHARE_MIN * self._equal_share())
         streams = self.active_streams(STREAMS_MIN)
+        largest = _largest(accepted, ACCEPTED_BYTES_MIN)
+        costs = self._call_costs.advance(now_ns)
         return LoadReport(
             self.process,
             self.is_distributor,
             {tenant: int(demand[tenant]) + 1 for tenant in demanding},
-            {t: int(accepted[t]) for t in _largest(accepted, ACCEPTED_BYTES_MIN)},
+            {tenant: int(accepted[tenant]) for tenant in largest},
             {tenant: streams[tenant] for tenant in _largest(streams, STREAMS_MIN)},
+            {tenant: int(costs[tenant]) for tenant in largest if tenant in costs},
         )
 
 

@@ -14,15 +14,18 @@ from loki_py.cluster.protocols import InstanceLost
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.units import MIB, NS_PER_S
 from loki_py.distributor.rate_limits import RateLimiter
+from loki_py.distributor.routing import Router
 from loki_py.errors import IngestionRateExceeded
+from loki_py.ring.lookup import build_table
 from loki_py.wire.messages import LoadTotals, decode_message
 
 COUNT = 6
 ALL = range(COUNT)
 RING = [
     replace(each, started_ns=n, reads={"calls": 4})
-    for n, each in enumerate(joined(COUNT, tokens_count=1))
+    for n, each in enumerate(joined(COUNT, tokens_count=32))
 ]
+TABLE = build_table(RING, replication_factor=3, zone_aware=False)
 
 
 class Members:
@@ -33,6 +36,10 @@ class Members:
         self.cut_off, self.streams, self.reports = set(), {}, []
         self.exchanges = [*map(self._exchange, ALL)]
         self.limiters = [*map(RateLimiter, self.exchanges)]
+        self.routers = [
+            Router(each.overrides, each, self.clock.monotonic_ns)
+            for each in self.exchanges
+        ]
         self._rng = random.Random(1)
 
     def _exchange(self, number):
@@ -43,12 +50,16 @@ class Members:
             serve = self.exchanges[instance.started_ns].methods()["Loads"]
             return decode_message(await serve(report, b""), LoadTotals)[0]
 
+        def shard_of(ring, tenant):
+            return self.routers[number].shard_of(ring, tenant)
+
         return LoadExchange(
             process=str(number),
             ingester_id=RING[number].instance_id,
             is_distributor=True,
             replication_factor=3,
-            ingesters=lambda: RING,
+            ring=lambda: TABLE,
+            shard_of=shard_of,
             distributors_count=lambda: COUNT,
             call=call,
             active_streams=lambda _: self.streams if number < 3 else {},
@@ -76,6 +87,20 @@ class Members:
                 continue
             accepted_bytes += size_bytes
         return accepted_bytes / seconds / self.limits.ingestion_rate_bytes
+
+    async def push(self, seconds, sizes, *, per_s=1, streams_count=12):
+        """Let every member accept pushes of these sizes, by tenant."""
+        for _ in range(seconds):
+            self.clock.advance(NS_PER_S)
+            for exchange in self.exchanges:
+                for tenant, size_bytes in [*sizes.items()] * per_s:
+                    exchange.note_accepted(tenant, size_bytes, streams_count)
+                await exchange.update()
+
+    def shards(self, tenant):
+        """Return the distinct shards that the members use for a tenant."""
+        shards = (router.shard_of(TABLE, tenant) for router in self.routers)
+        return {frozenset(each.started_ns for each in s.instances) for s in shards}
 
     def replica_sets(self):
         return {exchange.replica_sets_of("t") for exchange in self.exchanges}
@@ -135,6 +160,49 @@ async def test_shard_grows_within_a_minute_and_shrinks_late():
     assert found == [1, 8, 8, 1]
 
 
+@pytest.mark.parametrize(
+    ("kib", "per_s", "streams_count", "expected"),
+    [(5, 100, 12, 1), (5, 100, 1, 2), (500, 1, 12, 2), (5, 400, 12, 2)],
+)
+async def test_small_pushes_of_several_streams_are_divided_only_at_a_high_rate(
+    kib, per_s, streams_count, expected
+):
+    members = Members()
+
+    await members.push(40, {"t": kib << 10}, per_s=per_s, streams_count=streams_count)
+
+    assert members.replica_sets() == {expected}
+
+
+@pytest.mark.parametrize(("size", "is_moved"), [("auto", True), (3, False)])
+async def test_all_members_follow_a_move_also_without_the_coordinator(size, is_moved):
+    members = Members(ingestion_tenant_shard_size=size)
+    other = next(
+        t for t in map(str, range(999)) if members.shards(t) == members.shards("t")
+    )
+    sizes = dict.fromkeys(("t", other), 5 << 10)
+
+    await members.push(20, sizes, per_s=10)
+    members.cut_off = {0}
+    await members.push(20, sizes, per_s=10)
+
+    [first], [second] = map(members.shards, sizes)
+    assert len(first | second) == (6 if is_moved else 3)
+    gauges = [
+        e.registry.get_sample_value("loki_py_coordinator") for e in members.exchanges
+    ]
+    assert gauges == [1, 1, 0, 0, 0, 0]
+
+
+async def test_short_burst_does_not_grow_a_shard():
+    members = Members()
+
+    await members.push(1, {"t": MIB})
+    await members.push(30, {})
+
+    assert members.replica_sets() == {1}
+
+
 async def test_neither_one_large_push_nor_refused_pushes_grow_a_shard():
     members = Members(ingestion_rate_mb=0.01, ingestion_burst_size_mb=2)
 
@@ -146,7 +214,7 @@ async def test_neither_one_large_push_nor_refused_pushes_grow_a_shard():
 async def test_shard_follows_streams_and_outlasts_the_coordinator():
     members = Members()
     members.streams = {"t": 3 * SET_STREAMS}
-    await members.run(10, per_s=1)
+    await members.run(20, per_s=1)
 
     members.streams, members.cut_off = {}, {0}
     await members.run(30, per_s=1)
@@ -160,7 +228,7 @@ async def test_report_has_a_bounded_number_of_tenants_and_an_idle_member_sends_f
     assert len(members.reports) == 4 * (COUNT - 1)
 
     for number in range(2 * TENANTS_MAX):
-        members.exchanges[-1].note_push(str(number), MIB + number, is_accepted=True)
+        members.exchanges[-1].note_accepted(str(number), MIB + number, 1)
     await members.run(1, per_s=1)
 
     assert min(map(int, members.reports[-1].demand)) == TENANTS_MAX

@@ -1,0 +1,120 @@
+"""Move the shards of small tenants away from the busiest ingester.
+
+A hash spreads many equal tenants evenly, but not a few large ones among many small.
+Giving these more replica sets would add calls to each push; moving them adds none.
+
+A move starts new chunks, so it needs a clear gain, and a tenant moves rarely. Pure.
+"""
+
+import heapq
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.config.units import MINUTE_NS
+from loki_py.ring.desc import TOKEN_END
+from loki_py.ring.lookup import ReplicaTable
+
+BUSY_RATE_BYTES = 64 << 10
+BUSY_RATIO = 1.2
+"""An ingester is relieved if it gets more than this rate, and this much of the mean."""
+
+GAIN_RATIO_MIN = 0.02
+"""All ingesters that a move affects must end up this far below the busiest's load."""
+
+REST_NS = 15 * MINUTE_NS
+"""How long a tenant stays where it was moved."""
+
+TENANTS_MAX, CANDIDATES_MAX, MOVES_MAX = 1_000, 8, 4
+"""How many of the largest tenants a round counts, tries for each move, and moves."""
+
+TOKENS_MAX = 256
+"""Beyond this many moved tenants, the smallest returns to the token of its name."""
+
+Rates = npt.NDArray[np.float64]
+
+
+class _Move(NamedTuple):
+    """A tenant's new token, and the highest load that it leaves or causes."""
+
+    highest: float
+    tenant: str
+    token: int
+    loads: Rates
+
+
+class Balancer:
+    """Chooses the tokens at which the shards of some tenants begin.
+
+    Args:
+        shard_of: returns a tenant's current shard in a ring.
+        may_move: whether a tenant's shard is automatic.
+
+    Attributes:
+        tokens: by tenant; all others use the hash of their name.
+    """
+
+    def __init__(
+        self,
+        shard_of: Callable[[ReplicaTable, str], ReplicaTable],
+        may_move: Callable[[str], bool],
+    ) -> None:
+        self.tokens: dict[str, int] = {}
+        self._moved_ns: dict[str, int] = {}
+        self._shard_of, self._may_move = shard_of, may_move
+
+    def rebalance(
+        self, ring: ReplicaTable, rates: Mapping[str, int], *, now_ns: int
+    ) -> list[str]:
+        """Move a few tenants if that helps, given all tenants' rates; return them."""
+        if ring.is_one_replica_set or sum(rates.values()) <= BUSY_RATE_BYTES:
+            return []
+        self._moved_ns = {
+            t: n for t, n in self._moved_ns.items() if now_ns < n + REST_NS
+        }
+        number_of = {each.instance_id: n for n, each in enumerate(ring.instances)}
+        loads, movable = np.zeros(len(number_of)), {}
+        for tenant in heapq.nlargest(TENANTS_MAX, rates, key=rates.__getitem__):
+            shard = self._shard_of(ring, tenant)
+            owners = [number_of[each.instance_id] for each in shard.instances]
+            loads[owners] += rates[tenant] * shard.replicas_count / len(owners)
+            is_free = tenant not in self._moved_ns and self._may_move(tenant)
+            if is_free and shard.is_one_replica_set:
+                movable[tenant] = owners
+        moved: list[str] = []
+        while len(moved) < MOVES_MAX and (move := _best(ring, loads, movable, rates)):
+            loads, self.tokens[move.tenant] = move.loads, move.token
+            self._moved_ns[move.tenant] = now_ns
+            del movable[move.tenant]
+            moved.append(move.tenant)
+        while len(self.tokens) > TOKENS_MAX:
+            del self.tokens[min(self.tokens, key=lambda tenant: rates.get(tenant, 0))]
+        return moved
+
+
+def _best(
+    ring: ReplicaTable,
+    loads: Rates,
+    movable: Mapping[str, list[int]],
+    rates: Mapping[str, int],
+) -> _Move | None:
+    """Return the move that relieves the busiest ingester most, if any is worth it."""
+    busiest = int(loads.argmax())
+    if loads[busiest] <= max(BUSY_RATE_BYTES, BUSY_RATIO * loads.mean()):
+        return None
+    moves = []
+    for tenant in [t for t, own in movable.items() if busiest in own][:CANDIDATES_MAX]:
+        after = loads.copy()
+        after[movable[tenant]] -= rates[tenant]
+        row = int(after[ring.replicas].max(axis=1).argmin())
+        after[owners := ring.replicas[row]] += rates[tenant]
+        highest = float(max(after[busiest], after[owners].max()))
+        # A row owns the tokens up to, but not including, its own.
+        moves.append(
+            _Move(highest, tenant, (int(ring.tokens[row]) - 1) % TOKEN_END, after)
+        )
+    best = min(moves, default=None)
+    is_worth = best and best.highest <= (1 - GAIN_RATIO_MIN) * loads[busiest]
+    return best if is_worth else None
