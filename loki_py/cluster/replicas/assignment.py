@@ -1,7 +1,7 @@
 """Assign streams to replicas wherever their range digests are equal.
 
 Each stream is read from one of the replicas that hold it. If the replicas differ in any
-stream of a time slice, all replicas are read for that slice, and their entries are
+stream of a time slice, several are read for that slice (`cover`), and their entries are
 compared.
 
 Pure.
@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.cluster.protocols import Selection
+from loki_py.cluster.replicas.cover import covering
 from loki_py.cluster.replicas.epochs import Epoch, epochs_of
 from loki_py.model.labels import LabelSet
 from loki_py.scan.fragments import Fragment
@@ -95,13 +96,14 @@ def assigned(
     else:
         epochs, differing = epochs_of(digests, numbers, fraction)
     equal, unequal = _spans_of(differing, shift)
+    compared = covering([_in(unequal, d) for d in digests], numbers) if unequal else []
     found: list[Fragment] = []
     for position, (replica, own) in enumerate(zip(replicas, numbers, strict=True)):
         for epoch in epochs:
             owned = epoch.owners[own] == position
             if owned.any() and (spans := _within(epoch, equal)):
                 found += _cut(replica.fragments, Scope(owned, spans))
-        if unequal:
+        if position in compared:
             found += _cut(replica.fragments, Scope(np.ones_like(owned), unequal))
     return found
 
@@ -178,6 +180,12 @@ def _spans_of(differing: _Ints, shift: int) -> tuple[Spans, Spans]:
     edges = [FIRST_NS, *(edge for span in unequal for edge in span), END_NS]
     equal = tuple(zip(edges[::2], edges[1::2], strict=True))
     return equal, unequal
+
+
+def _in(spans: Spans, digests: RangeDigests) -> RangeDigests:
+    """Return the digests in some spans, which consist of whole slices."""
+    edges = [edge >> digests.shift for span in spans for edge in span]
+    return digests.take(np.searchsorted(edges, digests.slice, side="right") % 2 == 1)
 
 
 def _within(epoch: Epoch, spans: Spans) -> Spans:

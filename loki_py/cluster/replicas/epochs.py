@@ -75,7 +75,7 @@ class _Copies(NamedTuple):
 def epochs_of(
     digests: Sequence[RangeDigests], numbers: Sequence[Ints], fraction: Fractions
 ) -> tuple[list[Epoch], Ints]:
-    """Return the epochs, and the slices for which all replicas must be read, ascending.
+    """Return the epochs, and the slices for which no replica suffices, ascending.
 
     Args:
         digests: those of each replica, with the same shift.

@@ -1,5 +1,6 @@
 """Assigning reads to replicas: equal data is read once, differing data is compared."""
 
+import random
 from dataclasses import replace
 from itertools import pairwise
 
@@ -12,7 +13,6 @@ from hypothesis import strategies as st
 
 from loki_py.cluster.replicas import assignment
 from loki_py.cluster.replicas.assignment import SPANS_MAX, Replica, assigned
-from loki_py.cluster.replicas.epochs import EPOCHS_MAX
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.scan.fragments import BatchFragment
 from loki_py.scan.range_digests import SHIFT_MIN, added, range_digests_of
@@ -163,7 +163,7 @@ def test_each_entry_is_read_once_whatever_the_replicas_hold(spreads, replica_row
 
 
 @pytest.mark.parametrize("moves", [(2,), (1, 4), (1, 2, 3, 4)])
-def test_streams_that_moved_to_other_replicas_are_compared_only_after_many_moves(moves):
+def test_streams_that_moved_to_other_replicas_are_read_once(moves):
     """At each of these slices, all streams move to two new replicas."""
     periods = [
         [row for row in ROWS if start <= row[1] // SLICE_NS < end]
@@ -174,4 +174,28 @@ def test_streams_that_moved_to_other_replicas_are_compared_only_after_many_moves
     fragments = assigned(replicas)
 
     assert read_once(fragments) == rows_of(batch_of(ROWS))
-    assert (len(read(fragments)) == len(ROWS)) == (len(moves) < EPOCHS_MAX)
+    assert len(read(fragments)) == len(ROWS)
+
+
+@pytest.mark.parametrize("staying_count", [0, 1, 2])
+def test_slice_in_which_streams_moved_is_read_once(staying_count):
+    """Some of the three owners stay; the others have the entries before or after."""
+    before = [row for row in ROWS if row[1] <= 2 * SLICE_NS]
+    after = [row for row in ROWS if row not in before]
+    held = [before, after] * (3 - staying_count) + [ROWS] * staying_count
+
+    fragments = assigned([replica_of(r, name=f"i-{n}") for n, r in enumerate(held)])
+
+    assert read(fragments) == rows_of(batch_of(ROWS))
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_no_entry_is_missed_if_replicas_hold_equal_parts_or_their_sums(seed):
+    rng = random.Random(seed)
+    parts = [rng.sample(ROWS[:30], rng.randint(1, 20)) for _ in range(3)]
+    held = [rng.sample(parts, rng.randint(1, 3)) for _ in range(rng.randint(2, 6))]
+
+    fragments = assigned([replica_of(*r, name=f"i-{n}") for n, r in enumerate(held)])
+
+    expected = [row for row in ROWS if any(row in p for own in held for p in own)]
+    assert read_once(fragments) == rows_of(batch_of(expected))
