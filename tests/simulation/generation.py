@@ -103,6 +103,7 @@ SHARD_THRESHOLDS = {
     "cluster.loads.board.SET_RATE_BYTES": 2_000,
     "cluster.loads.board.CALL_BYTES": 500,
     "cluster.loads.balance.BUSY_RATE_BYTES": 100,
+    "cluster.loads.balance.ROUND_NS": 10**9,
     "cluster.loads.balance.REST_NS": 10**10,
     "cluster.loads.board.GROW_NS": 0,
     "cluster.loads.board.SHRINK_NS": 10**10,

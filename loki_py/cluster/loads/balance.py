@@ -13,7 +13,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.config.units import MINUTE_NS
+from loki_py.config.units import MINUTE_NS, NS_PER_S
 from loki_py.ring.desc import TOKEN_END
 from loki_py.ring.lookup import ReplicaTable
 
@@ -21,13 +21,16 @@ BUSY_RATE_BYTES = 64 << 10
 BUSY_RATIO = 1.2
 """An ingester is relieved if it gets more than this rate, and this much of the mean."""
 
+ROUND_NS = 10 * NS_PER_S
+"""The time between two rounds of moves."""
+
 GAIN_RATIO_MIN = 0.02
 """All ingesters that a move affects must end up this far below the busiest's load."""
 
 REST_NS = 15 * MINUTE_NS
 """How long a tenant stays where it was moved."""
 
-TENANTS_MAX, CANDIDATES_MAX, MOVES_MAX = 1_000, 8, 4
+TENANTS_MAX, CANDIDATES_MAX, MOVES_MAX = 1_000, 8, 8
 """How many of the largest tenants a round counts, tries for each move, and moves."""
 
 TOKENS_MAX = 256
@@ -51,6 +54,7 @@ class Balancer:
     Args:
         shard_of: returns a tenant's current shard in a ring.
         may_move: whether a tenant's shard is automatic.
+        half_life_s: that of the moving averages that `rebalance` gets.
 
     Attributes:
         tokens: by tenant; all others use the hash of their name.
@@ -60,15 +64,22 @@ class Balancer:
         self,
         shard_of: Callable[[ReplicaTable, str], ReplicaTable],
         may_move: Callable[[str], bool],
+        half_life_s: float,
     ) -> None:
         self.tokens: dict[str, int] = {}
         self._moved_ns: dict[str, int] = {}
         self._shard_of, self._may_move = shard_of, may_move
+        self._half_life_ns = half_life_s * NS_PER_S
+        self._earlier: dict[str, int] = {}  # the averages of the last round
+        self._round_ns: int | None = None
 
     def rebalance(
-        self, ring: ReplicaTable, rates: Mapping[str, int], *, now_ns: int
+        self, ring: ReplicaTable, averages: Mapping[str, int], *, now_ns: int
     ) -> list[str]:
-        """Move a few tenants if that helps, given all tenants' rates; return them."""
+        """Move a few tenants if a round is due and that helps; return them."""
+        if self._round_ns is not None and now_ns - self._round_ns < ROUND_NS:
+            return []
+        rates = self._steady(averages, now_ns)
         if ring.is_one_replica_set or sum(rates.values()) <= BUSY_RATE_BYTES:
             return []
         self._moved_ns = {
@@ -76,7 +87,7 @@ class Balancer:
         }
         number_of = {each.instance_id: n for n, each in enumerate(ring.instances)}
         loads, movable = np.zeros(len(number_of)), {}
-        for tenant in heapq.nlargest(TENANTS_MAX, rates, key=rates.__getitem__):
+        for tenant in sorted(rates, key=rates.__getitem__, reverse=True):
             shard = self._shard_of(ring, tenant)
             owners = [number_of[each.instance_id] for each in shard.instances]
             loads[owners] += rates[tenant] * shard.replicas_count / len(owners)
@@ -92,6 +103,22 @@ class Balancer:
         while len(self.tokens) > TOKENS_MAX:
             del self.tokens[min(self.tokens, key=lambda tenant: rates.get(tenant, 0))]
         return moved
+
+    def _steady(self, averages: Mapping[str, int], now_ns: int) -> dict[str, int]:
+        """Return the lower of each tenant's rates before the last round and since.
+
+        A burst is in only one of the two, however long it stays in an average.
+        """
+        elapsed_ns = ROUND_NS if self._round_ns is None else now_ns - self._round_ns
+        old_share = 0.5 ** (elapsed_ns / self._half_life_ns)
+        earlier, self._round_ns = self._earlier, now_ns
+        largest = heapq.nlargest(TENANTS_MAX, averages, key=averages.__getitem__)
+        self._earlier = {tenant: averages[tenant] for tenant in largest}
+        steady = {}
+        for tenant, before in earlier.items():
+            since = (averages.get(tenant, 0) - old_share * before) / (1 - old_share)
+            steady[tenant] = max(min(int(since), before), 0)
+        return steady
 
 
 def _best(

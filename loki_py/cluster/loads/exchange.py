@@ -93,7 +93,9 @@ class LoadExchange(TaskService):
         self._accepted = RateMeter(ACCEPTED_HALF_LIFE_S, now_ns)
         self._call_costs = RateMeter(ACCEPTED_HALF_LIFE_S, now_ns)
         self._board = board.LoadBoard(self.replication_factor)
-        self._balancer = Balancer(self.shard_of, self._is_automatic)
+        self._balancer = Balancer(
+            self.shard_of, self._is_automatic, ACCEPTED_HALF_LIFE_S
+        )
         self._is_coordinator = False
         self._shares: dict[str, RateShare] = {}
         self._sent: LoadReport | None = None
@@ -190,17 +192,17 @@ class LoadExchange(TaskService):
         return totals
 
     async def _totals_for(self, report: LoadReport) -> LoadTotals:
-        self._is_coordinator = False
         candidates = filter(supports_groups, self.ring().instances)
         for instance in sorted(candidates, key=lambda i: i.started_ns)[:CANDIDATES_MAX]:
-            self._is_coordinator = instance.instance_id == self.ingester_id
-            if self._is_coordinator:
-                break
+            if instance.instance_id == self.ingester_id:
+                self._is_coordinator = True
+                return self._own_totals_for(report)
             with suppress(LokiError):
                 totals = await self.call(instance, report, CALL_S_MAX)
                 self._board.adopt(totals, now_ns=self.clock.monotonic_ns())
-                self._balancer.tokens = totals.tokens
+                self._balancer.tokens, self._is_coordinator = totals.tokens, False
                 return totals
+        self._is_coordinator = False
         return self._own_totals_for(report)
 
     def _equal_share(self) -> float:

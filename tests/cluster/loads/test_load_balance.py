@@ -8,8 +8,8 @@ import pytest
 from fakes.rings import joined
 
 from loki_py.cluster.loads import balance
-from loki_py.cluster.loads.balance import MOVES_MAX, REST_NS, Balancer
-from loki_py.config.units import MIB, NS_PER_S
+from loki_py.cluster.loads.balance import MOVES_MAX, REST_NS, ROUND_NS, Balancer
+from loki_py.config.units import MIB
 from loki_py.ring.lookup import build_table
 from loki_py.ring.shards import ShardCache, token_of_tenant
 
@@ -21,14 +21,14 @@ class Ring:
             for n, each in enumerate(joined(count, tokens_count=32))
         ]
         self.table = build_table(instances, replication_factor=3, zone_aware=zones > 0)
-        self.balancer = Balancer(self.shard_of, lambda _: True)
+        self.balancer = Balancer(self.shard_of, lambda _: True, 10)
         self.now_ns, self._shards, self._large = 0, ShardCache(), large
 
     def shard_of(self, ring, tenant):
         token = self.balancer.tokens.get(tenant, token_of_tenant(tenant))
         return self._shards.shard_at(ring, token, 6 if tenant in self._large else 3)
 
-    def run(self, rates, rounds, *, step_ns=NS_PER_S):
+    def run(self, rates, rounds, *, step_ns=ROUND_NS):
         """Return the tenants that were moved."""
         moved = []
         for _ in range(rounds):
@@ -73,7 +73,7 @@ def test_moves_end_although_rates_vary_a_little():
 
     counts = [moves_count() for _ in range(60)]
 
-    assert (counts[0] > 0, sum(counts[30:])) == (True, 0)
+    assert (counts[1] > 0, sum(counts[30:])) == (True, 0)
 
 
 @pytest.mark.parametrize(
@@ -88,6 +88,15 @@ def test_moves_end_although_rates_vary_a_little():
 )
 def test_nothing_moves_without_a_gain(count, rates):
     assert Ring(count).run(rates, 3) == []
+
+
+def test_burst_moves_nothing_while_its_average_decays():
+    ring = Ring()
+    ring.run({}, 1)
+
+    moved = [ring.run(zipf("a", largest=(64 * MIB) >> n), 1) for n in range(6)]
+
+    assert not any(moved)
 
 
 def test_shard_of_several_replica_sets_stays():
@@ -106,15 +115,15 @@ def test_tenant_moves_once_in_a_while_however_the_rates_change():
         changing = ({t: rng.randrange(MIB) for t in "abcdefgh"} for _ in range(40))
         return [t for rates in changing for t in ring.run(rates, 1, step_ns=step_ns)]
 
-    assert max(Counter(moved(NS_PER_S)).values()) == 1
+    assert max(Counter(moved(ROUND_NS)).values()) == 1
     assert max(Counter(moved(REST_NS)).values()) > 1
 
 
 def test_tokens_of_departed_tenants_make_room(monkeypatch):
-    monkeypatch.setattr(balance, "TOKENS_MAX", 5)
+    monkeypatch.setattr(balance, "TOKENS_MAX", 10)
     ring = Ring()
 
-    moved = [ring.run(zipf(prefix), 1) for prefix in "abcdef"]
+    moved = [ring.run(zipf(prefix), 2) for prefix in "abcdef"]
 
-    assert len(ring.balancer.tokens) == 5
+    assert len(ring.balancer.tokens) == 10
     assert {*moved[-1]} <= {*ring.balancer.tokens}

@@ -182,7 +182,7 @@ async def test_all_members_follow_a_move_also_without_the_coordinator(size, is_m
     )
     sizes = dict.fromkeys(("t", other), 5 << 10)
 
-    await members.push(20, sizes, per_s=10)
+    await members.push(30, sizes, per_s=10)
     members.cut_off = {0}
     await members.push(20, sizes, per_s=10)
 
