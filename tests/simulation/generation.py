@@ -98,19 +98,23 @@ THRESHOLDS = {
 With them, a few hundred lines take the code paths that are meant for millions.
 """
 
-SHARD_THRESHOLDS = {
+MOVE_THRESHOLDS = {
+    "cluster.loads.balance.BUSY_RATE_BYTES": 100,
+    "cluster.loads.balance.ROUND_NS": 2 * 10**9,
+    "cluster.loads.balance.REST_NS": 10**10,
+    "cluster.loads.exchange.ACCEPTED_HALF_LIFE_S": 2,
+    "cluster.loads.exchange.ACCEPTED_BYTES_MIN": 10,
+}
+"""With these, shards move within seconds."""
+
+SIZE_THRESHOLDS = {
     "cluster.loads.board.SMALL_RATE_BYTES": 500,
     "cluster.loads.board.SET_RATE_BYTES": 2_000,
     "cluster.loads.board.CALL_BYTES": 500,
-    "cluster.loads.balance.BUSY_RATE_BYTES": 100,
-    "cluster.loads.balance.ROUND_NS": 10**9,
-    "cluster.loads.balance.REST_NS": 10**10,
     "cluster.loads.board.GROW_NS": 0,
     "cluster.loads.board.SHRINK_NS": 10**10,
-    "cluster.loads.exchange.ACCEPTED_HALF_LIFE_S": 2,
-    "cluster.loads.exchange.ACCEPTED_BYTES_MIN": 100,
 }
-"""With these, shards grow, shrink and move within seconds; most clusters have them."""
+"""With these too, shards grow and shrink within seconds, and few stay movable."""
 
 ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
 """The relative weights with which steps pick each tenant; a seed uses one triple."""
@@ -161,7 +165,8 @@ def _setup_of(rng: random.Random, seed: int) -> Setup:
     settings = SETTINGS | (BUCKET_SETTINGS if store == "bucket" else {})
     settings |= EAGER_SETTINGS if rng.random() < 0.35 else {}
     thresholds = _some_of(rng, THRESHOLDS, rng.choice((0, 0.5, 0.8)))
-    thresholds |= SHARD_THRESHOLDS if nodes > 1 and rng.random() < 0.7 else {}
+    if nodes > 1 and (draw := rng.random()) < 0.85:
+        thresholds |= MOVE_THRESHOLDS | (SIZE_THRESHOLDS if draw < 0.45 else {})
     return Setup(
         seed,
         nodes,
