@@ -97,7 +97,7 @@ class _Write:
 
 
 class _Backlog:
-    """The unacknowledged pushes to one ingester.
+    """The unacknowledged pushes to one process of an ingester.
 
     Attributes:
         sent_s: when each live push was sent, oldest first.
@@ -106,6 +106,16 @@ class _Backlog:
     def __init__(self) -> None:
         self.bytes = 0
         self.sent_s: dict[_Write, float] = {}
+
+    def note_response(self, write: _Write) -> None:
+        """Forget earlier pushes too: if they still wait, it is not in a queue."""
+        while write in self.sent_s:
+            del self.sent_s[next(iter(self.sent_s))]
+
+
+def _process_of(instance: InstanceDesc) -> tuple[str, int]:
+    """Calls to a machine that lost power hang, but must not hold up its restart."""
+    return instance.instance_id, instance.started_ns
 
 
 class ReplicatedSink:
@@ -122,7 +132,7 @@ class ReplicatedSink:
         self._ring, self._router, self._client_of = ring, router, client_of
         self._inflight_bytes_max = config.inflight_bytes_max
         self._behind_s = BEHIND_SHARE * config.call_ns_max / NS_PER_S
-        self._backlogs: dict[str, _Backlog] = {}
+        self._backlogs: dict[tuple[str, int], _Backlog] = {}
         self._sends = Tasks()
         counter = Metrics(registry, "loki_distributor_ingester_").counter
         appends = counter("appends_total", "Batches sent to each ingester.", "ingester")
@@ -172,7 +182,7 @@ class ReplicatedSink:
         behind = {
             name: streams
             for name, streams in routes.streams.items()
-            if (backlog := self._backlogs.get(name))
+            if (backlog := self._backlogs.get(_process_of(routes.instances[name])))
             and next(iter(backlog.sent_s.values()), since_s) < since_s
         }
         if behind and (lost := tracker.lost_without(behind.values())):
@@ -203,20 +213,22 @@ class ReplicatedSink:
         """Call one ingester, unless its backlog would take too much memory."""
         name, (group, positions) = instance.instance_id, write.selection_of(streams)
         size_bytes = sum(map(len, encode_group(group)))
-        backlog = self._backlogs.get(name) or _Backlog()
+        backlog = self._backlogs.get(process := _process_of(instance)) or _Backlog()
         if backlog.bytes and backlog.bytes + size_bytes > self._inflight_bytes_max:
             raise Overloaded(
                 f"ingester {name} has {backlog.bytes} bytes in flight, and "
                 f"{size_bytes} more arrived; limit is {self._inflight_bytes_max}"
             )
-        self._backlogs[name] = backlog
+        self._backlogs[process] = backlog
         backlog.bytes += size_bytes
         if group.kind is PushKind.LIVE:  # a backfill may wait for its tenant's flush
             backlog.sent_s[write] = asyncio.get_running_loop().time()
         try:
-            return (await self._client_of(instance).push(group)).renumbered(positions)
+            result = await self._client_of(instance).push(group)
+            backlog.note_response(write)
+            return result.renumbered(positions)
         finally:
             backlog.sent_s.pop(write, None)
             backlog.bytes -= size_bytes
             if not backlog.bytes:
-                del self._backlogs[name]
+                del self._backlogs[process]

@@ -65,6 +65,12 @@ class Cluster:
     def replica_sets_of(self, tenant):
         return self.sets.get(tenant, 1)
 
+    def restart_all(self):
+        self.instances = [
+            replace(i, started_ns=i.started_ns + 1) for i in self.instances
+        ]
+        self._table = replace(self._table, instances=tuple(self.instances))
+
     def holders(self, tenant):
         return [each for each in self.ingesters if each.held(tenant)]
 
@@ -160,6 +166,28 @@ async def test_push_is_refused_at_once_if_its_quorum_is_behind(behind, statuses)
 
     assert {error.status for error in result.rejected.values()} == statuses
     assert len(cluster.ingesters[2].groups) == 1 + first.done()
+
+
+@pytest.mark.parametrize("restarts", [True, False])
+async def test_lost_call_does_not_put_a_working_ingester_behind(restarts):
+    """The ingester has restarted since, or has responded to a later push."""
+    cluster = Cluster(client={"remote_timeout": "200ms"})
+    for each in cluster.ingesters[:2]:
+        each.hangs = True
+    lost = asyncio.create_task(cluster.push())
+    for _ in range(5):
+        await asyncio.sleep(0)
+    for each in cluster.ingesters:
+        each.hangs = False
+
+    if restarts:
+        cluster.restart_all()
+    else:
+        await cluster.push()
+    await asyncio.sleep(0.11)
+
+    assert await cluster.push() == PushResult()
+    assert not lost.done()
 
 
 async def test_push_does_not_wait_for_the_slowest_replica():
