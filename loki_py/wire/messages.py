@@ -404,6 +404,8 @@ class LoadReport(msgspec.Struct):
         streams: the active streams in its ingester.
         call_costs: `board.CALL_BYTES` for each accepted push with several streams, per
             second.
+        replica_sets, tokens: as in the last `LoadTotals`, if those came from another
+            coordinator.
     """
 
     process: str
@@ -412,6 +414,8 @@ class LoadReport(msgspec.Struct):
     accepted: dict[str, int] = {}
     streams: dict[str, int] = {}
     call_costs: dict[str, int] = {}
+    replica_sets: dict[str, int] = {}
+    tokens: dict[str, int] = {}
 
 
 class LoadTotals(msgspec.Struct):

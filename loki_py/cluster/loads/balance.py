@@ -24,8 +24,9 @@ BUSY_RATIO = 1.2
 ROUND_NS = 10 * NS_PER_S
 """The time between two rounds of moves."""
 
-GAIN_RATIO_MIN = 0.02
-"""All ingesters that a move affects must end up this far below the busiest's load."""
+GAIN_OF_LOAD_MIN, GAIN_OF_RATE_MIN = 0.02, 0.25
+"""All ingesters that a move affects must end up below the busiest's load: by this share
+of that load, and by this share of the tenant's rate."""
 
 REST_NS = 15 * MINUTE_NS
 """How long a tenant stays where it was moved."""
@@ -53,7 +54,7 @@ class Balancer:
 
     Args:
         shard_of: returns a tenant's current shard in a ring.
-        may_move: whether a tenant's shard is automatic.
+        may_move: whether a tenant with one replica set may be moved.
         half_life_s: that of the moving averages that `rebalance` gets.
 
     Attributes:
@@ -138,10 +139,8 @@ def _best(
         row = int(after[ring.replicas].max(axis=1).argmin())
         after[owners := ring.replicas[row]] += rates[tenant]
         highest = float(max(after[busiest], after[owners].max()))
-        # A row owns the tokens up to, but not including, its own.
-        moves.append(
-            _Move(highest, tenant, (int(ring.tokens[row]) - 1) % TOKEN_END, after)
-        )
-    best = min(moves, default=None)
-    is_worth = best and best.highest <= (1 - GAIN_RATIO_MIN) * loads[busiest]
-    return best if is_worth else None
+        gain_min = GAIN_OF_LOAD_MIN * loads[busiest], GAIN_OF_RATE_MIN * rates[tenant]
+        if loads[busiest] - highest >= max(gain_min):
+            token = (int(ring.tokens[row]) - 1) % TOKEN_END  # a row's end is exclusive
+            moves.append(_Move(highest, tenant, token, after))
+    return min(moves, default=None)

@@ -65,6 +65,9 @@ class LoadBoard:
                 self._add(old, -1)
         self._reports[report.process] = report, now_ns
         self._add(report, 1)
+        for tenant, count in report.replica_sets.items():
+            if count > self.replica_sets.get(tenant, 1):
+                self.replica_sets[tenant], self._needed_ns[tenant] = count, now_ns
         watched = {**self.replica_sets, **self._too_small_ns}
         for tenant in {**report.accepted, **report.streams, **watched}:
             self._resize(tenant, now_ns)
@@ -76,6 +79,14 @@ class LoadBoard:
         self.replica_sets = dict(totals.replica_sets)
         self._needed_ns = dict.fromkeys(totals.replica_sets, now_ns)
 
+    def streams_of(self, tenant: str) -> float:
+        """Return a tenant's active streams; 0 if it has too few to be reported."""
+        return self._streams[tenant] / self._factor
+
+    def processes_since(self, start_ns: int) -> set[str]:
+        """Return the processes that have reported since then."""
+        return {name for name, (_, at_ns) in self._reports.items() if at_ns >= start_ns}
+
     def _add(self, report: LoadReport, sign: int) -> None:
         self._distributors_count += sign * report.is_distributor
         _add_to(self._demand, report.demand, sign)
@@ -85,7 +96,7 @@ class LoadBoard:
 
     def _resize(self, tenant: str, now_ns: int) -> None:
         rate_bytes, costs = self.accepted[tenant], self._call_costs[tenant]
-        streams = self._streams[tenant] / self._factor
+        streams = self.streams_of(tenant)
         count = self.replica_sets.get(tenant, 1)
         needed_count = replica_sets_for(rate_bytes, streams, costs)
         since_ns = self._too_small_ns.pop(tenant, now_ns)

@@ -12,10 +12,12 @@ Owns one task. Used on one event loop.
 
 import asyncio
 import heapq
+import math
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+import msgspec
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
@@ -55,6 +57,13 @@ ACCEPTED_BYTES_MIN = 1 << 10
 STREAMS_MIN = 1_000
 """Smaller rates and numbers of streams are not reported."""
 
+SILENT_NS = UNCHANGED_NS + 2 * NS_PER_S
+"""No shard moves while an ingester has not reported for this long; it may be down."""
+
+MOVABLE_STREAMS_SHARE = 0.9
+"""A tenant with this much of its stream limit stays. New ingesters would not know which
+of its streams came first."""
+
 _log = logger_of("ring")
 
 
@@ -93,10 +102,8 @@ class LoadExchange(TaskService):
         self._accepted = RateMeter(ACCEPTED_HALF_LIFE_S, now_ns)
         self._call_costs = RateMeter(ACCEPTED_HALF_LIFE_S, now_ns)
         self._board = board.LoadBoard(self.replication_factor)
-        self._balancer = Balancer(
-            self.shard_of, self._is_automatic, ACCEPTED_HALF_LIFE_S
-        )
-        self._is_coordinator = False
+        self._balancer = Balancer(self.shard_of, self._may_move, ACCEPTED_HALF_LIFE_S)
+        self._coordinator_id = ""  # empty while none responds
         self._shares: dict[str, RateShare] = {}
         self._sent: LoadReport | None = None
         self._sent_ns = 0
@@ -164,16 +171,26 @@ class LoadExchange(TaskService):
             size = min(count * self.replication_factor, len(self.ring().instances))
             self._sizes.labels(tenant).set(size)
 
+    @property
+    def _is_coordinator(self) -> bool:
+        return self._coordinator_id == self.ingester_id != ""
+
     async def _run(self) -> None:
         while True:
             await self.update()
             await asyncio.sleep(TICK_S)
 
-    def _is_automatic(self, tenant: str) -> bool:
-        return self.overrides.limits_of(tenant).shard_size == "auto"
+    def _may_move(self, tenant: str) -> bool:
+        limits = self.overrides.limits_of(tenant)
+        streams_max = MOVABLE_STREAMS_SHARE * limits.streams_global_max or math.inf
+        is_full = self._board.streams_of(tenant) >= streams_max
+        return limits.shard_size == "auto" and not is_full
 
     def _rebalance(self, now_ns: int) -> None:
         ring, rates = self.ring(), self._board.accepted
+        reporting = self._board.processes_since(now_ns - SILENT_NS)
+        if any(each.process_id not in reporting for each in ring.instances):
+            return
         for tenant in self._balancer.rebalance(ring, rates, now_ns=now_ns):
             names = (each.instance_id for each in self.shard_of(ring, tenant).instances)
             _log.info("shard moves", tenant=tenant, ingesters=",".join(names))
@@ -184,6 +201,7 @@ class LoadExchange(TaskService):
     def _own_totals_for(self, report: LoadReport) -> LoadTotals:
         before = dict(self._board.replica_sets)
         totals = self._board.exchange(report, now_ns=self.clock.monotonic_ns())
+        self._balancer.tokens = report.tokens | self._balancer.tokens
         for tenant in dict(before.items() ^ totals.replica_sets.items()):
             count = self.replica_sets_of(tenant)
             event = "shard grows" if count > before.get(tenant, 1) else "shard shrinks"
@@ -195,15 +213,34 @@ class LoadExchange(TaskService):
         candidates = filter(supports_groups, self.ring().instances)
         for instance in sorted(candidates, key=lambda i: i.started_ns)[:CANDIDATES_MAX]:
             if instance.instance_id == self.ingester_id:
-                self._is_coordinator = True
+                self._note_coordinator(self.ingester_id)
                 return self._own_totals_for(report)
             with suppress(LokiError):
-                totals = await self.call(instance, report, CALL_S_MAX)
-                self._board.adopt(totals, now_ns=self.clock.monotonic_ns())
-                self._balancer.tokens, self._is_coordinator = totals.tokens, False
+                totals = await self._totals_from(instance, report)
+                self._note_coordinator(instance.instance_id)
                 return totals
-        self._is_coordinator = False
+        self._note_coordinator("")
         return self._own_totals_for(report)
+
+    async def _totals_from(
+        self, instance: InstanceDesc, report: LoadReport
+    ) -> LoadTotals:
+        if instance.instance_id != self._coordinator_id:
+            # It may have hung while another coordinator changed shards.
+            report = msgspec.structs.replace(
+                report,
+                replica_sets=self._board.replica_sets,
+                tokens=self._balancer.tokens,
+            )
+        totals = await self.call(instance, report, CALL_S_MAX)
+        self._board.adopt(totals, now_ns=self.clock.monotonic_ns())
+        self._balancer.tokens = totals.tokens
+        return totals
+
+    def _note_coordinator(self, instance_id: str) -> None:
+        if instance_id != self._coordinator_id:
+            self._coordinator_id = instance_id
+            _log.info("coordinator changes", coordinator=instance_id or "none")
 
     def _equal_share(self) -> float:
         return 1 / max(self.distributors_count(), 1)

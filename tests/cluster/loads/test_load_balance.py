@@ -90,6 +90,15 @@ def test_nothing_moves_without_a_gain(count, rates):
     assert Ring(count).run(rates, 3) == []
 
 
+def test_small_tenants_make_way_for_a_large_one():
+    ring, rates = Ring(), zipf("a", 40, largest=MIB // 10) | {"large": 2 * MIB}
+
+    moved = ring.run(rates, 10)
+
+    assert moved
+    assert "large" not in moved
+
+
 def test_burst_moves_nothing_while_its_average_decays():
     ring = Ring()
     ring.run({}, 1)

@@ -22,7 +22,7 @@ from loki_py.wire.messages import LoadTotals, decode_message
 COUNT = 6
 ALL = range(COUNT)
 RING = [
-    replace(each, started_ns=n, reads={"calls": 4})
+    replace(each, started_ns=n, process_id=str(n), reads={"calls": 4})
     for n, each in enumerate(joined(COUNT, tokens_count=32))
 ]
 TABLE = build_table(RING, replication_factor=3, zone_aware=False)
@@ -174,24 +174,56 @@ async def test_small_pushes_of_several_streams_are_divided_only_at_a_high_rate(
     assert members.replica_sets() == {expected}
 
 
-@pytest.mark.parametrize(("size", "is_moved"), [("auto", True), (3, False)])
-async def test_all_members_follow_a_move_also_without_the_coordinator(size, is_moved):
-    members = Members(ingestion_tenant_shard_size=size)
-    other = next(
-        t for t in map(str, range(999)) if members.shards(t) == members.shards("t")
-    )
-    sizes = dict.fromkeys(("t", other), 5 << 10)
+def crowding(members):
+    """Return the push sizes of two tenants that have the same ingesters."""
+    names = map(str, range(999))
+    other = next(t for t in names if members.shards(t) == members.shards("t"))
+    return dict.fromkeys(("t", other), 5 << 10)
+
+
+def ingesters_count(members, tenants):
+    """Return how many ingesters the tenants use; all members must agree."""
+    [first], [second] = map(members.shards, tenants)
+    return len(first | second)
+
+
+async def test_all_members_follow_a_move_also_without_the_coordinator():
+    members = Members()
+    sizes = crowding(members)
 
     await members.push(30, sizes, per_s=10)
     members.cut_off = {0}
     await members.push(20, sizes, per_s=10)
 
-    [first], [second] = map(members.shards, sizes)
-    assert len(first | second) == (6 if is_moved else 3)
+    assert ingesters_count(members, sizes) == 6
     gauges = [
         e.registry.get_sample_value("loki_py_coordinator") for e in members.exchanges
     ]
     assert gauges == [1, 1, 0, 0, 0, 0]
+
+
+@pytest.mark.parametrize("why", ["fixed size", "stream limit", "silent ingester"])
+async def test_crowding_tenants_stay(why):
+    members = Members(ingestion_tenant_shard_size=3 if why == "fixed size" else "auto")
+    sizes = crowding(members)
+    members.streams = dict.fromkeys(sizes, 4_900 if why == "stream limit" else 4_000)
+    members.cut_off = {5} if why == "silent ingester" else set()
+
+    await members.push(40, sizes, per_s=10)
+
+    assert ingesters_count(members, sizes) == 3
+
+
+async def test_coordinator_that_returns_does_not_undo_the_growth_of_a_shard():
+    members = Members()
+    await members.push(5, {})
+    members.cut_off = {0}
+    await members.push(40, {"t": 100 << 10})
+
+    members.cut_off = set()
+    await members.push(2, {"t": 100 << 10})
+
+    assert members.replica_sets() == {2}
 
 
 async def test_short_burst_does_not_grow_a_shard():
