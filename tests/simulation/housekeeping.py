@@ -13,6 +13,8 @@ from simulation.recovery import recover, wait_for_index
 from simulation.steps import Violation
 from simulation.world import World
 
+from loki_py.compaction.holds import FAR_NS
+
 TEMPORARY = ("flush", "compactor", "chunks/.unfinished")
 
 ROUND_HOURS, ROUND_S, ROUNDS_MAX = 13, 6.0, 40
@@ -33,6 +35,11 @@ def finish(world: World) -> None:
             with node.reserved():
                 node.end("stop")
     recover(world, rng)
+    if world.skew_span_ns[1] > FAR_NS:
+        # If the store's first time record is that far ahead, only an operator can tell
+        # which clock is right; see `compaction.holds`.
+        for node in world.members("compactor"):
+            world.request(node, "POST", "/compactor/confirm")
     wait_for_index(world)
     expired_ns = SCHEDULER.true_ns()
     for _ in range(ROUNDS_MAX):
