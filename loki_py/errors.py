@@ -3,6 +3,7 @@
     LokiError
     ├── RequestRejected            client error; never retried             -> HTTP 4xx
     │   ├── ValidationFailed           line too long, too old, bad labels  -> 400
+    │   │   └── LabelsInvalid              pushed labels that do not parse     -> 400
     │   ├── QueryInvalid               LogQL that does not parse           -> 400
     │   ├── LimitExceeded              rate, stream or query limit         -> 429
     │   │   └── IngestionRateExceeded      a tenant's ingestion rate limit     -> 429
@@ -60,6 +61,12 @@ class RequestRejected(LokiError):
 
 class ValidationFailed(RequestRejected):
     """A push or a parameter breaks a rule."""
+
+
+class LabelsInvalid(ValidationFailed):
+    """The labels of a pushed stream do not parse; `labels` has their text."""
+
+    labels = ""
 
 
 class QueryInvalid(RequestRejected):

@@ -33,7 +33,7 @@ LAYERS = {
     "cluster": [
         ["protocols", "peer_fragments"],
         ["replicas"],
-        ["transport", "proofs", "loads"],
+        ["transport", "proofs", "loads", "status"],
     ],
     "analysis": [["patterns", "saved_views", "usage"], ["insights"]],
 }
@@ -46,6 +46,8 @@ MAY_DO_IO = {
     "ring.kv", "ring.holders", "ring.holder_keys", "ring.identity", "ring.mirror",
     "ring.heartbeats", "ring.kv_compaction", "ring.lifecycler", "ring.watcher",
     "cluster.loads.exchange", "cluster.proofs", "cluster.replicas", "cluster.transport",
+    "cluster.status.calls", "cluster.status.relay", "cluster.status.rings",
+    "cluster.status.service", "distributor.refusal_log",
     "deletion.active", "deletion.service", "deletion.store",
     "distributor.backfill", "distributor.groups", "distributor.hidden",
     "distributor.replicated", "distributor.metrics", "distributor.service",

@@ -14,6 +14,7 @@ from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.context import Process
 from loki_py.api.push.bodies import PushCaps
 from loki_py.api.push.grpc_calls import PushMethod
+from loki_py.cluster.status.service import StatusService
 from loki_py.compaction.service import Compactor
 from loki_py.config.limits import Overrides
 from loki_py.deletion.service import Deletions
@@ -104,6 +105,7 @@ class Backends:
     process: Process
     overrides: Overrides
     rings: Rings
+    status: StatusService
     ingester: IngesterBackend | None
     querier: QuerierBackend | None
     compactor: CompactorBackend | None

@@ -19,7 +19,8 @@ from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.metrics import RequestMetrics
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
-from loki_py.errors import NotReady
+from loki_py.distributor.refusal_log import Origin, RefusalLog
+from loki_py.errors import NotReady, RequestRejected
 from loki_py.model.tenants import TENANT_BYTES_MAX
 
 __all__ = ["ApiContext", "Tenancy"]
@@ -29,8 +30,6 @@ REFUSED = {401, 403}
 
 RECHECK_S = 1.0
 """How often the token of a long response, such as a tail, is checked again."""
-
-_PUSHES = Gate(Access.WRITE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +42,7 @@ class ApiContext:
         guard: checks tokens; None if security is off.
         audit: logs admin calls.
         headers: added to every response.
+        refusals: records the pushes that are refused as a whole.
     """
 
     tenancy: Tenancy
@@ -53,6 +53,7 @@ class ApiContext:
     guard: Guard | None = None
     audit: AuditLog = field(default_factory=AuditLog)
     headers: Headers = ()
+    refusals: RefusalLog | None = None
 
     def caller_of(self, headers: RawHeaders, gate: Gate) -> Caller:
         """Return the caller and the tenant of a request.
@@ -71,8 +72,28 @@ class ApiContext:
         tenant = self.tenancy.tenant_of(org_id, several=gate.accepts_several)
         return Caller(tenant=tenant)
 
-    def tenant_of_push(self, headers: RawHeaders) -> str:
-        return self.caller_of(headers, _PUSHES).tenant
+    def pusher_of(
+        self, headers: RawHeaders, gate: Gate, address: str, forwarded_for: bytes
+    ) -> tuple[str, Origin]:
+        """Return the tenant and the origin of a push; record and raise a refusal.
+
+        That refusal has no tenant, or anyone could write to a tenant's list.
+        """
+        try:
+            principal, tenant = self.caller_of(headers, gate)
+        except RequestRejected as error:
+            authorization = dict(headers).get(b"authorization", b"").decode("latin-1")
+            token = self.guard.name_of(authorization) if self.guard else ""
+            self.note_rejected("", Origin(address, token, forwarded_for), error)
+            raise
+        token = principal.name if self.guard else ""
+        return tenant, Origin(address, token, forwarded_for)
+
+    def note_rejected(
+        self, tenant: str, origin: Origin, error: RequestRejected
+    ) -> None:
+        if self.refusals is not None:
+            self.refusals.note_error(tenant, origin, error)
 
     def log_call(
         self,

@@ -23,6 +23,7 @@ from loki_py.api.backends import (
 )
 from loki_py.api.context import Process
 from loki_py.api.http.requests import LokiRequest
+from loki_py.cluster.status.service import StatusService
 from loki_py.compaction.service import Compactor
 from loki_py.config.limits import Overrides
 from loki_py.deletion.service import Deletions
@@ -71,6 +72,10 @@ async def _overrides(request: LokiRequest) -> Overrides:
 
 async def _rings(request: LokiRequest) -> Rings:
     return request.backends.rings
+
+
+async def _status(request: LokiRequest) -> StatusService:
+    return request.backends.status
 
 
 async def _ingester(request: LokiRequest) -> IngesterBackend:
@@ -134,6 +139,7 @@ Tenants = Annotated[str, Depends(several_tenants)]
 ThisProcess = Annotated[Process, Depends(_process)]
 Limits = Annotated[Overrides, Depends(_overrides)]
 TheRings = Annotated[Rings, Depends(_rings)]
+TheStatus = Annotated[StatusService, Depends(_status)]
 TheIngester = Annotated[IngesterBackend, Depends(_ingester)]
 Queries = Annotated[Querier, Depends(_queries)]
 Index = Annotated[IndexQuerier, Depends(_index)]

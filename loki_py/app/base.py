@@ -12,6 +12,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
+from loki_py.distributor.refusal_log import RefusalLog
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -32,6 +33,7 @@ class Base:
     registry: CollectorRegistry
     overrides: FileOverrides
     store: WiredStore
+    refusals: RefusalLog
 
     @property
     def clock(self) -> Clock:

@@ -1,7 +1,7 @@
 """Construct the cluster services of a process: etcd, rings and gRPC."""
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from importlib.metadata import version as version_of
@@ -35,6 +35,8 @@ from loki_py.cluster.proofs.store import StoreProof
 from loki_py.cluster.replicas.copies import ReplicatedCopies
 from loki_py.cluster.replicas.remote_fragments import Peer
 from loki_py.cluster.replicas.source import ReplicatedSource
+from loki_py.cluster.status.rings import RingsStatus
+from loki_py.cluster.transport.dispatch import Calls
 from loki_py.cluster.transport.grpc_client import CallerIdentity
 from loki_py.cluster.transport.grpc_server import GrpcServer
 from loki_py.cluster.transport.ingester_calls import IngesterCalls
@@ -59,8 +61,9 @@ from loki_py.ring.kv_compaction import KvCompaction
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.lookup import EVERYTHING, Ownership
 from loki_py.ring.settings import OwnInstance, RingSettings
-from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_in
+from loki_py.ring.status import ClusterStatus
 from loki_py.storage.identity import CheckedStore
+from loki_py.wire.messages import Header
 
 PROCESS_ID_CHARS = 12
 """This many characters at the end of a ULID are 60 random bits."""
@@ -78,6 +81,7 @@ class Cluster:
         rings: maps ring names to rings, for the ring status pages.
         identity: identifies this process in the rings.
         store_proof: checks that this process has the cluster's object store.
+        state: what the rings say about the cluster.
         membership: our ingester's ring membership; None without an ingester.
     """
 
@@ -167,6 +171,21 @@ class Cluster:
             store=self.store_proof,
             probes=probes,
         )
+        self.state = RingsStatus(
+            ingesters=self._ring,
+            processes=self._processes.watcher,
+            compactors=self.compactors.watcher,
+            others=[
+                self._distributors.watcher,
+                self._queriers.watcher,
+                self.rulers.watcher,
+            ],
+            heartbeats=self._heartbeats,
+            identity=self.identity,
+            misconfigurations=self._reporter.misconfigurations,
+            etcd=", ".join(self._config.common.ring.kvstore.etcd.endpoints),
+            clock=self._clock,
+        )
 
     def _make_rings(self) -> None:
         """Construct the heartbeat, and the rings whose members hold no data."""
@@ -199,22 +218,26 @@ class Cluster:
         return Member.of(self._config, name, self._own, *shared)
 
     def status(self) -> ClusterStatus:
-        """Return the cluster status for status pages and metrics."""
-        ring, keys = self._ring, self._ring.keys
-        watchers = ring, self._processes.watcher, self._queriers.watcher
-        running = (
-            i for w in (*watchers, *self._watchers.values()) for i in w.writable()
-        )
-        return ClusterStatus(
-            id=self.identity.cluster_id,
-            read_error=ring.store_error,
-            write_error=self._heartbeats.store_error,
-            missing=tuple(each.instance_id for each in ring.read_set().missing),
-            repairs=repairs_in(keys, ring.settings.placement),
-            losses=losses_in(keys),
-            releases=releases_of(running),
-            misconfigurations=self._reporter.misconfigurations(),
-        )
+        return self.state.status()
+
+    def ingesters(self) -> Sequence[InstanceDesc]:
+        """Return the ingesters that accept pushes."""
+        return self._ring.writable()
+
+    @property
+    def process_key(self) -> str:
+        """Our id in the ring of all processes."""
+        return self._processes.own_id
+
+    def ask(
+        self, ingester: InstanceDesc, method: str, request: object, kind: type[Header]
+    ) -> Awaitable[Header]:
+        """Make a status call to an ingester in another process."""
+        return self._pool.peer_of(ingester).ask(method, request, kind)
+
+    def serve(self, calls: Calls) -> None:
+        """Serve further calls of other members; before the start."""
+        self._grpc.calls.append(calls)
 
     async def accept(self, loss_id: str) -> None:
         """Clear the warning about a possible loss, or with "store" accept our store."""

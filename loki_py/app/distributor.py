@@ -37,7 +37,10 @@ def distributor_component(
     api: ApiContext,
 ) -> Component[DistributorBackend]:
     own = with_bounded_pushes(base.config.distributor, base.environment.memory_bytes())
-    metrics, cluster = DistributorMetrics(base.registry), ingesters.cluster
+    metrics, cluster = (
+        DistributorMetrics(base.registry, base.refusals),
+        ingesters.cluster,
+    )
     store: StoreGroup = cluster.sink.push if cluster else undivided(ingesters.sink)
     services: dict[str, Service] = {**deletion.services}
     if deletion.tombstones is not None:

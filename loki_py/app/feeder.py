@@ -40,7 +40,7 @@ def feeder_component(
 
     config, own, cluster = base.config, base.config.feeder, ingesters.cluster
     if backfill is None:
-        metrics = DistributorMetrics(base.registry)
+        metrics = DistributorMetrics(base.registry, base.refusals)
         backfill = backfill_of(base, ingesters, deletion, metrics)
     s3 = own.s3.instead_of(config.common.storage.s3)
     feeder = Feeder(

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from fastapi import APIRouter
 
 from loki_py.api import web_ui
-from loki_py.api.admin import compactor, deletes, feeder, ring, rules
+from loki_py.api.admin import compactor, deletes, feeder, ring, rules, status
 from loki_py.api.admin import process as admin
 from loki_py.api.auth.access import Access
 from loki_py.api.backends import Backends
@@ -34,7 +34,7 @@ ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "ruler": [rules.router, rules.trials],
     "rule-changes": [rules.changes],
     "feeder": [feeder.events, feeder.actions, feeder.router],
-    "process": [admin.router, ring.router],
+    "process": [admin.router, ring.router, status.router, status.actions],
     "page": [web_ui.router],
 }
 """The routers of each component or feature; the busiest come first."""

@@ -17,13 +17,14 @@ from loki_py.api.http.errors import Headers
 from loki_py.app.listeners import LISTENERS
 from loki_py.app.member_settings import is_clustered
 from loki_py.base.runtime.clock import Clock
-from loki_py.base.runtime.lifecycle import Service
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import RequestMetrics
 from loki_py.base.runtime.reloading import Reloader
 from loki_py.config.certificates import Certificates, ExpiryWatch, ServerCertificates
 from loki_py.config.key_paths import find
 from loki_py.config.schema import Config
+from loki_py.config.security_schema import ANY_TENANT
+from loki_py.model.problems import listed
 
 _PAGES = (
     "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self';"
@@ -63,7 +64,7 @@ def api_of(
     clock: Clock,
     registry: CollectorRegistry,
     is_running: Callable[[], bool],
-) -> tuple[ApiContext, Certificates, Mapping[str, Service]]:
+) -> tuple[ApiContext, Certificates, Mapping[str, Reloader]]:
     """Return the API context, our certificates, and the service that reloads files.
 
     Raises: ConfigInvalid if a certificate cannot be used.
@@ -92,7 +93,7 @@ def api_of(
     headers: Headers = ()
     if settings.enabled or tls.is_on:
         headers = (*SAFE_HEADERS, *(TLS_HEADERS if tls.is_on else ()))
-    services: dict[str, Service] = {}
+    services: dict[str, Reloader] = {}
     if loads:
         services["security"] = Reloader(
             loads, period_ns=settings.reload_ns, registry=registry
@@ -114,7 +115,7 @@ def _certificates_of(config: Config) -> Certificates:
 
 
 def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
-    """Yield the key and a warning for each setting that is unexpectedly permissive."""
+    """Yield the key and a warning for each setting that has an unexpected effect."""
     server, settings = config.server, config.model_dump(by_alias=True)
     keys = ["server.http_listen_address", "server.admin_listen_address"]
     keys += [each.address_key for each in LISTENERS if each.takes_tokens]
@@ -122,6 +123,8 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
         for key in dict.fromkeys(keys):
             if _is_remotely_reachable(str(find(settings, key))):
                 yield key, "anyone who can reach this address has full access"
+    if config.security.enabled and not config.auth_enabled:
+        yield from _unusable_tokens(config)
     for key, tls in (
         ("server.http_tls_config", server.http_tls_config),
         ("server.grpc_tls_config", server.grpc_tls_config),
@@ -139,6 +142,18 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
             "server.grpc_listen_address",
             "anyone who can reach this address can act as a cluster member",
         )
+
+
+def _unusable_tokens(config: Config) -> Iterator[tuple[str, str]]:
+    """Yield a warning if tokens name only tenants that do not exist without tenancy."""
+    tenant = config.no_auth_tenant
+    if names := [
+        each.name
+        for each in config.security.tokens
+        if each.tenants and {tenant, ANY_TENANT}.isdisjoint(each.tenants)
+    ]:
+        why = f"all logs belong to the tenant '{tenant}', to which these tokens have "
+        yield "auth_enabled", f"tenancy is off, so {why}no access: {listed(names)}"
 
 
 def _is_remotely_reachable(address: str) -> bool:

@@ -20,7 +20,6 @@ from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.ingester.history_files import HistoryFiles
 from loki_py.storage.abc import Bucket, ObjectStore
 from loki_py.storage.cache import (
-    Cache,
     CacheMetrics,
     EmbeddedCache,
     SharedCache,
@@ -54,7 +53,7 @@ class WiredStore:
     location: Callable[[], str]
     closing: tuple[Callable[[], None], ...] = ()
     buckets: Sequence[Bucket] = ()
-    shared: Cache | None = None
+    shared: SharedCache | None = None
 
     @property
     def is_unresponsive(self) -> bool:

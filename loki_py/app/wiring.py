@@ -5,7 +5,7 @@ function that returns a `Component`, and a field to `_Components` and to `Backen
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from importlib.metadata import version as version_of
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -39,6 +39,7 @@ from loki_py.app.retention_log import log_retention
 from loki_py.app.ring_metrics import register_ring_metrics
 from loki_py.app.ruler import ruler_component
 from loki_py.app.security import api_of, sites_of
+from loki_py.app.status import own_entry_of, status_component
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.app.targets import roles_of
 from loki_py.base.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
@@ -50,7 +51,8 @@ from loki_py.config.certificates import ServerCertificates
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
 from loki_py.deletion.retention import check_retention
-from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
+from loki_py.distributor.refusal_log import RefusalLog
+from loki_py.ring.desc import InstanceDesc, RingDesc
 
 if TYPE_CHECKING:
     from loki_py.api.server import ApiServer
@@ -69,10 +71,6 @@ class SingleProcessRing:
 
     async def forget(self, instance_id: str) -> None:
         """Do nothing, because a running instance would register again."""
-
-
-_WHOLE_RING = (0,)
-"""The ring token of a single process, which owns every stream."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,14 +146,23 @@ def wire(
     api, certificates, reloading = api_of(
         config, base.clock, registry, lambda: lifecycle.is_running
     )
+    api = replace(api, refusals=base.refusals)
     patterns = Patterns(base) if config.pattern_ingester.enabled else None
     ingesters = ingesters_of(base, patterns)
     components = _components_of(base, ingesters, patterns, api)
     querier = _backend_of(components.querier)
     pushes = _backend_of(components.distributor)
+    compacting = _backend_of(components.compactor)
+    status = status_component(
+        base,
+        ingesters,
+        compacting.compactor if compacting else None,
+        lambda: lifecycle.reason_not_ready(),  # noqa: PLW0108  # it is constructed below
+        reloading["security"].errors if reloading else {},
+    )
     services = {**reloading, **_shared_services(base, ingesters, patterns)}
     checks: list[ReadinessCheck] = []
-    for each in components.in_order():
+    for each in (*components.in_order(), status):
         services |= each.services
         checks += each.checks
     for name, listening in listeners_of(base, api, certificates, querier, pushes):
@@ -165,18 +172,16 @@ def wire(
     backends = Backends(
         Process(config, version, registry, lifecycle, log_level),
         base.overrides,
-        _rings_of(base, ingesters, version),
+        _rings_of(base, ingesters),
+        status.backend,
         ingester=_backend_of(components.ingester),
         querier=querier,
-        compactor=_backend_of(components.compactor),
+        compactor=compacting,
         ruler=_backend_of(components.ruler),
         feeder=_backend_of(components.feeder),
     )
-    has, admin = _routers_of(base), None
-    if config.server.admin_listen_address:
-        admin = _front_of(backends, api, has - {"page"}, {}, is_first=False)
-    app = _front_of(backends, api, has, pushes.routes if pushes else {})
-    has_web_ui, lag = "page" in has, LoopLag(registry)
+    app, admin = _fronts_of(base, backends, api, pushes.routes if pushes else {})
+    has_web_ui, lag = "page" in _routers_of(base), LoopLag(registry)
     return Wired(
         app, lifecycle, certificates.http, admin, has_web_ui, base.store, ingesters, lag
     )
@@ -214,7 +219,12 @@ def _base_of(
     )
     member_id = instance_id if is_clustered(config) else ""
     store = store_of(config, environment, registry, member_id=member_id)
-    return Base(config, roles, environment, instance_id, registry, overrides, store)
+    is_logged = config.operational_config.limited_log_push_errors
+    refusals = RefusalLog(
+        environment.clock, lambda name: overrides.logs_push_errors.get(name, is_logged)
+    )
+    shared = registry, overrides, store, refusals
+    return Base(config, roles, environment, instance_id, *shared)
 
 
 def _components_of(
@@ -260,6 +270,16 @@ def _routers_of(base: Base) -> set[str]:
         "page": config.ui.enabled and "querier" in roles,
     }
     return {*roles, "process", *(name for name, is_there in more.items() if is_there)}
+
+
+def _fronts_of(
+    base: Base, backends: Backends, api: ApiContext, pushes: Mapping[str, ASGIApp]
+) -> tuple[Front, Front | None]:
+    """Return the applications of the first listener and of the admin listener."""
+    has, admin = _routers_of(base), None
+    if base.config.server.admin_listen_address:
+        admin = _front_of(backends, api, has - {"page"}, {}, is_first=False)
+    return _front_of(backends, api, has, pushes), admin
 
 
 def _front_of(
@@ -308,16 +328,8 @@ def _shared_services(
     return services
 
 
-def _rings_of(base: Base, ingesters: Ingesters, version: str) -> Rings:
-    config, cluster = base.config, ingesters.cluster
-    own = InstanceDesc(
-        base.instance_id,
-        f"{config.server.http_listen_address}:{config.server.http_listen_port}",
-        InstanceState.ACTIVE,
-        tokens=_WHOLE_RING,
-        registered_ns=base.clock.now_ns(),
-        release=version,
-    )
+def _rings_of(base: Base, ingesters: Ingesters) -> Rings:
+    config, cluster, own = base.config, ingesters.cluster, own_entry_of(base)
     names = "ingester", "distributor", "compactor", "ruler"
     views = cluster.rings if cluster else dict.fromkeys(names, SingleProcessRing(own))
     heartbeat_ns = config.common.ring.heartbeat_timeout_ns

@@ -17,6 +17,7 @@ import typer
 from loki_py.base.encoding.sizes import decimal_size_text
 from loki_py.cli.admin.index_commands import verify
 from loki_py.cli.admin.sql_commands import sql
+from loki_py.cli.admin.status_commands import refusals, release_streams, status
 from loki_py.cli.connection import Connection
 from loki_py.cli.ingest.push import push
 from loki_py.cli.mcp.command import mcp
@@ -291,6 +292,9 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "changes": changes,
     "patterns": patterns,
     "top-values": top_values,
+    "status": status,
+    "refusals": refusals,
+    "release-streams": release_streams,
     "compact": compact,
     "verify": verify,
     "sql": sql,

@@ -26,7 +26,7 @@ CALLS = "calls"
 """The name under which a ring entry advertises its version of the gRPC protocol."""
 
 GROUPS_VERSION = 4
-"""The version that added groups, shards, load reports and call streams."""
+"""The version that added groups, shards, load reports, call streams and the status."""
 
 
 def supports_groups(instance: InstanceDesc) -> bool:
@@ -55,12 +55,16 @@ class Discard:
 
     Attributes:
         stream: position in the batch's `streams`; -1 if unknown.
+        example: the labels of a stream that had such entries, if `stream` is unknown.
+        detail: what else helps to find the cause.
     """
 
     reason: str
     entries_count: int
     bytes: int
     stream: int = -1
+    example: str = field(default="", compare=False)
+    detail: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -69,11 +69,15 @@ class CompactorProgress:
         due: tenants that are still waiting in this round.
         running: the tenant being processed.
         done: the reports of the most recent round that did any work.
+        failure: the first error of the most recent round; empty if it had none.
+        finished_ns: when a round last reached all tenants, on the monotonic clock.
     """
 
     due: Sequence[str] = ()
     running: str | None = None
     done: Sequence[DayReport] = ()
+    failure: str = ""
+    finished_ns: int | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -119,9 +123,9 @@ class Compactor:
     def held(self) -> list[str]:
         """Return why deletion is suspended, or why retention ignores the wall clock."""
         notice = self.tools.policy.holds.notice()
-        return list(dict.fromkeys(filter(None, [notice, *self._reasons()])))
+        return list(dict.fromkeys(filter(None, [notice, *self.hold_reasons()])))
 
-    def _reasons(self) -> list[str]:
+    def hold_reasons(self) -> list[str]:
         """Return why deletion is suspended globally, else for the first few tenants."""
         holds = self.tools.policy.holds
         if holds.reason():
@@ -179,7 +183,8 @@ class Compactor:
         await self._logged(self._run_exclusively(self._record_start))
         while self.interval_ns:
             await asyncio.sleep(self.interval_ns / 1e9)
-            await self._logged(self.run_scheduled())
+            if failure := await self._logged(self.run_scheduled()):
+                self.progress.failure = failure
 
     async def _renew(self) -> None:
         """Renew our installation record regularly, even if rounds are rare."""
@@ -187,11 +192,15 @@ class Compactor:
             await asyncio.sleep(RENEWAL_NS / 1e9)
             await self._logged(self._run_exclusively(self._update_installations))
 
-    async def _logged(self, work: Coroutine[Any, Any, object]) -> None:
+    async def _logged(self, work: Coroutine[Any, Any, object]) -> str:
+        """Await work; log its error and return the message, or "" if it succeeds."""
+        report = Report("", self.metrics)
         try:
             await work
         except Exception as error:  # noqa: BLE001  # the next round may work
-            Report("", self.metrics).failed("", error)
+            report.failed("", error)
+            return report.days[""].problem
+        return ""
 
     async def _run_exclusively(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run `work` exclusively, after any other work has ended.
@@ -243,7 +252,7 @@ class Compactor:
         await asyncio.to_thread(self.tools.policy.holds.update)
 
     def _report_holds(self) -> None:
-        reasons = self._reasons()
+        reasons = self.hold_reasons()
         self.metrics.held.set(bool(reasons))
         for reason in reasons:
             log.warning("nothing is removed", reason=reason)
@@ -277,10 +286,16 @@ class Compactor:
                 sizes = (file.size_bytes for file in own.catalog.live())
                 self.metrics.stored_bytes.labels(name).set(sum(sizes))
         done = [work for report in reports.values() for work in report.days.values()]
-        self.progress.done = done or self.progress.done
-        self.metrics.set_aside.set(len(self.set_aside()))
-        self.metrics.last_success.set(self.tools.clock.now_ns() / 1e9)
+        self._note_finished(done)
         return done
+
+    def _note_finished(self, done: Sequence[DayReport]) -> None:
+        progress, clock = self.progress, self.tools.clock
+        failures = (f"{each.tenant}: {each.problem}" for each in done if each.problem)
+        progress.done, progress.failure = done or progress.done, next(failures, "")
+        progress.finished_ns = clock.monotonic_ns()
+        self.metrics.set_aside.set(len(self.set_aside()))
+        self.metrics.last_success.set(clock.now_ns() / 1e9)
 
     def _empty_scratch(self) -> None:
         """Remove the files of interrupted merges, which may contain deleted lines."""

@@ -385,11 +385,34 @@ _RUNTIME_SECTIONS = ("overrides", "configs")
 def parse_overrides(text: str, defaults: Limits) -> Mapping[str, Limits]:
     """Return the limits of each tenant named in a runtime configuration file.
 
-    A tenant starts from `defaults`. The section `configs` is Loki's debugging
-    switches per tenant; it is accepted and has no effect here.
+    A tenant starts from `defaults`.
 
     Raises: ValueError, naming section, tenant and limit.
     """
+    found = {}
+    for tenant, given in _section_of(text, "overrides").items():
+        where = f"overrides.{tenant}"
+        try:
+            found[tenant] = Limits.from_mapping(_mapping_of(where, given), defaults)
+        except ValueError as error:
+            raise ValueError(f"{where}: {error}") from None
+    return found
+
+
+def parse_push_error_switches(text: str) -> Mapping[str, bool]:
+    """Return `limited_log_push_errors` by tenant, from the section `configs`.
+
+    Loki's other switches there have no effect, and neither has anything malformed.
+    """
+    return {
+        tenant: is_on
+        for tenant, own in _section_of(text, "configs").items()
+        if isinstance(switches := value_of(own), Mapping)
+        and isinstance(is_on := value_of(switches.get("limited_log_push_errors")), bool)
+    }
+
+
+def _section_of(text: str, name: str) -> Mapping[str, Any]:
     try:
         document = parse_yaml(text)
     except ValueError as error:
@@ -398,14 +421,7 @@ def parse_overrides(text: str, defaults: Limits) -> Mapping[str, Limits]:
     for section in sections:
         if section not in _RUNTIME_SECTIONS:
             raise ValueError(f"unknown section {section!r}")
-    found = {}
-    for tenant, given in _mapping_of("overrides", sections.get("overrides")).items():
-        where = f"overrides.{tenant}"
-        try:
-            found[tenant] = Limits.from_mapping(_mapping_of(where, given), defaults)
-        except ValueError as error:
-            raise ValueError(f"{where}: {error}") from None
-    return found
+    return _mapping_of(name, sections.get(name))
 
 
 def _mapping_of(what: str, value: object) -> Mapping[str, Any]:

@@ -16,7 +16,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.reloading import failure_text
 from loki_py.base.runtime.tasks import TaskService
-from loki_py.config.limits import Limits, parse_overrides
+from loki_py.config.limits import Limits, parse_overrides, parse_push_error_switches
 from loki_py.errors import ConfigInvalid
 
 LIMIT_DIFFERS = "limit has less effect than in Loki"
@@ -33,6 +33,10 @@ class FileOverrides(TaskService):
     Args:
         paths: the override files; if empty, every tenant has the defaults.
         check: raises ConfigInvalid for limits that a component cannot work with.
+
+    Attributes:
+        logs_push_errors: `limited_log_push_errors` of the tenants that set it.
+        error: why the last reload failed; empty if it did not.
     """
 
     def __init__(
@@ -50,6 +54,8 @@ class FileOverrides(TaskService):
         self._check = check
         self._texts: tuple[str, ...] = ()
         self.tenants: Mapping[str, Limits] = {}
+        self.logs_push_errors: Mapping[str, bool] = {}
+        self.error = ""
         new = Metrics(registry, "loki_runtime_config_")
         self._succeeded = new.gauge(
             "last_reload_successful",
@@ -75,7 +81,7 @@ class FileOverrides(TaskService):
         try:
             texts = tuple(_read(path) for path in self._paths)
             if texts != self._texts:
-                self.tenants = self._parse(texts)
+                self.tenants, self.logs_push_errors = self._parse(texts)
                 self._texts = texts
                 _log_remarks(self.tenants)
         except Exception:
@@ -102,18 +108,25 @@ class FileOverrides(TaskService):
             await asyncio.sleep(self._period_s)
             try:
                 self.load()
+                self.error = ""
             except Exception as error:  # noqa: BLE001  # the file may be fixed later
-                _log.error("overrides are not reloaded", error=failure_text(error))
+                self.error = failure_text(error)
+                _log.error("overrides are not reloaded", error=self.error)
 
-    def _parse(self, texts: Sequence[str]) -> Mapping[str, Limits]:
+    def _parse(
+        self, texts: Sequence[str]
+    ) -> tuple[Mapping[str, Limits], Mapping[str, bool]]:
         tenants: dict[str, Limits] = {}
+        switches: dict[str, bool] = {}
         for path, text in zip(self._paths, texts, strict=True):
             with _errors_at(f"{path}: "):
                 for tenant, limits in parse_overrides(text, self.defaults).items():
                     with _errors_at(f"overrides.{tenant}: "):
                         self._check(limits)
                     tenants[tenant] = limits
-        return tenants
+                if "limited_log_push_errors" in text:  # parsing a long file is slow
+                    switches |= parse_push_error_switches(text)
+        return tenants, switches
 
 
 @contextmanager

@@ -328,6 +328,12 @@ class PatternsConfig(Section):
     enabled: bool = False
 
 
+class OperationalConfig(Section):
+    """`operational_config`: whether refused pushes are logged, at a limited rate."""
+
+    limited_log_push_errors: bool = True
+
+
 class UiConfig(Section):
     """`ui`: whether the web UI is served at `/`."""
 
@@ -366,6 +372,7 @@ class Config(Section):
     pattern_ingester: PatternsConfig = PatternsConfig.model_construct()
     ruler: RulerConfig = RulerConfig.model_construct()
     ruler_storage: RulerStorageConfig = RulerStorageConfig.model_construct()
+    operational_config: OperationalConfig = OperationalConfig.model_construct()
     feeder: FeederConfig = FeederConfig.model_construct()
     ui: UiConfig = UiConfig.model_construct()
     limits: LimitsSection = Field(Limits.model_construct(), alias="limits_config")

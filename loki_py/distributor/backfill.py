@@ -24,6 +24,7 @@ from loki_py.distributor.metrics import (
     Sender,
 )
 from loki_py.distributor.preparation import Preparation, Received, parts_of
+from loki_py.distributor.refusal_log import NO_ORIGIN, Origin
 from loki_py.distributor.refusals import Refusals
 from loki_py.errors import RequestRejected
 from loki_py.model.backfill import RETENTION, BackfillResult
@@ -79,7 +80,12 @@ class Backfill:
         self._limits_for = lru_cache(TENANTS_MAX)(_limits_for)
 
     async def push(
-        self, tenant: str, batch: EntryBatch, *, is_verbatim: bool = False
+        self,
+        tenant: str,
+        batch: EntryBatch,
+        *,
+        is_verbatim: bool = False,
+        origin: Origin = NO_ORIGIN,
     ) -> BackfillResult:
         """Store the valid entries; return once they are durable.
 
@@ -99,7 +105,7 @@ class Backfill:
                 f"limits_config.allow_backfill is false for the tenant '{tenant}'",
                 status=403,
             )
-        sender = Sender(tenant, FORMAT, limits.retention_period_ns)
+        sender = Sender(tenant, FORMAT, limits.retention_period_ns, origin)
         sizes = batch.total_line_bytes(), batch.total_metadata_bytes()
         self._metrics.received(sender, Received(len(batch), *sizes))
         tombstones, result = NO_TOMBSTONES, BackfillResult(tenant=tenant)
@@ -124,8 +130,7 @@ class Backfill:
             self._prepare, tenant, part, limits, tombstones
         )
         batch, refusals, hidden = await asyncio.wrap_future(prepared)
-        for discard, policy in refusals.discards:
-            self._metrics.discarded(sender, discard, policy)
+        self._metrics.discarded(sender, refusals.discards)
         error = refusals.error()
         if error is not None and error.status != 400:
             # Ingestion is blocked. Its usual status, 260, would look like a success.

@@ -1,5 +1,6 @@
 """The distributor's metrics, under Loki's names."""
 
+from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -8,6 +9,7 @@ from prometheus_client import CollectorRegistry, Counter
 from loki_py.base.runtime.metrics import TenantSeries
 from loki_py.cluster.protocols import Discard
 from loki_py.distributor.preparation import Received
+from loki_py.distributor.refusal_log import NO_ORIGIN, Origin, RefusalLog
 from loki_py.distributor.refusals import LINE_TOO_LONG
 
 FORMAT = "loki"
@@ -17,11 +19,12 @@ _NS_PER_HOUR = 3_600_000_000_000
 
 
 class Sender(NamedTuple):
-    """The tenant and the protocol of a push, and the tenant's retention period."""
+    """The tenant, protocol and origin of a push, and the tenant's retention period."""
 
     tenant: str
     push_format: str
     retention_ns: int
+    origin: Origin = NO_ORIGIN
 
     def labels(self) -> tuple[str, str, str]:
         """Return the labels `tenant`, `retention_hours` and `format`."""
@@ -29,9 +32,16 @@ class Sender(NamedTuple):
 
 
 class DistributorMetrics:
-    """Counters of pushes, by tenant."""
+    """Counters of pushes, by tenant.
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    Args:
+        refusals: gets every discard that is counted.
+    """
+
+    def __init__(
+        self, registry: CollectorRegistry, refusals: RefusalLog | None = None
+    ) -> None:
+        self._refusals = refusals
         counter = partial(Counter, registry=registry)
         received = partial(counter, labelnames=("tenant", "retention_hours", "format"))
         discarded = partial(
@@ -79,11 +89,28 @@ class DistributorMetrics:
         metadata.inc(received.metadata_bytes)
         lines.inc(received.entries_count)
 
-    def discarded(self, sender: Sender, discard: Discard, policy: str = "") -> None:
+    def discarded(
+        self, sender: Sender, discards: Sequence[tuple[Discard, str]]
+    ) -> None:
+        """Count the discards of one push, each with its ingestion policy."""
         tenant, hours, push_format = sender.labels()
-        labels = (discard.reason, tenant, hours, policy, push_format)
-        self._of(self._discarded_samples, tenant, labels).inc(discard.entries_count)
-        self._of(self._discarded_bytes, tenant, labels).inc(discard.bytes)
+        by_reason: dict[str, list[Discard]] = {}
+        for discard, policy in discards:
+            labels = (discard.reason, tenant, hours, policy, push_format)
+            self._of(self._discarded_samples, tenant, labels).inc(discard.entries_count)
+            self._of(self._discarded_bytes, tenant, labels).inc(discard.bytes)
+            by_reason.setdefault(discard.reason, []).append(discard)
+        if self._refusals is None:
+            return
+        for reason, own in by_reason.items():
+            self._refusals.note(
+                tenant,
+                reason,
+                sender.origin,
+                entries_count=sum(each.entries_count for each in own),
+                stream=own[0].example,
+                detail=own[0].detail,
+            )
 
     def truncated(self, tenant: str, lines: int) -> None:
         if lines:

@@ -148,6 +148,12 @@ class Prepared(NamedTuple):
         edges = self.joined.stream_edges
         return edges[self.position + 1] - edges[self.position]
 
+    def busiest_stream(self) -> str:
+        """Return the labels of the stream with the most entries; there must be one."""
+        start, end = self.joined.row_edges[self.position : self.position + 2]
+        batch = self.joined.batch
+        return batch.streams[int(np.bincount(batch.stream[start:end]).argmax())].text
+
 
 class Preparation:
     """Validates entries, and adds the levels and fields that their tenant wants.

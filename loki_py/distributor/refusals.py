@@ -23,6 +23,13 @@ METADATA_TOO_LARGE = "structured_metadata_too_large"
 METADATA_TOO_MANY = "structured_metadata_too_many"
 RATE_LIMITED = "rate_limited"
 
+# These concern a whole request, so no entries are counted for them.
+INVALID_LABELS = "invalid_labels"
+INVALID_REQUEST = "invalid_request"
+BODY_TOO_LARGE = "request_body_too_large"
+UNAUTHORIZED = "unauthorized"
+FORBIDDEN = "forbidden"
+
 _CONTACT = "or contact your Loki administrator to"
 ENTRY_TEXTS = {
     TOO_OLD: "entry for stream '{labels}' has timestamp too old: {value}, "
@@ -123,4 +130,5 @@ def blocked(tenant: str, *, policy: str, until: str, status: int) -> str:
 
 def all_discarded(reason: str, batch: EntryBatch) -> Discard:
     size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
-    return Discard(reason, len(batch), size_bytes)
+    example = batch.streams[0].text if batch.streams else ""
+    return Discard(reason, len(batch), size_bytes, example=example)

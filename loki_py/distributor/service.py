@@ -10,6 +10,7 @@ Owns threads; nothing to start or stop.
 import asyncio
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.scheduler import FairThreadPool
@@ -28,6 +29,7 @@ from loki_py.distributor.groups import ENOUGH_BYTES, INLINE_BYTES_MAX, PushGroup
 from loki_py.distributor.metrics import FORMAT, DistributorMetrics, Sender
 from loki_py.distributor.preparation import Preparation, Prepared, is_large, parts_of
 from loki_py.distributor.rate_limits import BodyKey, RateLimiter
+from loki_py.distributor.refusal_log import NO_ORIGIN, Origin
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import under_policy
 from loki_py.distributor.writes import GroupedWrites, StoreGroup
@@ -78,6 +80,7 @@ class Distributor:
         *,
         push_format: str = FORMAT,
         policy: str = "",
+        origin: Origin = NO_ORIGIN,
     ) -> None:
         """Store the entries of one request; return once all of them are durable.
 
@@ -98,7 +101,7 @@ class Distributor:
         limits = self._overrides.limits_of(tenant)
         if policy:
             limits = under_policy(limits, policy)
-        sender = Sender(tenant, push_format, limits.retention_period_ns)
+        sender = Sender(tenant, push_format, limits.retention_period_ns, origin)
         key = None if isinstance(source, EntryBatch) else source.key
         if key is not None:
             self._check_retry(sender, limits, key)
@@ -110,7 +113,7 @@ class Distributor:
             if part.size_bytes < ENOUGH_BYTES:
                 self._groups.note_storing(storing)
             if (result := await storing).rejected:
-                self._count_rejected(sender, result)
+                self._count_rejected(sender, part, result)
                 results.append((part, result))
         is_refused = results or any(part.refusals for part in parts)
         if is_refused and (error := _error_of(parts, results)):
@@ -169,18 +172,22 @@ class Distributor:
     ) -> list[Prepared]:
         """Count a push and apply the rate limit; return the parts that have entries."""
         accepted, entries_count, size_bytes = [], 0, 0
+        discards: list[tuple[Discard, str]] = []
         for part in parts:
             self._metrics.received(sender, part.received)
             self._metrics.truncated(sender.tenant, part.truncated_count)
-            for discard, policy in part.refusals.discards if part.refusals else ():
-                self._metrics.discarded(sender, discard, policy)
+            if part.refusals:
+                discards += part.refusals.discards
             if count := part.entries_count:
                 accepted.append(part)
                 entries_count += count
                 size_bytes += part.size_bytes
+        if discards:
+            self._metrics.discarded(sender, discards)
         if accepted:
-            sizes = entries_count, size_bytes, accepted[0].streams_count
-            self.take_from_rate(sender, limits, *sizes, key=key)
+            self.take_from_rate(
+                sender, limits, entries_count, size_bytes, accepted[0], key=key
+            )
         return accepted
 
     def take_from_rate(
@@ -189,11 +196,15 @@ class Distributor:
         limits: Limits,
         entries_count: int,
         size_bytes: int,
-        streams_count: int = 1,
+        first: Prepared | None = None,
         *,
         key: BodyKey | None = None,
     ) -> None:
-        """Apply the rate limit to a push; count and raise IngestionRateExceeded."""
+        """Apply the rate limit to a push; count and raise IngestionRateExceeded.
+
+        Args:
+            first: the first part of the push, if it was decoded.
+        """
         now_ns = self._clock.monotonic_ns()
         try:
             self._rate_limiter.take(
@@ -201,25 +212,31 @@ class Distributor:
                 limits,
                 entries_count=entries_count,
                 size_bytes=size_bytes,
-                streams_count=streams_count,
+                streams_count=first.streams_count if first else 1,
                 now_ns=now_ns,
             )
         except IngestionRateExceeded as error:
-            self._count_limited(sender, error)
+            self._count_limited(sender, error, first.busiest_stream() if first else "")
             if key is not None:
                 self._rate_limiter.note_refused(
                     sender.tenant, key, error, now_ns=now_ns
                 )
             raise
 
-    def _count_limited(self, sender: Sender, error: IngestionRateExceeded) -> None:
-        limited = Discard(refusals.RATE_LIMITED, error.entries_count, error.size_bytes)
-        self._metrics.discarded(sender, limited)
+    def _count_limited(
+        self, sender: Sender, error: IngestionRateExceeded, example: str = ""
+    ) -> None:
+        sizes = error.entries_count, error.size_bytes
+        limited = Discard(refusals.RATE_LIMITED, *sizes, example=example)
+        self._metrics.discarded(sender, [(limited, "")])
 
-    def _count_rejected(self, sender: Sender, result: PushResult) -> None:
+    def _count_rejected(
+        self, sender: Sender, part: Prepared, result: PushResult
+    ) -> None:
         """Count the discards; raise a server error, because the client can retry it."""
-        for discard in result.discards:
-            self._metrics.discarded(sender, discard)
+        streams = part.joined.batch.streams
+        named = (replace(d, example=streams[d.stream].text) for d in result.discards)
+        self._metrics.discarded(sender, [(each, "") for each in named])
         for error in result.rejected.values():
             if not isinstance(error, RequestRejected):
                 raise (

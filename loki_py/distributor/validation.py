@@ -220,9 +220,10 @@ class _Check:
         policies = [stream.policy for stream in self._streams]
         streams = batch.stream[mask]
         for policy in dict.fromkeys(policies):
-            own = sizes[np.array([p == policy for p in policies])[streams]]
-            if len(own):
-                discard = Discard(reason, len(own), int(own.sum()))
+            is_own = np.array([p == policy for p in policies])[streams]
+            if len(own := sizes[is_own]):
+                example = self._streams[streams[is_own.argmax()]].labels.text
+                discard = Discard(reason, len(own), int(own.sum()), example=example)
                 self.refusals.discards.append((discard, policy))
         self.refused = mask if self.refused is None else self.refused | mask
 

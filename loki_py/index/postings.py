@@ -196,6 +196,11 @@ class LabelIndex:
         wanted = None if refs is None else self._mask_of(refs)
         return sorted(column.values_on(wanted))
 
+    def value_counts(self, refs: Refs) -> dict[str, int]:
+        """Return how many values each label has on the streams in `refs`."""
+        wanted = self._mask_of(refs)
+        return {n: len(column.codes_on(wanted)) for n, column in self._columns.items()}
+
     def _mask_of(self, refs: Refs) -> _Mask:
         mask = np.zeros(len(self._in_use), dtype=np.bool_)
         mask[refs] = True
@@ -277,11 +282,13 @@ class _PostingsColumn:
         return bool(wanted[refs].any())
 
     def values_on(self, wanted: _Mask | None) -> list[str]:
+        return [self._values[code] for code in self.codes_on(wanted).tolist()]
+
+    def codes_on(self, wanted: _Mask | None) -> npt.NDArray[np.intp]:
         refs, codes = self._columns()
         if wanted is not None:
             codes = codes[wanted[refs]]
-        seen = np.flatnonzero(np.bincount(codes, minlength=1))
-        return [self._values[code] for code in seen.tolist()] if len(codes) else []
+        return np.flatnonzero(np.bincount(codes))
 
     def _new_code(self, value: str) -> int:
         if self._free:

@@ -7,6 +7,7 @@ reported with Loki's messages. Pure: changes only the streams of the given state
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 from typing import Any, NamedTuple
 
@@ -109,7 +110,11 @@ class _Admission:
         return np.repeat(by_part, np.diff(self.group.stream_edges))
 
     def refuse_rows(
-        self, rows: Mask, reason: str, error_of: Callable[[int, Rows], LokiError]
+        self,
+        rows: Mask,
+        reason: str,
+        error_of: Callable[[int, Rows], LokiError],
+        detail_of: Callable[[int], str] = lambda _: "",
     ) -> None:
         """Refuse the masked rows; `error_of(stream, rows)` builds a stream's error."""
         self.keep = ~rows if self.keep is None else self.keep & ~rows
@@ -119,7 +124,8 @@ class _Admission:
         for stream in np.unique(part.stream).tolist():
             own = part.stream == stream
             size, count = int(sizes[own].sum()), int(own.sum())
-            self.discards.append(Discard(reason, count, size, stream))
+            detail = detail_of(stream)
+            self.discards.append(Discard(reason, count, size, stream, detail=detail))
             self.rejected.setdefault(stream, error_of(stream, refused[own]))
 
     def refuse_entries(
@@ -199,7 +205,16 @@ def _resolve_streams(push: _Admission) -> None:
                 "or reduce label values), or contact your Loki administrator to see if "
                 f"the limit can be increased, user: '{push.group.tenant_of(stream)}'"
             ),
+            partial(_widest_label_of, push),
         )
+
+
+def _widest_label_of(push: _Admission, stream: int) -> str:
+    """Name the label that creates the most streams for the tenant of a stream."""
+    table = push.state.tables[push.group.tenant_of(stream)]
+    since_ns = push.now_ns - push.rules.stream_idle_ns
+    name, count = table.widest_label(appended_since_ns=since_ns)
+    return f"the label with the most values is {name} ({count} on one ingester)"
 
 
 def _create_streams(push: _Admission, part: int, new: Sequence[LabelSet]) -> None:

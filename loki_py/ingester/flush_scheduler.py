@@ -52,7 +52,11 @@ log = logger_of("ingester")
 
 
 class FlushScheduler:
-    """Flushes a tenant's block files together, so that objects stay few and large."""
+    """Flushes a tenant's block files together, so that objects stay few and large.
+
+    Attributes:
+        errors: why the last flush of a tenant failed; such a tenant stays due.
+    """
 
     def __init__(
         self,
@@ -77,6 +81,7 @@ class FlushScheduler:
         self._one_at_a_time = asyncio.Lock()
         # By tenant: since when its unflushed files have waited, on the monotonic clock.
         self._waiting_ns: dict[str, int] = {}
+        self.errors: dict[str, str] = {}
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -125,11 +130,13 @@ class FlushScheduler:
             return  # counted and logged by `_try_flush`
         except Exception as error:  # noqa: BLE001  # reported
             self._metrics.flush_failures.inc()
+            self.errors[tenant] = "an unexpected error; see the log"
             report_failure(TASK, error, tenant=tenant)
 
     def _reason(self, tenant: str) -> FlushReason | None:
         files = self._blocks.unflushed(tenant)
         if not files:
+            self.errors.pop(tenant, None)
             return None
         if any(local.is_damaged for local in files):
             return FlushReason.FORCED
@@ -144,7 +151,9 @@ class FlushScheduler:
             now_ns - min(local.created_ns for local in files),
             monotonic_ns - self._waiting_ns.setdefault(tenant, monotonic_ns),
         )
-        return FlushReason.MAX_AGE if age_ns > config.chunk_age_ns_max else None
+        if age_ns > config.chunk_age_ns_max:
+            return FlushReason.MAX_AGE
+        return FlushReason.FORCED if tenant in self.errors else None
 
     async def flush(
         self, tenant: str, reason: FlushReason, successors: Successors | None = None
@@ -207,6 +216,7 @@ class FlushScheduler:
         self._blocks.add_record(record, files)
         self._hot_tier.note_flush(record)
         self._waiting_ns.pop(record.tenant, None)
+        self.errors.pop(record.tenant, None)
 
     async def _try_flush(
         self,
@@ -229,6 +239,7 @@ class FlushScheduler:
             )
         except (OSError, LokiError) as error:
             self._metrics.flush_failures.inc()
+            self.errors[tenant] = str(error)
             log.warning("flush failed", tenant=tenant, reason=str(error))
             raise Unavailable(f"flush failed: {error}") from error
 

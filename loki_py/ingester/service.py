@@ -138,7 +138,7 @@ class Ingester:
         self._wal_missing: tuple[str, ...] = ()
         self.missing_elsewhere: tuple[str, ...] = ()
         self._ticks: asyncio.Task[None] | None = None
-        self._is_running = False
+        self.is_running = False
         self.flush_on_stop = config.flush_on_shutdown
         self._started_ns = self._logged_bytes = 0
 
@@ -198,11 +198,27 @@ class Ingester:
         """Warnings about entries in unreadable local files, or on other disks."""
         return self._blocks.missing + self._wal_missing + self.missing_elsewhere
 
+    @property
+    def flush_error(self) -> str:
+        """Why a flush failed that has not succeeded since; empty if none did."""
+        return next(reversed(self._flushes.errors.values()), "")
+
+    @property
+    def disk_error(self) -> str:
+        """Why the disk takes no entries; empty if it does."""
+        errors = self._intake.disk_error, self._wal.unavailable, self._cutter.last_error
+        return next(filter(None, errors), "")
+
     def unflushed_since_ns(self) -> int | None:
         """Return when the oldest unflushed entry was pushed; None if there is none.
 
         The result is 0 if it was pushed before startup: the WAL has no arrival times.
         """
+        since_ns = self.oldest_unflushed_ns()
+        return since_ns if since_ns is None or since_ns > self._started_ns else 0
+
+    def oldest_unflushed_ns(self) -> int | None:
+        """Like `unflushed_since_ns`, but a replayed entry counts as pushed then."""
         generations = (*self._state.sealed, self._state.open)
         found = [each.created_ns for each in generations if each.heads]
         found += [
@@ -210,9 +226,7 @@ class Ingester:
             for local in self._blocks.files.values()
             if not all(part.flushed for part in local.parts.values())
         ]
-        if not found:
-            return None
-        return min(found) if min(found) > self._started_ns else 0
+        return min(found, default=None)
 
     def active_streams(self, count_min: int) -> dict[str, int]:
         """Count the active streams of the tenants that may have at least this many."""
@@ -222,6 +236,16 @@ class Ingester:
             for tenant, table in self._state.tables.items()
             if len(table) >= count_min
         }
+
+    def release_streams(self, tenant: str, *, idle_ns: int) -> int:
+        """Stop counting streams that were idle this long; return how many there are."""
+        table, now_ns = self._state.tables.get(tenant), self._clock.now_ns()
+        if table is None:
+            return 0
+        return table.deactivate(
+            appended_since_ns=now_ns - self._config.chunk_idle_ns,
+            appended_before_ns=now_ns - idle_ns,
+        )
 
     def close_to_pushes(self) -> None:
         """Refuse pushes from now on; reads and flushes continue."""
@@ -249,14 +273,14 @@ class Ingester:
         self._cutter.start()
         self._flushes.start()
         self._ticks = supervise(self._tick_forever, "ingester-ticks", is_essential=True)
-        self._intake.is_open = self._is_running = True
+        self._intake.is_open = self.is_running = True
         self._started_ns = self._clock.now_ns()
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
         self._metrics.wal_replay_seconds.set(seconds)
 
     async def stop(self) -> None:
         """Stop accepting pushes, cut the heads, and close the WAL."""
-        self._intake.is_open = self._is_running = False
+        self._intake.is_open = self.is_running = False
         await end_task(self._ticks)
         self._cutter.seal()
         await self._cutter.stop()
@@ -337,19 +361,19 @@ class Ingester:
         self, tenant: str, *, start_ns: int, end_ns: int, token: str
     ) -> bool:
         """Flush entries and delete their local copies; see `LocalCopies.evict`."""
-        return self._is_running and await self._eviction.evict(
+        return self.is_running and await self._eviction.evict(
             tenant, start_ns=start_ns, end_ns=end_ns, token=token
         )
 
     async def drop_copies(self, tenant: str, *, end_ns: int) -> bool:
         """Delete copies of old flushed entries; see `LocalCopies.drop_copies`."""
-        return self._is_running and await self._eviction.drop_copies(
+        return self.is_running and await self._eviction.drop_copies(
             tenant, end_ns=end_ns
         )
 
     async def drop_replaced(self, tenant: str, packs: Collection[str]) -> None:
         """Drop copies of merged packs; see `LocalCopies.drop_replaced`."""
-        if self._is_running:
+        if self.is_running:
             await self._eviction.drop_replaced(tenant, packs)
 
     def hot_tier_bytes(self) -> int:

@@ -20,6 +20,9 @@ from loki_py.model.stream_list import LISTED_MIN, StreamList
 
 _FIRST_CAPACITY = 64
 
+WIDEST_NS = 10_000_000_000
+"""How long the label with the most values is cached."""
+
 Refs = npt.NDArray[np.uint32]
 
 
@@ -53,6 +56,7 @@ class TenantStreams:
         self.oldest_ns = np.full(_FIRST_CAPACITY, -NEVER_NS - 1, np.int64)
         self.slot = np.zeros(_FIRST_CAPACITY, np.intp)
         self.recovered_ns = 0
+        self._widest = NEVER_NS, "", 0
         self.holders = np.zeros(_FIRST_CAPACITY, np.int32)
         self.fingerprints = np.zeros(_FIRST_CAPACITY, np.uint64)
         self.ring_tokens = np.zeros(_FIRST_CAPACITY, np.int64)
@@ -138,6 +142,24 @@ class TenantStreams:
         if self._free:
             active[self._free] = False
         return active
+
+    def widest_label(self, *, appended_since_ns: int) -> tuple[str, int]:
+        """Return the label with the most values among active streams, and how many."""
+        if not self._widest[0] <= appended_since_ns < self._widest[0] + WIDEST_NS:
+            refs = np.flatnonzero(self.active(appended_since_ns=appended_since_ns))
+            counts = self.index.value_counts(refs.astype(np.uint32))
+            name = max(counts, key=counts.__getitem__, default="")
+            self._widest = appended_since_ns, name, counts.get(name, 0)
+        return self._widest[1:]
+
+    def deactivate(self, *, appended_since_ns: int, appended_before_ns: int) -> int:
+        """Make the active streams without a later append idle; return their count."""
+        active = self.active(appended_since_ns=appended_since_ns)
+        slots = self.slot[: self.capacity][active]
+        slots = slots[self.slots.appended_ns[slots] < appended_before_ns]
+        self.slots.appended_ns[slots] = appended_since_ns - 1
+        self._widest = NEVER_NS, "", 0
+        return len(slots)
 
     def ring_tokens_of(
         self, tenant: str, refs: npt.NDArray[np.intp]

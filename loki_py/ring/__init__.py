@@ -4,7 +4,7 @@ Reading order: `desc` (instances and their encoding), `tokens` (choosing an inst
 tokens), `lookup` (the owners of a token), `shards` (a tenant's part of the ring),
 `replication` (quorums), `repairs` (recovery from a lost disk), `history` (what a disk
 remembers), `views` (detecting stale readers), `reports` (detecting misconfiguration),
-`settings`, `status` (for operators); then the modules that use the store or the clock:
+`settings`, `clocks`, `status` (for operators); then those that use the store or clock:
 `identity`, `lifecycler` (maintains our own entry), `mirror` (the last known state),
 `watcher` (feeds a mirror), `heartbeats`, `kv_compaction`, `holder_keys` (records which
 instances may hold data) and `holders` (reads those keys).

@@ -17,6 +17,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, backoff_s
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
+from loki_py.ring.clocks import ClockOffsets
 from loki_py.ring.desc import InstanceDesc, InstanceState, encode_instance
 from loki_py.ring.kv.abc import KvStore, KvUnavailable, LeaseGone, RevisionConflict
 from loki_py.ring.lifecycler import Lifecycler
@@ -32,6 +33,7 @@ class Heartbeats(TaskService):
     Attributes:
         process_id: unique and short, because the store keeps every heartbeat.
         watcher: has the heartbeats, as a ring whose instances are the processes.
+        clocks: compares the clocks of the processes.
         store_error: why the store rejected the last heartbeat; empty if it did not.
     """
 
@@ -43,6 +45,7 @@ class Heartbeats(TaskService):
         self._key = self._settings.instance_key(process_id)
         self.watcher = RingWatcher(kv, self._settings, clock=clock)
         self.watcher.on_change = self._pass_on
+        self.clocks = ClockOffsets()
         self._watchers: list[RingWatcher] = []
         self._lifecyclers: list[Lifecycler] = []
         self._lease = self._renewed_ns = 0
@@ -113,6 +116,7 @@ class Heartbeats(TaskService):
     def _pass_on(self) -> None:
         processes = self.watcher.ring.instances
         heartbeats = {name: each.heartbeat_ns for name, each in processes.items()}
+        self.clocks.note(heartbeats, now_ns=self._clock.now_ns())
         for watcher in self._watchers:
             watcher.note_heartbeats(heartbeats)
 

@@ -9,13 +9,11 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from loki_py.model.problems import listed
 from loki_py.ring.desc import InstanceDesc, Report
 
 TENANCY_KEYS = ("auth_enabled", "no_auth_tenant")
 """If these differ, a query may read another tenant than the one that a push wrote."""
-
-NAMES_MAX = 5
-"""How many processes a message names in one list."""
 
 
 class Misconfiguration(msgspec.Struct, frozen=True):
@@ -40,17 +38,22 @@ class Reporting(NamedTuple):
     report: Report
 
 
-def reporting(processes: Sequence[InstanceDesc]) -> list[Reporting]:
-    """Return the processes with a report, except those that a restart has replaced."""
+def current(processes: Sequence[InstanceDesc]) -> list[tuple[str, InstanceDesc]]:
+    """Return instance id and entry of each process that no restart has replaced."""
     named = [(each.instance_id.rpartition("~")[0], each) for each in processes]
     by_start = sorted(named, key=lambda pair: pair[1].started_ns)
     newest = dict(by_start)
     return [
-        Reporting(name, each, each.report)
+        (name, each)
         for name, each in named
-        if each.report is not None
-        and (each is newest[name] or each.heartbeat_ns > newest[name].started_ns)
+        if each is newest[name] or each.heartbeat_ns > newest[name].started_ns
     ]
+
+
+def reporting(processes: Sequence[InstanceDesc]) -> list[Reporting]:
+    """Return the `current` processes that have a report."""
+    found = current(processes)
+    return [Reporting(name, each, each.report) for name, each in found if each.report]
 
 
 def corrected_by(own: InstanceDesc, processes: Sequence[InstanceDesc]) -> set[str]:
@@ -128,7 +131,7 @@ def _addresses(
         yield Misconfiguration(
             "address",
             name,
-            f"ingester {name} runs, but {_listed([*by_caller])} cannot call it at "
+            f"ingester {name} runs, but {listed([*by_caller])} cannot call it at "
             f"{ingesters[name].address} ({min(by_caller.values())}). Check its "
             "common.instance_addr and server.grpc_listen_address, the firewall, and "
             "gRPC's TLS settings on both sides",
@@ -142,14 +145,9 @@ def _settings(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
             names.setdefault(key, {}).setdefault(value, []).append(name)
     for key, by_value in sorted(names.items()):
         if len(by_value) > 1:
-            values = (f"{v} on {_listed(own)}" for v, own in sorted(by_value.items()))
+            values = (f"{v} on {listed(own)}" for v, own in sorted(by_value.items()))
             yield Misconfiguration(
                 "setting",
                 key,
                 f"{key} is {', but '.join(values)}. Restart them with the same value",
             )
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
-    return ", ".join(sorted(names)[:NAMES_MAX]) + more

@@ -1,12 +1,14 @@
 """The cluster status for operators, as one process sees it. Pure."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from loki_py.config.units import print_time
+from loki_py.config.units import NS_PER_S, print_duration, print_time
+from loki_py.model.problems import Kind, Problem, listed
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, Placement
+from loki_py.ring.replication import quorum_of
 from loki_py.ring.reports import Misconfiguration
 
 UNKNOWN_RELEASE = "f25f94c5 or earlier"
@@ -41,6 +43,11 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     Attributes:
         read_error, write_error: why etcd cannot be read or written; empty if it can.
         missing: the ingesters that may hold entries and do not serve them.
+        etcd: its endpoints.
+        silent: the processes without an ingester that send no heartbeats.
+        ingesters_count: how many are known; with zone awareness, how many zones.
+        lacks_compactor: whether a compactor is expected, and none runs.
+        clock_skews_s: how far each wrong clock is ahead, by instance id.
     """
 
     id: str = ""
@@ -51,30 +58,59 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     losses: tuple[PossibleLoss, ...] = ()
     releases: tuple[Release, ...] = ()
     misconfigurations: tuple[Misconfiguration, ...] = ()
+    etcd: str = ""
+    silent: tuple[str, ...] = ()
+    replication_factor: int = 1
+    zone_aware: bool = False
+    ingesters_count: int = 1
+    lacks_compactor: bool = False
+    clock_skews_s: Mapping[str, int] = {}
 
-    def problems(self) -> list[str]:
-        """Return a message for each problem."""
-        found = [f"Possible loss: {each.warning}." for each in self.losses]
-        if self.read_error:
-            found.append(
-                f"etcd cannot be reached; its last state is shown: {self.read_error}"
+    def problems(self) -> list[Problem]:
+        """Return the problems that the rings show; those of etcd are a process's own.
+
+        A problem has `members` if it explains why those are absent.
+        """
+        return [*self._of_data(), *self._of_members()]
+
+    def _of_data(self) -> Iterator[Problem]:
+        for loss in self.losses:
+            yield Problem.of(Kind.POSSIBLE_LOSS, loss.warning)
+        if missing := self.missing:
+            yield Problem.of(Kind.INGESTERS_MISSING, ", ".join(missing), missing)
+        for each in self.repairs:
+            text = f"{each.cause}. Waiting for {', '.join(each.waiting_for)} to flush"
+            yield Problem.of(Kind.REPAIR, text)
+        count, factor = self.ingesters_count, self.replication_factor
+        if count < factor and not self.read_error:
+            text = (
+                f"the ring has {'ingesters in ' * self.zone_aware}{count}"
+                f"{' zones' * self.zone_aware} for {factor} replicas; pushes need "
+                f"{quorum_of(factor)}"
             )
-        elif self.write_error:
-            found.append(f"etcd cannot be written: {self.write_error}")
-        if self.missing:
-            found.append(f"Missing with their data: {', '.join(self.missing)}.")
-        found += [
-            f"Repair: {each.cause}. Waiting for {', '.join(each.waiting_for)} to flush."
-            for each in self.repairs
-        ]
-        found += [
-            f"{each.kind.capitalize()}: {each.message}."
-            for each in self.misconfigurations
-        ]
+            yield Problem.of(Kind.TOO_FEW_INGESTERS, text)
+
+    def _of_members(self) -> Iterator[Problem]:
+        for each in self.misconfigurations:
+            names = [each.subject] if each.kind in {"store", "address"} else []
+            title = each.kind.capitalize()
+            yield Problem.of(Kind.MISCONFIGURATION, each.message, names, title=title)
+        if silent := self.silent:
+            title = f"No response from {listed(silent)}"
+            yield Problem.of(Kind.MEMBER_SILENT, "no heartbeats", silent, title=title)
+        if self.lacks_compactor:
+            text = "packs are not merged, and expired lines are not removed"
+            yield Problem.of(Kind.NO_COMPACTOR, text)
+        if self.clock_skews_s:
+            skews = [
+                f"{name} is {print_duration(abs(skew_s) * NS_PER_S)} "
+                f"{'ahead' if skew_s > 0 else 'behind'}"
+                for name, skew_s in self.clock_skews_s.items()
+            ]
+            yield Problem.of(Kind.CLOCKS_DIFFER, listed(skews))
         if len(self.releases) > 1:
-            listed = (f"{r.version} ({', '.join(r.instances)})" for r in self.releases)
-            found.append(f"Mixed versions: {'; '.join(listed)}.")
-        return found
+            texts = (f"{r.version} ({', '.join(r.instances)})" for r in self.releases)
+            yield Problem.of(Kind.MIXED_VERSIONS, "; ".join(texts))
 
 
 def repairs_in(keys: repairs.Keys, configured: Placement) -> tuple[RunningRepair, ...]:

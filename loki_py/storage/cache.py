@@ -52,6 +52,9 @@ class Cache(Protocol):
 class SharedCache(Cache, Protocol):
     """A cache that other processes use too."""
 
+    def check(self) -> None:
+        """Raise Unavailable unless all servers respond. Blocking."""
+
     def close(self) -> None: ...
 
 

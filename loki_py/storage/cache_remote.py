@@ -21,6 +21,7 @@ from pymemcache.client.rendezvous import RendezvousHash
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.config.units import NS_PER_S
+from loki_py.errors import Unavailable
 from loki_py.storage.cache import CacheMetrics
 
 KEYS_MAX = 16
@@ -145,6 +146,7 @@ class RemoteCache:
         self._lock = threading.Lock()
         self._servers: Mapping[str, _Server] = {}
         self._look_up_ns = 0
+        self._look_up_error = "no server was found"
 
     @property
     def is_open(self) -> bool:
@@ -173,6 +175,21 @@ class RemoteCache:
 
     def forget(self, keys: Sequence[bytes]) -> None:
         self._submit(self._delete, self._names_of(keys))
+
+    def check(self) -> None:
+        """See `SharedCache.check`; the requests are not counted in metrics."""
+        if self._is_look_up_due():
+            self._look_up()
+        if not (servers := self._servers):
+            raise Unavailable(f"{self._backend.name}: {self._look_up_error}")
+        errors = []
+        for name, server in servers.items():
+            try:
+                server.client.get_many(self._names_of([b"probe"]))
+            except Exception as error:  # noqa: BLE001  # requests may raise anything
+                errors.append(f"{name}: {type(error).__name__}: {error}")
+        if errors:
+            raise Unavailable(f"{self._backend.name} at {'; '.join(errors)}")
 
     def close(self) -> None:
         """End the threads; queued writes are dropped."""
@@ -285,6 +302,7 @@ class RemoteCache:
             clients = self._backend.find_servers()
         except OSError as error:
             self._metrics.breaker_open.set(int(self.is_open))
+            self._look_up_error = str(error)
             self._warn(reason=str(error))
             return
         found = [_Server(*each, self._new_breaker()) for each in clients.items()]

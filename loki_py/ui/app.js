@@ -131,7 +131,8 @@ async function show({ isFresh = false, preloaded = null } = {}) {
     else byId("cost").replaceChildren();
     await panels;
     if (needsPanels && !signal.aborted) panelsKey = key;
-    if (stats && isList(name) && !list.entries.length) await explainEmptyResult(query, signal);
+    if (stats && isList(name) && !list.entries.length)
+      await explainEmptyResult(query, range, signal);
   } catch (error) {
     if (!signal.aborted && !isAborted(error)) await fail(error);
   } finally {
@@ -152,12 +153,12 @@ async function drawPanels(query, range, signal, needsPanels) {
   ]);
 }
 
-async function explainEmptyResult(query, signal) {
+async function explainEmptyResult(query, range, signal) {
   const hints = await import("./hints.js");
   if (signal.aborted) return;
   [view.hidden, lineHost.hidden, overview.hidden] = [false, true, true];
   // Searching other time ranges is best effort: limits may reject the queries.
-  await hints.explainEmptyResult(view, query, refresh, signal).catch(() => {});
+  await hints.explainEmptyResult(view, query, range, refresh, signal).catch(() => {});
 }
 
 function setBusy(isBusy) {
@@ -275,7 +276,7 @@ function openMore() {
     byId("more"),
     item("Saved views and history", openViews),
     item("Alert on this search…", openAlert),
-    item("Administration: storage, limits, deletes…", () => go({ view: "running" })),
+    item("Administration: status, storage, deletes…", () => go({ view: "running" })),
     item("Confirm expensive queries…", () => setTimeout(chooseCostLimit)),
     item("API reference", () => open("docs", "_blank", "noopener")),
     session?.name &&

@@ -3,6 +3,7 @@
 import { linesOf, requestLoki } from "./api.js";
 import { el, link } from "./dom.js";
 import { ALL } from "./logql.js";
+import { refusalsHint } from "./refusals.js";
 import { go, state } from "./state.js";
 import { clockOf, dayOf, msOf, nsOf } from "./time.js";
 import { drawWelcome } from "./welcome.js";
@@ -51,16 +52,22 @@ async function olderWindow(signal) {
   return null;
 }
 
-/** Explain an empty result: the store is empty, or the lines are at another time.
+/** Explain an empty result: the store is empty, or the lines are elsewhere or were refused.
  * @param {HTMLElement} host
  */
-export async function explainEmptyResult(host, query, refresh, signal) {
+export async function explainEmptyResult(host, query, { fromMs }, refresh, signal) {
+  const refused = el("div");
+  refusalsHint(fromMs, signal).then(
+    (hint) => refused.append(hint),
+    () => {},
+  );
   const all = query !== ALL && link("Show all lines", () => go({ query: "" }));
   const drawEmpty = () =>
     host.replaceChildren(
       el("h2", "No lines here"),
       el("p", "Nothing in this range matches the query. ", all),
       /\b(and|or|not) /i.test(state.search) ? el("p", OPERATORS_HINT) : "",
+      refused,
     );
   drawEmpty();
   const recent = windowOf(0);
@@ -68,6 +75,7 @@ export async function explainEmptyResult(host, query, refresh, signal) {
   let window = recent;
   if (!(await hasLines(recent, signal))) {
     const title = drawWelcome(host, "No lines in the last 30 days. Looking further back…", refresh);
+    title.after(refused);
     refreshOnFirstLine(refresh, signal);
     window = await olderWindow(signal);
     if (!window) return title.replaceChildren("This store has no lines yet");

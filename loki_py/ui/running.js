@@ -1,4 +1,4 @@
-/** The admin view: storage, volume, rejected lines and the state of the store's components. */
+/** The admin view: status, refused lines, storage, volume, deletes and rules. */
 
 import { pointsOf, request, requestLoki, totalOf } from "./api.js";
 import { nameOf, sparkOf } from "./chart.js";
@@ -7,8 +7,10 @@ import { el, link, showToast, tableOf } from "./dom.js";
 import { percentOf } from "./insights.js";
 import { ALL, withMatcher } from "./logql.js";
 import { confirmed, openDialog } from "./popup.js";
+import { refusalsOf } from "./refusals.js";
 import { NAMESPACE, removeGroup } from "./rules.js";
 import { go, state } from "./state.js";
+import { statusOf } from "./status.js";
 import { clockOf, countOf, dayOf, durationOf, nsOf, sizeOf } from "./time.js";
 
 const STREAMS_MAX = 15;
@@ -20,17 +22,17 @@ const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : not
 /** The sections of the admin view. Each loads independently and shows its own access errors. */
 /** @type {Record<string, (range: TimeRange, signal: AbortSignal, redraw: Function) => Promise<any>>} */
 const PARTS = {
+  Status: statusOf,
+  "Refused lines": refusalsOf,
   "Storage by service": serviceUsage,
   "Storage by tenant": tenantUsage,
   "Largest streams": volumes,
   "Streams with most labels": labels,
-  "Refused lines": refused,
   Deletes: deletes,
   Rules: rules,
   Alerts: alerts,
-  Ring: ring,
-  Disk: disk,
-  Compactor: compactor,
+  "Disk of this process": disk,
+  "Compactor of this process": compactor,
 };
 
 /** Draw all sections into `host`. */
@@ -46,7 +48,13 @@ export function drawAdminView(host, range, signal) {
         },
       );
     redraw();
-    return el("section.part", { "aria-label": title }, el("h2", title), body);
+    const isWide = draw === statusOf || draw === refusalsOf;
+    return el(
+      isWide ? "section.part.wide" : "section.part",
+      { "aria-label": title },
+      el("h2", title),
+      body,
+    );
   });
   host.replaceChildren(el("div.parts", parts));
 }
@@ -134,55 +142,17 @@ async function labels({ fromMs, toMs }, signal) {
   ];
 }
 
-async function samplesOf(names, signal) {
-  const text = await request("metrics", {}, { signal });
-  const found = [...text.matchAll(/^(\w+)(?:\{(.*)\})? (\S+)$/gm)].filter(([, name]) =>
-    names.includes(name),
-  );
-  return found.map(([, name, labelText = "", value]) => {
-    const own = Object.fromEntries(
-      [...labelText.matchAll(/(\w+)="((?:\\.|[^"\\])*)"/g)].map((pair) => pair.slice(1)),
-    );
-    return { name, labels: own, value: Number(value) };
-  });
-}
-
-async function refused(_, signal) {
-  const samples = await samplesOf(["loki_discarded_samples_total"], signal);
-  const hit = samples.filter(({ value }) => value);
-  const rows = hit.map(({ labels: own, value }) => [own.reason, own.tenant, countOf(value)]);
-  return tableOr(
-    "No limit was hit since startup",
-    ["limit", "tenant", "lines since startup"],
-    rows,
-  );
-}
-
-async function ring(_, signal) {
-  const { shards, problems = [] } = await request("ring", {}, { signal });
-  const rows = shards.map(({ id, state: instanceState, address, ownership }) => [
-    id,
-    instanceState,
-    address,
-    `${Math.round(ownership * 100)} %`,
-  ]);
-  return [
-    ...problems.map((text) => el("p.problem", { role: "alert" }, text)),
-    tableOf(["ingester", "state", "address", "owns"], rows),
-  ];
-}
-
 async function disk(_, signal) {
   const names = {
     loki_ingester_wal_bytes_in_use: "write-ahead log",
     loki_ingester_head_bytes: "in memory",
     loki_ingester_block_files_bytes: "recent lines",
   };
-  const samples = await samplesOf(Object.keys(names), signal);
-  return tableOf(
-    ["", "bytes"],
-    samples.map(({ name, value }) => [names[name], sizeOf(value)]),
-  );
+  const text = await request("metrics", {}, { signal });
+  const rows = [...text.matchAll(/^(loki_\w+) (\S+)$/gm)]
+    .filter(([, name]) => name in names)
+    .map(([, name, value]) => [names[name], sizeOf(Number(value))]);
+  return tableOr("This process has no ingester.", ["", "bytes"], rows);
 }
 
 async function compactor(_, signal) {

@@ -8,7 +8,7 @@ string := Go's "…" and '…' with escapes, or `…` without
 
 import re
 
-from loki_py.errors import BodyTooLarge, ValidationFailed
+from loki_py.errors import BodyTooLarge, LabelsInvalid, ValidationFailed
 from loki_py.model.labels import LabelSet, quote
 
 LABELS_BYTES_MAX = 16 * 1024 * 1024
@@ -142,9 +142,11 @@ class _Parser:
         before = self._text[: self._start]
         line = before.count("\n") + 1
         column = len(before[before.rfind("\n") + 1 :].encode()) + 1
-        return ValidationFailed(
+        error = LabelsInvalid(
             f"couldn't parse labels: {line}:{column}: parse error: {reason}"
         )
+        error.labels = self._text
+        return error
 
     def _unquoted(self, text: str) -> str:
         body = text[1:-1]

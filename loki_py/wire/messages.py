@@ -23,6 +23,7 @@ from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
 from loki_py.model.arrow_batch import BatchShape
 from loki_py.model.group_batch import PushKind
 from loki_py.model.matchers import Matcher
+from loki_py.model.process_status import ProcessStatus
 from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.scopes import Spans
 from loki_py.scan.spec import Columns, Scan
@@ -77,6 +78,7 @@ class Discarded(msgspec.Struct):
     entries: int
     bytes: int
     stream: int = -1
+    detail: str = ""
 
 
 class PushResponse(msgspec.Struct):
@@ -489,6 +491,43 @@ class PatternsResponse(msgspec.Struct):
     covered: list[str] = []
 
 
+class StatusRequest(msgspec.Struct):
+    """Ask for the status, with the refusals of one tenant, of all, or of none."""
+
+    refusals_of: str = ""
+    has_all_refusals: bool = False
+
+
+class RelayedStatus(msgspec.Struct):
+    """The status that a process without an ingester has sent `age_ns` ago."""
+
+    age_ns: int
+    status: ProcessStatus
+
+
+class StatusResponse(msgspec.Struct):
+    """The status of a process, and of those that relay theirs through it.
+
+    Attributes:
+        has_all_relayed: whether it has run long enough to have heard from them all.
+    """
+
+    own: ProcessStatus
+    relayed: list[RelayedStatus] = []
+    has_all_relayed: bool = False
+
+
+class ReleaseStreamsRequest(msgspec.Struct):
+    """Stop counting the tenant's streams that have been idle for this long."""
+
+    tenant: str
+    idle_ns: int
+
+
+class ReleaseStreamsResponse(msgspec.Struct):
+    count: int
+
+
 REQUESTS: Mapping[str, type[Any]] = {
     "PushGroup": GroupRequest,
     "Push": PushRequest,
@@ -509,6 +548,9 @@ REQUESTS: Mapping[str, type[Any]] = {
     "Evict": EvictRequest,
     "DropCopies": DropCopiesRequest,
     "DropReplaced": DropReplacedRequest,
+    "Status": StatusRequest,
+    "RelayStatus": ProcessStatus,
+    "ReleaseStreams": ReleaseStreamsRequest,
 }
 """The methods that processes call on each other, with the header of each request."""
 

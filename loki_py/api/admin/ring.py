@@ -6,7 +6,7 @@ from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, PlainTextResponse, Response
 
 from loki_py.api.admin.ring_pages import ring_html, ring_json
-from loki_py.api.dependencies import TheIngester, TheRings
+from loki_py.api.dependencies import TheIngester, TheRings, TheStatus
 from loki_py.api.http.parameters import switch
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse
@@ -34,6 +34,7 @@ def _show_ring(name: str, path: str) -> None:
     async def shown(
         request: LokiRequest,
         rings: TheRings,
+        service: TheStatus,
         instance_id: InstanceToForget = "",
         loss_id: LossToAccept = "",
     ) -> Response:
@@ -47,7 +48,8 @@ def _show_ring(name: str, path: str) -> None:
                 raise ValidationFailed(f"no instance {instance_id!r} in the ring")
             headers = {"location": request.scope["path"]}
             return Response(status_code=302, headers=headers)
-        ring, status = view.shown, rings.cluster.status()
+        status = await service.overview()
+        ring = view.shown
         age_ns, now_ns = rings.heartbeat_ns_max, request.now_ns()
         if "application/json" in request.headers.get("accept", ""):
             return EncodedResponse(

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 import msgspec
 
 from loki_py.api.http.pages import page_of
+from loki_py.cluster.status.overview import Overview
 from loki_py.config.units import print_duration, print_time
 from loki_py.errors import ValidationFailed
 from loki_py.ring.desc import InstanceState, RingDesc
@@ -90,14 +91,14 @@ def _members_of(ring: RingDesc, heartbeat_ns_max: int) -> Iterator[dict[str, Any
 
 
 def ring_json(
-    ring: RingDesc, status: ClusterStatus, *, heartbeat_ns_max: int, now_ns: int
+    ring: RingDesc, status: Overview, *, heartbeat_ns_max: int, now_ns: int
 ) -> bytes:
     return msgspec.json.encode(
         {
             "shards": list(_members_of(ring, heartbeat_ns_max)),
             "now": print_time(now_ns),
-            "problems": status.problems(),
-            "cluster": status,
+            "problems": [*map(str, status.problems)],
+            "cluster": status.cluster,
         }
     )
 
@@ -117,7 +118,7 @@ _COLUMNS: Mapping[str, Callable[[dict[str, Any]], str]] = {
 
 def ring_html(
     ring: RingDesc,
-    status: ClusterStatus,
+    status: Overview,
     *,
     title: str,
     heartbeat_ns_max: int,
@@ -133,10 +134,13 @@ def ring_html(
     count = f"{len(members)} instance{'' if len(members) == 1 else 's'}"
     header_cells = "".join(f"<th>{column}</th>" for column in (*_COLUMNS, ""))
     rows = "".join(_row_of(member) for member in members)
-    problems = "".join(f"<p><b>{escape(text)}</b></p>" for text in status.problems())
+    problems = "".join(
+        f"<p><b>{escape(each.message)}</b> {escape(each.remedy)}</p>"
+        for each in status.problems
+    )
     problems += "".join(
         _BUTTON.format("accept", escape(each.id), f"Accept the loss {escape(each.id)}")
-        for each in status.losses
+        for each in status.cluster.losses
     )
     return page_of(
         title,

@@ -17,6 +17,11 @@ from loki_py.errors import AccessDenied
 AUTHORIZATION_CHARS_MAX = 8_192
 """The maximum length of an `Authorization` header; longer ones are refused unparsed."""
 
+_WITHOUT_TENANCY = (
+    ", which has all logs while auth_enabled is false. Set auth_enabled: true, or give "
+    "the token this tenant"
+)
+
 
 class Access(Enum):
     """The right that a route needs."""
@@ -42,6 +47,7 @@ _ACCESS_OF_PATH = {
     "/loki/api/v1/delete": Access.ADMIN,
     "/feeder/events": Access.WRITE,
     "/loki/api/v1/backfill": Access.ADMIN,
+    "/loki/api/v1/release_streams": Access.ADMIN,
 }
 
 
@@ -186,7 +192,10 @@ class Guard:
         tenant = self.tenancy.tenant_of(org_id, several=gate.accepts_several)
         for one in tenant.split(SEPARATOR):
             if one not in principal.tenants and not principal.is_for_all:
-                raise AccessDenied(f"{principal.name} has no access to tenant '{one}'")
+                why = "" if self.tenancy.enabled else _WITHOUT_TENANCY
+                raise AccessDenied(
+                    f"{principal.name} has no access to tenant '{one}'{why}"
+                )
         return tenant
 
 

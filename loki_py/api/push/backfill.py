@@ -17,6 +17,7 @@ from loki_py.api.push.handler import (
     text_of,
 )
 from loki_py.distributor.backfill import FORMAT, Backfill
+from loki_py.distributor.refusal_log import Origin
 from loki_py.model.backfill import BACKFILL_PATH, VERBATIM
 from loki_py.wire.push import PushDecoder
 
@@ -32,9 +33,13 @@ class _BackfillDestination:
     backfill: Backfill
     is_verbatim: bool
 
-    async def push(self, tenant: str, source: PushBody, **_: object) -> bytes:
+    async def push(
+        self, tenant: str, source: PushBody, *, origin: Origin, **_: object
+    ) -> bytes:
         batch = await source.decoded()
-        result = await self.backfill.push(tenant, batch, is_verbatim=self.is_verbatim)
+        result = await self.backfill.push(
+            tenant, batch, is_verbatim=self.is_verbatim, origin=origin
+        )
         return msgspec.json.encode(result)
 
 

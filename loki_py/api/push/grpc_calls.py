@@ -13,7 +13,14 @@ from urllib.parse import quote
 from loki_py.api.auth.audit import AdminCall
 from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import RETRY_AFTER_S, Failure, failure_of
-from loki_py.api.push.handler import POLICY_HEADER, Acceptor, PushedBody, note_failure
+from loki_py.api.push.handler import (
+    FORWARDED_HEADER,
+    POLICY_HEADER,
+    WRITERS,
+    Acceptor,
+    PushedBody,
+    note_failure,
+)
 from loki_py.base.runtime.logs import Throttle
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import (
@@ -79,7 +86,7 @@ class PushMethod:
         status, response = 200, CallResponse(OK, b"")
         try:
             with context.metrics.in_flight(METHOD, self.route):
-                await self._accept(headers, read)
+                await self._accept(headers, read, client)
         except Exception as error:  # noqa: BLE001  # every failure has a response
             failure = failure_of(error)
             response = response_of(failure, error, is_otlp=self.route == OTLP_ROUTE)
@@ -103,10 +110,14 @@ class PushMethod:
         )
         return response
 
-    async def _accept(self, headers: list[tuple[str, str]], read: ReadMessage) -> None:
+    async def _accept(
+        self, headers: list[tuple[str, str]], read: ReadMessage, client: str
+    ) -> None:
         context = self.acceptor.context
         context.check_running()
-        tenant = context.tenant_of_push([(n.encode(), v.encode()) for n, v in headers])
+        raw = [(name.encode(), value.encode()) for name, value in headers]
+        forwarded_for = dict(raw).get(FORWARDED_HEADER, b"")
+        tenant, origin = context.pusher_of(raw, WRITERS, client, forwarded_for)
         policy = dict(headers).get(POLICY_HEADER.decode(), "")
 
         async def read_pushed(reservation: BodyReservation) -> PushedBody:
@@ -120,7 +131,7 @@ class PushMethod:
                 path=self.route,
             )
 
-        await self.acceptor.take(tenant, read_pushed)
+        await self.acceptor.take(tenant, read_pushed, origin)
 
 
 def encoding_of(message: bytes) -> str:

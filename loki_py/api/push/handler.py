@@ -21,8 +21,9 @@ from loki_py.api.http.errors import Failure, failure_of
 from loki_py.api.push.bodies import PushBody, PushCaps
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.distributor.metrics import FORMAT
+from loki_py.distributor.refusal_log import NO_ORIGIN, Origin
 from loki_py.distributor.service import Distributor
-from loki_py.errors import IngestionRateExceeded
+from loki_py.errors import IngestionRateExceeded, RequestRejected
 from loki_py.wire.bodies import Decoder
 from loki_py.wire.push import PushDecoder
 
@@ -33,6 +34,7 @@ PUSH_ROUTES = {
 LEGACY_PATH = "/api/prom/push"
 GRPC_PATH = "/logproto.Pusher/Push"
 POLICY_HEADER = b"x-loki-ingestion-policy"
+FORWARDED_HEADER = b"x-forwarded-for"
 
 REFUSED_BYTES_PER_S = 16 << 20
 """The rate to which a connection is slowed while its pushes exceed the rate limit."""
@@ -43,7 +45,7 @@ REFUSED_S_MAX = 1.5
 _NO_CONTENT = {"type": "http.response.start", "status": 204, "headers": []}
 _EMPTY = {"type": "http.response.body", "body": b""}
 
-_WRITERS = Gate(Access.WRITE)
+WRITERS = Gate(Access.WRITE)
 
 _log = logger_of("push")
 
@@ -72,13 +74,22 @@ class Destination(Protocol):
     """Decodes and stores pushes; see `Distributor`."""
 
     async def push(
-        self, tenant: str, source: PushBody, /, *, push_format: str, policy: str
+        self,
+        tenant: str,
+        source: PushBody,
+        /,
+        *,
+        push_format: str,
+        policy: str,
+        origin: Origin,
     ) -> bytes | None:
         """Return the JSON of the response, if it has a body."""
         ...
 
 
-Store: TypeAlias = Callable[[str, ReadPushed, BodyReservation], Awaitable[bytes | None]]
+Store: TypeAlias = Callable[
+    [str, ReadPushed, BodyReservation, Origin], Awaitable[bytes | None]
+]
 """Reads, decodes and stores a tenant's push; returns the response's JSON, if any."""
 
 
@@ -98,7 +109,11 @@ class DecodingStore:
     how: Callable[[str, str], Mapping[str, Any]] = lambda *_: {}
 
     async def __call__(
-        self, tenant: str, read: ReadPushed, reservation: BodyReservation
+        self,
+        tenant: str,
+        read: ReadPushed,
+        reservation: BodyReservation,
+        origin: Origin,
     ) -> bytes | None:
         pushed = await read(reservation)
         arguments = {
@@ -110,7 +125,7 @@ class DecodingStore:
         policy = pushed.policy
         del pushed  # so that `body` has the only reference and can free it early
         return await self.destination.push(
-            tenant, body, push_format=self.format, policy=policy
+            tenant, body, push_format=self.format, policy=policy, origin=origin
         )
 
 
@@ -122,7 +137,9 @@ class Acceptor:
     context: ApiContext
     caps: PushCaps
 
-    async def take(self, tenant: str, read: ReadPushed) -> bytes | None:
+    async def take(
+        self, tenant: str, read: ReadPushed, origin: Origin = NO_ORIGIN
+    ) -> bytes | None:
         """Read, decode and store one push; return the result of the `Store`.
 
         A rate limit error is delayed in proportion to the size of the push. Otherwise
@@ -134,10 +151,13 @@ class Acceptor:
         latest_s = loop.time() + REFUSED_S_MAX
         try:
             with self.caps.reservation(tenant) as reservation:
-                return await self.store(tenant, read, reservation)
+                return await self.store(tenant, read, reservation, origin)
         except IngestionRateExceeded as error:
             # The traceback would keep the decoded entries in memory during the sleep.
             refusal = error.with_traceback(None)
+        except RequestRejected as error:
+            self.context.note_rejected(tenant, origin, error)
+            raise
         await asyncio.sleep(
             min(refusal.size_bytes / REFUSED_BYTES_PER_S, latest_s - loop.time())
         )
@@ -159,7 +179,7 @@ class Dialect:
     event: str
     failure_of: Callable[[Exception], Failure]
     body_of: Callable[[Failure], bytes]
-    gate: Gate = _WRITERS
+    gate: Gate = WRITERS
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,7 +227,10 @@ class PushRoute:
     async def _accept(self, scope: Scope, receive: Receive) -> bytes | None:
         acceptor, headers = self.acceptor, dict(scope["headers"])
         acceptor.context.check_running()
-        tenant = acceptor.context.caller_of(scope["headers"], self.dialect.gate).tenant
+        client = (scope.get("client") or ("",))[0], headers.get(FORWARDED_HEADER, b"")
+        tenant, origin = acceptor.context.pusher_of(
+            scope["headers"], self.dialect.gate, *client
+        )
         length = headers.get(b"content-length", b"")
         declared = int(length) if length.isdigit() else -1
 
@@ -224,7 +247,7 @@ class PushRoute:
                 scope.get("query_string", b""),
             )
 
-        return await acceptor.take(tenant, read)
+        return await acceptor.take(tenant, read, origin)
 
 
 def _note_refused(

@@ -29,6 +29,7 @@ from loki_py.base.runtime.scheduler import WORKER_NICENESS, FairThreadPool
 from loki_py.cluster.protocols import TOO_FAR_BEHIND
 from loki_py.config.limits import Limits, Overrides
 from loki_py.distributor.metrics import Sender
+from loki_py.distributor.refusal_log import Origin
 from loki_py.distributor.refusals import TOO_NEW, TOO_OLD
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected
@@ -64,7 +65,11 @@ class _LinesStore:
         )
 
     async def __call__(
-        self, tenant: str, read: ReadPushed, reservation: BodyReservation
+        self,
+        tenant: str,
+        read: ReadPushed,
+        reservation: BodyReservation,
+        origin: Origin,
     ) -> bytes | None:
         pushed = await read(reservation)
         limits, now_ns = self._overrides.limits_of(tenant), self._clock.now_ns()
@@ -76,14 +81,18 @@ class _LinesStore:
         batch, warnings, refused_bytes = decoded
         try:
             if refused_bytes:
-                sender = Sender(tenant, FORMAT, limits.retention_period_ns)
+                sender = Sender(tenant, FORMAT, limits.retention_period_ns, origin)
                 size_bytes = max(size_bytes, refused_bytes)
                 self._distributor.take_from_rate(
                     sender, limits, lines_count, size_bytes
                 )
             elif batch is not None:
                 await self._distributor.push(
-                    tenant, batch, push_format=FORMAT, policy=pushed.policy
+                    tenant,
+                    batch,
+                    push_format=FORMAT,
+                    policy=pushed.policy,
+                    origin=origin,
                 )
         except RequestRejected as error:
             error.args = (f"{error}{_advice_on(error, limits)}",)

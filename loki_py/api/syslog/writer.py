@@ -12,6 +12,7 @@ from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
+from loki_py.distributor.refusal_log import Origin
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected, Unavailable
 from loki_py.wire.syslog_frames import Segment
@@ -19,6 +20,7 @@ from loki_py.wire.syslog_frames import Segment
 FORMAT = "syslog"
 ERROR_CHARS_MAX = 500
 
+_ORIGIN = Origin(FORMAT)  # a batch has the messages of many senders
 _UNFRAMED = "a TCP sender must end each message with a newline, or prefix its length"
 
 
@@ -71,7 +73,9 @@ class SyslogWriter:
                 await self._store(entries.slice(half, len(batch)), arrived_ns)
                 return
             try:
-                await self._distributor.push(self._tenant, batch, push_format=FORMAT)
+                await self._distributor.push(
+                    self._tenant, batch, push_format=FORMAT, origin=_ORIGIN
+                )
             except (Unavailable, RequestRejected) as error:
                 reason = str(error)[:ERROR_CHARS_MAX]
                 if isinstance(error, Unavailable):

@@ -30,6 +30,9 @@ class Reloader(TaskService):
     """Calls each function in `loads` at startup and then once per period.
 
     A failure at startup aborts the startup. Later failures are logged and counted.
+
+    Attributes:
+        errors: why the last call of a function failed, by its name.
     """
 
     def __init__(
@@ -40,6 +43,7 @@ class Reloader(TaskService):
         registry: CollectorRegistry,
     ) -> None:
         self._loads = loads
+        self.errors: dict[str, str] = {}
         self._period_s = period_ns / 1e9
         new = Metrics(registry, "loki_py_reload_")
         self._succeeded = new.gauge(
@@ -65,8 +69,10 @@ class Reloader(TaskService):
             for what in self._loads:
                 try:
                     self._load(what)
+                    self.errors.pop(what, None)
                 except Exception as error:  # noqa: BLE001  # the file may be fixed
-                    _log.error("not reloaded", what=what, error=failure_text(error))
+                    self.errors[what] = failure_text(error)
+                    _log.error("not reloaded", what=what, error=self.errors[what])
 
     def _load(self, what: str) -> None:
         try:

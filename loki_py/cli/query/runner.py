@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Self, TextIO
 
 import msgspec
 
+from loki_py.cli.admin.status_commands import refusals_note
 from loki_py.cli.connection import Connection
 from loki_py.cli.query.printing import (
     EntryStyle,
@@ -76,10 +77,11 @@ class QueryRunner:
 
     def query(self, request: RangeQuery) -> None:
         """Print the entries or samples of a range query."""
-        noted = None
+        noted, has_rows = None, False
         try:
             for found in self.pages(request):
                 rows = rows_of(found)
+                has_rows |= bool(rows)
                 common = common_labels(rows)
                 if common != noted:
                     noted = common
@@ -88,6 +90,11 @@ class QueryRunner:
                 print_lines(lines_of(rows, self.look, common))
         except IsMetric as samples:
             print(print_samples(*samples.args))
+            has_rows = any(samples.args)
+        may_ask = not (has_rows or self.quiet)
+        if may_ask and isinstance(self.client, Connections):
+            note = refusals_note(self.client, since_ns=request.start_ns)
+            print_lines([note], sys.stderr)
 
     def pages(self, request: RangeQuery) -> Iterator[Rows]:
         """Yield the entries of a range query, page by page.

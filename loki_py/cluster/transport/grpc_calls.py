@@ -104,7 +104,7 @@ def response_of(result: PushResult) -> PushResponse:
     return PushResponse(
         [rejection_of(error, stream=n) for n, error in result.rejected.items()],
         [
-            Discarded(d.reason, d.entries_count, d.bytes, d.stream)
+            Discarded(d.reason, d.entries_count, d.bytes, d.stream, d.detail)
             for d in result.discards
         ],
     )
@@ -113,7 +113,10 @@ def response_of(result: PushResult) -> PushResponse:
 def result_of(response: PushResponse) -> PushResult:
     return PushResult(
         {each.stream: error_of(each) for each in response.rejected},
-        [Discard(d.reason, d.entries, d.bytes, d.stream) for d in response.discards],
+        [
+            Discard(d.reason, d.entries, d.bytes, d.stream, detail=d.detail)
+            for d in response.discards
+        ],
     )
 
 

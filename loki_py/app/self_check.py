@@ -1,0 +1,183 @@
+"""Find what is wrong with this process, for the status. Used on one event loop."""
+
+import shutil
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypeAlias
+
+from loki_py.app.base import Base
+from loki_py.app.member_settings import disk_folders_of
+from loki_py.app.probes import Probe
+from loki_py.base.runtime.lifecycle import ReadinessCheck
+from loki_py.compaction.service import Compactor
+from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S, print_duration
+from loki_py.errors import NotReady, ObjectNotFound, Unavailable
+from loki_py.ingester.service import Ingester
+from loki_py.model.problems import Kind
+from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
+from loki_py.ring.status import ClusterStatus
+from loki_py.storage.identity import FOLDER, CheckedStore
+
+PROBED_KEY = f"{FOLDER}/probe"
+"""No object has this key. Reading it is the cheapest request that needs the bucket."""
+
+DISK_MARGIN = 0.05
+"""A disk is reported when its usage is this close to `disk_ceiling_ratio`."""
+
+FLUSH_MARGIN_NS = 30 * MINUTE_NS
+"""How long a flush may be due, also after a start, before it is reported."""
+
+STALLED_NS_MIN = 3 * HOUR_NS
+STALLED_ROUNDS = 3
+
+TEXT_CHARS_MAX = 600
+
+Findings: TypeAlias = Iterator[tuple[Kind, str]]
+"""Kinds of problems, each with its cause; an empty cause means no problem."""
+
+
+@dataclass
+class SelfCheck:
+    """An `OwnProcess`.
+
+    Attributes:
+        key: see `ProcessStatus.key`.
+        reload_errors: why files with tokens or certificates were not reloaded.
+        probes: the background checks, which are services of the process.
+    """
+
+    base: Base
+    key: str
+    ingester: Ingester | None
+    compactor: Compactor | None
+    reason_not_ready: ReadinessCheck
+    reload_errors: Mapping[str, str]
+    cluster_status: Callable[[], ClusterStatus]
+    probes: dict[str, Probe] = field(init=False)
+    _disks: tuple[DiskUsage, ...] = ()
+
+    def __post_init__(self) -> None:
+        base = self.base
+        self._started_ns = base.clock.monotonic_ns()
+        checks = {"bucket-probe": self._read_bucket, "disk-probe": self._measure_disks}
+        if base.store.shared is not None and base.roles & {"querier", "ruler"}:
+            checks["cache-probe"] = base.store.shared.check
+        self.probes = {name: Probe(check, base.clock) for name, check in checks.items()}
+
+    def status(self) -> ProcessStatus:
+        config, age_ns = self.base.config, self._unflushed_age_ns()
+        cache = (
+            "memcached" if config.chunk_store.cache.memcached.is_enabled else "Redis"
+        )
+        return ProcessStatus(
+            self.key,
+            config.target,
+            self.problems(),
+            bucket=config.place_of(config.common.storage),
+            cache=cache if "cache-probe" in self.probes else "",
+            disks=self._disks,
+            unflushed_age_s=None if age_ns is None else age_ns // NS_PER_S,
+            compactor=self._compactor_status(),
+            refusals=tuple(self.base.refusals.recent()),
+        )
+
+    def problems(self) -> dict[str, str]:
+        """Return the cause of each problem by its kind."""
+        found = *self._of_process(), *self._of_ingester(), *self._of_compactor()
+        return {kind.key: text[:TEXT_CHARS_MAX] for kind, text in found if text}
+
+    def release_streams(self, tenant: str, *, idle_ns: int) -> int:
+        ingester = self.ingester
+        return ingester.release_streams(tenant, idle_ns=idle_ns) if ingester else 0
+
+    def _of_process(self) -> Findings:
+        cluster = self.cluster_status()
+        yield Kind.MEMBER_NOT_READY, " ".join((self.reason_not_ready() or "").split())
+        yield Kind.ETCD_UNREACHABLE, cluster.read_error
+        yield Kind.ETCD_UNWRITABLE, "" if cluster.read_error else cluster.write_error
+        yield Kind.BUCKET_FAILS, self.probes["bucket-probe"].error
+        if probe := self.probes.get("cache-probe"):
+            yield Kind.CACHE_FAILS, probe.error
+        ratio_min = self.base.config.ingester.disk_ratio_max - DISK_MARGIN
+        full = (each for each in self._disks if each.used_ratio >= ratio_min)
+        texts = (f"{each.path} is {each.used_ratio:.0%} full" for each in full)
+        if not (self.ingester and self.ingester.disk_error):
+            yield Kind.DISK_NEARLY_FULL, ", ".join(texts)
+        yield Kind.OVERRIDES_NOT_RELOADED, self.base.overrides.error
+        yield Kind.FILES_NOT_RELOADED, "; ".join(self.reload_errors.values())
+
+    def _of_ingester(self) -> Findings:
+        if (ingester := self.ingester) is None or not ingester.is_running:
+            return
+        yield Kind.FLUSH_FAILS, ingester.flush_error
+        yield Kind.DISK_FAILS, ingester.disk_error or self.probes["disk-probe"].error
+        yield Kind.LOCAL_DATA_MISSING, "; ".join(ingester.missing)
+        config, age_ns = self.base.config.ingester, self._unflushed_age_ns() or 0
+        due_ns = age_ns - config.chunk_age_ns_max - config.head_age_ns_max
+        if min(due_ns, self._uptime_ns()) > FLUSH_MARGIN_NS:
+            yield Kind.FLUSH_OVERDUE, f"entries have waited for {_minutes_of(age_ns)}"
+
+    def _of_compactor(self) -> Findings:
+        if (compactor := self.compactor) is None:
+            return
+        yield Kind.COMPACTION_FAILS, compactor.progress.failure
+        yield Kind.DELETION_HELD, "; ".join(compactor.hold_reasons())
+        if objects := compactor.set_aside():
+            yield Kind.OBJECTS_SET_ASIDE, f"{len(objects)}, such as {objects[0][2]}"
+        age_ns = self._round_age_ns()
+        age_ns = self._uptime_ns() if age_ns is None else age_ns
+        interval_ns = compactor.interval_ns
+        if interval_ns and age_ns > max(STALLED_NS_MIN, STALLED_ROUNDS * interval_ns):
+            text = f"no round has finished for {_minutes_of(age_ns)}"
+            yield Kind.COMPACTION_STALLED, text
+
+    def _compactor_status(self) -> CompactorStatus | None:
+        if self.compactor is None:
+            return None
+        age_ns, is_running = self._round_age_ns(), self.compactor.progress.running
+        age_s = None if age_ns is None else age_ns // NS_PER_S
+        return CompactorStatus(is_running is not None, age_s)
+
+    def _round_age_ns(self) -> int | None:
+        at_ns = self.compactor.progress.finished_ns if self.compactor else None
+        return None if at_ns is None else self.base.clock.monotonic_ns() - at_ns
+
+    def _unflushed_age_ns(self) -> int | None:
+        # Until the ingester has started, a thread changes its state.
+        ingester = self.ingester if self.ingester and self.ingester.is_running else None
+        since_ns = ingester.oldest_unflushed_ns() if ingester else None
+        return None if since_ns is None else max(self.base.clock.now_ns() - since_ns, 0)
+
+    def _uptime_ns(self) -> int:
+        return self.base.clock.monotonic_ns() - self._started_ns
+
+    def _read_bucket(self) -> None:
+        """Raise Unavailable if the object store does not respond. Blocking."""
+        config, store = self.base.config, self.base.store.store
+        is_directory = not config.common.storage.remote
+        if is_directory and not Path(config.chunks_directory).is_dir():
+            raise Unavailable(f"{config.chunks_directory} is not a directory")
+        with suppress(ObjectNotFound, NotReady):
+            # A store that is not the cluster's is reported as a misconfiguration.
+            (store.unchecked if isinstance(store, CheckedStore) else store).get(
+                PROBED_KEY
+            )
+
+    def _measure_disks(self) -> None:
+        """Measure each file system that takes pushed entries. Blocking."""
+        config = self.base.config
+        folders = [*reversed(disk_folders_of(config))] if self.ingester else []
+        if self.ingester and not config.common.storage.remote:
+            folders += filter(Path.is_dir, [Path(config.chunks_directory)])
+        by_device: dict[int, DiskUsage] = {}
+        for folder in folders:
+            _, used, free = shutil.disk_usage(folder)
+            usage = DiskUsage(str(folder), round(used / max(used + free, 1), 4), free)
+            by_device.setdefault(folder.stat().st_dev, usage)
+        self._disks = tuple(by_device.values())
+
+
+def _minutes_of(duration_ns: int) -> str:
+    return print_duration(duration_ns // MINUTE_NS * MINUTE_NS)

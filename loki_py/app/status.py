@@ -1,0 +1,94 @@
+"""Construct the status of a process, its exchange with others, and its metric."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from importlib.metadata import version as version_of
+
+from prometheus_client import Metric
+from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.registry import Collector
+
+from loki_py.app.base import Base, Component
+from loki_py.app.ingester import Ingesters
+from loki_py.app.self_check import SelfCheck
+from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
+from loki_py.cluster.status.calls import StatusCalls
+from loki_py.cluster.status.members import ListedMember
+from loki_py.cluster.status.relay import StatusRelay
+from loki_py.cluster.status.service import StatusService
+from loki_py.compaction.service import Compactor
+from loki_py.model.problems import Kind
+from loki_py.ring.desc import InstanceDesc, InstanceState
+from loki_py.ring.status import ClusterStatus
+
+_WHOLE_RING = (0,)
+"""The ring token of a single process, which owns every stream."""
+
+
+def own_entry_of(base: Base) -> InstanceDesc:
+    """Return the ring entry that stands for a process outside a cluster."""
+    server = base.config.server
+    return InstanceDesc(
+        base.instance_id,
+        f"{server.http_listen_address}:{server.http_listen_port}",
+        InstanceState.ACTIVE,
+        tokens=_WHOLE_RING,
+        registered_ns=base.clock.now_ns(),
+        release=version_of("loki-py"),
+    )
+
+
+def status_component(
+    base: Base,
+    ingesters: Ingesters,
+    compactor: Compactor | None,
+    reason_not_ready: ReadinessCheck,
+    reload_errors: Mapping[str, str],
+) -> Component[StatusService]:
+    cluster, ingester, name = ingesters.cluster, ingesters.own, base.instance_id
+    key = cluster.process_key if cluster and ingester is None else name
+    of_cluster = cluster.status if cluster else ClusterStatus
+    own = SelfCheck(
+        base, key, ingester, compactor, reason_not_ready, reload_errors, of_cluster
+    )
+    base.registry.register(_ProblemsMetric(own, of_cluster))
+    calls = StatusCalls(own, base.clock)
+    services: dict[str, Service] = {**own.probes}
+    member = ListedMember(
+        key, name, own_entry_of(base), "running", None if cluster else 1
+    )
+    if cluster is None:
+        return Component(StatusService(own, calls, member), services)
+    if ingester is None:
+        services["status-relay"] = StatusRelay(own, cluster.ingesters, cluster.ask)
+    else:
+        cluster.serve(calls)
+    shared = cluster.state.members, cluster.status, cluster.ask
+    return Component(StatusService(own, calls, member, *shared), services)
+
+
+@dataclass(frozen=True, eq=False)
+class _ProblemsMetric(Collector):
+    """The problems that this process knows without asking others."""
+
+    own: SelfCheck
+    cluster_status: Callable[[], ClusterStatus]
+
+    def describe(self) -> Iterator[Metric]:
+        yield self._family()
+
+    def collect(self) -> Iterator[Metric]:
+        counts = Counter(each.kind for each in self.cluster_status().problems())
+        counts.update(self.own.problems().keys())
+        family = self._family()
+        for kind in Kind:
+            family.add_metric([kind.key, kind.severity], counts[kind.key])
+        yield family
+
+    def _family(self) -> GaugeMetricFamily:
+        return GaugeMetricFamily(
+            "loki_py_problems",
+            "Problems of this process, and those of the cluster that it sees.",
+            labels=["kind", "severity"],
+        )

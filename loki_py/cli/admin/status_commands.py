@@ -1,0 +1,167 @@
+"""The commands `status`, `refusals` and `release-streams`."""
+
+import json
+import textwrap
+import time
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any
+
+import typer
+
+from loki_py.cli.connection import Connection
+from loki_py.cli.options import option
+from loki_py.cli.terminal import inert_row, say, shown_json
+from loki_py.client.connection import Connections, RequestFailed, path_of
+
+REFUSALS = "/loki/api/v1/refusals"
+WIDTH = 100
+
+SUMMARY_MAX = 5
+"""How many refusals a summary names."""
+
+Output = Annotated[str, option("default or json.", "--output", "-o")]
+
+
+def status(*, output: Output = "default", connection: Connection) -> None:
+    """Print the state of all members; exit with 1 if something is wrong."""
+    is_json, client = _is_json(output), connection.client()
+    found = json.loads(client.get("/status"))
+    found["refusals"] = json.loads(client.get("/refusals"))["data"]
+    if is_json:
+        print(shown_json(json.dumps(found, ensure_ascii=False)))
+    else:
+        print("\n".join(map(inert_row, _status_lines(found))))
+    if not found["healthy"]:
+        raise typer.Exit(1)
+
+
+def refusals(
+    *,
+    all_tenants: Annotated[
+        bool, option("Those of all tenants; needs the scope admin.", "--all")
+    ] = False,
+    output: Output = "default",
+    connection: Connection,
+) -> None:
+    """List the pushes that were refused in the last day: why, and from whom."""
+    is_json = _is_json(output)
+    found = json.loads(
+        connection.client().get("/refusals" if all_tenants else REFUSALS)
+    )
+    for warning in found.get("warnings", ()):
+        say(f"warning: {warning}")
+    if is_json:
+        print(shown_json(json.dumps(found["data"], ensure_ascii=False)))
+    elif not found["data"]:
+        print("No push was refused in the last day.")
+    else:
+        texts = ("\n".join(map(inert_row, _refusal_lines(r))) for r in found["data"])
+        print("\n\n".join(texts))
+
+
+def release_streams(
+    *,
+    idle: Annotated[str, option("How long a stream must have had no lines.")] = "1m",
+    connection: Connection,
+) -> None:
+    """Stop counting a tenant's idle streams against its limit; no line is removed."""
+    path = path_of("/loki/api/v1/release_streams", [("idle", idle)])
+    found = json.loads(connection.client().post(path, b"", {}))
+    print(f"Released up to {found['data']['released']} streams on each ingester.")
+    for warning in found.get("warnings", ()):
+        say(f"warning: {warning}")
+        raise typer.Exit(1)
+
+
+def refusals_note(client: Connections, *, since_ns: int) -> str:
+    """Return a note about the refusals since a time, for an empty result."""
+    since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(since_ns // 10**9))
+    try:
+        found = json.loads(client.request("GET", REFUSALS))["data"]
+        recent = [_amount_of(each) for each in found if each["last"] >= since]
+    except (
+        RequestFailed,
+        ValueError,
+        LookupError,
+        TypeError,
+    ):  # another kind of server
+        return ""
+    listed = ", ".join(recent[:SUMMARY_MAX])
+    return f"The store has refused {listed}; see `loki-py refusals`." if recent else ""
+
+
+def _is_json(output: str) -> bool:
+    if output not in {"default", "json"}:
+        raise typer.BadParameter(f"--output {output!r} is not one of default, json")
+    return output == "json"
+
+
+def _status_lines(found: Mapping[str, Any]) -> Iterator[str]:
+    from loki_py.cli.admin.inspect_commands import aligned_lines  # noqa: PLC0415  # slow
+
+    yield from aligned_lines(map(_member_row, found["members"]))
+    yield ""
+    for part in found["parts"]:
+        yield f"{part['name']:<12} {part['state']:<8} {part['detail']}".rstrip()
+    if found["refusals"]:
+        yield ""
+        yield "Refused in the last day (`loki-py refusals --all` has the senders):"
+    for each in found["refusals"][:SUMMARY_MAX]:
+        yield f"  {_title_of(each)}, last at {each['last']}"
+    for each in found["problems"]:
+        yield ""
+        yield from _wrapped(f"{each['severity'].upper()}: {each['message']}", "")
+        yield from _wrapped(f"Remedy: {each['remedy']}", "  ")
+    if found["healthy"]:
+        yield from ("", "No problems.")
+
+
+def _member_row(member: Mapping[str, Any]) -> dict[str, str]:
+    share, age_s = member["share"], member["unflushed_age_s"]
+    fullest = max((each["used_ratio"] for each in member["disks"]), default=None)
+    return {
+        "member": member["name"],
+        "state": member["state"],
+        "target": member["target"] or "-",
+        "version": member["version"],
+        "zone": member["zone"] or "-",
+        "address": member["address"] or "-",
+        "share": "-" if share is None else f"{share:.0%}",
+        "disk": "-" if fullest is None else f"{fullest:.0%}",
+        "unflushed": "-" if age_s is None else f"{age_s // 60}m{age_s % 60}s",
+    }
+
+
+def _refusal_lines(refusal: Mapping[str, Any]) -> Iterator[str]:
+    yield f"{_title_of(refusal)} from {refusal['first']} to {refusal['last']}"
+    if refusal["detail"]:
+        yield f"  {refusal['detail']}"
+    for each in refusal["senders"]:
+        token = f" with the token {each['token']}" if each["token"] else ""
+        yield f"  from {each['address']}{token} {each['stream']}".rstrip()
+    if setting := refusal["setting"]:
+        limit = "" if refusal["limit"] is None else f" is {refusal['limit']}"
+        yield f"  Setting: {setting}{limit}"
+    yield from _wrapped(f"Remedy: {refusal['remedy']}", "  ")
+
+
+def _title_of(refusal: Mapping[str, Any]) -> str:
+    return f"{refusal['tenant'] or 'no tenant'}: {_amount_of(refusal)}"
+
+
+def _amount_of(refusal: Mapping[str, Any]) -> str:
+    lines, pushes = refusal["lines"], refusal["pushes"]
+    if lines:
+        return f"{lines:,} line{'s' * (lines > 1)} ({refusal['reason']})"
+    return f"{pushes:,} push{'es' * (pushes > 1)} ({refusal['reason']})"
+
+
+def _wrapped(text: str, indent: str) -> list[str]:
+    return textwrap.wrap(
+        text,
+        WIDTH,
+        initial_indent=indent,
+        subsequent_indent="  ",
+        break_long_words=False,
+        break_on_hyphens=False,
+    )

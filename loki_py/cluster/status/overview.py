@@ -1,0 +1,191 @@
+"""Combine the rings and the answers of all processes into one status. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from loki_py.cluster.status.members import ListedMember
+from loki_py.config.units import NS_PER_S, print_duration
+from loki_py.model.problems import KINDS, Kind, Problem, in_order, listed
+from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
+from loki_py.ring.replication import quorum_of
+from loki_py.ring.status import UNKNOWN_RELEASE, ClusterStatus
+
+
+class Answers(NamedTuple):
+    """What the processes said, by `ProcessStatus.key`.
+
+    Attributes:
+        errors: why a process that should have responded did not.
+    """
+
+    statuses: Mapping[str, ProcessStatus]
+    errors: Mapping[str, str]
+
+
+class Member(msgspec.Struct, frozen=True):
+    """One process; the fields are those of the API.
+
+    Attributes:
+        state: `ready`, `not ready`, `starting`, `stopping`, `no response`, `down`, or
+            `unknown` if it cannot be asked, for example because of its release.
+        target: empty if it did not respond, like the fields after `share`.
+        share: see `ListedMember`.
+    """
+
+    name: str
+    state: str
+    target: str
+    version: str
+    address: str
+    zone: str
+    share: float | None
+    disks: tuple[DiskUsage, ...]
+    unflushed_age_s: int | None
+    compactor: CompactorStatus | None
+
+
+class Part(msgspec.Struct, frozen=True):
+    """A line of the summary, about etcd for example."""
+
+    name: str
+    state: Literal["ok", "problem", "unused"]
+    detail: str
+
+
+class Overview(msgspec.Struct, frozen=True):
+    """The response of `/status`."""
+
+    healthy: bool
+    problems: list[Problem]
+    members: list[Member]
+    parts: list[Part]
+    cluster: ClusterStatus
+
+
+def overview_of(
+    cluster: ClusterStatus, members: Sequence[ListedMember], answers: Answers
+) -> Overview:
+    shown = [_member_of(each, answers) for each in members]
+    statuses = [(m.name, s) for m in members if (s := answers.statuses.get(m.key))]
+    problems = cluster.problems()
+    # Name one cause for a member's absence.
+    explained = {name for each in problems for name in each.members}
+    absent = [each for each in members if each.name not in explained]
+    problems += _absences(absent, answers)
+    problems += _reported(statuses, cluster)
+    parts = _parts_of(cluster, [s for _, s in statuses], {p.kind for p in problems})
+    return Overview(not problems, in_order(problems), shown, parts, cluster)
+
+
+def _member_of(member: ListedMember, answers: Answers) -> Member:
+    desc, status = member.desc, answers.statuses.get(member.key)
+    state: str = member.presence
+    if status is not None:
+        state = "not ready" if Kind.MEMBER_NOT_READY.key in status.problems else "ready"
+    elif state == "running":
+        state = "no response" if member.key in answers.errors else "unknown"
+    status = status or ProcessStatus(member.key, "")
+    return Member(
+        member.name,
+        state,
+        status.target,
+        desc.release or UNKNOWN_RELEASE,
+        "" if member.share is None else desc.address,
+        desc.zone,
+        member.share,
+        status.disks,
+        status.unflushed_age_s,
+        status.compactor,
+    )
+
+
+def _absences(members: Sequence[ListedMember], answers: Answers) -> Iterator[Problem]:
+    silent: dict[str, str] = {}
+    for each in members:
+        if each.key in answers.statuses:
+            continue
+        if each.presence in {"starting", "stopping"}:
+            text = f"{each.name} is {each.presence}"
+            yield Problem.of(Kind.MEMBER_NOT_READY, text, [each.name])
+        elif each.key in answers.errors:
+            silent[each.name] = answers.errors[each.key]
+    if silent:
+        yield _problem_of(Kind.MEMBER_SILENT, silent, "from")
+
+
+def _reported(
+    statuses: Sequence[tuple[str, ProcessStatus]], cluster: ClusterStatus
+) -> Iterator[Problem]:
+    """Yield one problem for each kind that any process reports about itself."""
+    texts: dict[str, dict[str, str]] = {}
+    for name, status in statuses:
+        for kind, text in status.problems.items():
+            texts.setdefault(kind, {})[name] = text
+    known = {each.message for each in cluster.misconfigurations}
+    for kind, by_name in texts.items():
+        new = {name: text for name, text in by_name.items() if text not in known}
+        if new and kind in KINDS:  # a newer release may have more kinds
+            yield _problem_of(KINDS[kind], new, "on")
+
+
+def _problem_of(kind: Kind, texts: Mapping[str, str], preposition: str) -> Problem:
+    names = sorted(texts)
+    text = texts[names[0]]
+    if len(set(texts.values())) > 1:
+        text = f"for example, {names[0]}: {text}"
+    title = f"{kind.title} {preposition} {listed(names)}"
+    return Problem.of(kind, text, names, title=title)
+
+
+_KINDS_OF_PART = {
+    "replication": (Kind.INGESTERS_MISSING, Kind.TOO_FEW_INGESTERS, Kind.POSSIBLE_LOSS),
+    "etcd": (Kind.ETCD_UNREACHABLE, Kind.ETCD_UNWRITABLE),
+    "bucket": (Kind.BUCKET_FAILS, Kind.FLUSH_FAILS),
+    "cache": (Kind.CACHE_FAILS,),
+    "unflushed": (Kind.FLUSH_FAILS, Kind.FLUSH_OVERDUE),
+    "compaction": (
+        Kind.NO_COMPACTOR,
+        Kind.COMPACTION_FAILS,
+        Kind.COMPACTION_STALLED,
+        Kind.OBJECTS_SET_ASIDE,
+    ),
+    "holds": (Kind.DELETION_HELD,),
+    "repairs": (Kind.REPAIR,),
+}
+
+
+def _parts_of(
+    cluster: ClusterStatus, statuses: Sequence[ProcessStatus], kinds: set[str]
+) -> list[Part]:
+    ages_s = [s.unflushed_age_s for s in statuses if s.unflushed_age_s is not None]
+    factor = cluster.replication_factor
+    details = {
+        "replication": f"factor {factor}, quorum {quorum_of(factor)}",
+        "etcd": cluster.etcd,
+        "bucket": listed([*{each.bucket for each in statuses} - {""}]),
+        "cache": listed([*{each.cache for each in statuses} - {""}]),
+        "unflushed": f"oldest {_age_of(max(ages_s))}" if ages_s else "nothing",
+        "compaction": _compaction_of([s.compactor for s in statuses if s.compactor]),
+        "holds": "deletion is suspended" if Kind.DELETION_HELD.key in kinds else "none",
+        "repairs": f"{len(cluster.repairs)} running" if cluster.repairs else "none",
+    }
+    return [
+        Part(name, "problem", detail)
+        if any(kind.key in kinds for kind in _KINDS_OF_PART[name])
+        else Part(name, "ok" if detail else "unused", detail)
+        for name, detail in details.items()
+    ]
+
+
+def _compaction_of(compactors: Sequence[CompactorStatus]) -> str:
+    if not compactors:
+        return ""
+    ages_s = [c.last_round_age_s for c in compactors if c.last_round_age_s is not None]
+    last = f"last round {_age_of(min(ages_s))} ago" if ages_s else "no round yet"
+    return f"running; {last}" if any(c.is_running for c in compactors) else last
+
+
+def _age_of(age_s: int) -> str:
+    return print_duration(age_s * NS_PER_S)

@@ -1,0 +1,130 @@
+"""Ask all processes for their status or refusals, or have them release streams.
+
+A single process uses the same code, with itself as the only member. Used on one event
+loop.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from loki_py.cluster.protocols import WithWarnings, supports_groups
+from loki_py.cluster.status.calls import OwnProcess, StatusCalls
+from loki_py.cluster.status.members import ListedMember
+from loki_py.cluster.status.overview import Answers, Overview, overview_of
+from loki_py.errors import LokiError
+from loki_py.model.problems import listed
+from loki_py.model.refusals import Refusal, summed
+from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.status import ClusterStatus
+from loki_py.wire import messages as wire
+from loki_py.wire.messages import Header
+
+_NOT_RELAYED = "it has not reported to any ingester that responds"
+
+
+class Ask(Protocol):
+    """Calls an ingester in another process. Raises: LokiError, within seconds."""
+
+    def __call__(
+        self, ingester: InstanceDesc, method: str, request: Any, kind: type[Header], /
+    ) -> Awaitable[Header]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class StatusService:
+    """The backend of the status routes.
+
+    Attributes:
+        calls: has the statuses that were relayed to this process.
+        own_member: stands for this process while the rings do not list it.
+        ask: None in a single process.
+    """
+
+    own: OwnProcess
+    calls: StatusCalls
+    own_member: ListedMember
+    listed_members: Callable[[], Sequence[ListedMember]] = tuple
+    cluster_status: Callable[[], ClusterStatus] = ClusterStatus
+    ask: Ask | None = None
+
+    async def overview(self) -> Overview:
+        members = self._members()
+        answers = await self._answers(members, wire.StatusRequest())
+        return overview_of(self.cluster_status(), members, answers)
+
+    async def refusals(self, tenant: str | None) -> WithWarnings[list[Refusal]]:
+        """Return the sums of a tenant's recent refusals; with None, of all tenants."""
+        members = self._members()
+        request = wire.StatusRequest(tenant or "", has_all_refusals=tenant is None)
+        statuses = (await self._answers(members, request)).statuses
+        found = summed(each for status in statuses.values() for each in status.refusals)
+        absent = [each.name for each in members if each.key not in statuses]
+        return WithWarnings(found, _warnings_of(absent, "refusals there are left out"))
+
+    async def release_streams(self, tenant: str, *, idle_ns: int) -> WithWarnings[int]:
+        """Release idle streams; return the most that any one ingester has released."""
+        members = self._members()
+        request = wire.ReleaseStreamsRequest(tenant, idle_ns)
+        responses, _ = await self._ask_all(
+            members, "ReleaseStreams", request, wire.ReleaseStreamsResponse
+        )
+        counts = {key: each.count for key, each in responses.items()}
+        counts[self.own_member.key] = self.own.release_streams(tenant, idle_ns=idle_ns)
+        absent = [m.name for m in members if m.share and m.key not in counts]
+        warnings = _warnings_of(absent, "streams there still count")
+        return WithWarnings(max(counts.values()), warnings)
+
+    def _members(self) -> Sequence[ListedMember]:
+        members = self.listed_members()
+        is_listed = any(each.key == self.own_member.key for each in members)
+        return members if is_listed else [*members, self.own_member]
+
+    async def _answers(
+        self, members: Sequence[ListedMember], request: wire.StatusRequest
+    ) -> Answers:
+        responses, errors = await self._ask_all(
+            members, "Status", request, wire.StatusResponse
+        )
+        responses[self.own_member.key] = self.calls.response_to(request)
+        relayed = (each for own in responses.values() for each in own.relayed)
+        oldest_first = sorted(relayed, key=lambda each: -each.age_ns)
+        statuses = {each.status.key: each.status for each in oldest_first}
+        statuses |= {key: each.own for key, each in responses.items()}
+        if any(each.has_all_relayed for each in responses.values()):
+            relaying = (
+                m for m in members if m.share is None and supports_groups(m.desc)
+            )
+            errors |= {m.key: _NOT_RELAYED for m in relaying if m.key not in statuses}
+        return Answers(statuses, errors)
+
+    async def _ask_all(
+        self,
+        members: Sequence[ListedMember],
+        method: str,
+        request: Any,
+        kind: type[Header],
+    ) -> tuple[dict[str, Header], dict[str, str]]:
+        """Call the other ingesters; return their responses and errors by key."""
+        responses: dict[str, Header] = {}
+        errors: dict[str, str] = {}
+
+        async def ask_one(member: ListedMember) -> None:
+            assert self.ask is not None
+            try:
+                response = await self.ask(member.desc, method, request, kind)
+            except LokiError as error:
+                text = str(error).removeprefix(f"ingester {member.name}: ")
+                errors[member.key] = text
+            else:
+                responses[member.key] = response
+
+        others = (each for each in members if each.key != self.own_member.key)
+        asked = (m for m in others if m.may_listen and supports_groups(m.desc))
+        await asyncio.gather(*map(ask_one, asked))
+        return responses, errors
+
+
+def _warnings_of(absent: Sequence[str], consequence: str) -> list[str]:
+    return [f"no response from {listed(absent)}; {consequence}"] if absent else []
