@@ -106,6 +106,7 @@ etcd:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 512Mi}
   persistence:
+    # false requires replicas: 1.
     enabled: true
     size: 2Gi
     storageClass: ""

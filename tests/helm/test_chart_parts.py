@@ -2,6 +2,7 @@
 
 import re
 
+import httpx
 import pytest
 import yaml
 from chart_cases import (
@@ -16,6 +17,7 @@ from chart_cases import (
     of_kind,
     pods,
 )
+from fakes.etcd_server import EtcdCluster, EtcdServer
 from helm_program import merged, notes, rendered
 
 from loki_py.api.auth.access import Access, access_of
@@ -30,6 +32,49 @@ def test_etcd_compacts_revisions_and_lists_all_members():
     assert "--auto-compaction-retention=10m" in container["args"]
     assert cluster.count(":2380") == item["spec"]["replicas"]
     assert not re.search(r"\s", cluster)
+
+
+def test_one_etcd_member_needs_no_volume():
+    etcd = {"enabled": True, "replicas": 1, "persistence": {"enabled": False}}
+
+    assert "logs-loki-py-etcd" in str(rendered({"etcd": etcd}))
+
+
+def etcd_probe_statuses(member):
+    """Return the HTTP statuses of the probes whose failure restarts a member."""
+    item = named("scalable", "StatefulSet", "logs-loki-py-etcd")
+    [container] = item["spec"]["template"]["spec"]["containers"]
+    ports = {"client": member.port, "peer": member._peer_port}
+    probes = [container[kind]["httpGet"] for kind in ("startupProbe", "livenessProbe")]
+    transport = httpx.HTTPTransport(retries=5)
+    with httpx.Client(transport=transport, trust_env=False, timeout=10) as client:
+        return {
+            client.get(f"http://127.0.0.1:{ports[p['port']]}{p['path']}").status_code
+            for p in probes
+        }
+
+
+@pytest.mark.slow
+def test_full_etcd_is_not_restarted(tmp_path):
+    member = EtcdServer(tmp_path)
+    member.start()
+    try:
+        member.set_full(is_full=True)
+
+        assert "space exceeded" in str(member.call("kv/put", key="YQ=="))
+        assert etcd_probe_statuses(member) == {200}
+    finally:
+        member.stop()
+
+
+@pytest.mark.slow
+def test_etcd_that_starts_without_a_quorum_is_not_restarted(tmp_path):
+    member = EtcdCluster(tmp_path).members[0]
+    member.start()
+    try:
+        assert etcd_probe_statuses(member) == {200}
+    finally:
+        member.stop()
 
 
 def test_autoscaled_readers_have_no_fixed_replica_count():

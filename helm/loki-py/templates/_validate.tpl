@@ -21,6 +21,9 @@
 {{- if and .Values.etcd.enabled .Values.etcd.external.endpoints -}}
 {{- fail "etcd.enabled and etcd.external.endpoints are mutually exclusive" -}}
 {{- end -}}
+{{- if and .Values.etcd.enabled (not .Values.etcd.persistence.enabled) (gt (int .Values.etcd.replicas) 1) -}}
+{{- fail "an etcd member that lost its data cannot rejoin the others: set etcd.persistence.enabled to true, or etcd.replicas to 1" -}}
+{{- end -}}
 {{- if and .Values.memcached.enabled .Values.memcached.external.addresses -}}
 {{- fail "memcached.enabled and memcached.external.addresses are mutually exclusive" -}}
 {{- end -}}

@@ -57,13 +57,14 @@ spec:
               containerPort: 2380
           securityContext:
             {{- toYaml .Values.containerSecurityContext | nindent 12 }}
-          # Without a quorum a member is not ready, but restarting it would not help.
+          # Restarting a member that is full or has no quorum would not help. /health fails
+          # on alarms, and the client port is silent until a starting member has a quorum.
           startupProbe:
-            httpGet: {path: "/health?serializable=true", port: client}
+            httpGet: {path: /version, port: peer}
             periodSeconds: 5
             failureThreshold: 60
           livenessProbe:
-            httpGet: {path: "/health?serializable=true", port: client}
+            httpGet: {path: /version, port: peer}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
