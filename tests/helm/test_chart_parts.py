@@ -229,6 +229,37 @@ def test_egress_is_open_to_the_addresses_in_the_values(values, ports):
     assert sorted(each["port"] for each in rules[-1]["ports"]) == sorted([443, *ports])
 
 
+EKS_AGENT = ["169.254.170.23/32", "fd00:ec2::23/128"]
+AZURE = VALUE_SETS["single-azure"]
+MANAGED_IDENTITY = {"common": {"storage": {"azure": {"use_managed_identity": True}}}}
+
+
+def feeding(bucket, **feeder):
+    return {"loki": {"config": {"feeder": {"sources": [{"bucket": bucket}], **feeder}}}}
+
+
+@pytest.mark.parametrize(
+    ("values", "cidrs"),
+    [
+        ({}, []),
+        ({"storage": S3}, []),
+        ({"storage": {"type": "s3", "s3": {"bucket": "logs"}}}, EKS_AGENT),
+        (feeding("raw"), EKS_AGENT),
+        (feeding("raw", s3={"access_key_id": "${ID}"}), []),
+        (AZURE | feeding("az://raw"), []),
+        (AZURE | {"loki": {"config": MANAGED_IDENTITY}}, ["169.254.169.254/32"]),
+    ],
+)
+def test_egress_is_open_to_a_credential_service_only_if_it_may_be_needed(values, cidrs):
+    restricted = {"networkPolicy": {"enabled": True, "egress": {"enabled": True}}}
+
+    objects = rendered(values | restricted)
+
+    [rules] = [i["spec"]["egress"] for i in objects if "egress" in i.get("spec", {})]
+    wanted = {"to": [{"ipBlock": {"cidr": c}} for c in cidrs], "ports": [{"port": 80}]}
+    assert [rule for rule in rules if "ipBlock" in str(rule)] == [wanted] * bool(cidrs)
+
+
 def test_extra_volumes_are_mounted_in_each_configured_component():
     found = {
         labels["app.kubernetes.io/component"]

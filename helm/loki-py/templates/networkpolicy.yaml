@@ -56,6 +56,14 @@ spec:
     # The usual ports of the Kubernetes API server, which writers query at shutdown.
     - ports: [{port: 443}, {port: 6443}]
     {{- end }}
+    {{- with include "loki-py.credentialEndpoints" . | fromJsonArray }}
+    # Services on the node that issue credentials for a bucket.
+    - to:
+        {{- range . }}
+        - ipBlock: {cidr: {{ quote . }}}
+        {{- end }}
+      ports: [{port: 80}]
+    {{- end }}
     {{- with include "loki-py.egressPorts" . | fromJsonArray }}
     - ports:
         {{- range $port := . }}
