@@ -30,7 +30,7 @@ loki:
   # How many ingesters hold each stream. A push needs a majority of them, so 3 tolerates
   # the loss of one. Applies only with etcd.
   replicationFactor: 1
-  # Use "::" if pods have only IPv6 addresses.
+  # Use "::" if pods have only IPv6 addresses; the gateway then listens on IPv6 too.
   listenAddress: 0.0.0.0
   logLevel: info
   logFormat: logfmt
@@ -390,11 +390,17 @@ serviceMonitor:
   # `metrics`. Create the token with `loki-py token prometheus --scope metrics`.
   existingSecret: ""
   secretKey: token
+  # With loki.config.server.http_tls_config: the endpoint's tlsConfig, such as `ca` and
+  # `serverName`. If empty, Prometheus does not verify the certificate.
+  tlsConfig: {}
 
 networkPolicy:
   enabled: false
   # NetworkPolicy peers that may push and query. If empty, every pod in the namespace.
   clients: []
+  # Peers that may use syslog and Arrow Flight, which the gateway does not route. If
+  # empty, `clients`; with gateway.basicAuth they must be listed.
+  directClients: []
   # Additional peers that may read /metrics.
   monitoring: []
   # Additional peers that may send events to the feeder, such as MinIO.

@@ -134,6 +134,38 @@ FEEDER = merged(
         },
     },
 )
+TLS = {"cert_file": "/etc/extra/tls.crt", "key_file": "/etc/extra/tls.key"}
+LISTENERS = merged(
+    SCALABLE,
+    {
+        "gateway": {"enabled": True},
+        "serviceMonitor": {"enabled": True},
+        "networkPolicy": {
+            "enabled": True,
+            "directClients": [{"ipBlock": {"cidr": "192.0.2.0/24"}}],
+            "monitoring": [{"podSelector": {"matchLabels": {"app": "prometheus"}}}],
+            "webhooks": [{"podSelector": {"matchLabels": {"app": "minio"}}}],
+        },
+        "loki": {
+            "config": {
+                "server": {
+                    "http_listen_port": 8443,
+                    "http_tls_config": TLS,
+                    "grpc_listen_port": 9096,
+                    "admin_listen_address": "0.0.0.0",
+                },
+                "otlp": {"grpc_listen_port": 14317},
+                "syslog": {
+                    "tcp_listen_port": 514,
+                    "udp_listen_port": 514,
+                    "tenant": "a",
+                },
+                "lake": {"flight_listen_port": 8815},
+                "feeder": {"sources": [{"bucket": "raw", "tenant": "a"}]},
+            }
+        },
+    },
+)
 VALUE_SETS = {
     "defaults": {},
     "single-s3": {"storage": S3, "singleBinary": {**EXTRA_VOLUME, "flushOnStop": True}},
@@ -160,6 +192,7 @@ VALUE_SETS = {
         "fullnameOverride": "store",
     },
     "feeder": FEEDER,
+    "listeners": LISTENERS,
     "everything": EVERYTHING,
     "longest-names": LONGEST_NAMES,
 }

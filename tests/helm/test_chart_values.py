@@ -6,7 +6,7 @@ import tomllib
 
 import pytest
 import yaml
-from chart_cases import CLUSTER, EVERYTHING, S3, ZONES
+from chart_cases import CLUSTER, EVERYTHING, S3, SCALABLE, ZONES
 from helm_program import FOLDER, HelmFailed, helm, rendered
 
 SCHEMA = json.loads((FOLDER / "values.schema.json").read_text())
@@ -62,6 +62,11 @@ def test_values_file_has_a_default_for_every_schema_key():
 OPTIONAL = {"claims", "initialDelaySeconds", "successThreshold"}
 """Optional Kubernetes keys that have no default in values.yaml."""
 
+
+def configured(**sections):
+    return {"loki": {"config": sections}}
+
+
 INCONSISTENT_VALUES = {
     "a shared bucket": {"etcd": {"enabled": True}, "singleBinary": {"replicas": 3}},
     "need etcd for the ring": {"storage": S3, "deploymentMode": "SimpleScalable"},
@@ -87,6 +92,29 @@ INCONSISTENT_VALUES = {
     },
     "needs etcd.external.passwordSecret": {"etcd": {"external": {"username": "loki"}}},
     "must exceed the 35 s": {"write": {"terminationGracePeriodSeconds": 35}},
+    "set etcd.persistence.enabled to true, or etcd.replicas to 1": {
+        "etcd": {"enabled": True, "persistence": {"enabled": False}}
+    },
+    "probes have no client certificate": configured(
+        server={"http_tls_config": {"client_auth_type": "RequireAndVerifyClientCert"}}
+    ),
+    "probes cannot reach loki-py": {"loki": {"listenAddress": "::1"}},
+    "the processes cannot reach each other": (
+        SCALABLE | configured(server={"grpc_listen_address": "127.0.0.1"})
+    ),
+    "syslog.tcp_listen_port is ${PORT}: set it to a number": configured(
+        syslog={"tcp_listen_port": "${PORT}"}
+    ),
+    "lake.flight_listen_port and server.http_listen_port both use TCP port 3100": (
+        configured(lake={"flight_listen_port": 3100})
+    ),
+    "need to reach the admin listener": {
+        "serviceMonitor": {"enabled": True},
+        **configured(server={"admin_listen_address": "localhost"}),
+    },
+    "list the peers that may use them in networkPolicy.directClients": (
+        EVERYTHING | configured(lake={"flight_listen_port": 8815})
+    ),
 }
 
 

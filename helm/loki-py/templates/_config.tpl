@@ -16,9 +16,9 @@ environment (--config.expand-env) or from --set. It contains no secrets.
 {{- define "loki-py.configWritten" -}}
 auth_enabled: {{ .Values.loki.authEnabled }}
 server:
-  http_listen_address: {{ .Values.loki.listenAddress | quote }}
+  http_listen_address: {{ trimAll "[]" .Values.loki.listenAddress | quote }}
   http_listen_port: 3100
-  grpc_listen_address: {{ .Values.loki.listenAddress | quote }}
+  grpc_listen_address: {{ trimAll "[]" .Values.loki.listenAddress | quote }}
   grpc_listen_port: 9095
   graceful_shutdown_timeout: {{ printf "%ds" (int .Values.loki.gracefulShutdownSeconds) }}
   log_level: {{ .Values.loki.logLevel }}

@@ -29,7 +29,34 @@ auth_basic_user_file /etc/loki-py/gateway-users/.htpasswd;
 {{- end -}}
 {{- end -}}
 
+{{/* One location per line. Takes prefix, scheme. */}}
+{{- define "loki-py.gatewayRoutes" -}}
+location = {{ .prefix }}/loki/api/v1/push { proxy_pass {{ .scheme }}://write; }
+location = {{ .prefix }}/loki/api/v1/lines { proxy_pass {{ .scheme }}://write; }
+location = {{ .prefix }}/loki/api/v1/backfill { proxy_pass {{ .scheme }}://write; }
+location = {{ .prefix }}/api/prom/push { proxy_pass {{ .scheme }}://write; }
+location = {{ .prefix }}/otlp/v1/logs { proxy_pass {{ .scheme }}://write; }
+location = {{ .prefix }}/v1/logs { proxy_pass {{ .scheme }}://write; }
+location {{ .prefix }}/loki/api/v1/rules { proxy_pass {{ .scheme }}://backend; }
+location = {{ .prefix }}/loki/api/v1/test_rules { proxy_pass {{ .scheme }}://backend; }
+location = {{ .prefix }}/loki/api/v1/alert_receivers { proxy_pass {{ .scheme }}://backend; }
+location {{ .prefix }}/api/prom/rules { proxy_pass {{ .scheme }}://backend; }
+location {{ .prefix }}/prometheus/api/v1/ { proxy_pass {{ .scheme }}://backend; }
+location {{ .prefix }}/loki/api/ { proxy_pass {{ .scheme }}://read; }
+location {{ .prefix }}/iceberg/ { proxy_pass {{ .scheme }}://read; }
+location {{ .prefix }}/api/prom/ { proxy_pass {{ .scheme }}://read; }
+location = {{ .prefix }}/ { proxy_pass {{ .scheme }}://read; }
+location {{ .prefix }}/ui/ { proxy_pass {{ .scheme }}://read; }
+location = {{ .prefix }}/session { proxy_pass {{ .scheme }}://read; }
+{{- end -}}
+
 {{- define "loki-py.gatewayConfig" -}}
+{{- $server := (include "loki-py.config" . | fromYaml).server -}}
+{{- $scheme := include "loki-py.scheme" . -}}
+{{- $httpPort := include "loki-py.port" (dict "root" . "name" "http-metrics") -}}
+{{- $otlpPort := include "loki-py.port" (dict "root" . "name" "otlp-grpc") -}}
+{{- /* Only on request: nginx does not start if it cannot open an IPv6 socket. */ -}}
+{{- $hasIpv6 := or (contains ":" .Values.loki.listenAddress) (eq (toString $server.http_listen_address) "::") -}}
 worker_processes 2;
 pid /tmp/nginx.pid;
 error_log stderr warn;
@@ -49,11 +76,13 @@ http {
     "" "";
   }
   {{- range $component := list "write" "read" "backend" }}
-  {{- include "loki-py.gatewayUpstream" (dict "root" $ "component" $component "upstream" $component "port" "3100") | nindent 2 }}
+  {{- include "loki-py.gatewayUpstream" (dict "root" $ "component" $component "upstream" $component "port" $httpPort) | nindent 2 }}
   {{- end }}
-  {{- include "loki-py.gatewayUpstream" (dict "root" $ "component" "write" "upstream" "otlp" "port" "4317") | nindent 2 }}
   server {
     listen 8080;
+    {{- if $hasIpv6 }}
+    listen [::]:8080;
+    {{- end }}
     client_max_body_size {{ .Values.gateway.bodySizeMax }};
     proxy_http_version 1.1;
     proxy_request_buffering off;
@@ -71,28 +100,23 @@ http {
       default_type text/plain;
       return 200 "ready\n";
     }
-    location = /loki/api/v1/push { proxy_pass http://write; }
-    location = /loki/api/v1/lines { proxy_pass http://write; }
-    location = /loki/api/v1/backfill { proxy_pass http://write; }
-    location = /api/prom/push { proxy_pass http://write; }
-    location = /otlp/v1/logs { proxy_pass http://write; }
-    location = /v1/logs { proxy_pass http://write; }
-    location /loki/api/v1/rules { proxy_pass http://backend; }
-    location = /loki/api/v1/test_rules { proxy_pass http://backend; }
-    location = /loki/api/v1/alert_receivers { proxy_pass http://backend; }
-    location /api/prom/rules { proxy_pass http://backend; }
-    location /prometheus/api/v1/ { proxy_pass http://backend; }
-    location /loki/api/ { proxy_pass http://read; }
-    location /iceberg/ { proxy_pass http://read; }
-    location /api/prom/ { proxy_pass http://read; }
-    location = / { proxy_pass http://read; }
-    location /ui/ { proxy_pass http://read; }
-    location = /session { proxy_pass http://read; }
+    {{- $routes := include "loki-py.gatewayRoutes" (dict "prefix" "" "scheme" $scheme) }}
+    {{- with default "" $server.http_path_prefix | trimAll "/" | regexFind `^[\w./~-]+$` }}
+    {{- $prefixed := include "loki-py.gatewayRoutes" (dict "prefix" (print "/" .) "scheme" $scheme) }}
+    {{- $routes = printf "%s\n%s\nlocation = /%s { proxy_pass %s://read; }" $routes $prefixed . $scheme }}
+    {{- end }}
+    {{- /* nginx rejects a repeated location, which a prefix such as /otlp causes. */}}
+    {{- splitList "\n" $routes | uniq | join "\n" | nindent 4 }}
     location / { return 404; }
   }
+  {{- if $otlpPort }}
   # OpenTelemetry over gRPC.
+  {{- include "loki-py.gatewayUpstream" (dict "root" $ "component" "write" "upstream" "otlp" "port" $otlpPort) | nindent 2 }}
   server {
     listen 4317;
+    {{- if $hasIpv6 }}
+    listen [::]:4317;
+    {{- end }}
     http2 on;
     client_max_body_size {{ .Values.gateway.bodySizeMax }};
     grpc_read_timeout {{ int .Values.gateway.readTimeoutSeconds }}s;
@@ -101,9 +125,10 @@ http {
     {{- end }}
 
     location = /opentelemetry.proto.collector.logs.v1.LogsService/Export {
-      grpc_pass grpc://otlp;
+      grpc_pass {{ eq $scheme "https" | ternary "grpcs" "grpc" }}://otlp;
     }
     location / { return 404; }
   }
+  {{- end }}
 }
 {{- end -}}

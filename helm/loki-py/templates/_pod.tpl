@@ -40,7 +40,7 @@ spec:
   {{- end }}
   terminationGracePeriodSeconds: {{ int .values.terminationGracePeriodSeconds }}
   securityContext:
-    {{- toYaml .root.Values.podSecurityContext | nindent 4 }}
+    {{- include "loki-py.podSecurityContext" . | nindent 4 }}
   containers:
     - name: loki-py
       {{- include "loki-py.container" . | nindent 6 }}
@@ -49,7 +49,20 @@ spec:
   {{- include "loki-py.placement" . | nindent 2 }}
 {{- end -}}
 
+{{/* Not every container runtime lets a user other than root bind a port below 1024. */}}
+{{- define "loki-py.podSecurityContext" -}}
+{{- $context := deepCopy .root.Values.podSecurityContext -}}
+{{- $sysctl := "net.ipv4.ip_unprivileged_port_start" -}}
+{{- range include "loki-py.componentListeners" . | fromJson -}}
+{{- if and (lt (int .port) 1024) (not (contains $sysctl (toJson $context))) -}}
+{{- $_ := set $context "sysctls" (append (default list $context.sysctls) (dict "name" $sysctl "value" "0")) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $context -}}
+{{- end -}}
+
 {{- define "loki-py.container" -}}
+{{- $scheme := include "loki-py.scheme" .root | upper -}}
 image: {{ include "loki-py.image" (dict "image" .root.Values.image "version" .root.Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .root.Values.image.pullPolicy }}
 args:
@@ -57,26 +70,23 @@ args:
 env:
   {{- include "loki-py.env" . | nindent 2 }}
 ports:
-  - name: http-metrics
-    containerPort: 3100
-  - name: grpc
-    containerPort: 9095
-  {{- if include "loki-py.takesPushes" . }}
-  - name: otlp-grpc
-    containerPort: 4317
+  {{- range include "loki-py.componentListeners" . | fromJson | include "loki-py.servicePorts" | fromYamlArray }}
+  - name: {{ .name }}
+    containerPort: {{ int .port }}
+    protocol: {{ .protocol }}
   {{- end }}
 securityContext:
   {{- toYaml .root.Values.containerSecurityContext | nindent 2 }}
 # /openapi.json responds in every state and needs no token. A process that waits for
 # etcd, the bucket or WAL replay is not ready, but restarting it would not help.
 startupProbe:
-  httpGet: {path: /openapi.json, port: http-metrics}
+  httpGet: {path: /openapi.json, port: http-metrics, scheme: {{ $scheme }}}
   {{- toYaml .root.Values.probes.startup | nindent 2 }}
 livenessProbe:
-  httpGet: {path: /openapi.json, port: http-metrics}
+  httpGet: {path: /openapi.json, port: http-metrics, scheme: {{ $scheme }}}
   {{- toYaml .root.Values.probes.liveness | nindent 2 }}
 readinessProbe:
-  httpGet: {path: /ready, port: http-metrics}
+  httpGet: {path: /ready, port: http-metrics, scheme: {{ $scheme }}}
   {{- toYaml .root.Values.probes.readiness | nindent 2 }}
 lifecycle:
   preStop:

@@ -1,6 +1,7 @@
 {{/* A component's Service and its headless Service. Takes root, component. */}}
 
 {{- define "loki-py.services" -}}
+{{- $listeners := include "loki-py.componentListeners" . | fromJson -}}
 ---
 apiVersion: v1
 kind: Service
@@ -16,7 +17,8 @@ metadata:
 spec:
   type: {{ .root.Values.service.type }}
   ports:
-    {{- include "loki-py.servicePorts" . | nindent 4 }}
+    {{- /* The admin port is only on the headless Service, which is never a load balancer. */}}
+    {{- include "loki-py.servicePorts" (omit $listeners "admin") | trim | nindent 4 }}
   selector:
     {{- include "loki-py.selectorLabels" . | nindent 4 }}
 ---
@@ -33,22 +35,20 @@ spec:
   # Keep unready pods reachable, so that /ready can report the reason.
   publishNotReadyAddresses: true
   ports:
-    {{- include "loki-py.servicePorts" . | nindent 4 }}
+    {{- include "loki-py.servicePorts" $listeners | trim | nindent 4 }}
   selector:
     {{- include "loki-py.selectorLabels" . | nindent 4 }}
 {{- end -}}
 
+{{/* Takes listeners. HTTP comes first, because some tools use a Service's first port. */}}
 {{- define "loki-py.servicePorts" -}}
-- name: http-metrics
-  port: 3100
-  targetPort: http-metrics
-- name: grpc
-  port: 9095
-  targetPort: grpc
-{{- if include "loki-py.takesPushes" . }}
-- name: otlp-grpc
-  port: 4317
-  targetPort: otlp-grpc
+{{- range $name := prepend (keys . | sortAlpha) "http-metrics" | uniq }}
+{{- with get $ $name }}
+- name: {{ $name }}
+  port: {{ int .port }}
+  protocol: {{ .protocol }}
+  targetPort: {{ $name }}
+{{- end }}
 {{- end }}
 {{- end -}}
 

@@ -65,6 +65,7 @@
 {{- fail "etcd.external.username needs etcd.external.passwordSecret" -}}
 {{- end -}}
 {{- end -}}
+{{- include "loki-py.validateListeners" . -}}
 {{- $needed := add (int .Values.loki.gracefulShutdownSeconds) (int .Values.loki.preStopSleepSeconds) | int -}}
 {{- /* `helm upgrade --reuse-values` from a release without feeders has no such values. */ -}}
 {{- range $name := pick .Values "singleBinary" "write" "read" "backend" "feeder" | keys | sortAlpha -}}
@@ -72,5 +73,24 @@
 {{- if le $given $needed -}}
 {{- fail (printf "%s.terminationGracePeriodSeconds is %d: it must exceed the %d s of loki.gracefulShutdownSeconds and loki.preStopSleepSeconds" $name $given $needed) -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "loki-py.validateListeners" -}}
+{{- $listeners := include "loki-py.listeners" . | fromJson -}}
+{{- $server := default dict .Values.loki.config.server -}}
+{{- $policy := .Values.networkPolicy -}}
+{{- /* A TCP probe would call a pod ready during WAL replay, and a rollout would stop the next one. */ -}}
+{{- if eq (($server.http_tls_config).client_auth_type | toString) "RequireAndVerifyClientCert" -}}
+{{- fail "probes have no client certificate for mutual TLS: remove loki.config.server.http_tls_config.client_auth_type, and authenticate clients with loki.config.security" -}}
+{{- end -}}
+{{- if and (include "loki-py.hasEtcd" .) (not $listeners.grpc) (or (eq .Values.deploymentMode "SimpleScalable") .Values.ring.zones (gt (int .Values.singleBinary.replicas) 1)) -}}
+{{- fail "the processes cannot reach each other: in loki.config set neither a loopback server.grpc_listen_address nor server.grpc_listen_port: 0" -}}
+{{- end -}}
+{{- if and $server.admin_listen_address (not $listeners.admin) (or .Values.serviceMonitor.enabled (and $policy.enabled $policy.webhooks)) -}}
+{{- fail "serviceMonitor and networkPolicy.webhooks need to reach the admin listener: set loki.config.server.admin_listen_address to 0.0.0.0 or ::, with a port other than 0" -}}
+{{- end -}}
+{{- if and $policy.enabled .Values.gateway.enabled .Values.gateway.basicAuth.enabled (not $policy.directClients) (pick $listeners "syslog-tcp" "syslog-udp" "flight") -}}
+{{- fail "syslog and Arrow Flight bypass gateway.basicAuth: list the peers that may use them in networkPolicy.directClients" -}}
 {{- end -}}
 {{- end -}}

@@ -2,6 +2,7 @@
 {{- $values := .Values.gateway -}}
 {{- $part := dict "root" . "component" "gateway" "values" $values -}}
 {{- $name := include "loki-py.componentName" $part -}}
+{{- $hasOtlp := include "loki-py.port" (dict "root" . "name" "otlp-grpc") -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -48,8 +49,10 @@ spec:
           ports:
             - name: http
               containerPort: 8080
+            {{- if $hasOtlp }}
             - name: otlp-grpc
               containerPort: 4317
+            {{- end }}
           securityContext:
             {{- toYaml .Values.containerSecurityContext | nindent 12 }}
           livenessProbe:
@@ -106,9 +109,11 @@ spec:
     - name: http
       port: {{ int $values.service.port }}
       targetPort: http
+    {{- if $hasOtlp }}
     - name: otlp-grpc
       port: 4317
       targetPort: otlp-grpc
+    {{- end }}
   selector:
     {{- include "loki-py.selectorLabels" $part | nindent 4 }}
 {{ include "loki-py.podDisruptionBudget" $part }}

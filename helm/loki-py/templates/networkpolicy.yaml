@@ -1,6 +1,7 @@
 {{- if .Values.networkPolicy.enabled -}}
 {{- $policy := .Values.networkPolicy -}}
 {{- $name := include "loki-py.fullname" . -}}
+{{- $listeners := include "loki-py.listeners" . | fromJson -}}
 {{- $everyone := list (dict "podSelector" (dict)) -}}
 {{- $program := dict "key" "app.kubernetes.io/component" "operator" "In" "values" (list "single-binary" "write" "read" "backend" "feeder") -}}
 apiVersion: networking.k8s.io/v1
@@ -29,18 +30,33 @@ spec:
               {{- include "loki-py.releaseLabels" . | nindent 14 }}
       ports:
         - port: http-metrics
+        {{- if $listeners.grpc }}
         - port: grpc
+        {{- end }}
     {{- if not .Values.gateway.enabled }}
     - from:
         {{- toYaml (default $everyone $policy.clients) | nindent 8 }}
       ports:
         - port: http-metrics
     {{- end }}
+    {{- with pick $listeners "syslog-tcp" "syslog-udp" "flight" }}
+    # The gateway does not route these. A name matches only on the pods that have the port.
+    - from:
+        {{- toYaml (coalesce $policy.directClients $policy.clients $everyone) | nindent 8 }}
+      ports:
+        {{- range $port, $listener := . }}
+        - port: {{ $port }}
+          protocol: {{ $listener.protocol }}
+        {{- end }}
+    {{- end }}
     {{- with $policy.monitoring }}
     - from:
         {{- toYaml . | nindent 8 }}
       ports:
         - port: http-metrics
+        {{- if $listeners.admin }}
+        - port: admin
+        {{- end }}
     {{- end }}
   {{- if $policy.egress.enabled }}
   egress:
@@ -74,6 +90,7 @@ spec:
     {{- toYaml . | nindent 4 }}
     {{- end }}
   {{- end }}
+{{- if hasKey $listeners "otlp-grpc" }}
 ---
 # OTLP over gRPC; only from the gateway if that is enabled.
 apiVersion: networking.k8s.io/v1
@@ -101,6 +118,7 @@ spec:
         {{- end }}
       ports:
         - port: otlp-grpc
+{{- end }}
 {{- with $policy.webhooks }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -121,7 +139,7 @@ spec:
     - from:
         {{- toYaml . | nindent 8 }}
       ports:
-        - port: http-metrics
+        - port: {{ hasKey $listeners "admin" | ternary "admin" "http-metrics" }}
 {{- end }}
 {{- if .Values.gateway.enabled }}
 ---
@@ -142,7 +160,9 @@ spec:
         {{- toYaml (default $everyone $policy.clients) | nindent 8 }}
       ports:
         - port: http
+        {{- if hasKey $listeners "otlp-grpc" }}
         - port: otlp-grpc
+        {{- end }}
 {{- end }}
 {{- range $component, $ports := dict "etcd" (list "client" "peer") "memcached" (list "memcached") }}
 {{- if (index $.Values $component).enabled }}

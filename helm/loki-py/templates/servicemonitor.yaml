@@ -1,4 +1,5 @@
 {{- if .Values.serviceMonitor.enabled -}}
+{{- $hasAdmin := include "loki-py.port" (dict "root" . "name" "admin") | empty | not -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -17,11 +18,16 @@ spec:
       {{- include "loki-py.releaseLabels" . | nindent 6 }}
     matchExpressions:
       - {key: app.kubernetes.io/component, operator: In, values: [single-binary, write, read, backend, feeder]}
-      # Skip the headless Services, which select the same pods.
-      - {key: loki-py/variant, operator: NotIn, values: [headless]}
+      # Two Services select each pod; only the headless one has the admin port.
+      - {key: loki-py/variant, operator: {{ ternary "In" "NotIn" $hasAdmin }}, values: [headless]}
   endpoints:
-    - port: http-metrics
+    - port: {{ ternary "admin" "http-metrics" $hasAdmin }}
       path: /metrics
+      {{- if eq (include "loki-py.scheme" .) "https" }}
+      scheme: https
+      tlsConfig:
+        {{- toYaml (default (dict "insecureSkipVerify" true) .Values.serviceMonitor.tlsConfig) | nindent 8 }}
+      {{- end }}
       interval: {{ .Values.serviceMonitor.interval }}
       scrapeTimeout: {{ .Values.serviceMonitor.scrapeTimeout }}
       {{- with .Values.serviceMonitor.existingSecret }}
