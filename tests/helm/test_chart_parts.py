@@ -2,6 +2,7 @@
 
 import re
 
+import httpx
 import pytest
 import yaml
 from chart_cases import (
@@ -16,6 +17,7 @@ from chart_cases import (
     of_kind,
     pods,
 )
+from fakes.etcd_server import EtcdCluster, EtcdServer
 from helm_program import merged, notes, rendered
 
 from loki_py.api.auth.access import Access, access_of
@@ -30,6 +32,49 @@ def test_etcd_compacts_revisions_and_lists_all_members():
     assert "--auto-compaction-retention=10m" in container["args"]
     assert cluster.count(":2380") == item["spec"]["replicas"]
     assert not re.search(r"\s", cluster)
+
+
+def test_one_etcd_member_needs_no_volume():
+    etcd = {"enabled": True, "replicas": 1, "persistence": {"enabled": False}}
+
+    assert "logs-loki-py-etcd" in str(rendered({"etcd": etcd}))
+
+
+def etcd_probe_statuses(member):
+    """Return the HTTP statuses of the probes whose failure restarts a member."""
+    item = named("scalable", "StatefulSet", "logs-loki-py-etcd")
+    [container] = item["spec"]["template"]["spec"]["containers"]
+    ports = {"client": member.port, "peer": member._peer_port}
+    probes = [container[kind]["httpGet"] for kind in ("startupProbe", "livenessProbe")]
+    transport = httpx.HTTPTransport(retries=5)
+    with httpx.Client(transport=transport, trust_env=False, timeout=10) as client:
+        return {
+            client.get(f"http://127.0.0.1:{ports[p['port']]}{p['path']}").status_code
+            for p in probes
+        }
+
+
+@pytest.mark.slow
+def test_full_etcd_is_not_restarted(tmp_path):
+    member = EtcdServer(tmp_path)
+    member.start()
+    try:
+        member.set_full(is_full=True)
+
+        assert "space exceeded" in str(member.call("kv/put", key="YQ=="))
+        assert etcd_probe_statuses(member) == {200}
+    finally:
+        member.stop()
+
+
+@pytest.mark.slow
+def test_etcd_that_starts_without_a_quorum_is_not_restarted(tmp_path):
+    member = EtcdCluster(tmp_path).members[0]
+    member.start()
+    try:
+        assert etcd_probe_statuses(member) == {200}
+    finally:
+        member.stop()
 
 
 def test_autoscaled_readers_have_no_fixed_replica_count():
@@ -182,6 +227,37 @@ def test_egress_is_open_to_the_addresses_in_the_values(values, ports):
 
     [rules] = [i["spec"]["egress"] for i in objects if "egress" in i.get("spec", {})]
     assert sorted(each["port"] for each in rules[-1]["ports"]) == sorted([443, *ports])
+
+
+EKS_AGENT = ["169.254.170.23/32", "fd00:ec2::23/128"]
+AZURE = VALUE_SETS["single-azure"]
+MANAGED_IDENTITY = {"common": {"storage": {"azure": {"use_managed_identity": True}}}}
+
+
+def feeding(bucket, **feeder):
+    return {"loki": {"config": {"feeder": {"sources": [{"bucket": bucket}], **feeder}}}}
+
+
+@pytest.mark.parametrize(
+    ("values", "cidrs"),
+    [
+        ({}, []),
+        ({"storage": S3}, []),
+        ({"storage": {"type": "s3", "s3": {"bucket": "logs"}}}, EKS_AGENT),
+        (feeding("raw"), EKS_AGENT),
+        (feeding("raw", s3={"access_key_id": "${ID}"}), []),
+        (AZURE | feeding("az://raw"), []),
+        (AZURE | {"loki": {"config": MANAGED_IDENTITY}}, ["169.254.169.254/32"]),
+    ],
+)
+def test_egress_is_open_to_a_credential_service_only_if_it_may_be_needed(values, cidrs):
+    restricted = {"networkPolicy": {"enabled": True, "egress": {"enabled": True}}}
+
+    objects = rendered(values | restricted)
+
+    [rules] = [i["spec"]["egress"] for i in objects if "egress" in i.get("spec", {})]
+    wanted = {"to": [{"ipBlock": {"cidr": c}} for c in cidrs], "ports": [{"port": 80}]}
+    assert [rule for rule in rules if "ipBlock" in str(rule)] == [wanted] * bool(cidrs)
 
 
 def test_extra_volumes_are_mounted_in_each_configured_component():
