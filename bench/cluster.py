@@ -29,7 +29,7 @@ from generate import Body, Workload, bodies_of, labels_of, workload_until
 from server import Server, cpu_s_of, memory_of
 from uniform_queries import JSON, LOGFMT, Query, summary_of
 
-from bench.etcd import Etcd
+from launcher.etcd import Etcd
 from loki_py.model.labels import LabelSet, token_of
 from loki_py.ring.desc import InstanceDesc, InstanceState
 from loki_py.ring.lookup import build_table
@@ -75,7 +75,8 @@ class Cluster:
         folder.mkdir()
         settings = {
             "target": name.partition("-")[0],
-            **etcd.member_settings(name, len(INGESTERS), self.folder / "chunks"),
+            **etcd.member_settings(name, len(INGESTERS)),
+            "common.storage.filesystem.chunks_directory": str(self.folder / "chunks"),
             **self._settings,
         }
         server = self._stack.enter_context(Server(settings, directory=folder))

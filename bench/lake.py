@@ -18,8 +18,8 @@ from client import report
 from server import Server, cpu_s_of, memory_of, reset_peak_memory, settled_cpu_s_of
 
 from bench.bodies import bodies_of
-from bench.ports import free_port
 from bench.workload import DAY_NS, Workload
+from launcher.ports import free_port
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.client import Client, FlightClient
 from loki_py.compaction.catalog import Catalog

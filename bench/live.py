@@ -33,7 +33,6 @@ import uvloop
 from bench.agents import DASHBOARD_S, PANELS, Agents, count_query, tenants_of
 from bench.bodies import FORMATS
 from bench.connections import Connection, Request
-from bench.etcd import Etcd
 from bench.live_costs import counters_of, etcd_costs, push_costs, resources
 from bench.live_pushes import Pusher, connections_to, summary_of
 from bench.live_targets import targets_of
@@ -41,6 +40,7 @@ from bench.options import add_server_options, some_of
 from bench.server import Server, settled_cpu_s_of
 from bench.stores import Loki, Store
 from bench.workload import NS_PER_S
+from launcher.etcd import Etcd
 
 PHASES = (
     "idle", "agents", "panels", "most_panels", "most_pushes", "half_load", "merge",
@@ -266,7 +266,8 @@ def started(args: argparse.Namespace) -> Iterator[tuple[list[Store], Etcd | None
             settings = {"auth_enabled": "true"}
             if etcd is not None:
                 name, chunks = f"node-{number}", folder / "chunks"
-                settings |= etcd.member_settings(name, args.replicas, chunks)
+                settings |= etcd.member_settings(name, args.replicas)
+                settings["common.storage.filesystem.chunks_directory"] = str(chunks)
             settings |= dict(args.set)
             servers.append(stack.enter_context(Server(settings, program=args.program)))
         with ThreadPoolExecutor(STARTING_MAX) as threads:

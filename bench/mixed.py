@@ -35,7 +35,6 @@ import polars as pl
 from bench import delay_proxy
 from bench.bodies import bodies_in
 from bench.options import add_server_options, some_of
-from bench.ports import free_port
 from bench.queries import Query, expected_of, queries_of
 from bench.real_logs import RealLogs
 from bench.server import Server, runnable_s_of, settled_cpu_s_of
@@ -43,6 +42,7 @@ from bench.sparse_logs import SparseLogs
 from bench.stores import TENANTS, Loki, Store, VictoriaLogs
 from bench.targets import PRUNED, targets_of
 from bench.workload import DAY_NS, Logs, Workload
+from launcher.ports import free_port
 
 DISK_STATES = ("hot", "flushed", "compacted")
 S3_STATES = ("s3", "s3_replicas", "s3_compacted")
@@ -202,7 +202,8 @@ def delayed_bucket(folder: Path):
     """Yield MinIO, a new bucket in it, and the port of a delay proxy in front of it."""
     sys.path.append(str(Path(__file__).parents[1] / "tests"))
     from fakes.minio_server import MinioServer  # noqa: PLC0415
-    from fakes.programs import start_listening  # noqa: PLC0415
+
+    from launcher.programs import start_listening  # noqa: PLC0415
 
     with MinioServer(folder) as minio:
         port = free_port()

@@ -22,8 +22,8 @@ from pyarrow import flight
 
 from bench.bodies import field, json_of, varint
 from bench.options import add_server_options, some_of
-from bench.ports import free_port
 from bench.server import Server, memory_of, settled_cpu_s_of
+from launcher.ports import free_port
 
 PUSH, OTLP, LINES = "/loki/api/v1/push", "/v1/logs", "/loki/api/v1/lines?label=a=b"
 GRPC_PUSH = "/logproto.Pusher/Push"

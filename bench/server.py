@@ -1,27 +1,21 @@
-"""A real server process: start it, stop it, kill it, and read its resource use.
+"""A real server process for tests and benchmarks, and its resource use.
 
 Figures come from /proc and count the process and all its children.
 """
 
 import contextlib
-import http.client
 import os
 import shutil
-import signal
-import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Self
 
-from bench.ports import free_port
+from launcher.member import Member
 
 MIB = 1 << 20
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-READY_S_MAX = 60.0
-STOP_S_MAX = 60.0
 SETTLE_STEP_S = 0.5
 SETTLE_STEPS_MAX = 240
 
@@ -39,17 +33,12 @@ UNLIMITED = {
 }
 
 
-class Server:
-    """One `loki-py serve`, on a free port, with its own data directory.
+class Server(Member):
+    """A member without limits; by default with a temporary directory.
 
     Use it as a context manager; leaving it kills the process and removes the
     directory, unless the directory was given.
-
-    Attributes:
-        prefix: arguments put before the command, such as `ip netns exec NAME`.
     """
-
-    prefix: tuple[str, ...] = ()
 
     def __init__(
         self,
@@ -58,98 +47,9 @@ class Server:
         directory: Path | None = None,
         program: Path | None = None,
     ) -> None:
-        self._program = program or Path(sys.executable).with_name("loki-py")
         self._own_directory = directory is None
-        self.directory = directory or Path(tempfile.mkdtemp(prefix="loki-py-"))
-        self.settings = {**UNLIMITED, **(settings or {})}
-        self.port = free_port()
-        self.process: subprocess.Popen | None = None
-
-    @property
-    def data(self) -> Path:
-        return self.directory / "data"
-
-    @property
-    def log(self) -> Path:
-        return self.directory / "server.log"
-
-    @property
-    def url(self) -> str:
-        return f"http://127.0.0.1:{self.port}"
-
-    @property
-    def pid(self) -> int:
-        assert self.process is not None
-        return self.process.pid
-
-    def start(self, *, ready_s_max: float = READY_S_MAX) -> float:
-        """Start the server and return the seconds until /ready succeeded."""
-        assert self.process is None
-        settings = {
-            "common.path_prefix": str(self.data),
-            "server.http_listen_port": str(self.port),
-            "server.grpc_listen_port": "0",
-            "otlp.grpc_listen_port": "0",
-            **self.settings,
-        }
-        command = [*self.prefix, str(self._program), "serve"]
-        for key, value in settings.items():
-            command += ["--set", f"{key}={value}"]
-        begin = time.perf_counter()
-        for is_last in (False, False, True):
-            with self.log.open("ab") as log:
-                logged_bytes = log.tell()
-                self.process = subprocess.Popen(command, stdout=log, stderr=log)
-            try:
-                self._wait_ready(begin + ready_s_max)
-            except RuntimeError:
-                if is_last or not self._lost_its_port(logged_bytes):
-                    raise
-            else:
-                break
-        return time.perf_counter() - begin
-
-    def _wait_ready(self, deadline: float) -> None:
-        while True:
-            if self.process.poll() is not None:
-                code, self.process = self.process.returncode, None
-                raise RuntimeError(f"server ended with {code}:\n{self.log_tail()}")
-            if is_ready(self.port):
-                return
-            if time.perf_counter() > deadline:
-                raise TimeoutError(f"server is not ready:\n{self.log_tail()}")
-            time.sleep(0.01)
-
-    def _lost_its_port(self, logged_bytes: int) -> bool:
-        """Whether the log after offset `logged_bytes` reports a port conflict."""
-        logged = self.log.read_bytes()[logged_bytes:]
-        return b"address already in use" in logged or b"can not listen" in logged
-
-    def stop(self) -> int:
-        """Send SIGTERM, wait for the server to exit, and return its exit status."""
-        self.process.send_signal(signal.SIGTERM)
-        return self._reap()
-
-    def kill(self) -> None:
-        """Send SIGKILL, and wait for the server to exit."""
-        self.process.kill()
-        self._reap()
-
-    def restart(self) -> float:
-        self.stop()
-        return self.start()
-
-    def _reap(self) -> int:
-        try:
-            return self.process.wait(STOP_S_MAX)
-        finally:
-            if self.process.returncode is None:
-                self.process.kill()
-                self.process.wait()
-            self.process = None
-
-    def log_tail(self) -> str:
-        return self.log.read_text(errors="replace")[-4000:]
+        directory = directory or Path(tempfile.mkdtemp(prefix="loki-py-"))
+        super().__init__({**UNLIMITED, **(settings or {})}, directory, program=program)
 
     def __enter__(self) -> Self:
         return self
@@ -159,17 +59,6 @@ class Server:
             self.kill()
         if self._own_directory:
             shutil.rmtree(self.directory, ignore_errors=True)
-
-
-def is_ready(port: int) -> bool:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
-    try:
-        connection.request("GET", "/ready")
-        return connection.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
-        return False
-    finally:
-        connection.close()
 
 
 def tree_of(pid: int) -> Iterator[int]:

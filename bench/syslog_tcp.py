@@ -16,9 +16,9 @@ from datetime import UTC, datetime
 from client import QueryClient, Target, report
 from options import add_server_options
 
-from bench.ports import free_port
 from bench.server import Server, cpu_s_of, memory_of, settled_cpu_s_of
 from bench.workload import Workload
+from launcher.ports import free_port
 
 WAIT_S_MAX, POLL_S = 600, 0.25
 PER_S = 10_000

@@ -9,7 +9,7 @@ from fakes import required
 
 @pytest.fixture
 def nothing_installed(monkeypatch):
-    monkeypatch.setattr(required.shutil, "which", lambda *_, **__: None)
+    monkeypatch.setattr(required, "find", lambda _: None)
 
 
 @pytest.mark.usefixtures("nothing_installed")

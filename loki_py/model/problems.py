@@ -48,8 +48,8 @@ class Kind(Enum):
     INGESTERS_MISSING = _Texts(
         "critical",
         "Missing with their data",
-        "Start them, and stop no other ingester meanwhile. If a disk is lost, forget "
-        "its ingester on /ring.",
+        "Start or restart them, or repair the network; stop no other ingester "
+        "meanwhile. If a disk is lost, forget its ingester on /ring.",
     )
     REPAIR = _Texts(
         "critical",

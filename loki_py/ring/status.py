@@ -8,7 +8,7 @@ from loki_py.config.units import NS_PER_S, print_duration, print_time
 from loki_py.model.problems import Kind, Problem, listed
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, Placement
-from loki_py.ring.replication import quorum_of
+from loki_py.ring.replication import lost_domains_max, quorum_of
 from loki_py.ring.reports import Misconfiguration
 
 UNKNOWN_RELEASE = "f25f94c5 or earlier"
@@ -45,7 +45,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
         missing: the ingesters that may hold entries and do not serve them.
         etcd: its endpoints.
         silent: the processes without an ingester that send no heartbeats.
-        ingesters_count: how many are known; with zone awareness, how many zones.
+        domains: the failure domain of each known ingester: its zone with zone
+            awareness, otherwise its name.
         lacks_compactor: whether a compactor is expected, and none runs.
         clock_skews_s: how far each wrong clock is ahead, by instance id.
     """
@@ -62,7 +63,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     silent: tuple[str, ...] = ()
     replication_factor: int = 1
     zone_aware: bool = False
-    ingesters_count: int = 1
+    domains: Mapping[str, str] = {}
     lacks_compactor: bool = False
     clock_skews_s: Mapping[str, int] = {}
 
@@ -73,20 +74,28 @@ class ClusterStatus(msgspec.Struct, frozen=True):
         """
         return [*self._of_data(), *self._of_members()]
 
+    def effect_of_absence(self, ingesters: Iterable[str]) -> str:
+        """Return a further sentence if the replicas cannot make up for these."""
+        count = len({self.domains.get(name, name) for name in ingesters})
+        if count > lost_domains_max(self.replication_factor):
+            return ". Too few replicas are left, so queries fail, and pushes may"
+        return ""
+
     def _of_data(self) -> Iterator[Problem]:
         for loss in self.losses:
             yield Problem.of(Kind.POSSIBLE_LOSS, loss.warning)
         if missing := self.missing:
-            yield Problem.of(Kind.INGESTERS_MISSING, ", ".join(missing), missing)
+            text = ", ".join(missing) + self.effect_of_absence(missing)
+            yield Problem.of(Kind.INGESTERS_MISSING, text, missing)
         for each in self.repairs:
             text = f"{each.cause}. Waiting for {', '.join(each.waiting_for)} to flush"
             yield Problem.of(Kind.REPAIR, text)
-        count, factor = self.ingesters_count, self.replication_factor
-        if count < factor and not self.read_error:
+        count, factor = len({*self.domains.values()}), self.replication_factor
+        if self.etcd and count < factor and not self.read_error:
+            what = "zones" if self.zone_aware else "ingesters"
             text = (
-                f"the ring has {'ingesters in ' * self.zone_aware}{count}"
-                f"{' zones' * self.zone_aware} for {factor} replicas; pushes need "
-                f"{quorum_of(factor)}"
+                f"{factor} replicas need {factor} {what}, and the ring has {count}. "
+                f"Pushes fail unless {quorum_of(factor)} are up"
             )
             yield Problem.of(Kind.TOO_FEW_INGESTERS, text)
 

@@ -10,7 +10,7 @@ import ssl
 import pytest
 from fakes.certificates import Authority
 
-from bench.ports import free_port
+from launcher.ports import free_port
 from loki_py.app.serve import _serve
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.ports import free_port
+from launcher.ports import free_port
 from loki_py.app.machine import DataLock
 from loki_py.app.wiring import instance_id_of, wire
 from loki_py.base.runtime.logs import LogLevel

@@ -11,8 +11,8 @@ import pytest
 from e2e.harness import Api, until
 from fakes.required import require
 
-from bench.ports import free_port
 from bench.server import Server
+from launcher.ports import free_port
 
 HERE = Path(__file__).parent
 TEST_S_MAX = 300

@@ -14,8 +14,8 @@ from fakes.nginx_server import running_nginx
 from websockets.asyncio.client import connect
 from websockets.exceptions import InvalidStatus
 
-from bench.ports import free_port
 from bench.server import Server
+from launcher.ports import free_port
 
 CONFIG = (Path(__file__).parent / "nginx.conf").read_text()
 TAIL = "/loki/api/v1/tail?query=%7Bapp=%22web%22%7D"

@@ -13,7 +13,7 @@ from clients.conftest import MESSAGES
 from e2e.harness import until
 from fakes.required import require
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 CONFIGURATION = Path(__file__).with_name("syslog-ng.conf")
 TCP_PORT = "syslog.tcp_listen_port"

@@ -24,7 +24,7 @@ from fakes.s3_servers import ACCESS_KEY, SECRET_KEY, RcloneServer
 from harness import Api, Server, until
 from stored import ARCHIVES, NS_PER_S
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 HOUR_NS = 3600 * NS_PER_S
 DAY_NS = 24 * HOUR_NS

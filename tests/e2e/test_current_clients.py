@@ -12,7 +12,7 @@ import pytest
 from e2e.harness import PUSH, Api, Server, push_body
 from fakes.grpc_pushes import push_over_grpc
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 GRPC_PORTS = "server.grpc_listen_port", "otlp.grpc_listen_port"
 SETTINGS = {

@@ -9,12 +9,13 @@ from fakes import minio_server
 from fakes.loki_buckets import entry, expected, unpacked
 from harness import Api, Server
 
+from launcher.minio import ACCESS_KEY, REGION, SECRET_KEY
 from loki_py.config.units import DAY_NS
 
 KEYS = {
-    "AWS_ACCESS_KEY_ID": minio_server.ACCESS_KEY,
-    "AWS_SECRET_ACCESS_KEY": minio_server.SECRET_KEY,
-    "AWS_DEFAULT_REGION": minio_server.REGION,
+    "AWS_ACCESS_KEY_ID": ACCESS_KEY,
+    "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
+    "AWS_DEFAULT_REGION": REGION,
     "AWS_EC2_METADATA_DISABLED": "true",
 }
 

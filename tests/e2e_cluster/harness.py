@@ -20,10 +20,10 @@ from urllib.parse import urlencode
 
 from e2e.harness import Api, until
 from fakes.etcd_server import EtcdServer
-from fakes.programs import freeze
 
-from bench.ports import free_port
-from bench.server import Server, is_ready
+from bench.server import Server
+from launcher.ports import free_port
+from launcher.programs import freeze
 
 READY_S_MAX = 120.0
 RETRY_S = 0.1
@@ -73,15 +73,10 @@ class Node(Server):
     def spawn(self) -> None:
         """Start the process without waiting until it is ready."""
         self.spawned_s = time.time()
-        with contextlib.suppress(TimeoutError):
-            self.start(ready_s_max=-1)
+        self.launch()
 
-    def wait_ready(self) -> None:
-        until(self._is_ready, seconds=READY_S_MAX)
-
-    def _is_ready(self) -> bool:
-        assert self.process.poll() is None, self.log_tail()
-        return is_ready(self.port)
+    def wait_ready(self, seconds=READY_S_MAX) -> None:
+        super().wait_ready(seconds)
 
     def status(self):
         """Return `/ring` as JSON."""
@@ -103,10 +98,6 @@ class Node(Server):
     def metric(self, name: str) -> float:
         with self.api() as api:
             return api.metric(name)
-
-    def wait(self) -> int:
-        """Return the exit status of a process that is shutting down."""
-        return self._reap()
 
     def sees(self, other: "Node") -> bool:
         """Whether this node sees `other` as ACTIVE.

@@ -21,7 +21,7 @@ from fakes.memcached_server import MemcachedServer
 from fakes.minio_server import MinioServer
 from fakes.wires import Wire
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 pytestmark = pytest.mark.nightly
 

@@ -9,7 +9,7 @@ from e2e.harness import until
 from e2e_cluster.harness import Cluster
 from fakes.feeders import WEBHOOK, NotifyingMinio, feeder_settings
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 TOKEN = "a-token-of-minio"
 LINE = b"2024-03-01T10:00:00Z the same in each object\n"

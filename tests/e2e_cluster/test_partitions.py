@@ -12,7 +12,7 @@ from e2e_cluster.harness import (
 )
 from fakes.wires import Wire
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 NAMES = ("whole", "without-etcd", "without-peers")
 FAR = "127.0.0.2"

@@ -26,9 +26,10 @@ from fakes.lakes import (
     secret_of,
     settings_of,
 )
-from fakes.minio_server import ACCESS_KEY, SECRET_KEY, MinioServer
+from fakes.minio_server import MinioServer
 from fakes.trino_servers import TrinoError, trino
 
+from launcher.minio import ACCESS_KEY, SECRET_KEY
 from loki_py.lake.table import SnapshotPart
 
 PAGE = (Path(__file__).parents[2] / "docs" / "lake.md").read_text()

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from typing import Self
 from urllib.parse import urlencode
 
-from fakes.programs import Program, start_listening
 from fakes.required import require
 
-from bench.ports import free_port
+from launcher.ports import free_port
+from launcher.programs import Program, start_listening
 
 ACCOUNT = "lokipytest"
 SECRET = b"the key of the tests' account"

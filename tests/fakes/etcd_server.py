@@ -4,36 +4,23 @@ import contextlib
 import json
 import shutil
 import time
-from collections.abc import Sequence
 from http.client import HTTPConnection
 from pathlib import Path
 
-from fakes.programs import READY_S_MAX, Program, start_listening
 from fakes.required import require
 
-from bench.ports import free_port
+from launcher.etcd import Etcd
+from launcher.programs import READY_S_MAX
+
+QUICK = "--heartbeat-interval=20", "--election-timeout=200"
 
 
-class EtcdServer(Program):
-    """One etcd member, whose data survives `kill` followed by `start`."""
+class EtcdServer(Etcd):
+    """One etcd member with short election timeouts; tests are skipped without etcd."""
 
     def __init__(self, folder: Path, *extra: str, scheme: str = "http") -> None:
-        self._binary = require("etcd")
-        self._choose_ports()
-        self._folder = folder
-        self._extra = extra
-        self._scheme = scheme
-
-    @property
-    def endpoint(self) -> str:
-        return f"127.0.0.1:{self.port}"
-
-    def start(self) -> None:
-        """Start the member; only its first start may switch to other ports."""
-        is_first = not (self._folder / "data").exists()
-        self._process = start_listening(
-            self._command, move=self._move if is_first else None
-        )
+        require("etcd")
+        super().__init__(folder, *QUICK, *extra, scheme=scheme)
 
     def stop(self) -> None:
         self.kill()
@@ -66,32 +53,6 @@ class EtcdServer(Program):
             http.request("POST", f"/v3/{path}", json.dumps(request))
             return json.load(http.getresponse())
 
-    def _choose_ports(self) -> None:
-        self.port, self._peer_port = free_port(), free_port()
-
-    def _move(self) -> None:
-        self._choose_ports()
-        shutil.rmtree(self._folder / "data", ignore_errors=True)
-
-    def _command(self) -> tuple[Sequence[str], int]:
-        client = f"{self._scheme}://{self.endpoint}"
-        peer = f"http://127.0.0.1:{self._peer_port}"
-        command = [
-            self._binary,
-            "--name=m",
-            f"--data-dir={self._folder}/data",
-            f"--listen-client-urls={client}",
-            f"--advertise-client-urls={client}",
-            f"--listen-peer-urls={peer}",
-            f"--initial-advertise-peer-urls={peer}",
-            f"--initial-cluster=m={peer}",
-            "--heartbeat-interval=20",
-            "--election-timeout=200",
-            "--log-level=error",
-            *self._extra,
-        ]
-        return command, self.port
-
 
 class EtcdCluster:
     """An etcd cluster of three members."""
@@ -103,7 +64,7 @@ class EtcdCluster:
             for number, member in enumerate(self.members)
         )
         for number, member in enumerate(self.members):
-            member._extra = f"--name=m{number}", f"--initial-cluster={peers}"
+            member._extra += f"--name=m{number}", f"--initial-cluster={peers}"
 
     @property
     def endpoint(self) -> str:

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 CHUNK_BYTES = 1 << 16
 

@@ -1,113 +1,13 @@
-"""A real MinIO on loopback, without console, update checks or telemetry."""
+"""A real MinIO for tests, which are skipped without it."""
 
-import http.client
-import time
-import uuid
-from collections.abc import Sequence
 from pathlib import Path
-from typing import Self
 
-import boto3
-from botocore.config import Config
-from fakes.programs import READY_S_MAX, Program, start_listening
 from fakes.required import require
 
-from bench.ports import free_port
-
-ACCESS_KEY = "loki-py-test"
-SECRET_KEY = "loki-py-test-secret"
-REGION = "us-east-1"
+from launcher.minio import Minio
 
 
-class MinioServer(Program):
-    """A MinIO that stores its objects in a folder, so they survive a restart."""
-
+class MinioServer(Minio):
     def __init__(self, folder: Path) -> None:
-        self._binary = require("minio")
-        self.port = free_port()
-        self._folder = folder
-
-    def __enter__(self) -> Self:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.kill()
-
-    @property
-    def endpoint(self) -> str:
-        return f"127.0.0.1:{self.port}"
-
-    def start(self) -> None:
-        """Start the server, and return when it accepts writes."""
-        self._process = start_listening(self._command)
-        deadline_s = time.monotonic() + READY_S_MAX
-        while not self._is_ready():
-            if time.monotonic() > deadline_s:
-                self.kill()
-                raise TimeoutError(f"MinIO is not ready after {READY_S_MAX} s")
-            time.sleep(0.05)
-
-    def client(self):
-        """Return a boto3 client; the caller closes it."""
-        return boto3.client(
-            "s3",
-            endpoint_url=f"http://{self.endpoint}",
-            region_name=REGION,
-            aws_access_key_id=ACCESS_KEY,
-            aws_secret_access_key=SECRET_KEY,
-            config=Config(s3={"addressing_style": "path"}, proxies={}),
-        )
-
-    def new_bucket(self) -> str:
-        """Create an empty bucket and return its name."""
-        # obstore percent-encodes a hyphen, and MinIO's policies then do not match.
-        name = f"bucket{uuid.uuid4().hex[:8]}"
-        client = self.client()
-        client.create_bucket(Bucket=name)
-        client.close()
-        return name
-
-    def settings(self, bucket: str, *, port: int | None = None) -> dict[str, str]:
-        """Return loki-py settings for a bucket; pass `port` to go through a proxy."""
-        s3 = {
-            "bucketnames": bucket,
-            "endpoint": f"127.0.0.1:{port or self.port}",
-            "insecure": "true",
-            "region": REGION,
-            "access_key_id": ACCESS_KEY,
-            "secret_access_key": SECRET_KEY,
-            "s3forcepathstyle": "true",
-        }
-        return {f"common.storage.s3.{key}": value for key, value in s3.items()}
-
-    def _is_ready(self) -> bool:
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=5)
-        try:
-            connection.request("GET", "/minio/health/cluster")
-            return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
-            return False
-        finally:
-            connection.close()
-
-    def _command(self) -> tuple[Sequence[str], int]:
-        self._folder.mkdir(parents=True, exist_ok=True)
-        command = [
-            "env",
-            f"MINIO_ROOT_USER={ACCESS_KEY}",
-            f"MINIO_ROOT_PASSWORD={SECRET_KEY}",
-            "MINIO_UPDATE=off",
-            "MINIO_BROWSER=off",
-            "MINIO_CALLHOME_ENABLE=off",
-            "MINIO_SCANNER_SPEED=slowest",
-            # Allows data on the root file system, and preallocates less memory.
-            "MINIO_CI_CD=on",
-            self._binary,
-            "server",
-            "--quiet",
-            f"--address={self.endpoint}",
-            f"--certs-dir={self._folder}/certs",
-            f"{self._folder}/data",
-        ]
-        return command, self.port
+        require("minio")
+        super().__init__(folder)

@@ -8,8 +8,9 @@ import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from fakes.programs import start_listening
 from fakes.required import require
+
+from launcher.programs import start_listening
 
 
 @contextlib.contextmanager

@@ -7,10 +7,10 @@ import urllib.parse
 from collections.abc import Sequence
 from pathlib import Path
 
-from fakes.programs import Program, start_listening
 from fakes.required import require
 
-from bench.ports import free_port
+from launcher.ports import free_port
+from launcher.programs import Program, start_listening
 
 RESPONSE_S_MAX = 10
 

@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from fakes.programs import Program, start_listening
 from fakes.required import require
 
-from bench.ports import free_port
+from launcher.ports import free_port
+from launcher.programs import Program, start_listening
 
 
 class RedisServer(Program):

@@ -1,14 +1,11 @@
 """Find a program that a test needs; without it the test is skipped, or fails in CI."""
 
 import os
-import shutil
 from collections.abc import Iterable
-from pathlib import Path
 
 import pytest
 
-TOOLS = Path(__file__).parents[2] / ".venv" / "tools" / "bin"
-"""Where `scripts/programs` installs programs from conda-forge and npm."""
+from launcher.programs import find
 
 DEBIAN = {
     "cc": "gcc",
@@ -42,9 +39,7 @@ def require(name: str) -> str:
     assert name in DEBIAN | CONDA_FORGE | NPM, (
         f"add {name} here and to scripts/programs"
     )
-    folders = [*os.get_exec_path(), "/usr/sbin", str(TOOLS)]
-    path = shutil.which(name, path=os.pathsep.join(folders))
-    if path is not None:
+    if (path := find(name)) is not None:
         return path
     if os.environ.get("CI") == "true":
         pytest.fail("\n".join([name + _MISSING, *_commands([name])]), pytrace=False)

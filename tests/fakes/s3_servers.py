@@ -14,9 +14,8 @@ from collections.abc import Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from fakes.programs import start_listening
-
-from bench.ports import free_port
+from launcher.ports import free_port
+from launcher.programs import start_listening
 from loki_py.config.storage_schema import S3Config
 
 ACCESS_KEY = "AKIDEXAMPLE"

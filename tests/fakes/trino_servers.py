@@ -10,7 +10,7 @@ from pathlib import Path
 import httpx
 from fakes.required import require
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 READY_S_MAX = 400
 JAVA_OPTIONS = (

@@ -3,7 +3,7 @@
 import socket
 import threading
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 CHUNK_BYTES = 1 << 16
 LISTEN_S_MAX = 5

@@ -16,8 +16,8 @@ from opentelemetry.proto.collector.logs.v1 import (
 )
 from websockets.sync.client import connect
 
-from bench.ports import free_port
 from bench.server import Server
+from launcher.ports import free_port
 
 pytestmark = pytest.mark.slow
 

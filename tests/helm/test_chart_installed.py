@@ -11,11 +11,11 @@ import pytest
 from chart_cases import CLUSTER, SCALABLE, VALUE_SETS, ZONES, each_set, of_kind
 from fakes.certificates import Authority
 from fakes.etcd_server import EtcdServer
-from fakes.programs import start_listening
 from fakes.required import require
 from helm_program import FOLDER, HelmFailed, helm, merged
 
-from bench.ports import free_port
+from launcher.ports import free_port
+from launcher.programs import start_listening
 from loki_py.app.stateful_set import is_scaled_away
 from loki_py.config.schema import StatefulSetConfig
 

@@ -11,7 +11,7 @@ from fakes.nginx_server import running_nginx
 from helm_program import notes, rendered
 
 from bench import server as bench_server
-from bench.ports import free_port
+from launcher.ports import free_port
 
 STORE = "logs-loki-py.obs.svc.cluster.local"
 EXPORT = "/opentelemetry.proto.collector.logs.v1.LogsService/Export"
@@ -161,7 +161,7 @@ def test_gateway_works_with_ipv6_tls_a_path_prefix_and_other_ports(
         except httpx.TransportError:
             return False
 
-    monkeypatch.setattr(bench_server, "is_ready", is_ready)
+    monkeypatch.setattr("launcher.member.is_ready", is_ready)
     certificate, key = Authority(tmp_path).issue("store")
     http_port, grpc_port, otlp_port = free_port(), free_port(), free_port()
     host = "[::1]" if has_ipv6() else "127.0.0.2"

@@ -24,8 +24,8 @@ from fakes.lakes import (
     settings_of,
 )
 
-from bench.ports import free_port
 from bench.server import Server
+from launcher.ports import free_port
 from loki_py.config.loader import parse_config, print_config
 from loki_py.errors import ConfigInvalid
 from loki_py.lake.clickhouse import _TenantCopy, options_of, sync_tenant

@@ -24,8 +24,8 @@ from fakes.lakes import (
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.exceptions import ForbiddenError, NoSuchNamespaceError, NoSuchTableError
 
-from bench.ports import free_port
 from bench.server import Server
+from launcher.ports import free_port
 
 pytestmark = [
     pytest.mark.slow,

@@ -21,8 +21,8 @@ from fakes.lakes import (
 )
 from pyarrow import flight
 
-from bench.ports import free_port
 from bench.server import Server
+from launcher.ports import free_port
 from loki_py.client import FlightClient, RequestFailed
 from loki_py.errors import BodyTooLarge, ValidationFailed
 from loki_py.wire.push_arrow import decode_batch
@@ -55,7 +55,8 @@ def server():
 
 
 class TlsServer(Server):
-    def _wait_ready(self, deadline):
+    def wait_ready(self, seconds):
+        deadline = time.perf_counter() + seconds
         while "Arrow Flight" not in self.log_tail():
             assert time.perf_counter() < deadline, self.log_tail()
             time.sleep(0.05)

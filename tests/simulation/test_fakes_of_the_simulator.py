@@ -14,7 +14,7 @@ import pytest
 from simulation.platform.disks import Disk
 from simulation.platform.scheduler import SCHEDULER
 
-from bench.ports import free_port
+from launcher.ports import free_port
 
 
 def observed(kind):

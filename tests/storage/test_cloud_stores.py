@@ -22,7 +22,7 @@ from test_object_store import (  # noqa: F401
     test_random_access_reads_ranges,
 )
 
-from bench.ports import free_port
+from launcher.ports import free_port
 from loki_py.config.loader import parse_config
 from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.storage import cloud_client

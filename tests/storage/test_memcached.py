@@ -13,7 +13,7 @@ from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 from pymemcache import Client
 
-from bench.ports import free_port
+from launcher.ports import free_port
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.cache_schema import MemcachedConfig
 from loki_py.storage import cache_memcached

@@ -9,7 +9,7 @@ from fakes.redis_server import RedisServer
 from prometheus_client import CollectorRegistry
 from test_memcached import KEYS, PROBE_NS, eventually, reads_are_right, waits  # noqa: F401
 
-from bench.ports import free_port
+from launcher.ports import free_port
 from loki_py.app.environment import SYSTEM
 from loki_py.app.stores import store_of
 from loki_py.base.runtime.clock import SystemClock

@@ -73,9 +73,10 @@ def overview_of(
     # Name one cause for a member's absence.
     explained = {name for each in problems for name in each.members}
     absent = [each for each in members if each.name not in explained]
-    problems += _absences(absent, answers)
+    problems += _absences(absent, answers, cluster)
     problems += _reported(statuses, cluster)
-    parts = _parts_of(cluster, [s for _, s in statuses], {p.kind for p in problems})
+    kinds = {each.kind for each in problems}
+    parts = _parts_of(cluster, shown, [status for _, status in statuses], kinds)
     return Overview(not problems, in_order(problems), shown, parts, cluster)
 
 
@@ -101,8 +102,12 @@ def _member_of(member: ListedMember, answers: Answers) -> Member:
     )
 
 
-def _absences(members: Sequence[ListedMember], answers: Answers) -> Iterator[Problem]:
-    silent: dict[str, str] = {}
+def _absences(
+    members: Sequence[ListedMember], answers: Answers, cluster: ClusterStatus
+) -> Iterator[Problem]:
+    """Yield problems for members that do not respond, before their heartbeats expire."""
+    ingesters: dict[str, str] = {}
+    others: dict[str, str] = {}
     for each in members:
         if each.key in answers.statuses:
             continue
@@ -110,9 +115,13 @@ def _absences(members: Sequence[ListedMember], answers: Answers) -> Iterator[Pro
             text = f"{each.name} is {each.presence}"
             yield Problem.of(Kind.MEMBER_NOT_READY, text, [each.name])
         elif each.key in answers.errors:
-            silent[each.name] = answers.errors[each.key]
-    if silent:
-        yield _problem_of(Kind.MEMBER_SILENT, silent, "from")
+            (ingesters if each.share else others)[each.name] = answers.errors[each.key]
+    title = f"{Kind.MEMBER_SILENT.title} from"
+    if ingesters:
+        effect = cluster.effect_of_absence([*ingesters, *cluster.missing])
+        yield _problem_of(Kind.INGESTERS_MISSING, title, ingesters, effect)
+    if others:
+        yield _problem_of(Kind.MEMBER_SILENT, title, others)
 
 
 def _reported(
@@ -127,16 +136,18 @@ def _reported(
     for kind, by_name in texts.items():
         new = {name: text for name, text in by_name.items() if text not in known}
         if new and kind in KINDS:  # a newer release may have more kinds
-            yield _problem_of(KINDS[kind], new, "on")
+            yield _problem_of(KINDS[kind], f"{KINDS[kind].title} on", new)
 
 
-def _problem_of(kind: Kind, texts: Mapping[str, str], preposition: str) -> Problem:
+def _problem_of(
+    kind: Kind, title: str, texts: Mapping[str, str], effect: str = ""
+) -> Problem:
+    """Return one problem of several members; the title is followed by their names."""
     names = sorted(texts)
     text = texts[names[0]]
     if len(set(texts.values())) > 1:
         text = f"for example, {names[0]}: {text}"
-    title = f"{kind.title} {preposition} {listed(names)}"
-    return Problem.of(kind, text, names, title=title)
+    return Problem.of(kind, text + effect, names, title=f"{title} {listed(names)}")
 
 
 _KINDS_OF_PART = {
@@ -157,12 +168,16 @@ _KINDS_OF_PART = {
 
 
 def _parts_of(
-    cluster: ClusterStatus, statuses: Sequence[ProcessStatus], kinds: set[str]
+    cluster: ClusterStatus,
+    members: Sequence[Member],
+    statuses: Sequence[ProcessStatus],
+    kinds: set[str],
 ) -> list[Part]:
     ages_s = [s.unflushed_age_s for s in statuses if s.unflushed_age_s is not None]
-    factor = cluster.replication_factor
+    factor, states = cluster.replication_factor, [m.state for m in members if m.share]
+    ready = f"{states.count('ready')} of {len(states)} ingesters are ready"
     details = {
-        "replication": f"factor {factor}, quorum {quorum_of(factor)}",
+        "replication": f"factor {factor}, quorum {quorum_of(factor)}; {ready}",
         "etcd": cluster.etcd,
         "bucket": listed([*{each.bucket for each in statuses} - {""}]),
         "cache": listed([*{each.cache for each in statuses} - {""}]),

@@ -51,8 +51,7 @@ class RingsStatus:
             self.ingesters.settings,
         )
         watchers = ring, self.processes, self.compactors, *self.others
-        known = ring.shown.instances
-        domains = {i.zone for i in known.values()} if settings.zone_aware else known
+        known = ring.shown.instances.items()
         processes = current([*self.processes.ring.instances.values()])
         unhealthy = {each.instance_id for each in self.processes.unhealthy()}
         skews_ns = self.heartbeats.clocks.skews_ns()
@@ -71,7 +70,7 @@ class RingsStatus:
             ),
             replication_factor=settings.replication_factor,
             zone_aware=settings.zone_aware,
-            ingesters_count=len(domains),
+            domains={n: i.zone if settings.zone_aware else n for n, i in known},
             lacks_compactor=self._lacks_compactor(),
             clock_skews_s={
                 name: round(skews_ns[each.process_id] / NS_PER_S)

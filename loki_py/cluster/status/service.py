@@ -5,6 +5,7 @@ loop.
 """
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
@@ -20,6 +21,9 @@ from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.status import ClusterStatus
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import Header
+
+_ADDRESS_LIST = re.compile("failed to connect to all addresses; .*: ")
+"""The part of gRPC's message that precedes the cause."""
 
 _NOT_RELAYED = "it has not reported to any ingester that responds"
 
@@ -116,7 +120,7 @@ class StatusService:
                 response = await self.ask(member.desc, method, request, kind)
             except LokiError as error:
                 text = str(error).removeprefix(f"ingester {member.name}: ")
-                errors[member.key] = text
+                errors[member.key] = _ADDRESS_LIST.sub("", text)
             else:
                 responses[member.key] = response
 

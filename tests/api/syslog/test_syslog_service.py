@@ -12,7 +12,7 @@ from app.test_several_tenants import NOW_NS, Store
 from fakes.certificates import Authority
 from prometheus_client import CollectorRegistry
 
-from bench.ports import free_port
+from launcher.ports import free_port
 from loki_py.api.listener import ListenerContext
 from loki_py.api.syslog import inbox, tcp, udp
 from loki_py.api.syslog.service import SyslogService

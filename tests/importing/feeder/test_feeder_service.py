@@ -16,9 +16,10 @@ import polars as pl
 import pytest
 from botocore.exceptions import ClientError
 from fakes.feeders import WEBHOOK, event_of, feeder_settings
-from fakes.minio_server import ACCESS_KEY, REGION, SECRET_KEY, MinioServer
+from fakes.minio_server import MinioServer
 from fakes.s3_servers import MotoServer
 
+from launcher.minio import ACCESS_KEY, REGION, SECRET_KEY
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config

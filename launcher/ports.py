@@ -28,6 +28,12 @@ def free_port() -> int:
     raise OSError(f"none of {PORTS_TRIED_MAX} ports is free")
 
 
+def is_free(port: int) -> bool:
+    """Whether no server listens on this port of loopback."""
+    with socket.socket() as client:
+        return client.connect_ex(("127.0.0.1", port)) != 0
+
+
 def ephemeral_port_min() -> int:
     """Return the first port that the kernel gives to outgoing connections."""
     return int(_RANGE.read_text().split()[0])
