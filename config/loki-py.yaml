@@ -327,6 +327,9 @@ feeder:
     queue_url: ""
     visibility_timeout: 1m
 
+operational_config:
+  limited_log_push_errors: true     # log refused pushes, at a limited rate
+
 # The web UI, at /.
 ui:
   enabled: true

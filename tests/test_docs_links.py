@@ -6,7 +6,17 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
-FOLDERS = ("docs", "bench", "helm", "loki_py", "tests", "scripts", "config")
+FOLDERS = (
+    "docs",
+    "bench",
+    "deploy",
+    "helm",
+    "launcher",
+    "loki_py",
+    "tests",
+    "scripts",
+    "config",
+)
 FILES = {
     path.relative_to(ROOT).as_posix()
     for pattern in ("*.*", *(f"{folder}/**/*.*" for folder in FOLDERS))

@@ -62,14 +62,6 @@ groups:
           summary: >-
             Entries of {{ $labels.tenant }} are discarded: {{ $labels.reason }}.
 
-      - alert: LokiPyFlushFails
-        expr: increase(loki_ingester_chunks_flush_failures_total[15m]) > 0
-        for: 15m
-        labels: {severity: critical}
-        annotations:
-          summary: >-
-            {{ $labels.instance }} cannot write to the object store; its disk fills.
-
       - alert: LokiPyWalDamaged
         expr: increase(loki_ingester_wal_corruptions_total[1h]) > 0
         labels: {severity: critical}
@@ -77,86 +69,6 @@ groups:
           summary: >-
             {{ $labels.instance }} found damage in its write-ahead log
             ({{ $labels.type }}).
-
-      - alert: LokiPyEntriesPossiblyLost
-        expr: max by (job) (loki_py_ring_possible_losses) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: >-
-            Lost disks may have had the only copies of entries; /ring shows the time range.
-
-      - alert: LokiPyIngestersMissing
-        expr: max by (job) (loki_py_ring_missing_ingesters) > 0
-        for: 15m
-        labels: {severity: critical}
-        annotations:
-          summary: >-
-            {{ $value }} ingesters with data are down; /ring names them. Start them, or
-            forget them if their disks are lost.
-
-      - alert: LokiPyMembersUnhealthy
-        expr: max by (job, name) (loki_ring_members{state="Unhealthy"}) > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} members of the {{ $labels.name }} ring send no heartbeats."
-
-      - alert: LokiPyRepairStalled
-        expr: max by (job) (loki_py_ring_repairs) > 0
-        for: 10m
-        labels: {severity: critical}
-        annotations:
-          summary: >-
-            A repair does not end, and queries fail if an ingester is down; /ring says
-            whose flush it waits for.
-
-      - alert: LokiPyMisconfigured
-        expr: max by (job) (loki_py_ring_misconfigurations) > 0
-        for: 15m
-        labels: {severity: critical}
-        annotations:
-          summary: A member has a wrong store, address or setting; /ring has the remedy.
-
-      - alert: LokiPyMixedVersions
-        expr: max by (job) (loki_py_ring_releases) > 1
-        for: 4h
-        labels: {severity: warning}
-        annotations:
-          summary: An upgrade is not complete; /ring lists the release of each instance.
-
-      - alert: LokiPyEtcdUnreachable
-        expr: loki_py_etcd_unreachable == 1
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: >-
-            {{ $labels.instance }} cannot reach etcd, and uses the last known ring.
-
-      - alert: LokiPyEtcdUnwritable
-        expr: loki_py_etcd_unwritable - loki_py_etcd_unreachable == 1
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: >-
-            {{ $labels.instance }} cannot write to etcd, which may be full. No process
-            can start until it can.
-
-      - alert: LokiPyOverridesNotReloaded
-        expr: loki_runtime_config_last_reload_successful == 0
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: >-
-            {{ $labels.instance }} cannot read its runtime configuration; the last
-            good one is in force.
-
-      - alert: LokiPyCertificatesNotReloaded
-        expr: loki_py_reload_successful == 0
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: >-
-            {{ $labels.instance }} cannot reload its {{ $labels.what }}.
 
       - alert: LokiPyRulesFail
         expr: |
@@ -212,35 +124,178 @@ groups:
           summary: >-
             {{ $labels.remote_name }} refuses recorded series of {{ $labels.tenant }}.
 
-      - alert: LokiPyCompactorFailing
-        expr: increase(loki_compactor_failures_total[30m]) > 0
-        for: 1h
-        labels: {severity: warning}
+  # One alert for each kind of problem that `loki-py status` reports, with its remedy.
+  - name: loki_py_problems
+    rules:
+      - alert: LokiPyEntriesPossiblyLost
+        expr: max by (job) (loki_py_problems{kind="possible_loss"}) > 0
+        labels: {severity: critical}
         annotations:
-          summary: >-
-            {{ $labels.instance }} fails to compact a tenant; /compactor says why.
+          summary: Lost disks may have had the only copies of entries.
 
-      - alert: LokiPyCompactorStalled
-        expr: |
-          changes(loki_compactor_last_successful_run_timestamp_seconds[3h]) == 0
-        for: 3h
-        labels: {severity: warning}
+      - alert: LokiPyEtcdUnreachable
+        expr: loki_py_problems{kind="etcd_unreachable"} > 0
+        for: 5m
+        labels: {severity: critical}
         annotations:
-          summary: >-
-            {{ $labels.instance }} has finished no round of compaction for hours.
+          summary: "etcd cannot be reached on {{ $labels.instance }}."
 
-      - alert: LokiPyDeletionHeld
-        expr: loki_compactor_deletion_held == 1
+      - alert: LokiPyEtcdUnwritable
+        expr: loki_py_problems{kind="etcd_unwritable"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "etcd cannot be written on {{ $labels.instance }}."
+
+      - alert: LokiPyIngestersMissing
+        expr: max by (job) (loki_py_problems{kind="ingesters_missing"}) > 0
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: >-
-            {{ $labels.instance }} distrusts its clock or overrides, and removes nothing.
+          summary: Ingesters with data are down.
 
-      - alert: LokiPyObjectsSetAside
-        expr: loki_compactor_set_aside_objects > 0
+      - alert: LokiPyRepairStalled
+        expr: max by (job) (loki_py_problems{kind="repair"}) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: A repair does not end.
+
+      - alert: LokiPyMisconfigured
+        expr: max by (job) (loki_py_problems{kind="misconfiguration"}) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: A member has a wrong store, address or setting.
+
+      - alert: LokiPyMembersUnhealthy
+        expr: max by (job) (loki_py_problems{kind="member_silent"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: >-
-            {{ $labels.instance }} cannot read some objects; run loki-py verify.
+          summary: Members send no heartbeats.
+
+      - alert: LokiPyMemberNotReady
+        expr: loki_py_problems{kind="member_not_ready"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Not ready on {{ $labels.instance }}."
+
+      - alert: LokiPyTooFewIngesters
+        expr: max by (job) (loki_py_problems{kind="too_few_ingesters"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Too few ingesters.
+
+      - alert: LokiPyBucketFails
+        expr: loki_py_problems{kind="bucket_fails"} > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The object store cannot be read on {{ $labels.instance }}."
+
+      - alert: LokiPyFlushFails
+        expr: loki_py_problems{kind="flush_fails"} > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Flushes fail on {{ $labels.instance }}."
+
+      - alert: LokiPyFlushOverdue
+        expr: loki_py_problems{kind="flush_overdue"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Flushes are overdue on {{ $labels.instance }}."
+
+      - alert: LokiPyDiskFails
+        expr: loki_py_problems{kind="disk_fails"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk takes no more lines on {{ $labels.instance }}."
+
+      - alert: LokiPyDiskNearlyFull
+        expr: loki_py_problems{kind="disk_nearly_full"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk is nearly full on {{ $labels.instance }}."
+
+      - alert: LokiPyLocalDataMissing
+        expr: loki_py_problems{kind="local_data_missing"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Local entries cannot be read on {{ $labels.instance }}."
+
+      - alert: LokiPyCacheFails
+        expr: loki_py_problems{kind="cache_fails"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cache cannot be reached on {{ $labels.instance }}."
+
+      - alert: LokiPyNoCompactor
+        expr: max by (job) (loki_py_problems{kind="no_compactor"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: No compactor runs.
+
+      - alert: LokiPyCompactorFailing
+        expr: loki_py_problems{kind="compaction_fails"} > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The last compaction failed on {{ $labels.instance }}."
+
+      - alert: LokiPyCompactorStalled
+        expr: loki_py_problems{kind="compaction_stalled"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Compaction is stalled on {{ $labels.instance }}."
+
+      - alert: LokiPyDeletionHeld
+        expr: loki_py_problems{kind="deletion_held"} > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Deletion is suspended on {{ $labels.instance }}."
+
+      - alert: LokiPyObjectsSetAside
+        expr: loki_py_problems{kind="objects_set_aside"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Objects cannot be read on {{ $labels.instance }}."
+
+      - alert: LokiPyOverridesNotReloaded
+        expr: loki_py_problems{kind="overrides_not_reloaded"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The overrides cannot be read on {{ $labels.instance }}."
+
+      - alert: LokiPyCertificatesNotReloaded
+        expr: loki_py_problems{kind="files_not_reloaded"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tokens or certificates cannot be read on {{ $labels.instance }}."
+
+      - alert: LokiPyClocksDiffer
+        expr: max by (job) (loki_py_problems{kind="clocks_differ"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Clocks differ.
+
+      - alert: LokiPyMixedVersions
+        expr: max by (job) (loki_py_problems{kind="mixed_versions"}) > 0
+        for: 4h
+        labels: {severity: warning}
+        annotations:
+          summary: Mixed versions.

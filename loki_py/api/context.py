@@ -31,6 +31,8 @@ REFUSED = {401, 403}
 RECHECK_S = 1.0
 """How often the token of a long response, such as a tail, is checked again."""
 
+WRITERS = Gate(Access.WRITE)
+
 
 @dataclass(frozen=True, slots=True)
 class ApiContext:
@@ -73,16 +75,18 @@ class ApiContext:
         return Caller(tenant=tenant)
 
     def pusher_of(
-        self, headers: RawHeaders, gate: Gate, address: str, forwarded_for: bytes
+        self, headers: RawHeaders, address: str, gate: Gate = WRITERS
     ) -> tuple[str, Origin]:
         """Return the tenant and the origin of a push; record and raise a refusal.
 
         That refusal has no tenant, or anyone could write to a tenant's list.
         """
+        named = dict(headers)
+        forwarded_for = named.get(b"x-forwarded-for", b"")
         try:
             principal, tenant = self.caller_of(headers, gate)
         except RequestRejected as error:
-            authorization = dict(headers).get(b"authorization", b"").decode("latin-1")
+            authorization = named.get(b"authorization", b"").decode("latin-1")
             token = self.guard.name_of(authorization) if self.guard else ""
             self.note_rejected("", Origin(address, token, forwarded_for), error)
             raise

@@ -5,8 +5,6 @@ import socket
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from prometheus_client import CollectorRegistry
-
 from loki_py.api.auth.access import Guard
 from loki_py.api.auth.audit import AuditLog
 from loki_py.api.auth.sites import Sites
@@ -14,9 +12,9 @@ from loki_py.api.auth.tenants import Tenancy
 from loki_py.api.auth.tokens import JwtVerifier, TokenRegistry
 from loki_py.api.context import ApiContext
 from loki_py.api.http.errors import Headers
+from loki_py.app.base import Base
 from loki_py.app.listeners import LISTENERS
 from loki_py.app.member_settings import is_clustered
-from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import RequestMetrics
 from loki_py.base.runtime.reloading import Reloader
@@ -60,15 +58,13 @@ def sites_of(config: Config, address: str) -> Sites:
 
 
 def api_of(
-    config: Config,
-    clock: Clock,
-    registry: CollectorRegistry,
-    is_running: Callable[[], bool],
+    base: Base, is_running: Callable[[], bool]
 ) -> tuple[ApiContext, Certificates, Mapping[str, Reloader]]:
     """Return the API context, our certificates, and the service that reloads files.
 
     Raises: ConfigInvalid if a certificate cannot be used.
     """
+    config, clock, registry = base.config, base.clock, base.registry
     settings, tls = config.security, config.server.http_tls_config
     several = config.querier.takes_several_tenants
     tenancy = Tenancy(config.auth_enabled, config.no_auth_tenant, several)
@@ -101,7 +97,7 @@ def api_of(
     audit = AuditLog(settings.audit_file, clock)
     metrics, gzips = RequestMetrics(registry), config.frontend.compress_responses
     context = ApiContext(
-        tenancy, clock, metrics, is_running, gzips, guard, audit, headers
+        tenancy, clock, metrics, is_running, gzips, guard, audit, headers, base.refusals
     )
     return context, certificates, services
 

@@ -5,7 +5,7 @@ function that returns a `Component`, and a field to `_Components` and to `Backen
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from importlib.metadata import version as version_of
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -143,10 +143,7 @@ def wire(
     base = _base_of(config, environment, new_registry(version))
     config, registry = base.config, base.registry
     log_level.count = log_events_counter(registry)
-    api, certificates, reloading = api_of(
-        config, base.clock, registry, lambda: lifecycle.is_running
-    )
-    api = replace(api, refusals=base.refusals)
+    api, certificates, reloading = api_of(base, lambda: lifecycle.is_running)
     patterns = Patterns(base) if config.pattern_ingester.enabled else None
     ingesters = ingesters_of(base, patterns)
     components = _components_of(base, ingesters, patterns, api)

@@ -27,6 +27,7 @@ from loki_py.base.runtime.clock import ManualClock
 from loki_py.base.runtime.lifecycle import Lifecycle
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.metrics import RequestMetrics, new_registry
+from loki_py.cluster.status.overview import Answers, overview_of
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
 from loki_py.errors import (
@@ -37,6 +38,7 @@ from loki_py.errors import (
     QueryTimeout,
     ValidationFailed,
 )
+from loki_py.ring.status import ClusterStatus
 
 PUSH = "/loki/api/v1/push"
 JSON = {"Content-Type": "application/json"}
@@ -50,7 +52,7 @@ class FakePushes:
         self.pushed = []
         self.error = None
 
-    async def push(self, tenant, body, *, push_format, policy):
+    async def push(self, tenant, body, *, push_format, policy, origin):
         assert push_format == "loki"
         batch = await body.decoded()
         self.pushed.append((tenant, batch.line.to_pylist()))
@@ -68,6 +70,11 @@ class FakeRing:
 
     async def forget(self, instance_id):
         self.forgotten.append(instance_id)
+
+
+class NoProblems:
+    async def overview(self):
+        return overview_of(ClusterStatus(), (), Answers({}, {}))
 
 
 class FakeShutdown:
@@ -116,6 +123,7 @@ class World:
             process=process,
             overrides=self.overrides,
             rings=Rings(rings, 60 * 10**9),
+            status=NoProblems(),
             ingester=self.shutdown,
         )
         self.client = httpx.AsyncClient(

@@ -20,6 +20,7 @@ CHANGED_BY_GET = {
     "/flush",
     "/ingester/shutdown",
     "/ingester/prepare_shutdown",
+    "/loki/api/v1/release_streams",
 }
 """The routes that other sites may not link to.
 

@@ -42,6 +42,8 @@ async def test_services_of_one_process_start_and_stop_in_order(tmp_path):
         "webhooks",
         "remote-write",
         "ruler",
+        "bucket-probe",
+        "disk-probe",
         "otlp-grpc",
     ]
     assert ready is None

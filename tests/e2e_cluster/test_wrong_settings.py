@@ -26,7 +26,7 @@ def test_mistakes_are_named_and_an_operator_chooses_the_store(tmp_path):
         until(lambda: len(a.status()["problems"]) == 2)
 
         store, setting = a.status()["problems"]
-        assert store == f"Store: {b.reason_not_ready().strip()}."
+        assert store.startswith(f"Store: {b.reason_not_ready().strip()}.")
         assert setting.startswith("Setting: auth_enabled is false on a, but true on b")
         assert (list(a.ring()), a.metric("loki_py_ring_misconfigurations")) == (
             ["a"],

@@ -8,7 +8,7 @@ class Pushes:
         self.error = error
         self.received = []
 
-    async def push(self, tenant, body, *, push_format, policy):
+    async def push(self, tenant, body, *, push_format, policy, origin):
         batch = await body.decoded()
         if self.error is not None:
             raise self.error

@@ -17,6 +17,16 @@ POLL_S, LOOK_S = 2.0, 5.0
 INDEX_S = 31.0
 """The time within which every process relists the bucket; see docs/compaction.md."""
 
+LASTING = {
+    "possible_loss",
+    "local_data_missing",
+    "objects_set_aside",
+    "deletion_held",
+    "compaction_fails",
+    "clocks_differ",
+}
+"""Problems that outlast their fault, until an operator acts or a round succeeds."""
+
 
 @step(3, share=1, is_exclusive=True)
 def recover(world, rng):
@@ -111,6 +121,8 @@ def _problem_of(world: World) -> str:
     for node in members:
         if not node.is_ready:
             return f"{node} is not ready (reserved: {node.is_reserved}; {node.server})"
+        if problem := _reported_by(node):
+            return problem
     if not world.setup.is_cluster:
         return ""
     ingesters = {(node.instance_id, "ACTIVE") for node in world.members("ingester")}
@@ -119,10 +131,18 @@ def _problem_of(world: World) -> str:
             return f"{node} does not respond"
         ring = response.json()
         shown = {(each["id"], each["state"]) for each in ring["shards"]}
-        problems = ring["problems"][len(ring["cluster"]["losses"]) :]
-        if problems or shown != ingesters:
-            return f"{node} shows {problems or sorted(shown)}"
+        if shown != ingesters:
+            return f"{node} shows {sorted(shown)}"
     return ""
+
+
+def _reported_by(node) -> str:
+    if not (response := node.server.request("GET", "/status")).is_ok:
+        return f"{node} does not respond"
+    found = [
+        p["message"] for p in response.json()["problems"] if p["kind"] not in LASTING
+    ]
+    return f"{node} shows {found}" if found else ""
 
 
 def _problem_of_compactors(world: World) -> str:

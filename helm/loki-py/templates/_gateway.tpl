@@ -89,6 +89,8 @@ http {
     proxy_read_timeout {{ int .Values.gateway.readTimeoutSeconds }}s;
     # Keep the port: loki-py compares Host with the Origin header that browsers send.
     proxy_set_header Host $http_host;
+    # The list of refused pushes names this address.
+    proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
     proxy_set_header Upgrade $http_upgrade;
     proxy_set_header Connection $connection_wanted;
     {{- with include "loki-py.gatewayUsers" (dict "root" $ "kind" "proxy") }}

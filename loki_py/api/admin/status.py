@@ -42,7 +42,7 @@ async def all_refusals(request: LokiRequest, service: TheStatus) -> EncodedRespo
     return _refusals_response(request, await service.refusals(None))
 
 
-@actions.api_route("/loki/api/v1/release_streams", methods=["POST"])
+@actions.post("/loki/api/v1/release_streams")
 async def release_streams(
     tenant: Tenant,
     service: TheStatus,

@@ -14,9 +14,7 @@ from loki_py.api.auth.audit import AdminCall
 from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import RETRY_AFTER_S, Failure, failure_of
 from loki_py.api.push.handler import (
-    FORWARDED_HEADER,
     POLICY_HEADER,
-    WRITERS,
     Acceptor,
     PushedBody,
     note_failure,
@@ -116,8 +114,7 @@ class PushMethod:
         context = self.acceptor.context
         context.check_running()
         raw = [(name.encode(), value.encode()) for name, value in headers]
-        forwarded_for = dict(raw).get(FORWARDED_HEADER, b"")
-        tenant, origin = context.pusher_of(raw, WRITERS, client, forwarded_for)
+        tenant, origin = context.pusher_of(raw, client)
         policy = dict(headers).get(POLICY_HEADER.decode(), "")
 
         async def read_pushed(reservation: BodyReservation) -> PushedBody:

@@ -13,9 +13,9 @@ from typing import Any, NamedTuple, Protocol, TypeAlias
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from loki_py.api.auth.access import Access, Gate
+from loki_py.api.auth.access import Gate
 from loki_py.api.auth.audit import AdminCall
-from loki_py.api.context import REFUSED, ApiContext
+from loki_py.api.context import REFUSED, WRITERS, ApiContext
 from loki_py.api.http.bodies import BodyReservation, read_body
 from loki_py.api.http.errors import Failure, failure_of
 from loki_py.api.push.bodies import PushBody, PushCaps
@@ -34,7 +34,6 @@ PUSH_ROUTES = {
 LEGACY_PATH = "/api/prom/push"
 GRPC_PATH = "/logproto.Pusher/Push"
 POLICY_HEADER = b"x-loki-ingestion-policy"
-FORWARDED_HEADER = b"x-forwarded-for"
 
 REFUSED_BYTES_PER_S = 16 << 20
 """The rate to which a connection is slowed while its pushes exceed the rate limit."""
@@ -44,8 +43,6 @@ REFUSED_S_MAX = 1.5
 
 _NO_CONTENT = {"type": "http.response.start", "status": 204, "headers": []}
 _EMPTY = {"type": "http.response.body", "body": b""}
-
-WRITERS = Gate(Access.WRITE)
 
 _log = logger_of("push")
 
@@ -227,9 +224,8 @@ class PushRoute:
     async def _accept(self, scope: Scope, receive: Receive) -> bytes | None:
         acceptor, headers = self.acceptor, dict(scope["headers"])
         acceptor.context.check_running()
-        client = (scope.get("client") or ("",))[0], headers.get(FORWARDED_HEADER, b"")
         tenant, origin = acceptor.context.pusher_of(
-            scope["headers"], self.dialect.gate, *client
+            scope["headers"], _address_of(scope), self.dialect.gate
         )
         length = headers.get(b"content-length", b"")
         declared = int(length) if length.isdigit() else -1
@@ -250,13 +246,17 @@ class PushRoute:
         return await acceptor.take(tenant, read, origin)
 
 
+def _address_of(scope: Scope) -> str:
+    return str((scope.get("client") or ("",))[0])
+
+
 def _note_refused(
     scope: Scope, context: ApiContext, *, route: str, status: int
 ) -> None:
     headers = dict(scope["headers"])
     context.note_refused(
         AdminCall(
-            client=(scope.get("client") or ("",))[0],
+            client=_address_of(scope),
             method="POST",
             route=route,
             query=scope.get("query_string", b"").decode("latin-1"),

@@ -105,7 +105,7 @@ def _member_of(member: ListedMember, answers: Answers) -> Member:
 def _absences(
     members: Sequence[ListedMember], answers: Answers, cluster: ClusterStatus
 ) -> Iterator[Problem]:
-    """Yield problems for members that do not respond, before their heartbeats expire."""
+    """Yield problems for members that do not respond, but still have heartbeats."""
     ingesters: dict[str, str] = {}
     others: dict[str, str] = {}
     for each in members:
@@ -132,11 +132,11 @@ def _reported(
     for name, status in statuses:
         for kind, text in status.problems.items():
             texts.setdefault(kind, {})[name] = text
-    known = {each.message for each in cluster.misconfigurations}
+    for each in cluster.misconfigurations:  # that is why it is not ready
+        texts.get(Kind.MEMBER_NOT_READY.key, {}).pop(each.subject, None)
     for kind, by_name in texts.items():
-        new = {name: text for name, text in by_name.items() if text not in known}
-        if new and kind in KINDS:  # a newer release may have more kinds
-            yield _problem_of(KINDS[kind], f"{KINDS[kind].title} on", new)
+        if by_name and kind in KINDS:  # a newer release may have more kinds
+            yield _problem_of(KINDS[kind], f"{KINDS[kind].title} on", by_name)
 
 
 def _problem_of(

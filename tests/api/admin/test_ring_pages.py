@@ -6,6 +6,7 @@ import pytest
 from fakes.rings import NS_PER_S, instance, ring_of
 
 from loki_py.api.admin.ring_pages import ring_html, ring_json
+from loki_py.cluster.status.overview import Answers, overview_of
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.status import ClusterStatus, PossibleLoss, Release, RunningRepair
 
@@ -16,7 +17,13 @@ RING = ring_of(
     instance("b<i>", tokens=[2**32 - 1], seen_s=1, state=InstanceState.LEAVING),
     as_of_s=100,
 )
-HEALTHY = ClusterStatus()
+
+
+def overview(**status):
+    return overview_of(ClusterStatus(**status), (), Answers({}, {}))
+
+
+HEALTHY = overview()
 
 
 def test_json_has_lokis_fields_and_ownership():
@@ -52,7 +59,7 @@ def test_old_heartbeat_is_shown_as_unhealthy():
 def page(**status):
     return ring_html(
         RING,
-        ClusterStatus(**status),
+        overview(**status),
         title="Ring",
         heartbeat_ns_max=TIMEOUT_NS,
         now_ns=NOW_NS,
@@ -75,8 +82,7 @@ def test_page_escapes_instance_names():
 @pytest.mark.parametrize(
     ("status", "text"),
     [
-        ({"read_error": "<i>"}, "etcd cannot be reached"),
-        ({"write_error": "<i>"}, "etcd cannot be written"),
+        ({"silent": ("<i>",)}, "Start the process"),
         ({"missing": ("<i>",)}, "Missing with their data"),
         ({"repairs": (RunningRepair("<i>", ("a", "c")),)}, "Waiting for a, c"),
         ({"losses": (PossibleLoss("<i>", "<i>"),)}, 'name=accept value="&lt;i&gt;"'),

@@ -49,7 +49,10 @@ class Receiver:
                 undivided(self), overrides=overrides, metrics=metrics, clock=clock
             )
         )
-        api, certificates, _ = api_of(config, clock, self.registry, lambda: True)
+        base = SimpleNamespace(
+            config=config, clock=clock, registry=self.registry, refusals=None
+        )
+        api, certificates, _ = api_of(base, lambda: True)
         shared = certificates, overrides, self.registry
         self.service = SyslogService(
             ListenerContext(config, api, *shared, None, pushes, False)

@@ -245,5 +245,8 @@ class Memcached:
         for key in keys:
             self.values.pop(key, None)
 
+    def check(self) -> None:
+        pass
+
     def close(self) -> None:
         pass
