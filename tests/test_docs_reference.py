@@ -14,6 +14,9 @@ from loki_py.config import loki_keys
 from loki_py.config.limits import YAML_NAMES
 from loki_py.config.loader import known_keys, parse_config, print_config
 from loki_py.config.schema import Config
+from loki_py.distributor import refusals
+from loki_py.distributor.remedies import REMEDIES
+from loki_py.model.problems import Kind
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
@@ -163,6 +166,39 @@ def test_alerts_and_dashboard_group_only_by_existing_labels(metrics):
     }
 
     assert grouped <= known
+
+
+def test_each_kind_of_problem_has_one_alert_and_is_documented_with_it():
+    groups = yaml.safe_load((GRAFANA / "alerts.yaml").read_text())["groups"]
+    rules = [rule for group in groups for rule in group["rules"]]
+    alerts = [
+        (found[1], rule["alert"], rule["labels"]["severity"])
+        for rule in rules
+        if (found := re.search(r'loki_py_problems{kind="(\w+)"}', rule["expr"]))
+    ]
+    page = (DOCS / "status.md").read_text()
+
+    documented = re.findall(r"^\| `(\w+)` \|.*`(LokiPy\w+)` \|$", page, re.MULTILINE)
+
+    assert [(key, severity) for key, _, severity in alerts] == [
+        (kind.key, kind.severity) for kind in Kind
+    ]
+    assert documented == [(key, name) for key, name, _ in alerts]
+
+
+def test_each_reason_of_a_refusal_has_a_remedy_and_a_row_in_the_runbook():
+    page = (DOCS / "missing-logs.md").read_text()
+    constants = (value for name, value in vars(refusals).items() if name.isupper())
+    named = {
+        each for each in constants if isinstance(each, str) and each.isidentifier()
+    }
+
+    rows = dict(re.findall(r"^\| `(\w+)` \| \d.*\|(.*)\|$", page, re.MULTILINE))
+
+    assert named <= REMEDIES.keys() == rows.keys()
+    for reason, (setting, _) in REMEDIES.items():
+        assert setting.removeprefix(LIMITS) in rows[reason]
+        assert setting.removeprefix(LIMITS) in YAML_NAMES or LIMITS not in setting
 
 
 def test_grafana_data_source_has_the_type_loki():

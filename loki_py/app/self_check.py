@@ -26,8 +26,7 @@ PROBED_KEY = f"{FOLDER}/probe"
 DISK_MARGIN = 0.05
 """A disk is reported when its usage is this close to `disk_ceiling_ratio`."""
 
-FLUSH_MARGIN_NS = 30 * MINUTE_NS
-"""How long a flush may be due, also after a start, before it is reported."""
+FLUSH_DELAY_NS_MAX = 30 * MINUTE_NS
 
 STALLED_NS_MIN = 3 * HOUR_NS
 STALLED_ROUNDS = 3
@@ -114,10 +113,9 @@ class SelfCheck:
         yield Kind.FLUSH_FAILS, ingester.flush_error
         yield Kind.DISK_FAILS, ingester.disk_error or self.probes["disk-probe"].error
         yield Kind.LOCAL_DATA_MISSING, "; ".join(ingester.missing)
-        config, age_ns = self.base.config.ingester, self._unflushed_age_ns() or 0
-        due_ns = age_ns - config.chunk_age_ns_max - config.head_age_ns_max
-        if min(due_ns, self._uptime_ns()) > FLUSH_MARGIN_NS:
-            yield Kind.FLUSH_OVERDUE, f"entries have waited for {_minutes_of(age_ns)}"
+        if (delay_ns := ingester.flush_delay_ns) > FLUSH_DELAY_NS_MAX:
+            text = f"the due tenants are not all flushed after {_minutes_of(delay_ns)}"
+            yield Kind.FLUSH_OVERDUE, text
 
     def _of_compactor(self) -> Findings:
         if (compactor := self.compactor) is None:

@@ -1,13 +1,10 @@
 """Construct the status of a process, its exchange with others, and its metric."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
 from importlib.metadata import version as version_of
 
-from prometheus_client import Metric
-from prometheus_client.core import GaugeMetricFamily
-from prometheus_client.registry import Collector
+from prometheus_client import Gauge, Metric
 
 from loki_py.app.base import Base, Component
 from loki_py.app.ingester import Ingesters
@@ -52,7 +49,9 @@ def status_component(
     own = SelfCheck(
         base, key, ingester, compactor, reason_not_ready, reload_errors, of_cluster
     )
-    base.registry.register(_ProblemsMetric(own, of_cluster))
+    text = "Problems of this process, and those of the cluster that it sees."
+    labels = "kind", "severity"
+    _ProblemsGauge("loki_py_problems", text, labels, registry=base.registry).own = own
     calls = StatusCalls(own, base.clock)
     services: dict[str, Service] = {**own.probes}
     member = ListedMember(
@@ -68,27 +67,14 @@ def status_component(
     return Component(StatusService(own, calls, member, *shared), services)
 
 
-@dataclass(frozen=True, eq=False)
-class _ProblemsMetric(Collector):
-    """The problems that this process knows without asking others."""
+class _ProblemsGauge(Gauge):
+    """The problems that this process knows without calls, counted at each scrape."""
 
     own: SelfCheck
-    cluster_status: Callable[[], ClusterStatus]
 
-    def describe(self) -> Iterator[Metric]:
-        yield self._family()
-
-    def collect(self) -> Iterator[Metric]:
-        counts = Counter(each.kind for each in self.cluster_status().problems())
+    def collect(self) -> Iterable[Metric]:
+        counts = Counter(each.kind for each in self.own.cluster_status().problems())
         counts.update(self.own.problems().keys())
-        family = self._family()
         for kind in Kind:
-            family.add_metric([kind.key, kind.severity], counts[kind.key])
-        yield family
-
-    def _family(self) -> GaugeMetricFamily:
-        return GaugeMetricFamily(
-            "loki_py_problems",
-            "Problems of this process, and those of the cluster that it sees.",
-            labels=["kind", "severity"],
-        )
+            self.labels(kind.key, kind.severity).set(counts[kind.key])
+        return super().collect()

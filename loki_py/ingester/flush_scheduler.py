@@ -56,6 +56,8 @@ class FlushScheduler:
 
     Attributes:
         errors: why the last flush of a tenant failed; such a tenant stays due.
+        round_began_ns: when the running round over all tenants began, on the monotonic
+            clock; None between rounds.
     """
 
     def __init__(
@@ -82,6 +84,7 @@ class FlushScheduler:
         # By tenant: since when its unflushed files have waited, on the monotonic clock.
         self._waiting_ns: dict[str, int] = {}
         self.errors: dict[str, str] = {}
+        self.round_began_ns: int | None = None
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -109,10 +112,13 @@ class FlushScheduler:
     async def _run(self) -> None:
         while True:
             await asyncio.sleep(self._config.flush_check_ns / 1e9)
+            self.round_began_ns = self._clock.monotonic_ns()
             try:
                 await self.flush_due()
             except OSError as error:
                 log.warning("cannot trim the hot tier", reason=str(error))
+            finally:
+                self.round_began_ns = None
 
     async def flush_due(self) -> None:
         """Flush the tenants that are due; failed flushes are counted and repeated."""

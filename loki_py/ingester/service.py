@@ -204,6 +204,12 @@ class Ingester:
         return next(reversed(self._flushes.errors.values()), "")
 
     @property
+    def flush_delay_ns(self) -> int:
+        """How long a tenant that is due may have waited for its flush."""
+        began_ns = self._flushes.round_began_ns
+        return 0 if began_ns is None else self._clock.monotonic_ns() - began_ns
+
+    @property
     def disk_error(self) -> str:
         """Why the disk takes no entries; empty if it does."""
         errors = self._intake.disk_error, self._wal.unavailable, self._cutter.last_error

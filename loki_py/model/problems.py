@@ -48,7 +48,7 @@ class Kind(Enum):
     INGESTERS_MISSING = _Texts(
         "critical",
         "Missing with their data",
-        "Start or restart them, or repair the network; stop no other ingester "
+        "Start or restart each, or repair the network, and stop no other ingester "
         "meanwhile. If a disk is lost, forget its ingester on /ring.",
     )
     REPAIR = _Texts(

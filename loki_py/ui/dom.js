@@ -45,6 +45,10 @@ export const link = (text, onclick, props = {}) =>
 /** Return a `<kbd>` element for each key name. */
 export const keys = (...names) => names.map((name) => el("kbd", name));
 
+/** Return the parts of a text, with those between backticks as `<code>` elements. */
+export const withCode = (text) =>
+  text.split("`").map((part, at) => (at % 2 ? el("code", part) : part));
+
 /** Return a table that is sortable by its headings. The first column is text, the rest numbers. */
 export function tableOf(heads, rows) {
   const body = el(

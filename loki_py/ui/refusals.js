@@ -1,7 +1,7 @@
 /** Refused pushes: their list in the admin view, and a hint below an empty result. */
 
 import { request, requestLoki } from "./api.js";
-import { el, link, showToast } from "./dom.js";
+import { el, link, showToast, withCode } from "./dom.js";
 import { confirmed } from "./popup.js";
 import { go } from "./state.js";
 import { clockOf, counted, dayOf } from "./time.js";
@@ -53,7 +53,7 @@ function itemOf(refusal, redraw) {
     el("ul", examples),
     el(
       "p.note",
-      remedy,
+      ...withCode(remedy),
       setting && el("span", " Setting: ", el("code", setting + value)),
       " ",
       reason === "stream_limit" && link("Release idle streams…", () => release(tenant, redraw)),

@@ -1,7 +1,7 @@
 /** The status of the whole store: its problems, a drawing of the ring, and its members. */
 
 import { request } from "./api.js";
-import { el, svg, tableOf } from "./dom.js";
+import { el, svg, tableOf, withCode } from "./dom.js";
 import { percentOf } from "./insights.js";
 import { counted, spanOf } from "./time.js";
 
@@ -25,7 +25,7 @@ export async function statusOf(_, signal) {
 }
 
 function problemOf({ severity, message, remedy }) {
-  return el(`p.trouble.${severity}`, { role: "alert" }, el("b", message), " ", remedy);
+  return el(`p.trouble.${severity}`, { role: "alert" }, el("b", message), " ", ...withCode(remedy));
 }
 
 /** Draw each ingester as an arc whose length is its share of the streams. */
@@ -66,7 +66,7 @@ function membersTable(members) {
       version,
       share == null ? "" : percentOf(share),
       disks.length ? percentOf(fullest) : "",
-      member.unflushed_age_s == null ? "" : spanOf(member.unflushed_age_s),
+      member.unflushed_age_s == null ? "" : spanOf(Math.max(member.unflushed_age_s, 1)),
     ];
   });
   return tableOf(["member", "state", "target", "version", "share", "disk", "unflushed"], rows);

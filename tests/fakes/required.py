@@ -21,8 +21,10 @@ DEBIAN = {
     "prometheus-alertmanager": "prometheus-alertmanager",
     "redis-server": "redis-server",
     "syslog-ng": "syslog-ng-core syslog-ng-mod-http",
+    "systemd-analyze": "systemd",
 }
 CONDA_FORGE = {
+    "docker-compose": "docker-compose",
     "helm": "kubernetes-helm",
     "kube-apiserver": "kubernetes-server",
     "kube-controller-manager": "kubernetes-server",

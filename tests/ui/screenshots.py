@@ -4,17 +4,21 @@ import os
 import shutil
 import struct
 import sys
-import tempfile
+import time
 import zlib
 from base64 import b64decode
+from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from urllib.parse import urlencode
 
 import numpy as np
+from e2e.harness import Api
 from playwright.sync_api import sync_playwright
 from ui.incident_logs import push_incident
 
 from bench.server import Server
+from launcher.cluster import LocalCluster
 from loki_py.model.levels import ERROR_LEVELS
 
 IMAGES = Path(__file__).parents[2] / "docs/images"
@@ -32,6 +36,7 @@ ERRORS = {
 VIEWS = {
     "lines-dark": ({}, ("see .overview", "see .value")),
     "changes": ({"view": "changes", **ERRORS}, ("see .changes", "see .value")),
+    "status": ({"view": "running", "tenant": "team-a"}, ("see .ring", "see .refusal")),
 }
 """For each screenshot: the UI state in the URL, and the steps to perform first."""
 
@@ -107,20 +112,40 @@ def unfiltered(data, width, height, channels):
     return np.cumsum(differences, axis=0, dtype=np.uint8)
 
 
+@contextmanager
+def store_with_incident(folder):
+    """Yield a server, and the UI state that shows its logs."""
+    with Server(directory=folder) as server:
+        server.start()
+        yield server, push_incident(server, "exception", megabytes=MEGABYTES)[1]
+
+
+@contextmanager
+def troubled_cluster(folder):
+    """Yield a member of a cluster that has refused lines, and lost another member."""
+    limit = {"limits_config.max_global_streams_per_user": "100"}
+    with LocalCluster(folder, 3, settings=limit) as cluster:
+        first, second, _ = cluster.members.values()
+        labels = ({"app": "cart", "request_id": f"{n * 7919:x}"} for n in range(500))
+        with Api(first.port, "team-a") as api:
+            api.push([(each, [(time.time_ns(), "added")]) for each in labels])
+        second.kill()
+        yield first, {}
+
+
 def main(names):
     IMAGES.mkdir(exist_ok=True)
     sandbox_args = ["--no-sandbox"] if os.geteuid() == 0 else []
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        Server(directory=Path(folder)) as server,
-        sync_playwright() as playwright,
-    ):
-        server.start()
-        _, hour = push_incident(server, "exception", megabytes=MEGABYTES)
+    with sync_playwright() as playwright:
         program = shutil.which("chromium")
         browser = playwright.chromium.launch(executable_path=program, args=sandbox_args)
         for name in names or VIEWS:
-            picture = with_palette(screenshot_of(browser, server, name, hour))
+            started = troubled_cluster if name == "status" else store_with_incident
+            with (
+                TemporaryDirectory() as folder,
+                started(Path(folder)) as (server, hour),
+            ):
+                picture = with_palette(screenshot_of(browser, server, name, hour))
             (IMAGES / f"{name}.png").write_bytes(picture)
             sys.stdout.write(f"{name}: {len(picture):,} bytes\n")
         browser.close()

@@ -8,10 +8,13 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
 from playwright.sync_api import expect
 from ui.conftest import Reader, push, query_in, search, serious_violations, state_of
+
+from bench.server import Server
 
 LOGHUB = os.environ.get("LOKI_PY_LOGHUB", "")
 SHOP = '{app="shop"}'
@@ -341,17 +344,48 @@ def test_real_logs_have_levels_and_patterns(open_page, store):
     expect(page.locator(".row").first).to_be_visible()
 
 
-def test_admin_view_shows_ring_problems_as_plain_text(open_page):
+def test_admin_view_begins_with_problems_as_text_and_draws_the_ring(open_page, store):
     page = open_page(query='{app="shop"}')
-    ring = {"shards": [], "problems": ["Missing with their data: <b>write-1</b>."]}
-    page.route("**/ring", lambda route: route.fulfill(json=ring))
+    status = page.request.get(f"{store.url}/status").json()
+    [own] = status["members"]
+    away = {"name": "<i>b</i>", "state": "down", "share": 0.25, "disks": []}
+    status["members"] = [own | {"share": 0.75}, own | away]
+    problem = {"severity": "critical", "message": "<b>b</b> is down.", "remedy": "Go."}
+    status["problems"] = [problem]
+    page.route("**/status", lambda route: route.fulfill(json=status))
     try:
         open_page(view="running")
 
-        alert = page.get_by_role("region", name="Ring").get_by_role("alert")
-        expect(alert).to_have_text(ring["problems"][0])
+        first = page.locator("section.part").first
+        expect(first.get_by_role("alert")).to_have_text("<b>b</b> is down. Go.")
+        ring = first.get_by_role("img", name="Ring: 1 of 2 ingesters are ready")
+        expect(ring.locator(".away")).to_have_text(
+            "<i>b</i>: down, 25 % of the streams"
+        )
+        assert serious_violations(page) == []
     finally:
-        page.unroute("**/ring")
+        page.unroute("**/status")
+
+
+def test_empty_result_leads_to_refusals_where_streams_can_be_released(browser):
+    with Server({"limits_config.max_global_streams_per_user": "1"}) as server:
+        server.start()
+        streams = [({"id": f"<b>{n}"}, [(time.time_ns(), "x")]) for n in range(3)]
+        with pytest.raises(HTTPError) as refused:
+            push(server, streams)
+        refused.value.close()
+        reader = Reader(browser, server)
+        page = reader.open(query='{id="<b>2"}')
+
+        expect(page.locator("p.refused")).to_contain_text("2 lines (stream_limit)")
+        page.get_by_role("button", name="See why, and from whom").click()
+
+        section = page.get_by_role("region", name="Refused lines")
+        expect(section).to_contain_text(re.compile('id="<b>1".* from 127.0.0.1'))
+        section.get_by_role("button", name="Release idle streams…").click()
+        page.get_by_role("button", name="Release", exact=True).click()
+        expect(page.locator("#told")).to_have_text("Released 0 streams")
+        reader.close()
 
 
 def test_admin_view_lists_usage_and_counts_lines_before_a_delete(open_page, store):
@@ -370,7 +404,7 @@ def test_admin_view_lists_usage_and_counts_lines_before_a_delete(open_page, stor
     assert serious_violations(page) == []
     streams = page.get_by_role("region", name="Largest streams")
     expect(streams).to_contain_text("app=shop")
-    expect(page.get_by_role("region", name="Ring")).to_contain_text("ACTIVE")
+    expect(page.get_by_role("region", name="Status")).to_contain_text("No problems")
 
     page.get_by_role("button", name="Delete what this query finds…").click()
     expect(page.get_by_role("dialog")).to_contain_text("2 lines from")

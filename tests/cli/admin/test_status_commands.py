@@ -1,0 +1,92 @@
+"""`status`, `refusals` and `release-streams` print what the server reports."""
+
+import json
+
+import pytest
+
+from loki_py.client.connection import RequestFailed
+
+REFUSALS = "/loki/api/v1/refusals"
+MEMBER = {
+    "name": "a",
+    "state": "ready",
+    "target": "all",
+    "version": "1",
+    "zone": "",
+    "address": "",
+    "share": 0.5,
+    "disks": [{"used_ratio": 0.25}],
+    "unflushed_age_s": 61,
+}
+PROBLEM = {"severity": "warning", "message": "It is down.", "remedy": "Start it."}
+REFUSAL = {
+    "tenant": "t",
+    "reason": "stream_limit",
+    "lines": 9_504,
+    "pushes": 2,
+    "first": "2026-01-01T00:00:00Z",
+    "last": "2026-01-01T00:10:00Z",
+    "senders": [{"address": "10.0.0.1", "token": "agent", "stream": '{a="\x1b[2J\n"}'}],
+    "detail": "",
+    "setting": "limits_config.x",
+    "limit": 5,
+    "remedy": "Send less.",
+}
+
+
+@pytest.mark.parametrize(("problems", "code"), [([], 0), ([PROBLEM], 1)])
+def test_only_problems_make_status_exit_with_1(run, server, problems, code):
+    found = {
+        "healthy": not code,
+        "problems": problems,
+        "members": [MEMBER],
+        "parts": [],
+    }
+    server.responses = {"/status": found, "/refusals": {"data": [REFUSAL]}}
+
+    status, out, _ = run("status")
+    json_status, as_json, _ = run("status", "--output", "json")
+
+    assert status == json_status == code
+    assert " ".join(out.splitlines()[1].split()) == "a ready all 1 - - 50% 25% 1m1s"
+    assert "t: 9,504 lines (stream_limit)" in out
+    assert out.endswith("  Remedy: Start it.\n" if code else "No problems.\n")
+    assert json.loads(as_json) == found | {"refusals": [REFUSAL]}
+
+
+def test_refusals_name_sender_and_limit_and_labels_stay_text(run, server):
+    server.responses = {REFUSALS: {"data": [REFUSAL], "warnings": ["no response"]}}
+
+    status, out, err = run("refusals")
+
+    assert (status, err) == (0, "warning: no response\n")
+    assert '  from 10.0.0.1 with the token agent {a="␛[2J␊"}\n' in out
+    assert "  Setting: limits_config.x is 5\n" in out
+
+
+def test_release_fails_if_an_ingester_was_not_reached(run, server):
+    path = "/loki/api/v1/release_streams"
+    server.responses = {path: {"data": {"released": 3}, "warnings": ["no response"]}}
+
+    status, out, _ = run("release-streams", "--idle", "5m")
+
+    assert (status, server.requests) == (1, [(path, {"idle": "5m"})])
+    assert "3 streams" in out
+
+
+@pytest.mark.parametrize(
+    ("start", "response", "is_noted"),
+    [
+        ("00:05", {"data": [REFUSAL]}, True),
+        ("00:15", {"data": [REFUSAL]}, False),
+        ("00:05", RequestFailed("no such route", status=404), False),
+    ],
+)
+def test_empty_result_mentions_later_refusals(run, server, start, response, is_noted):
+    empty = {"data": {"resultType": "streams", "result": []}}
+    server.responses = {"/loki/api/v1/query_range": empty, REFUSALS: response}
+
+    status, out, err = run("query", '{a="b"}', f"--from=2026-01-01T{start}:00Z")
+
+    assert (status, out) == (0, "")
+    assert ("refused 9,504 lines (stream_limit)" in err) == is_noted
