@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import signal
 import subprocess
 import threading
@@ -57,12 +58,17 @@ def test_reader_reports_the_problems_and_refusals_of_processes_without_a_port(tm
             released = api.request("POST", "/loki/api/v1/release_streams?idle=0")
             assert released.data() == {"released": 1}
         front.kill()
+        assert until(lambda: problems_of(reader).get("member_silent"))["members"] == [
+            "front"
+        ]
         ingester.pause()
-        until(lambda: {*problems_of(reader)} == {"ingesters_missing", "member_silent"})
         done = subprocess.run(
             [PROGRAM, "status", "--addr", reader.url], capture_output=True, text=True
         )
-        assert (done.returncode, "No response from front" in done.stdout) == (1, True)
+        assert done.returncode == 1
+        assert re.search(
+            r"CRITICAL: (No response from|Missing.*:) ingester", done.stdout
+        )
 
 
 @pytest.fixture(scope="module")
