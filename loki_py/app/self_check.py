@@ -93,7 +93,7 @@ class SelfCheck:
 
     def _of_process(self) -> Findings:
         cluster = self.cluster_status()
-        yield Kind.MEMBER_NOT_READY, " ".join((self.reason_not_ready() or "").split())
+        yield Kind.MEMBER_NOT_READY, self.reason_not_ready() or ""
         yield Kind.ETCD_UNREACHABLE, cluster.read_error
         yield Kind.ETCD_UNWRITABLE, "" if cluster.read_error else cluster.write_error
         yield Kind.BUCKET_FAILS, self.probes["bucket-probe"].error

@@ -154,7 +154,7 @@ def wire(
         base,
         ingesters,
         compacting.compactor if compacting else None,
-        lambda: lifecycle.reason_not_ready(),  # noqa: PLW0108  # it is constructed below
+        lambda: lifecycle.short_reason(),  # noqa: PLW0108  # it is constructed below
         reloading["security"].errors if reloading else {},
     )
     services = {**reloading, **_shared_services(base, ingesters, patterns)}

@@ -125,6 +125,13 @@ class Lifecycle:
         if failures:
             raise failures[0]
 
+    def short_reason(self) -> str | None:
+        """Like `reason_not_ready`, but name the starting service instead of counts."""
+        starting = [n for n, s in self.states.items() if s is ServiceState.STARTING]
+        if starting and not (self.draining or self.first_check()):
+            return f"it is starting its {starting[0]}"
+        return self.reason_not_ready()
+
     def reason_not_ready(self) -> str | None:
         """Return why the process should get no requests, None if it should."""
         if self.failure:
