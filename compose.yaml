@@ -15,7 +15,7 @@
 name: loki-py
 
 x-environment: &environment
-  ADDRESS: 0.0.0.0
+  ADDRESS: 0.0.0.0  # a member then advertises the address of its container
   S3_ENDPOINT: http://minio:9000
   S3_REGION: us-east-1
   S3_BUCKET: logs

@@ -17,7 +17,7 @@ from loki_py.errors import LokiError
 
 NODES_MAX = 32
 PORT = 3100
-FOLDER = Path("cluster-data")
+FOLDER = Path(__file__).parents[1] / "cluster-data"
 
 _STOPPING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -50,7 +50,8 @@ def run(args: argparse.Namespace) -> None:
             if args.data_dir is None:
                 folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         settings = dict(each.split("=", 1) for each in args.set)
-        print(f"Starting etcd, MinIO, memcached and {args.nodes} members.")
+        members = f"{args.nodes} member{'s' * (args.nodes > 1)}"
+        print(f"Starting etcd, MinIO, memcached and {members}.")
         cluster = LocalCluster(folder, args.nodes, first_port=port, settings=settings)
         stack.enter_context(cluster)
         stack.callback(_ignore_signals)

@@ -24,4 +24,5 @@ class Memcached(Program):
 
     def _command(self) -> tuple[Sequence[str], int]:
         listening = "-l", "127.0.0.1", "-p", str(self.port)
-        return [self._binary, "-u", "nobody", *listening], self.port
+        # Only root needs `-u`. Another user would lose the signal of a parent's death.
+        return [self._binary, "-u", "root", *listening], self.port

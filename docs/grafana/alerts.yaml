@@ -147,6 +147,20 @@ groups:
         annotations:
           summary: "etcd cannot be written on {{ $labels.instance }}."
 
+      - alert: LokiPyEtcdServerDown
+        expr: max by (job) (loki_py_problems{kind="etcd_server_down"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A server of etcd cannot be reached.
+
+      - alert: LokiPyMisconfigured
+        expr: max by (job) (loki_py_problems{kind="misconfiguration"}) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: A member has a wrong store, name, address or setting.
+
       - alert: LokiPyIngestersMissing
         expr: max by (job) (loki_py_problems{kind="ingesters_missing"}) > 0
         for: 15m
@@ -160,13 +174,6 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A repair does not end.
-
-      - alert: LokiPyMisconfigured
-        expr: max by (job) (loki_py_problems{kind="misconfiguration"}) > 0
-        for: 15m
-        labels: {severity: critical}
-        annotations:
-          summary: A member has a wrong store, address or setting.
 
       - alert: LokiPyMembersUnhealthy
         expr: max by (job) (loki_py_problems{kind="member_silent"}) > 0

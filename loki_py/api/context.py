@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 from starlette.requests import HTTPConnection
 from starlette.responses import PlainTextResponse
 
-from loki_py.api.auth.access import Access, Caller, Gate, Guard
+from loki_py.api.auth.access import NOBODY, Access, Caller, Gate, Guard
 from loki_py.api.auth.audit import AdminCall, AuditLog
 from loki_py.api.auth.cookies import authorization_of
 from loki_py.api.auth.tenants import RawHeaders, Tenancy, only_value
@@ -87,7 +87,8 @@ class ApiContext:
             principal, tenant = self.caller_of(headers, gate)
         except RequestRejected as error:
             authorization = named.get(b"authorization", b"").decode("latin-1")
-            token = self.guard.name_of(authorization) if self.guard else ""
+            name = self.guard.name_of(authorization) if self.guard else ""
+            token = "" if name == NOBODY.name else name
             self.note_rejected("", Origin(address, token, forwarded_for), error)
             raise
         token = principal.name if self.guard else ""

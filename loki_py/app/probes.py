@@ -1,10 +1,10 @@
 """Check in the background what no request may have touched for a long time."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.base.runtime.tasks import TaskService, in_own_thread
+from loki_py.base.runtime.tasks import TaskService
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 
@@ -19,15 +19,15 @@ FAILURES_MIN = 2
 
 
 class Probe(TaskService):
-    """Repeats a check on a thread. Used on one event loop.
+    """Repeats a check. Used on one event loop.
 
     Args:
-        check: may block, and raises LokiError or OSError if something is wrong.
+        check: raises LokiError or OSError if something is wrong.
     """
 
     is_essential = False
 
-    def __init__(self, check: Callable[[], None], clock: Clock) -> None:
+    def __init__(self, check: Callable[[], Awaitable[None]], clock: Clock) -> None:
         self._check, self._clock = check, clock
         self._began_ns: int | None = None
         self._failures, self._error = 0, ""
@@ -46,7 +46,7 @@ class Probe(TaskService):
         while True:
             self._began_ns = self._clock.monotonic_ns()
             try:
-                await in_own_thread(self._check, name="probe")
+                await self._check()
             except (LokiError, OSError) as error:
                 self._failures, self._error = self._failures + 1, str(error)
             else:

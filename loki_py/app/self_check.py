@@ -4,13 +4,16 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 
 from loki_py.app.base import Base
+from loki_py.app.etcd_servers import EtcdProbe
 from loki_py.app.member_settings import disk_folders_of
 from loki_py.app.probes import Probe
 from loki_py.base.runtime.lifecycle import ReadinessCheck
+from loki_py.base.runtime.tasks import in_own_thread
 from loki_py.compaction.service import Compactor
 from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S, print_duration
 from loki_py.errors import NotReady, ObjectNotFound, Unavailable
@@ -18,6 +21,7 @@ from loki_py.ingester.service import Ingester
 from loki_py.model.problems import Kind
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
 from loki_py.ring.status import ClusterStatus
+from loki_py.storage.filesystem import UNFINISHED_FOLDER
 from loki_py.storage.identity import FOLDER, CheckedStore
 
 PROBED_KEY = f"{FOLDER}/probe"
@@ -28,8 +32,7 @@ DISK_MARGIN = 0.05
 
 FLUSH_DELAY_NS_MAX = 30 * MINUTE_NS
 
-STALLED_NS_MIN = 3 * HOUR_NS
-STALLED_ROUNDS = 3
+ROUND_NS_MAX = 3 * HOUR_NS
 
 TEXT_CHARS_MAX = 600
 
@@ -59,11 +62,15 @@ class SelfCheck:
 
     def __post_init__(self) -> None:
         base = self.base
-        self._started_ns = base.clock.monotonic_ns()
         checks = {"bucket-probe": self._read_bucket, "disk-probe": self._measure_disks}
         if base.store.shared is not None and base.roles & {"querier", "ruler"}:
             checks["cache-probe"] = base.store.shared.check
-        self.probes = {name: Probe(check, base.clock) for name, check in checks.items()}
+        self.probes = {
+            name: Probe(partial(in_own_thread, check, name=name), base.clock)
+            for name, check in checks.items()
+        }
+        if EtcdProbe.is_needed(base.config):
+            self.probes["etcd-probe"] = EtcdProbe(base)
 
     def status(self) -> ProcessStatus:
         config, age_ns = self.base.config, self._unflushed_age_ns()
@@ -96,6 +103,8 @@ class SelfCheck:
         yield Kind.MEMBER_NOT_READY, self.reason_not_ready() or ""
         yield Kind.ETCD_UNREACHABLE, cluster.read_error
         yield Kind.ETCD_UNWRITABLE, "" if cluster.read_error else cluster.write_error
+        if (probe := self.probes.get("etcd-probe")) and not cluster.read_error:
+            yield Kind.ETCD_SERVER_DOWN, probe.error
         yield Kind.BUCKET_FAILS, self.probes["bucket-probe"].error
         if probe := self.probes.get("cache-probe"):
             yield Kind.CACHE_FAILS, probe.error
@@ -124,22 +133,18 @@ class SelfCheck:
         yield Kind.DELETION_HELD, "; ".join(compactor.hold_reasons())
         if objects := compactor.set_aside():
             yield Kind.OBJECTS_SET_ASIDE, f"{len(objects)}, such as {objects[0][2]}"
-        age_ns = self._round_age_ns()
-        age_ns = self._uptime_ns() if age_ns is None else age_ns
-        interval_ns = compactor.interval_ns
-        if interval_ns and age_ns > max(STALLED_NS_MIN, STALLED_ROUNDS * interval_ns):
-            text = f"no round has finished for {_minutes_of(age_ns)}"
-            yield Kind.COMPACTION_STALLED, text
+        if (age_ns := self._age_ns(compactor.progress.began_ns) or 0) > ROUND_NS_MAX:
+            yield Kind.COMPACTION_STALLED, f"a round has run for {_minutes_of(age_ns)}"
 
     def _compactor_status(self) -> CompactorStatus | None:
         if self.compactor is None:
             return None
-        age_ns, is_running = self._round_age_ns(), self.compactor.progress.running
+        progress = self.compactor.progress
+        age_ns = self._age_ns(progress.finished_ns)
         age_s = None if age_ns is None else age_ns // NS_PER_S
-        return CompactorStatus(is_running is not None, age_s)
+        return CompactorStatus(progress.began_ns is not None, age_s)
 
-    def _round_age_ns(self) -> int | None:
-        at_ns = self.compactor.progress.finished_ns if self.compactor else None
+    def _age_ns(self, at_ns: int | None) -> int | None:
         return None if at_ns is None else self.base.clock.monotonic_ns() - at_ns
 
     def _unflushed_age_ns(self) -> int | None:
@@ -148,15 +153,15 @@ class SelfCheck:
         since_ns = ingester.oldest_unflushed_ns() if ingester else None
         return None if since_ns is None else max(self.base.clock.now_ns() - since_ns, 0)
 
-    def _uptime_ns(self) -> int:
-        return self.base.clock.monotonic_ns() - self._started_ns
-
     def _read_bucket(self) -> None:
         """Raise Unavailable if the object store does not respond. Blocking."""
         config, store = self.base.config, self.base.store.store
-        is_directory = not config.common.storage.remote
-        if is_directory and not Path(config.chunks_directory).is_dir():
-            raise Unavailable(f"{config.chunks_directory} is not a directory")
+        folder = Path(config.chunks_directory)
+        if not (config.common.storage.remote or (folder / UNFINISHED_FOLDER).is_dir()):
+            raise Unavailable(
+                f"{folder} was removed, emptied or unmounted. Bring it back, or "
+                "restart to go on without its objects"
+            )
         with suppress(ObjectNotFound, NotReady):
             # A store that is not the cluster's is reported as a misconfiguration.
             (store.unchecked if isinstance(store, CheckedStore) else store).get(

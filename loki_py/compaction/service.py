@@ -70,13 +70,15 @@ class CompactorProgress:
         running: the tenant being processed.
         done: the reports of the most recent round that did any work.
         failure: the first error of the most recent round; empty if it had none.
-        finished_ns: when a round last reached all tenants, on the monotonic clock.
+        began_ns, finished_ns: when the running work began, and when a round last
+            reached all tenants; on the monotonic clock.
     """
 
     due: Sequence[str] = ()
     running: str | None = None
     done: Sequence[DayReport] = ()
     failure: str = ""
+    began_ns: int | None = None
     finished_ns: int | None = None
 
 
@@ -208,6 +210,7 @@ class Compactor:
         If the caller is cancelled, the work continues: its threads cannot be stopped.
         """
         await self._one_at_a_time.acquire()
+        self.progress.began_ns = self.tools.clock.monotonic_ns()
         self._work = task = asyncio.create_task(work(), name="compaction")
         task.add_done_callback(self._after_work)
         await asyncio.wait({task})
@@ -216,7 +219,7 @@ class Compactor:
         return task.result()
 
     def _after_work(self, _: object) -> None:
-        self._work = None
+        self._work = self.progress.began_ns = None
         self._one_at_a_time.release()
         self._has_worked.set()
 

@@ -410,6 +410,9 @@ class Ingester:
 
     def _tick(self) -> None:
         self._intake.seal_if_due(self._clock.now_ns())
+        if self._wal.has_lost_segment():
+            log.error("the WAL was deleted; its entries are written to a block file")
+            self._cutter.seal()
         usage = shutil.disk_usage(self._settings.block_folder)
         # As `df` counts: space reserved for root is neither used nor free.
         ratio = usage.used / max(usage.used + usage.free, 1)

@@ -45,22 +45,27 @@ class Kind(Enum):
         "If etcd is full, run etcdctl compact, defrag and alarm disarm. Until then no "
         "member can start.",
     )
+    ETCD_SERVER_DOWN = _Texts(
+        "warning",
+        "A server of etcd cannot be reached",
+        "Start it, or repair the network, before etcd loses its quorum.",
+    )
+    MISCONFIGURATION = _Texts(
+        "critical",
+        "Misconfiguration",
+        "Correct that, and restart the process if its settings have changed.",
+    )
     INGESTERS_MISSING = _Texts(
         "critical",
         "Missing with their data",
         "Start or restart each, or repair the network, and stop no other ingester "
-        "meanwhile. If a disk is lost, forget its ingester on /ring.",
+        "meanwhile. If a disk is lost, POST forget=NAME to /ring.",
     )
     REPAIR = _Texts(
         "critical",
         "Repair",
         "It ends by itself if those ingesters and the object store are up. Stop no "
         "ingester meanwhile.",
-    )
-    MISCONFIGURATION = _Texts(
-        "critical",
-        "Misconfiguration",
-        "Correct that, and restart the process if its settings have changed.",
     )
     MEMBER_SILENT = _Texts(
         "warning",
@@ -108,8 +113,8 @@ class Kind(Enum):
     )
     LOCAL_DATA_MISSING = _Texts(
         "critical",
-        "Local entries cannot be read",
-        "Run `loki-py verify` on that machine, and see docs/one-process.md.",
+        "Entries are missing",
+        "For a damaged file, run `loki-py verify` on that machine.",
     )
     CACHE_FAILS = _Texts(
         "warning",

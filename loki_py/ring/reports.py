@@ -21,11 +21,11 @@ class Misconfiguration(msgspec.Struct, frozen=True):
 
     Attributes:
         kind: "cluster" means that another cluster uses the same store.
-        subject: the instance whose store or address is wrong, or the setting's key.
+        subject: the instance with a wrong store, name or address; or a setting's key.
         message: names the processes, the setting and the remedy.
     """
 
-    kind: Literal["store", "cluster", "address", "setting"]
+    kind: Literal["store", "cluster", "name", "address", "setting"]
     subject: str
     message: str
 
@@ -87,7 +87,8 @@ def misconfigurations(
     processes: Sequence[InstanceDesc], ingesters: Mapping[str, InstanceDesc]
 ) -> tuple[Misconfiguration, ...]:
     running = reporting(processes)
-    return (*_stores(running), *_addresses(running, ingesters), *_settings(running))
+    of_members = *_stores(running), *_names(running), *_addresses(running, ingesters)
+    return (*of_members, *_settings(running))
 
 
 def warnings_of(found: Sequence[Misconfiguration]) -> tuple[str, ...]:
@@ -115,6 +116,21 @@ def _stores(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
                 f"{name}, and its unflushed entries are not queried here. Give all "
                 "members the same common.ring.kvstore, or each cluster its own "
                 "common.storage.prefix",
+            )
+
+
+def _names(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
+    addresses: dict[str, list[str]] = {}
+    for name, desc, _ in running:
+        if desc.disk_id:
+            addresses.setdefault(name, []).append(desc.address)
+    for name, own in sorted(addresses.items()):
+        if len({*own}) > 1:
+            yield Misconfiguration(
+                "name",
+                name,
+                f"the ingesters at {listed(own)} are all called {name}, and only the "
+                "newest serves. Give each its own common.instance_id",
             )
 
 

@@ -48,6 +48,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
         domains: the failure domain of each known ingester: its zone with zone
             awareness, otherwise its name.
         lacks_compactor: whether a compactor is expected, and none runs.
+        last_compactors: those that ran most recently.
         clock_skews_s: how far each wrong clock is ahead, by instance id.
     """
 
@@ -65,6 +66,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     zone_aware: bool = False
     domains: Mapping[str, str] = {}
     lacks_compactor: bool = False
+    last_compactors: tuple[str, ...] = ()
     clock_skews_s: Mapping[str, int] = {}
 
     def problems(self) -> list[Problem]:
@@ -101,7 +103,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
 
     def _of_members(self) -> Iterator[Problem]:
         for each in self.misconfigurations:
-            names = [each.subject] if each.kind in {"store", "address"} else []
+            names = [] if each.kind in {"setting", "cluster"} else [each.subject]
             title = each.kind.capitalize()
             yield Problem.of(Kind.MISCONFIGURATION, each.message, names, title=title)
         if silent := self.silent:
@@ -109,7 +111,9 @@ class ClusterStatus(msgspec.Struct, frozen=True):
             yield Problem.of(Kind.MEMBER_SILENT, "no heartbeats", silent, title=title)
         if self.lacks_compactor:
             text = "packs are not merged, and expired lines are not removed"
-            yield Problem.of(Kind.NO_COMPACTOR, text)
+            if names := [*self.last_compactors]:
+                text = f"{listed(names)} has stopped, so {text}"
+            yield Problem.of(Kind.NO_COMPACTOR, text, names)
         if self.clock_skews_s:
             skews = [
                 f"{name} is {print_duration(abs(skew_s) * NS_PER_S)} "

@@ -75,7 +75,9 @@ async function release(tenant, redraw) {
 export async function refusalsHint(fromMs, signal) {
   const { data } = await request("loki/api/v1/refusals", {}, { signal });
   const recent = data.filter(({ last }) => Date.parse(last) + 1e3 >= fromMs);
+  recent.sort((a, b) => (b.lines || b.pushes) - (a.lines || a.pushes));
   const texts = recent.slice(0, HINTED_MAX).map((each) => `${amountOf(each)} (${each.reason})`);
+  if (recent.length > HINTED_MAX) texts.push(`and ${recent.length - HINTED_MAX} more`);
   const more = link("See why, and from whom", () => go({ view: "running" }));
   return recent.length ? el("p.refused", `The store has refused ${texts.join(", ")}. `, more) : "";
 }

@@ -75,7 +75,11 @@ function membersTable(members) {
 function partsList(parts) {
   const items = parts.flatMap(({ name, state, detail }) => [
     el("dt", name),
-    el("dd", state === "problem" && el("b.problem", "problem "), detail || "not used"),
+    el(
+      "dd",
+      state === "problem" && el("b.problem", "problem "),
+      detail || (state === "problem" ? "" : state),
+    ),
   ]);
   return el("dl.summary", items);
 }

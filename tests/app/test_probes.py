@@ -1,7 +1,6 @@
 """A probe reports a check that keeps failing or hangs, but not one failure."""
 
 import asyncio
-import queue
 
 import pytest
 
@@ -14,23 +13,20 @@ class Checked:
     """A probe whose check waits for `finish`."""
 
     def __init__(self):
-        self.clock, self._outcomes, self._began = (
-            ManualClock(),
-            queue.Queue(),
-            queue.Queue(),
-        )
+        self.clock = ManualClock()
+        self._outcomes, self._began = asyncio.Queue(), asyncio.Queue()
         self.probe = probes.Probe(self._check, self.clock)
 
-    def _check(self):
-        self._began.put(None)
-        if error := self._outcomes.get(timeout=30):
+    async def _check(self):
+        self._began.put_nowait(None)
+        if error := await self._outcomes.get():
             raise Unavailable(error)
 
     async def begun(self):
-        await asyncio.to_thread(self._began.get, timeout=30)
+        await self._began.get()
 
     async def finish(self, error):
-        self._outcomes.put(error)
+        self._outcomes.put_nowait(error)
         await self.begun()
         return self.probe.error
 
@@ -44,7 +40,6 @@ async def checked(monkeypatch):
     await checked.begun()
     yield checked
     await checked.probe.stop()
-    checked._outcomes.put("")
 
 
 async def test_only_failures_in_a_row_are_reported(checked):

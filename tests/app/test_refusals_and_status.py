@@ -16,6 +16,7 @@ from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 from loki_py.distributor.remedies import REMEDIES
+from loki_py.ingester.blockstore import BLOCKS_SUFFIX
 
 API = "/loki/api/v1"
 LINE = "a confidential line"
@@ -161,7 +162,7 @@ async def test_pushes_without_a_right_are_listed_only_for_administrators(tmp_pat
             assert (await client.get(path, auth=("", "a-reader"))).status_code == 403
     assert [(r["tenant"], r["reason"], r["senders"][0]["token"]) for r in found] == [
         ("", "forbidden", "a-agent"),
-        ("", "unauthorized", "anonymous"),
+        ("", "unauthorized", ""),
     ]
     assert "a guess" not in str(found)
 
@@ -280,3 +281,28 @@ async def test_full_disk_is_one_problem(tmp_path, monkeypatch, used, kind):
         status = await kinds_become(client, kind)
 
     assert str(used) in status["problems"][0]["message"]
+
+
+@pytest.mark.usefixtures("quick_probes")
+async def test_emptied_directory_is_reported_before_a_flush_fails(tmp_path):
+    async with running(tmp_path) as client:
+        shutil.rmtree(tmp_path / "chunks")
+        (tmp_path / "chunks").mkdir()
+
+        status = await kinds_become(client, "bucket_fails")
+
+    assert "emptied" in status["problems"][0]["message"]
+
+
+@pytest.mark.usefixtures("quick_probes")
+async def test_lines_of_a_deleted_wal_are_saved_and_further_pushes_refused(tmp_path):
+    async with running(tmp_path) as client:
+        await push(client, body_of())
+        shutil.rmtree(tmp_path / "wal")
+
+        async with asyncio.timeout(30):
+            while not [*(tmp_path / "blocks").glob(f"*{BLOCKS_SUFFIX}")]:  # noqa: ASYNC110
+                await asyncio.sleep(0.02)
+
+        assert (await push(client, body_of())).status_code == 500
+        await kinds_become(client, "disk_fails")

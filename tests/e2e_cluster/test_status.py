@@ -11,6 +11,7 @@ import time
 import pytest
 from e2e.harness import Api, until
 from e2e_cluster.harness import Cluster
+from fakes.etcd_server import EtcdCluster
 from fakes.required import require
 from fakes.skewed_clock import prefix_of
 
@@ -69,6 +70,22 @@ def test_reader_reports_the_problems_and_refusals_of_processes_without_a_port(tm
         assert re.search(
             r"CRITICAL: (No response from|Missing.*:) ingester", done.stdout
         )
+
+
+@pytest.mark.nightly
+def test_dead_server_of_etcd_is_named_while_the_others_work(tmp_path):
+    cluster = Cluster(tmp_path, **{"common.replication_factor": "1"})
+    cluster.etcd = EtcdCluster(tmp_path / "etcd")
+    with cluster:
+        [node] = cluster.add("a")
+        dead = cluster.etcd.members[2]
+
+        dead.kill()
+
+        until(lambda: [*problems_of(node)] == ["etcd_server_down"], seconds=NAMED_S_MAX)
+        assert dead.endpoint in problems_of(node)["etcd_server_down"]["message"]
+        dead.start()
+        until(lambda: not problems_of(node))
 
 
 @pytest.fixture(scope="module")

@@ -3,8 +3,8 @@
 import json
 import textwrap
 import time
-from collections.abc import Iterator, Mapping
-from typing import Annotated, Any
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Annotated, Any, TypeAlias
 
 import typer
 
@@ -19,6 +19,7 @@ WIDTH = 100
 SUMMARY_MAX = 5
 """How many refusals a summary names."""
 
+Json: TypeAlias = Mapping[str, Any]
 Output = Annotated[str, option("default or json.", "--output", "-o")]
 
 
@@ -67,7 +68,10 @@ def release_streams(
     """Stop counting a tenant's idle streams against its limit; no line is removed."""
     path = path_of("/loki/api/v1/release_streams", [("idle", idle)])
     found = json.loads(connection.client().post(path, b"", {}))
-    print(f"Released up to {found['data']['released']} streams on each ingester.")
+    if count := found["data"]["released"]:
+        print(f"Released up to {count} streams on each ingester.")
+    else:
+        print(f"No active stream has been idle for {idle}; see --idle.")
     for warning in found.get("warnings", ()):
         say(f"warning: {warning}")
         raise typer.Exit(1)
@@ -78,7 +82,7 @@ def refusals_note(client: Connections, *, since_ns: int) -> str:
     since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(since_ns // 10**9))
     try:
         found = json.loads(client.request("GET", REFUSALS))["data"]
-        recent = [_amount_of(each) for each in found if each["last"] >= since]
+        recent = _summary([each for each in found if each["last"] >= since], _amount_of)
     except (
         RequestFailed,
         ValueError,
@@ -86,8 +90,15 @@ def refusals_note(client: Connections, *, since_ns: int) -> str:
         TypeError,
     ):  # another kind of server
         return ""
-    listed = ", ".join(recent[:SUMMARY_MAX])
+    listed = ", ".join(recent)
     return f"The store has refused {listed}; see `loki-py refusals`." if recent else ""
+
+
+def _summary(found: Sequence[Json], text_of: Callable[[Json], str]) -> list[str]:
+    """Describe the largest refusals, and count the others."""
+    largest = sorted(found, key=lambda each: -(each["lines"] or each["pushes"]))
+    more = [f"and {len(found) - SUMMARY_MAX} more"] if len(found) > SUMMARY_MAX else []
+    return [*map(text_of, largest[:SUMMARY_MAX]), *more]
 
 
 def _is_json(output: str) -> bool:
@@ -96,7 +107,7 @@ def _is_json(output: str) -> bool:
     return output == "json"
 
 
-def _status_lines(found: Mapping[str, Any]) -> Iterator[str]:
+def _status_lines(found: Json) -> Iterator[str]:
     from loki_py.cli.admin.inspect_commands import aligned_lines  # noqa: PLC0415  # slow
 
     yield from aligned_lines(map(_member_row, found["members"]))
@@ -106,8 +117,10 @@ def _status_lines(found: Mapping[str, Any]) -> Iterator[str]:
     if found["refusals"]:
         yield ""
         yield "Refused in the last day (`loki-py refusals --all` has the senders):"
-    for each in found["refusals"][:SUMMARY_MAX]:
-        yield f"  {_title_of(each)}, last at {each['last']}"
+    texts = _summary(
+        found["refusals"], lambda r: f"{_title_of(r)}, last at {r['last']}"
+    )
+    yield from (f"  {text}" for text in texts)
     for each in found["problems"]:
         yield ""
         yield from _wrapped(f"{each['severity'].upper()}: {each['message']}", "")
@@ -116,7 +129,7 @@ def _status_lines(found: Mapping[str, Any]) -> Iterator[str]:
         yield from ("", "No problems.")
 
 
-def _member_row(member: Mapping[str, Any]) -> dict[str, str]:
+def _member_row(member: Json) -> dict[str, str]:
     share, age_s = member["share"], member["unflushed_age_s"]
     fullest = max((each["used_ratio"] for each in member["disks"]), default=None)
     return {
@@ -132,7 +145,7 @@ def _member_row(member: Mapping[str, Any]) -> dict[str, str]:
     }
 
 
-def _refusal_lines(refusal: Mapping[str, Any]) -> Iterator[str]:
+def _refusal_lines(refusal: Json) -> Iterator[str]:
     yield f"{_title_of(refusal)} from {refusal['first']} to {refusal['last']}"
     if refusal["detail"]:
         yield f"  {refusal['detail']}"
@@ -145,11 +158,11 @@ def _refusal_lines(refusal: Mapping[str, Any]) -> Iterator[str]:
     yield from _wrapped(f"Remedy: {refusal['remedy']}", "  ")
 
 
-def _title_of(refusal: Mapping[str, Any]) -> str:
+def _title_of(refusal: Json) -> str:
     return f"{refusal['tenant'] or 'no tenant'}: {_amount_of(refusal)}"
 
 
-def _amount_of(refusal: Mapping[str, Any]) -> str:
+def _amount_of(refusal: Json) -> str:
     lines, pushes = refusal["lines"], refusal["pushes"]
     if lines:
         return f"{lines:,} line{'s' * (lines > 1)} ({refusal['reason']})"

@@ -11,7 +11,7 @@ from loki_py.ring.tokens import shares_of
 NEW_NS = 15 * NS_PER_S
 """For this long after its start, a process that has not reported counts as starting."""
 
-Presence = Literal["running", "starting", "stopping", "down"]
+Presence = Literal["running", "starting", "not ready", "stopping", "down"]
 
 
 class ListedMember(NamedTuple):
@@ -50,8 +50,8 @@ def members_of(
     """Return the ingesters and then the other processes, each sorted by name."""
     shares = shares_of({n: each.tokens for n, each in ingesters.instances.items()})
     down = _unhealthy(ingesters, heartbeat_ns_max)
-    found = [
-        ListedMember(
+    by_name = {
+        name: ListedMember(
             name,
             name,
             each,
@@ -59,17 +59,23 @@ def members_of(
             round(shares[name], 6),
         )
         for name, each in sorted(ingesters.instances.items())
-    ]
-    down = _unhealthy(processes, heartbeat_ns_max)
+    }
+    others, down = [], _unhealthy(processes, heartbeat_ns_max)
     for name, each in sorted(current([*processes.instances.values()]), key=_name_of):
-        is_down, is_new = each.instance_id in down, now_ns - each.started_ns < NEW_NS
+        presence = "down" if each.instance_id in down else _presence_of(each, now_ns)
         if not each.disk_id:
-            presence: Presence = "starting" if is_new else "running"
-            key = each.instance_id
-            found.append(ListedMember(key, name, each, "down" if is_down else presence))
-        elif name not in shares and not is_down:  # its ingester has not registered
-            found.append(ListedMember(name, name, each, "starting"))
-    return found
+            others.append(ListedMember(each.instance_id, name, each, presence))
+        elif presence == "not ready" and name in by_name:
+            by_name[name] = by_name[name]._replace(presence=presence)
+        elif presence in {"starting", "not ready"}:  # otherwise it may have left
+            by_name.setdefault(name, ListedMember(name, name, each, presence))
+    return [*by_name.values(), *others]
+
+
+def _presence_of(process: InstanceDesc, now_ns: int) -> Presence:
+    if process.report and process.report.store_refusal:
+        return "not ready"
+    return "starting" if now_ns - process.started_ns < NEW_NS else "running"
 
 
 def _unhealthy(ring: RingDesc, heartbeat_ns_max: int) -> Collection[str]:

@@ -50,7 +50,7 @@ class Part(msgspec.Struct, frozen=True):
     """A line of the summary, about etcd for example."""
 
     name: str
-    state: Literal["ok", "problem", "unused"]
+    state: Literal["ok", "problem", "unused", "unknown"]
     detail: str
 
 
@@ -152,7 +152,7 @@ def _problem_of(
 
 _KINDS_OF_PART = {
     "replication": (Kind.INGESTERS_MISSING, Kind.TOO_FEW_INGESTERS, Kind.POSSIBLE_LOSS),
-    "etcd": (Kind.ETCD_UNREACHABLE, Kind.ETCD_UNWRITABLE),
+    "etcd": (Kind.ETCD_UNREACHABLE, Kind.ETCD_UNWRITABLE, Kind.ETCD_SERVER_DOWN),
     "bucket": (Kind.BUCKET_FAILS, Kind.FLUSH_FAILS),
     "cache": (Kind.CACHE_FAILS,),
     "unflushed": (Kind.FLUSH_FAILS, Kind.FLUSH_OVERDUE),
@@ -176,20 +176,29 @@ def _parts_of(
     ages_s = [s.unflushed_age_s for s in statuses if s.unflushed_age_s is not None]
     factor, states = cluster.replication_factor, [m.state for m in members if m.share]
     ready = f"{states.count('ready')} of {len(states)} ingesters are ready"
+    has_ingester = any(each.share and each.target for each in members)
     details = {
-        "replication": f"factor {factor}, quorum {quorum_of(factor)}; {ready}",
+        "replication": f"factor {factor}, quorum {quorum_of(factor)}; {ready}"
+        if states
+        else "",
         "etcd": cluster.etcd,
         "bucket": listed([*{each.bucket for each in statuses} - {""}]),
         "cache": listed([*{each.cache for each in statuses} - {""}]),
-        "unflushed": f"oldest {_age_of(max(ages_s))}" if ages_s else "nothing",
+        "unflushed": f"oldest {_age_of(max(ages_s))}"
+        if ages_s
+        else "nothing"
+        if has_ingester
+        else "",
         "compaction": _compaction_of([s.compactor for s in statuses if s.compactor]),
         "holds": "deletion is suspended" if Kind.DELETION_HELD.key in kinds else "none",
         "repairs": f"{len(cluster.repairs)} running" if cluster.repairs else "none",
     }
+    is_complete = states and len(statuses) == len(members)
+    lacking: Literal["unused", "unknown"] = "unused" if is_complete else "unknown"
     return [
         Part(name, "problem", detail)
         if any(kind.key in kinds for kind in _KINDS_OF_PART[name])
-        else Part(name, "ok" if detail else "unused", detail)
+        else Part(name, "ok" if detail else lacking, detail)
         for name, detail in details.items()
     ]
 

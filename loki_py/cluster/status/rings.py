@@ -42,6 +42,7 @@ class RingsStatus:
 
     def __post_init__(self) -> None:
         self._compactor_expected_ns = self.clock.monotonic_ns() + COMPACTOR_EXPECTED_NS
+        self._last_compactors: tuple[str, ...] = ()
         self.compactors.on_change = self._note_compactors
 
     def status(self) -> ClusterStatus:
@@ -72,6 +73,7 @@ class RingsStatus:
             zone_aware=settings.zone_aware,
             domains={n: i.zone if settings.zone_aware else n for n, i in known},
             lacks_compactor=self._lacks_compactor(),
+            last_compactors=self._last_compactors,
             clock_skews_s={
                 name: round(skews_ns[each.process_id] / NS_PER_S)
                 for name, each in processes
@@ -90,8 +92,10 @@ class RingsStatus:
     def _lacks_compactor(self) -> bool:
         if self.compactors.ring.instances or self.compactors.store_error:
             return False
-        return self.clock.monotonic_ns() >= self._compactor_expected_ns
+        is_due = self.clock.monotonic_ns() >= self._compactor_expected_ns
+        return is_due or bool(self._last_compactors)
 
     def _note_compactors(self) -> None:
-        if self.compactors.ring.instances:
-            self._compactor_expected_ns = 0
+        self._last_compactors = (
+            *self.compactors.ring.instances,
+        ) or self._last_compactors

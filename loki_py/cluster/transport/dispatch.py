@@ -189,6 +189,8 @@ class Dispatcher:
             return
         wanted = metadata.get(names.CALLEE_KEY)
         if wanted is not None and wanted != callee.identity:
+            if callee.identity.startswith("/"):  # it knows no cluster id
+                raise _Refused("the process at its address waits for etcd")
             raise _Refused(f"its address belongs to another process, {callee.identity}")
         if address := metadata.get(names.PROBE_KEY):
             callee.note_probe(address)

@@ -274,6 +274,12 @@ class Log:
         """The number of the segment that the next append goes to."""
         return self._header.number
 
+    def has_lost_segment(self) -> bool:
+        """Whether somebody has deleted the file to which appends still go."""
+        number = self.segment
+        is_open = number == self._writer.number
+        return is_open and not segment_path(self._folder, number).exists()
+
     @property
     def size_bytes(self) -> int:
         """Bytes of all existing segment files."""

@@ -80,6 +80,14 @@ def test_unstarted_process_is_not_ready_and_reports_how_many_services_are_new():
     assert lifecycle.reason_not_ready() == "Some services are not Running:\nNew: 3\n"
 
 
+def test_short_reason_names_the_service_that_is_starting():
+    lifecycle = lifecycle_of([])
+    name = [*lifecycle.states][1]
+    lifecycle.states[name] = ServiceState.STARTING
+
+    assert lifecycle.short_reason() == f"it is starting its {name}"
+
+
 async def test_draining_process_is_not_ready():
     lifecycle = lifecycle_of([])
     await lifecycle.start()

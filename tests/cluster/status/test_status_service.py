@@ -15,8 +15,8 @@ from loki_py.cluster.status.service import StatusService
 from loki_py.cluster.transport.dispatch import checked_request
 from loki_py.model.process_status import ProcessStatus
 from loki_py.model.refusals import Refusal, RefusedSender
-from loki_py.ring.desc import InstanceState
-from loki_py.ring.reports import Misconfiguration
+from loki_py.ring.desc import InstanceState, Report
+from loki_py.ring.reports import Misconfiguration, misconfigurations
 from loki_py.ring.status import ClusterStatus
 from loki_py.wire.messages import StatusRequest, decode_message, encode_message
 
@@ -214,3 +214,49 @@ async def test_relayed_statuses_are_bounded(world):
         await own.methods["RelayStatus"](ProcessStatus(str(number), "read"), b"")
 
     assert len(own.calls.response_to(StatusRequest()).relayed) == RELAYED_MAX
+
+
+@pytest.mark.parametrize(
+    ("age_s", "refusal", "state"),
+    [(1, "", "starting"), (60, "", None), (60, "wrong store", "not ready")],
+)
+async def test_ingester_outside_the_ring_is_listed_unless_it_may_have_left(
+    world, age_s, refusal, state
+):
+    started_ns = world.clock.now_ns() - age_s * NS_PER_S
+    fields = {"disk_id": "D", "report": Report(store_refusal=refusal)}
+    world.others.append(replace(instance("d~1"), started_ns=started_ns, **fields))
+
+    assert (await world.states()).get("d") == state
+
+
+async def test_part_is_unknown_instead_of_unused_if_a_member_is_silent(world):
+    async def compaction():
+        parts = (await world.service.overview()).parts
+        return {each.name: each.state for each in parts}["compaction"]
+
+    assert await compaction() == "unused"
+    world.down = {"b"}
+    assert await compaction() == "unknown"
+
+
+async def test_last_compactor_is_named_when_it_has_stopped(world):
+    world.cluster = {"lacks_compactor": True, "last_compactors": ("k",)}
+
+    [problem] = (await world.service.overview()).problems
+
+    assert (problem.kind, problem.members) == ("no_compactor", ("k",))
+
+
+@pytest.mark.parametrize(("heartbeat_ns", "count"), [(9, 0), (11, 1)])
+def test_two_ingesters_of_one_name_are_reported_unless_one_is_a_restart(
+    heartbeat_ns, count
+):
+    old = replace(
+        instance("a~1"), disk_id="D", report=Report(), heartbeat_ns=heartbeat_ns
+    )
+    new = replace(old, instance_id="a~2", address="b:1", started_ns=10)
+
+    found = misconfigurations([old, new], {})
+
+    assert [(each.kind, each.subject) for each in found] == [("name", "a")] * count
