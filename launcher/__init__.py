@@ -2,5 +2,5 @@
 
 `programs` starts a server on one of the `ports`: `etcd`, `minio` or `memcached`.
 `member` is a process of loki_py, and `cluster` all of them together. `scripts/cluster`
-is `__main__`, which uses `install` and then runs `demo` or `session`.
+is `command`, which uses `install` and then runs `demo` or `session`.
 """

@@ -16,7 +16,7 @@ from loki_py.base.runtime.lifecycle import ReadinessCheck
 from loki_py.base.runtime.tasks import in_own_thread
 from loki_py.compaction.service import Compactor
 from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S, print_duration
-from loki_py.errors import NotReady, ObjectNotFound, Unavailable
+from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.ingester.service import Ingester
 from loki_py.model.problems import Kind
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
@@ -31,8 +31,8 @@ DISK_MARGIN = 0.05
 """A disk is reported when its usage is this close to `disk_ceiling_ratio`."""
 
 FLUSH_DELAY_NS_MAX = 30 * MINUTE_NS
-
 ROUND_NS_MAX = 3 * HOUR_NS
+"""A round of flushes or of compaction that runs longer is reported."""
 
 TEXT_CHARS_MAX = 600
 
@@ -162,11 +162,10 @@ class SelfCheck:
                 f"{folder} was removed, emptied or unmounted. Bring it back, or "
                 "restart to go on without its objects"
             )
-        with suppress(ObjectNotFound, NotReady):
-            # A store that is not the cluster's is reported as a misconfiguration.
-            (store.unchecked if isinstance(store, CheckedStore) else store).get(
-                PROBED_KEY
-            )
+        if isinstance(store, CheckedStore):  # a wrong store is a misconfiguration
+            store = store.unchecked
+        with suppress(ObjectNotFound):
+            store.get(PROBED_KEY)
 
     def _measure_disks(self) -> None:
         """Measure each file system that takes pushed entries. Blocking."""

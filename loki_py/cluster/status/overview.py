@@ -173,27 +173,18 @@ def _parts_of(
     statuses: Sequence[ProcessStatus],
     kinds: set[str],
 ) -> list[Part]:
-    ages_s = [s.unflushed_age_s for s in statuses if s.unflushed_age_s is not None]
-    factor, states = cluster.replication_factor, [m.state for m in members if m.share]
-    ready = f"{states.count('ready')} of {len(states)} ingesters are ready"
-    has_ingester = any(each.share and each.target for each in members)
+    ingesters = [each for each in members if each.share]
     details = {
-        "replication": f"factor {factor}, quorum {quorum_of(factor)}; {ready}"
-        if states
-        else "",
+        "replication": _replication_of(cluster.replication_factor, ingesters),
         "etcd": cluster.etcd,
         "bucket": listed([*{each.bucket for each in statuses} - {""}]),
         "cache": listed([*{each.cache for each in statuses} - {""}]),
-        "unflushed": f"oldest {_age_of(max(ages_s))}"
-        if ages_s
-        else "nothing"
-        if has_ingester
-        else "",
+        "unflushed": _unflushed_of(ingesters),
         "compaction": _compaction_of([s.compactor for s in statuses if s.compactor]),
         "holds": "deletion is suspended" if Kind.DELETION_HELD.key in kinds else "none",
         "repairs": f"{len(cluster.repairs)} running" if cluster.repairs else "none",
     }
-    is_complete = states and len(statuses) == len(members)
+    is_complete = ingesters and len(statuses) == len(members)
     lacking: Literal["unused", "unknown"] = "unused" if is_complete else "unknown"
     return [
         Part(name, "problem", detail)
@@ -201,6 +192,20 @@ def _parts_of(
         else Part(name, "ok" if detail else lacking, detail)
         for name, detail in details.items()
     ]
+
+
+def _replication_of(factor: int, ingesters: Sequence[Member]) -> str:
+    if not ingesters:
+        return ""
+    ready = f"{sum(each.state == 'ready' for each in ingesters)} of {len(ingesters)}"
+    return f"factor {factor}, quorum {quorum_of(factor)}; {ready} ingesters are ready"
+
+
+def _unflushed_of(ingesters: Sequence[Member]) -> str:
+    ages_s = [m.unflushed_age_s for m in ingesters if m.unflushed_age_s is not None]
+    if ages_s:
+        return f"oldest {_age_of(max(ages_s))}"
+    return "nothing" if any(each.target for each in ingesters) else ""
 
 
 def _compaction_of(compactors: Sequence[CompactorStatus]) -> str:
