@@ -13,8 +13,9 @@ def test_members_keep_their_disks_their_lines_and_the_running_repair(tmp_path):
 
         for node in nodes:
             status = node.status()
-            [problem] = status["problems"]
-            assert problem.startswith("Repair: ingester c was forgotten")
+            repair, too_few = status["problems"]
+            assert repair.startswith("Repair: ingester c was forgotten")
+            assert too_few.startswith("Too few ingesters")
             assert [each["disk"] for each in status["shards"]] == disks
             with node.api() as api:
                 span = {"start_ns": START_NS, "end_ns": START_NS + len(LINES)}

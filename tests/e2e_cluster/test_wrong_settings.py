@@ -23,7 +23,7 @@ def test_mistakes_are_named_and_an_operator_chooses_the_store(tmp_path):
             "b", auth_enabled="true", **{DIRECTORY: str(tmp_path / "own")}
         )
 
-        until(lambda: len(a.status()["problems"]) == 2)
+        until(lambda: len(a.status()["cluster"]["misconfigurations"]) == 2)
 
         store, setting = a.status()["problems"]
         assert store.startswith(f"Store: {b.reason_not_ready().strip()}.")

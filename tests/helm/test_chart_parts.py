@@ -145,7 +145,7 @@ def test_gateway_upstreams_are_existing_services(name):
     assert set(upstreams) == {"write", "read", "backend", "otlp"}
     assert "location /loki/api/v1/rules { proxy_pass http://backend; }" in text
     assert upstreams["otlp"] == (upstreams["write"][0], 4317)
-    assert text.count("grpc_set_header") in {0, text.count("proxy_set_header") - 3}
+    assert text.count("grpc_set_header") == text.count("proxy_set_header") - 3
     assert "/flush" not in text
     assert "location / { return 404; }" in text
 

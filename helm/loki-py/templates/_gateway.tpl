@@ -122,6 +122,7 @@ http {
     http2 on;
     client_max_body_size {{ .Values.gateway.bodySizeMax }};
     grpc_read_timeout {{ int .Values.gateway.readTimeoutSeconds }}s;
+    grpc_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
     {{- with include "loki-py.gatewayUsers" (dict "root" $ "kind" "grpc") }}
     {{- . | nindent 4 }}
     {{- end }}
