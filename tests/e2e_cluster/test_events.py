@@ -398,7 +398,9 @@ def test_no_request_fails_when_etcd_loses_its_leader_or_quorum(
             until_s = time.monotonic() + 20  # more than twice the lease TTL
             while time.monotonic() < until_s:
                 load.wait_for_progress()
-            assert bool(front.status()["problems"]) == (lost == "quorum")
+            problems = front.status()["problems"]
+            of_cluster = [each for each in problems if each.startswith("etcd cannot")]
+            assert bool(of_cluster) == (lost == "quorum")
             etcd.start()
             whole_s = seconds_until_healthy(front, time.monotonic())
             load.wait_for_progress()

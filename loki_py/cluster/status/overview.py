@@ -109,8 +109,9 @@ def _absences(
     ingesters: dict[str, str] = {}
     others: dict[str, str] = {}
     for each in members:
-        if each.key in answers.statuses:
-            continue
+        is_expected = each.desc.disk_id or each.key in answers.errors
+        if each.key in answers.statuses or not is_expected:
+            continue  # without an ingester, a process may have nowhere to relay to
         if each.presence in {"starting", "stopping"}:
             text = f"{each.name} is {each.presence}"
             yield Problem.of(Kind.MEMBER_NOT_READY, text, [each.name])

@@ -43,7 +43,9 @@ class World:
     def __init__(self):
         self.clock, self.down, self.called = ManualClock(), set(), []
         self.ingesters = {
-            name: replace(instance(name, tokens=[(n + 1) << 30]), reads=READS)
+            name: replace(
+                instance(name, tokens=[(n + 1) << 30]), reads=READS, disk_id=name
+            )
             for n, name in enumerate("abc")
         }
         self.others = [replace(instance("r~1"), reads=READS)]
@@ -151,12 +153,15 @@ async def test_reader_is_silent_once_its_relayed_status_has_expired(world):
     assert (kind, message.partition(":")[0]) == ("member_silent", "No response from r")
 
 
-async def test_reader_is_not_blamed_while_all_ingesters_are_new(world):
+@pytest.mark.parametrize(("age_s", "state"), [(1, "starting"), (60, "unknown")])
+async def test_reader_is_not_blamed_while_all_ingesters_are_new(world, age_s, state):
+    started_ns = world.clock.now_ns() - age_s * NS_PER_S
+    world.others = [replace(world.others[0], started_ns=started_ns)]
     for name in "abc":
         world.processes[name] = Process(name, world.clock)
     world.service = replace(world.service, calls=world.processes["a"].calls)
 
-    assert (await world.problems(), (await world.states())["r"]) == ([], "unknown")
+    assert (await world.problems(), (await world.states())["r"]) == ([], state)
 
 
 async def test_starting_and_old_ingesters_are_not_called(world):
