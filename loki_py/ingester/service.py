@@ -212,7 +212,8 @@ class Ingester:
     @property
     def disk_error(self) -> str:
         """Why the disk takes no entries; empty if it does."""
-        errors = self._intake.disk_error, self._wal.unavailable, self._cutter.last_error
+        of_wal = self._wal.recent_failure
+        errors = self._intake.disk_error, of_wal, self._cutter.last_error
         return next(filter(None, errors), "")
 
     def unflushed_since_ns(self) -> int | None:

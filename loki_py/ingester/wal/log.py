@@ -49,6 +49,9 @@ from loki_py.model.segment_refs import SegmentRef
 
 Sync = Literal["always", "interval", "never"]
 
+RECENT_NS = 60_000_000_000
+"""How long a failed write is reported; only a push shows that the disk works again."""
+
 RETRY_NS_MIN = 50_000_000
 RETRY_NS_MAX = 5_000_000_000
 """The back-off after a disk failure; it doubles from the minimum to the maximum."""
@@ -220,7 +223,7 @@ class Log:
         monotonic_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
         self._folder = folder
-        self._settings = settings
+        self._settings, self._monotonic_ns = settings, monotonic_ns
         # Only the writer thread changes these; others may read plain attributes.
         self._writer = SegmentWriter(folder, disk or Disk(), settings, monotonic_ns)
         self._in_flight: list[_Append] = []
@@ -268,6 +271,12 @@ class Log:
     def unavailable(self) -> str:
         """Why the last write failed; "" if it succeeded."""
         return self._writer.unavailable
+
+    @property
+    def recent_failure(self) -> str:
+        """Like `unavailable`, but "" once no write was tried for RECENT_NS."""
+        age_ns = self._monotonic_ns() - self._writer.retry_at_ns
+        return self.unavailable if age_ns < RECENT_NS else ""
 
     @property
     def segment(self) -> int:

@@ -9,7 +9,7 @@ from fakes.entry_batches import batch_of
 from fakes.ingesters import group_of
 
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
-from loki_py.ingester.wal.log import RETRY_NS_MIN, Log, LogSettings
+from loki_py.ingester.wal.log import RECENT_NS, RETRY_NS_MIN, Log, LogSettings
 from loki_py.ingester.wal.records import record_of
 from loki_py.ingester.wal.replay import ReplayStats, replay
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
@@ -115,6 +115,17 @@ async def test_failed_sync_is_never_acknowledged(bench):
     assert "Input/output error" in str(outcomes[0])
     assert bench.log.unavailable == str(outcomes[0])
     assert lines_on_disk(bench.folder) == {1: ["kept"]}
+
+
+async def test_failure_is_reported_only_for_a_while_without_further_appends(bench):
+    bench.disk.sync_error = IO_ERROR
+    with pytest.raises(DurabilityFailed):
+        await bench.append("lost")
+    assert "Input/output error" in bench.log.recent_failure
+
+    bench.clock.now_ns += RETRY_NS_MIN + RECENT_NS
+
+    assert bench.log.recent_failure == ""
 
 
 async def test_after_a_failure_the_segment_is_never_used_again(bench):
