@@ -1,6 +1,5 @@
 """A real process of loki_py: start it, stop it, kill it."""
 
-import http.client
 import signal
 import subprocess
 import sys
@@ -9,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from launcher.ports import free_port
-from launcher.programs import STARTS_MAX, StartFailed
+from launcher.programs import STARTS_MAX, StartFailed, responds_ok
 
 PROGRAM = Path(sys.executable).with_name("loki-py")
 
@@ -148,11 +147,4 @@ class Member:
 
 
 def is_ready(port: int) -> bool:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
-    try:
-        connection.request("GET", "/ready")
-        return connection.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
-        return False
-    finally:
-        connection.close()
+    return responds_ok(port, "/ready")

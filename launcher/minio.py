@@ -1,6 +1,5 @@
 """A real MinIO on loopback, without console, update checks or telemetry."""
 
-import http.client
 import time
 import uuid
 from collections.abc import Sequence
@@ -12,7 +11,7 @@ import boto3
 from botocore.config import Config
 
 from launcher.ports import free_port
-from launcher.programs import READY_S_MAX, Program, StartFailed, path_of
+from launcher.programs import READY_S_MAX, Program, StartFailed, path_of, responds_ok
 
 ACCESS_KEY = "loki-py-test"
 SECRET_KEY = "loki-py-test-secret"  # noqa: S105  # the server listens on loopback only
@@ -35,7 +34,7 @@ class Minio(Program):
         """Start the server, and return when it accepts writes."""
         super().start()
         deadline_s = time.monotonic() + READY_S_MAX
-        while not self._is_ready():
+        while not responds_ok(self.port, "/minio/health/cluster"):
             if time.monotonic() > deadline_s:
                 self.kill()
                 raise StartFailed(f"MinIO is not ready after {READY_S_MAX} s")
@@ -75,16 +74,6 @@ class Minio(Program):
             "s3forcepathstyle": "true",
         }
         return {f"common.storage.s3.{key}": value for key, value in s3.items()}
-
-    def _is_ready(self) -> bool:
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=5)
-        try:
-            connection.request("GET", "/minio/health/cluster")
-            return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
-            return False
-        finally:
-            connection.close()
 
     def _command(self) -> tuple[Sequence[str], int]:
         self._folder.mkdir(parents=True, exist_ok=True)

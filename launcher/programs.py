@@ -1,6 +1,7 @@
 """Find a third-party server, start it, and wait until it listens."""
 
 import contextlib
+import http.client
 import os
 import shutil
 import signal
@@ -100,6 +101,18 @@ class Program:
     def _command(self) -> tuple[Sequence[str], int]:
         """Return the command, and the port that it will listen on."""
         raise NotImplementedError
+
+
+def responds_ok(port: int, path: str) -> bool:
+    """Whether a GET of this path on loopback gets the status 200."""
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
+    try:
+        connection.request("GET", path)
+        return connection.getresponse().status == 200
+    except (OSError, http.client.HTTPException):
+        return False
+    finally:
+        connection.close()
 
 
 def freeze(pid: int) -> None:
