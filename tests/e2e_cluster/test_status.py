@@ -213,6 +213,8 @@ def test_fault_is_named_within_a_minute_and_ends_with_its_cause(cluster, name):
         named_s, found = time.monotonic() - began_s, status_of(asked)["problems"]
 
     print(f"\n{name}: {named_s:.0f} s: {[p['message'] for p in found]}")  # noqa: T201
+    assert named_s <= NAMED_S_MAX
+    assert {*kinds.split()} & {each["kind"] for each in found}
     until(lambda: not problems_of(asked), seconds=120)
 
 
