@@ -1,4 +1,4 @@
-"""A proxy that gives a local S3 the latency of a remote one, and counts reads.
+"""A proxy that gives a local S3 the latency of a remote one, and counts its traffic.
 
     delay_proxy.py PORT TARGET_PORT      both on 127.0.0.1; GET /_counts has the counts
 
@@ -21,7 +21,7 @@ COUNTS_PATH = "/_counts"
 class DelayProxy:
     def __init__(self, target_port: int) -> None:
         self._target_port = target_port
-        self._counts = {"requests": 0, "read_bytes": 0}
+        self._counts = {"requests": 0, "read_bytes": 0, "written_bytes": 0}
 
     async def serve(self, port: int) -> None:
         server = await asyncio.start_server(
@@ -60,6 +60,7 @@ class DelayProxy:
                     has_responded = False
                     self._counts["requests"] += 1
                     await asyncio.sleep(DELAY_S)
+                self._counts["written_bytes"] += len(data)
                 far_writer.write(data)
                 await far_writer.drain()
                 data = await reader.read(BUFFER_BYTES)

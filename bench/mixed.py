@@ -4,6 +4,8 @@
              --states hot,compacted          only in these states
              --days 30                       the same megabytes over a month
              --real FILE ...                 real logs, see real_logs.py
+             --streams 100000                multiply them, see multiplied_logs.py
+             --growth                        first at a tenth of the size
              --sparse                        50 equally busy streams, see sparse_logs.py
              --repeat 5                      report the median of this many query runs
              --program PATH                  the `loki-py` of another version
@@ -30,10 +32,12 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+import numpy as np
 import polars as pl
 
 from bench import delay_proxy
 from bench.bodies import bodies_in
+from bench.multiplied_logs import MultipliedLogs
 from bench.options import add_server_options, some_of
 from bench.queries import Query, expected_of, queries_of
 from bench.real_logs import RealLogs
@@ -45,19 +49,26 @@ from bench.workload import DAY_NS, Logs, Workload
 from launcher.ports import free_port
 
 DISK_STATES = ("hot", "flushed", "compacted")
-S3_STATES = ("s3", "s3_replicas", "s3_compacted")
+S3_STATES = ("s3", "s3_replicas", "s3_compacted", "s3_changed")
+TINY_TENANTS = 100
+GROWTH = 10
 REPLICAS = 3
 GIL_SAMPLES_PER_S = 200
 SETTINGS = {
     "auth_enabled": "true",
     "compactor.compaction_interval": "0s",
+    "compactor.delete_request_cancel_period": "0s",
+    "limits_config.query_timeout": "5m",
 }
 
 
 def workload_of(args: argparse.Namespace) -> tuple[Logs, list[Query]]:
     span_ns = args.days * DAY_NS
     times = {"start_ns": (time.time_ns() // span_ns - 1) * span_ns, "span_ns": span_ns}
-    if args.real:
+    if args.streams:
+        size = {"megabytes": args.megabytes, "streams": args.streams}
+        logs = MultipliedLogs(args.real, **size, **times)
+    elif args.real:
         logs = RealLogs(args.real, **times)
     elif args.sparse:
         logs = SparseLogs(seed=args.seed, megabytes=args.megabytes, **times)
@@ -74,20 +85,33 @@ class Run:
         self.args, self.folder = args, folder
         self.flushes = args.days * args.flushes
         self.records: list[dict] = []
-        self._workload, queries = workload_of(args)
+        self.workload, queries = workload_of(args)
         self.queries = [q for q in queries if re.search(args.only, q.name)]
         self.bodies: dict[str, list[Path]] = {form: [] for form in args.formats}
         self._line_bytes = 0
+        self._has_lines = np.zeros(len(self.workload.streams), np.bool_)
         self._expected = expected_of(self.queries, self._stored_frames())
         if args.real:
             args.megabytes = round(self._line_bytes / 1e6, 1)
-        self.report(measured="workload", seed=args.seed, line_bytes=self._line_bytes)
+        self.report(
+            measured="workload",
+            seed=args.seed,
+            line_bytes=self._line_bytes,
+            streams=int(self._has_lines.sum()),
+        )
+
+    @property
+    def some_labels(self) -> Mapping[str, str]:
+        """The labels of one of the streams that have lines."""
+        numbers = np.flatnonzero(self._has_lines)
+        return self.workload.streams[int(numbers[len(numbers) // 2])]
 
     def _stored_frames(self) -> Iterator[pl.DataFrame]:
-        for frame in self._workload.frames():
+        for frame in self.workload.frames():
             self._line_bytes += frame["line"].str.len_bytes().sum()
+            self._has_lines[frame["stream"].to_numpy()] = True
             for form, paths in self.bodies.items():
-                for body in bodies_in(frame, self._workload, form):
+                for body in bodies_in(frame, self.workload, form):
                     paths.append(self.folder / f"{len(paths)}.{form}")
                     paths[-1].write_bytes(body.data)
             yield frame
@@ -110,15 +134,20 @@ class Run:
             settled_cpu_s_of(server.pid)
             yield Store(server.url, server.pid, proxy_url)
 
+    @contextlib.contextmanager
+    def costs(self, store: Store, measured: str, **record: object) -> Iterator[None]:
+        """Report what the block costs the store."""
+        with store.costs() as figures:
+            yield
+        self.report(measured=measured, store=store.name, **record, **figures)
+
     def write(self, store: Store, state: str, form: str = "json") -> None:
-        cpu_s = round(store.fill(form, self.bodies[form], self.flushes), 2)
-        self.report(
-            measured="write", store=store.name, state=state, name=form, cpu_s=cpu_s
-        )
+        with self.costs(store, "write", state=state, name=form):
+            store.fill(form, self.bodies[form], self.flushes)
 
     def compact(self, store: Store, state: str) -> None:
-        cpu_s = round(store.compact(), 2)
-        self.report(measured="compaction", store=store.name, state=state, cpu_s=cpu_s)
+        with self.costs(store, "compaction", state=state):
+            store.compact()
 
     def query(
         self, store: Store, state: str, queries: Sequence[Query], measured="query"
@@ -242,18 +271,46 @@ def measure_s3(run: Run) -> None:
                     with run.started(*delayed) as store:
                         run.query(store, state, [each], "query_after_start")
 
-        add_replica(0)
+        with run.started(*delayed) as store:
+            run.write(store, "s3")
         if run.wants("s3"):
             query("s3", {})
         if run.wants("s3_replicas"):
             for number in range(1, REPLICAS):
                 add_replica(number)
             query("s3_replicas", {})
-        if run.wants("s3_compacted"):
+        if run.wants("s3_compacted", "s3_changed"):
             unmerged = objects()
-            with run.started(minio.settings(bucket)) as store:
+            with run.started(*delayed) as store:
                 run.compact(store, "s3_replicas" if run.wants("s3_replicas") else "s3")
             query("s3_compacted", unmerged)
+        if run.wants("s3_changed"):
+            with run.started(*delayed) as store:
+                measure_changes(run, store)
+
+
+def measure_changes(run: Run, store: Store) -> None:
+    """Measure small changes of a compacted store, and the cost of tiny tenants."""
+    logs, labels = run.workload, run.some_labels
+    middle_ns = (logs.start_ns + logs.end_ns) // 2
+    store.compact()  # starts the merge process, and reads the index
+    with run.costs(store, "change", name="late_line"):
+        store.push(TENANTS["json"], labels, middle_ns)
+        store.flush()
+        store.compact()
+    pairs = ", ".join(f"{name}={json.dumps(value)}" for name, value in labels.items())
+    with run.costs(store, "change", name="delete"):
+        store.delete(f"{{{pairs}}}", logs.start_ns, logs.end_ns)
+        store.compact()
+    for count in (1, TINY_TENANTS):
+        for _ in range(2):
+            for number in range(count):
+                store.push(f"tiny-{count}-{number}", labels, time.time_ns())
+            with run.costs(store, "tenants", name="flush", tenants=count):
+                store.flush()
+        for name in ("merge", "round_without_work"):
+            with run.costs(store, "tenants", name=name, tenants=count):
+                store.compact()
 
 
 def measure_peer(run: Run, peer: Store, state: str) -> None:
@@ -274,6 +331,8 @@ def arguments() -> argparse.Namespace:
     logs = parser.add_mutually_exclusive_group()
     logs.add_argument("--real", type=Path, nargs="+", metavar="FILE")
     logs.add_argument("--sparse", action="store_true")
+    parser.add_argument("--streams", type=int, help="multiply the real logs")
+    parser.add_argument("--growth", action="store_true")
     parser.add_argument("--repeat", type=int, default=1, help="runs of each query")
     parser.add_argument("--states", **some_of(*DISK_STATES, *S3_STATES))
     parser.add_argument(
@@ -287,12 +346,16 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--loki", nargs=2, metavar=("URL", "PID"))
     parser.add_argument("--loki-s3", nargs=3, metavar=("URL", "PID", "PROXY_URL"))
     parser.add_argument("--victorialogs", nargs=2, metavar=("URL", "PID"))
-    return parser.parse_args()
+    args = parser.parse_args()
+    if args.streams and not args.real:
+        parser.error("--streams needs --real")
+    if args.growth and args.real and not args.streams:
+        parser.error("--growth of real logs needs --streams")
+    return args
 
 
-def main() -> int:
-    args = arguments()
-    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+def measured(args: argparse.Namespace) -> list[dict]:
+    """Measure this store, and the peers that `args` has; return the records."""
     with tempfile.TemporaryDirectory(prefix="loki-py-mixed-") as folder:
         run = Run(args, Path(folder))
         if run.wants(*DISK_STATES):
@@ -307,9 +370,23 @@ def main() -> int:
             if given:
                 url, pid, *proxy_url = given
                 measure_peer(run, kind(url, int(pid), *proxy_url), state)
-    for target in targets_of(run.records):
+    return run.records
+
+
+def main() -> int:
+    args, records = arguments(), []
+    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+    if args.growth:
+        smaller = {
+            "megabytes": args.megabytes / GROWTH,
+            "streams": args.streams and max(args.streams // GROWTH, 1),
+            **dict.fromkeys(("loki", "loki_s3", "victorialogs")),
+        }
+        records += measured(argparse.Namespace(**vars(args) | smaller))
+    records += measured(args)
+    for target in targets_of(records):
         print(json.dumps(target))
-    return any(r.get("problem") and r["store"] == Store.name for r in run.records)
+    return any(r.get("problem") and r["store"] == Store.name for r in records)
 
 
 if __name__ == "__main__":

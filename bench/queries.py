@@ -34,7 +34,7 @@ class Query:
 
     Attributes:
         kind: "limit" if the query can stop at its line limit, "scan" if it depends on
-            all selected entries, or "index" if it needs only label sets.
+            all selected entries, "index" if it needs only label sets, or "insight".
         selected: a filter for the entries within the stream selector and time range.
         where: a filter for the selected entries that pass the pipeline.
     """

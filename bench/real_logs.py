@@ -17,7 +17,7 @@ import numpy as np
 import polars as pl
 
 from bench.queries import ANY_FORMAT, LINE, STEPS, Query
-from bench.reference import TIMESTAMP, Lines, Names, Samples
+from bench.reference import TIMESTAMP, Entries, Estimate, Lines, Names, Samples
 from bench.workload import HOUR_NS, NS_PER_S
 
 GAP_NS_MAX = NS_PER_S
@@ -25,6 +25,10 @@ SAMPLED_LINES = 5_000
 SHORT_ID_CHARACTERS = 12
 FIELD_VALUES_MAX = 50
 """The maximum number of distinct values in the JSON field that queries group by."""
+STATUS_KEY = r'"([\w.]*(?:status|code)\w*)": ?[1-5][0-9][0-9][,}]'
+DURATION_KEY = r'"([\w.]*(?:took|duration|latency|elapsed)\w*)": ?[0-9]+[,}]'
+"""How the keys of a JSON line's status and duration are recognized."""
+INSIGHT_NS = 4 * HOUR_NS
 NUMBER = r"\b(?P<n>[0-9]{2,3})\b"
 LABEL_NAME = "[a-z]+(_[a-z]+)*"
 ALL = '{service_name=~".+"}'
@@ -56,6 +60,7 @@ class RealLogs:
         shares = np.concatenate([_shares_of_time(each) for each in by_file])
         services = pl.Series([labels["service_name"] for labels in self.streams])
         frame = pl.DataFrame({
+            "file": np.repeat(np.arange(len(by_file)), [*map(len, by_file)]),
             "stream": stream,
             "service_name": services[stream],
             "timestamp_ns": (shares * (span_ns - len(records) - 1)).astype(np.int64),
@@ -70,15 +75,28 @@ class RealLogs:
         self._sample = self._frame.gather_every(len(records) // SAMPLED_LINES + 1)
         self._step_s = span_ns // NS_PER_S // STEPS
         self._field, self._json_services = self._json_field()
+        self._status, self._duration = map(self._key, (STATUS_KEY, DURATION_KEY))
+        self._frame = self._frame.with_columns(
+            field=LINE.str.json_path_match(f"$.{self._field or 'none'}"),
+            number=LINE.str.extract(NUMBER),
+            status=_number_at(self._status),
+            duration=_number_at(self._duration).cast(pl.Float64),
+        )
 
     def frames(self) -> Iterator[pl.DataFrame]:
-        field = LINE.str.json_path_match(f"$.{self._field or 'none'}")
-        number = LINE.str.extract(NUMBER)
-        yield self._frame.with_columns(field=field, number=number)
+        yield self._frame
 
     def queries(self) -> list[Query]:
-        kinds = self._limited, self._searches, self._counts, self._parsed, self._index
+        kinds = (
+            self._limited, self._searches, self._counts, self._parsed, self._requests,
+            self._insights, self._index,
+        )  # fmt: skip
         return [query for kind in kinds for query in kind()]
+
+    def _key(self, pattern: str) -> str:
+        """Return the most frequent JSON key that the pattern captures, or ""."""
+        keys = self._sample["line"].str.extract(pattern).drop_nulls()
+        return keys.mode().sort().first() or ""
 
     def _word(self, share: float) -> str:
         """Return the word that occurs in the fraction of lines closest to `share`."""
@@ -188,7 +206,58 @@ class RealLogs:
                 streams=SERVICE.is_in(self._json_services),
             )  # fmt: skip
 
+    def _requests(self) -> Iterator[Query]:
+        """Yield queries of the status and duration, for the service that logs most."""
+        logged = self._frame.drop_nulls("status")["service_name"]
+        if logged.is_empty():
+            return
+        service, step_s = logged.mode().sort()[0], self._step_s
+        selector, key = f"{{service_name={_quoted(service)}}}", self._status
+        status, duration = (re.sub(r"\W", "_", k) for k in (key, self._duration))
+        parsed = f'{selector} | json | __error__=""'
+        picked = f'{selector} | json code=`[{_quoted(key)}]` | __error__=""'
+        word = f"(?i){self._word(0.001)}"
+        for name, logql, reference, where in (
+            (
+                "count_by_json_status",
+                f'sum by ({status}) (count_over_time({parsed} | {status}!="" [$step]))',
+                Samples(step_s, {status: "status"}), pl.col("status").is_not_null(),
+            ),
+            (
+                "count_by_json_path",
+                f'sum by (code) (count_over_time({picked} | code!="" [$step]))',
+                Samples(step_s, {"code": "status"}), pl.col("status").is_not_null(),
+            ),
+            (
+                "max_of_json_duration",
+                f'max_over_time({parsed} | {duration}!="" | unwrap {duration} [$step])'
+                " by ()",
+                Samples(step_s, value=pl.max("duration")),
+                pl.col("duration").is_not_null(),
+            ),
+            (
+                "word_of_one_service",
+                f'sum(count_over_time({selector} |~ "{word}" [$step]))',
+                Samples(step_s), LINE.str.contains(word),
+            ),
+        ):  # fmt: skip
+            if duration or "duration" not in name:
+                text = logql.replace("$step", f"{step_s}s")
+                streams = service == SERVICE
+                yield Query.over(self, name, text, reference, where, streams=streams)
+
+    def _insights(self) -> Iterator[Query]:
+        times = self.end_ns - INSIGHT_NS, self.end_ns
+        for name in ("changes", "fields"):
+            yield Query.over(
+                self, name, ALL, Estimate(), times=times, kind="insight",
+                route=f"insights/{name}",
+            )  # fmt: skip
+
     def _index(self) -> Iterator[Query]:
+        yield Query.over(
+            self, "stats", ALL, Entries(), kind="index", route="index/stats"
+        )
         for name, route in (
             ("label_values", "label/service_name/values"),
             ("series", "series"),
@@ -212,6 +281,11 @@ def records_of(file: Path) -> list[Record]:
     if not records:
         sys.exit(f"{file} has no entries")
     return sorted(records, key=lambda record: record.ns)
+
+
+def _number_at(key: str) -> pl.Expr:
+    """Return the digits that follow a JSON key in each line; null if there are none."""
+    return LINE.str.extract(f'"{pl.escape_regex(key or "none")}": ?([0-9]+)[,}}]')
 
 
 def _quoted(text: str) -> str:

@@ -10,6 +10,7 @@ import json
 import math
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
 import polars as pl
 
@@ -17,6 +18,7 @@ from bench.workload import NS_PER_S
 
 Result = Mapping[Hashable, float]
 TIMESTAMP = pl.col("timestamp_ns")
+ESTIMATE_ERROR_MAX = 0.25
 
 
 @dataclass(frozen=True)
@@ -114,15 +116,25 @@ class Entries:
         return {"entries": json.loads(body)["entries"]}
 
 
+@dataclass(frozen=True)
+class Estimate(Entries):
+    """The number of entries, as an insight estimates it from a sample."""
+
+    def parsed(self, body: bytes) -> Result:
+        data = json.loads(body)["data"]
+        return {"entries": data.get("selection", data)["lines"]}
+
+
 Reference = Lines | Samples | Names | Entries
 
 
-def difference(found: Result, expected: Result) -> str:
+def difference(found: Result, expected: Result, *, is_estimate: bool = False) -> str:
     """Describe how two results differ; "" if they agree."""
+    close = partial(math.isclose, rel_tol=ESTIMATE_ERROR_MAX if is_estimate else 1e-9)
     wrong = [
         key
         for key in found.keys() | expected.keys()
-        if not math.isclose(found.get(key, math.nan), expected.get(key, math.nan))
+        if not close(found.get(key, math.nan), expected.get(key, math.nan))
     ]
     if not wrong:
         return ""

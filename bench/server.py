@@ -7,6 +7,7 @@ import contextlib
 import os
 import shutil
 import tempfile
+import threading
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -18,6 +19,7 @@ MIB = 1 << 20
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 SETTLE_STEP_S = 0.5
 SETTLE_STEPS_MAX = 240
+HEAP_STEP_S = 0.05
 
 # Benchmarks and tests push older entries, and faster, than the default limits allow.
 UNLIMITED = {
@@ -147,6 +149,28 @@ def memory_of(pid: int) -> dict[str, float]:
         "resident_mib_highest": round(kib["VmHWM"] / 1024, 1),
         "anonymous_mib": round(kib["RssAnon"] / 1024, 1),
     }
+
+
+@contextlib.contextmanager
+def highest_heap(pid: int) -> Iterator[dict[str, float]]:
+    """Sample `anonymous_mib` during the block; the record has its highest value."""
+    record, is_done = {"heap_mib": 0.0}, threading.Event()
+
+    def sample() -> None:
+        is_last = False
+        while not is_last:
+            is_last = is_done.wait(HEAP_STEP_S)
+            with contextlib.suppress(OSError):  # the process has ended
+                now_mib = memory_of(pid)["anonymous_mib"]
+                record["heap_mib"] = max(record["heap_mib"], now_mib)
+
+    thread = threading.Thread(target=sample)
+    thread.start()
+    try:
+        yield record
+    finally:
+        is_done.set()
+        thread.join()
 
 
 def reset_peak_memory(pid: int) -> None:

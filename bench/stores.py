@@ -10,20 +10,20 @@ import math
 import re
 import time
 import urllib.parse
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
-from bench.bodies import FORMATS
+from bench.bodies import FORMATS, json_of
 from bench.delay_proxy import COUNTS_PATH
 from bench.line_formats import FIELD_NAMES
 from bench.queries import Query
 from bench.reference import Lines, Result, difference
-from bench.server import cpu_s_of, memory_of, reset_peak_memory, settled_cpu_s_of
+from bench.server import cpu_s_of, highest_heap, memory_of, reset_peak_memory, settled_cpu_s_of
 from bench.workload import NS_PER_S
 
-QUERY_S_MAX = 60
+QUERY_S_MAX = 300
 WRITE_S_MAX = 1_800
 TENANTS = {"json": "1", "otlp": "2"}
 """The tenant for each push format; queries read the JSON tenant."""
@@ -66,8 +66,8 @@ class Store:
 
     def fill(
         self, form: str, bodies: Sequence[Path], flushes: int, *, phase: float = 0
-    ) -> float:
-        """Push and flush alternately; return the CPU seconds.
+    ) -> None:
+        """Push and flush alternately.
 
         Args:
             phase: shifts the flushes by this fraction (0 to 1) of the flush interval,
@@ -78,26 +78,40 @@ class Store:
         ends = {
             math.ceil(len(bodies) * (n - phase) / flushes) for n in range(flushes + 1)
         }
-        before_s = settled_cpu_s_of(self.pid)
         for count, body in enumerate(bodies, 1):
             request(url, body.read_bytes(), headers)
             if count in ends or count == len(bodies):
-                self._flush()
+                self.flush()
         self._await_disk()
-        return settled_cpu_s_of(self.pid) - before_s
 
-    def compact(self) -> float:
-        """Compact all flushed data; return the CPU seconds used."""
-        before_s = settled_cpu_s_of(self.pid)
-        self._compact()
-        return settled_cpu_s_of(self.pid) - before_s
+    @contextlib.contextmanager
+    def costs(self) -> Iterator[dict[str, float]]:
+        """Yield a record that gets the costs of the block, and of work that follows."""
+        before_s, traffic = settled_cpu_s_of(self.pid), self._traffic()
+        with highest_heap(self.pid) as figures:
+            begin_s = time.perf_counter()
+            yield figures
+            figures["seconds"] = round(time.perf_counter() - begin_s, 3)
+            figures["cpu_s"] = round(settled_cpu_s_of(self.pid) - before_s, 2)
+        figures |= {name: n - traffic[name] for name, n in self._traffic().items()}
+
+    def push(self, tenant: str, labels: Mapping[str, str], timestamp_ns: int) -> None:
+        """Push one line."""
+        body = json_of([(labels, [(timestamp_ns, "a line of its own")])])
+        headers = {"X-Scope-OrgID": tenant, "Content-Type": FORMATS["json"][1]}
+        request(self.url + self.push_paths["json"], body, headers)
+
+    def delete(self, selector: str, start_ns: int, end_ns: int) -> None:
+        times = {"start": start_ns // NS_PER_S, "end": end_ns // NS_PER_S}
+        params = urllib.parse.urlencode({"query": selector, **times})
+        request(f"{self.url}/loki/api/v1/delete?{params}", b"", self._headers())
 
     def flush_and_merge(self) -> None:
         """Flush twice and merge the results, while lines keep arriving."""
         for _ in range(2):
             time.sleep(1)
-            self._flush()
-        self._compact()
+            self.flush()
+        self.compact()
 
     def supports(self, query: Query) -> bool:
         return bool(query.logql)
@@ -109,21 +123,24 @@ class Store:
     def measure(self, query: Query, expected: Result) -> dict[str, object]:
         """Send a query once and return its figures; `problem` is "" on success."""
         reset_peak_memory(self.pid)
-        reads, before_s = self._reads(), cpu_s_of(self.pid)
+        reads, before_s = self._traffic(), cpu_s_of(self.pid)
         begin_s = time.perf_counter()
-        try:
-            body, problem = self.send(query), ""
-        except (RuntimeError, OSError) as error:
-            body, problem = b"", f"failed: {error}"
+        with highest_heap(self.pid) as heap:
+            try:
+                body, problem = self.send(query), ""
+            except (RuntimeError, OSError) as error:
+                body, problem = b"", f"failed: {error}"
+            seconds = round(time.perf_counter() - begin_s, 4)
         figures = {
-            "seconds": round(time.perf_counter() - begin_s, 4),
+            "seconds": seconds,
+            **heap,
             "cpu_s": round(cpu_s_of(self.pid) - before_s, 4),
             "memory_mib": memory_of(self.pid)["resident_mib_highest"],
-            **{name: count - reads[name] for name, count in self._reads().items()},
+            **{name: count - reads[name] for name, count in self._traffic().items()},
         }
         return figures | {"problem": problem or self._check(query, body, expected)}
 
-    def _reads(self) -> dict[str, int]:
+    def _traffic(self) -> dict[str, int]:
         if not self.proxy_url:
             return {}
         return json.loads(request(self.proxy_url + COUNTS_PATH))
@@ -132,15 +149,16 @@ class Store:
         return {"X-Scope-OrgID": TENANTS[form], "Cache-Control": "no-cache"}
 
     def _check(self, query: Query, body: bytes, expected: Result) -> str:
-        return difference(query.reference.parsed(body), expected)
+        found, is_estimate = query.reference.parsed(body), query.kind == "insight"
+        return difference(found, expected, is_estimate=is_estimate)
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
         request(self.url + "/flush", b"", self._headers())
 
     def _await_disk(self) -> None:
         """Wait for the background work of a flush to finish."""
 
-    def _compact(self) -> None:
+    def compact(self) -> None:
         request(self.url + "/compactor/run?closed=true", b"", self._headers())
 
 
@@ -149,14 +167,17 @@ class Loki(Store):
 
     name = "loki"
 
-    def _flush(self) -> None:
-        super()._flush()
+    def supports(self, query: Query) -> bool:
+        return query.kind != "insight"
+
+    def flush(self) -> None:
+        super().flush()
         self._await_zero("ingester_flush_queue_length")
 
     def _await_disk(self) -> None:
         self._await_zero("ingester_memory_chunks")
 
-    def _compact(self) -> None:
+    def compact(self) -> None:
         pass
 
     def _await_zero(self, gauge: str) -> None:
@@ -212,11 +233,11 @@ class VictoriaLogs(Store):
         total = sum(float(row["value"]) for row in rows)
         return difference({"sum": total}, {"sum": sum(expected.values())})
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
         request(self.url + "/internal/force_flush", b"")
 
     def _await_disk(self) -> None:
         time.sleep(self.IN_MEMORY_S + 1)
 
-    def _compact(self) -> None:
+    def compact(self) -> None:
         request(self.url + "/internal/force_merge", b"")
