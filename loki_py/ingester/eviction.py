@@ -15,7 +15,7 @@ from loki_py.errors import LokiError
 from loki_py.ingester.blockstore import BlockStore, LocalFile, has_entries
 from loki_py.ingester.cutter import Cutter
 from loki_py.ingester.damaged_files import DamagedFiles
-from loki_py.ingester.flush_scheduler import FlushReason, FlushScheduler
+from loki_py.ingester.flush_scheduler import FlushScheduler
 from loki_py.ingester.hot_tier import HotTier
 from loki_py.model.tombstones import FIRST_NS
 
@@ -120,9 +120,6 @@ class Eviction:
             return True
         self.hot_tier.mark_evicted(files)
         await self.hot_tier.trim()  # flushed files are dropped even if a flush fails
-        for tenant in sorted({tenant for local in files for tenant in local.parts}):
-            parts = [local.parts[tenant] for local in files if tenant in local.parts]
-            if not all(part.flushed for part in parts):
-                await self.flushes.flush(tenant, FlushReason.FORCED)
+        await self.flushes.flush_files(files)
         await self.hot_tier.trim()
         return not any(local.generation in self.blocks.files for local in files)

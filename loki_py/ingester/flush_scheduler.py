@@ -1,16 +1,19 @@
 """Flush tenants when they are due, trim the hot tier, remove idle streams.
 
-Owns one task. Flushes run one at a time, so that memory stays bounded. A flush that
-fails is repeated in the next round; its entries stay where they are.
+Owns one task, and during a round one for each tenant with unflushed files. Small
+flushes run concurrently and large ones one at a time, so that memory stays bounded. A
+flush that fails is repeated in the next round; its entries stay where they are.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import asynccontextmanager
 from enum import Enum
 
 import msgspec
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
 from loki_py.base.runtime.tasks import end_task, report_failure, supervise
@@ -80,7 +83,11 @@ class FlushScheduler:
         self._clock = clock
         self._metrics = metrics
         self._on_flushed = on_flushed
-        self._one_at_a_time = asyncio.Lock()
+        self._lanes = Lanes("flush")
+        self._flushing: set[str] = set()  # these tenants flush, or wait for a lane
+        self._flush_ended = asyncio.Condition()
+        self._quarantining = asyncio.Lock()
+        self._is_stopping = False
         # By tenant: since when its unflushed files have waited, on the monotonic clock.
         self._waiting_ns: dict[str, int] = {}
         self.errors: dict[str, str] = {}
@@ -92,9 +99,11 @@ class FlushScheduler:
         self._task = supervise(self._run, TASK, is_essential=True)
 
     async def stop(self) -> None:
-        """Wait for the current flush to finish, then stop the task."""
-        async with self._one_at_a_time:
-            await end_task(self._task)
+        """Wait for the running flushes to finish, then stop the task."""
+        self._is_stopping = True
+        async with self._flush_ended:
+            await self._flush_ended.wait_for(lambda: not self._flushing)
+        await end_task(self._task)
 
     async def flush_all(self, successors: Successors | None = None) -> None:
         """Flush every tenant's block files; durable on return.
@@ -105,9 +114,26 @@ class FlushScheduler:
 
         Raises: Unavailable if the object store refuses.
         """
-        for tenant in list(self._state.tables):
-            await self.flush(tenant, FlushReason.FORCED, successors)
+        await self.flush_files([*self._blocks.files.values()], successors)
         await self._enforce_limits()
+
+    async def flush_files(
+        self, files: Iterable[LocalFile], successors: Successors | None = None
+    ) -> None:
+        """Flush the tenants with unflushed entries in some files; see `flush_all`."""
+        failures: list[Exception] = []
+
+        async def flush(tenant: str) -> None:
+            async with self._turn_of(tenant):
+                try:
+                    if not failures:  # the store would probably refuse this one too
+                        await self._flush(tenant, FlushReason.FORCED, successors)
+                except Exception as error:  # noqa: BLE001  # raised when all have ended
+                    failures.append(error)
+
+        await asyncio.gather(*map(flush, _unflushed_tenants(files)))
+        for error in failures:
+            raise error
 
     async def _run(self) -> None:
         while True:
@@ -122,16 +148,18 @@ class FlushScheduler:
 
     async def flush_due(self) -> None:
         """Flush the tenants that are due; failed flushes are counted and repeated."""
-        for tenant in list(self._state.tables):
-            await self._flush_if_due(tenant)
+        tenants = _unflushed_tenants(self._blocks.files.values())
+        self.errors = {t: self.errors[t] for t in self.errors if t in tenants}
+        await asyncio.gather(*map(self._flush_if_due, tenants))
         await self._enforce_limits()
 
     async def _flush_if_due(self, tenant: str) -> None:
         """Flush a tenant if it is due; a failure does not affect other tenants."""
         try:
-            reason = self._reason(tenant)
-            if reason is not None:
-                await self.flush(tenant, reason)
+            if not self._is_stopping and (reason := self._reason(tenant)):
+                async with self._turn_of(tenant):
+                    if not self._is_stopping:
+                        await self._flush(tenant, reason)
         except Unavailable:
             return  # counted and logged by `_try_flush`
         except Exception as error:  # noqa: BLE001  # reported
@@ -142,12 +170,11 @@ class FlushScheduler:
     def _reason(self, tenant: str) -> FlushReason | None:
         files = self._blocks.unflushed(tenant)
         if not files:
-            self.errors.pop(tenant, None)
             return None
         if any(local.is_damaged for local in files):
             return FlushReason.FORCED
         config, now_ns = self._config, self._clock.now_ns()
-        if sum(f.parts[tenant].line_bytes for f in files) >= config.pack_bytes_target:
+        if _line_bytes_of(tenant, files) >= config.pack_bytes_target:
             return FlushReason.FULL
         if now_ns - self._state.appended_ns[tenant] > config.chunk_idle_ns:
             return FlushReason.IDLE
@@ -161,33 +188,50 @@ class FlushScheduler:
             return FlushReason.MAX_AGE
         return FlushReason.FORCED if tenant in self.errors else None
 
-    async def flush(
+    async def flush(self, tenant: str, reason: FlushReason) -> None:
+        """Flush one tenant's block files; see `flush_all`."""
+        async with self._turn_of(tenant):
+            await self._flush(tenant, reason)
+
+    @asynccontextmanager
+    async def _turn_of(self, tenant: str) -> AsyncIterator[None]:
+        """Wait for the tenant's running flush to end, and then for a lane."""
+        async with self._flush_ended:
+            await self._flush_ended.wait_for(lambda: tenant not in self._flushing)
+            self._flushing.add(tenant)
+        try:
+            line_bytes = _line_bytes_of(tenant, self._blocks.unflushed(tenant))
+            async with self._lanes.admitted(tenant, line_bytes):
+                yield
+        finally:
+            self._flushing.remove(tenant)
+            async with self._flush_ended:
+                self._flush_ended.notify_all()
+
+    async def _flush(
         self, tenant: str, reason: FlushReason, successors: Successors | None = None
     ) -> None:
-        """Flush one tenant's block files; see `flush_all`."""
-        async with self._one_at_a_time:
-            files = self._blocks.unflushed(tenant)
-            if not files:
+        files = self._blocks.unflushed(tenant)
+        if not files:
+            return
+        started_ns = self._clock.monotonic_ns()
+        elsewhere: frozenset[LabelSet] = frozenset()
+        if successors is not None:
+            elsewhere = await handed_over(tenant, files, successors)
+            if elsewhere == streams_of(tenant, files):
+                record = record_of(tenant, files, self._clock.now_ns())
+                await self._record_flush(record, files)
+                self._metrics.chunks_sent.inc(len(elsewhere))
                 return
-            started_ns = self._clock.monotonic_ns()
-            elsewhere: frozenset[LabelSet] = frozenset()
-            if successors is not None:
-                elsewhere = await handed_over(tenant, files, successors)
-                if elsewhere == streams_of(tenant, files):
-                    record = record_of(tenant, files, self._clock.now_ns())
-                    await self._record_flush(record, files)
-                    self._metrics.chunks_sent.inc(len(elsewhere))
-                    return
-            outcome = await self._try_flush(tenant, files, elsewhere, reason)
-            self._on_flushed(tenant, outcome.index_key, outcome.index)
-            if outcome.damage:
-                await asyncio.to_thread(self._blocks.quarantine_damaged, outcome.damage)
-            record = outcome.record
-            if elsewhere or outcome.damage:  # those entries were not compared
-                record = msgspec.structs.replace(
-                    record, duplicates=DUPLICATES_UNCOUNTED
-                )
-            await self._record_flush(record, files)
+        outcome = await self._try_flush(tenant, files, elsewhere, reason)
+        self._on_flushed(tenant, outcome.index_key, outcome.index)
+        if outcome.damage:
+            async with self._quarantining:  # tenants share files
+                await self._lanes.call(self._blocks.quarantine_damaged, outcome.damage)
+        record = outcome.record
+        if elsewhere or outcome.damage:  # those entries were not compared
+            record = msgspec.structs.replace(record, duplicates=DUPLICATES_UNCOUNTED)
+        await self._record_flush(record, files)
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
         self._metrics.flush_seconds.observe(seconds)
         self._metrics.chunks_sent.inc(len(elsewhere))
@@ -214,7 +258,7 @@ class FlushScheduler:
         """
         try:
             if not any(local.is_damaged for local in files):
-                await asyncio.to_thread(self._blocks.write_record, record)
+                await self._lanes.call(self._blocks.write_record, record)
         except OSError as error:
             log.warning(
                 "flush record not written", tenant=record.tenant, reason=str(error)
@@ -231,11 +275,11 @@ class FlushScheduler:
         elsewhere: frozenset[LabelSet],
         reason: FlushReason,
     ) -> FlushOutcome:
-        waiting_bytes = sum(local.parts[tenant].line_bytes for local in files)
+        waiting_bytes = _line_bytes_of(tenant, files)
         has_backlog = waiting_bytes > BACKLOG_PACKS * self._config.pack_bytes_target
         is_urgent = has_backlog or reason is FlushReason.FORCED
         try:
-            return await asyncio.to_thread(
+            return await self._lanes.call(
                 BackgroundJob(is_urgent=lambda: is_urgent).run,
                 self._flusher.flush,
                 tenant,
@@ -261,3 +305,12 @@ class FlushScheduler:
             removed = state.remove_unused_streams(tenant, appended_before_ns=idle_ns)
             if removed:
                 self._metrics.streams_removed.labels(tenant).inc(removed)
+
+
+def _line_bytes_of(tenant: str, files: Sequence[LocalFile]) -> int:
+    return sum(local.parts[tenant].line_bytes for local in files)
+
+
+def _unflushed_tenants(files: Iterable[LocalFile]) -> Collection[str]:
+    parts = (each for local in files for each in local.parts.items())
+    return dict.fromkeys(tenant for tenant, part in parts if not part.flushed)

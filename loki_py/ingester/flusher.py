@@ -263,7 +263,7 @@ def pack_bytes_max(free_bytes: int) -> int:
 
 
 class Flusher:
-    """Flushes one tenant's files at a time.
+    """Flushes the files of tenants; several threads may flush different tenants.
 
     Args:
         store: where packs and index files go.

@@ -1,4 +1,7 @@
-"""Worker processes: a child that answers pickled requests over pipes, one at a time.
+"""Worker processes: a child that answers pickled requests over pipes.
+
+Each pair of pipes carries one call at a time, and has its own thread in the child. The
+first pair is the child's standard input and output; its arguments name the others.
 
 Arrays and buffers are sent out of band, so neither side copies them under the GIL:
 
@@ -9,18 +12,21 @@ A worker exits when its standard input closes, so it never outlives its parent f
 
 import os
 import pickle
+import queue
 import signal
 import struct
 import subprocess
 import sys
 import threading
-from collections.abc import Callable
-from functools import cache
+import traceback
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
 from typing import IO, Any, NamedTuple
 
 from loki_py.errors import NotReady, Unavailable
 
 _SIZE = struct.Struct("<Q")
+_of_thread = threading.local()
 
 
 class WorkerLost(Unavailable):
@@ -33,44 +39,101 @@ class _Callback(NamedTuple):
     argument: object
 
 
+class _Pipes(NamedTuple):
+    reading: IO[bytes]
+    writing: IO[bytes]
+
+    def close(self) -> None:
+        self.reading.close()
+        self.writing.close()
+
+
+class _Child:
+    """A running process, and its numbered pairs of pipes that no call uses."""
+
+    def __init__(self, command: Sequence[str], calls_max: int) -> None:
+        self.idle = queue.PriorityQueue[tuple[int, _Pipes]]()
+        with ExitStack() as theirs, ExitStack() as ours:
+            more = [_connected(ours, theirs) for _ in range(calls_max - 1)]
+            fds = [end.fileno() for _, far in more for end in far]
+            self.process = process = subprocess.Popen(  # noqa: S603  # our own program
+                [*command, *map(str, fds)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                bufsize=0,
+                pass_fds=fds,
+            )
+            ours.pop_all()
+        assert process.stdin is not None
+        assert process.stdout is not None
+        first = _Pipes(process.stdout, process.stdin)
+        for each in enumerate([first, *(near for near, _ in more)]):
+            self.idle.put(each)
+
+    def kill(self) -> None:
+        """End the process. Running calls fail, and close their own pipes."""
+        self.process.kill()
+        self.process.wait()
+        for _, pipes in self.idle.queue.copy():
+            pipes.close()
+
+
+def _connected(ours: ExitStack, theirs: ExitStack) -> tuple[_Pipes, _Pipes]:
+    """Return both ends of a new pair of pipes; each stack gets one end to close."""
+    (our_reading, their_writing), (their_reading, our_writing) = os.pipe(), os.pipe()
+    near, far = _opened(our_reading, our_writing), _opened(their_reading, their_writing)
+    return ours.enter_context(closing(near)), theirs.enter_context(closing(far))
+
+
+def _opened(reading: int, writing: int) -> _Pipes:
+    return _Pipes(os.fdopen(reading, "rb", 0), os.fdopen(writing, "wb", 0))
+
+
 class Worker:
     """The parent's handle on a worker process, which starts at the first call.
 
     Args:
         module: the module that the child runs as its main module; it must call `serve`.
         settings: an object that is sent to each new process before its first request.
+        calls_max: how many calls the process handles at once; further calls wait.
     """
 
-    def __init__(self, module: str, settings: object = None) -> None:
+    def __init__(
+        self, module: str, settings: object = None, *, calls_max: int = 1
+    ) -> None:
         # With -P, files in the working directory cannot take the place of modules.
         self._command = (sys.executable, "-P", "-m", module)
         self._settings = settings
-        self._process: subprocess.Popen[bytes] | None = None
+        self._calls_max = calls_max
+        self._child: _Child | None = None
         self._is_closed = False
         self._lock = threading.Lock()
 
     def call(
         self, request: object, callback: Callable[[Any], object] = lambda _: None
     ) -> object:
-        """Send a request and return the response. Blocking; one thread at a time.
+        """Send a request and return the response. Blocking; thread-safe.
 
         Args:
             callback: runs on this thread whenever the handler uses `call_back`.
 
         Raises: what the handler raised; WorkerLost; NotReady after `close`.
         """
-        process, is_new = self._running()
-        assert process.stdin is not None
-        assert process.stdout is not None
+        child, first = self._running()
+        _, pipes = taken = first or child.idle.get()
         try:
-            if is_new:
-                _write(process.stdin, self._settings)
-            _write(process.stdin, request)
-            while isinstance(response := _read(process.stdout), _Callback):
-                _write(process.stdin, _outcome_of(callback, response.argument))
+            if first:
+                _write(pipes.writing, self._settings)
+            _write(pipes.writing, request)
+            while isinstance(response := _read(pipes.reading), _Callback):
+                _write(pipes.writing, _outcome_of(callback, response.argument))
         except (OSError, EOFError, ValueError):  # ValueError: pipes closed by `stop`
-            self.stop()
+            child.kill()
             raise WorkerLost(f"the process {self._command[-1]} ended") from None
+        finally:
+            child.idle.put(taken)
+            if child.process.returncode is not None:
+                pipes.close()
         if isinstance(response, Exception):
             raise response
         return response
@@ -78,30 +141,26 @@ class Worker:
     def stop(self) -> None:
         """Kill the process, from any thread; the next call starts a new one."""
         with self._lock:
-            process, self._process = self._process, None
-        if process is not None:
-            process.kill()
-            process.communicate()
+            child, self._child = self._child, None
+        if child is not None:
+            child.kill()
 
     def close(self) -> None:
         """Kill the process, and let all later calls fail."""
         self._is_closed = True
         self.stop()
 
-    def _running(self) -> "tuple[subprocess.Popen[bytes], bool]":
-        """Return the process, and whether it was just started."""
-        if (process := self._process) is not None and process.poll() is not None:
-            self.stop()
+    def _running(self) -> tuple[_Child, tuple[int, _Pipes] | None]:
+        """Return the process; if it was just started, also take its first pipes."""
         with self._lock:
             if self._is_closed:
                 raise NotReady("the server is stopping")
-            if self._process is not None:
-                return self._process, False
-            pipe = subprocess.PIPE
-            self._process = subprocess.Popen(  # noqa: S603  # our own program
-                self._command, stdin=pipe, stdout=pipe, bufsize=0
-            )
-            return self._process, True
+            if self._child is not None:
+                if self._child.process.poll() is None:
+                    return self._child, None
+                self._child.kill()
+            self._child = _Child(self._command, self._calls_max)
+            return self._child, self._child.idle.get()
 
 
 def serve(handler_of: Callable[[Any], Callable[[Any], object]]) -> None:
@@ -111,31 +170,37 @@ def serve(handler_of: Callable[[Any], Callable[[Any], object]]) -> None:
         handler_of: gets the parent's settings, and returns the request handler.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is meant for the parent
-    requests, responses = _pipes()
+    first = _opened(os.dup(sys.stdin.fileno()), os.dup(sys.stdout.fileno()))
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # keep prints out of the pipe
     try:
-        handle = handler_of(_read(requests))
+        handle = handler_of(_read(first.reading))
+    except EOFError:  # the parent has ended
+        os._exit(0)
+    fds = [*map(int, sys.argv[1:])]
+    for pipes in map(_opened, fds[::2], fds[1::2]):
+        threading.Thread(target=_respond, args=(pipes, handle), daemon=True).start()
+    _respond(first, handle)
+
+
+def _respond(pipes: _Pipes, handle: Callable[[Any], object]) -> None:
+    """Handle the requests of one pair of pipes; end the process if that fails."""
+    _of_thread.pipes = pipes
+    try:
         while True:
             # Use no variables, so that request and response are freed before waiting.
-            _write(responses, _outcome_of(handle, _read(requests)))
+            _write(pipes.writing, _outcome_of(handle, _read(pipes.reading)))
     except (EOFError, BrokenPipeError):  # the parent has ended
         os._exit(0)
+    except BaseException:  # noqa: BLE001  # otherwise the call would wait for ever
+        traceback.print_exc()
+        os._exit(1)
 
 
 def call_back(argument: object) -> None:
     """Run the `callback` of the current call in the parent; raise what it raises."""
-    requests, responses = _pipes()
-    _write(responses, _Callback(argument))
-    if isinstance(reply := _read(requests), Exception):
+    _write(_of_thread.pipes.writing, _Callback(argument))
+    if isinstance(reply := _read(_of_thread.pipes.reading), Exception):
         raise reply
-
-
-@cache
-def _pipes() -> tuple[IO[bytes], IO[bytes]]:
-    """Return the child's pipes from and to its parent."""
-    requests = os.fdopen(os.dup(sys.stdin.fileno()), "rb", buffering=0)
-    responses = os.fdopen(os.dup(sys.stdout.fileno()), "wb", buffering=0)
-    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # keep prints out of the pipe
-    return requests, responses
 
 
 def _outcome_of(handle: Callable[[Any], object], request: object) -> object:

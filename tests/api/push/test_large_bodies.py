@@ -44,7 +44,7 @@ async def test_small_body_is_decoded_without_a_worker_process(bodies):
     result = await decoded(bodies, body_of(1_000_000))
 
     assert len(result.batch) == 1_000
-    assert bodies._worker._process is None
+    assert bodies._worker._child is None
 
 
 @pytest.mark.slow
@@ -54,7 +54,7 @@ async def test_large_body_is_decoded_in_a_worker_process(bodies):
     result = await decoded(bodies, body)
 
     in_process = PushDecoder().decode(body, decoded_bytes_max=DECODED_MAX, **FORMAT)
-    assert bodies._worker._process is not None
+    assert bodies._worker._child is not None
     assert result.batch.line.equals(in_process.batch.line)
     assert result.batch.streams == in_process.batch.streams
     assert result.batch.timestamp_ns.tolist() == in_process.batch.timestamp_ns.tolist()
