@@ -14,7 +14,8 @@ class RangeInput:
     Args:
         fetch: returns the bytes at (offset, length).
         size: the object's size in bytes.
-        held: (offset, bytes) of a range kept in memory, such as a pack's footer.
+        held: (offset, bytes) of a range kept in memory, such as a pack's footer. It
+            is freed after a read of all of it, if it is longer than TAIL_BYTES.
     """
 
     def __init__(
@@ -37,6 +38,8 @@ class RangeInput:
             return b""
         start, data = self._held
         if start <= offset and offset + length <= start + len(data):
+            if length == len(data) > TAIL_BYTES:
+                self._held = 0, b""
             return data[offset - start : offset - start + length]
         data = self._fetch(offset, length)
         if len(data) != length:

@@ -1,8 +1,9 @@
 """Objects in an S3 bucket, or on a server that speaks S3's protocol.
 
 boto3 does the work: it signs requests, retries them and uploads large objects in parts.
-`_Retries` decides when to retry. Importing this module imports boto3, which costs
-time and memory, so only code that uses S3 imports it. Does I/O.
+`_Retries` decides when to retry; `s3_ranges` is a shortcut for range reads. Importing
+this module imports boto3, which costs time and memory, so only code that uses S3
+imports it. Does I/O.
 
 A stored object is immediately visible to every operation. A put whose response was lost
 is retried, which is harmless because keys are unique.
@@ -38,6 +39,7 @@ from loki_py.storage.aws_credentials import session_of
 from loki_py.storage.checksums import CHECKSUM_NAME, check_checksum, checksum_of, opened
 from loki_py.storage.ranges import TAIL_BYTES, RangeInput
 from loki_py.storage.retries import BucketMetrics, Retries, is_transient
+from loki_py.storage.s3_ranges import URL_VALID_S, RangeClient, SignedUrl
 
 PART_BYTES = 8 * 1024 * 1024
 """Part size of a multipart upload; S3 requires at least 5 MiB."""
@@ -102,6 +104,7 @@ class S3Store:
         self._prefix = prefix
         self._metrics = metrics
         self._retries = _Retries(config.backoff, metrics)
+        self._ranges = RangeClient(config, self._retries)
         self._transfer = TransferConfig(
             multipart_threshold=WHOLE_PARTS_MAX * part_bytes + 1,
             multipart_chunksize=part_bytes,
@@ -146,6 +149,7 @@ class S3Store:
         self._retries.gives_up = True
 
     def close(self) -> None:
+        self._ranges.close()
         if self._client is not None:
             self._client.close()
 
@@ -217,7 +221,8 @@ class S3Store:
         with _errors_of("S3.GetObject", key):
             size, tail = self._tail(key, max(tail_bytes, TAIL_BYTES))
         held = size - len(tail), tail
-        return RangeInput(partial(self._range, key), size=size, held=held)
+        fetch = partial(self._quick_range, key, SignedUrl(partial(self._url_of, key)))
+        return RangeInput(fetch, size=size, held=held)
 
     def list(self, prefix: str) -> Iterator[str]:
         keys = self._listed(prefix, PaginationConfig={"PageSize": LIST_KEYS_MAX})
@@ -282,6 +287,17 @@ class S3Store:
                 break
         self._metrics.bytes.labels("S3.GetObject").inc(len(data))
         return data, response
+
+    def _url_of(self, key: str) -> str:
+        with _errors_of("S3.GetObject", key):
+            sign = self._client.generate_presigned_url
+            return str(sign("get_object", dict(self._location(key)), URL_VALID_S))
+
+    def _quick_range(self, key: str, url: SignedUrl, offset: int, length: int) -> bytes:
+        if (data := self._ranges.get(url, offset, length)) is None:
+            return self._range(key, offset, length)
+        self._metrics.bytes.labels("S3.GetObject").inc(length)
+        return data
 
     def _range(self, key: str, offset: int, length: int) -> bytes:
         end = offset + length

@@ -288,3 +288,27 @@ def test_certificates_are_verified_unless_disabled(request, tmp_path):
         careful.get("t/1")
     for store in (trusting, careless, careful):
         store.close()
+
+
+@pytest.mark.parametrize("fault", ["", "503", "cut", "refused", "shifted"])
+def test_range_comes_through_boto3_if_the_presigned_url_fails(moto, fault):
+    """After a refusal or a wrong response, presigned URLs are not used for a while."""
+    changes = {"refused": (b" 206 ", b" 403 "), "shifted": (b"bytes 5-", b"bytes 0-")}
+    with through_proxy(moto) as (store, faults, _):
+        store.put("t/packs/a", DATA)
+        file, presigned = store.open_input("t/packs/a"), []
+
+        def choose(_number, first):
+            presigned.append(b"Signature=" in first.partition(b"\r\n")[0])
+            return fault if presigned[-1] and fault not in changes else ""
+
+        def rewrite(chunk):
+            is_changed = presigned[-1] and fault in changes
+            return chunk.replace(*changes[fault]) if is_changed else chunk
+
+        faults.fault, faults.rewrite = choose, rewrite
+
+        assert file.read_at(100_000, 5) == DATA[5:100_005]
+        assert presigned == ([True, False] if fault else [True])
+        assert file.read_at(1_000, 200_000) == DATA[200_000:201_000]
+        assert (sum(presigned) == 2) == (fault in {"", "503"})
