@@ -9,7 +9,7 @@ The chunks of a pack are extracted only when a query reaches that pack.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import compress
@@ -20,9 +20,8 @@ import numpy.typing as npt
 from loki_py.index.files import IndexFile, PackRef
 from loki_py.index.postings import SELECTIONS_MAX
 from loki_py.index.series import SeriesMask, SeriesSubset, SeriesTable
-from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.stream_list import LISTED_MIN
+from loki_py.model.stream_list import StreamList
 
 BATCHES_MAX = 8
 """Maximum number of chunk batches in a table. Beyond it, some are merged, because a
@@ -81,12 +80,15 @@ class _ChunkBatch:
         self.packs, self.series, self.numbers = packs, series, numbers
         self.refs = [ref for ref, _ in packs]
         self.starts = np.cumsum([0, *(count for _, count in packs)])
-        self.all_series = np.bincount(series).nonzero()[0].astype(np.uint32)
+        lowest = series.min()
+        self.all_series = (
+            np.bincount(series - lowest).nonzero()[0].astype(np.uint32) + lowest
+        )
         self.min_ns, self.max_ns = (
             int(numbers[_FROM].min()),
             int(numbers[_THROUGH].max()),
         )
-        self.nbytes = series.nbytes + numbers.nbytes + self.all_series.nbytes
+        self.nbytes: int = series.nbytes + numbers.nbytes + self.all_series.nbytes
         self._totals: dict[tuple[Matcher, ...], _Rows] = {}
 
     def __len__(self) -> int:
@@ -174,25 +176,16 @@ class ChunkSelection:
         return int(self.totals[_BYTES].sum())
 
     @cached_property
-    def streams(self) -> Sequence[LabelSet]:
+    def streams(self) -> StreamList:
         """The label sets that have chunks."""
-        series = self.series.nonzero()[0]
-        if len(series) < LISTED_MIN:
-            return self._table.labels(series.tolist())
-        return SeriesSubset(self._table, series)
-
-    def labels(self, name: str | None) -> list[str]:
-        """Return the label names of `streams`, or the values of one label; sorted."""
-        table = self._table
-        return (
-            table.names(self.series)
-            if name is None
-            else table.values(name, self.series)
-        )
+        return SeriesSubset(self._table, self.series.nonzero()[0])
 
     @cached_property
     def _position(self) -> _Numbers:
         return self.series.cumsum(dtype=np.uint32) - np.uint32(1)
+
+    def chunks_count_of(self, pack: int) -> int:
+        return int(self.totals[_CHUNKS, pack])
 
     def chunks_of(self, pack: int) -> tuple[_Numbers, _Rows]:
         """Return a pack's selected chunks: stream positions and CHUNK_NUMBERS columns.
@@ -300,18 +293,23 @@ class ChunkTable:
         self._references: Counter[str] = Counter()
         self._state = _State(SeriesTable(), ())
 
-    def add(self, key: str, file: IndexFile) -> None:
-        """Add the file's chunks; adding a key twice changes nothing."""
-        if key in self._packs_of:
-            return
-        packs = tuple(pack.key for pack in file.packs)
-        new = [at for at, pack in enumerate(packs) if pack not in self._references]
-        if new:
-            self._state = self._with_packs(self._state, file, new)
-        self._references.update(packs)
-        # Set the key last: a reader that finds it expects the file's chunks to be
-        # there.
-        self._packs_of[key] = packs
+    def add(self, files: Mapping[str, IndexFile]) -> None:
+        """Add the chunks of files, by key; adding a key twice changes nothing.
+
+        Each call copies the label sets of the table, so add many files at a time.
+        """
+        files = {key: file for key, file in files.items() if key not in self._packs_of}
+        seen, added = set(self._references), []
+        for file in files.values():
+            new = [at for at, pack in enumerate(file.packs) if pack.key not in seen]
+            seen.update(pack.key for pack in file.packs)
+            added += [(file, new)] if new else []
+        if added:
+            self._state = _with_packs(self._state, added)
+        # Set the keys last: a reader that finds one expects the file's chunks too.
+        for key, file in files.items():
+            self._references.update(pack.key for pack in file.packs)
+            self._packs_of[key] = tuple(pack.key for pack in file.packs)
 
     def remove(self, keys: Iterable[str]) -> None:
         """Remove these files; unknown keys are ignored."""
@@ -354,26 +352,6 @@ class ChunkTable:
         return ChunkSelection(self._state, tuple(matchers), (start_ns, end_ns), skip)
 
     @staticmethod
-    def _with_packs(state: _State, file: IndexFile, new: Sequence[int]) -> _State:
-        """Return the state extended by the chunks of the packs at positions `new`."""
-        table, series = state.series.with_texts(file.labels)
-        chunks = file.chunks
-        if len(new) < len(file.packs):
-            chunks = chunks.filter(chunks["pack"].is_in(new))
-        pack, row_first = (
-            np.diff(chunks[name].to_numpy().astype(np.int64)) for name in _ORDER
-        )
-        if not ((pack > 0) | ((pack == 0) & (row_first >= 0))).all():
-            chunks = chunks.sort(_ORDER)
-        counts = np.bincount(chunks["pack"].to_numpy()).tolist()
-        batch = _ChunkBatch(
-            [(file.packs[at], counts[at]) for at in new],
-            series[chunks["series"].to_numpy()],
-            np.stack([chunks[name].to_numpy() for name in CHUNK_NUMBERS]),
-        )
-        return _State(table, _merge_if_too_many((*state.batches, batch)))
-
-    @staticmethod
     def _without_unused_series(state: _State) -> _State:
         """Drop the series that have no chunks, if there are many of them."""
         is_used = np.zeros(len(state.series), np.bool_)
@@ -388,6 +366,44 @@ class ChunkTable:
         return _State(state.series.only(is_used), batches)
 
 
+def _with_packs(
+    state: _State, files: Sequence[tuple[IndexFile, Sequence[int]]]
+) -> _State:
+    """Return the state extended by some packs, given by their positions in files."""
+    lists = [(file.labels, file.fingerprints) for file, _ in files]
+    table, numbers = state.series.with_lists(lists)
+    batches = [_batch_of(*each, own) for each, own in zip(files, numbers, strict=True)]
+    return _State(table, _merge_if_too_many((*state.batches, _joined(batches))))
+
+
+def _batch_of(file: IndexFile, new: Sequence[int], series: _Numbers) -> _ChunkBatch:
+    """Return the chunks of the packs at positions `new`; `series` maps the labels."""
+    chunks = file.chunks
+    if len(new) < len(file.packs):
+        chunks = chunks.filter(chunks["pack"].is_in(new))
+    pack, row_first = (
+        np.diff(chunks[name].to_numpy().astype(np.int64)) for name in _ORDER
+    )
+    if not ((pack > 0) | ((pack == 0) & (row_first >= 0))).all():
+        chunks = chunks.sort(_ORDER)
+    counts = np.bincount(chunks["pack"].to_numpy()).tolist()
+    return _ChunkBatch(
+        [(file.packs[at], counts[at]) for at in new],
+        series[chunks["series"].to_numpy()],
+        np.stack([chunks[name].to_numpy() for name in CHUNK_NUMBERS]),
+    )
+
+
+def _joined(batches: Sequence[_ChunkBatch]) -> _ChunkBatch:
+    if len(batches) == 1:
+        return batches[0]
+    return _ChunkBatch(
+        [pack for batch in batches for pack in batch.packs],
+        np.concatenate([batch.series for batch in batches]),
+        np.concatenate([batch.numbers for batch in batches], axis=1),
+    )
+
+
 def _merge_if_too_many(batches: Sequence[_ChunkBatch]) -> Sequence[_ChunkBatch]:
     """If there are too many batches, merge the smallest run of adjacent ones."""
     if len(batches) <= BATCHES_MAX:
@@ -395,10 +411,4 @@ def _merge_if_too_many(batches: Sequence[_ChunkBatch]) -> Sequence[_ChunkBatch]:
     count = BATCHES_MAX // 2
     ends = np.cumsum([0, *map(len, batches)])
     at = int(np.argmin(ends[count:] - ends[:-count]))
-    neighbours = batches[at : at + count]
-    joined = _ChunkBatch(
-        [pack for batch in neighbours for pack in batch.packs],
-        np.concatenate([batch.series for batch in neighbours]),
-        np.concatenate([batch.numbers for batch in neighbours], axis=1),
-    )
-    return (*batches[:at], joined, *batches[at + count :])
+    return (*batches[:at], _joined(batches[at : at + count]), *batches[at + count :])

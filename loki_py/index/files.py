@@ -7,6 +7,7 @@ checksum is enough.
 Pure: bytes in, bytes out.
 """
 
+import hashlib
 import json
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
@@ -40,6 +41,10 @@ KEY_REPLACES = b"loki_py.replaces"
 KEY_DELETES_APPLIED = b"loki_py.deletes_applied"
 KEY_MERGE = b"loki_py.merge"
 KEY_FLUSHED = b"loki_py.flushed_ns"
+
+REPAIR_WRITER = "repair"
+"""The writer name of index files whose packs may have entries in common. `index
+rebuild` of earlier releases wrote such files, and queriers make them in memory."""
 
 ZSTD_LEVEL = 3
 DICTIONARY_BYTES_MAX = 256 << 20
@@ -82,6 +87,8 @@ class PackRef:
         sha256: hex digest of the whole object.
         flushed_ns: when the pack's first entries were flushed, before any merge. This
             gives the arrival order of entries with the same stream and timestamp.
+        family: packs of the same family have no entry in common. It is a hash of the
+            keys of all packs in the index file, or "" if they may have.
     """
 
     key: str
@@ -89,6 +96,7 @@ class PackRef:
     footer_bytes: int
     sha256: str
     flushed_ns: int = field(default=0, compare=False)
+    family: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +108,10 @@ class PackEntry:
     footer_bytes: int
     sha256: str
     chunks: pl.DataFrame
+
+    @property
+    def newest_ns(self) -> int:
+        return int(self.chunks["through"].to_numpy().max())
 
 
 class MergeRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -141,22 +153,26 @@ class IndexFile:
     Attributes:
         replaces: keys of the index files that this one replaces.
         labels: the distinct canonical label strings, as an Arrow column.
+        fingerprints: the `LabelSet.fingerprint` of each of `labels`.
         packs: the packs that contain the chunks.
         chunks: one row per chunk: `series` (u32, position in `labels`), `pack`
             (u32, position in `packs`), and the numbers of
             `model.chunk_refs.CHUNK_COLUMNS`, times in ns.
         deletes_applied: ids of delete requests that match no entry of the packs.
         merge: why the files in `replaces` were replaced.
+        is_merged: whether a merge wrote the file, rather than a flush.
     """
 
     tenant: str
     writer: str
     replaces: tuple[str, ...]
     labels: pa.StringArray
+    fingerprints: "np.typing.NDArray[np.uint64]"
     packs: tuple[PackRef, ...]
     chunks: pl.DataFrame
     deletes_applied: frozenset[str] = frozenset()
     merge: MergeRecord | None = None
+    is_merged: bool = False
 
     @property
     def flushed_ns(self) -> int:
@@ -223,17 +239,21 @@ def decode_index_file(data: "pa.Buffer | bytes") -> IndexFile:
     """
     values, merge, table = _decoded(data)
     labels, series = _coded(table["labels"])
-    packs, pack = _packs_of(table, int(values.get(KEY_FLUSHED, 0)))
+    fingerprints = np.zeros(len(labels), np.uint64)
+    fingerprints[series] = table["fingerprint"].to_numpy()
+    packs, pack = _packs_of(table, values)
     numbers = {name: table[name].cast(pa.int64()).to_numpy() for name in _NUMBERS}
     return IndexFile(
         values[KEY_TENANT].decode(),
         values[KEY_WRITER].decode(),
         tuple(json.loads(values[KEY_REPLACES])),
         labels,
+        fingerprints,
         packs,
         pl.DataFrame({"series": series, "pack": pack, **numbers}),
         frozenset(json.loads(values.get(KEY_DELETES_APPLIED, "[]"))),
         merge,
+        KEY_FLUSHED in values,
     )
 
 
@@ -284,14 +304,17 @@ def _table_of(pack: PackEntry) -> "pa.Table":
 
 
 def _packs_of(
-    table: "pa.Table", flushed_ns: int
+    table: "pa.Table", values: dict[bytes, bytes]
 ) -> "tuple[tuple[PackRef, ...], np.typing.NDArray[np.uint32]]":
     keys, pack = _coded(table["pack"])
     used, first = np.unique(pack, return_index=True)
     rows = table.select(["pack_bytes", "pack_footer_bytes", "pack_sha256"]).take(first)
     names = [keys[number].as_py() for number in used.tolist()]
+    flushed_ns = int(values.get(KEY_FLUSHED, 0))
+    is_repair = values[KEY_WRITER].decode() == REPAIR_WRITER
+    family = "" if is_repair else hashlib.sha256(" ".join(names).encode()).hexdigest()
     refs = tuple(
-        PackRef(key, size, footer, sha256, flushed_ns or _written_ns_of(key))
+        PackRef(key, size, footer, sha256, flushed_ns or _written_ns_of(key), family)
         for key, size, footer, sha256 in zip(
             names, *rows.to_pydict().values(), strict=True
         )

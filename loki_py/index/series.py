@@ -10,7 +10,8 @@ with the old one and keeps the series numbers.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeAlias, overload
+from functools import cached_property
+from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -18,10 +19,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.index.label_texts import pairs_by_name
-from loki_py.index.postings import SELECTIONS_MAX, column_matched
+from loki_py.index.postings import SELECTIONS_MAX
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.stream_list import MISSING, LabelColumn, StreamList
+from loki_py.model.stream_list import (
+    MISSING,
+    Fingerprints,
+    LabelColumn,
+    Positions,
+    StreamList,
+)
+from loki_py.model.value_matching import column_matched
 
 LABELS_CACHED_MAX = 20_000
 """Maximum number of cached `LabelSet` objects; each caches its own derived values."""
@@ -34,6 +42,7 @@ SeriesMask: TypeAlias = npt.NDArray[np.bool_]
 _Codes = npt.NDArray[np.uint32]
 _NO_TEXTS = pa.array([], pa.large_string())
 _NO_CODES = np.zeros(0, np.uint32)
+_NO_FINGERPRINTS = np.zeros(0, np.uint64)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,11 +73,13 @@ _NO_COLUMN = _SeriesColumn(_NO_CODES, _NO_CODES, _NO_TEXTS)
 def _extend_dictionary(
     dictionary: pa.Array, texts: pa.Array
 ) -> tuple[pa.Array, _Codes]:
-    """Append new strings to a dictionary; return it and the index of each string."""
-    found = pc.index_in(texts, value_set=dictionary)
-    is_new = found.is_null().to_numpy(zero_copy_only=False)
-    indices = found.fill_null(0).to_numpy().astype(np.uint32)
-    new = int(np.count_nonzero(is_new))
+    """Add distinct strings to a dictionary; return it and the index of each string."""
+    # Hash the new strings, because the dictionary may be a thousand times as long.
+    found = pc.index_in(dictionary, value_set=texts)
+    known = found.drop_null().to_numpy()
+    indices, is_new = np.zeros(len(texts), np.uint32), np.ones(len(texts), np.bool_)
+    indices[known], is_new[known] = pc.indices_nonzero(found.is_valid()), False
+    new = len(texts) - len(known)
     if new:
         indices[is_new] = np.arange(len(dictionary), len(dictionary) + new)
         dictionary = pa.concat_arrays([dictionary, texts.filter(pa.array(is_new))])
@@ -76,40 +87,47 @@ def _extend_dictionary(
 
 
 class SeriesTable:
-    """Numbered label sets; thread-safe."""
+    """Numbered label sets; thread-safe.
+
+    Attributes:
+        texts, fingerprints: those of `LabelSet`, indexed by series number.
+    """
 
     def __init__(
         self,
         texts: pa.Array = _NO_TEXTS,
+        fingerprints: Fingerprints = _NO_FINGERPRINTS,
         columns: Mapping[str, _SeriesColumn] | None = None,
         labels: dict[int, LabelSet] | None = None,
     ) -> None:
-        self._texts = texts
+        self.texts, self.fingerprints = texts, fingerprints
         self._columns = columns or {}
         self._labels = {} if labels is None else labels
         self._selected: dict[tuple[Matcher, ...], SeriesMask] = {}
 
     def __len__(self) -> int:
-        return len(self._texts)
+        return len(self.texts)
 
     @property
     def nbytes(self) -> int:
         """The size of all columns in bytes."""
         columns = self._columns.values()
         sizes = (c.series.nbytes + c.codes.nbytes + c.values.nbytes for c in columns)
-        total: int = self._texts.nbytes + sum(sizes)
+        total: int = self.texts.nbytes + self.fingerprints.nbytes + sum(sizes)
         return total
 
-    def with_texts(self, texts: pa.Array) -> "tuple[SeriesTable, _Codes]":
+    def with_texts(
+        self, texts: pa.Array, fingerprints: Fingerprints
+    ) -> "tuple[SeriesTable, _Codes]":
         """Return a table extended by these label strings, and their series numbers.
 
         Args:
             texts: distinct; assumed to be canonical, since they come from verified
                 data.
         """
-        known = len(self._texts)
+        known = len(self.texts)
         everything, numbers = _extend_dictionary(
-            self._texts, texts.cast(pa.large_string())
+            self.texts, texts.cast(pa.large_string())
         )
         if len(everything) == known:
             return self, numbers
@@ -118,11 +136,26 @@ class SeriesTable:
             column = columns.get(name, _NO_COLUMN)
             columns[name] = column.with_pairs(series + np.uint32(known), values)
         labels = self._labels if len(self._labels) <= LABELS_INHERITED_MAX else None
-        return SeriesTable(everything, columns, labels), numbers
+        fingerprints = np.append(self.fingerprints, fingerprints[numbers >= known])
+        return SeriesTable(everything, fingerprints, columns, labels), numbers
+
+    def with_lists(
+        self, lists: Sequence[tuple[pa.Array, Fingerprints]]
+    ) -> "tuple[SeriesTable, list[_Codes]]":
+        """Like `with_texts`, for one or more lists that may have strings in common."""
+        texts = pa.concat_arrays([each.cast(pa.large_string()) for each, _ in lists])
+        distinct = texts.dictionary_encode()
+        codes = distinct.indices.to_numpy()
+        fingerprints = np.zeros(len(distinct.dictionary), np.uint64)
+        fingerprints[codes] = np.concatenate([each for _, each in lists])
+        table, numbers = self.with_texts(distinct.dictionary, fingerprints)
+        ends = np.cumsum([len(each) for each, _ in lists])
+        return table, np.split(numbers[codes], ends[:-1])
 
     def only(self, wanted: SeriesMask) -> "SeriesTable":
         """Return a table of some of the series, in their order but with new numbers."""
-        return SeriesTable().with_texts(self._texts.filter(pa.array(wanted)))[0]
+        texts = self.texts.filter(pa.array(wanted))
+        return SeriesTable().with_texts(texts, self.fingerprints[wanted])[0]
 
     def labels(self, numbers: Sequence[int]) -> tuple[LabelSet, ...]:
         """Return the label sets; repeated calls usually return the same objects."""
@@ -130,7 +163,7 @@ class SeriesTable:
         found = list(map(cached.get, numbers))
         if all(found):
             return tuple(found)  # type: ignore[arg-type]
-        texts = self._texts.take(pa.array(numbers, pa.int64())).to_pylist()
+        texts = self.texts.take(pa.array(numbers, pa.int64())).to_pylist()
         if len(cached) + len(numbers) > LABELS_CACHED_MAX:
             cached.clear()
             if len(numbers) > LABELS_CACHED_MAX:
@@ -153,7 +186,7 @@ class SeriesTable:
         return known
 
     def _selection(self, matchers: Sequence[Matcher]) -> SeriesMask:
-        selected = np.ones(len(self._texts), dtype=np.bool_)
+        selected = np.ones(len(self.texts), dtype=np.bool_)
         for matcher in matchers:
             column = self._columns.get(matcher.name, _NO_COLUMN)
             matched = column_matched(matcher, column.values)[column.codes]
@@ -174,23 +207,22 @@ class SeriesTable:
             ).any()
         )
 
-    def values(self, name: str, wanted: SeriesMask) -> list[str]:
-        """Return the values of a label on the wanted series, sorted."""
-        column = self._columns.get(name, _NO_COLUMN)
-        is_used = np.zeros(len(column.values), np.bool_)
-        is_used[column.codes[wanted[column.series]]] = True
-        return sorted(column.values.filter(pa.array(is_used)).to_pylist())
-
     def coded(self, name: str, numbers: npt.NDArray[np.int64]) -> LabelColumn:
         """Return one label's value for each given series; see `StreamList.coded`."""
         column = self._columns.get(name, _NO_COLUMN)
-        codes = np.full(len(self._texts), MISSING)
-        codes[column.series] = column.codes
-        return LabelColumn(codes[numbers], column.values)
+        if len(column.series) == len(self):
+            codes = column.codes.take(numbers).astype(np.int64)
+        elif len(column.series):
+            codes = np.full(len(self), MISSING)
+            codes[column.series] = column.codes
+            codes = codes[numbers]
+        else:
+            codes = np.full(len(numbers), MISSING)
+        return LabelColumn(codes, column.values).trimmed()
 
 
 class SeriesSubset(StreamList):
-    """Some series of a table, when there are too many to create an object for each.
+    """Some series of a table.
 
     Args:
         numbers: ascending.
@@ -199,30 +231,28 @@ class SeriesSubset(StreamList):
     def __init__(self, table: SeriesTable, numbers: npt.NDArray[np.int64]) -> None:
         self._table = table
         self._numbers = numbers
+        self._coded: dict[str, LabelColumn] = {}
 
     def __len__(self) -> int:
         return len(self._numbers)
 
-    @overload
-    def __getitem__(self, at: int) -> LabelSet: ...
-    @overload
-    def __getitem__(self, at: slice) -> Sequence[LabelSet]: ...
-    def __getitem__(self, at: Any) -> LabelSet | Sequence[LabelSet]:
-        """Return a label set, or several."""
-        if isinstance(at, slice):
-            return self._table.labels(self._numbers[at].tolist())
-        return self._table.labels((int(self._numbers[at]),))[0]
-
-    def __iter__(self) -> "Any":
-        return iter(self[:])
-
-    @property
+    @cached_property
     def names(self) -> Sequence[str]:
-        """Every label name that occurs."""
         wanted = np.zeros(len(self._table), np.bool_)
         wanted[self._numbers] = True
         return self._table.names(wanted)
 
+    @cached_property
+    def fingerprints(self) -> Fingerprints:
+        return self._table.fingerprints.take(self._numbers)
+
     def coded(self, name: str) -> LabelColumn:
-        """Return one label's value for each stream; see `StreamList`."""
-        return self._table.coded(name, self._numbers)
+        if name not in self._coded:
+            self._coded[name] = self._table.coded(name, self._numbers)
+        return self._coded[name]
+
+    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+        return self._table.texts.take(self._numbers.take(positions))
+
+    def labels_at(self, positions: Positions) -> Sequence[LabelSet]:
+        return self._table.labels(self._numbers.take(positions).tolist())

@@ -1,6 +1,7 @@
 """Derive from a query's filters which strings and labels an entry must have."""
 
 from collections.abc import Sequence
+from itertools import takewhile
 
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import DUPLICATE_SUFFIX
@@ -13,6 +14,7 @@ from loki_py.logql.stages.registry import effects_of
 from loki_py.logql.stages.stage import Wants, Writes
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.rollups import ROLLUP_NAMES
 from loki_py.scan.prefilter import LabelNeedle, LineNeedle, Prefilter
 
 _Labels = tuple[LabelNeedle, ...]
@@ -27,6 +29,7 @@ def prefilter_of(stages: Sequence[ast.Stage]) -> Prefilter:
         _label_needles(rest),
         _parsed_values(rest),
         _row_filter(rest),
+        _level_filter(rest),
     )
 
 
@@ -108,6 +111,24 @@ def _row_filter(stages: Sequence[ast.Stage]) -> "_MetadataFilter | None":
             break
         filters.append(stage)
     return _MetadataFilter(filters) if filters else None
+
+
+def _level_filter(stages: Sequence[ast.Stage]) -> "_MetadataFilter | None":
+    """Return the leading filters on levels, except those that Bloom filters serve."""
+    filters = [
+        stage
+        for stage in takewhile(lambda s: isinstance(s, ast.LabelFilterStage), stages)
+        if isinstance(stage, ast.LabelFilterStage) and _is_level_test(stage.filter)
+    ]
+    return _MetadataFilter(filters) if filters else None
+
+
+def _is_level_test(condition: ast.LabelFilter) -> bool:
+    match condition:
+        case ast.StringFilter(Matcher(name, kind, _)):
+            return name in ROLLUP_NAMES and kind is not MatchType.EQUAL
+        case _:
+            return False
 
 
 class _MetadataFilter:

@@ -5,9 +5,10 @@ ten times as long as building a column, and uses more memory.
 """
 
 from abc import abstractmethod
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from functools import cached_property
 from itertools import chain
-from typing import Any, NamedTuple, overload
+from typing import Any, NamedTuple, TypeAlias, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -16,10 +17,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Matcher
+from loki_py.model.value_matching import column_matched
 
 LISTED_MIN = 10_000
-"""With at least this many streams, the index and ingesters return a `StreamList`, which
-provides label columns without building a dict for each stream."""
+"""With at least this many streams, ingesters return a `StreamList`, which provides
+label columns without building a dict for each stream."""
 
 SEARCHED_MIN = 256
 """With at least this many streams, a regex extracts a label from the label texts.
@@ -30,6 +33,12 @@ For fewer streams, building their dicts costs less than compiling the regex.
 MISSING = -1
 """The code of a label that a stream does not have."""
 
+
+ITERATED_AT_ONCE = 4_096
+"""How many `LabelSet` objects are created at a time to iterate over a list."""
+
+Positions: TypeAlias = npt.NDArray[np.integer[Any]]
+Fingerprints: TypeAlias = npt.NDArray[np.uint64]
 
 _NO_VALUES = pa.array([], pa.large_string())
 
@@ -45,18 +54,86 @@ class LabelColumn(NamedTuple):
     codes: npt.NDArray[np.int64]
     values: "pa.LargeStringArray"
 
+    @property
+    def used_values(self) -> "pa.LargeStringArray":
+        is_used = np.zeros(len(self.values) + 1, np.bool_)
+        is_used[self.codes] = True
+        return self.values.filter(pa.array(is_used[:-1]))
+
+    def trimmed(self) -> "LabelColumn":
+        """Drop unused values if there are more values than streams."""
+        if len(self.values) <= len(self.codes):
+            return self
+        used, codes = np.unique(np.append(MISSING, self.codes), return_inverse=True)
+        return LabelColumn(codes[1:] + MISSING, self.values.take(used[1:]))
+
 
 class StreamList(Sequence[LabelSet]):
-    """An immutable list of label sets that also provides each label as a column."""
+    """An immutable list of label sets that also provides each label as a column.
+
+    A list may have a million streams. Its `LabelSet` objects may exist only on request,
+    so ask for those of a result, and use the columns for everything else.
+    """
 
     @property
     @abstractmethod
     def names(self) -> Collection[str]:
         """Every label name that occurs."""
 
+    @property
+    @abstractmethod
+    def fingerprints(self) -> Fingerprints:
+        """The `LabelSet.fingerprint` of each stream."""
+
     @abstractmethod
     def coded(self, name: str) -> LabelColumn:
         """Return one label's value for each stream, dictionary-encoded."""
+
+    @abstractmethod
+    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+        """Return the canonical texts of some streams."""
+
+    def labels_at(self, positions: Positions) -> Sequence[LabelSet]:
+        """Return some label sets; much cheaper than indexing the list for each."""
+        return tuple(map(LabelSet.of_text, self.texts_at(positions).to_pylist()))
+
+    @overload
+    def __getitem__(self, at: int) -> LabelSet: ...
+    @overload
+    def __getitem__(self, at: slice) -> Sequence[LabelSet]: ...
+    def __getitem__(self, at: Any) -> LabelSet | Sequence[LabelSet]:
+        """Return a label set, or several."""
+        if isinstance(at, slice):
+            return self.labels_at(np.arange(*at.indices(len(self))))
+        return self.labels_at(np.array([range(len(self))[at]]))[0]
+
+    def __iter__(self) -> Iterator[LabelSet]:
+        for start in range(0, len(self), ITERATED_AT_ONCE):
+            yield from self[start : start + ITERATED_AT_ONCE]
+
+    def matched(self, matchers: Sequence[Matcher]) -> npt.NDArray[np.bool_]:
+        """Return a mask of the streams that all matchers match."""
+        found = np.ones(len(self), np.bool_)
+        for matcher in matchers:
+            codes, values = self.coded(matcher.name)
+            hit = np.append(column_matched(matcher, values), matcher.matches(""))
+            found &= hit[codes]
+        return found
+
+    def listed(self, name: str | None) -> list[str]:
+        """Return the label names, or the values of one label; sorted."""
+        if name is None:
+            return sorted(self.names)
+        return sorted(self.coded(name).used_values.to_pylist())
+
+    def take(self, positions: Positions) -> "StreamList":
+        """Return a list of some streams, without copying their labels."""
+        return _Taken(self, positions)
+
+    @staticmethod
+    def joined(lists: "Sequence[StreamList]") -> "StreamList":
+        """Return the streams of all lists, one list after the other."""
+        return lists[0] if len(lists) == 1 else _Joined(lists)
 
     @staticmethod
     def of(streams: Sequence[LabelSet], *, is_reused: bool = False) -> "StreamList":
@@ -70,6 +147,82 @@ class StreamList(Sequence[LabelSet]):
             return streams
         searched_min = LISTED_MIN if is_reused else SEARCHED_MIN
         return _ListOfObjects(streams[:], is_searched=len(streams) >= searched_min)
+
+
+def labels_at(streams: Sequence[LabelSet], positions: Positions) -> Sequence[LabelSet]:
+    """Return some label sets of any list."""
+    if isinstance(streams, StreamList):
+        return streams.labels_at(positions)
+    return tuple([streams[at] for at in positions.tolist()])
+
+
+def texts_at(
+    streams: Sequence[LabelSet], positions: Positions
+) -> "pa.LargeStringArray":
+    """Return the canonical texts of some label sets of any list."""
+    if isinstance(streams, StreamList):
+        return streams.texts_at(positions)
+    return pa.array([streams[at].text for at in positions.tolist()], pa.large_string())
+
+
+class _Taken(StreamList):
+    def __init__(self, whole: StreamList, positions: Positions) -> None:
+        self._whole, self._positions = whole, positions
+
+    def __len__(self) -> int:
+        return len(self._positions)
+
+    @cached_property
+    def names(self) -> Collection[str]:
+        return [n for n in self._whole.names if (self.coded(n).codes != MISSING).any()]
+
+    @property
+    def fingerprints(self) -> Fingerprints:
+        return self._whole.fingerprints[self._positions]
+
+    def coded(self, name: str) -> LabelColumn:
+        codes, values = self._whole.coded(name)
+        return LabelColumn(codes[self._positions], values).trimmed()
+
+    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+        return self._whole.texts_at(self._positions[positions])
+
+
+class _Joined(StreamList):
+    def __init__(self, lists: Sequence[StreamList]) -> None:
+        self._lists = lists
+        self._starts = np.cumsum([0, *map(len, lists)])
+
+    def __len__(self) -> int:
+        return int(self._starts[-1])
+
+    @property
+    def names(self) -> Collection[str]:
+        return {name for each in self._lists for name in each.names}
+
+    @property
+    def fingerprints(self) -> Fingerprints:
+        parts = (each.fingerprints for each in self._lists)
+        return np.concatenate([np.zeros(0, np.uint64), *parts])
+
+    def coded(self, name: str) -> LabelColumn:
+        columns = [each.coded(name) for each in self._lists]
+        every = pa.concat_arrays([_NO_VALUES, *(each.values for each in columns)])
+        encoded, codes, start = every.dictionary_encode(), [np.zeros(0, np.int64)], 0
+        for own, values in columns:
+            known = encoded.indices[start : start + len(values)].to_numpy()
+            codes.append(np.append(known, MISSING)[own])
+            start += len(values)
+        return LabelColumn(np.concatenate(codes), encoded.dictionary)
+
+    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+        owner = self._starts.searchsorted(positions, "right") - 1
+        texts = [
+            self._lists[at].texts_at(positions[owner == at] - self._starts[at])
+            for at in np.unique(owner).tolist()
+        ]
+        places = owner.argsort(kind="stable").argsort()
+        return pa.concat_arrays([_NO_VALUES, *texts]).take(places)
 
 
 class _ListOfObjects(StreamList):
@@ -99,6 +252,16 @@ class _ListOfObjects(StreamList):
             pairs = chain.from_iterable([each.pairs for each in self._streams])
             self._names = dict(pairs).keys()
         return self._names
+
+    @cached_property
+    def fingerprints(self) -> Fingerprints:
+        return np.array([each.fingerprint for each in self._streams], np.uint64)
+
+    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+        return texts_at(self._streams, positions)
+
+    def labels_at(self, positions: Positions) -> Sequence[LabelSet]:
+        return labels_at(self._streams, positions)
 
     def coded(self, name: str) -> LabelColumn:
         column = self._coded.get(name)

@@ -9,15 +9,17 @@ Pure: the caller supplies the current time.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.model.batch import EntryBatch, StreamIndex
+from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher, selects
+from loki_py.model.matchers import Matcher
 from loki_py.model.runs import StreamRuns
+from loki_py.model.stream_list import StreamList
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 RowTest: TypeAlias = Callable[[EntryBatch], Mask]
@@ -76,14 +78,12 @@ class Retention:
     period_ns: int = 0
     streams: tuple[StreamRetention, ...] = ()
 
-    def period_ns_of(self, labels: LabelSet) -> int:
-        """Return how long entries of the stream are retained; 0 means for ever."""
-        matching = [rule for rule in self.streams if selects(rule.matchers, labels)]
-        if not matching:
-            return self.period_ns
-        return min(
-            matching, key=lambda rule: (-rule.priority, rule.period_ns)
-        ).period_ns
+    def periods_ns_of(self, streams: StreamList) -> npt.NDArray[np.int64]:
+        """Return how long the entries of each stream are retained; 0 means for ever."""
+        periods_ns = np.full(len(streams), self.period_ns)
+        for rule in sorted(self.streams, key=lambda r: (r.priority, -r.period_ns)):
+            periods_ns[streams.matched(rule.matchers)] = rule.period_ns
+        return periods_ns
 
     @property
     def shortest_ns(self) -> int:
@@ -150,31 +150,32 @@ NO_TOMBSTONES = Tombstones()
 class StreamTombstones:
     """Tombstones bound to a list of streams, which the `stream` columns refer to.
 
-    Each stream is matched once, at its first use. Thread-safe.
+    Each selector is matched against all streams once, when it is first needed.
+    Thread-safe: threads that race compute the same mask.
     """
 
     def __init__(self, tombstones: Tombstones, streams: Sequence[LabelSet]) -> None:
         self.tombstones = tombstones
-        self._streams = streams
-        self._is_known = np.zeros(len(streams), np.bool_)
-        self._matched = np.zeros((len(tombstones.requests), len(streams)), np.bool_)
-        self._retained_from_ns = np.full(len(streams), FIRST_NS)
+        self._given = streams
+        self._matched: dict[tuple[Matcher, ...], npt.NDArray[np.uint8]] = {}
+
+    @cached_property
+    def _streams(self) -> StreamList:
+        return StreamList.of(self._given, is_reused=True)
+
+    @cached_property
+    def retained_from_ns(self) -> npt.NDArray[np.int64]:
+        """For each stream, the timestamp before which its entries are expired."""
+        periods_ns = self.tombstones.retention.periods_ns_of(self._streams)
+        return np.where(periods_ns, self.tombstones.now_ns - periods_ns, FIRST_NS)
 
     def touched(self, runs: StreamRuns) -> Mask:
         """Return a mask of the runs that may contain a deleted or expired entry."""
         found: Mask = runs.min_ns < self.tombstones.expiry_ns
+        if found.any():
+            found = runs.min_ns < self.retained_from_ns[runs.stream]
         for request in self.tombstones.requests:
-            found |= (runs.min_ns < request.end_ns) & (runs.max_ns >= request.start_ns)
-        at = np.flatnonzero(found)
-        stream, oldest, newest = runs.stream[at], runs.min_ns[at], runs.max_ns[at]
-        self._match(stream)
-        hit: Mask = oldest < self._retained_from_ns[stream]
-        for request, matched in zip(
-            self.tombstones.requests, self._matched, strict=True
-        ):
-            in_time = (oldest < request.end_ns) & (newest >= request.start_ns)
-            hit |= matched[stream] & in_time
-        found[at] = hit
+            found[self._reached(request, runs)] = True
         return found
 
     def gone(self, runs: StreamRuns) -> Mask:
@@ -182,16 +183,12 @@ class StreamTombstones:
 
         Several deletions may cover a run together.
         """
-        self._match(runs.stream)
-        left_ns = np.maximum(runs.min_ns, self._retained_from_ns[runs.stream])
-        in_order = sorted(
-            zip(self.tombstones.requests, self._matched, strict=True),
-            key=lambda pair: pair[0].start_ns,
-        )
-        for request, matched in in_order:
+        left_ns = np.maximum(runs.min_ns, self.retained_from_ns[runs.stream])
+        for request in sorted(self.tombstones.requests, key=lambda r: r.start_ns):
             if request.passes is None:
-                meets = matched[runs.stream] & (request.start_ns <= left_ns)
-                left_ns[meets] = np.maximum(left_ns[meets], request.end_ns)
+                at = self._reached(request, runs)
+                at = at[request.start_ns <= left_ns[at]]
+                left_ns[at] = np.maximum(left_ns[at], request.end_ns)
         found: Mask = left_ns > runs.max_ns
         return found
 
@@ -202,28 +199,26 @@ class StreamTombstones:
             batch: must have all columns if any delete request has a filter. Its
                 `stream` column must refer to the streams that this object was made for.
         """
-        stream, timestamp_ns = batch.stream, batch.timestamp_ns
-        self._match(stream)
-        is_live: Mask = timestamp_ns >= self._retained_from_ns[stream]
-        for request, matched in zip(
-            self.tombstones.requests, self._matched, strict=True
-        ):
-            hit = (timestamp_ns >= request.start_ns) & (timestamp_ns < request.end_ns)
-            rows = np.flatnonzero(hit & is_live & matched[stream])
+        times = batch.timestamp_ns
+        is_live: Mask = times >= self.retained_from_ns[batch.stream]
+        for request in self.tombstones.requests:
+            rows = self._reached(request, StreamRuns(batch.stream, times, times))
+            rows = rows[is_live[rows]]
             if request.passes is not None and len(rows):
                 rows = rows[request.passes(batch.take(rows))]
             is_live[rows] = False
         return is_live
 
-    def _match(self, stream: StreamIndex) -> None:
-        """Evaluate the delete and retention selectors for streams not seen before."""
-        now_ns, retention = self.tombstones.now_ns, self.tombstones.retention
-        for position in np.unique(stream[~self._is_known[stream]]).tolist():
-            labels = self._streams[position]
-            for request, matched in zip(
-                self.tombstones.requests, self._matched, strict=True
-            ):
-                matched[position] = selects(request.matchers, labels)
-            if period_ns := retention.period_ns_of(labels):
-                self._retained_from_ns[position] = now_ns - period_ns
-            self._is_known[position] = True
+    def _reached(self, request: Tombstone, runs: StreamRuns) -> npt.NDArray[np.int64]:
+        """Return the positions of the runs in a request's streams and time range."""
+        in_time = (runs.min_ns < request.end_ns) & (runs.max_ns >= request.start_ns)
+        if not len(at := np.flatnonzero(in_time)):
+            return at
+        # A bit for each stream, because there may be hundreds of requests.
+        if (bits := self._matched.get(request.matchers)) is None:
+            matched = self._streams.matched(request.matchers)
+            bits = self._matched[request.matchers] = np.packbits(
+                matched, bitorder="little"
+            )
+        stream = runs.stream.take(at)
+        return at.compress(bits.take(stream >> 3) >> (stream & 7) & 1)

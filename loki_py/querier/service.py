@@ -20,8 +20,8 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import Leaf, LogPlan, MetricPlan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
-from loki_py.model.labels import LabelSet
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
+from loki_py.model.stream_list import StreamList
 from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
@@ -45,6 +45,7 @@ from loki_py.querier.sources.catalog import Selected, Sources
 from loki_py.querier.sources.federation import with_tenants_apart
 from loki_py.scan.evaluators import Evaluator
 from loki_py.scan.spec import ReadStats, Skipped
+from loki_py.scan.stream_numbers import distinct_streams
 
 T = TypeVar("T")
 
@@ -203,21 +204,20 @@ class Querier:
 
     async def series(
         self, tenant: str, request: MetadataRequest
-    ) -> WithWarnings[Sequence[LabelSet]]:
-        """Return the label sets of streams with entries, sorted by their text.
+    ) -> WithWarnings[StreamList]:
+        """Return the label sets of streams with entries, in no particular order.
 
         Raises: RequestRejected, Unavailable.
         """
         groups = matcher_groups(request.selectors)
         span = self._metadata_span(tenant, request)
         times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
-        series: set[LabelSet] = set()
-        warnings: list[str] = []
-        for matchers in groups:
-            found = await self._sources.series(tenant, matchers, **times)
-            series |= found.value
-            warnings += (text for text in found.warnings if text not in warnings)
-        return WithWarnings(sorted(series, key=lambda labels: labels.text), warnings)
+        found = [await self._sources.series(tenant, each, **times) for each in groups]
+        lists = [each.value for each in found]
+        series = await self._executor.call(
+            partial(distinct_streams, lists), tenant=tenant
+        )
+        return WithWarnings(series, warnings_of(found))
 
     def _metadata_span(
         self, tenant: str, request: MetadataRequest

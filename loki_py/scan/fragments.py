@@ -51,6 +51,11 @@ class Fragment(ABC):
         """The head, block file or pack that the fragment is a part of."""
 
     @property
+    def family(self) -> str:
+        """A name that origins share if they are known to have no entry in common."""
+        return self.origin
+
+    @property
     @abstractmethod
     def runs(self) -> StreamRuns:
         """The time ranges of each stream's entries; bounds are exact or wider."""

@@ -1,7 +1,7 @@
 """Fields of lines as columns: pack writers promote them, and queries request them."""
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -9,6 +9,9 @@ import pyarrow as pa
 
 from loki_py.model.batch import StreamIndex
 from loki_py.model.labels import LabelSet
+
+FieldPath: TypeAlias = tuple[str, ...]
+"""The keys by which an expression names a field: `| json a="b.c"`, `| logfmt a="b"`."""
 
 
 class ParsedLines(Protocol):
@@ -41,6 +44,21 @@ class ParsedLines(Protocol):
         """Return one field's value for each line; null if the line lacks the field."""
         ...
 
+    def path_of(self, name: str) -> FieldPath | None:
+        """Return the path of a field in the first line that has it; None if unknown."""
+        ...
+
+    def differing(self, paths: Mapping[str, FieldPath]) -> npt.NDArray[np.bool_]:
+        """Mark the lines in which an expression fails, or gives another value."""
+        ...
+
+    def abridged(self) -> "pa.LargeStringArray | None":
+        """Return the lines, with those in another format cut to their first character.
+
+        The parser gives the same result for them. None if it rejects no format.
+        """
+        ...
+
 
 class LineParser(Protocol):
     """Finds fields as the parser stages of queries do."""
@@ -65,6 +83,11 @@ class WantedFields(Protocol):
         If so, the fields promoted by one parser can be used only if the second parser
         finds none of the needed fields.
         """
+        ...
+
+    @property
+    def paths(self) -> Mapping[str, FieldPath] | None:
+        """The path for each name if the parser has expressions; otherwise None."""
         ...
 
     def needed_of(

@@ -27,6 +27,8 @@ Terms: TypeAlias = tuple[bytes, int, int, bool]
 size, the bit that ignores case, and whether lines with escapes are hits too. See
 `struct terms` in `base/kernels/search.c`."""
 
+EVERY_LINE: Terms = (b"", 0, 0, False)
+
 
 class Hits(NamedTuple):
     """The lines that a search found, which may pass the query's filters.

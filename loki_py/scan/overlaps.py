@@ -1,7 +1,7 @@
 """Find the time ranges in which fragments of one scan may hold the same entries.
 
-Duplicates require runs of one stream, from two origins, that overlap in time. Only the
-bounds of runs are compared, and only for fragments that overlap another origin in time.
+Duplicates require runs of one stream, from two families of origins, that overlap in
+time. Only the bounds of runs are compared, and only where two families overlap in time.
 
 Pure: nothing is read here.
 """
@@ -21,6 +21,7 @@ from loki_py.scan.stream_numbers import StreamNumbers
 
 _Ints = npt.NDArray[np.int64]
 _Mask = npt.NDArray[np.bool_]
+_NO_RUNS = StreamRuns(np.zeros(0, np.uint32), *np.zeros((2, 0), np.int64))
 
 
 class _Intervals(NamedTuple):
@@ -58,11 +59,20 @@ def _shared(key: _Ints, origin: _Ints, min_ns: _Ints, max_ns: _Ints) -> _Interva
 
 def overlap_in_time(fragments: Sequence[Fragment], origins: Sequence[str]) -> _Mask:
     """Return which fragments overlap in time with a fragment of another origin."""
+    return _shared_times(fragments, origins)[1]
+
+
+def _shared_times(
+    fragments: Sequence[Fragment], origins: Sequence[str]
+) -> tuple[_Intervals, _Mask]:
+    """Return the times that several origins cover, and which fragments reach them."""
     if len(set(origins)) < 2:
-        return np.zeros(len(fragments), np.bool_)
+        none = np.zeros(0, np.int64)
+        return _Intervals(none, none, none), np.zeros(len(fragments), np.bool_)
     low = np.array([each.min_ns for each in fragments], np.int64)
     high = np.array([each.max_ns for each in fragments], np.int64).clip(low)
-    return _shared(np.zeros_like(low), _numbered(origins), low, high).meet(low, high)
+    times = _shared(np.zeros_like(low), _numbered(origins), low, high)
+    return times, times.meet(low, high)
 
 
 def _numbered(names: Sequence[str]) -> _Ints:
@@ -87,20 +97,27 @@ class Overlaps:
     @classmethod
     def of(cls, fragments: Sequence[Fragment]) -> "Overlaps | None":
         """Return where the fragments overlap; None if nowhere."""
-        in_time = overlap_in_time(fragments, [each.origin for each in fragments])
-        candidates = [fragments[at] for at in np.flatnonzero(in_time).tolist()]
-        if not candidates:
+        times, in_time = _shared_times(fragments, [each.family for each in fragments])
+        if not in_time.any():
             return None
-        numbers, runs = StreamNumbers(), [each.runs for each in candidates]
-        streams = [
-            numbers.of(each.streams, own.stream)
-            for each, own in zip(candidates, runs, strict=True)
-        ]
-        origin = _numbered([each.origin for each in candidates]).repeat(
-            [*map(len, streams)]
-        )
-        joined = StreamRuns.joined(runs)
-        found = _shared(np.concatenate(streams), origin, joined.min_ns, joined.max_ns)
+        sources = []
+        for fragment, is_candidate in zip(fragments, in_time.tolist(), strict=True):
+            runs = fragment.runs if is_candidate else _NO_RUNS
+            if is_candidate:
+                runs = runs.take(times.meet(runs.min_ns, runs.max_ns))
+            sources.append((fragment.family, fragment.streams, runs))
+        return cls.of_runs(sources)
+
+    @classmethod
+    def of_runs(
+        cls, sources: Sequence[tuple[str, Sequence[LabelSet], StreamRuns]]
+    ) -> "Overlaps | None":
+        """Return where runs overlap; each source is a family, its streams and runs."""
+        numbers = StreamNumbers((streams, runs.stream) for _, streams, runs in sources)
+        keys = [numbers.of(streams, runs.stream) for _, streams, runs in sources]
+        family = _numbered([name for name, _, _ in sources]).repeat([*map(len, keys)])
+        joined = StreamRuns.joined([runs for _, _, runs in sources])
+        found = _shared(np.concatenate(keys), family, joined.min_ns, joined.max_ns)
         return cls(found, numbers) if len(found.key) else None
 
     def touched(self, streams: Sequence[LabelSet], runs: StreamRuns) -> _Mask:

@@ -68,12 +68,14 @@ class Prefilter:
         parsed: (name, value) pairs that an entry must have after parsing. If the name
             is not a stream label or in the entry's metadata, the line must contain the
             value or an escape sequence.
+        level_filter: the part of `row_filter` that rollups can decide.
     """
 
     lines: tuple[LineNeedle, ...] = ()
     labels: tuple[tuple[LabelNeedle, ...], ...] = ()
     parsed: tuple[tuple[str, str], ...] = ()
     row_filter: RowFilter | None = field(default=None, compare=False)
+    level_filter: RowFilter | None = field(default=None, compare=False)
 
     @classmethod
     def of_literals(cls, *literals: str) -> "Prefilter":

@@ -1,41 +1,67 @@
 """Stream numbers: equal label sets from different sources get the same number."""
 
-import threading
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import numpy as np
 import numpy.typing as npt
+import pyarrow as pa
 
-from loki_py.model.batch import StreamIndex
 from loki_py.model.labels import LabelSet
+from loki_py.model.stream_list import Positions, StreamList, texts_at
+
+UNNUMBERED = -1
 
 _Ints = npt.NDArray[np.int64]
 
 
 class StreamNumbers:
-    """Assigns the numbers, starting at 0. Thread-safe."""
+    """Numbers some streams of several lists, from 0 on; it never changes.
 
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._number_of: dict[LabelSet, int] = {}
-        self._tables: dict[int, tuple[Sequence[LabelSet], _Ints]] = {}
+    Args:
+        wanted: pairs of a list and positions in it. Lists and positions may repeat.
 
-    def of(self, streams: Sequence[LabelSet], stream: StreamIndex) -> _Ints:
-        """Return the number of `streams[i]` for each i in `stream`."""
-        known = self._tables.get(id(streams))
-        if known is None:
-            known = (streams, np.full(len(streams), -1, dtype=np.int64))
-            self._tables[id(streams)] = known
-        table = known[1]
-        numbers = table.take(stream)
-        if numbers.min(initial=0) >= 0:
-            return numbers
-        new = np.bincount(stream[numbers < 0]).nonzero()[0]
-        found, number_of = [streams[i] for i in new.tolist()], self._number_of
-        with self._lock:
-            table[new] = [number_of.setdefault(each, len(number_of)) for each in found]
-        return table.take(stream)
+    Attributes:
+        count: how many numbers there are.
+    """
 
-    def streams(self) -> Sequence[LabelSet]:
+    def __init__(self, wanted: Iterable[tuple[Sequence[LabelSet], Positions]]) -> None:
+        lists: dict[int, tuple[Sequence[LabelSet], npt.NDArray[np.bool_]]] = {}
+        for streams, positions in wanted:
+            if id(streams) not in lists:
+                lists[id(streams)] = streams, np.zeros(len(streams), np.bool_)
+            lists[id(streams)][1][positions] = True
+        self._used = [(streams, mask.nonzero()[0]) for streams, mask in lists.values()]
+        ends = np.cumsum([0, *(len(positions) for _, positions in self._used)])
+        self._numbers, self.count = np.arange(ends[-1]), int(ends[-1])
+        if np.count_nonzero(np.diff(ends)) > 1:
+            texts = pa.chunked_array([texts_at(*each) for each in self._used])
+            distinct = texts.dictionary_encode().combine_chunks()
+            self._numbers = distinct.indices.to_numpy().astype(np.int64)
+            self.count = len(distinct.dictionary)
+        self._tables = {
+            key: np.full(len(m), UNNUMBERED) for key, (_, m) in lists.items()
+        }
+        for (streams, positions), start in zip(self._used, ends, strict=False):
+            own = self._numbers[start : start + len(positions)]
+            self._tables[id(streams)][positions] = own
+
+    def of(self, streams: Sequence[LabelSet], stream: Positions) -> _Ints:
+        """Return the number of `streams[i]` for each i in `stream`.
+
+        The list must be one of `wanted`. Positions that were not get UNNUMBERED.
+        """
+        return self._tables[id(streams)].take(stream)
+
+    def streams(self) -> StreamList:
         """Return the label sets by number."""
-        return tuple(self._number_of)
+        parts = [StreamList.of(streams).take(used) for streams, used in self._used]
+        position = np.zeros(self.count, np.int64)
+        position[self._numbers] = np.arange(len(self._numbers))
+        return StreamList.joined(parts).take(position)
+
+
+def distinct_streams(lists: Sequence[Sequence[LabelSet]]) -> StreamList:
+    """Return each label set of some lists once; those of one list must be distinct."""
+    if len(lists := [each for each in lists if len(each)]) == 1:
+        return StreamList.of(lists[0])
+    return StreamNumbers((each, np.arange(len(each))) for each in lists).streams()

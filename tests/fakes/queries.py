@@ -8,6 +8,7 @@ import pyarrow as pa
 from loki_py.cluster.protocols import WithWarnings
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Result, Streams
+from loki_py.model.stream_list import StreamList
 from loki_py.querier.requests import QueryCost, QueryResponse
 
 
@@ -52,4 +53,4 @@ class FakeQueries:
 
     async def series(self, tenant, request):
         self.requests.append((tenant, request))
-        return WithWarnings([LabelSet.of({"a": "b"})])
+        return WithWarnings(StreamList.of([LabelSet.of({"a": "b"})]))

@@ -61,7 +61,7 @@ def file_of(packs):
 def table_of(*files):
     table = ChunkTable()
     for number, file in enumerate(files):
-        table.add(f"index/{number}", file)
+        table.add({f"index/{number}": file})
     return table
 
 
@@ -102,10 +102,10 @@ def test_selection_equals_a_linear_scan_of_the_chunks(
     assert sorted(found(selection), key=str) == sorted(expected, key=str)
     assert set(selection.streams) == streams
     names = {name for labels in streams for name, _ in labels.pairs}
-    assert selection.labels(None) == sorted(names)
+    assert selection.streams.listed(None) == sorted(names)
     for name in ("app", "env", "none"):
         values = {labels.get(name) for labels in streams} - {""}
-        assert selection.labels(name) == sorted(values)
+        assert selection.streams.listed(name) == sorted(values)
 
 
 def test_selected_pack_ref_has_the_fields_of_its_index_row():
@@ -168,14 +168,14 @@ def test_removed_file_is_not_selected_and_can_be_added_again():
 
     assert len(table.select([], **ALL_TIME)) == 0
 
-    table.add("index/0", file)
+    table.add({"index/0": file})
     assert len(table.select([], **ALL_TIME)) == 1
 
 
 def test_file_added_twice_counts_once():
     file = file_of([pack_of("p", [(A, 0, 1)])])
     table = table_of(file)
-    table.add("index/0", file)
+    table.add({"index/0": file})
 
     assert len(table.select([], **ALL_TIME)) == 1
 
@@ -207,7 +207,7 @@ def test_removed_streams_and_packs_are_freed(monkeypatch):
     for number in range(30):
         own = LabelSet.of({"app": "a", "pod": f"p{number}"})
         table.add(
-            f"f{number}", file_of([pack_of(f"p{number}", [(A, 0, 1), (own, 0, 1)])])
+            {f"f{number}": file_of([pack_of(f"p{number}", [(A, 0, 1), (own, 0, 1)])])}
         )
         table.remove([f"f{number - 3}"])
 
@@ -220,19 +220,14 @@ def test_removed_streams_and_packs_are_freed(monkeypatch):
     assert sum(len(batch.packs) for batch in state.batches) <= 10
 
 
-def test_columnar_stream_list_equals_the_plain_list(monkeypatch):
-    table = table_of(file_of([pack_of("p", [(A, 0, 1), (B, 0, 1)])]))
-    plain = table.select([], **ALL_TIME).streams
-    monkeypatch.setattr(chunk_table, "LISTED_MIN", 1)
-    streams = table.select([], **ALL_TIME).streams
-    codes, values = streams.coded("env")
+def test_files_added_together_equal_files_added_one_by_one():
+    shared = pack_of("shared", [(A, 0, 1), (B, 2, 3)])
+    files = [file_of([shared]), file_of([pack_of("own", [(B, 5, 6)]), shared])]
+    together = ChunkTable()
+    together.add({f"index/{number}": file for number, file in enumerate(files)})
 
-    assert (list(streams), streams[1], streams[:1]) == (
-        list(plain),
-        plain[1],
-        plain[:1],
-    )
-    assert sorted(streams.names) == ["app", "env"]
-    assert [code >= 0 and values[code].as_py() for code in codes] == [
-        labels.get("env") or False for labels in plain
-    ]
+    one, other = (t.select([], **ALL_TIME) for t in (together, table_of(*files)))
+
+    assert (one.packs, one.totals.tolist()) == (other.packs, other.totals.tolist())
+    assert list(one.streams) == list(other.streams) == [A, B]
+    assert one.streams.fingerprints.tolist() == [A.fingerprint, B.fingerprint]

@@ -8,6 +8,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.runs import StreamRuns
+from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import (
     NO_TOMBSTONES,
     Retention,
@@ -77,7 +78,7 @@ def test_retention_with_the_highest_priority_wins():
         ),
     )
 
-    assert [retention.period_ns_of(labels) for labels in STREAMS] == [72, 24, 48]
+    assert retention.periods_ns_of(StreamList.of(STREAMS)).tolist() == [72, 24, 48]
     assert retention.shortest_ns == 24
 
 

@@ -14,11 +14,12 @@ from loki_py.errors import DataUnreadable, QueryInvalid, QueryTimeout, RequestRe
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
+from loki_py.model.stream_list import StreamList
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.requests import InstantRequest, MetadataRequest, RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.shared_ranges import SharedRanges
-from loki_py.querier.sources.catalog import Sources, labels_in
+from loki_py.querier.sources.catalog import Sources
 from loki_py.querier.sources.packs import StoreSelection
 from loki_py.scan.fragments import BatchFragment
 
@@ -63,7 +64,7 @@ class FakeIngester:
 
     async def labels(self, tenant, matchers, *, name, **times):
         found, _ = await self.series(tenant, matchers, **times)
-        return WithWarnings(labels_in(found, name))
+        return WithWarnings(StreamList.of([*found]).listed(name))
 
 
 @dataclass
@@ -308,10 +309,11 @@ async def test_labels_and_values_are_sorted_and_unique(make):
 async def test_series_returns_the_streams_that_match_any_selector(make):
     querier = make(FakeIngester(BATCH))
 
-    assert (
-        await querier.series("t", metadata_request('{app="web"}', '{env="dev"}'))
-    ).value == [WEB]
-    assert (await querier.series("t", metadata_request("{ }"))).value == [API, WEB]
+    some, _ = await querier.series("t", metadata_request('{app="web"}', '{env="dev"}'))
+    every, _ = await querier.series("t", metadata_request("{ }"))
+
+    assert list(some) == [WEB]
+    assert sorted(every, key=str) == [API, WEB]
 
 
 @pytest.mark.parametrize(

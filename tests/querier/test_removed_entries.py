@@ -61,7 +61,7 @@ class Setup:
 
     async def series(self):
         found = await self.sources.series("t", ANY, start_ns=NOW - 3600 * S, end_ns=NOW)
-        return found.value
+        return set(found.value)
 
 
 @pytest.mark.parametrize("query", [None, '{app="other"} |= "x"'])

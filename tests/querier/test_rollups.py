@@ -210,3 +210,43 @@ async def test_delete_with_a_line_filter_applies_to_a_count_that_needs_no_lines(
 
     assert found == expected != everything
     assert summed > 0
+
+
+@pytest.mark.parametrize("test", ['=~"error|warn"', '!="info"', '!~".+"', '=~"fatal"'])
+async def test_rollups_skip_no_entry_that_passes_a_filter_on_levels(reader, test):
+    """Rollups are consulted only for a filter that no other stage precedes."""
+    query = 'sum by (pod) (count_over_time({{app=~".+"}} {} | detected_level{} [1h]))'
+
+    found, _ = await run_query(reader, query.format("", test), rollups=False)
+
+    hidden = query.format("| drop nothing", test)
+    assert found == (await run_query(reader, hidden, rollups=False))[0]
+
+
+async def test_hours_without_a_level_are_not_read_for_it(reader):
+    query = '{app=~".+"} | detected_level=~"fatal|panic"'
+    [leaf] = plan_of(parse(query), start_ns=START, end_ns=START + 3 * HOUR).leaves
+    packs = (await reader.select("t", leaf.scan)).fragments
+
+    stats = run_leaf(packs, leaf.scan, leaf.evaluator).stats
+
+    assert stats.block_rows < 1_000
+
+
+async def test_count_of_one_label_makes_no_label_sets_for_the_streams(monkeypatch):
+    count, bucket = 3_000, Bucket()
+    streams = [LabelSet.of({"app": f"a{n % 2}", "pod": str(n)}) for n in range(count)]
+    lines = pa.array(["line"] * count, pa.large_string())
+    numbers = np.arange(count, dtype=np.uint32)
+    bucket.flush(EntryBatch(tuple(streams), numbers, np.full(count, START + S), lines))
+    reader = StoreReader(bucket.store, ManualClock(START + 3 * HOUR))
+    made, of_text = [], LabelSet.of_text
+    monkeypatch.setattr(LabelSet, "of_text", lambda t: made.append(t) or of_text(t))
+
+    for stages in ("", '|= "line"'):
+        query = f'sum by (app) (count_over_time({{app=~".+"}} {stages} [1h]))'
+        points, _ = await run_query(reader, query, rollups=True)
+        assert len(points) == 2
+    reader.close()
+
+    assert len(made) < 10

@@ -759,5 +759,5 @@ async def test_query_with_a_limit_reads_more_row_groups_if_fewer_lines_match(
     early, whole = (run.stats for run in runs)
 
     assert results[0] == results[1]
-    assert early.block_rows <= share_max * whole.block_rows
+    assert early.block_rows <= share_max * 4 * 1_800
     assert early.compressed_bytes <= 1.1 * share_max * whole.compressed_bytes

@@ -72,7 +72,7 @@ class Pool:
     """Holds a few times `size` rows at most: those that can still be in the sample.
 
     Attributes:
-        share: the fraction of the time range that is read.
+        share: the fraction of all entries that is read.
     """
 
     def __init__(self, size: int, share: float) -> None:
@@ -139,7 +139,7 @@ class Pool:
 
 
 class Reservoir:
-    """An `Evaluator` that samples `size` rows from `share` of a time range."""
+    """An `Evaluator` that samples `size` rows from `share` of a scan."""
 
     def __init__(self, query: ast.LogQuery, size: int, share: float = 1.0) -> None:
         self._size = size
@@ -179,7 +179,7 @@ class Reservoir:
         self.errors.add(partial[1])
 
     def collected(self) -> Partial:
-        """Return the candidates and counts, to be merged into another reservoir."""
+        """Discard the rows that cannot be chosen; return the others, and counts."""
         return self.others.shrunk(), self.errors.shrunk()
 
     def finish(self) -> list[Drawn]:
@@ -222,7 +222,9 @@ def _errors_in(batch: EntryBatch) -> Mask:
     levels = batch.metadata.get(DETECTED_LEVEL)
     if levels is None:
         return np.zeros(len(batch), np.bool_)
-    return true_in(pl.Series(levels).str.contains(f"^(?:{ERROR_LEVELS})"))
+    coded = levels.dictionary_encode(null_encoding="encode")
+    is_error = pl.Series(coded.dictionary).str.contains(f"^(?:{ERROR_LEVELS})")
+    return true_in(is_error).take(np.asarray(coded.indices))
 
 
 def _keys_of(batch: EntryBatch, rows: Rows, table: StreamTable) -> Keys:
@@ -233,7 +235,7 @@ def _keys_of(batch: EntryBatch, rows: Rows, table: StreamTable) -> Keys:
     place = np.arange(len(rows))
     is_first = np.append(True, (np.diff(time_ns) != 0) | (np.diff(stream) != 0))
     place -= np.maximum.accumulate(place * is_first)
-    mixed = _mixed(time_ns.astype(np.uint64) ^ table.hashes(stream))
+    mixed = _mixed(time_ns.astype(np.uint64) ^ table.fingerprints(stream))
     return _mixed(mixed + place.astype(np.uint64))
 
 

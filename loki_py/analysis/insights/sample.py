@@ -61,7 +61,7 @@ class Sample:
             `parser` ("" if the query needs no extra parser for the field), `type`,
             `number` (null for text; in seconds or bytes if the value has a unit) and
             `weight`.
-        shares: the fraction of the range that was read for other lines and for errors.
+        shares: the fraction of entries that was read for other lines and for errors.
     """
 
     start_ns: int

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from loki_py.analysis.insights.patterns import INTERVALS
-from loki_py.analysis.insights.reservoir import Partial, Reservoir
+from loki_py.analysis.insights.reservoir import Reservoir
 from loki_py.analysis.insights.sample import Sample, sample_of
 from loki_py.analysis.insights.traces import TraceLine, id_fields, merged, trace_queries
 from loki_py.base.runtime.clock import Clock
@@ -28,28 +28,35 @@ from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.plan.sampling import Sampling
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.scan.spec import Scan
 
-READ_BYTES_MAX = 1 << 30
-"""A query that selects at most this many bytes of lines is scanned in full. If it
-selects more, only short time windows, spread over its range, are scanned."""
+WHOLE_BYTES_MAX = 512 << 20
+"""A query that selects at most this many bytes of lines is scanned in full."""
+
+SHARE_BYTES = 192 << 20
+"""Of a larger one, a share of about this size is scanned. Packs are read beyond that,
+so that small services have rows throughout; see `querier/plan/sampling.py`."""
+
+ROW_BYTES = 256
+"""The assumed size of a line in an ingester that has not said how large its lines
+are."""
 
 WIDENING = 8
-"""If the scanned time windows hold too few matching lines to fill the sample, the scan
-is repeated with windows that are this many times as long."""
+"""If the scanned share holds too few matching lines to fill the sample, the scan is
+repeated with a share that is this many times as large."""
 
-ERRORS_WIDENING = 16
-"""If errors are few, they are read from windows that are this many times as long."""
+ERRORS_BYTES_MAX = 16 << 30
+"""If errors are few, a share of this size is searched for them. Rollups spare the
+row groups that have none."""
 
 BASELINE_FACTOR = 4
 """The default baseline is this many times as long as the selection."""
 
 ANALYSIS_COPIES = 3
 """An analysis is assumed to need this many times the memory of its samples."""
-
-_GOLDEN_RATIO = 0.618034
 
 Analysis = Callable[..., list[dict[str, Any]]]
 
@@ -59,7 +66,7 @@ class SampleRequest:
     """A request for at most `size` lines of a log query in [start_ns, end_ns).
 
     Attributes:
-        counts_errors: whether to search for errors between the windows, too.
+        counts_errors: whether to search for errors outside the sampled share, too.
     """
 
     query: str
@@ -211,22 +218,21 @@ class InsightQuerier:
         size = request.size
 
         async def read(query: ast.LogQuery, share: float) -> Reservoir:
-            reservoir = Reservoir(query, size, share)
             whole = _scan_of(query, start_ns=scan.start_ns, end_ns=scan.end_ns)
-            for window in windows_of(whole, share):
-                found, _ = await self._scan(tenant, query, warnings, window, size)
-                await self._executor.call(partial(reservoir.add, found), tenant=tenant)
-            return reservoir
+            return await self._read(tenant, query, whole, (size, share), warnings)
 
-        _, size_bytes = await self._scan(tenant, query, warnings, scan, None)
-        share = min(1.0, READ_BYTES_MAX / max(size_bytes, 1))
+        size_bytes = await self._size_bytes_of(tenant, query, scan)
+        share = SHARE_BYTES / size_bytes if size_bytes > WHOLE_BYTES_MAX else 1.0
         reservoir = await read(query, share)
         while share < 1 and reservoir.rows_matched < size:
             share = min(1.0, share * WIDENING)
             reservoir = await read(query, share)
-        errors, wider = reservoir.errors, min(1.0, share * ERRORS_WIDENING)
+        errors, wider = (
+            reservoir.errors,
+            min(1.0, ERRORS_BYTES_MAX / max(size_bytes, 1)),
+        )
         are_few = errors.matched.total() * wider / share <= errors.size
-        if request.counts_errors and share < 1 and are_few:
+        if request.counts_errors and share < wider and are_few:
             # If the tenant's limits do not allow the longer scan, the estimate stands.
             with suppress(RequestRejected):
                 reservoir.errors = (await read(_only_errors(query), wider)).errors
@@ -252,30 +258,42 @@ class InsightQuerier:
         rules.check_length(limits, span.end_ns - span.start_ns)
         return query, _scan_of(query, start_ns=span.start_ns, end_ns=span.end_ns)
 
-    async def _scan(
+    async def _size_bytes_of(self, tenant: str, query: ast.LogQuery, scan: Scan) -> int:
+        """Estimate the bytes of a scan's lines, without reading any."""
+
+        async def attempt(context: QueryContext) -> tuple[int, list[LeafOutcome]]:
+            leaf = LeafScan(scan, Reservoir(query, 0), _StopAtOnce())
+            outcome = await self._querier.scan(context, leaf)
+            recent = (f for each in outcome.selected.tenants for f in each.recent)
+            recent_bytes = sum(
+                f.line_bytes_max or f.rows_max * ROW_BYTES for f in recent
+            )
+            return outcome.selected.line_bytes + recent_bytes, [outcome]
+
+        return (await self._querier.run(tenant, attempt))[0]
+
+    async def _read(
         self,
         tenant: str,
         query: ast.LogQuery,
-        warnings: list[str],
         scan: Scan,
-        size: int | None,
-    ) -> tuple[Partial, int]:
-        """Sample up to `size` rows per pool; also return the scan's estimated bytes.
+        amount: tuple[int, float],
+        warnings: list[str],
+    ) -> Reservoir:
+        """Sample rows; `amount` is their number per pool, and the share to scan."""
+        size, share = amount
+        sampling = Sampling(scan.start_ns, scan.end_ns, share, INTERVALS)
 
-        If `size` is None, no rows are read, and only the estimate is useful.
-        """
-
-        async def attempt(
-            context: QueryContext,
-        ) -> tuple[Partial, list[LeafOutcome]]:
-            reservoir = Reservoir(query, size or 0)
-            leaf = LeafScan(scan, reservoir, _StopAtOnce() if size is None else None)
+        async def attempt(context: QueryContext) -> tuple[Reservoir, list[LeafOutcome]]:
+            reservoir = Reservoir(query, size, share)
+            leaf = LeafScan(scan, reservoir, sampling=sampling if share < 1 else None)
             outcome = await self._querier.scan(context, leaf)
-            return await self._executor.call(reservoir.collected), [outcome]
+            await self._executor.call(reservoir.collected)  # frees the spare rows
+            return reservoir, [outcome]
 
-        drawn, cost, missing = await self._querier.run(tenant, attempt)
+        reservoir, _, missing = await self._querier.run(tenant, attempt)
         warnings += missing
-        return drawn, cost.bytes_estimated
+        return reservoir
 
 
 def _scan_of(query: ast.LogQuery, *, start_ns: int, end_ns: int) -> Scan:
@@ -287,23 +305,3 @@ def _only_errors(query: ast.LogQuery) -> ast.LogQuery:
     errors = parse(f'{{any="stream"}} | {DETECTED_LEVEL}=~"{ERROR_LEVELS}"')
     assert isinstance(errors, ast.LogQuery)
     return replace(query, stages=(*errors.stages, *query.stages))
-
-
-def windows_of(scan: Scan, share: float) -> list[Scan]:
-    """Split the range into equal intervals, and return a scan of `share` of each.
-
-    Each scan starts at a different offset in its interval, so that the scans do not all
-    hit or all miss a periodic job.
-    """
-    if share == 1:
-        return [scan]
-    length_ns = scan.end_ns - scan.start_ns
-    width_ns = int(length_ns * share / INTERVALS)
-    slack_ns = length_ns // INTERVALS - width_ns
-    starts_ns = [
-        scan.start_ns
-        + length_ns * number // INTERVALS
-        + int(max(slack_ns, 0) * ((number + 1) * _GOLDEN_RATIO % 1))
-        for number in range(INTERVALS if width_ns else 0)
-    ]
-    return [replace(scan, start_ns=each, end_ns=each + width_ns) for each in starts_ns]

@@ -5,18 +5,19 @@ that responses can be embedded in a web page.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
 import msgspec
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from loki_py.api.query.numbers import points_of, seconds_of, strings_of, text_of
 from loki_py.base.kernels.sandbox import Output, run
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.model.batch import Rows, bytes_of, offsets_of
-from loki_py.model.labels import LabelSet
 from loki_py.model.results import (
     Categories,
     Data,
@@ -25,6 +26,7 @@ from loki_py.model.results import (
     Streams,
     Vector,
 )
+from loki_py.model.stream_list import ITERATED_AT_ONCE, StreamList
 
 STREAMED_ROWS_MIN = 5_000
 """Log results with more rows than this are encoded and sent batch by batch."""
@@ -110,9 +112,19 @@ def encode_names(names: Sequence[str], warnings: Sequence[str] = ()) -> bytes:
     return encode_json(with_warnings(response, warnings)) + b"\n"
 
 
-def encode_series(series: Iterable[LabelSet], warnings: Sequence[str] = ()) -> bytes:
-    response = {"status": "success", "data": [labels.as_dict for labels in series]}
-    return encode_json(with_warnings(response, warnings)) + b"\n"
+def encode_series(series: StreamList, warnings: Sequence[str] = ()) -> bytes:
+    """Return the label sets, sorted by their text; few exist as objects at a time."""
+    order = pc.sort_indices(series.texts_at(np.arange(len(series)))).to_numpy()
+    parts: list[bytes | memoryview] = []
+    for start in range(0, len(order), ITERATED_AT_ONCE):
+        checkpoint()
+        some = series.labels_at(
+            order[start : start + ITERATED_AT_ONCE].astype(np.int64)
+        )
+        parts += b",", memoryview(encode_json([each.as_dict for each in some]))[1:-1]
+    empty = encode_json(with_warnings({"status": "success", "data": []}, warnings))
+    head, _, tail = empty.partition(b"[]")
+    return b"".join([head, b"[", *parts[1:], b"]", tail, b"\n"])
 
 
 def _encoded_streams(data: Streams, batch_rows: int) -> Iterator[bytes]:

@@ -106,8 +106,9 @@ static void mark_lines(struct lines lines, struct needle needle, bool with_escap
     }
 }
 
+/* Without any needle, every line is a hit. */
 static void mark_hits(struct lines lines, struct terms terms, u8 *is_hit) {
-    __builtin_memset(is_hit, 0, lines.rows);
+    __builtin_memset(is_hit, !terms.needles_bytes && !terms.with_escapes, lines.rows);
     for (const u8 *at = terms.needles; at < terms.needles + terms.needles_bytes; at += 1 + *at)
         mark_lines(lines, (struct needle){at + 1, *at, terms.case_bit}, terms.with_escapes, is_hit);
 }

@@ -247,15 +247,20 @@ class BloomQuery:
             yield keys, np.logical_or.reduce(exempt)
 
 
-def bloom_read(selection: PackSelection, query: BloomQuery) -> PackRead[PackSelection]:
+def bloom_read(
+    selection: PackSelection, query: BloomQuery, *, keys_max: int | None = None
+) -> PackRead[PackSelection]:
     """Return a `PackRead` that drops the row groups that cannot match the query.
 
     If the filters are damaged, nothing is dropped.
+
+    Args:
+        keys_max: how many keys of each string to test, at most; None for all.
     """
     footer = selection.footer
     length = int(footer.filters.partition_bytes.sum())
     clauses = [
-        (alternatives, exempt)
+        ([keys[:keys_max] for keys in alternatives], exempt)
         for alternatives, exempt in query.clauses(selection)
         if all(alternatives) and not exempt.all() and (length or not alternatives)
     ]

@@ -21,7 +21,6 @@ from loki_py.chunks.pack.schema import NANOS_PER_TICK, REST
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.errors import Undecodable
 from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps, joined_arrays
-from loki_py.model.runs import run_starts
 from loki_py.scan.spec import Columns
 
 _TEXT_TYPE = pa.large_string()
@@ -126,7 +125,7 @@ class Decoded:
         numbers = self.rows.of_numbers(in_pack)[rows]
         spans = pairwise(rows.searchsorted(self.edges).tolist())
         return [
-            _with_rows(each, numbers[start:end])
+            each.of_rows(numbers[start:end])
             for each, (start, end) in zip(self.selections, spans, strict=True)
         ]
 
@@ -173,12 +172,6 @@ def _decoded_rows_of(selection: PackSelection) -> Rows:
     """Return all rows of the selected row groups, as row numbers in the pack."""
     sizes, skipped = _sizes_and_skipped(selection)
     return np.arange(selection.rows_stored) + np.repeat(skipped, sizes)
-
-
-def _with_rows(selection: PackSelection, numbers: Rows) -> PackSelection:
-    starts = run_starts(numbers - np.arange(len(numbers)))
-    lengths = np.diff(starts, append=len(numbers))
-    return selection.within(numbers[starts], numbers[starts] + lengths)
 
 
 def decoded_read(

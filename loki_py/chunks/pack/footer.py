@@ -5,7 +5,7 @@ This module hides the differences between format versions, as far as possible. P
 
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property, reduce
 from operator import or_
 from typing import NamedTuple
@@ -23,7 +23,7 @@ from loki_py.chunks.pack.schema import FIELD_COLUMNS, REST, UNPARSED
 from loki_py.chunks.tables import table_of_text
 from loki_py.errors import UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
-from loki_py.scan.line_fields import WantedFields
+from loki_py.scan.line_fields import FieldPath, WantedFields
 
 UNNAMED_WINDOW = 11
 """The Bloom filter window of packs whose footer does not specify one."""
@@ -75,6 +75,7 @@ class PromotedColumns:
         foreign: the fields that `logfmt` may find if `parser` is `json`, and vice
             versa; None if unknown.
         unparsed: the column with the lines that `parser` rejected, if there is one.
+        paths: maps paths to the promoted fields that expressions would find there.
     """
 
     parser: str
@@ -82,12 +83,16 @@ class PromotedColumns:
     others: frozenset[str] | None = None
     foreign: frozenset[str] | None = None
     unparsed: str | None = None
+    paths: Mapping[FieldPath, str] = field(default_factory=dict)
 
     def serves(self, query: WantedFields, names: Collection[str]) -> bool:
         """Return whether the query can read these columns instead of the lines.
 
         Each field in `names` must either have a column or occur in no line.
         """
+        if query.paths is not None:
+            is_known = all(query.paths[name] in self.paths for name in names)
+            return self.parser in query.parsers and bool(self.paths) and is_known
         is_alone = self.foreign is not None and self.foreign.isdisjoint(names)
         if self.parser not in query.parsers or (query.runs_both and not is_alone):
             return False
@@ -95,6 +100,10 @@ class PromotedColumns:
             name in self.columns or not (self.others is None or name in self.others)
             for name in names
         )
+
+    def column_of(self, query: WantedFields, name: str) -> str | None:
+        """Return the column of a name that is served; None if no line has it."""
+        return self.columns.get(self.paths[query.paths[name]] if query.paths else name)
 
 
 class PackFooter:
@@ -171,6 +180,7 @@ class PackFooter:
                 _set_of(each["others"]),
                 _set_of(each.get("foreign")),
                 UNPARSED,
+                {tuple(path): name for name, path in each.get("paths", {}).items()},
             )
             for each in fields["layouts"]
         ]
@@ -203,15 +213,18 @@ class PackFooter:
     @property
     def memory_bytes(self) -> int:
         """The approximate size of the footer in memory."""
-        # Tables and checksums are in memory twice: decoded, and in the raw summary.
-        tables_bytes = len(self._chunks) + 2 * len(self._digests)
+        tables_bytes = len(self._chunks) + 2 * len(self._digests)  # digests are decoded
         checksums_bytes = self.checksums.ends.nbytes + self.checksums.crcs.nbytes
-        return self.parquet.memory_bytes + 2 * (tables_bytes + checksums_bytes)
+        return self.parquet.memory_bytes + tables_bytes + checksums_bytes
 
     @property
     def chunks(self) -> pl.DataFrame:
         """The chunk table, `model.chunk_refs.CHUNK_COLUMNS`; decoded at each use."""
         return table_of_text(self._chunks, CHUNK_COLUMNS)
+
+    def drop_chunks(self) -> None:
+        """Free the chunk table, before the footer is shared. Queries use the index."""
+        self._chunks = ""
 
     @cached_property
     def digests(self) -> PackDigests | None:

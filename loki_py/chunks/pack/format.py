@@ -200,9 +200,8 @@ def _extension_of(tail: "pa.Buffer") -> tuple[PackTrailer, int]:
     at = _SUMMARY_HEAD.size + text_bytes
     properties = json.loads(bytes(summary[_SUMMARY_HEAD.size : at]))
     table = np.frombuffer(summary, "<u4", 2 * count, at).reshape(2, count)
-    return PackTrailer(
-        _checksums_of(*table), summary[at + 8 * count :], properties
-    ), start
+    footer = pa.py_buffer(bytes(summary[at + 8 * count :]))  # lets the summary be freed
+    return PackTrailer(_checksums_of(*table), footer, properties), start
 
 
 def _checks_of(tail: "pa.Buffer") -> tuple[PackTrailer, int]:

@@ -43,13 +43,17 @@ target size, because even an empty column chunk takes some 150 bytes.
 
 
 def pack_order_of(
-    streams: Sequence[LabelSet], fingerprints: npt.NDArray[np.uint64] | None = None
+    streams: Sequence[LabelSet],
+    fingerprints: npt.NDArray[np.uint64] | None = None,
+    *,
+    ends: Rows | None = None,
 ) -> tuple[StreamIndex, StreamIndex]:
     """Return each stream's rank in the sort order of packs, and its service's rank.
 
     Args:
         streams: distinct label sets.
         fingerprints: the streams' fingerprints, if already known.
+        ends: if given, the streams of a service are sorted by these times first.
     """
     codes, names = StreamList.of(streams).coded(SERVICE)
     by_name = np.argsort(np.array(names.to_pylist(), object))
@@ -57,7 +61,8 @@ def pack_order_of(
     if fingerprints is None:
         fingerprints = np.array([labels.fingerprint for labels in streams], np.uint64)
     ranks = np.empty(len(streams), np.uint32)
-    ranks[np.lexsort((fingerprints, service))] = np.arange(len(streams))
+    keys = (fingerprints, service) if ends is None else (fingerprints, ends, service)
+    ranks[np.lexsort(keys)] = np.arange(len(streams))
     return ranks, service
 
 

@@ -126,7 +126,7 @@ class FieldColumns(NamedTuple):
 
     @property
     def coded(self) -> list[str]:
-        return [column for _, column in self.fields if column]
+        return [*dict.fromkeys(column for _, column in self.fields if column)]
 
     def names(self, selections: Sequence[PackSelection], columns: Columns) -> list[str]:
         """Return the names of the Parquet columns that the `batch` method needs."""
@@ -161,7 +161,7 @@ def field_columns_of(
     def columns_of(layout: PromotedColumns) -> FieldColumns:
         # Sort the pairs in file order. Version 2 packs can differ in column order; they
         # then get unequal `FieldColumns`, and so are decoded separately.
-        pairs = [(name, layout.columns.get(name)) for name in sorted(names)]
+        pairs = [(name, layout.column_of(fields, name)) for name in sorted(names)]
         pairs.sort(key=lambda pair: place.get(pair[1] or "", -1))
         return FieldColumns(tuple(pairs), layout.unparsed)
 

@@ -23,15 +23,20 @@ from loki_py.chunks.pack.rollups import (
     slots_of,
 )
 from loki_py.chunks.pack.selection import PackChunks, PackSelection
-from loki_py.model.batch import Rows
+from loki_py.model.batch import EntryBatch, Rows
+from loki_py.model.labels import LabelSet
 from loki_py.model.rollups import ROLLUP_NAMES, RollupQuery, Rollups
-from loki_py.model.runs import StreamRuns
+from loki_py.model.runs import StreamRuns, run_starts
+from loki_py.model.stream_list import MISSING, StreamList
+from loki_py.scan.prefilter import RowFilter
 
 SAMPLED_SLOTS = 128
 """How many time slots are tested against a query's steps to choose the resolution."""
 
 _PACK_SHIFT = 40
 """Row numbers become unique across packs by adding `pack number << _PACK_SHIFT`."""
+
+_NO_LABELS = (LabelSet(()),)
 
 _Mask: TypeAlias = npt.NDArray[np.bool_]
 Excluded: TypeAlias = Callable[[StreamRuns], _Mask]
@@ -83,11 +88,11 @@ def _have_metadata(chunks: PackChunks, wanted: frozenset[str] | None) -> bool:
     names = wanted.difference(split_by)
     if not footer.has_rest and (names := names & footer.metadata_names):
         names = names.intersection(chunks.selection.metadata_columns)
-    used = np.unique(chunks.stream).tolist() if names else []
+    coded = StreamList.of(chunks.streams).coded
     # Metadata that is named like a label of its stream becomes `<name>_extracted`.
     return all(
         f"{name}_extracted" not in wanted
-        and all(chunks.streams[stream].get(name) for stream in used)
+        and (coded(name).codes.take(chunks.stream) != MISSING).all()
         for name in names
     )
 
@@ -220,6 +225,42 @@ def _streams_of(
     counts = np.diff(columns.row.searchsorted(starts), append=len(columns.row))
     stream = np.concatenate([each.stream for each in packs]).repeat(counts)
     return stream, columns.row + columns.rows <= reach.repeat(counts)
+
+
+def level_blocks_for(rows: PackSelection) -> list[RollupBlock]:
+    """Return the rollup blocks that `passing` needs; older formats have none."""
+    first, end = rows.row_first[0], rows.row_first[-1] + rows.rows[-1]
+    return [
+        block
+        for block in rows.footer.rollups
+        if block.interval_ns == HOUR_NS
+        if block.row_first < end and first < block.row_first + block.rows
+    ]
+
+
+def passing(
+    rows: PackSelection, tables: Sequence[RollupTable], levels: RowFilter
+) -> PackSelection:
+    """Return the rows without the spans in which no entry passes a filter on levels."""
+    streams = StreamList.of(rows.streams)
+    for name in levels.metadata:  # a stream label takes the place of such metadata
+        if (streams.coded(name).codes.take(rows.stream) != MISSING).any():
+            return rows
+    for table in tables:
+        count, columns = len(table.kinds), table.columns
+        values = (
+            pa.array(v, pa.large_string()) for v in zip(*table.kinds, strict=True)
+        )
+        zeros = np.zeros(count, np.uint32), np.zeros(count, np.int64)
+        metadata = dict(zip(ROLLUP_NAMES, values, strict=True))
+        passes = np.zeros(count, np.bool_)
+        passes[levels.matching(EntryBatch(_NO_LABELS, *zeros, None, metadata))] = True
+        spans = run_starts(columns.row)
+        spans = spans[~np.logical_or.reduceat(passes[columns.kind], spans)]
+        rows = rows.without(
+            columns.row[spans], columns.row[spans] + columns.rows[spans]
+        )
+    return rows
 
 
 def _without(chunks: PackChunks, starts: Rows, ends: Rows) -> PackSelection | None:

@@ -21,8 +21,11 @@ from loki_py.chunks.pack.reader import FieldColumns, field_columns_of, row_read
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.model.batch import EntryBatch
 from loki_py.scan.line_fields import WantedFields
-from loki_py.scan.line_search import SEARCHED_ROWS_MIN, Needle
+from loki_py.scan.line_search import EVERY_LINE, SEARCHED_ROWS_MIN, Needle
 from loki_py.scan.spec import TIMES_ONLY, Columns
+
+SPARSE_SHARE = 0.75
+"""If at most this share of the row groups' lines is wanted, only those are copied."""
 
 
 class Scanned(NamedTuple):
@@ -57,6 +60,8 @@ def scanned(
             return None
         return layout_of(part.selection, columns), next(iter(promoted), None)
 
+    if columns.limit:
+        parts = [_leading(part, columns) for part in parts]
     for shared, group in groupby(parts, layout):
         alike = list(group)
         selections = [part.selection for part in alike]
@@ -76,6 +81,21 @@ def scanned(
             yield from _by_part(rows.batch(columns), rows)
 
 
+def _leading(part: FetchedRows, columns: Columns) -> FetchedRows:
+    """Return the rows that can be within `columns.limit`, by their timestamps."""
+    if part.selection.rows_max <= columns.limit:
+        return part
+    located = decoded([part], column_names_of([part.selection], TIMES_ONLY))
+    times = located.rows.of_numbers(located.timestamp_ns)
+    if len(times) <= columns.limit:
+        return part
+    at = -columns.limit if columns.newest_first else columns.limit - 1
+    edge_ns = np.partition(times, at)[at]
+    is_leading = times >= edge_ns if columns.newest_first else times <= edge_ns
+    [leading] = located.selections_of(is_leading.nonzero()[0])
+    return FetchedRows(leading, part.fetched)
+
+
 def _by_part(batch: EntryBatch, rows: Decoded) -> Iterator[Scanned]:
     return (Scanned.of(batch.slice(*span)) for span in pairwise(rows.edges.tolist()))
 
@@ -89,21 +109,37 @@ def _needle_of(selections: Sequence[PackSelection], columns: Columns) -> Needle 
     return columns.search.needle_for(selections[0].streams, None if has_rest else names)
 
 
+def _are_sparse(selections: Sequence[PackSelection]) -> bool:
+    stored_count = sum(each.rows_stored for each in selections)
+    wanted_count = sum(each.rows_max for each in selections)
+    return (
+        stored_count >= SEARCHED_ROWS_MIN
+        and wanted_count <= SPARSE_SHARE * stored_count
+    )
+
+
 def _searched(parts: Sequence[FetchedRows], columns: Columns) -> list[Scanned] | None:
-    """Search the lines; decode other columns only in the row groups with a hit."""
+    """Search the lines, or pick a few; decode other columns only where there are hits.
+
+    Returns None if decoding all rows is as cheap.
+    """
     selections = [part.selection for part in parts]
-    if (needle := _needle_of(selections, columns)) is None:
+    needle = _needle_of(selections, columns)
+    if needle is None and not (columns.line and _are_sparse(selections)):
         return None
     is_in_time = all(each.is_in_time for each in selections)
     times = [] if is_in_time else column_names_of(selections, TIMES_ONLY)
     located = decoded(parts, times)
     hits = searched_pages(
-        *verified(parts, ["line"]), located.rows.numbers, needle.terms
+        *verified(parts, ["line"]),
+        located.rows.numbers,
+        needle.terms if needle else EVERY_LINE,
     )
     if hits is None:
         return None
     rows, edges = hits.rows, located.edges
-    needle.note_hits(len(rows), len(hits.line_bytes))
+    if needle:
+        needle.note_hits(len(rows), len(hits.line_bytes))
     batch = located.batch(TIMES_ONLY).take(rows)
     wanted = replace(columns, line=False)
     if len(rows) and (is_in_time or metadata_names_of(selections, wanted)):
@@ -111,7 +147,7 @@ def _searched(parts: Sequence[FetchedRows], columns: Columns) -> list[Scanned] |
         matching = [FetchedRows(some, part.fetched) for some, part in pairs if some]
         names = column_names_of([part.selection for part in matching], wanted)
         batch = decoded(matching, names).batch(wanted)
-    batch = replace(batch, line=hits.lines, found=needle.found)
+    batch = replace(batch, line=hits.lines, found=needle.found if needle else "")
     line_bytes = np.diff(np.append(0, hits.line_bytes.cumsum())[edges]).tolist()
     spans = pairwise(rows.searchsorted(edges).tolist())
     return [

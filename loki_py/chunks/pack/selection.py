@@ -174,6 +174,12 @@ class PackSelection:
         run, _, first, rows = _overlaps(*own, starts, ends)
         return replace(self.take(run), row_first=first, rows=rows)
 
+    def of_rows(self, numbers: Rows) -> "PackSelection":
+        """Return the rows with these ascending numbers in the pack."""
+        starts = run_starts(numbers - np.arange(len(numbers)))
+        lengths = np.diff(starts, append=len(numbers))
+        return self.within(numbers[starts], numbers[starts] + lengths)
+
     def without(self, starts: Rows, ends: Rows) -> "PackSelection":
         """Return the rows outside some row intervals (ascending and disjoint)."""
         starts, ends = np.append(0, ends), np.append(starts, self.footer.rows)

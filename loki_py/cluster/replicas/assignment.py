@@ -9,6 +9,7 @@ Pure.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import starmap
 
 import numpy as np
 import numpy.typing as npt
@@ -114,11 +115,8 @@ def _numbers_of(replicas: Sequence[Replica]) -> list[_Ints]:
     own = np.arange(len(first))
     if all(tuple(each.streams) == tuple(first) for each in replicas):
         return [own] * len(replicas)
-    numbers = StreamNumbers()
-    return [
-        numbers.of(each.streams, np.arange(len(each.streams), dtype=np.uint32))
-        for each in replicas
-    ]
+    wanted = [(each.streams, np.arange(len(each.streams))) for each in replicas]
+    return [*starmap(StreamNumbers(wanted).of, wanted)]
 
 
 def _are_equal(

@@ -149,6 +149,8 @@ class RemoteFragment(PeerFragment):
 
     def restrict(self, scope: Scope) -> "RemoteFragment | None":
         """Return the rows in the scope; the peer drops the duplicates among them."""
+        if (both := scope.within(self.scope) if self.scope else scope) is None:
+            return None
         # A head's runs can extend past the scan's time range, but the peer returns no
         # rows outside that range.
         runs = scope.runs_of(self.runs).clipped(self.min_ns, self.max_ns)
@@ -157,7 +159,7 @@ class RemoteFragment(PeerFragment):
         min_ns, max_ns = int(runs.min_ns.min()), int(runs.max_ns.max())
         desc = msgspec.structs.replace(self.desc, min_ns=min_ns, max_ns=max_ns)
         return RemoteFragment(
-            self.selection, self.number, desc, self.streams, runs, scope
+            self.selection, self.number, desc, self.streams, runs, both
         )
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:

@@ -36,6 +36,7 @@ from loki_py.model.batch import (
 )
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Categories, Labels, Streams
+from loki_py.model.stream_list import labels_at
 from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.fragments import no_rows
 from loki_py.scan.spec import Columns
@@ -365,7 +366,7 @@ def with_used_streams(batch: EntryBatch) -> EntryBatch:
     if len(batch.streams) <= _STREAMS_UNUSED_MAX:
         return batch
     used, stream = np.unique(batch.stream, return_inverse=True)
-    streams = tuple(batch.streams[i] for i in used.tolist())
+    streams = labels_at(batch.streams, used)
     return replace(batch, streams=streams, stream=stream.astype(np.uint32))
 
 

@@ -24,6 +24,7 @@ from loki_py.logql.exec.label_keys import (
 )
 from loki_py.logql.stages.label_cells import Cells
 from loki_py.model.results import Labels
+from loki_py.model.stream_list import labels_at
 
 _ROWS_PER_GROUP = 16
 """The rows per group that a frame needs on average to use `StreamTable.groups`.
@@ -195,7 +196,7 @@ def _representatives(frame: Frame, labels: _LabelSelection) -> tuple[Rows, Rows]
 
 def _few_keys_of(frame: Frame, labels: _LabelSelection, rows: Rows) -> list[Key]:
     at = pl.Series(rows.astype(np.uint32))
-    streams = [frame.table.streams[i].as_dict for i in frame.stream[rows].tolist()]
+    streams = [e.as_dict for e in labels_at(frame.table.streams, frame.stream[rows])]
     columns = {name: values[at].to_list() for name, values in labels.columns.items()}
     columns |= {n: [each.get(n) for each in streams] for n in labels.stream_names}
     named = sorted(columns.items())

@@ -35,7 +35,7 @@ class StreamTable:
         if name not in self._columns:
             codes, values = self._listed.coded(name)
             column = None
-            if len(values):
+            if (codes != MISSING).any():  # values may be unused
                 at = pl.Series(pa.array(codes, mask=codes == MISSING))
                 column = pl.Series(name, values, pl.String)[at]
             self._columns[name] = column
@@ -43,8 +43,8 @@ class StreamTable:
 
     def has(self, name: str) -> Mask | None:
         """Return a mask of the streams that have the label; None if there are none."""
-        codes, values = self._listed.coded(name)
-        return codes != MISSING if len(values) else None
+        found: Mask = self._listed.coded(name).codes != MISSING
+        return found if found.any() else None
 
     def codes(self, names: tuple[str, ...]) -> Codes:
         """Return a code for each stream; streams that agree in `names` share a code."""
@@ -69,17 +69,28 @@ class StreamTable:
     ) -> tuple[list[Labels], StreamIndex]:
         """Return the distinct label sets over `names`, and each stream's index."""
         if names not in self._groups:
-            (first, codes), ordered = self._combined(names), sorted(names)
-            dicts = (self.streams[i].as_dict for i in first.tolist())
-            labels = [tuple((n, d[n]) for n in ordered if n in d) for d in dicts]
+            codes, count = self.codes(names)
+            labels = self.labels_of_codes(names, np.arange(count))
             self._groups[names] = labels, codes.astype(np.uint32)
         return self._groups[names]
 
+    def labels_of_codes(self, names: tuple[str, ...], codes: Rows) -> list[Labels]:
+        """Return the label sets over `names` that some of their `codes` stand for."""
+        streams = self._listed.labels_at(self._combined(names)[0].take(codes))
+        dicts, ordered = (each.as_dict for each in streams), sorted(names)
+        return [tuple((n, d[n]) for n in ordered if n in d) for d in dicts]
+
     def joined_columns(self, names: Sequence[str], streams: StreamIndex) -> pl.Series:
         """Return the named labels of some streams; see `LabelPart.of_columns`."""
-        labels = [self.streams[i].as_dict for i in streams.tolist()]
-        values = [each.get(name) for name in names for each in labels]
-        return pl.Series(values, dtype=pl.String)
+        parts = []
+        for codes, values in map(self._listed.coded, names):
+            own = codes.take(streams)
+            parts.append(values.take(pa.array(own, mask=own == MISSING)))
+        return pl.Series(pa.concat_arrays(parts))
+
+    def fingerprints(self, stream: StreamIndex) -> Hashes:
+        """Return each row's `LabelSet.fingerprint`."""
+        return self._listed.fingerprints.take(stream)
 
     def hashes(self, stream: StreamIndex) -> Hashes:
         """Return each row's stream hash, by which Loki breaks timestamp ties.
@@ -88,7 +99,7 @@ class StreamTable:
         keeps. It is XXH64 of all names and values, each followed by 0xff.
         """
         used, at = np.unique(stream, return_inverse=True)
-        parts = (chain(*self.streams[i].pairs, ("",)) for i in used.tolist())
+        parts = (chain(*each.pairs, ("",)) for each in self._listed.labels_at(used))
         return hashes_of([b"\xff".join(map(str.encode, each)) for each in parts])[at]
 
     def names(self) -> list[str]:

@@ -115,8 +115,7 @@ def unpack(stage: ast.UnpackParser, wants: Wants) -> Apply:  # noqa: ARG001
 
 def exposed_by(stage: ast.JsonParser | ast.LogfmtParser, wants: Wants) -> Names:
     """Return the labels to read from promoted fields; None if lines must be parsed."""
-    is_json = isinstance(stage, ast.JsonParser)
-    if stage != (ast.JsonParser() if is_json else ast.LogfmtParser()):
+    if isinstance(stage, ast.LogfmtParser) and (stage.strict or stage.keep_empty):
         return None
     return _labels_to_extract(wants, can_fail=False)
 
@@ -210,7 +209,7 @@ def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
         fields = json_paths(frame.lines, paths)
         skipped = (fields.error == NOT_JSON) | (frame.lines == "").to_numpy()
         for name in paths:
-            _set_expression(frame, name, fields.column(name), _either(done, skipped))
+            set_expression(frame, name, fields.column(name), _either(done, skipped))
         if reads_errors(wants):
             _set_errors(frame, fields, wants, JSON_ERROR, ignored=done)
 
@@ -227,14 +226,14 @@ def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
         done = rows_with_all(frame, wants.hints.required)
         fields = logfmt_keys(frame.lines, names, strict=stage.strict)
         for name, key in keys.items():
-            _set_expression(frame, name, fields.column(key), done)
+            set_expression(frame, name, fields.column(key), done)
         if reads_errors(wants):
             _set_errors(frame, fields, wants, LOGFMT_ERROR, ignored=done)
 
     return apply
 
 
-def _set_expression(
+def set_expression(
     frame: Frame, name: str, values: pl.Series, skipped: Mask | None
 ) -> None:
     """Set an expression's values, overwriting the label of an earlier parser.

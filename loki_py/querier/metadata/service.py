@@ -4,7 +4,7 @@ They read the same sources as queries do, and wait in the same queues.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -17,9 +17,9 @@ from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.literals import TextInvalid, parse_float
 from loki_py.logql.parser import parse
-from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.results import Matrix, Result, Streams, Vector
+from loki_py.model.stream_list import StreamList
 from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
@@ -246,19 +246,19 @@ class IndexQuerier:
         return volumes, cost, warnings
 
 
-def _counts_of(series: Sequence[LabelSet]) -> dict[str, int]:
-    values: dict[str, set[str]] = {}
-    for labels in series:
-        for name, value in labels.pairs:
-            values.setdefault(name, set()).add(value)
+def _counts_of(series: StreamList) -> dict[str, int]:
+    values = {name: series.coded(name).used_values for name in sorted(series.names)}
     return {
-        name: len(given) for name, given in values.items() if is_listed(name, given)
+        name: len(given)
+        for name, given in values.items()
+        if is_listed(name, given.to_pylist() if name not in _LISTED_LABELS else ())
     }
 
 
-def is_listed(name: str, values: set[str]) -> bool:
+def is_listed(name: str, values: Collection[str]) -> bool:
     """Return whether a label is useful for filtering: not all its values are ids."""
-    return name in _LISTED_LABELS or values <= _BOOLEANS or not all(map(_is_id, values))
+    is_boolean = _BOOLEANS.issuperset(values)
+    return name in _LISTED_LABELS or is_boolean or not all(map(_is_id, values))
 
 
 def _is_id(value: str) -> bool:

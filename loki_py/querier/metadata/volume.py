@@ -3,8 +3,9 @@
 Bytes are those of lines and of structured metadata. Pure.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple, TypeAlias
 
 import numpy as np
@@ -180,10 +181,9 @@ def _joined(parts: Sequence[VolumePartial], spans: int) -> VolumePartial:
         return VolumePartial.zeros((), np.zeros(0, np.int64))
     streams, cells = parts[0].streams, [part.cell for part in parts]
     if any(part.streams is not streams for part in parts):
-        numbers = StreamNumbers()
+        numbers = StreamNumbers((part.streams, part.cell // spans) for part in parts)
         cells = [
-            numbers.of(part.streams, (part.cell // spans).astype(np.uint32)) * spans
-            + part.cell % spans
+            numbers.of(part.streams, part.cell // spans) * spans + part.cell % spans
             for part in parts
         ]
         streams = numbers.streams()
@@ -247,7 +247,7 @@ def series_volumes(
     """
     names: list[Labels] = []
     sums = [np.zeros((0, spans), np.int64)]
-    for groups, rows, code in _series_of(volumes, grouping):
+    for labels_of, rows, code in _series_of(volumes, grouping):
         is_used = np.bincount(code) > 0
         count = np.count_nonzero(is_used)
         if 0 < series_max < len(names) + count:
@@ -255,7 +255,7 @@ def series_volumes(
                 "the query hit the max number of series limit "
                 f"(limit: {series_max} series)"
             )
-        names += [groups[i] for i in is_used.nonzero()[0].tolist()]
+        names += labels_of(is_used.nonzero()[0])
         cell = (is_used.cumsum() - 1).take(code) * spans + volumes.bucket[rows]
         sums.append(np.zeros((count, spans), np.int64))
         np.add.at(sums[-1].ravel(), cell, volumes.size_bytes[rows])
@@ -267,25 +267,27 @@ def series_volumes(
 
 def _series_of(
     volumes: Volumes, grouping: VolumeGrouping
-) -> Iterator[tuple[Sequence[Labels], _Ints | slice, _Ints]]:
-    """Yield batches of series as (labels, rows, series index of each row).
+) -> Iterator[tuple[Callable[[_Ints], Sequence[Labels]], _Ints | slice, _Ints]]:
+    """Yield batches of series as (labels of series, rows, series index of each row).
 
-    The rows are the rows of `volumes` that count towards the series in the batch.
+    The rows are the rows of `volumes` that count towards the series in the batch. The
+    labels are a function, because there may be far more series than the limit allows.
     """
     table, stream = StreamTable(volumes.streams), volumes.stream
-    if grouping.names is None and not grouping.by_label:
-        yield [labels.pairs for labels in volumes.streams], slice(None), stream
-        return
     names = tuple(sorted(table.names() if grouping.names is None else grouping.names))
     if not grouping.by_label:
-        groups, code = table.groups(names, stream.astype(np.uint32))
-        yield groups, slice(None), code
+        code = table.codes(names)[0].take(stream)
+        yield partial(table.labels_of_codes, names), slice(None), code
         return
     for name in names:
         checkpoint()
         if (has := table.has(name)) is not None:
             rows = has.take(stream).nonzero()[0]
-            yield [((name, ""),)], rows, np.zeros_like(rows)
+            yield partial(_named, name), rows, np.zeros_like(rows)
+
+
+def _named(name: str, series: _Ints) -> Sequence[Labels]:
+    return [((name, ""),)] * len(series)
 
 
 def edges_of(*, start_ns: int, end_ns: int, step_ns: int) -> Timestamps:

@@ -2,5 +2,5 @@
 
 Pure, apart from the reader and the cache that are passed in. Reading order: `tasks`,
 `pack_fragments`, `fetched_packs`, `planner`; its steps `tombstones`, `replicas`,
-`rollups`, `shards` and `coalesce`; `explain`.
+`rollups`, `sampling`, `shards` and `coalesce`; `explain`.
 """

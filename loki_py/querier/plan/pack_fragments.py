@@ -36,10 +36,19 @@ COLUMN_GAP_BYTES_MAX = 1 << 20
 """The largest gap of unneeded columns between adjacent row groups that is fetched to
 save a request. A request costs about as much as this many bytes."""
 
+SPARSE_GAP_BYTES_MAX = 32 << 10
+SPARSE_RATIO = 4
+"""Promoted fields exist so that lines are not fetched. If filling the gaps between them
+would fetch over SPARSE_RATIO times their bytes, only gaps up to SPARSE_GAP_BYTES_MAX
+are."""
+
 GAP_BYTES_MAX = 16 << 10
 """The largest gap between needed byte ranges that is fetched to save a request, where
 COLUMN_GAP_BYTES_MAX does not apply, as for pruned row groups. It is small so that
 pruning pays off."""
+
+PACK_CHUNKS = 8_192
+"""Each time this many chunks, a pack counts as one more where several are planned."""
 
 FILTER_READ_RATIO = 1.5
 """With a row filter, its columns are fetched first and the scan's other columns later.
@@ -133,6 +142,15 @@ class PackFragment(Fragment):
     @property
     def origin(self) -> str:
         return self.ref.key
+
+    @property
+    def weight(self) -> int:
+        """The memory for planning the pack, relative to that of an ordinary one."""
+        return 1 + self.scan.chunks.chunks_count_of(self.position) // PACK_CHUNKS
+
+    @property
+    def family(self) -> str:
+        return self.ref.family or self.origin
 
     @property
     def runs(self) -> StreamRuns:
@@ -334,6 +352,9 @@ class RowGroups(Fragment):
             for _, some in groupby(read.ranges, lambda each: bisect(starts, each[0]))
             for request in coalesce(some, gap_bytes_max=COLUMN_GAP_BYTES_MAX)
         ]
+        is_sparse = sum(size for _, size in requests) > SPARSE_RATIO * read.size_bytes
+        if is_sparse and self.has_fields:
+            requests = coalesce(read.ranges, gap_bytes_max=SPARSE_GAP_BYTES_MAX)
         return PackRead(coalesce(requests, gap_bytes_max=GAP_BYTES_MAX), read.decode)
 
 

@@ -5,30 +5,36 @@ The steps, in order; each drops work or makes it cheaper:
     replicas    drop chunks that another replica has flushed too
     tombstones  drop deleted and expired chunks; mark the tasks that must filter rows
     rollups     aggregate from rollups, without reading rows
-    prune       drop row groups by their time range and Bloom filters
+    prune       drop row groups by their time range, Bloom filters and levels
+    sample      drop all but a share of the rows, if a sample is enough
     cache       reuse the partial results of earlier queries
     coalesce    join small tasks
 
 Steps that need a pack's footer run only when the scan gets near the pack.
 """
 
+import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any, Protocol
 
 import numpy as np
+import numpy.typing as npt
 
 from loki_py.chunks.pack.bloom_filters import BloomQuery, bloom_read
 from loki_py.chunks.pack.reader import promoted_share
+from loki_py.chunks.pack.selection import PackSelection
 from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.logql.query_spec import LeafSpec
 from loki_py.logql.stages.search import with_search
+from loki_py.model.batch import Rows
 from loki_py.model.tombstones import FOR_EVER
 from loki_py.querier.plan.coalesce import coalesced
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.replicas import without_copies
-from loki_py.querier.plan.rollups import counted_together, rolled_up
+from loki_py.querier.plan.rollups import counted_together, rolled_up, with_levels
+from loki_py.querier.plan.sampling import Sampling
 from loki_py.querier.plan.tasks import (
     AccessPath,
     Planned,
@@ -54,6 +60,10 @@ thread."""
 LEADING_GROWTH = 8
 """A scan that may stop early reads a pack in portions. Each portion aims for at least
 this many times the rows of the previous one."""
+
+FIRST_KEYS = 3
+"""Each Bloom filter key costs a request. So this many of a string's keys are tested
+first, and the others only if too many row groups remain."""
 
 COMPARED_PACKS_MAX = 1_024
 COMPARED_PACKS_EARLY_MAX = 64
@@ -84,6 +94,7 @@ class LeafScan:
     Attributes:
         early_stop: None if all entries must be read.
         spec: lets other processes plan the same leaf; None if they cannot.
+        sampling: None if all entries are wanted.
     """
 
     scan: Scan
@@ -91,6 +102,7 @@ class LeafScan:
     early_stop: EarlyStop | None = None
     spec: LeafSpec | None = None
     cache: LeafCache | None = None
+    sampling: Sampling | None = None
 
     @property
     def stops_early(self) -> bool:
@@ -131,6 +143,8 @@ class Planner:
         self._tombstones = TombstoneFilter(found.tombstones)
         most = COMPARED_PACKS_EARLY_MAX if leaf.stops_early else COMPARED_PACKS_MAX
         in_order = leaf.sorted_packs(found.packs)
+        if leaf.sampling:
+            in_order = [*filter(leaf.sampling.reaches, in_order)]
         self.packs = without_copies(in_order, stats, compared_max=most)
         overlaps = None if duplicates else Overlaps.of([*found.recent, *self.packs])
         self.own_duplicates = DuplicateFilter(overlaps) if overlaps else None
@@ -141,7 +155,10 @@ class Planner:
     def recent_tasks(self, stats: ReadStats) -> list[ScanTask]:
         """Return the tasks for the ingesters' fragments."""
         tasks = []
-        for each in sorted(self._found.recent, key=self._leaf.bound_of):
+        recent = self._found.recent
+        if self._leaf.sampling:
+            recent = [*filter(None, map(self._leaf.sampling.of_recent, recent))]
+        for each in sorted(recent, key=self._leaf.bound_of):
             if (fragment := self._tombstones.live(each, stats)) is not None:
                 for part in self._around_overlaps(fragment):
                     tasks += self._with_run_bytes(self._task_of(part))
@@ -150,10 +167,12 @@ class Planner:
     def unopened(self, packs: Sequence[PackFragment]) -> list[UnopenedPacks]:
         """Wrap sorted packs as task queue items; group them if rollups can be used."""
         if (evaluator := self._shortcuts.from_rollups) is None:
-            return [UnopenedPacks(p, partial(self._pack_tasks, p)) for p in packs]
+            return [
+                UnopenedPacks(p, partial(self._pack_tasks, p), p.weight) for p in packs
+            ]
         plan = partial(self._rollup_tasks, evaluator)
         return [
-            UnopenedPacks(some[0], partial(plan, some), len(some))
+            UnopenedPacks(some[0], partial(plan, some), sum(p.weight for p in some))
             for some in counted_together(packs)
         ]
 
@@ -189,20 +208,52 @@ class Planner:
         if not groups.rows:
             return []
         if self._leaf.stops_early:
-            return [self._unsplit(groups)]
+            return [self._unsplit(groups, self._share_of(groups))]
         whole = self._task_of(groups)
         fields = None if whole.has_filters else self._leaf.scan.fields
         reads_lines = whole.columns.line and promoted_share(groups.rows, fields) <= 0.5
         copies_lines = reads_lines and not whole.columns.search
-        parts = groups.split(self._task_bytes * (1 if copies_lines else 2))
+        task_bytes = self._task_bytes * (1 if copies_lines else 2)
+        parts = (p for some in self._sampled(groups) for p in some.split(task_bytes))
         return self._cached([*map(self._row_groups_task, parts)], stats)
 
-    def _unsplit(self, groups: RowGroups, rows_min: int = 0) -> UnsplitRows:
+    def _sampled(self, groups: RowGroups) -> list[RowGroups]:
+        if (sampling := self._leaf.sampling) is None:
+            return [groups]
+        may_repeat = np.zeros(len(groups.rows.rows), np.bool_)
+        if self._duplicates:
+            may_repeat = self._duplicates.overlaps.touched(groups.streams, groups.runs)
+        return [
+            replace(groups, rows=r) for r in sampling.of_pack(groups.rows, may_repeat)
+        ]
+
+    @cached_property
+    def _rates(self) -> tuple[Rows, Rows, npt.NDArray[np.float64], dict[str, int]]:
+        """Each pack's time bounds and rows per nanosecond, and its position by key."""
+        low, high, rows = np.array(
+            [(p.min_ns, p.max_ns, p.rows_max) for p in self.packs]
+        ).T
+        rates = rows / (high.astype(np.float64) - low + 1).clip(min=1)
+        return low, high, rates, {pack.origin: at for at, pack in enumerate(self.packs)}
+
+    def _share_of(self, groups: RowGroups) -> float:
+        """Return a pack's share of the rows that all packs have in the middle of it."""
+        low, high, rates, positions = self._rates
+        own = positions[groups.origin]
+        middle_ns = (int(low[own]) + int(high[own])) // 2
+        total = rates[(low <= middle_ns) & (middle_ns <= high)].sum()
+        return float(rates[own] / max(total, rates[own]))
+
+    def _unsplit(
+        self, groups: RowGroups, share: float, rows_min: int = 0
+    ) -> UnsplitRows:
         newest_first = self._leaf.scan.newest_first
 
         def split(rows_count: int) -> Sequence[ScanTask | UnsplitRows]:
             rows_count = max(rows_count, rows_min, 1)
-            leading, rest = groups.split_leading(rows_count, newest_first=newest_first)
+            leading, rest = groups.split_leading(
+                math.ceil(rows_count * share), newest_first=newest_first
+            )
             size = TASK_LINE_BYTES if rows_min else TASK_LINE_BYTES // 2
             size *= 2 if self._columns.search else 1
             tasks = [*map(self._row_groups_task, leading.split(size))]
@@ -210,7 +261,7 @@ class Planner:
                 tasks.reverse()  # with equal timestamps, the last row comes first
             if rest is None:
                 return tasks
-            return [*tasks, self._unsplit(rest, LEADING_GROWTH * rows_count)]
+            return [*tasks, self._unsplit(rest, share, LEADING_GROWTH * rows_count)]
 
         return UnsplitRows(groups, split, rows_min)
 
@@ -300,9 +351,13 @@ class Planner:
         )
 
     def _pruned(self, groups: RowGroups, stats: ReadStats) -> RowGroups:
-        if self._bloom_query is None or not groups.rows:
+        rows, levels = groups.rows, self._leaf.scan.prefilter.level_filter
+        if rows and self._bloom_query is not None:
+            rows = _with_keys(groups, self._bloom_query, stats)
+        if rows and levels is not None:
+            rows = with_levels(replace(groups, rows=rows), levels, stats)
+        if rows is groups.rows:
             return groups
-        rows = groups.run(bloom_read(groups.rows, self._bloom_query), stats)
         stats.groups_without += len(groups.rows.row_groups) - len(rows.row_groups)
         stats.rows_without += groups.rows_max - rows.rows_max
         return replace(groups, rows=rows)
@@ -342,3 +397,13 @@ class Planner:
         if not (key and task.tombstones):
             return key
         return f"{key} {active.requests!r}" if active.retention == FOR_EVER else ""
+
+
+def _with_keys(groups: RowGroups, query: BloomQuery, stats: ReadStats) -> PackSelection:
+    """Return the rows of the row groups that their Bloom filters do not rule out."""
+    rows, whole = groups.rows, bloom_read(groups.rows, query)
+    if groups.waits and len(whole.ranges) > FIRST_KEYS + 1:
+        rows = groups.run(bloom_read(rows, query, keys_max=FIRST_KEYS), stats)
+        if 2 * len(rows.row_groups) < len(whole.ranges):
+            return rows
+    return groups.run(whole, stats)

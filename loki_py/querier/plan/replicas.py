@@ -36,13 +36,13 @@ def without_copies(
         compared_max: at most this many overlapping packs are compared, because that
             requires their footers.
     """
-    overlaps = overlap_in_time(packs, [pack.origin for pack in packs])
+    overlaps = overlap_in_time(packs, [pack.family for pack in packs])
     some = list(compress(packs, overlaps))
     overlaps = overlap_in_time(some, [_writer_of(pack) for pack in some])
     some = list(compress(some, overlaps))[:compared_max]
     if not some:
         return list(packs)
-    fingerprints = np.array([each.fingerprint for each in some[0].streams], np.uint64)
+    fingerprints = some[0].scan.chunks.streams.fingerprints
     found = some[0].scan.reader.digests([pack.ref for pack in some], stats)
     digests = {
         pack: _of_scan(own, pack, fingerprints)

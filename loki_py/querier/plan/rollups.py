@@ -1,4 +1,7 @@
-"""The planning step that aggregates packs from their rollups, several at a time."""
+"""The planning step that aggregates packs from their rollups, several at a time.
+
+Rollups also show which rows have a level, so that a filter can skip the others.
+"""
 
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -7,15 +10,23 @@ from typing import cast
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.chunks.pack.rollup_reader import PackRollups, blocks_for, counted
+from loki_py.chunks.pack.rollup_reader import (
+    PackRollups,
+    blocks_for,
+    counted,
+    level_blocks_for,
+    passing,
+)
+from loki_py.chunks.pack.selection import PackSelection
 from loki_py.model.runs import StreamRuns
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.evaluators import RollupEvaluator
 from loki_py.scan.fragments import FragmentGroup
+from loki_py.scan.prefilter import RowFilter
 from loki_py.scan.spec import ReadStats
 
-PACKS_MAX, ROWS_MAX = 16, 1 << 20
+PACKS_MAX, ROWS_MAX = 16, 1 << 18
 """Maximum numbers of packs and rows that are aggregated together. The row limit bounds
 the memory for rollups."""
 
@@ -23,13 +34,13 @@ the memory for rollups."""
 def counted_together(packs: Sequence[PackFragment]) -> Iterator[list[PackFragment]]:
     """Yield consecutive packs in groups, limited by PACKS_MAX and ROWS_MAX."""
     group: list[PackFragment] = []
-    rows = 0
+    rows = weight = 0
     for pack in packs:
-        if group and (len(group) == PACKS_MAX or rows + pack.rows_max > ROWS_MAX):
+        rows, weight = rows + pack.rows_max, weight + pack.weight
+        if group and (weight > PACKS_MAX or rows > ROWS_MAX):
             yield group
-            group, rows = [], 0
+            group, rows, weight = [], pack.rows_max, pack.weight
         group.append(pack)
-        rows += pack.rows_max
     if group:
         yield group
 
@@ -72,6 +83,18 @@ def rolled_up(
     fragment = FragmentGroup([*found]) if len(found) > 1 else next(iter(found))
     mapped = partial(evaluator.map_rollups, shown, rollups)
     return [ScanTask(fragment, AccessPath.ROLLUP, partial=mapped)], left
+
+
+def with_levels(
+    groups: RowGroups, levels: RowFilter, stats: ReadStats
+) -> PackSelection:
+    """Return the rows that may pass a filter on levels.
+
+    Raises: DataUnreadable, Unavailable.
+    """
+    blocks = level_blocks_for(groups.rows)
+    [tables] = groups.reader.rollups([(groups.ref, blocks)], stats)
+    return passing(groups.rows, tables, levels)
 
 
 def _needs_rows(task: ScanTask, runs: StreamRuns) -> npt.NDArray[np.bool_]:

@@ -120,7 +120,7 @@ class UnopenedPacks:
         fragment: the first pack in the scan's order.
         tasks: fetches their footers, filters and rollups, and returns their tasks.
             Rows that need further requests are returned as `UnopenedPacks`. Blocking.
-        count: the number of packs.
+        count: the number of packs, weighted; see `PackFragment.weight`.
     """
 
     fragment: PackFragment | RowGroups

@@ -4,16 +4,17 @@ Chunks that tombstones cover completely are dropped. Partly covered tasks read t
 rows and filter them; they read all columns if a delete request has a predicate.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import numpy as np
 
-from loki_py.model.labels import LabelSet
+from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import StreamTombstones, Tombstones
 from loki_py.querier.plan.pack_fragments import PackFragment
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats
+from loki_py.scan.stream_numbers import StreamNumbers
 
 CHECKED_LINE_BYTES = 4 << 20
 """The line bytes read from a pack at a time to check whether a stream has entries
@@ -59,49 +60,32 @@ class TombstoneFilter:
         return columns.whole() if has_predicate else columns
 
 
-def live_streams(found: TenantFragments) -> set[LabelSet]:
+def live_streams(found: TenantFragments) -> StreamList:
     """Return the streams that have entries which no tombstone hides.
 
     Rows are read only for streams whose time ranges do not settle the question.
     """
     tombstones, stats = TombstoneFilter(found.tombstones), ReadStats()
-    live: set[LabelSet] = set()
+    whole = (tombstones.live(each, stats) for each in (*found.recent, *found.packs))
+    fragments = [each for each in whole if each is not None]
+    numbers = StreamNumbers((each.streams, each.runs.stream) for each in fragments)
+    is_live = np.zeros(numbers.count, np.bool_)
     doubtful: list[tuple[Fragment, StreamTombstones]] = []
-    for each in (*found.recent, *found.packs):
-        if (fragment := tombstones.live(each, stats)) is not None:
-            runs = fragment.runs
-            if matched := tombstones.touching(fragment):
-                doubtful.append((fragment, matched))
-                runs = runs.take(~matched.touched(runs))
-            live |= _labels_of(fragment.streams, runs.stream)
+    for fragment in fragments:
+        runs = fragment.runs
+        if matched := tombstones.touching(fragment):
+            doubtful.append((fragment, matched))
+            runs = runs.take(~matched.touched(runs))
+        is_live[numbers.of(fragment.streams, runs.stream)] = True
+
+    def is_open(part: Fragment) -> bool:
+        return not is_live[numbers.of(part.streams, part.runs.stream)].all()
+
     for fragment, matched in doubtful:
-        for part in _parts_with_other_streams(fragment, live, stats):
+        parts: Sequence[Fragment] = [fragment]
+        if isinstance(fragment, PackFragment) and is_open(fragment):
+            parts = fragment.row_groups(stats).split(CHECKED_LINE_BYTES)
+        for part in filter(is_open, parts):
             batch = part.read(tombstones.columns_for(TIMES_ONLY), stats)
-            live |= _labels_of(batch.streams, batch.stream[matched.live(batch)])
-    return live
-
-
-def _parts_with_other_streams(
-    fragment: Fragment, known: set[LabelSet], stats: ReadStats
-) -> Iterator[Fragment]:
-    """Yield the pieces of a fragment that contain a stream not in `known`.
-
-    The caller may add streams to `known` between pieces.
-    """
-
-    def has_others(part: Fragment) -> bool:
-        return not _labels_of(part.streams, part.runs.stream) <= known
-
-    if has_others(fragment):
-        if isinstance(fragment, PackFragment):
-            yield from filter(
-                has_others, fragment.row_groups(stats).split(CHECKED_LINE_BYTES)
-            )
-        else:
-            yield fragment
-
-
-def _labels_of(
-    streams: Sequence[LabelSet], stream: "np.typing.NDArray[np.uint32]"
-) -> set[LabelSet]:
-    return {streams[position] for position in np.unique(stream).tolist()}
+            is_live[numbers.of(batch.streams, batch.stream[matched.live(batch)])] = True
+    return numbers.streams().take(is_live.nonzero()[0])

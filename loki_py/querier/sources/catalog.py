@@ -1,7 +1,7 @@
 """List what ingesters and object storage hold: fragments, series and labels."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import TypeVar
@@ -14,13 +14,14 @@ from loki_py.cluster.protocols import (
 )
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.errors import DataUnreadable, PackGone
-from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
+from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import NO_TOMBSTONES, Tombstones
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.plan.tombstones import live_streams
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
+from loki_py.scan.stream_numbers import distinct_streams
 
 T = TypeVar("T")
 
@@ -183,7 +184,7 @@ class Sources:
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> WithWarnings[set[LabelSet]]:
+    ) -> WithWarnings[StreamList]:
         """Return the label sets of matching streams with entries in [start, end).
 
         Raises: Unavailable.
@@ -199,8 +200,9 @@ class Sources:
         stored = await self.store.series(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
+        lists = [stored, *(each.value for each in found)]
         return WithWarnings(
-            set(stored).union(*(e.value for e in found)), warnings_of(found)
+            await asyncio.to_thread(distinct_streams, lists), warnings_of(found)
         )
 
     async def labels(
@@ -221,7 +223,8 @@ class Sources:
         tombstones, start_ns = await self._tombstones_in(tenant, start_ns, end_ns)
         if tombstones:
             live = await self._live_series(tenant, matchers, start_ns, end_ns)
-            return WithWarnings(labels_in(live.value, name), live.warnings)
+            listed = await asyncio.to_thread(live.value.listed, name)
+            return WithWarnings(listed, live.warnings)
         times = {"start_ns": start_ns, "end_ns": end_ns}
         calls = [
             each.labels(tenant, matchers, name=name, **times) for each in self.ingesters
@@ -234,7 +237,7 @@ class Sources:
 
     async def _live_series(
         self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
-    ) -> WithWarnings[set[LabelSet]]:
+    ) -> WithWarnings[StreamList]:
         """Return the label sets with entries that are neither deleted nor expired."""
         scan = Scan(tuple(matchers), start_ns, end_ns, TIMES_ONLY)
         found = await Sources.select(self, tenant, scan)
@@ -248,10 +251,3 @@ class Sources:
 async def _all_of(calls: Sequence[Awaitable[T]]) -> Sequence[T]:
     """Await all calls; a single call is awaited directly, to avoid creating a task."""
     return [await calls[0]] if len(calls) == 1 else await asyncio.gather(*calls)
-
-
-def labels_in(streams: Iterable[LabelSet], name: str | None) -> list[str]:
-    """Return the label names of streams, or the values of one label; sorted."""
-    if name is None:
-        return sorted({name for labels in streams for name, _ in labels.pairs})
-    return sorted({labels.get(name) for labels in streams} - {""})

@@ -7,9 +7,14 @@ tenant is read separately, because the lower layers handle only single tenants.
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Any
+
+import mmh3
+import numpy as np
+import pyarrow as pa
 
 from loki_py.cluster.protocols import WithWarnings, warnings_of
 from loki_py.config.limits import Limits, Overrides
@@ -17,7 +22,8 @@ from loki_py.logql import ast
 from loki_py.logql.exec.range_plan import rewritten
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.querier.sources.catalog import Selected, Sources, labels_in
+from loki_py.model.stream_list import Fingerprints, LabelColumn, Positions, StreamList
+from loki_py.querier.sources.catalog import Selected, Sources
 from loki_py.scan.spec import Scan, Skipped
 
 SEPARATOR = "|"
@@ -99,6 +105,44 @@ def _sparing_tenant(stage: ast.Stage) -> Iterator[ast.Stage]:
             yield stage
 
 
+class _WithTenant(StreamList):
+    """The streams of one tenant, as a query over several tenants shows them."""
+
+    def __init__(self, tenant: str, stored: StreamList) -> None:
+        self._tenant, self._stored = tenant, stored
+
+    def __len__(self) -> int:
+        return len(self._stored)
+
+    @property
+    def names(self) -> Collection[str]:
+        own = {STORED_LABEL if n == TENANT_LABEL else n for n in self._stored.names}
+        return own | {TENANT_LABEL} if len(self) else own
+
+    @cached_property
+    def fingerprints(self) -> Fingerprints:
+        """A hash of each stream and the tenant, though not that of its shown text."""
+        return self._stored.fingerprints ^ np.uint64(
+            mmh3.hash(self._tenant, signed=False)
+        )
+
+    def coded(self, name: str) -> LabelColumn:
+        if name == TENANT_LABEL:
+            tenant = pa.array([self._tenant], pa.large_string())
+            return LabelColumn(np.zeros(len(self), np.int64), tenant)
+        if name == STORED_LABEL and TENANT_LABEL in self._stored.names:
+            return StreamList.of(self[:]).coded(name)  # either label may be its source
+        return self._stored.coded(name)
+
+    def labels_at(self, positions: Positions) -> Sequence[LabelSet]:
+        stored = self._stored.labels_at(positions)
+        return tuple([labels_of(self._tenant, labels) for labels in stored])
+
+    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+        texts = [labels.text for labels in self.labels_at(positions)]
+        return pa.array(texts, pa.large_string())
+
+
 @dataclass(slots=True)
 class TenantLabels:
     """Adds the label `__tenant_id__` to the label sets of one tenant.
@@ -117,7 +161,7 @@ class TenantLabels:
         known = self._lists.get(id(streams))
         if known is None:
             # Cache the input list too, so that no other object can reuse its id().
-            converted = [labels_of(self.tenant, labels) for labels in streams]
+            converted = _WithTenant(self.tenant, StreamList.of(streams, is_reused=True))
             known = self._lists.setdefault(id(streams), (streams, converted))
         return known[1]
 
@@ -148,7 +192,7 @@ class FederatedSources(Sources):
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> WithWarnings[set[LabelSet]]:
+    ) -> WithWarnings[StreamList]:
         if SEPARATOR not in tenant:
             return await Sources.series(
                 self, tenant, matchers, start_ns=start_ns, end_ns=end_ns
@@ -160,12 +204,8 @@ class FederatedSources(Sources):
                 for one in tenants
             )
         )
-        series = {
-            labels_of(one, labels)
-            for one, each in zip(tenants, found, strict=True)
-            for labels in each.value
-        }
-        return WithWarnings(series, warnings_of(found))
+        lists = [*map(_WithTenant, tenants, (each.value for each in found))]
+        return WithWarnings(StreamList.joined(lists), warnings_of(found))
 
     async def labels(
         self,
@@ -178,7 +218,7 @@ class FederatedSources(Sources):
         if SEPARATOR not in tenant:
             return await Sources.labels(self, tenant, matchers, name=name, **times)
         series, warnings = await self.series(tenant, matchers, **times)
-        return WithWarnings(labels_in(series, name), warnings)
+        return WithWarnings(await asyncio.to_thread(series.listed, name), warnings)
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,8 @@ from loki_py.errors import (
 )
 from loki_py.index.chunk_table import ChunkTable
 from loki_py.index.files import (
+    REPAIR_WRITER,
+    IndexFile,
     IndexLinks,
     decode_index_file,
     decode_index_links,
@@ -70,8 +72,13 @@ INDEX_BYTES_MAX = 512 * 1024 * 1024
 TENANTS_MAX = 10_000
 """Maximum number of tenants with a cached chunk table, however small the tables are."""
 
+WAITING_CHUNKS_MAX = 150_000
+"""Index files are added to a table together, up to about this many chunks. Each
+addition copies the table's label sets, and needs ten times the memory of the new
+ones."""
+
 LARGE_FILE_CHUNKS = 10_000
-"""After decoding a file with more chunks than this, unused Arrow memory is returned to
+"""After adding files with more chunks than this, unused Arrow memory is returned to
 the operating system."""
 
 _FIRST_NS = -(1 << 63)
@@ -101,9 +108,16 @@ class TenantIndex:
     missing: tuple[str, ...] = ()
     refreshing: asyncio.Lock = field(default_factory=asyncio.Lock)
     writing: threading.Lock = field(default_factory=threading.Lock)
+    _waiting: dict[str, IndexFile] = field(default_factory=dict)
+    _waiting_chunks: int = 0
 
-    def add(self, key: str, data: bytes, *, is_replaced: bool = False) -> None:
-        """Add an index file; files are decoded one at a time to limit memory use.
+    def add(self, key: str, data: bytes) -> None:
+        """Add an index file to the table."""
+        self.read(key, data)
+        self.settle()
+
+    def read(self, key: str, data: bytes, *, is_replaced: bool = False) -> None:
+        """Decode an index file; its chunks are in the table after `settle`.
 
         Args:
             is_replaced: whether a newer file replaces this file. If so, only its
@@ -114,13 +128,22 @@ class TenantIndex:
             if is_replaced:
                 self.files[key] = decode_index_links(data)
                 return
-            decoded = decode_index_file(data)
-            self.table.add(key, decoded)
+            self._waiting[key] = decoded = decode_index_file(data)
             self.files[key] = decoded.links
+            self._waiting_chunks += len(decoded.chunks)
+        if self._waiting_chunks >= WAITING_CHUNKS_MAX:
+            self.settle()
+
+    def settle(self) -> None:
+        """Add the files that were read to the table, all at once."""
+        with self.writing:
+            self.table.add(self._waiting)
+            self._waiting.clear()
             self._count()
-            if len(decoded.chunks) > LARGE_FILE_CHUNKS:
-                del decoded  # otherwise each fetching thread retains this memory
+            if self._waiting_chunks > LARGE_FILE_CHUNKS:
+                # Otherwise each fetching thread retains this memory.
                 pa.default_memory_pool().release_unused()
+            self._waiting_chunks = 0
 
     def replaced_by(self, keys: Iterable[str]) -> set[str]:
         """Return the files that the given files replace; unread keys are ignored."""
@@ -131,6 +154,8 @@ class TenantIndex:
         """Stop using files that were deleted or replaced."""
         with self.writing:
             self.table.remove([*gone, *replaced])
+            for key in (*gone, *replaced):  # left by a refresh that failed
+                self._waiting.pop(key, None)
             for key in gone:
                 self.files.pop(key, None)
             self._count()
@@ -292,8 +317,8 @@ class StoreIndex:
         try:
             for key in reversed(keys):
                 try:
-                    add = partial(index.add, key, await window.popleft())
-                    await self._call(partial(add, is_replaced=key in replaced))
+                    read = partial(index.read, key, await window.popleft())
+                    await self._call(partial(read, is_replaced=key in replaced))
                 except (CorruptData, ObjectNotFound) as error:
                     errors[key] = error
                 else:
@@ -303,6 +328,8 @@ class StoreIndex:
             for request in window:
                 if not request.cancel():
                     request.exception()  # otherwise asyncio logs it as not retrieved
+        if keys:
+            await self._call(index.settle)
         return errors
 
     async def _repair(
@@ -328,7 +355,7 @@ class StoreIndex:
         )
         # Add the content under the damaged files' keys, so that it stays until they are
         # deleted. If it is incomplete, use a key that the next refresh drops.
-        data = encode_index_file(entries, tenant=tenant, writer="querier")
+        data = encode_index_file(entries, tenant=tenant, writer=REPAIR_WRITER)
         for key in [f"{min(unreadable)}.partial"] if damaged else unreadable:
             index.add(key, data)
         return (*problems, *damaged.values()) if damaged else ()

@@ -23,8 +23,8 @@ from loki_py.chunks.pack.rollups import RollupTable, decoded_blocks
 from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
-from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
+from loki_py.model.stream_list import StreamList
 from loki_py.querier.plan.pack_fragments import GAP_BYTES_MAX, PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
 from loki_py.scan.spec import NOTHING_SKIPPED, ReadStats, Scan, Skipped
@@ -128,13 +128,13 @@ class StoreReader:
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[LabelSet]:
+    ) -> StreamList:
         """Return the label sets of matching streams with chunks in [start, end).
 
         Raises: DataUnreadable, Unavailable.
         """
         select = await self._selector(tenant, matchers, start_ns, end_ns)
-        return await asyncio.to_thread(lambda: list(select().streams))
+        return await asyncio.to_thread(lambda: select().streams)
 
     async def labels(
         self,
@@ -150,7 +150,7 @@ class StoreReader:
         Raises: DataUnreadable, Unavailable.
         """
         select = await self._selector(tenant, matchers, start_ns, end_ns)
-        return await asyncio.to_thread(lambda: select().labels(name))
+        return await asyncio.to_thread(lambda: select().streams.listed(name))
 
     @property
     def waits(self) -> bool:
@@ -247,8 +247,8 @@ class StoreReader:
                 pack = open_pack(self._store, ref)
             stats.packs_fetched += 1
             stats.compressed_bytes += ref.footer_bytes
-            tail_bytes = ref.footer_bytes + OPEN_PACK_BYTES
-            self._packs.put(ref.key, pack, pack.footer.memory_bytes + tail_bytes)
+            pack.footer.drop_chunks()
+            self._packs.put(ref.key, pack, pack.footer.memory_bytes + OPEN_PACK_BYTES)
         return pack
 
     async def _selector(

@@ -43,6 +43,11 @@ def sampled():
     reader.close()
 
 
+def read_at_most(monkeypatch, size_bytes):
+    monkeypatch.setattr(service, "WHOLE_BYTES_MAX", size_bytes)
+    monkeypatch.setattr(service, "SHARE_BYTES", size_bytes)
+
+
 def steady(text="line {}"):
     return [(NOW + n * S, text.format(n), "info") for n in range(LINES)]
 
@@ -86,21 +91,18 @@ def test_long_lines_make_the_sample_smaller(sampled, monkeypatch):
     assert (len(sample.lines), sample.total) == (50, LINES)
 
 
-def test_range_above_the_read_limit_is_sampled_from_short_time_windows(
-    sampled, monkeypatch
-):
-    monkeypatch.setattr(service, "READ_BYTES_MAX", 40_000)
+def test_range_above_the_read_limit_is_estimated_from_a_share(sampled, monkeypatch):
+    read_at_most(monkeypatch, 40_000)
 
     sample = sampled(steady("{:0100}"), size=100)
 
     assert sample.total == pytest.approx(LINES, rel=0.05)
     assert quarters_of(sample) == pytest.approx([25] * 4, abs=15)
-    times_s = (sample.lines["timestamp_ns"].to_numpy() - NOW) // S
-    assert all(np.ptp(times_s[times_s // 200 == n]) <= 20 for n in set(times_s // 200))
+    assert sample.shares == pytest.approx((0.1, 0.1))
 
 
-def test_few_errors_between_the_windows_are_counted_exactly(sampled, monkeypatch):
-    monkeypatch.setattr(service, "READ_BYTES_MAX", 40_000)
+def test_few_errors_outside_the_share_are_counted_exactly(sampled, monkeypatch):
+    read_at_most(monkeypatch, 40_000)
     errors = [(NOW + n * 500 * S + 1, "lost", "error") for n in range(7)]
 
     sample = sampled(steady("{:0100}") + errors, size=100, counts_errors=True)
@@ -109,8 +111,8 @@ def test_few_errors_between_the_windows_are_counted_exactly(sampled, monkeypatch
     assert sample.shares == pytest.approx((0.1, 1), rel=0.01)
 
 
-def test_sampling_windows_widen_until_a_rare_line_is_found(sampled, monkeypatch):
-    monkeypatch.setattr(service, "READ_BYTES_MAX", 1_000)
+def test_share_grows_until_a_rare_line_is_found(sampled, monkeypatch):
+    read_at_most(monkeypatch, 1_000)
 
     sample = sampled(steady(), ' |= "line 3999"')
 

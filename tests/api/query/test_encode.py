@@ -22,6 +22,7 @@ from loki_py.model.results import (
     Streams,
     Vector,
 )
+from loki_py.model.stream_list import StreamList
 from loki_py.querier.requests import QueryCost
 from loki_py.scan.spec import ReadStats, Skipped
 
@@ -148,10 +149,10 @@ def test_empty_name_list_omits_the_data_field():
 
 
 def test_series_are_encoded_as_a_list_of_label_sets():
-    body = encode_series([LabelSet.of({"a": "1"})])
+    body = encode_series(StreamList.of([LabelSet.of({"a": "1"})]))
 
     assert body == b'{"status":"success","data":[{"a":"1"}]}\n'
-    assert encode_series([]) == b'{"status":"success","data":[]}\n'
+    assert encode_series(StreamList.of([])) == b'{"status":"success","data":[]}\n'
 
 
 def test_stats_report_lines_and_bytes_read():

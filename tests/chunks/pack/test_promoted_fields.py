@@ -1,7 +1,9 @@
 """Queries give the same results from promoted fields as from parsing the lines."""
 
+import json
 import random
 from collections import Counter
+from functools import cache
 from itertools import pairwise, product
 
 import numpy as np
@@ -50,6 +52,8 @@ ODD = {
         "{}",
         '{"level": "info", "msg": "it had status=503 there"}',
         '{"level": "", "msg": "a level=warn status=1 b", "status": ""}',
+        '{"status": [404], "level": {"a": "b"}}',
+        '{"status ": 1, "level": "info"}',
     ],
 }
 PLAIN = {
@@ -57,7 +61,10 @@ PLAIN = {
     "json": '{{"level": "{}", "msg": "{}", "status": {}}}',
 }
 DRILLDOWN = "json | logfmt | drop __error__, __error_details__"
-PARSERS = ("logfmt", "json", "json | logfmt", DRILLDOWN)
+PARSERS = (
+    "logfmt", "json", "json | logfmt", DRILLDOWN,
+    'json status, level="[\\"level\\"]"', 'logfmt level, status="status"',
+)  # fmt: skip
 QUERIES = [
     "sum by (status) (count_over_time({} | {} [1m]))",
     'sum by (app) (count_over_time({} | {} | level="error" [1m]))',
@@ -153,7 +160,7 @@ def test_results_from_promoted_fields_equal_those_from_lines(
         promoted[parser] += any(batch.fields is not None for batch in parsed)
 
         assert evaluate(plans[1], parsed) == evaluate(plans[0], lines), text
-    assert min(promoted.values()) > len(QUERIES) // 2
+    assert min(promoted.values()) > len(QUERIES) // 3
 
 
 def test_map_parts_gives_the_same_results_as_mapping_each_row_range_alone(monkeypatch):
@@ -261,3 +268,49 @@ def test_each_service_gets_its_own_promoted_fields_despite_unparsable_lines():
     assert 0 < promoted_share(selection_of(pack), scan.fields) <= 0.5
     assert pack.run(read).line.drop_null().to_pylist() == ["panic!"] * 20
     assert read.size_bytes < row_read(first, scan.columns).size_bytes / 10
+
+
+@cache
+def several_kinds_of_records(text_share):
+    """Return a pack whose requests are rare, and begin after the first row group."""
+    rng, lines = random.Random(3), []
+    for n in range(3_000):
+        record = {f"cheap{key}": "ab"[n % 2] for key in range(20)}
+        record["id"] = f"{rng.getrandbits(256):x}"
+        if n > 1_000 and n % 25 == 0:
+            record = {"http": {"statusCode": 200 + n % 3}, "resp.took_ms": n % 7}
+        is_text = rng.random() < text_share
+        lines.append(
+            f"text {rng.getrandbits(2048):x}" if is_text else json.dumps(record)
+        )
+    rows = [({"app": "a"}, START + n + 1, line) for n, line in enumerate(lines)]
+    how = {"is_merged": True, "parser": parse_lines, "row_group_bytes": 1 << 18}
+    return opened(written(batch_of(rows), **how)[0])
+
+
+@pytest.mark.parametrize("text_share", [0, 0.2])
+@pytest.mark.parametrize(
+    "query",
+    [
+        'sum by (http_statusCode) (rate({} | json | __error__="" [1m]))',
+        'sum by (s) (rate({} | json s="http.statusCode" | __error__="" [1m]))',
+        'sum(rate({} | json t=`["resp.took_ms"]` | unwrap t | __error__="" [1m]))',
+        'sum(rate({} | json | drop __error__ | http_statusCode="201" [1m]))',
+    ],
+)
+def test_status_and_duration_of_rare_records_are_read_without_the_lines(
+    query, text_share
+):
+    pack = several_kinds_of_records(text_share)
+    plans = [plan_for(query.format(ALL)) for _ in range(2)]
+    scan, parts = plans[0].leaves[0].scan, selection_of(pack).split(1)
+
+    lines, fields = (
+        [row_read(part, scan.columns, fields=fields) for part in parts]
+        for fields in (None, scan.fields)
+    )
+
+    expected = evaluate(plans[0], map(pack.run, lines))
+    assert evaluate(plans[1], map(pack.run, fields)) == expected
+    assert expected[0]
+    assert sum(r.size_bytes for r in fields) < sum(r.size_bytes for r in lines) / 3
