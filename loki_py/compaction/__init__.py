@@ -6,8 +6,8 @@ merge is undone.
 
 Reading order:
 
-- Pure modules: `catalog`, `schedule`, `size_limits`, `retention_rules`, `plan`,
-  `merge`.
+- Pure modules: `catalog`, `windows`, `schedule`, `size_limits`, `retention_rules`,
+  `plan`, `merge`.
 - `process` starts a child process, which runs `external_sort`, `output`, `rewrite`,
   `workspace`, `merging` and `index_jobs`.
 - In the server: `installations`, `holds`, `disk_share`, `policy`, `cleaning`,

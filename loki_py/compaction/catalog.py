@@ -4,13 +4,17 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from loki_py.base.encoding.ulid import created_ns_of
+from loki_py.config.units import DAY_NS
 from loki_py.deletion.due import Due
-from loki_py.index.files import IndexFile, MergeRecord, PackRef
-from loki_py.model.object_keys import day_of
+from loki_py.index.files import REPAIR_WRITER, IndexFile, MergeRecord, PackRef
+from loki_py.model.object_keys import day_of, parts_of_key
 
-_OVERLAPPING_WRITER = "repair"
-"""The writer name in index files that `index rebuild` of earlier releases wrote. The
-packs of such a file may contain duplicates of each other's entries."""
+COMPRESSION_RATIO_MAX = 20
+"""Lines that compress better than this weigh as if they did not: a merge decodes
+them."""
+
+CHUNK_WEIGHT_BYTES = 512
+"""What a chunk adds to a file's weight. It keeps the memory for label sets bounded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +25,8 @@ class FileSummary:
         oldest_ns, newest_ns: inclusive time bounds of its entries; 0 if it has none.
         has_duplicates: whether two of its packs may hold the same entry.
         flushed_ns: the earliest flush time of its packs; see `PackRef`.
+        is_merged: whether a merge wrote it, rather than a flush.
+        chunks_count, line_bytes: the totals of its packs.
     """
 
     key: str
@@ -32,6 +38,9 @@ class FileSummary:
     deletes_applied: frozenset[str] = frozenset()
     has_duplicates: bool = False
     flushed_ns: int = 0
+    is_merged: bool = False
+    chunks_count: int = 0
+    line_bytes: int = 0
 
     @classmethod
     def of(cls, key: str, file: IndexFile) -> "FileSummary":
@@ -44,8 +53,11 @@ class FileSummary:
             frozenset(file.replaces),
             file.merge,
             file.deletes_applied,
-            file.writer == _OVERLAPPING_WRITER and len(file.packs) > 1,
+            file.writer == REPAIR_WRITER and len(file.packs) > 1,
             file.flushed_ns,
+            file.is_merged,
+            len(file.chunks),
+            int(file.chunks["bytes"].sum()),
         )
 
     @property
@@ -61,6 +73,17 @@ class FileSummary:
         return sum(pack.object_bytes for pack in self.packs)
 
     @property
+    def weight_bytes(self) -> int:
+        """What merging the file costs, in compressed bytes of ordinary lines."""
+        lines_bytes = max(self.size_bytes, self.line_bytes // COMPRESSION_RATIO_MAX)
+        return lines_bytes + CHUNK_WEIGHT_BYTES * self.chunks_count
+
+    @property
+    def writer(self) -> str:
+        parts = parts_of_key(self.key)
+        return parts.writer if parts else ""
+
+    @property
     def size_limit(self) -> str:
         """The name of the size limit that caused this merge; "" for other files."""
         return self.merge.size_limit if self.merge else ""
@@ -70,6 +93,10 @@ class FileSummary:
         """Whether the file has no duplicates, and only entries of its folder's day."""
         is_of_day = day_of(self.oldest_ns) == self.day == day_of(self.newest_ns)
         return is_of_day and not self.has_duplicates
+
+    def overlaps(self, other: "FileSummary") -> bool:
+        """Return whether the time ranges of two files have a timestamp in common."""
+        return self.oldest_ns <= other.newest_ns and other.oldest_ns <= self.newest_ns
 
     def due_of(self, due: Due) -> Due | None:
         """Return the due tombstones that may affect this file, or None."""
@@ -145,6 +172,11 @@ def pack_keys_of(files: Iterable[FileSummary]) -> set[str]:
 def written_ns_of(key: str) -> int:
     """Return when an index file or pack was written, by the clock of its writer."""
     return created_ns_of(key.rpartition("/")[2])
+
+
+def day_number_of(timestamp_ns: int) -> int:
+    """Return the day of a timestamp's folder, counted from 1970."""
+    return max(timestamp_ns // DAY_NS, 0)
 
 
 def folder_of(key: str) -> str:

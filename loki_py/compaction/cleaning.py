@@ -12,7 +12,7 @@ sources that remain, or are later restored from a backup, become live again. If 
 backup also has the original last index file, the merge is open again and its reasons
 are checked again.
 
-Blocking; used by one thread at a time.
+Blocking; used by one thread at a time for each tenant.
 """
 
 from collections.abc import Collection
@@ -142,8 +142,10 @@ class Cleaner:
     def _bad_packs(self, merge: FileSummary, *, checks_all: bool) -> dict[str, str]:
         """Return an error message for each new pack that fails verification, by key."""
         problems = {}
+        sources = filter(None, map(self.catalog.files.get, merge.replaces))
+        unchanged = pack_keys_of(sources)  # deleting the sources does not affect these
         for file in _outputs_of(merge, self.catalog):
-            for ref in file.packs:
+            for ref in (each for each in file.packs if each.key not in unchanged):
                 is_suspect = (
                     ref.key in self.suspect or ref.key not in self.catalog.packs
                 )

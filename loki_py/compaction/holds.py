@@ -8,7 +8,7 @@ Compactors record the time, and whether overrides set retention, in the object s
 A process compares its wall clock with the expected time: the recorded time plus the
 monotonic time since the record was read. Per-tenant holds come from `installations`.
 
-Blocking; used by one thread at a time.
+Blocking. Updates run on one thread, and never while tenants are processed.
 """
 
 import re

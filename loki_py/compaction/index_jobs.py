@@ -14,7 +14,7 @@ from loki_py.compaction.workspace import Workspace
 from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
 from loki_py.index.files import decode_index_file, encode_index_file
 from loki_py.model.object_keys import ObjectKey
-from loki_py.model.tombstones import FIRST_NS, Tombstones
+from loki_py.model.tombstones import Tombstones
 from loki_py.storage.inventory import problem_of, read_entry
 
 
@@ -84,12 +84,7 @@ def is_still_expired(
     """
     stored = stored_of([space.read_index(key) for key in keys])
 
-    def bounds_of(tombstones: Tombstones) -> np.typing.NDArray[np.int64]:
-        periods = map(tombstones.retention.period_ns_of, stored.streams)
-        bounds = [tombstones.now_ns - each if each else FIRST_NS for each in periods]
-        return np.array(bounds, np.int64)
-
-    then_ns, now_ns = bounds_of(then), bounds_of(now)
+    then_ns, now_ns = (t.over(stored.streams).retained_from_ns for t in (then, now))
     for pack in stored.packs:
         runs = pack.runs
         # Entries in [now_ns, then_ns) were dropped as expired, but would be kept now.

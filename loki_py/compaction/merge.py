@@ -1,8 +1,9 @@
 """The order of a merge's output, and its division into passes. Pure.
 
-The order is (service, time slice, stream, time), see `chunks/pack/order.py`. The length
-of a service's slices depends on its log rate. A *pass* is a range of that order which
-is small enough to be sorted on the local disk.
+The order is (service, time slice, stream, time), see `chunks/pack/order.py`. Streams
+are sorted by their last entry, so that short-lived ones of the same time share row
+groups. The length of a service's slices depends on its log rate. A *pass* is a range of
+that order which is small enough to be sorted on the local disk.
 """
 
 from collections.abc import Iterator, Sequence
@@ -72,7 +73,10 @@ class MergeOrder:
     """
 
     def __init__(self, streams: Sequence[LabelSet], chunks: InputChunks) -> None:
-        self.rank, self._service = pack_order_of(streams)
+        _, newest_ns = _extents(
+            chunks.stream, chunks.from_ns, chunks.through_ns, count=len(streams)
+        )
+        self.rank, self._service = pack_order_of(streams, ends=newest_ns)
         self._chunks = chunks
         self._streams_counts = np.bincount(self._service)
         self._first_rank = np.cumsum(self._streams_counts) - self._streams_counts

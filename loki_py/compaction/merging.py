@@ -1,6 +1,6 @@
-"""Merge the packs of some index files into new packs, one set for each day.
+"""Merge the packs of some index files into new packs, by day or window.
 
-The new packs are written first, then an index file for each of their days. The last
+The new packs are written first, then an index file for each day or window. The last
 index file replaces all sources and records why, so writing it commits the merge. Until
 then, the other new index files only add duplicates, which queries drop. Nothing that
 existed before is deleted here; see `cleaning`.
@@ -8,8 +8,8 @@ existed before is deleted here; see `cleaning`.
 Blocking; runs in the merge process.
 """
 
-import contextlib
 import shutil
+from bisect import bisect
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -17,17 +17,20 @@ from pathlib import Path
 
 import msgspec
 
+from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.compaction.catalog import FileSummary, pack_keys_of
 from loki_py.compaction.index_jobs import summarize
 from loki_py.compaction.plan import (
     IndexContents,
     MergePlan,
+    files_of,
     passes_of,
     plan_of,
     stored_of,
 )
 from loki_py.compaction.rewrite import Rewriter
+from loki_py.compaction.schedule import Group
 from loki_py.compaction.workspace import Superseded, Workspace
 from loki_py.deletion.due import Due
 from loki_py.errors import CorruptData, LokiError, ObjectNotFound
@@ -45,16 +48,21 @@ class MergeJob:
     """Live index files of a tenant to be merged into new ones.
 
     Attributes:
-        files: in flush order, which is preserved for entries with equal timestamps.
         known: all index files of the tenant when the job was planned.
-        upgrades: rewrite the packs in any case, to get them in the current format.
     """
 
     tenant: str
-    files: tuple[FileSummary, ...]
+    group: Group
     due: Due
     known: Collection[str] = ()
-    upgrades: bool = False
+
+    @property
+    def files(self) -> tuple[FileSummary, ...]:
+        return self.group.files
+
+    @property
+    def line_bytes(self) -> int:
+        return sum(file.line_bytes for file in self.files)
 
     @property
     def keys(self) -> set[str]:
@@ -97,22 +105,24 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
         Superseded, Unavailable, OSError: a later try may work.
     """
     stored, tombstones, plan = _planned(space, job)
-    if not plan.rewritten and not plan.rows_gone:
+    if not (plan.rewritten or plan.rows_gone or _regroups(job)):
         return None
     space.at_step("planned")
     uploads = _Uploads(space, job)
+    folder = space.folder / new_ulid(space.clock.now_ns())
+    folder.mkdir(parents=True)
     rewriter = Rewriter(
         space.store,
         job.tenant,
         space.writer,
-        _emptied(space.folder),
+        folder,
         uploads.add,
-        stored.streams,
+        stored.streams[:] if plan.rewritten else (),
         tombstones,
-        space.pack_bytes,
+        job.group.pack_bytes,
     )
     try:
-        passes = passes_of(plan.rewritten, rewriter.days_of)
+        passes = passes_of(plan.rewritten, job.group.cuts_ns, rewriter.days_of)
         written = [entry for each in passes for entry in rewriter.rewrite(each)]
         _check_rows(stored, plan, written, rewriter.duplicates + rewriter.removed)
         space.at_step("packs written")
@@ -121,6 +131,8 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
     except Exception:
         uploads.remove()
         raise
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)  # the next round tries again
     removed = rewriter.removed + plan.rows_gone
     record = _record_of(
         job, stored, plan, tombstones.tombstones if removed else NO_TOMBSTONES
@@ -133,6 +145,14 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
         rewriter.duplicates,
         removed,
         sum(int(entry.chunks["bytes"].sum()) for entry in written),
+    )
+
+
+def _regroups(job: MergeJob) -> bool:
+    """Return whether the job joins or splits index files, even if all packs stay."""
+    [file, *others], cuts_ns = job.files, job.group.cuts_ns
+    return bool(others) or bisect(cuts_ns, file.oldest_ns) < bisect(
+        cuts_ns, file.newest_ns
     )
 
 
@@ -155,16 +175,21 @@ def drop_files(space: Workspace, job: MergeJob, limit: str) -> FileSummary:
 def _planned(
     space: Workspace, job: MergeJob
 ) -> tuple[IndexContents, StreamTombstones, MergePlan]:
-    first, *others = files = job.files
+    files, group = job.files, job.group
     stored = stored_of([space.read_index(file.key) for file in files])
     due = job.due.within(
         oldest_ns=min(file.oldest_ns for file in files),
         newest_ns=max(file.newest_ns for file in files),
         applied=frozenset.intersection(*(file.deletes_applied for file in files)),
     )
-    tombstones = (due.tombstones() if due else NO_TOMBSTONES).over(stored.streams)
-    rewrite_all = job.upgrades or bool(others) or not first.is_in_place
-    return stored, tombstones, plan_of(stored, tombstones, rewrite_all=rewrite_all)
+    dues = [due, *(file.due_of(job.due) for file in files)]
+    bound = {
+        each: (each.tombstones() if each else NO_TOMBSTONES).over(stored.streams)
+        for each in set(dues)
+    }
+    of_files = [bound[each] for each in dues[1:]]
+    plan = plan_of(stored, of_files, settled=group.settled, cuts_ns=group.cuts_ns)
+    return stored, bound[due], plan
 
 
 def _record_of(
@@ -223,19 +248,20 @@ def _check_current(
 def _publish(
     space: Workspace, job: MergeJob, entries: Sequence[PackEntry], record: MergeRecord
 ) -> tuple[FileSummary, ...]:
-    days: dict[str, list[PackEntry]] = {}
-    for entry in entries:
-        days.setdefault(day_of(entry.chunks["through"][0]), []).append(entry)
-    last = days.pop(job.day, [])
+    days = [
+        (day_of(packs[0].newest_ns), packs)
+        for packs in files_of(entries, job.group.cuts_ns)
+    ]
+    last = days.pop()[1] if days and days[-1][0] == job.day else []
     oldest_ns = min(file.oldest_ns for file in job.files)
     newest_ns = max(file.newest_ns for file in job.files)
     due = job.due.within(oldest_ns=oldest_ns, newest_ns=newest_ns, applied=())
     applied = [each.id for each in due.requests] if due else []
-    flushed_ns = min(file.flushed_ns for file in job.files)
+    flushed_ns = max(min(file.flushed_ns for file in job.files), 1)  # 0 is left out
     publish = partial(
         space.publish, job.tenant, deletes_applied=applied, flushed_ns=flushed_ns
     )
-    siblings = [publish(day, packs) for day, packs in sorted(days.items())]
+    siblings = [publish(day, packs) for day, packs in days]
     commit = publish(
         job.day,
         last,
@@ -245,14 +271,6 @@ def _publish(
         ),
     )
     return (*siblings, commit)
-
-
-def _emptied(folder: Path) -> Path:
-    """Recreate the scratch folder, removing any files of an interrupted merge."""
-    with contextlib.suppress(FileNotFoundError):
-        shutil.rmtree(folder)
-    folder.mkdir(parents=True)
-    return folder
 
 
 @dataclass(slots=True)

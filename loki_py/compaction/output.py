@@ -1,6 +1,7 @@
 """Write sorted rows to packs, with one open pack per time span. Blocking."""
 
-from collections.abc import Callable
+from bisect import bisect
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO, TypeAlias
@@ -10,9 +11,6 @@ import numpy as np
 from loki_py.chunks.pack.writer import ByteSink, PackWriter
 from loki_py.index.files import PackEntry
 from loki_py.model.batch import EntryBatch, Rows
-
-PACK_BYTES = 128 << 20
-"""A new pack is started after this many compressed bytes."""
 
 COLUMN_CHUNKS_MAX = 50_000
 """A new pack is started after this many Parquet column chunks, because each takes 1 KB
@@ -36,14 +34,14 @@ class SpanPacks:
 
     Attributes:
         folder: where packs are written before their upload.
-        span_ns: the length of a time span; spans are aligned to the Unix epoch.
+        cuts_ns: where each time span but the first begins, ascending.
         pack_bytes: size at which a pack is closed.
     """
 
     folder: Path
     new_writer: NewWriter
     upload: Upload
-    span_ns: int
+    cuts_ns: Sequence[int]
     pack_bytes: int
     entries: list[PackEntry] = field(default_factory=list)
     _open: dict[int, _OpenPack] = field(default_factory=dict)
@@ -53,11 +51,11 @@ class SpanPacks:
         if not len(batch):
             return
         times = batch.timestamp_ns
-        first, last = (int(t) // self.span_ns for t in (times.min(), times.max()))
+        first, last = (bisect(self.cuts_ns, t) for t in (times.min(), times.max()))
         if first == last:
             self._append(first, batch, slices)
             return
-        span = times // self.span_ns
+        span = np.searchsorted(self.cuts_ns, times, "right")
         for each in np.unique(span).tolist():
             self._append(each, batch.filter(span == each), slices[span == each])
 
@@ -87,7 +85,7 @@ class SpanPacks:
         pack = self._open[span]
         summary = pack.writer.close()
         pack.file.close()
-        key = self.upload(pack.path, span * self.span_ns)
+        key = self.upload(pack.path, summary.chunks["through"][0])
         pack.path.unlink()
         del self._open[span]
         self.entries.append(

@@ -1,27 +1,32 @@
 """Decide how the packs of some index files are rewritten, and which stay as they are.
 
-A merge divides rows by the UTC day of their timestamp, so that whole days can expire.
+A merge divides rows by the UTC day of their timestamp, so that whole days can expire,
+and a large day by its windows.
 
 Pure.
 """
 
+from bisect import bisect
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import compress
+from itertools import compress, pairwise
 
 import numpy as np
 import polars as pl
 
-from loki_py.chunks.sorting import file_order_of
+from loki_py.compaction.catalog import day_number_of
 from loki_py.config.units import DAY_NS
 from loki_py.index.files import IndexFile, PackEntry, PackRef
+from loki_py.index.series import SeriesSubset, SeriesTable
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
-from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.runs import StreamRuns
+from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import FIRST_NS, StreamTombstones
+from loki_py.scan.overlaps import Overlaps
 
-DAYS_AT_ONCE_MAX = 32
-"""Maximum days written in one pass over the packs; each day buffers a row group."""
+SPANS_AT_ONCE_MAX = 32
+"""Maximum days or windows written in one pass over the packs; each buffers a row
+group."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,10 +50,15 @@ class StoredPack:
         return StreamRuns(*(self.chunks[name].to_numpy() for name in names))
 
     @property
+    def bounds_ns(self) -> tuple[int, int]:
+        """The timestamps of its oldest and its newest entry."""
+        runs = self.runs
+        return int(runs.min_ns.min()), int(runs.max_ns.max())
+
+    @property
     def days(self) -> range:
         """The days from its oldest entry to its newest, counted from 1970."""
-        runs = self.runs
-        first, last = int(runs.min_ns.min()), int(runs.max_ns.max())
+        first, last = self.bounds_ns
         return range(first // DAY_NS, last // DAY_NS + 1)
 
     @property
@@ -61,24 +71,18 @@ class IndexContents:
     """The streams and packs that some index files of a tenant list.
 
     Attributes:
-        streams: sorted by `file_order_of`.
         packs: in the order of their index files.
     """
 
-    streams: tuple[LabelSet, ...]
+    streams: StreamList
     packs: tuple[StoredPack, ...]
 
     def entry_of(self, pack: StoredPack) -> PackEntry:
         """Return the index entry of an unchanged pack, for a new index file."""
-        numbers, place = np.unique(
-            pack.chunks["stream"].to_numpy(), return_inverse=True
-        )
-        labels = [self.streams[number] for number in numbers.tolist()]
-        texts = pl.Series([each.text for each in labels], dtype=pl.String)
-        hashes = np.array([each.fingerprint for each in labels], np.uint64)
+        stream = pack.chunks["stream"].to_numpy()
         chunks = pack.chunks.with_columns(
-            pl.Series("labels", texts.gather(place)),
-            pl.Series("fingerprint", hashes[place]),
+            pl.Series("labels", self.streams.texts_at(stream)),
+            pl.Series("fingerprint", self.streams.fingerprints[stream]),
         )
         ref = pack.ref
         return PackEntry(
@@ -91,23 +95,18 @@ class IndexContents:
 
 
 def stored_of(files: Sequence[IndexFile]) -> IndexContents:
-    """Return the files' contents; a pack listed in several files is included once.
-
-    Raises: CorruptData if labels are not canonical.
-    """
-    texts = {text for file in files for text in file.labels.to_pylist()}
-    streams = sorted((labels_of_canonical(text) for text in texts), key=file_order_of)
-    number_of = {labels.text: number for number, labels in enumerate(streams)}
+    """Return the files' contents; a pack listed in several files is included once."""
+    lists = [(file.labels, file.fingerprints) for file in files]
+    table, series = SeriesTable().with_lists(lists)
     packs: dict[str, StoredPack] = {}
-    for position, file in enumerate(files):
-        of_file = [number_of[text] for text in file.labels.to_pylist()]
-        numbers = np.array(of_file, np.uint32)
+    for position, (file, numbers) in enumerate(zip(files, series, strict=True)):
         stream = pl.Series("stream", numbers[file.chunks["series"].to_numpy()])
         chunks = file.chunks.with_columns(stream).drop("series").sort("row_first")
         for number, ref in enumerate(file.packs):
             own = chunks.filter(pl.col("pack") == number)
             packs.setdefault(ref.key, StoredPack(ref, position, own))
-    return IndexContents(tuple(streams), tuple(packs.values()))
+    streams = SeriesSubset(table, np.arange(len(table)))
+    return IndexContents(streams, tuple(packs.values()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,13 +114,14 @@ class Merge:
     """One unit of rewriting: the rows of `packs` in [start_ns, end_ns).
 
     Attributes:
-        span_ns: each new pack stays within one epoch-aligned time span of this length.
+        cuts_ns: ascending; no new pack has rows both before and from one of these
+            times.
     """
 
     packs: tuple[StoredPack, ...]
     start_ns: int
     end_ns: int
-    span_ns: int
+    cuts_ns: Sequence[int] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,21 +140,38 @@ class MergePlan:
 
 
 def plan_of(
-    stored: IndexContents, tombstones: StreamTombstones, *, rewrite_all: bool
+    stored: IndexContents,
+    tombstones: Sequence[StreamTombstones],
+    *,
+    settled: Collection[str],
+    cuts_ns: Sequence[int],
 ) -> MergePlan:
-    """Return what to do with the packs; `tombstones` refers to `stored.streams`.
+    """Return what to do with the packs.
+
+    A settled pack stays, unless it may lose rows, spans a cut, or may have an entry
+    that a pack of another file has too. So the resulting packs share no entry.
 
     Args:
-        rewrite_all: if false, only the packs that may lose rows are rewritten.
+        tombstones: for each file, those that may apply; they refer to `stored.streams`.
     """
+    overlaps = None
+    if settled and len(tombstones) > 1:
+        sources = [(str(pack.file), stored.streams, pack.runs) for pack in stored.packs]
+        overlaps = Overlaps.of_runs(sources)
+
+    def stays(pack: StoredPack) -> bool:
+        first, last = (bisect(cuts_ns, each) for each in pack.bounds_ns)
+        is_shared = overlaps and overlaps.touched(stored.streams, pack.runs).any()
+        return pack.ref.key in settled and first == last and not is_shared
+
     unchanged: list[StoredPack] = []
     rewritten: list[StoredPack] = []
     rows_gone = 0
     for pack in stored.packs:
-        if not tombstones.touched(pack.runs).any():
-            (rewritten if rewrite_all else unchanged).append(pack)
+        if not tombstones[pack.file].touched(pack.runs).any():
+            (unchanged if stays(pack) else rewritten).append(pack)
             continue
-        gone = tombstones.gone(pack.runs)
+        gone = tombstones[pack.file].gone(pack.runs)
         rows_gone += int(pack.chunks["rows"].to_numpy()[gone].sum())
         if not gone.all():
             rewritten.append(replace(pack, chunks=pack.chunks.filter(~gone)))
@@ -162,22 +179,53 @@ def plan_of(
 
 
 def passes_of(
-    packs: Sequence[StoredPack], days_of: Callable[[StoredPack], Collection[int]]
+    packs: Sequence[StoredPack],
+    cuts_ns: Sequence[int],
+    days_of: Callable[[StoredPack], Collection[int]],
 ) -> Iterator[Merge]:
     """Yield merges that together cover each row of the packs once.
 
     Args:
+        cuts_ns: where windows begin, ascending.
         days_of: reads the days on which a pack has entries. It is needed when a few
             outlier timestamps stretch a pack's time range over years.
     """
-    days = [
-        set(pack.days if len(pack.days) <= DAYS_AT_ONCE_MAX else days_of(pack))
+    spans = [
+        {
+            span
+            for day in (
+                pack.days if len(pack.days) <= SPANS_AT_ONCE_MAX else days_of(pack)
+            )
+            for span in _spans_of(day, cuts_ns, *pack.bounds_ns)
+        }
         for pack in packs
     ]
-    every = sorted(set[int]().union(*days))
-    for at in range(0, len(every), DAYS_AT_ONCE_MAX):
-        some = every[at : at + DAYS_AT_ONCE_MAX]
-        chosen = compress(packs, (not own.isdisjoint(some) for own in days))
-        start_ns = max(some[0] * DAY_NS, FIRST_NS)
-        end_ns = min((some[-1] + 1) * DAY_NS, -FIRST_NS - 1)
-        yield Merge(tuple(chosen), start_ns, end_ns, DAY_NS)
+    every = sorted(set[tuple[int, int]]().union(*spans))
+    for at in range(0, len(every), SPANS_AT_ONCE_MAX):
+        some = every[at : at + SPANS_AT_ONCE_MAX]
+        chosen = compress(packs, (not own.isdisjoint(some) for own in spans))
+        start_ns, end_ns = max(some[0][0], FIRST_NS), min(some[-1][1], -FIRST_NS - 1)
+        yield Merge(tuple(chosen), start_ns, end_ns, [start for start, _ in some[1:]])
+
+
+def _spans_of(
+    day: int, cuts_ns: Sequence[int], oldest_ns: int, newest_ns: int
+) -> Iterator[tuple[int, int]]:
+    """Yield the windows of a day that overlap an inclusive time range."""
+    start_ns, end_ns = day * DAY_NS, (day + 1) * DAY_NS
+    inside = cuts_ns[bisect(cuts_ns, start_ns) : bisect(cuts_ns, end_ns - 1)]
+    for span in pairwise([start_ns, *inside, end_ns]):
+        if span[0] <= newest_ns and oldest_ns < span[1]:
+            yield span
+
+
+def files_of(
+    entries: Sequence[PackEntry], cuts_ns: Sequence[int]
+) -> list[list[PackEntry]]:
+    """Divide packs into index files, oldest first: one for each day or window."""
+    by_span: dict[tuple[int, int], list[PackEntry]] = {}
+    for entry in entries:
+        newest_ns = entry.newest_ns
+        span = day_number_of(newest_ns), bisect(cuts_ns, newest_ns)
+        by_span.setdefault(span, []).append(entry)
+    return [by_span[span] for span in sorted(by_span)]

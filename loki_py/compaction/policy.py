@@ -1,6 +1,6 @@
 """Decide which entries are due for removal, from settings and delete requests.
 
-Blocking; used by one thread at a time.
+Blocking; used by one thread at a time for each tenant.
 """
 
 from collections import Counter

@@ -76,7 +76,7 @@ def _new_merge_actions(
             reason_of(record),
             " ".join(record.requests + record.late_requests),
         )
-        for key in (*job.keys, *record.packs) if record.packs else ():
+        for key in (*job.keys, *record.packs) if record.packs or job.files[1:] else ():
             yield PlannedAction(own.tenant, key, 0, "hide", reason.value, ids)
     for files in days_over(own.catalog.live(), cutoff).values():
         reason = Reason.SIZE_LIMIT

@@ -7,6 +7,7 @@ process it delays neither pushes nor queries, and all its memory is freed when i
 from collections.abc import Callable
 from typing import Concatenate, ParamSpec, Protocol, TypeVar, cast
 
+from loki_py.base.runtime.lanes import JOBS_MAX
 from loki_py.base.system.worker import Worker
 from loki_py.compaction.workspace import Workspace
 
@@ -22,7 +23,7 @@ class JobRunner(Protocol):
     def run(
         self, job: Callable[Concatenate[Workspace, P], T], /, *a: P.args, **k: P.kwargs
     ) -> T:
-        """Return the result of the job. Blocking.
+        """Return the result of the job. Blocking; threads may run jobs at once.
 
         Raises: whatever the job raises; Unavailable if the process died.
         """
@@ -41,7 +42,7 @@ class MergeProcess(Worker):
     """A `JobRunner` whose child process builds its `Workspace` from `settings`."""
 
     def __init__(self, settings: object) -> None:
-        super().__init__(MODULE, settings)
+        super().__init__(MODULE, settings, calls_max=JOBS_MAX)
 
     def run(
         self, job: Callable[Concatenate[Workspace, P], T], /, *a: P.args, **k: P.kwargs

@@ -6,7 +6,7 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
-from loki_py.compaction.catalog import folder_of
+from loki_py.compaction.catalog import folder_of, pack_keys_of
 from loki_py.compaction.merging import PublishedMerge
 from loki_py.errors import LokiError
 from loki_py.storage.removal import Reason
@@ -114,8 +114,13 @@ class Report:
             duplicates=outcome.duplicates,
             removed=outcome.removed,
             packs=outcome.packs_written,
+            packs_kept=len(pack_keys_of(outcome.files)) - outcome.packs_written,
+            further_windows=len(outcome.files) - len({f.day for f in outcome.files}),
             seconds=round(seconds, 1),
         )
+
+    def postponed(self, day: str) -> None:
+        log.info("merges are left for the next round", tenant=self.tenant, day=day)
 
     def dropped(self, day: str, limit: str, *, packs: int, size_bytes: int) -> None:
         self._work(day).packs_replaced += packs

@@ -143,7 +143,7 @@ class Rewriter:
             row_group_bytes=MERGED_ROW_GROUP_BYTES,
         )
         return SpanPacks(
-            self.folder, new_writer, self.upload, merge.span_ns, self.pack_bytes
+            self.folder, new_writer, self.upload, merge.cuts_ns, self.pack_bytes
         )
 
     def _write_pass(

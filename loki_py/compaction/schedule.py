@@ -2,7 +2,8 @@
 
 Recent files are merged in size tiers, so that an entry is rewritten a logarithmic
 number of times. Files that hold replicas of the same entries are merged immediately.
-When a day is closed (see `groups_of`), all of its files are merged into one.
+When a window of a day is closed (see `groups_of`), all of its files are merged into
+one. A small day is a single window; `windows` divides a large one.
 
 Files are merged in flush order, as entries with the same stream and timestamp keep the
 order of their files.
@@ -10,10 +11,13 @@ order of their files.
 Pure.
 """
 
+from bisect import bisect
 from collections.abc import Collection, Iterator, Sequence
 from itertools import accumulate, combinations
+from typing import NamedTuple
 
-from loki_py.compaction.catalog import FileSummary
+from loki_py.compaction import windows
+from loki_py.compaction.catalog import FileSummary, day_number_of, pack_keys_of
 from loki_py.config.units import DAY_NS
 
 FILES_AT_ONCE_MAX = 100
@@ -26,7 +30,37 @@ TIER_RATIO = 1.5
 """A file joins a size tier if its size is at most this many times the total size of all
 smaller files."""
 
-Group = tuple[FileSummary, ...]
+SETTLED_RATIO = 4
+"""The packs of a merged file stay, unless they may share entries with another file's,
+if the file weighs this many times as much as all others in the merge."""
+
+TINY_PACK_SHARE = 1 / 8
+"""A pack below this share of the usual size is merged with others in any case."""
+
+Files = tuple[FileSummary, ...]
+
+
+class Group(NamedTuple):
+    """Files to be merged, and how.
+
+    Attributes:
+        files: in flush order, which is preserved for entries with equal timestamps.
+        settled: the packs that stay unless they lose rows or may have duplicates.
+        cuts_ns: where windows begin, ascending; no new pack or file spans a cut.
+        pack_bytes: the compressed size at which another pack is started.
+    """
+
+    files: Files
+    settled: frozenset[str] = frozenset()
+    cuts_ns: tuple[int, ...] = ()
+    pack_bytes: int = windows.PACK_BYTES_MAX
+
+    @classmethod
+    def alone(cls, file: FileSummary, live: Sequence[FileSummary]) -> "Group":
+        """Return the group that rewrites only those packs of a file that lose rows."""
+        settled = pack_keys_of([file] if file.is_in_place else [])
+        day = [each for each in live if each.day == file.day]
+        return cls((file,), frozenset(settled), (), windows.pack_bytes_of(day))
 
 
 def groups_of(
@@ -38,36 +72,96 @@ def groups_of(
     late lines do not cause those whole days to be rewritten.
 
     Args:
-        closed_ns: a day is closed once this much time has passed since both its end and
-            its last new file. None closes all days.
+        closed_ns: a window is closed once this much time has passed since both its end
+            and its last new file. None closes all windows.
     """
     files = sorted(files, key=lambda f: (f.flushed_ns, f.oldest_ns, f.newest_ns, f.key))
-    misplaced = {file.key for file in files if not file.is_in_place}
-    groups = list(_runs(files, misplaced))
+    misplaced = [*_runs(files, {file.key for file in files if not file.is_in_place})]
+    groups = [Group(run, pack_bytes=windows.pack_bytes_of(run)) for run in misplaced]
     # Merging the misplaced files adds entries to the days that they span. Those days
     # are not merged yet, or they would be merged twice.
-    spans = [(file.oldest_ns, file.newest_ns) for group in groups for file in group]
-    days: dict[str, list[FileSummary]] = {}
+    spans = {
+        (day_number_of(file.oldest_ns), day_number_of(file.newest_ns))
+        for run in misplaced
+        for file in run
+    }
+    days: dict[int, list[FileSummary]] = {}
     for file in files:
-        day = file.newest_ns // DAY_NS
-        waits = any(low // DAY_NS <= day <= high // DAY_NS for low, high in spans)
-        if file.is_in_place and not waits:
-            days.setdefault(file.day, []).append(file)
-    for found in days.values():
-        if closed_ns is None or _is_closed(found, now_ns, closed_ns):
-            runs = _runs(found, {file.key for file in found})
-            groups += [run for run in runs if len(run) > 1]
-        else:
-            groups += filter(_is_due, _runs(found, _smallest_tier(found)))
+        if file.is_in_place:
+            days.setdefault(day_number_of(file.newest_ns), []).append(file)
+    for day, found in days.items():
+        if not any(first <= day <= last for first, last in spans):
+            cuts_ns, pack_bytes = windows.cuts_of(found), windows.pack_bytes_of(found)
+            groups += [
+                Group(run, _settled(run, cuts_ns, pack_bytes), (*cuts_ns,), pack_bytes)
+                for run in _due_in_day(found, cuts_ns, now_ns, closed_ns)
+            ]
     return groups
 
 
-def _runs(files: Sequence[FileSummary], chosen: Collection[str]) -> Iterator[Group]:
+def _due_in_day(
+    files: Sequence[FileSummary],
+    cuts_ns: Sequence[int],
+    now_ns: int,
+    closed_ns: int | None,
+) -> Iterator[Files]:
+    """Yield the groups of one day. Files that span windows are split first.
+
+    The flushed files of those windows join them, as they may be their replicas.
+    """
+    spanned: set[int] = set()
+    by_window: dict[int, list[FileSummary]] = {}
+    chosen: set[str] = set()
+    for file in files:
+        first, last = bisect(cuts_ns, file.oldest_ns), bisect(cuts_ns, file.newest_ns)
+        by_window.setdefault(last, []).append(file)
+        if first < last:
+            spanned.update(range(first, last + 1))
+            chosen.add(file.key)
+    waiting = (file for window in spanned for file in by_window.pop(window, ()))
+    chosen.update(file.key for file in waiting if not file.is_merged)
+    yield from _runs(files, chosen)
+    ends_ns = [*cuts_ns, (day_number_of(files[0].newest_ns) + 1) * DAY_NS]
+    for window, found in by_window.items():
+        if closed_ns is None or _is_closed(found, ends_ns[window], now_ns, closed_ns):
+            runs = _runs(found, {file.key for file in found})
+            yield from (run for run in runs if len(run) > 1 or _gains_alone(run[0]))
+        else:
+            yield from filter(_is_due, _runs(found, _smallest_tier(found)))
+
+
+def _gains_alone(file: FileSummary) -> bool:
+    """Return whether a file is worth time slices and promoted fields by itself."""
+    return not file.is_merged and file.size_bytes >= windows.PACK_BYTES_MIN
+
+
+def _settled(run: Files, cuts_ns: Sequence[int], pack_bytes: int) -> frozenset[str]:
+    """Return the packs that are not worth rewriting just to make larger ones.
+
+    A small day is cheap to rewrite, and is read faster if a pack has all of a service.
+    """
+    total_bytes = sum(file.weight_bytes for file in run)
+
+    def is_settled(file: FileSummary) -> bool:
+        own_bytes = file.weight_bytes
+        is_large = own_bytes >= windows.ADDITIONS_SHARE * windows.JOB_BYTES
+        is_dominant = own_bytes >= SETTLED_RATIO * (total_bytes - own_bytes)
+        return file.is_merged and bool(cuts_ns or is_large or is_dominant)
+
+    return frozenset(
+        pack.key
+        for file in filter(is_settled, run)
+        for pack in file.packs
+        if pack.object_bytes >= TINY_PACK_SHARE * pack_bytes
+    )
+
+
+def _runs(files: Sequence[FileSummary], chosen: Collection[str]) -> Iterator[Files]:
     """Yield the chosen files in groups that can be merged without reordering entries.
 
     The result of a merge takes the place of its first source. So a file cannot join a
     group if the merge would move it ahead of a skipped file whose time range overlaps
-    its own.
+    its own. Apart from its heaviest file, a group weighs at most a job, or is a pair.
     """
     run: list[FileSummary] = []
     skipped: list[FileSummary] = []
@@ -75,8 +169,10 @@ def _runs(files: Sequence[FileSummary], chosen: Collection[str]) -> Iterator[Gro
         if file.key not in chosen:
             skipped += [file] if run else []
             continue
-        overtakes = any(_shared_ns(file, other) >= 0 for other in skipped)
-        if overtakes or len(run) == FILES_AT_ONCE_MAX:
+        overtakes = any(map(file.overlaps, skipped))
+        weights = [each.weight_bytes for each in (*run, file)]
+        is_heavy = len(run) > 1 and sum(weights) - max(weights) > windows.JOB_BYTES
+        if overtakes or is_heavy or len(run) == FILES_AT_ONCE_MAX:
             yield tuple(run)
             run, skipped = [], []
         run.append(file)
@@ -84,15 +180,16 @@ def _runs(files: Sequence[FileSummary], chosen: Collection[str]) -> Iterator[Gro
         yield tuple(run)
 
 
-def _is_closed(files: Sequence[FileSummary], now_ns: int, closed_ns: int) -> bool:
-    end_ns = (files[0].newest_ns // DAY_NS + 1) * DAY_NS
+def _is_closed(
+    files: Sequence[FileSummary], end_ns: int, now_ns: int, closed_ns: int
+) -> bool:
     # A write time far in the future comes from a wrong clock, and is not waited for.
     is_quiet = all(abs(now_ns - file.written_ns) >= closed_ns for file in files)
     return is_quiet and end_ns + closed_ns <= now_ns
 
 
 def _smallest_tier(files: Sequence[FileSummary]) -> set[str]:
-    """Return the keys of a day's smallest files that form one size tier."""
+    """Return the keys of a window's smallest files that form one size tier."""
     files = sorted(files, key=lambda file: file.size_bytes)
     sizes = [file.size_bytes for file in files]
     smaller = list(accumulate(sizes, initial=0))
@@ -100,7 +197,7 @@ def _smallest_tier(files: Sequence[FileSummary]) -> set[str]:
     return {file.key for file in files[: max(fitting, default=0) + 1]}
 
 
-def _is_due(tier: Group) -> bool:
+def _is_due(tier: Files) -> bool:
     return len(tier) >= TIER_FILES or any(
         _overlap(*two) for two in combinations(tier, 2)
     )

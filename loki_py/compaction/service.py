@@ -4,17 +4,17 @@ All work is derived from the object store, so a crash loses nothing. If two comp
 both think they own a tenant, they waste work but lose no data. One tenant's failure is
 counted, and the other tenants are still processed.
 
-Owns three tasks, and one more during a round; the work is done on threads and in the
-merge process.
+Owns three tasks, and during a round one more for each tenant that is due; the work is
+done on threads and in the merge process.
 """
 
 import asyncio
 import contextlib
 import re
 import shutil
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
@@ -28,7 +28,7 @@ from loki_py.compaction.preview import PlannedAction, preview_of
 from loki_py.compaction.reports import CompactorMetrics, DayReport, Report
 from loki_py.compaction.size_limits import Cutoff
 from loki_py.compaction.tenant import CompactorContext, Round, TenantCompactor
-from loki_py.config.units import DAY_NS
+from loki_py.config.units import DAY_NS, MINUTE_NS
 from loki_py.errors import LokiError, NotReady
 from loki_py.storage.inventory import tenants_in
 
@@ -36,6 +36,10 @@ T = TypeVar("T")
 
 IDLE_ROUNDS = 6
 """An idle tenant is listed only once in this many rounds, as listings cost money."""
+
+ROUND_NS = 5 * MINUTE_NS
+"""After this long, a scheduled round leaves the remaining large merges to the next one,
+which begins at once. So a backlog does not keep other tenants from their rounds."""
 
 REASONS_MAX = 20
 """Maximum number of tenants whose reason for suspended deletion is logged and shown."""
@@ -66,16 +70,14 @@ class CompactorProgress:
     """What the status page shows.
 
     Attributes:
-        due: tenants that are still waiting in this round.
-        running: the tenant being processed.
+        unfinished: the tenants that are waiting or being processed in this round.
         done: the reports of the most recent round that did any work.
         failure: the first error of the most recent round; empty if it had none.
         began_ns, finished_ns: when the running work began, and when a round last
             reached all tenants; on the monotonic clock.
     """
 
-    due: Sequence[str] = ()
-    running: str | None = None
+    unfinished: set[str] = field(default_factory=set)
     done: Sequence[DayReport] = ()
     failure: str = ""
     began_ns: int | None = None
@@ -84,7 +86,7 @@ class CompactorProgress:
 
 @dataclass(slots=True, eq=False)
 class Compactor:
-    """Runs compaction rounds, processing one tenant at a time.
+    """Runs compaction rounds; `CompactorContext.lanes` bounds what runs at once.
 
     Attributes:
         identify: returns the id of this installation, which all its compactors share.
@@ -152,7 +154,11 @@ class Compactor:
 
     async def run_scheduled(self) -> Sequence[DayReport]:
         """Run one scheduled (not manual) round."""
-        return await self._run_exclusively(lambda: self._round(Round()))
+
+        def kind() -> Round:
+            return Round(until_ns=self.tools.clock.monotonic_ns() + ROUND_NS)
+
+        return await self._run_exclusively(lambda: self._round(kind()))
 
     async def preview(
         self, *, closed: bool = False
@@ -184,7 +190,9 @@ class Compactor:
     async def _run(self) -> None:
         await self._logged(self._run_exclusively(self._record_start))
         while self.interval_ns:
-            await asyncio.sleep(self.interval_ns / 1e9)
+            has_backlog = any(own.has_backlog for own in self._tenants.values())
+            is_hurried = has_backlog and not self.progress.failure
+            await asyncio.sleep(0 if is_hurried else self.interval_ns / 1e9)
             if failure := await self._logged(self.run_scheduled()):
                 self.progress.failure = failure
 
@@ -270,23 +278,24 @@ class Compactor:
             self._report_holds()
             reports = {name: Report(name, self.metrics) for name in self._tenants}
             due = [name for name in self._tenants if self._is_due(name, kind)]
-            for at, name in enumerate(due):
-                with self._working_on(reports[name], waiting=due[at + 1 :]):
-                    await self._tenants[name].merge(kind, reports[name])
+            await self._for_each(
+                due, reports, lambda own, report: own.merge(kind, report)
+            )
             if any(report.days for report in reports.values()):
                 await self._update_installations()  # merging may have taken hours
             disk = await self._make_room()
-            for name, own in self._tenants.items():
-                # Skip failed tenants: their rules and objects are unknown.
-                if "" not in reports[name].days and (name in due or disk.limit):
-                    with self._working_on(reports[name]):
-                        await own.finish(kind, disk, reports[name])
+            # Skip failed tenants: their rules and objects are unknown.
+            chosen = self._tenants if disk.limit else due
+            known = [name for name in chosen if "" not in reports[name].days]
+            await self._for_each(
+                known, reports, lambda own, report: own.finish(kind, disk, report)
+            )
         for name in due:
             is_busy = self._tenants[name].is_busy or reports[name].days
             self._rounds_to_skip[name] = 0 if is_busy else IDLE_ROUNDS - 1
-        for name, own in self._tenants.items():
+        for name in known:
             if "" not in reports[name].days:
-                sizes = (file.size_bytes for file in own.catalog.live())
+                sizes = (file.size_bytes for file in self._tenants[name].catalog.live())
                 self.metrics.stored_bytes.labels(name).set(sum(sizes))
         done = [work for report in reports.values() for work in report.days.values()]
         self._note_finished(done)
@@ -306,7 +315,7 @@ class Compactor:
             return
         shutil.rmtree(self.scratch, ignore_errors=True)  # the next round retries
         oldest_ns = self.tools.clock.now_ns() - SCRATCH_AGE_NS_MAX
-        for path in self.scratch.parent.glob("*/*"):
+        for path in chain(*map(self.scratch.parent.glob, ("*/*", "*/*/*"))):
             with contextlib.suppress(OSError):
                 is_ours = _SCRATCH_FILE.fullmatch(path.name)
                 if is_ours and path.stat().st_mtime_ns < oldest_ns:
@@ -331,17 +340,29 @@ class Compactor:
         self._rounds_to_skip[tenant] -= 1
         return kind.is_manual or self._rounds_to_skip[tenant] < 0
 
+    async def _for_each(
+        self,
+        tenants: Sequence[str],
+        reports: Mapping[str, Report],
+        work: Callable[[TenantCompactor, Report], Awaitable[None]],
+    ) -> None:
+        """Do a part of the round for these tenants concurrently; report failures."""
+
+        async def of_one(name: str) -> None:
+            with self._working_on(reports[name]):
+                await work(self._tenants[name], reports[name])
+
+        await asyncio.gather(*map(of_one, tenants))
+
     @contextlib.contextmanager
-    def _working_on(
-        self, report: Report, waiting: Sequence[str] = ()
-    ) -> Iterator[None]:
-        self.progress.running, self.progress.due = report.tenant, waiting
+    def _working_on(self, report: Report) -> Iterator[None]:
+        self.progress.unfinished.add(report.tenant)
         try:
             yield
         except Exception as error:  # noqa: BLE001  # continue with other tenants
             report.failed("", error)
         finally:
-            self.progress.running, self.progress.due = None, ()
+            self.progress.unfinished.discard(report.tenant)
 
     async def _make_room(self) -> Cutoff:
         """Shrink the hot tier to fit the disk share; return the cutoff for old days."""

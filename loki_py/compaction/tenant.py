@@ -1,18 +1,18 @@
 """Compact one tenant: index unindexed packs, merge, apply size limits, and delete.
 
 A round has two parts, because the disk's limit concerns all tenants together: `merge`
-is called for each tenant first, then `finish`. Blocking steps run on threads, one at a
-time.
+is called for all tenants first, then `finish`. The blocking steps of a tenant run one
+at a time, in the lanes that it shares with the others.
 """
 
-import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import date
-from typing import Protocol
+from typing import ParamSpec, Protocol, TypeVar
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lanes import Lanes, is_small
 from loki_py.cluster.protocols import LocalCopies
 from loki_py.compaction.catalog import (
     Catalog,
@@ -28,7 +28,7 @@ from loki_py.compaction.policy import AgeClock, CompactionPolicy
 from loki_py.compaction.process import JobRunner
 from loki_py.compaction.reports import Report
 from loki_py.compaction.rewrite import PackDamaged
-from loki_py.compaction.schedule import groups_of
+from loki_py.compaction.schedule import Group, groups_of
 from loki_py.compaction.size_limits import Cutoff, days_over
 from loki_py.compaction.workspace import AtStep
 from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
@@ -40,7 +40,10 @@ from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import keys_of, problem_of
 from loki_py.storage.removal import Reason
 
-PASSES_MAX = 8
+P = ParamSpec("P")
+T = TypeVar("T")
+
+PASSES_MAX = 12
 """Maximum scheduling passes in a row; one merge can make another merge due."""
 
 FAILURES_MAX = 3
@@ -103,6 +106,7 @@ class CompactorContext:
     on_changed: Callable[[str], None] = lambda _: None
     at_step: AtStep = lambda _: None
     tables: LakeTables | None = None
+    lanes: Lanes = field(default_factory=lambda: Lanes("compactor"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,10 +119,13 @@ class Round:
             midnight are removed too. Scheduled rounds skip those entries; otherwise
             every round would rewrite packs just to remove a few newly expired entries.
         closed: treat all days as closed, including today.
+        until_ns: from this monotonic time on, a tenant that has had a large merge in
+            this round leaves its other large merges to the next; None for no limit.
     """
 
     is_manual: bool = False
     closed: bool = False
+    until_ns: int | None = None
 
     def scheduled(self, due: Due) -> Due:
         """Return the due tombstones that this round applies."""
@@ -131,12 +138,14 @@ class TenantCompactor:
 
     Attributes:
         bad_packs: the error of each unreadable pack, by key; these are not merged.
+        has_backlog: whether the last round ended before all due merges were done.
     """
 
     def __init__(self, tenant: str, tools: CompactorContext) -> None:
         self.tenant = tenant
         self.catalog = Catalog()
         self.bad_packs: dict[str, str] = {}
+        self.has_backlog = False
         self._tools = tools
         self._due = Due()
         # Delete requests whose entries the ingesters no longer hold, each with the
@@ -157,6 +166,7 @@ class TenantCompactor:
         catalog, now_ns = self.catalog, self._tools.clock.now_ns()
         return bool(
             self._due.unprocessed
+            or self.has_backlog
             or self._outdated
             or catalog.open_merges()
             or set(catalog.unindexed()) - self.bad_packs.keys()
@@ -172,13 +182,14 @@ class TenantCompactor:
 
         Raises: LokiError, OSError.
         """
+        self.has_backlog = False
         if kind.is_manual:
             for memory in (self.bad_packs, self._tried, self.catalog.damaged):
                 memory.clear()
-        await asyncio.to_thread(self.update_due)
+        await self._call(self.update_due)
         # Ingesters must flush the entries to be deleted before we list the packs.
         evicted = [r for r in self._due.unprocessed if await self._evict(r)]
-        await asyncio.to_thread(self.refresh)
+        await self._call(self.refresh)
         # A request is not processed until the packs that may hold its entries are
         # indexed. Waiting for all packs could take forever, since nearly every listing
         # catches a flush between writing its pack and its index file. So a request
@@ -186,7 +197,7 @@ class TenantCompactor:
         # hold only later pushes.
         strays = set(self.catalog.unindexed())
         self._evicted = {r: strays & self._evicted.get(r, strays) for r in evicted}
-        await asyncio.to_thread(self._index_strays, report)
+        await self._call(self._index_strays, report)
         await self._merge_all(kind, report)
         # Update the lake table before any pack is deleted. A failure must not block
         # deletion; `finish` retries and reports it.
@@ -202,18 +213,16 @@ class TenantCompactor:
         """
         tools, catalog = self._tools, self.catalog
         cutoff = tools.policy.cutoff_of(self.tenant, catalog, disk)
-        await asyncio.to_thread(self._drop_days, cutoff, report)
+        await self._call(self._drop_days, cutoff, report)
         if hidden := [file.day for file in catalog.open_merges() if file.size_limit]:
             await tools.copies.drop_copies(self.tenant, end_ns=_end_ns_of(max(hidden)))
         if catalog.open_merges():
-            await asyncio.to_thread(self._clean, kind, cutoff, report)
+            await self._call(self._clean, kind, cutoff, report)
         if any(work.merges_undone for work in report.days.values()):
             await self._merge_all(kind, report)
-        await asyncio.to_thread(self._mark_processed, kind)
+        await self._call(self._mark_processed, kind)
         if erased := self.cleaner(cutoff, report).erased():
-            await asyncio.to_thread(
-                tools.policy.requests.mark_erased, self.tenant, erased
-            )
+            await self._call(tools.policy.requests.mark_erased, self.tenant, erased)
             self._due = replace(self._due, erasing=self._due.erasing - erased)
         await self._update_table()
 
@@ -249,18 +258,16 @@ class TenantCompactor:
         readable = [f for f in live if pack_keys_of([f]).isdisjoint(self.bad_packs)]
         closed_ns = None if kind.closed else tools.closed_ns
         groups = groups_of(readable, now_ns=tools.clock.now_ns(), closed_ns=closed_ns)
-        grouped = {file.key for group in groups for file in group}
-        groups += [
-            (f,)
-            for f in live
-            if f.key not in grouped and self._has_untried_removals(f, due)
-        ]
+        grouped = {file.key for group in groups for file in group.files}
+        others = [file for file in live if file.key not in grouped]
+        removing = [file for file in others if self._has_untried_removals(file, due)]
         old = [f for f in readable if not pack_keys_of([f]).isdisjoint(self._outdated)]
-        grouped = {file.key for group in groups for file in group}
-        alone = [(file,) for file in reversed(old) if file.key not in grouped]
+        upgraded = [f for f in reversed(old) if f in others and f not in removing]
+        groups += (Group.alone(f, live) for f in (*removing, *upgraded[:UPGRADES_MAX]))
+        outdated = pack_keys_of(old)
         return [
-            MergeJob(self.tenant, group, due, upgrades=group[0] in old)
-            for group in (*groups, *alone[:UPGRADES_MAX])
+            MergeJob(self.tenant, each._replace(settled=each.settled - outdated), due)
+            for each in groups
         ]
 
     def cleaner(self, cutoff: Cutoff, report: Report) -> Cleaner:
@@ -302,7 +309,7 @@ class TenantCompactor:
     async def _update_table(self) -> None:
         if (tables := self._tools.tables) is not None:
             is_held = bool(self._tools.policy.holds.reason_of(self.tenant))
-            self._outdated = await asyncio.to_thread(
+            self._outdated = await self._call(
                 tables.update, self.tenant, self.catalog, may_remove=not is_held
             )
 
@@ -344,25 +351,46 @@ class TenantCompactor:
                 tools.on_changed(self.tenant)
                 report.reindexed(key)
 
+    async def _call(
+        self, step: Callable[P, T], *args: P.args, **options: P.kwargs
+    ) -> T:
+        """Do a blocking step that needs little memory."""
+        async with self._tools.lanes.admitted(self.tenant):
+            return await self._tools.lanes.call(step, *args, **options)
+
     async def _merge_all(self, kind: Round, report: Report) -> None:
         failed: list[set[str]] = []
+        until_ns = None  # every tenant gets one large merge, however late its turn is
         for _ in range(PASSES_MAX):
             jobs = [job for job in self.due_merges(kind) if job.keys not in failed]
+            for job in sorted(jobs, key=lambda job: not is_small(job.line_bytes)):
+                if not is_small(job.line_bytes):
+                    if until_ns and self._tools.clock.monotonic_ns() >= until_ns:
+                        self.has_backlog = True
+                        report.postponed(job.day)
+                        return
+                    until_ns = kind.until_ns
+                if not await self._try_merge(job, report):
+                    failed.append(job.keys)
+                if len(failed) >= FAILURES_MAX:
+                    return
             if not jobs:
                 return
-            for job in jobs:
-                try:
-                    replaced = await asyncio.to_thread(self._merge, job, report)
-                except NotReady:
-                    raise
-                except Exception as error:  # noqa: BLE001  # continue with other days
-                    report.failed(job.day, error)
-                    failed.append(job.keys)
-                    if len(failed) >= FAILURES_MAX:
-                        return
-                    continue
-                if replaced:
-                    await self._tools.copies.drop_replaced(self.tenant, replaced)
+
+    async def _try_merge(self, job: MergeJob, report: Report) -> bool:
+        """Do a merge when it is its turn; report a failure, and return False then."""
+        lanes = self._tools.lanes
+        try:
+            async with lanes.admitted(self.tenant, job.line_bytes):
+                replaced = await lanes.call(self._merge, job, report)
+        except NotReady:
+            raise
+        except Exception as error:  # noqa: BLE001  # continue with other days
+            report.failed(job.day, error)
+            return False
+        if replaced:
+            await self._tools.copies.drop_replaced(self.tenant, replaced)
+        return True
 
     def _merge(self, job: MergeJob, report: Report) -> Sequence[str]:
         """Do one merge; return the packs that it replaced."""
@@ -392,7 +420,7 @@ class TenantCompactor:
     def _drop_days(self, cutoff: Cutoff, report: Report) -> None:
         tools = self._tools
         for day, files in days_over(self.catalog.live(), cutoff).items():
-            job = MergeJob(self.tenant, tuple(files), Due(), self.catalog.keys())
+            job = MergeJob(self.tenant, Group(tuple(files)), Due(), self.catalog.keys())
             self.catalog.add([tools.jobs.run(drop_files, job, cutoff.limit)])
             tools.on_changed(self.tenant)
             packs, size = len(pack_keys_of(files)), sum(f.size_bytes for f in files)

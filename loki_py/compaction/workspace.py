@@ -9,7 +9,6 @@ from pathlib import Path
 
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.compaction.catalog import FileSummary
-from loki_py.compaction.output import PACK_BYTES
 from loki_py.errors import CorruptData, ObjectNotFound, Unavailable
 from loki_py.index.files import (
     IndexFile,
@@ -32,12 +31,11 @@ class Superseded(Unavailable):
 
 @dataclass(frozen=True, slots=True)
 class Workspace:
-    """The object store, and a local folder for one job at a time.
+    """The object store, and a local folder; several jobs may use them at once.
 
     Attributes:
         writer: the name of this instance; it is part of every new object key.
-        folder: where packs are written before their upload.
-        pack_bytes: compressed size of a new pack.
+        folder: where each merge makes a folder for its temporary files.
     """
 
     store: ObjectStore
@@ -45,7 +43,6 @@ class Workspace:
     folder: Path
     clock: Clock
     at_step: AtStep = lambda _: None
-    pack_bytes: int = PACK_BYTES
 
     def new_key(self, tenant: str, kind: ObjectKind, day: str) -> str:
         ulid = new_ulid(self.clock.now_ns())

@@ -9,7 +9,7 @@ Blocking; reads the footers of the days that have changed.
 """
 
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import date
 from functools import partial
@@ -78,8 +78,7 @@ def table_of(store: ObjectStore, catalog: Catalog, before: LakeTable) -> LakeTab
         for name, files in sorted(by_day.items()):
             day = before.days.get(name)
             if day is None or day.inputs != inputs_of(files) or not day.is_final:
-                read = partial(_read, store, has_spans=len(files) > 1)
-                day = _day_of(files, partial(pool.map, read))  # type: ignore[arg-type]
+                day = _day_of(files, store, pool)
             days[name] = day
     missing += [day.missing_ns for day in days.values() if day.missing_ns is not None]
     columns = columns_of(days.values(), before.columns)
@@ -88,7 +87,7 @@ def table_of(store: ObjectStore, catalog: Catalog, before: LakeTable) -> LakeTab
 
 
 def _day_of(
-    files: Sequence[FileSummary], read: Callable[[Sequence[PackRef]], Sequence[_Pack]]
+    files: Sequence[FileSummary], store: ObjectStore, pool: Executor
 ) -> TableDay:
     chosen: list[DataFile] = []
     layouts: list[PackLayout] = []
@@ -96,14 +95,16 @@ def _day_of(
     outdated: list[str] = []
     taken, is_final = pl.DataFrame(schema=_SPANS), True
     for file in sorted(files, key=lambda file: -file.size_bytes):
+        has_spans = any(file.overlaps(each) for each in files if each is not file)
         try:
-            packs = list(read(file.packs))
+            read = partial(_read, store, has_spans=has_spans)
+            packs = list(pool.map(read, file.packs))
         except (CorruptData, ObjectNotFound):
             missing.append(file.oldest_ns)
             is_final = False
             continue
         old = [pack.key for pack in packs if pack.file is None]
-        spans = _spans_of(packs) if len(files) > 1 else taken
+        spans = _spans_of(packs) if has_spans else taken.clear()
         if old or _overlap(taken, spans):
             missing.append(file.oldest_ns)
             outdated += old

@@ -13,6 +13,7 @@ from fakes.format_pages import json_example
 from loki_py.chunks.pack.reader import Pack
 from loki_py.compaction import schedule
 from loki_py.compaction.merging import MergeJob, merge_files
+from loki_py.compaction.schedule import Group
 from loki_py.compaction.workspace import Superseded
 from loki_py.deletion.due import Due
 from loki_py.index.files import MergeRecord, decode_index_file, encode_index_file
@@ -193,7 +194,7 @@ async def test_merge_that_hits_a_full_disk_leaves_the_store_unchanged(
 
 async def test_slower_of_two_compactors_publishes_nothing(world):
     known = {world.flush(0), world.flush(1)}
-    job = MergeJob("t", tuple(world.live()), Due(), known)
+    job = MergeJob("t", Group(tuple(world.live())), Due(), known)
     merge_files(world.space, job)
     before = world.objects()
 
@@ -207,7 +208,7 @@ async def test_two_compactors_that_both_publish_cause_no_duplicates(world, monke
     world.flush(1)
     before = await world.rows()
     monkeypatch.setattr("loki_py.compaction.merging._check_current", lambda *_: None)
-    job = MergeJob("t", tuple(world.live()), Due())
+    job = MergeJob("t", Group(tuple(world.live())), Due())
     for _ in range(2):
         merge_files(world.space, job)
     assert await world.rows() == before

@@ -38,7 +38,7 @@ def merged(store, folder, *, pack_bytes=1 << 30):
     rewriter = Rewriter(
         store, "t", "c", folder, upload, stored.streams, tombstones, pack_bytes
     )
-    rewriter.rewrite(Merge(stored.packs, -(2**63), 2**63, DAY_NS))
+    rewriter.rewrite(Merge(stored.packs, -(2**63), 2**63, [START + DAY_NS]))
     assert list(folder.iterdir()) == []
     return packs, rewriter.duplicates
 

@@ -17,7 +17,7 @@ def file_of(number, size_bytes, gap_ns=0):
 
 def numbers_of(files, closed_ns):
     groups = groups_of(files, now_ns=NOON, closed_ns=closed_ns)
-    return [[file.flushed_ns for file in group] for group in groups]
+    return [[file.flushed_ns for file in group.files] for group in groups]
 
 
 def test_closed_day_is_merged_in_the_order_of_its_flushes():

@@ -2,7 +2,7 @@
 
 from simulation import generation  # noqa: F401  # registers the steps
 from simulation.operations import OPTIMIZATIONS
-from simulation.runs import EVENTS
+from simulation.runs import COUNTS, EVENTS
 from simulation.steps import KINDS
 
 LONG_RUN_STEPS = 50_000
@@ -29,6 +29,7 @@ EXPECTED = {
         for what in _MESSAGE_FAULTS
     ),
     *EVENTS.values(),
+    *COUNTS.values(),
     "nodes: request repeated",
     "etcd: refused",
     "task failed: restart",

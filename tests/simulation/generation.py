@@ -62,6 +62,7 @@ BUCKET_SETTINGS = {
 }
 
 THRESHOLDS = {
+    "base.runtime.lanes.SMALL_LINE_BYTES_MAX": (2_000,),
     "chunks.block.rows.SEARCHED_ROWS_MIN": (2,),
     "chunks.block.format.BLOCK_ROWS_MAX": (16, 200),
     "chunks.pack.scan.SEARCHED_ROWS_MIN": (2,),
@@ -74,8 +75,10 @@ THRESHOLDS = {
     "compaction.external_sort.STEP_BYTES": (32 << 10,),
     "compaction.merge.CHUNK_BYTES_MIN": (256,),
     "compaction.merge.SLICE_BYTES_MIN": (4 << 10,),
-    "compaction.output.PACK_BYTES": (20 << 10,),
     "compaction.rewrite.PASS_BYTES": (64 << 10,),
+    "compaction.service.ROUND_NS": (1,),
+    "compaction.windows.JOB_BYTES": (30 << 10, 100 << 10),
+    "compaction.windows.PACK_BYTES_MIN": (10 << 10, 20 << 10),
     "distributor.groups.INLINE_BYTES_MAX": (0, 1_000),
     "ingester.cutter.INDEXED_AT_ONCE_MAX": (1,),
     "ingester.head.ARRIVALS_MAX": (3,),

@@ -71,6 +71,7 @@ EVENTS = {
     "shard moves": "shard moves",
     "shard shrinks": "shard shrinks",
     "packs merged": "packs merged",
+    "merges are left for the next round": "merges postponed",
     "merge undone": "merge undone",
     "object store refused": "store refused",
     "ingester runs, but cannot be called": "unreachable ingester reported",
@@ -81,6 +82,9 @@ EVENTS = {
     "pack had no index file, and was indexed again": "pack indexed again",
 }
 """Maps log messages of the store to the coverage items that they count for."""
+
+COUNTS = {"packs_kept": "packs kept by a merge", "further_windows": "day divided"}
+"""Maps fields of log events to the coverage items that count if they are above 0."""
 
 
 @dataclass
@@ -164,6 +168,9 @@ class Run:
                 self._check_task_failure(error, is_fatal=event["exiting"] == "true")
             if message in EVENTS:
                 self.world.reach(EVENTS[message])
+            for name in COUNTS.keys() & event.keys():
+                if int(event[name]):
+                    self.world.reach(COUNTS[name])
             if self._options.is_verbose:
                 fields = " ".join(f"{key}={value}" for key, value in event.items())
                 where = f"{SCHEDULER.now_s:11.4f}     [{fiber.process.host}]"

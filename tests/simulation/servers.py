@@ -22,7 +22,6 @@ from loki_py.app.wiring import wire
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.tasks import end_task
-from loki_py.compaction import output
 from loki_py.config.schema import Config
 from loki_py.errors import LokiError, NotReady, Unavailable
 
@@ -364,8 +363,7 @@ class MergeProcess:
     def _result_of(self, job, args, options) -> object:
         try:
             if self._workspace is None:
-                made = self._new_workspace()
-                self._workspace = replace(made, pack_bytes=output.PACK_BYTES)
+                self._workspace = self._new_workspace()
             return job(self._workspace, *args, **options)
         except Exception as error:  # noqa: BLE001  # raised where the compactor waits
             return error

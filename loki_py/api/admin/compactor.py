@@ -53,10 +53,11 @@ async def confirm(compactor: TheCompactor) -> Response:
 async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
     """Due, running, finished, suspended and quarantined work, as HTML or JSON."""
     progress = compactor.progress
-    running = () if progress.running is None else (progress.running,)
+    running = sorted(compactor.tools.lanes.running)
+    due = sorted(progress.unfinished.difference(running))
     shown: dict[str, list[dict[str, Any]]] = {
         "running": [{"tenant": tenant, "day": ""} for tenant in running],
-        "due": [{"tenant": tenant, "day": ""} for tenant in progress.due],
+        "due": [{"tenant": tenant, "day": ""} for tenant in due],
         "done": [asdict(work) for work in progress.done],
         **_problems(compactor),
     }
