@@ -30,6 +30,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -60,6 +61,11 @@ SETTINGS = {
     "compactor.delete_request_cancel_period": "0s",
     "limits_config.query_timeout": "5m",
 }
+FORGETFUL = {"ingester.hot_tier_size": "0B", "ingester.chunk_idle_period": "20s"}
+"""Days are pushed in minutes. With these settings, an ingester forgets the streams that
+have ended, as it would in that time."""
+NO_DELAY = {"compactor.retention_delete_delay": "0s"}
+"""Ends each merge in its own round, so that later rounds do not pay for it."""
 
 
 def workload_of(args: argparse.Namespace) -> tuple[Logs, list[Query]]:
@@ -244,22 +250,23 @@ def delayed_bucket(folder: Path):
                 proxy.kill()
 
 
+def sizes_in(minio, bucket: str) -> dict[str, int]:
+    pages = minio.client().get_paginator("list_objects_v2").paginate(Bucket=bucket)
+    return {each["Key"]: each["Size"] for page in pages for each in page["Contents"]}
+
+
 def measure_s3(run: Run) -> None:
     with delayed_bucket(run.folder / "minio") as (minio, bucket, port):
         delayed = minio.settings(bucket, port=port), f"http://127.0.0.1:{port}"
 
         def add_replica(number: int) -> None:
             own = {"common.instance_id": f"replica-{number}"}
-            with run.started(minio.settings(bucket) | own) as store:
+            with run.started(minio.settings(bucket) | FORGETFUL | own) as store:
                 store.fill(
                     "json", run.bodies["json"], run.flushes, phase=number / REPLICAS
                 )
 
-        def objects() -> dict[str, int]:
-            pages = (
-                minio.client().get_paginator("list_objects_v2").paginate(Bucket=bucket)
-            )
-            return {o["Key"]: o["Size"] for page in pages for o in page["Contents"]}
+        objects = partial(sizes_in, minio, bucket)
 
         def query(state: str, replaced: Mapping[str, int]) -> None:
             live = sum(size for key, size in objects().items() if key not in replaced)
@@ -271,7 +278,7 @@ def measure_s3(run: Run) -> None:
                     with run.started(*delayed) as store:
                         run.query(store, state, [each], "query_after_start")
 
-        with run.started(*delayed) as store:
+        with run.started(delayed[0] | FORGETFUL, delayed[1]) as store:
             run.write(store, "s3")
         if run.wants("s3"):
             query("s3", {})
@@ -285,7 +292,7 @@ def measure_s3(run: Run) -> None:
                 run.compact(store, "s3_replicas" if run.wants("s3_replicas") else "s3")
             query("s3_compacted", unmerged)
         if run.wants("s3_changed"):
-            with run.started(*delayed) as store:
+            with run.started(delayed[0] | NO_DELAY, delayed[1]) as store:
                 measure_changes(run, store)
 
 

@@ -43,14 +43,16 @@ class _Ids:
         ]
         starts, ends = np.array(spans, np.int64).reshape(-1, 2).T
         lengths = ends - starts
-        place = np.arange(lengths.sum()) - np.repeat(lengths.cumsum() - lengths, lengths)
+        place = np.arange(lengths.sum()) - np.repeat(
+            lengths.cumsum() - lengths, lengths
+        )
         at = np.repeat(starts, lengths) + place
         is_digit = self._data[at] != ord("-")
         self._at, self._place = at[is_digit], place[is_digit] % _ID_PLACES
         self._value = _DIGITS.searchsorted(self._data[self._at])
 
     def renewed(self, copy: int) -> pl.Series:
-        """Return the texts with other ids; equal ids stay equal. Copy 0 is unchanged."""
+        """Return the texts with new ids, except in copy 0; equal ids stay equal."""
         shifts = np.random.default_rng(copy).integers(16, size=_ID_PLACES) * bool(copy)
         data = self._data.copy()
         data[self._at] = _DIGITS[(self._value + shifts[self._place]) % 16]

@@ -79,8 +79,8 @@ class RealLogs:
         self._frame = self._frame.with_columns(
             field=LINE.str.json_path_match(f"$.{self._field or 'none'}"),
             number=LINE.str.extract(NUMBER),
-            status=_number_at(self._status),
-            duration=_number_at(self._duration).cast(pl.Float64),
+            status=_value_at(self._status),
+            duration=_value_at(self._duration).cast(pl.Float64, strict=False),
         )
 
     def frames(self) -> Iterator[pl.DataFrame]:
@@ -94,9 +94,13 @@ class RealLogs:
         return [query for kind in kinds for query in kind()]
 
     def _key(self, pattern: str) -> str:
-        """Return the most frequent JSON key that the pattern captures, or ""."""
+        """Return the most frequent top-level key that the pattern captures, or ""."""
         keys = self._sample["line"].str.extract(pattern).drop_nulls()
-        return keys.mode().sort().first() or ""
+        counts = {
+            key: self._sample.select(_value_at(key).count()).item()
+            for key in keys.unique().sort()
+        }
+        return max(filter(counts.get, counts), key=counts.get, default="")
 
     def _word(self, share: float) -> str:
         """Return the word that occurs in the fraction of lines closest to `share`."""
@@ -216,6 +220,7 @@ class RealLogs:
         status, duration = (re.sub(r"\W", "_", k) for k in (key, self._duration))
         parsed = f'{selector} | json | __error__=""'
         picked = f'{selector} | json code=`[{_quoted(key)}]` | __error__=""'
+        unwrapped = f'{parsed} | {duration}!="" | unwrap {duration}'
         word = f"(?i){self._word(0.001)}"
         for name, logql, reference, where in (
             (
@@ -230,8 +235,7 @@ class RealLogs:
             ),
             (
                 "max_of_json_duration",
-                f'max_over_time({parsed} | {duration}!="" | unwrap {duration} [$step])'
-                " by ()",
+                f"max_over_time({unwrapped} [$step]) by ()",
                 Samples(step_s, value=pl.max("duration")),
                 pl.col("duration").is_not_null(),
             ),
@@ -283,9 +287,9 @@ def records_of(file: Path) -> list[Record]:
     return sorted(records, key=lambda record: record.ns)
 
 
-def _number_at(key: str) -> pl.Expr:
-    """Return the digits that follow a JSON key in each line; null if there are none."""
-    return LINE.str.extract(f'"{pl.escape_regex(key or "none")}": ?([0-9]+)[,}}]')
+def _value_at(key: str) -> pl.Expr:
+    """Return the value of a top-level JSON key in each line, or null."""
+    return LINE.str.json_path_match(f"$['{key or 'none'}']")
 
 
 def _quoted(text: str) -> str:

@@ -20,7 +20,13 @@ from bench.delay_proxy import COUNTS_PATH
 from bench.line_formats import FIELD_NAMES
 from bench.queries import Query
 from bench.reference import Lines, Result, difference
-from bench.server import cpu_s_of, highest_heap, memory_of, reset_peak_memory, settled_cpu_s_of
+from bench.server import (
+    cpu_s_of,
+    highest_heap,
+    memory_of,
+    reset_peak_memory,
+    settled_cpu_s_of,
+)
 from bench.workload import NS_PER_S
 
 QUERY_S_MAX = 300

@@ -13,6 +13,7 @@ import argparse
 import json
 import math
 import statistics
+from collections import ChainMap
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -41,7 +42,9 @@ LIKE_LOKIS_BENCHMARK = (
     "sum_of_inner_series", "max_of_inner_series", "mean_of_inner_quantiles",
 )  # fmt: skip
 FULL_SCANS = ("word_in_any_case", "errors_by_service")
+SELECTIVE = ("id_in_metadata", "volume_histogram", "newest_of_all")
 S3_ALLOWANCE_S = 0.3
+HEAP_MIB_MAX = 954
 
 Figures = Mapping[str, float]
 """A value for each measured case, keyed by case name."""
@@ -64,8 +67,13 @@ class Records:
         return {r["name"]: r for r in found if store == "this" or not r["problem"]}
 
     def seconds(self, state: str, store: str = "this", **wanted: str) -> Figures:
+        return self.figures("seconds", state, store, **wanted)
+
+    def figures(
+        self, field: str, state: str, store: str = "this", **wanted: str
+    ) -> Figures:
         return {
-            name: math.inf if record["problem"] else record["seconds"]
+            name: math.inf if record["problem"] else record[field]
             for name, record in self.queries(state, store, **wanted).items()
         }
 
@@ -77,6 +85,7 @@ def targets_of(all_records: Sequence[dict]) -> Iterator[dict]:
     yield from _against_peers(records)
     yield from _reads(records)
     yield from _writes(records)
+    yield from _at_volume(records)
     gil = {r["state"]: 100 * r["held_s"] / r["busy_s"] for r in records.find("gil")}
     yield _target("thread time of scans that holds the GIL, %", gil, max, None, 15)
     ours = records.find("query", store="this")
@@ -165,13 +174,55 @@ def _writes(records: Records) -> Iterator[dict]:
         yield _target(f"{text}, of VictoriaLogs' CPU", ratio, max, must, aim)
 
 
+def _at_volume(records: Records) -> Iterator[dict]:
+    """Yield the targets for a large day: cost follows what is read or has changed."""
+
+    def relative(field: str, names: Sequence[str], unit: str) -> Figures:
+        found = records.figures(field, "s3_compacted")
+        return (
+            _ratios(found, dict.fromkeys(names, found[unit])) if unit in found else {}
+        )
+
+    scans = relative("cpu_s", SELECTIVE, "errors_by_service")
+    yield _target("a trace id, histogram, newest lines; scans", scans, max, 0.05, 0.01)
+    scans = relative("cpu_s", ["changes"], "errors_by_service")
+    yield _target("what changed in four hours; scans", scans, max, 1, 0.3)
+    statuses = "count_by_json_status", "count_by_json_path"
+    read = relative("read_bytes", statuses, "word_of_one_service")
+    yield _target("`sum by` a status; of the service's bytes", read, max, 0.2, 0.05)
+    written = {
+        record["name"]: record["written_bytes"] / bucket["stored_bytes"]
+        for record in records.find("change")
+        for bucket in records.find("bucket", state="s3_compacted")
+    }
+    yield _target("written for a small change, of the bucket", written, max, 0.05, 0.01)
+    seconds = {
+        r["tenants"]: r["seconds"] for r in records.find("tenants", name="flush")
+    }
+    flushes = {f"{n} tenants": seconds[n] / seconds[1] for n in seconds if n > 1}
+    yield _target("a flush of tiny tenants, of that of one", flushes, max, 20, 10)
+    heaps = {
+        " ".join(filter(None, map(r.get, ("measured", "name", "state")))): r["heap_mib"]
+        for measured in ("write", "compaction", "query", "change", "tenants")
+        for r in records.find(measured, store="this")
+        if "heap_mib" in r
+    }
+    yield _target("heap of the server and its children, MiB", heaps, max, HEAP_MIB_MAX)
+    reading = (records.seconds("compacted", kind=kind) for kind in ("scan", "limit"))
+    speedups = _ratios(records.seconds("disk", "loki"), dict(ChainMap(*reading)))
+    median = {"compacted": statistics.median(speedups.values())} if speedups else {}
+    yield _target("median query of entries, times as fast as Loki", median, min, 6, 10)
+
+
 def _growth(small: Records, large: Records, factor: float) -> dict:
     growth = {
         f"{name}, {state}": ratio / factor
         for state in (*LOKI_STATES, "s3_replicas")
-        for name, ratio in _ratios(large.seconds(state), small.seconds(state)).items()
+        for name, ratio in _ratios(
+            large.figures("cpu_s", state), small.figures("cpu_s", state)
+        ).items()
     }
-    return _target(f"time at {factor:g} times the data, of linear", growth, max, 1)
+    return _target(f"CPU at {factor:.0f} times the data, of linear", growth, max, 1)
 
 
 def _ratios(above: Figures, below: Figures, names: Sequence[str] = ()) -> Figures:

@@ -10,6 +10,7 @@ import polars as pl
 import pytest
 from fakes.required import require
 
+from bench.multiplied_logs import MultipliedLogs
 from bench.queries import expected_of, queries_of
 from bench.real_logs import RealLogs
 from bench.reference import difference
@@ -133,6 +134,24 @@ def test_log_file_with_one_short_line_is_a_valid_workload(tmp_path):
     assert expected_of(logs.queries(), logs.frames())["series"].result == {"a": 1}
 
 
+def test_multiplied_logs_have_the_given_size_new_ids_and_pods_that_end(tmp_path):
+    records = (
+        {"labels": {"service_name": f"s{n % 2}"}, "ns": n, "line": f"id {n**9:032x}"}
+        for n in range(100)
+    )
+    (tmp_path / "logs").write_text("\n".join(map(json.dumps, records)))
+    times = {"start_ns": 0, "span_ns": 24 * HOUR_NS}
+
+    logs = MultipliedLogs([tmp_path / "logs"], megabytes=0.35, streams=500, **times)
+
+    frame, at = pl.concat(logs.frames()), pl.col("timestamp_ns")
+    assert len(frame) == frame["line"].n_unique() == 10_000
+    assert frame["timestamp_ns"].is_sorted()
+    lives_ns = frame.group_by("stream").agg(at.max() - at.min())["timestamp_ns"]
+    assert len(lives_ns) == pytest.approx(500, rel=0.1)
+    assert lives_ns.max() < HOUR_NS
+
+
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
 def test_every_benchmark_query_is_correct_in_every_storage_state():
@@ -140,5 +159,11 @@ def test_every_benchmark_query_is_correct_in_every_storage_state():
 
     records = run("--megabytes=40")
 
-    read = {r["state"] for r in records if r.get("requests") and r["read_bytes"]}
+    read = {
+        r["state"] for r in records if r.get("selected_bytes") and r.get("requests")
+    }
     assert read == {"s3", "s3_replicas", "s3_compacted"}
+    assert {r["name"] for r in records if r.get("measured") == "change"} == {
+        "late_line",
+        "delete",
+    }
