@@ -40,11 +40,13 @@ class Counts:
     Attributes:
         slices: lines by side (selection or baseline) and time slice.
         weight: by side, how many lines a sampled line of the feature represents.
+        healthy_ratio: how the traffic of its services has changed, without errors.
     """
 
     slices: Floats
     weight: Floats
     is_error: Mask
+    healthy_ratio: Floats
 
     @property
     def lines(self) -> Floats:
@@ -87,8 +89,18 @@ class Evidence:
             for sample in (selection, baseline)
         ]
         self._traffic = _sums(self._slice, self._weight, 2, INTERVALS)
-        healthy = _sums(self._slice, self._weight * ~self._is_error, 2, INTERVALS)
-        self._healthy = healthy.sum(axis=1)
+        self._service = lines["service"].rank("dense").to_numpy().astype(np.int64)
+        self._healthy_ratio = self._healthy_ratios()[self._service]
+
+    def _healthy_ratios(self) -> Floats:
+        """Return by service how the traffic that could explain its errors has changed.
+
+        A flood of errors is no such traffic, and nor is a surge of other services.
+        """
+        cell, count = 2 * self._service + self._slice // INTERVALS, self._service.max()
+        now, before = _sums(cell, self._weight * ~self._is_error, count + 1, 2).T
+        overall = _divided(now.sum(), before.sum())
+        return np.where(before > 0, _divided(now, before).clip(max=overall), overall)
 
     def counts(self, mask: Mask | None = None) -> Counts:
         """Count the features of the masked lines."""
@@ -101,10 +113,12 @@ class Evidence:
         errors = _sums(cell // INTERVALS, weight * self._is_error[row], count, 2)
         lines = slices.sum(axis=2)
         squares = [_sums(feature, weight * each[row], count) for each in self._weights]
+        ratios = _sums(feature, weight * self._healthy_ratio[row], count)
         return Counts(
             slices,
             _divided(np.stack(squares), lines.sum(axis=1)).T.clip(min=1),
             errors[:, SELECTION] > ERROR_SHARE_MIN * lines[:, SELECTION],
+            _divided(ratios, lines.sum(axis=1)),
         )
 
     def usual_lines(self, mask: Mask, eligible: Mask) -> Floats:
@@ -113,8 +127,7 @@ class Evidence:
         This follows from its other eligible lines, and the odds that their services had
         in the baseline. A new pod has no baseline, but inherits its service's errors.
         """
-        lines, weight = self._features.lines, self._weight
-        service = lines["service"].rank("dense").to_numpy().astype(np.int64)
+        service, weight = self._service, self._weight
         is_baseline, others = self._slice >= INTERVALS, eligible & ~mask
         before = (
             _sums(service, weight * (each & is_baseline), service.max() + 1)
@@ -127,10 +140,9 @@ class Evidence:
     def growth(self, counts: Counts, usual: Floats | float = 0) -> Scores:
         """Score the features that have more lines than predicted, and than `usual`."""
         now, before = counts.lines.T
-        # A flood of errors is not traffic that would explain them.
         by_traffic = np.where(
             counts.is_error,
-            _divided(*self._healthy),
+            counts.healthy_ratio,
             _divided(*self._traffic.sum(axis=1)),
         )
         ratio = np.maximum(by_traffic, self._time_ratio)

@@ -85,6 +85,12 @@ def test_frequent_errors_do_not_hide_new_ones(service, per_s):
     assert (found["value"], found["lines"]) == ("no card <_>", 5)
 
 
+def test_surge_of_another_service_does_not_hide_new_errors():
+    surge = [line("front", NOW + n / 200, "served") for n in range(20_000)]
+
+    assert ("errors", "no card <_>") in summary(traffic() + surge + new_errors())
+
+
 def test_known_error_in_another_service_is_a_finding():
     usual = [line("index", n, f"no card {n}", "error") for n in range(END)]
 
