@@ -33,7 +33,7 @@ UNPARSED_SHARE = 0.1
 Unparsable lines have to be stored twice.
 """
 
-DIFFERING_SHARE = 0.005
+DIFFERING_SHARE = 0.03
 """Expressions can read a field if at most this share of the lines has something else at
 its path, such as an array. Those lines are stored twice as well."""
 
