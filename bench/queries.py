@@ -171,7 +171,10 @@ def expected_of(
         for query in queries:
             rows = sized.filter(query.selected)
             sizes[query.name] += rows["line_bytes"].sum()
-            parts[query.name].append(query.reference.reduced(rows.filter(query.where)))
+            reduced = query.reference.reduced(rows.filter(query.where))
+            # Copy its strings, which would keep those of the whole frame in memory.
+            copied = reduced.to_arrow(compat_level=pl.CompatLevel.oldest())
+            parts[query.name].append(pl.DataFrame(copied))
     return {
         q.name: Expected(q.reference.expected(pl.concat(parts[q.name])), sizes[q.name])
         for q in queries
