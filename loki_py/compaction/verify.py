@@ -36,7 +36,7 @@ _BY_UNDOING = (
     "run `loki-py compact`: the packs that it was merged from still exist; then move "
     "it away if it exists"
 )
-_BY_INDEXING = f"wait for the compactor to index it, or {_REBUILD}"
+_BY_INDEXING = f"wait until the compactor indexes it after 10 minutes, or {_REBUILD}"
 
 _Errors = dict[str, CorruptData | ObjectNotFound]
 
