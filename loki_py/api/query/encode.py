@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 import numpy as np
+import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -18,6 +19,7 @@ from loki_py.api.query.numbers import points_of, seconds_of, strings_of, text_of
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.model.batch import Rows, bytes_of, offsets_of
+from loki_py.model.labels import LabelSet
 from loki_py.model.results import (
     Categories,
     Data,
@@ -51,7 +53,10 @@ _encoder = msgspec.json.Encoder()
 
 def encode_json(value: Any) -> bytes:
     """Return JSON in which characters with a meaning in HTML are escaped."""
-    encoded = _encoder.encode(value)
+    return _safe_in_html(_encoder.encode(value))
+
+
+def _safe_in_html(encoded: bytes) -> bytes:
     for plain, escaped in _ESCAPES:
         # Most responses need no escaping, and searching for one byte is fast.
         if plain[0] in encoded:
@@ -113,18 +118,27 @@ def encode_names(names: Sequence[str], warnings: Sequence[str] = ()) -> bytes:
 
 
 def encode_series(series: StreamList, warnings: Sequence[str] = ()) -> bytes:
-    """Return the label sets, sorted by their text; few exist as objects at a time."""
-    order = pc.sort_indices(series.texts_at(np.arange(len(series)))).to_numpy()
-    parts: list[bytes | memoryview] = []
+    """Return the label sets, sorted by their text."""
+    texts = series.texts_at(np.arange(len(series)))
+    order = pc.sort_indices(texts)
+    parts: list[bytes] = []
     for start in range(0, len(order), ITERATED_AT_ONCE):
         checkpoint()
-        some = series.labels_at(
-            order[start : start + ITERATED_AT_ONCE].astype(np.int64)
-        )
-        parts += b",", memoryview(encode_json([each.as_dict for each in some]))[1:-1]
+        some = pl.Series(texts.take(order[start : start + ITERATED_AT_ONCE]))
+        parts += b",", _safe_in_html(_as_objects(some).str.join(",").item().encode())
     empty = encode_json(with_warnings({"status": "success", "data": []}, warnings))
     head, _, tail = empty.partition(b"[]")
     return b"".join([head, b"[", *parts[1:], b"]", tail, b"\n"])
+
+
+def _as_objects(texts: pl.Series) -> pl.Series:
+    """Turn canonical texts into JSON objects, mostly by replacing their punctuation."""
+    found = texts.str.replace_many(['="', '", '], ['":"', '","'])
+    found = found.str.replace("{", '{"', literal=True)
+    # These have escapes, no labels, or a value whose edge looks like punctuation.
+    rare = texts.str.contains_any(["\\", "{}", '=", ', '="}']).arg_true()
+    objects = [encode_json(LabelSet.of_text(t).as_dict).decode() for t in texts[rare]]
+    return found.scatter(rare, objects) if objects else found
 
 
 def _encoded_streams(data: Streams, batch_rows: int) -> Iterator[bytes]:

@@ -207,3 +207,15 @@ def test_stats_report_skipped_data_by_reason():
             "otherMetadata": 14,
         },
     }
+
+
+def test_series_are_valid_json_whatever_their_values_look_like():
+    edges = ["", "=", ", ", '"', "\\", "{", "}", "\n", "\x7f", "é", "<", "\u2028"]
+    values = [f"{a}{b}" for a in edges for b in edges if a or b]
+    streams = [{}, *({"a": v, "b": "x"} for v in values), *({"z": v} for v in values)]
+    listed = sorted(map(LabelSet.of, streams), key=str)
+
+    found = encode_series(StreamList.of(listed[::-1]))
+
+    assert json.loads(found)["data"] == [each.as_dict for each in listed]
+    assert b"<" not in found
