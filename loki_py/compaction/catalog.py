@@ -13,8 +13,8 @@ COMPRESSION_RATIO_MAX = 20
 """Lines that compress better than this weigh as if they did not: a merge decodes
 them."""
 
-CHUNK_WEIGHT_BYTES = 512
-"""What a chunk adds to a file's weight. It keeps the memory for label sets bounded."""
+CHUNK_WEIGHT_BYTES = 1_024
+"""The least that a chunk weighs. It bounds the memory of a merge for label sets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ class FileSummary:
     def weight_bytes(self) -> int:
         """What merging the file costs, in compressed bytes of ordinary lines."""
         lines_bytes = max(self.size_bytes, self.line_bytes // COMPRESSION_RATIO_MAX)
-        return lines_bytes + CHUNK_WEIGHT_BYTES * self.chunks_count
+        return max(lines_bytes, CHUNK_WEIGHT_BYTES * self.chunks_count)
 
     @property
     def writer(self) -> str:

@@ -21,8 +21,8 @@ lines."""
 DIVISIONS = (2, 2, 2, 3, 2, 2, 3, 5, 2, 2, 3, 5)
 """How a day is divided, step by step: into 12, 6, 3 and 1 hours, and on to a second."""
 
-PACKS_PER_DAY = 32
-"""A day has about this many packs, so that a small change rewrites 3 % of it."""
+PACKS_PER_DAY = 60
+"""A day has about this many packs, so that a change of one or two rewrites little."""
 
 PACK_BYTES_MIN, PACK_BYTES_MAX = 8 << 20, 128 << 20
 """The bounds of the compressed size at which a merge starts another pack."""

@@ -10,8 +10,7 @@ from fakes.flushes import flush
 from fakes.lakes import LakeWorld, lines_of
 
 from loki_py.base.runtime import lanes
-from loki_py.compaction import service, windows
-from loki_py.compaction.catalog import pack_keys_of
+from loki_py.compaction import catalog, service, windows
 
 MIDNIGHT = NOON - DAY // 2
 JOB_BYTES = 40_000
@@ -20,6 +19,7 @@ JOB_BYTES = 40_000
 @pytest.fixture(autouse=True)
 def small_jobs(monkeypatch):
     monkeypatch.setattr(windows, "JOB_BYTES", JOB_BYTES)
+    monkeypatch.setattr(catalog, "CHUNK_WEIGHT_BYTES", 2_000)
     monkeypatch.setattr(windows, "PACK_BYTES_MIN", 4_000)
 
 
@@ -44,7 +44,7 @@ def fill(world, *, replicas=1, hours=3):
 
 
 def packs_of(world):
-    return pack_keys_of(world.live())
+    return catalog.pack_keys_of(world.live())
 
 
 async def test_large_day_is_merged_into_windows_and_then_left_alone(world):
@@ -113,13 +113,13 @@ async def test_backlog_goes_on_after_a_restart_and_lets_other_tenants_pass(
     await world.compactor.run_scheduled()
 
     assert len(world.live("small")) == 1
-    done = pack_keys_of(file for file in world.live() if file.is_merged)
+    done = catalog.pack_keys_of(file for file in world.live() if file.is_merged)
     world.restart()
     rounds = 0
     while rounds < 24 and await world.compactor.run_scheduled():
         rounds += 1
     assert 1 < rounds < 24
-    assert len(world.live()) <= 8
+    assert len(world.live()) <= 12
     assert done <= packs_of(world)
     assert await world.rows() == before
 
