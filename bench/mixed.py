@@ -30,7 +30,6 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -65,7 +64,7 @@ FORGETFUL = {"ingester.hot_tier_size": "0B", "ingester.chunk_idle_period": "20s"
 """Days are pushed in minutes. With these settings, an ingester forgets the streams that
 have ended, as it would in that time."""
 NO_DELAY = {"compactor.retention_delete_delay": "0s"}
-"""Ends each merge in its own round, so that later rounds do not pay for it."""
+"""Ends each merge in its own round, so that the bucket has only live objects."""
 
 
 def workload_of(args: argparse.Namespace) -> tuple[Logs, list[Query]]:
@@ -160,7 +159,7 @@ class Run:
     ) -> None:
         for query in filter(store.supports, queries):
             expected = self._expected[query.name]
-            repeats = range(self.args.repeat)
+            repeats = range(self.args.repeat if measured == "query" else 1)
             runs = [store.measure(query, expected.result) for _ in repeats]
             median = sorted(runs, key=lambda run: run["seconds"])[len(runs) // 2]
             self.report(
@@ -250,9 +249,9 @@ def delayed_bucket(folder: Path):
                 proxy.kill()
 
 
-def sizes_in(minio, bucket: str) -> dict[str, int]:
+def size_of(minio, bucket: str) -> int:
     pages = minio.client().get_paginator("list_objects_v2").paginate(Bucket=bucket)
-    return {each["Key"]: each["Size"] for page in pages for each in page["Contents"]}
+    return sum(each["Size"] for page in pages for each in page["Contents"])
 
 
 def measure_s3(run: Run) -> None:
@@ -266,11 +265,10 @@ def measure_s3(run: Run) -> None:
                     "json", run.bodies["json"], run.flushes, phase=number / REPLICAS
                 )
 
-        objects = partial(sizes_in, minio, bucket)
-
-        def query(state: str, replaced: Mapping[str, int]) -> None:
-            live = sum(size for key, size in objects().items() if key not in replaced)
-            run.report(measured="bucket", state=state, stored_bytes=live)
+        def query(state: str) -> None:
+            run.report(
+                measured="bucket", state=state, stored_bytes=size_of(minio, bucket)
+            )
             with run.started(*delayed) as store:
                 run.query(store, state, run.queries)
             for each in run.queries:
@@ -281,16 +279,15 @@ def measure_s3(run: Run) -> None:
         with run.started(delayed[0] | FORGETFUL, delayed[1]) as store:
             run.write(store, "s3")
         if run.wants("s3"):
-            query("s3", {})
+            query("s3")
         if run.wants("s3_replicas"):
             for number in range(1, REPLICAS):
                 add_replica(number)
-            query("s3_replicas", {})
+            query("s3_replicas")
         if run.wants("s3_compacted", "s3_changed"):
-            unmerged = objects()
-            with run.started(*delayed) as store:
+            with run.started(delayed[0] | NO_DELAY, delayed[1]) as store:
                 run.compact(store, "s3_replicas" if run.wants("s3_replicas") else "s3")
-            query("s3_compacted", unmerged)
+            query("s3_compacted")
         if run.wants("s3_changed"):
             with run.started(delayed[0] | NO_DELAY, delayed[1]) as store:
                 measure_changes(run, store)
