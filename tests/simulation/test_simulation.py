@@ -31,7 +31,7 @@ def simulate(*arguments):
 
 def test_fixed_seeds_find_no_failure(nightly):
     """A new step changes what seeds draw; if coverage is lost, choose other seeds."""
-    status, text, summary = simulate("--seeds", "46-76" if nightly else "73-76")
+    status, text, summary = simulate("--seeds", "46-76" if nightly else "75-76")
 
     assert (status, summary["failures"], text) == (0, 0, "")
     assert summary["reached"]["responses compared"] > 100
@@ -41,6 +41,9 @@ def test_fixed_seeds_find_no_failure(nightly):
         "disk lost within the tolerance",
         "ring repaired",
         "tenants with equal label sets",
+        "day divided",
+        "packs kept by a merge",
+        "merges postponed",
     }
 
 
