@@ -30,7 +30,7 @@ RUN python -m venv tools \
     && tools/bin/python -m hatchling build --target wheel --directory wheels \
     && python -m venv --without-pip /opt/loki-py \
     && pip --python /opt/loki-py/bin/python install --quiet \
-        --no-index --find-links wheels "loki-py[azure,gcs,redis]" \
+        --no-index --find-links wheels "loki-py[azure,gcs,login,redis]" \
     && /opt/loki-py/bin/loki-py version
 
 FROM ${PYTHON_IMAGE}

@@ -49,18 +49,38 @@ security:
   # Made by `loki-py token`, for example:
   #   - {name: grafana, sha256: '9f86d0…', tenants: [team-a], scopes: [read]}
   # "*" covers every tenant and the admin routes; scopes are read, write, metrics, admin.
+  # With selectors: ['{team="a"}'], only the streams that match one of them can be read.
   tokens: []
   tokens_file: ""                   # more tokens, a YAML list, read again while running
-  jwt:
-    jwks_file: ""                   # public keys of an identity provider
-    issuer: ""
+  jwt:                              # an identity provider
+    issuer: ""                      # its keys are found by OIDC discovery
     audience: ""
-    tenants_claim: tenants
+    jwks_file: ""                   # its keys, instead of discovery
+    ca_file: ""
+    bearer_token_file: ""           # sent with discovery
+    refresh_period: 5m
+    #   - {name: team-a, claims: {groups: team-a}, tenants: [prod], scopes: [read]}
+    roles: []
+    name_claim: sub
+    tenants_claim: tenants          # these two give rights without a role
     scopes_claim: scope
     leeway: 30s
+  issuers: []                       # more providers, each with the keys of jwt
+  login:                            # single sign-on for the web UI
+    url: ""                         # where users open it
+    issuer: ""
+    client_id: ""
+    client_secret: ""
+    cookie_secret: ""               # the same on all members
+    scopes: [profile, email]
+    session_duration: 12h
   reload_period: 10s                # how often key and certificate files are checked
-  audit_file: ""                    # a JSON line for each admin call; empty: our own log
+  audit_file: ""                    # JSON lines; empty: our own log
+  audit_reads: false                # also record who read what
   group_may_read: false             # our group may read our files too
+
+lbac:
+  enabled: false                    # honour the header X-Prom-Label-Policy
 
 common:
   path_prefix: ./data               # all local data is below this

@@ -9,6 +9,7 @@
     │   │   └── IngestionRateExceeded      a tenant's ingestion rate limit     -> 429
     │   ├── BodyTooLarge               more bytes than the limit           -> 413
     │   ├── TenantInvalid              no tenant, or an invalid name       -> 401, 400
+    │   ├── PolicyInvalid              label policies that do not parse    -> 400
     │   └── AccessDenied               no valid token, or no permission    -> 401, 403
     ├── Unavailable                server error or busy; safe to retry     -> HTTP 5xx
     │   ├── QuorumNotReached           too few replicas responded          -> 500
@@ -110,8 +111,15 @@ class TenantInvalid(RequestRejected):
     """The tenant header is missing (401) or not a tenant id (400)."""
 
 
+class PolicyInvalid(RequestRejected):
+    """The header with a request's label policies does not parse."""
+
+
 class AccessDenied(RequestRejected):
-    """The request has no valid token (401), or the token does not allow it (403)."""
+    """The request has no valid token (401), or the token does not allow it (403).
+
+    The status is 502 or 503 if the identity provider is needed to decide, and fails.
+    """
 
     status = 403
 

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from public_names import described_paths, metrics_of
 
-from loki_py.api.auth.access import access_of
+from loki_py.api.auth.gates import access_of
 from loki_py.config import loki_keys
 from loki_py.config.limits import YAML_NAMES
 from loki_py.config.loader import known_keys, parse_config, print_config
@@ -215,7 +215,7 @@ def test_examples_in_the_security_docs_are_valid_configurations():
     assert blocks
     for block in blocks:
         config = re.sub(r"[0-9a-f]{4}…", lambda _: f"{next(numbers):064x}", block)
-        parse_config(config)
+        parse_config(re.sub(r"\$\{\w+\}", "s" * 32, config))
 
 
 def test_configuration_page_lists_all_loki_limits_that_have_no_effect():

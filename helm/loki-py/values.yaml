@@ -46,6 +46,37 @@ loki:
   # Additional loki-py configuration; it overrides what the chart generates.
   config: {}
 
+# Who may do what; see docs/security.md. With tokens or issuers, every request needs a token.
+security:
+  # Hashes from `loki-py token`: [{name, sha256, tenants, scopes, selectors}]
+  tokens: []
+  # Identity providers, with loki-py's own keys:
+  #   - issuer: https://login.example.com/realms/company
+  #     roles:
+  #       - name: payments
+  #         claims: {groups: /payments}
+  #         tenants: [prod]
+  #         scopes: [read]
+  #         selectors: ['{team="payments"}']
+  issuers: []
+  # Single sign-on for the web UI.
+  login:
+    # The address that users open. The provider must allow <url>/session/callback.
+    url: ""
+    # Needed if there are several issuers.
+    issuer: ""
+    clientId: ""
+    scopes: [profile, email]
+    sessionDuration: 12h
+    existingSecret: ""
+    # Empty for a public client.
+    clientSecretKey: client_secret
+    cookieSecretKey: cookie_secret
+  # Log every read.
+  auditReads: false
+  # lbac.enabled: honour X-Prom-Label-Policy.
+  labelPolicyHeader: false
+
 storage:
   # filesystem (one process only), s3, azure or gcs.
   type: filesystem
@@ -386,7 +417,7 @@ serviceMonitor:
   labels: {}
   interval: 30s
   scrapeTimeout: 10s
-  # With loki.config.security: the Secret and key that hold a token with the scope
+  # With `security`: the Secret and key that hold a token with the scope
   # `metrics`. Create the token with `loki-py token prometheus --scope metrics`.
   existingSecret: ""
   secretKey: token

@@ -1,7 +1,7 @@
 """The services behind the routes; `dependencies` passes them to route functions."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Protocol
 
 from starlette.types import ASGIApp
@@ -20,6 +20,7 @@ from loki_py.config.limits import Overrides
 from loki_py.deletion.service import Deletions
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.service import Distributor
+from loki_py.model.label_policy import LabelPolicy
 from loki_py.querier.metadata.service import IndexQuerier
 from loki_py.querier.service import Querier
 from loki_py.querier.tail.service import TailQuerier
@@ -79,6 +80,22 @@ class QuerierBackend:
     lake: ObjectStore
     views: SavedViews
     usage: StorageUsage
+
+    def restricted_to(self, policy: LabelPolicy) -> "QuerierBackend":
+        """Return the services as a caller with this policy may use them.
+
+        Those that are not replaced here cannot hide streams. `api.auth.gates` keeps
+        restricted callers off their routes.
+        """
+        queries = self.queries.restricted_to(policy)
+        return replace(
+            self,
+            queries=queries,
+            index=replace(self.index, querier=queries),
+            insights=replace(self.insights, querier=queries),
+            tails=self.tails.restricted_to(policy),
+            patterns=self.patterns and replace(self.patterns, policy=policy),
+        )
 
 
 @dataclass(frozen=True, slots=True)

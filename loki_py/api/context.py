@@ -2,15 +2,18 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from urllib.parse import urlencode
 
 from prometheus_client import CollectorRegistry
-from starlette.requests import HTTPConnection
 from starlette.responses import PlainTextResponse
 
-from loki_py.api.auth.access import NOBODY, Access, Caller, Gate, Guard
-from loki_py.api.auth.audit import AdminCall, AuditLog
+from loki_py.api.auth.access import Caller, Guard
+from loki_py.api.auth.audit import AuditedCall, AuditLog
 from loki_py.api.auth.cookies import authorization_of
+from loki_py.api.auth.gates import Access, Gate, push_gate
+from loki_py.api.auth.issuers import KeyUnknown
+from loki_py.api.auth.login import Login
+from loki_py.api.auth.policy_header import policy_in
+from loki_py.api.auth.rights import NOBODY, Principal
 from loki_py.api.auth.tenants import RawHeaders, Tenancy, only_value
 from loki_py.api.http.errors import Headers
 from loki_py.base.runtime.clock import Clock
@@ -20,7 +23,8 @@ from loki_py.base.runtime.metrics import RequestMetrics
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor.refusal_log import Origin, RefusalLog
-from loki_py.errors import NotReady, RequestRejected
+from loki_py.errors import AccessDenied, NotReady, RequestRejected
+from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy
 from loki_py.model.tenants import TENANT_BYTES_MAX
 
 __all__ = ["ApiContext", "Tenancy"]
@@ -31,7 +35,7 @@ REFUSED = {401, 403}
 RECHECK_S = 1.0
 """How often the token of a long response, such as a tail, is checked again."""
 
-WRITERS = Gate(Access.WRITE)
+WRITERS = push_gate()
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +49,8 @@ class ApiContext:
         audit: logs admin calls.
         headers: added to every response.
         refusals: records the pushes that are refused as a whole.
+        login: None if users cannot log in at an identity provider.
+        honours_policy_header: `lbac.enabled`.
     """
 
     tenancy: Tenancy
@@ -56,25 +62,54 @@ class ApiContext:
     audit: AuditLog = field(default_factory=AuditLog)
     headers: Headers = ()
     refusals: RefusalLog | None = None
+    login: Login | None = None
+    honours_policy_header: bool = False
 
-    def caller_of(self, headers: RawHeaders, gate: Gate) -> Caller:
-        """Return the caller and the tenant of a request.
+    async def admit(self, headers: RawHeaders, gate: Gate) -> Caller:
+        """Return the caller of a request, with its tenant and its restrictions.
 
-        All requests go through this method: pushes, queries, tails and OTLP over gRPC.
+        All requests go through this method: pushes, queries, tails and gRPC calls.
 
         Raises: AccessDenied, TenantInvalid, ValidationFailed.
         """
+        try:
+            return self.caller_of(headers, gate)
+        except KeyUnknown as unknown:
+            await unknown.fetch()
+        return self.caller_of(headers, gate)
+
+    def caller_of(self, headers: RawHeaders, gate: Gate) -> Caller:
+        """Like `admit`, but with only the signing keys that are known now."""
         org_id = ""
         if gate.has_tenant and self.tenancy.enabled:
             org_id = only_value(headers, b"x-scope-orgid")
         if self.guard is not None:
-            return self.guard.admit(authorization_of(headers), org_id, gate)
-        if not gate.has_tenant:
-            return Caller()
-        tenant = self.tenancy.tenant_of(org_id, several=gate.accepts_several)
-        return Caller(tenant=tenant)
+            caller = self.guard.admit(authorization_of(headers), org_id, gate)
+        elif gate.has_tenant:
+            tenant = self.tenancy.tenant_of(org_id, several=gate.accepts_several)
+            caller = Caller(tenant=tenant)
+        else:
+            caller = Caller()
+        if self.honours_policy_header and gate.access is not Access.OPEN:
+            caller = caller.narrowed(policy_in(headers))
+        caller.check_policy(gate)
+        return caller
 
-    def pusher_of(
+    async def principal_of(self, headers: RawHeaders) -> Principal:
+        """Return the owner of a request's token, whatever its rights.
+
+        Raises: AccessDenied.
+        """
+        if self.guard is None:
+            return NOBODY
+        authorization = authorization_of(headers)
+        try:
+            return self.guard.principal_of(authorization)
+        except KeyUnknown as unknown:
+            await unknown.fetch()
+        return self.guard.principal_of(authorization)
+
+    async def pusher_of(
         self, headers: RawHeaders, address: str, gate: Gate = WRITERS
     ) -> tuple[str, Origin]:
         """Return the tenant and the origin of a push; record and raise a refusal.
@@ -84,11 +119,11 @@ class ApiContext:
         named = dict(headers)
         forwarded_for = named.get(b"x-forwarded-for", b"")
         try:
-            principal, tenant = self.caller_of(headers, gate)
+            principal, tenant, _ = await self.admit(headers, gate)
         except RequestRejected as error:
             authorization = named.get(b"authorization", b"").decode("latin-1")
-            name = self.guard.name_of(authorization) if self.guard else ""
-            token = "" if name == NOBODY.name else name
+            owner = self.guard.owner_of(authorization) if self.guard else NOBODY
+            token = "" if owner is NOBODY else owner.name
             self.note_rejected("", Origin(address, token, forwarded_for), error)
             raise
         token = principal.name if self.guard else ""
@@ -100,47 +135,14 @@ class ApiContext:
         if self.refusals is not None:
             self.refusals.note_error(tenant, origin, error)
 
-    def log_call(
-        self,
-        request: HTTPConnection,
-        gate: Gate,
-        *,
-        caller: Caller,
-        status: int,
-        parameters: object,
+    def note_refused(
+        self, call: AuditedCall, *, authorization: str, org_id: str
     ) -> None:
-        """Write admin calls and refused requests to the audit log.
-
-        Args:
-            parameters: the URL and form parameters; formatted only if they are logged.
-        """
-        is_refused = self.guard is not None and status in REFUSED
-        if gate.access is not Access.ADMIN and not is_refused:
-            return
-        parts = (urlencode(request.path_params), str(parameters) or request.url.query)
-        call = AdminCall(
-            who=caller.principal.name,
-            client=request.client.host if request.client else "",
-            method=request.scope["method"],
-            route=gate.name,
-            query="&".join(filter(None, parts)),
-            tenant=caller.tenant,
-            status=status,
-        )
-        if is_refused:
-            self.note_refused(
-                call,
-                authorization=authorization_of(request.scope["headers"]),
-                org_id=request.headers.get("x-scope-orgid", ""),
-            )
-        else:
-            self.audit.note(call)
-
-    def note_refused(self, call: AdminCall, *, authorization: str, org_id: str) -> None:
         """Log a refused request with its caller's name and its tenant header."""
         if self.guard is None or call.status not in REFUSED:
             return
-        call.who = self.guard.name_of(authorization)
+        owner = self.guard.owner_of(authorization)
+        call.who, call.issuer = owner.name, owner.issuer
         call.tenant = org_id[:TENANT_BYTES_MAX]
         self.audit.note_refused(call)
 
@@ -152,11 +154,16 @@ class ApiContext:
 
 @dataclass(slots=True)
 class TokenWatch:
-    """Ends a long response when its caller's token expires or is revoked."""
+    """Ends a long response when its caller's token expires, or loses rights.
+
+    Attributes:
+        policy: the restrictions that the response was begun with.
+    """
 
     headers: RawHeaders
     gate: Gate
     context: ApiContext
+    policy: LabelPolicy = field(default_factory=lambda: UNRESTRICTED)
     _next_ns: int = 0
 
     def __post_init__(self) -> None:
@@ -169,7 +176,9 @@ class TokenWatch:
         """
         if self.context.guard is None or self._now_ns() < self._next_ns:
             return
-        self.context.caller_of(self.headers, self.gate)
+        policy = self.context.caller_of(self.headers, self.gate).policy
+        if policy and policy != self.policy:
+            raise AccessDenied("the selectors of the token have changed")
         self._next_ns = self._now_ns() + int(RECHECK_S * NS_PER_S)
 
     def _now_ns(self) -> int:

@@ -55,7 +55,9 @@ def _present(backend: T | None) -> T:
 
 
 def querier_of(request: LokiRequest) -> QuerierBackend:
-    return _present(request.backends.querier)
+    """Return the services of queries, which see only the caller's streams."""
+    backend, policy = _present(request.backends.querier), request.caller.policy
+    return backend.restricted_to(policy) if policy else backend
 
 
 def _ruler_of(request: LokiRequest) -> RulerBackend:

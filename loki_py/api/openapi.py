@@ -5,7 +5,7 @@ from typing import Any
 
 from fastapi import FastAPI
 
-from loki_py.api.auth.access import Access
+from loki_py.api.auth.gates import Access
 from loki_py.api.http.responses import METHODS
 from loki_py.api.push.backfill import BACKFILL_ROUTES
 from loki_py.api.push.handler import PUSH_ROUTES

@@ -16,7 +16,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from loki_py.api.auth.access import Gate, access_of
+from loki_py.api.audited_requests import audit_request
+from loki_py.api.auth.gates import Gate, access_of, policy_use_of
 from loki_py.api.context import ApiContext, TokenWatch
 from loki_py.api.dependencies import one_tenant, several_tenants
 from loki_py.api.http.bodies import BodyReservation
@@ -64,7 +65,7 @@ class LokiRoute(APIRoute):
 
     A route function that takes a `Tenant` or `Tenants` accesses a tenant's logs. Other
     route functions concern the process, and by default need admin rights; see
-    `api.auth.access`.
+    `api.auth.gates`, which also lists the routes that serve restricted callers.
 
     Attributes:
         accepts_text: if true, the body is never parsed as a form, whatever its type.
@@ -91,6 +92,7 @@ class LokiRoute(APIRoute):
             has_tenant,
             accepts_several=several_tenants in dependencies,
             name=path.strip("/").translate(_PATH_TO_NAME),
+            policy_use=policy_use_of(path),
         )
         self.tags = self.tags or ["logs" if has_tenant else "process"]
 
@@ -165,7 +167,8 @@ class LokiRoute(APIRoute):
         inner: Callable[[Request], Awaitable[Response]],
     ) -> Response:
         """Check the caller's access, then return the route function's response."""
-        request.caller = context.caller_of(request.scope["headers"], self.gate)
+        request.caller = await context.admit(request.scope["headers"], self.gate)
+        request.right.policy = request.caller.policy
         # Read-only routes without a tenant are available during startup.
         if self.gate.has_tenant or not self.is_safe:
             context.check_running()
@@ -187,13 +190,7 @@ class LokiRoute(APIRoute):
         status: int,
         duration_ns: int,
     ) -> None:
-        context.log_call(
-            request,
-            self.gate,
-            caller=request.caller,
-            status=status,
-            parameters=request.parameters,
-        )
+        audit_request(request, self.gate, status=status, size=sent.body_bytes)
         context.metrics.observe(
             method=request.method,
             route=self.gate.name,

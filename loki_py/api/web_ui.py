@@ -1,4 +1,4 @@
-"""Serve the web UI at `/`, from the files in `ui/`, and its login at `/session`."""
+"""Serve the web UI at `/`, from the files in `ui/`."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -6,18 +6,13 @@ from dataclasses import dataclass
 from functools import cache
 from hashlib import sha256
 from importlib.resources import files
-from typing import Annotated
 
-from fastapi import APIRouter, Query
+from fastapi import APIRouter
 from starlette.responses import HTMLResponse, Response
 
-from loki_py.api.auth.access import NOBODY, Principal
-from loki_py.api.auth.cookies import authorization_of, cookie_of, fits_cookie
-from loki_py.api.context import ApiContext
 from loki_py.api.http.requests import LokiRequest
-from loki_py.api.http.responses import EncodedResponse, json_response, not_found
+from loki_py.api.http.responses import not_found
 from loki_py.api.route import LokiRoute
-from loki_py.errors import AccessDenied
 
 TYPES = {
     "css": "text/css",
@@ -109,50 +104,3 @@ async def page_file(digest: str, name: str) -> Response:
         "x-content-type-options": "nosniff",
     }
     return Response(found.bodies[name], 200, headers)
-
-
-@router.get("/session")
-async def reader(request: LokiRequest) -> EncodedResponse:
-    """The caller's token name, tenants and scopes, and whether they are needed."""
-    context = request.context
-    principal = _principal_of(request, context)
-    return json_response(
-        {
-            "needs_token": context.guard is not None,
-            "needs_tenant": context.tenancy.enabled,
-            "tenant": request.headers.get("x-scope-orgid", ""),
-            "name": "" if principal is NOBODY else principal.name,
-            "tenants": sorted(principal.tenants),
-            "scopes": sorted(principal.scopes),
-        }
-    )
-
-
-@router.post("/session", status_code=204)
-async def log_in(
-    request: LokiRequest,
-    token: Annotated[str, Query(description="A valid token, in a form.")] = "",
-) -> Response:
-    """Store a token in this browser, in a cookie that scripts cannot read."""
-    context = request.context
-    if context.guard is not None:
-        if not fits_cookie(token):
-            raise AccessDenied("a token is needed", status=401)
-        context.guard.principal_of(f"Bearer {token}")
-    stored = token if fits_cookie(token) else ""
-    return Response(status_code=204, headers={"set-cookie": cookie_of(stored)})
-
-
-@router.delete("/session", status_code=204)
-async def log_out() -> Response:
-    """Delete the cookie with the token from this browser."""
-    return Response(status_code=204, headers={"set-cookie": cookie_of("")})
-
-
-def _principal_of(request: LokiRequest, context: ApiContext) -> Principal:
-    if context.guard is None:
-        return NOBODY
-    try:
-        return context.guard.principal_of(authorization_of(request.scope["headers"]))
-    except AccessDenied:
-        return NOBODY

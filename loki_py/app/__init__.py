@@ -2,10 +2,11 @@
 
 Reading order: `serve` runs what `wiring` constructs for one of the `targets`, from an
 `environment`. Every process has a `base`, with `stores` (and `former_store`),
-`security`, `deletion` and `notifications`. The components are `ingester`, `querier`,
-`distributor`, `compactor` (with `installation` and `retention_log`), `ruler`, `feeder`
-and the optional `lake`, with extra `listeners`. `status` reports what the `self_check`
-and its `probes` (with `etcd_servers`) find. The HTTP `routes` are added after startup.
+`security` (with `credentials`), `deletion` and `notifications`. The components are
+`ingester`, `querier`, `distributor`, `compactor` (with `installation` and
+`retention_log`), `ruler`, `feeder` and the optional `lake`, with extra `listeners`.
+`status` reports what the `self_check` and its `probes` (with `etcd_servers`) find. The
+HTTP `routes` are added after startup.
 
 `cluster` makes the process a cluster member, with `member_settings`, `membership`,
 `stateful_set`, `shared_formats` and `ring_metrics`. `machine` and `memory` manage host

@@ -7,10 +7,10 @@ from collections.abc import Collection, Mapping, Sequence
 
 from fastapi import APIRouter
 
-from loki_py.api import web_ui
+from loki_py.api import session, web_ui
 from loki_py.api.admin import compactor, deletes, feeder, ring, rules, status
 from loki_py.api.admin import process as admin
-from loki_py.api.auth.access import Access
+from loki_py.api.auth.gates import Access
 from loki_py.api.backends import Backends
 from loki_py.api.context import ApiContext
 from loki_py.api.query import index, insights, labels, tail, usage, views
@@ -35,7 +35,7 @@ ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "rule-changes": [rules.changes],
     "feeder": [feeder.events, feeder.actions, feeder.router],
     "process": [admin.router, ring.router, status.router, status.actions],
-    "page": [web_ui.router],
+    "page": [web_ui.router, session.router],
 }
 """The routers of each component or feature; the busiest come first."""
 

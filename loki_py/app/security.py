@@ -3,21 +3,21 @@
 import ipaddress
 import socket
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
-from loki_py.api.auth.access import Guard
 from loki_py.api.auth.audit import AuditLog
 from loki_py.api.auth.sites import Sites
 from loki_py.api.auth.tenants import Tenancy
-from loki_py.api.auth.tokens import JwtVerifier, TokenRegistry
 from loki_py.api.context import ApiContext
 from loki_py.api.http.errors import Headers
 from loki_py.app.base import Base
+from loki_py.app.credentials import Credentials
 from loki_py.app.listeners import LISTENERS
 from loki_py.app.member_settings import is_clustered
+from loki_py.base.runtime.lifecycle import Service
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import RequestMetrics
-from loki_py.base.runtime.reloading import Reloader
+from loki_py.base.runtime.reloading import Reloader, ReloadStatus
 from loki_py.config.certificates import Certificates, ExpiryWatch, ServerCertificates
 from loki_py.config.key_paths import find
 from loki_py.config.schema import Config
@@ -57,49 +57,57 @@ def sites_of(config: Config, address: str) -> Sites:
     )
 
 
-def api_of(
-    base: Base, is_running: Callable[[], bool]
-) -> tuple[ApiContext, Certificates, Mapping[str, Reloader]]:
-    """Return the API context, our certificates, and the service that reloads files.
+class Security(NamedTuple):
+    """The API's context, and what keeps its tokens, keys and certificates current.
 
-    Raises: ConfigInvalid if a certificate cannot be used.
+    Attributes:
+        errors: why some of those could not be read.
     """
+
+    api: ApiContext
+    certificates: Certificates
+    services: Mapping[str, Service]
+    errors: Mapping[str, str]
+
+
+def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
+    """Raises: ConfigInvalid if a certificate or a selector cannot be used."""
     config, clock, registry = base.config, base.clock, base.registry
     settings, tls = config.security, config.server.http_tls_config
     several = config.querier.takes_several_tenants
     tenancy = Tenancy(config.auth_enabled, config.no_auth_tenant, several)
     for key, why in security_warnings(config):
         _log.warning(why, setting=key)
+    status = ReloadStatus(registry)
     loads: dict[str, Callable[[], None]] = {}
     if files := dict(_certificate_files(config.model_dump(by_alias=True))):
         loads["expiry"] = ExpiryWatch(files, clock, registry).load
     certificates = _certificates_of(config)
     names = "certificates", "syslog_certificates"
     loads |= {n: each.load for n, each in zip(names, certificates, strict=True) if each}
-    guard = None
-    if settings.enabled:
-        verify = None
-        if settings.jwt.jwks_file:
-            verifier = JwtVerifier(settings.jwt, clock)
-            loads["jwks"], verify = verifier.load, verifier.verify
-        tokens = TokenRegistry(settings.tokens, settings.tokens_file)
-        if settings.tokens_file:
-            loads["tokens"] = tokens.load
-        guard = Guard(tenancy, tokens.find, verify)
+    credentials = Credentials(config, clock, status)
+    loads |= credentials.loads
+    services = dict(credentials.services)
+    if loads:
+        reloader = Reloader(loads, period_ns=settings.reload_ns, status=status)
+        services = {"security": reloader, **services}
     headers: Headers = ()
     if settings.enabled or tls.is_on:
         headers = (*SAFE_HEADERS, *(TLS_HEADERS if tls.is_on else ()))
-    services: dict[str, Reloader] = {}
-    if loads:
-        services["security"] = Reloader(
-            loads, period_ns=settings.reload_ns, registry=registry
-        )
-    audit = AuditLog(settings.audit_file, clock)
-    metrics, gzips = RequestMetrics(registry), config.frontend.compress_responses
     context = ApiContext(
-        tenancy, clock, metrics, is_running, gzips, guard, audit, headers, base.refusals
+        tenancy,
+        clock,
+        RequestMetrics(registry),
+        is_running,
+        compress_responses=config.frontend.compress_responses,
+        guard=credentials.guard_of(tenancy) if settings.enabled else None,
+        audit=AuditLog(settings.audit_file, clock, has_reads=settings.audit_reads),
+        headers=headers,
+        refusals=base.refusals,
+        login=credentials.login,
+        honours_policy_header=config.lbac.enabled,
     )
-    return context, certificates, services
+    return Security(context, certificates, services, status.errors)
 
 
 def _certificates_of(config: Config) -> Certificates:
@@ -145,7 +153,7 @@ def _unusable_tokens(config: Config) -> Iterator[tuple[str, str]]:
     tenant = config.no_auth_tenant
     if names := [
         each.name
-        for each in config.security.tokens
+        for each in config.security.all_rights
         if each.tenants and {tenant, ANY_TENANT}.isdisjoint(each.tenants)
     ]:
         why = f"all logs belong to the tenant '{tenant}', to which these tokens have "

@@ -38,7 +38,7 @@ from loki_py.app.querier import ReadPath, querier_component
 from loki_py.app.retention_log import log_retention
 from loki_py.app.ring_metrics import register_ring_metrics
 from loki_py.app.ruler import ruler_component
-from loki_py.app.security import api_of, sites_of
+from loki_py.app.security import security_of, sites_of
 from loki_py.app.status import own_entry_of, status_component
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.app.targets import roles_of
@@ -143,7 +143,7 @@ def wire(
     base = _base_of(config, environment, new_registry(version))
     config, registry = base.config, base.registry
     log_level.count = log_events_counter(registry)
-    api, certificates, reloading = api_of(base, lambda: lifecycle.is_running)
+    api, certificates, loaders, errors = security_of(base, lambda: lifecycle.is_running)
     patterns = Patterns(base) if config.pattern_ingester.enabled else None
     ingesters = ingesters_of(base, patterns)
     components = _components_of(base, ingesters, patterns, api)
@@ -155,9 +155,9 @@ def wire(
         ingesters,
         compacting.compactor if compacting else None,
         lambda: lifecycle.short_reason(),  # noqa: PLW0108  # it is constructed below
-        reloading["security"].errors if reloading else {},
+        errors,
     )
-    services = {**reloading, **_shared_services(base, ingesters, patterns)}
+    services = {**loaders, **_shared_services(base, ingesters, patterns)}
     checks: list[ReadinessCheck] = []
     for each in (*components.in_order(), status):
         services |= each.services

@@ -157,11 +157,19 @@ def token(
         list[str] | None,
         typer.Option(help="Tenant, or * for all; repeatable. Default: fake."),
     ] = None,
+    selector: Annotated[
+        list[str] | None,
+        typer.Option(help="Read only streams that match a selector; repeatable."),
+    ] = None,
 ) -> None:
     """Create a token: print the client's secret and the server's configuration line."""
     from loki_py.cli.admin.new_token import new_token  # noqa: PLC0415  # quick start
 
-    print(new_token(name, tenants=tenant or (), scopes=scope or ()))
+    print(
+        new_token(
+            name, tenants=tenant or (), scopes=scope or (), selectors=selector or ()
+        )
+    )
 
 
 def version() -> None:

@@ -13,7 +13,7 @@ from loki_py.errors import LokiError, Unavailable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions
 from loki_py.model.pattern_rows import NO_ROWS, PatternRows
 from loki_py.ring.desc import InstanceDesc
 from loki_py.scan.fragments import Fragment
@@ -27,6 +27,9 @@ CALLS = "calls"
 
 GROUPS_VERSION = 4
 """The version that added groups, shards, load reports, call streams and the status."""
+
+RESTRICTIONS_VERSION = 5
+"""The version that added access by label. Earlier ones would ignore restrictions."""
 
 
 def supports_groups(instance: InstanceDesc) -> bool:
@@ -191,7 +194,7 @@ class EntrySource(Protocol):
         ...
 
     async def series(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[LabelSet]]:
         """Return the label sets of matching streams with entries in the interval.
 
@@ -206,7 +209,7 @@ class LabelledSource(EntrySource, Protocol):
     async def labels(
         self,
         tenant: str,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         *,
         name: str | None,
         start_ns: int,
@@ -274,7 +277,7 @@ class Subscription(Protocol):
 class EntryFeed(Protocol):
     """One ingester, or all of them, as a tail sees it."""
 
-    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
+    def tail(self, tenant: str, matchers: Conditions) -> Subscription:
         """Subscribe to new entries of matching streams.
 
         Every entry that becomes durable after the subscription has begun is delivered
@@ -305,7 +308,7 @@ class PatternSource(Protocol):
     """One instance that counts patterns."""
 
     async def patterns(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> PatternsInMemory:
         """Return the in-memory pattern counts for matching streams in [start, end).
 
@@ -320,7 +323,7 @@ class PatternSources(Protocol):
     """All instances that count patterns."""
 
     async def patterns(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[PatternsInMemory]]:
         """Return each instance's counts; replicas count the same lines.
 

@@ -13,7 +13,6 @@ _MEMCACHED = "chunk_store_config.chunk_cache_config.memcached_client"
 _NO_KAFKA = "entries go to ingesters directly, never to Kafka"
 
 _REFUSED = {
-    "lbac.enabled": "there is no label based access control here; see docs/security.md",
     **{
         f"server.{side}_tls_config.{name}": f"only files are read: {name}_file"
         for side in ("http", "grpc")

@@ -36,7 +36,7 @@ from loki_py.config.sections import (
     Section,
     SizeBytes,
 )
-from loki_py.config.security_schema import SecurityConfig
+from loki_py.config.security_schema import LbacConfig, SecurityConfig
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.config.syslog_schema import SyslogConfig
 from loki_py.config.units import DAY_NS, HOUR_NS, MIB, MINUTE_NS, NS_PER_S
@@ -355,6 +355,7 @@ class Config(Section):
     no_auth_tenant: str = "fake"
     server: ServerConfig = ServerConfig.model_construct()
     security: SecurityConfig = SecurityConfig.model_construct()
+    lbac: LbacConfig = LbacConfig.model_construct()
     common: CommonConfig = CommonConfig.model_construct()
     distributor: DistributorConfig = DistributorConfig.model_construct()
     otlp: OtlpConfig = OtlpConfig.model_construct()
@@ -421,6 +422,10 @@ class Config(Section):
     @property
     def pattern_directory(self) -> str:
         return self._below_prefix("patterns")
+
+    @property
+    def issuers_directory(self) -> str:
+        return self._below_prefix("issuers")
 
     def _below_prefix(self, name: str) -> str:
         return f"{self.common.path_prefix.rstrip('/')}/{name}"

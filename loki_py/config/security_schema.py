@@ -1,40 +1,79 @@
-"""`security`: access tokens and their permissions."""
+"""`security` and `lbac`: tokens, identity providers, the login, and their rights."""
 
+import ipaddress
 import re
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Literal, Self
+from urllib.parse import urlsplit
 
-from pydantic import Field, TypeAdapter, ValidationError, model_validator
+from pydantic import (
+    BeforeValidator,
+    Field,
+    SecretStr,
+    TypeAdapter,
+    ValidationError,
+    model_validator,
+)
 
 from loki_py.config.redaction import kind_of
-from loki_py.config.sections import HIDDEN, DurationNs, PositiveNs, Section
-from loki_py.config.units import NS_PER_S
+from loki_py.config.scalars import text_of, value_of
+from loki_py.config.sections import (
+    HIDDEN,
+    DurationNs,
+    PositiveNs,
+    Secret,
+    Section,
+    StringList,
+)
+from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.config.validation_errors import error_messages
 from loki_py.config.yaml_text import parse_yaml
 from loki_py.errors import ConfigInvalid
 
 ANY_TENANT = "*"
 
+AUTHORIZATION_CHARS_MAX = 32 << 10
+"""The maximum length of an `Authorization` header. A JWT with 200 groups has 11 kB."""
+
+COOKIE_SECRET_CHARS_MIN = 32
+
 _SHA256 = re.compile(r"[0-9a-f]{64}")
 
 ScopeName = Literal["read", "write", "metrics", "admin"]
 
 
-class TokenConfig(Section):
+class RightsConfig(Section):
+    """What a static token or a role allows.
+
+    Attributes:
+        tenants: `*` covers all tenants and the admin routes. May be empty if the only
+            scope is `metrics`.
+        selectors: only streams that match one of them can be read. An empty list is
+            refused, because it could mean all streams or none.
+    """
+
+    name: str = Field(min_length=1)
+    tenants: tuple[str, ...] = ()
+    scopes: tuple[ScopeName, ...] = Field(min_length=1)
+    selectors: tuple[str, ...] = Field((), min_length=1, exclude_if=lambda v: not v)
+
+    @model_validator(mode="after")
+    def _check_tenants(self) -> Self:
+        if not self.tenants and set(self.scopes) != {"metrics"}:
+            raise ValueError("tenants are missing")
+        return self
+
+
+class TokenConfig(RightsConfig):
     """One of `security.tokens`: a client's secret and its rights.
 
     Attributes:
         name: the client's name in the audit log.
         sha256: the hash of the secret, as 64 lower-case hex digits. A fast hash is
             enough because secrets are 256 random bits, made by `loki-py token`.
-        tenants: the tenants that the token is valid for. `*` covers all tenants and the
-            admin routes. May be empty if the token's only scope is `metrics`.
     """
 
-    name: str = Field(min_length=1)
     sha256: Annotated[str, HIDDEN]
-    tenants: tuple[str, ...] = ()
-    scopes: tuple[ScopeName, ...] = Field(min_length=1)
 
     @model_validator(mode="before")
     @classmethod
@@ -49,28 +88,57 @@ class TokenConfig(Section):
     def _check(self) -> Self:
         if not _SHA256.fullmatch(self.sha256):
             raise ValueError("sha256 is not 64 lower-case hex digits")
-        if not self.tenants and set(self.scopes) != {"metrics"}:
-            raise ValueError("tenants are missing")
         return self
 
 
-class JwtConfig(Section):
-    """`security.jwt`: tokens that an identity provider signs.
+def _as_list(given: object) -> object:
+    is_list = isinstance(value_of(given), list | tuple)
+    return given if is_list else [text_of(given)]
+
+
+_ClaimValues = Annotated[
+    tuple[Annotated[str, Field(min_length=1)], ...],
+    BeforeValidator(_as_list),
+    Field(min_length=1),
+]
+
+
+class RoleConfig(RightsConfig):
+    """One of an issuer's `roles`: the rights of the JWTs that have certain claims.
 
     Attributes:
-        jwks_file: the provider's public keys, read again while running. If empty, all
-            JWTs are refused.
-        issuer: the required `iss`; if empty, any.
-        audience: the required `aud`.
-        tenants_claim: the claim with the tenants: a list, or a single tenant's name.
-        scopes_claim: the claim with the scopes: a list, or names separated by spaces.
+        claims: a token must have each of these claims, with one of the listed values.
+            `*` in a value stands for any text.
+    """
+
+    claims: dict[str, _ClaimValues] = Field(min_length=1)
+
+
+class IssuerConfig(Section):
+    """One of `security.issuers`: an identity provider whose JWTs are accepted.
+
+    Attributes:
+        issuer: the required `iss`, and the URL for discovery. May be empty with
+            `jwks_file`; any issuer is then accepted.
+        audience: the required `aud` of bearer tokens; without it, only the login uses
+            this issuer.
+        jwks_file: its public keys, read again while running; replaces discovery.
+        ca_file, bearer_token_file: for requests to the provider.
+        refresh_ns: how often the keys are fetched.
+        name_claim: the claim that names the user in the audit log.
+        tenants_claim, scopes_claim: claims that give rights without a role.
         leeway_ns: how far the provider's clock may differ from ours.
     """
 
-    jwks_file: str = ""
     issuer: str = ""
     audience: str = ""
-    tenants_claim: str = "tenants"
+    jwks_file: str = ""
+    ca_file: str = ""
+    bearer_token_file: str = ""
+    refresh_ns: PositiveNs = Field(5 * MINUTE_NS, alias="refresh_period")
+    roles: tuple[RoleConfig, ...] = ()
+    name_claim: str = "sub"
+    tenants_claim: str = ""
     scopes_claim: str = "scope"
     leeway_ns: DurationNs = Field(30 * NS_PER_S, alias="leeway")
 
@@ -78,18 +146,88 @@ class JwtConfig(Section):
     def _check(self) -> Self:
         if self.jwks_file and not self.audience:
             raise ValueError("jwks_file needs an audience")
+        if not self.is_on:
+            return self
+        if not (self.jwks_file or self.issuer):
+            raise ValueError("issuer is missing")
+        if not self.jwks_file:
+            check_secure_url(self.issuer)
+        if not (self.roles or self.tenants_claim):
+            raise ValueError("nobody would have access: set roles or tenants_claim")
         return self
+
+    @property
+    def is_on(self) -> bool:
+        return True
+
+
+class JwtConfig(IssuerConfig):
+    """`security.jwt`: an issuer whose claims `tenants` and `scope` count by default."""
+
+    tenants_claim: str = "tenants"
+
+    @property
+    def is_on(self) -> bool:
+        has_url = self.issuer.startswith("https://") or is_loopback_url(self.issuer)
+        return bool(self.jwks_file or self.roles or (has_url and self.audience))
+
+
+class LoginConfig(Section):
+    """`security.login`: users of the web UI log in at an identity provider.
+
+    Attributes:
+        url: the address of the web UI as users open it, with any path prefix.
+        issuer: which of the issuers; may be left out if only one uses discovery.
+        client_secret: empty for a public client.
+        cookie_secret: signs the cookies; the same on all members.
+        scopes: what to ask the provider for, besides `openid`.
+        session_ns: how long a login lasts.
+    """
+
+    url: str = ""
+    issuer: str = ""
+    client_id: str = ""
+    client_secret: Secret = SecretStr("")
+    cookie_secret: Secret = SecretStr("")
+    scopes: StringList = ("profile", "email")
+    session_ns: PositiveNs = Field(12 * HOUR_NS, alias="session_duration")
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if not self.is_on:
+            return self
+        if not (self.url and self.client_id):
+            raise ValueError("url and client_id are both needed")
+        check_secure_url(self.url)  # browsers would drop the cookies
+        if not {"?", "#"}.isdisjoint(self.url):
+            raise ValueError("url must end with its path")
+        if len(self.cookie_secret.get_secret_value()) < COOKIE_SECRET_CHARS_MIN:
+            raise ValueError(
+                f"cookie_secret needs {COOKIE_SECRET_CHARS_MIN} random characters or "
+                "more, such as those of `openssl rand -hex 32`"
+            )
+        return self
+
+    @property
+    def is_on(self) -> bool:
+        return bool(self.url or self.client_id or self.issuer)
+
+    @property
+    def home(self) -> str:
+        """The address of the web UI, with a slash at its end."""
+        return f"{self.url.rstrip('/')}/"
 
 
 class SecurityConfig(Section):
     """`security`: with `enabled`, requests need a token.
 
-    Only `/ready` and the description of the API need no token.
+    Only `/ready`, the web UI's files and the description of the API need no token.
 
     Attributes:
         tokens_file: more tokens, as a YAML list; read again while running.
         reload_ns: how often key and certificate files are checked for changes.
-        audit_file: gets a JSON line for each admin call; by default, the server log.
+        audit_file: gets the audit log as JSON lines; by default, the server log does.
+        audit_reads: whether reads are audited too. Works without `enabled`.
         group_may_read: whether the process's Unix group may read our files, for example
             for backups. Works without `enabled` too.
     """
@@ -98,23 +236,80 @@ class SecurityConfig(Section):
     tokens: tuple[TokenConfig, ...] = ()
     tokens_file: str = ""
     jwt: JwtConfig = JwtConfig.model_construct()
+    issuers: tuple[IssuerConfig, ...] = ()
+    login: LoginConfig = LoginConfig.model_construct()
     reload_ns: PositiveNs = Field(10 * NS_PER_S, alias="reload_period")
     audit_file: str = ""
+    audit_reads: bool = False
     group_may_read: bool = False
 
     @model_validator(mode="after")
     def _check(self) -> Self:
-        has_any = bool(self.tokens or self.tokens_file or self.jwt.jwks_file)
-        if self.enabled and not has_any:
+        has_tokens = bool(self.tokens or self.tokens_file)
+        if self.enabled and not (has_tokens or self.all_issuers):
             raise ValueError(
-                "enabled, but neither tokens, tokens_file nor jwt.jwks_file are set"
+                "enabled, but neither tokens, tokens_file, issuers nor jwt are set"
             )
-        if has_any and not self.enabled:
+        has_issuers = self.issuers or self.jwt.jwks_file or self.jwt.roles
+        if (has_tokens or has_issuers or self.login.is_on) and not self.enabled:
             raise ValueError(
-                "tokens, tokens_file or jwt.jwks_file are set, but enabled is not true"
+                "tokens, tokens_file, issuers, jwt or login are set, but enabled is "
+                "not true"
             )
         check_unique_tokens(self.tokens)
+        login_issuer = self.login_issuer if self.login.is_on else None
+        for each in self.all_issuers:
+            if not each.audience and each is not login_issuer:
+                raise ValueError(f"the issuer {each.issuer} needs an audience")
         return self
+
+    @property
+    def all_issuers(self) -> Sequence[IssuerConfig]:
+        return [each for each in (self.jwt, *self.issuers) if each.is_on]
+
+    @property
+    def all_rights(self) -> Sequence[RightsConfig]:
+        return [*self.tokens, *(r for each in self.all_issuers for r in each.roles)]
+
+    @property
+    def login_issuer(self) -> IssuerConfig:
+        """The first entry for the provider at which users log in."""
+        found = [
+            each
+            for each in self.all_issuers
+            if not each.jwks_file and self.login.issuer in {"", each.issuer}
+        ]
+        if len({each.issuer for each in found}) != 1:
+            raise ValueError(
+                "login.issuer must name one of the issuers that have no jwks_file"
+            )
+        return found[0]
+
+
+class LbacConfig(Section):
+    """`lbac`: whether the header `X-Prom-Label-Policy` restricts requests."""
+
+    enabled: bool = False
+
+
+def is_loopback_url(url: str) -> bool:
+    try:
+        parts = urlsplit(url)
+        host = parts.hostname or ""
+        is_local = host == "localhost" or host.endswith(".localhost")
+        return parts.scheme == "http" and (
+            is_local or ipaddress.ip_address(host).is_loopback
+        )
+    except ValueError:
+        return False
+
+
+def check_secure_url(url: str) -> None:
+    """Raise ValueError if others on the network could read or change the traffic."""
+    if not (
+        (url.startswith("https://") and urlsplit(url).hostname) or is_loopback_url(url)
+    ):
+        raise ValueError(f"{url!r} must begin with https://, unless it is on loopback")
 
 
 def check_unique_tokens(tokens: Sequence[TokenConfig]) -> None:

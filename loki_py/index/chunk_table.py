@@ -20,7 +20,7 @@ import numpy.typing as npt
 from loki_py.index.files import IndexFile, PackRef
 from loki_py.index.postings import SELECTIONS_MAX
 from loki_py.index.series import SeriesMask, SeriesSubset, SeriesTable
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Condition, Conditions
 from loki_py.model.stream_list import StreamList
 
 BATCHES_MAX = 8
@@ -89,12 +89,12 @@ class _ChunkBatch:
             int(numbers[_THROUGH].max()),
         )
         self.nbytes: int = series.nbytes + numbers.nbytes + self.all_series.nbytes
-        self._totals: dict[tuple[Matcher, ...], _Rows] = {}
+        self._totals: dict[tuple[Condition, ...], _Rows] = {}
 
     def __len__(self) -> int:
         return len(self.series)
 
-    def totals(self, matchers: tuple[Matcher, ...], wanted: SeriesMask) -> _Rows:
+    def totals(self, matchers: tuple[Condition, ...], wanted: SeriesMask) -> _Rows:
         """Return each pack's totals over the wanted series; cached per selector."""
         totals = self._totals.get(matchers)
         if totals is None:
@@ -148,7 +148,7 @@ class ChunkSelection:
     def __init__(
         self,
         state: _State,
-        matchers: tuple[Matcher, ...],
+        matchers: tuple[Condition, ...],
         times: tuple[int, int],
         skip: Collection[str],
     ) -> None:
@@ -342,7 +342,7 @@ class ChunkTable:
 
     def select(
         self,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         *,
         start_ns: int,
         end_ns: int,

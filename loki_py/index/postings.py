@@ -17,8 +17,8 @@ import pyarrow.compute as pc
 
 from loki_py.index.label_texts import pairs_by_name
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher
-from loki_py.model.value_matching import values_matched
+from loki_py.model.matchers import Condition, Conditions, Matcher
+from loki_py.model.value_matching import streams_matched, values_matched
 
 SELECTIONS_MAX = 16
 """Maximum number of cached `select` results; queries often repeat a selector."""
@@ -44,7 +44,7 @@ class LabelIndex:
         self._labels: dict[int, LabelSet] = {}
         self._columns: defaultdict[str, _PostingsColumn] = defaultdict(_PostingsColumn)
         self._in_use = bytearray()  # indexed by ref; 1 if the ref is in use
-        self._selected: dict[tuple[Matcher, ...], Refs] = {}
+        self._selected: dict[tuple[Condition, ...], Refs] = {}
 
     def __len__(self) -> int:
         return len(self._labels)
@@ -88,7 +88,7 @@ class LabelIndex:
         self._in_use[ref] = 0
         self._selected.clear()
 
-    def select(self, matchers: Sequence[Matcher]) -> Refs:
+    def select(self, matchers: Conditions) -> Refs:
         """Return the refs of streams that all matchers match, ascending."""
         found = self._selected.get(key := tuple(matchers))
         if found is None:
@@ -98,20 +98,18 @@ class LabelIndex:
             found.flags.writeable = False
         return found
 
-    def _selection(self, matchers: Sequence[Matcher]) -> Refs:
-        selected = np.array(self._in_use, dtype=np.bool_)
-        for matcher in matchers:
-            column = self._columns.get(matcher.name)
-            if matcher.matches(""):
-                if column is not None:
-                    selected[column.refs_of(matcher, matched=False)] = False
-                continue
-            if column is None:
-                return np.zeros(0, dtype=np.uint32)
-            also = np.zeros(len(self._in_use), dtype=np.bool_)
-            also[column.refs_of(matcher, matched=True)] = True
-            selected &= also
+    def _selection(self, matchers: Conditions) -> Refs:
+        in_use = np.array(self._in_use, dtype=np.bool_)
+        selected = streams_matched(matchers, in_use, self._matched)
         return np.flatnonzero(selected).astype(np.uint32)
+
+    def _matched(self, matcher: Matcher) -> npt.NDArray[np.bool_]:
+        without_label = matcher.matches("")
+        found = np.full(len(self._in_use), without_label)
+        if (column := self._columns.get(matcher.name)) is not None:
+            others = column.refs_of(matcher, matched=not without_label)
+            found[others] = not without_label
+        return found
 
     def names(self, refs: Refs | None = None) -> list[str]:
         """Return the sorted label names of the streams in `refs`, or of all streams."""

@@ -21,7 +21,7 @@ import pyarrow.compute as pc
 from loki_py.index.label_texts import pairs_by_name
 from loki_py.index.postings import SELECTIONS_MAX
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Condition, Conditions, Matcher
 from loki_py.model.stream_list import (
     MISSING,
     Fingerprints,
@@ -29,7 +29,7 @@ from loki_py.model.stream_list import (
     Positions,
     StreamList,
 )
-from loki_py.model.value_matching import column_matched
+from loki_py.model.value_matching import column_matched, streams_matched
 
 LABELS_CACHED_MAX = 20_000
 """Maximum number of cached `LabelSet` objects; each caches its own derived values."""
@@ -103,7 +103,7 @@ class SeriesTable:
         self.texts, self.fingerprints = texts, fingerprints
         self._columns = columns or {}
         self._labels = {} if labels is None else labels
-        self._selected: dict[tuple[Matcher, ...], SeriesMask] = {}
+        self._selected: dict[tuple[Condition, ...], SeriesMask] = {}
 
     def __len__(self) -> int:
         return len(self.texts)
@@ -175,7 +175,7 @@ class SeriesTable:
             ]
         )
 
-    def select(self, matchers: Sequence[Matcher]) -> SeriesMask:
+    def select(self, matchers: Conditions) -> SeriesMask:
         """Return a read-only mask, indexed by series number, of the matching series."""
         known = self._selected.get(tuple(matchers))
         if known is None:
@@ -185,17 +185,18 @@ class SeriesTable:
             known.flags.writeable = False
         return known
 
-    def _selection(self, matchers: Sequence[Matcher]) -> SeriesMask:
-        selected = np.ones(len(self.texts), dtype=np.bool_)
-        for matcher in matchers:
-            column = self._columns.get(matcher.name, _NO_COLUMN)
-            matched = column_matched(matcher, column.values)[column.codes]
-            if len(column.series) != len(selected):
-                every = np.full(len(selected), matcher.matches(""))
-                every[column.series] = matched
-                matched = every
-            selected &= matched
-        return selected
+    def _selection(self, matchers: Conditions) -> SeriesMask:
+        every = np.ones(len(self.texts), dtype=np.bool_)
+        return streams_matched(matchers, every, self._matched)
+
+    def _matched(self, matcher: Matcher) -> SeriesMask:
+        column = self._columns.get(matcher.name, _NO_COLUMN)
+        matched: SeriesMask = column_matched(matcher, column.values)[column.codes]
+        if len(column.series) == len(self.texts):
+            return matched
+        every = np.full(len(self.texts), matcher.matches(""))
+        every[column.series] = matched
+        return every
 
     def names(self, wanted: SeriesMask) -> list[str]:
         """Return the label names of the wanted series, sorted."""

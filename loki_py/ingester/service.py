@@ -55,7 +55,7 @@ from loki_py.ingester.wal.replay import ReplayStats, quarantined_copies, replay
 from loki_py.ingester.wal.segment_file import Disk
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions
 from loki_py.scan.spec import Scan, Skipped
 from loki_py.storage.abc import ObjectStore
 
@@ -314,7 +314,7 @@ class Ingester:
         return replace(found, missing=self.missing) if self.missing else found
 
     async def series(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[LabelSet]]:
         """Return matching label sets; see `IngesterClient.series`."""
         table = self._state.indexed_table_of(tenant)
@@ -326,7 +326,7 @@ class Ingester:
     async def labels(
         self,
         tenant: str,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         *,
         name: str | None,
         start_ns: int,
@@ -343,7 +343,7 @@ class Ingester:
         return WithWarnings(found, self.missing)
 
     async def patterns(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> PatternsInMemory:
         """Return the patterns that are not stored yet; see `PatternSource`."""
         if self._patterns is None:
@@ -352,7 +352,7 @@ class Ingester:
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
 
-    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
+    def tail(self, tenant: str, matchers: Conditions) -> Subscription:
         """Subscribe to new durable entries; see `cluster.protocols.EntryFeed`."""
         return self._tails.follow(tenant, matchers, self._state.tables.get(tenant))
 

@@ -15,7 +15,7 @@ from loki_py.index.postings import LabelIndex
 from loki_py.ingester.stream_slots import NEVER_NS, NO_SLOT, StreamSlots, grow_columns
 from loki_py.model.batch import Timestamps
 from loki_py.model.labels import LabelSet, token_of
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions
 from loki_py.model.stream_list import LISTED_MIN, StreamList
 
 _FIRST_CAPACITY = 64
@@ -170,18 +170,14 @@ class TenantStreams:
         self.ring_tokens[new] = [token_of(tenant, labels[ref]) for ref in new.tolist()]
         return self.ring_tokens[refs].astype(np.uint32)
 
-    def select(
-        self, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Refs:
+    def select(self, matchers: Conditions, *, start_ns: int, end_ns: int) -> Refs:
         """Return the refs of matching streams that overlap [start_ns, end_ns)."""
         refs = self.index.select(matchers)
         rows = slice(len(refs)) if len(refs) == self.capacity else refs.astype(np.intp)
         touching = (self.newest_ns[rows] >= start_ns) & (self.oldest_ns[rows] < end_ns)
         return refs if touching.all() else refs[touching]
 
-    def select_held(
-        self, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Refs:
+    def select_held(self, matchers: Conditions, *, start_ns: int, end_ns: int) -> Refs:
         """Like `select`, without streams whose entries have all left the ingester.
 
         Only the object store knows whether such streams still exist.

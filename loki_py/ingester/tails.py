@@ -16,8 +16,9 @@ import numpy.typing as npt
 from loki_py.cluster.protocols import Arrivals
 from loki_py.ingester.stream_table import Refs, TenantStreams
 from loki_py.model.batch import EntryBatch
+from loki_py.model.label_policy import matchers_in
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher, MatchType, selects
+from loki_py.model.matchers import Condition, Conditions, MatchType, selects
 
 QUEUE_BYTES_MAX = 8 << 20
 """The maximum number of bytes queued for one tail."""
@@ -109,7 +110,7 @@ class _Group:
             is not followed.
     """
 
-    def __init__(self, tenant: "_TenantTails", matchers: Sequence[Matcher]) -> None:
+    def __init__(self, tenant: "_TenantTails", matchers: Conditions) -> None:
         self.matchers = tuple(matchers)
         self.tails: list[TailQueue] = []
         self._tenant = tenant
@@ -168,7 +169,7 @@ class _TenantTails:
             changes, refs may belong to other streams.
     """
 
-    groups: dict[tuple[Matcher, ...], _Group] = field(default_factory=dict)
+    groups: dict[tuple[Condition, ...], _Group] = field(default_factory=dict)
     state: npt.NDArray[np.uint8] = field(default_factory=lambda: np.zeros(0, np.uint8))
     groups_of: dict[int, list[_Group]] = field(default_factory=dict)
     groups_by_pair: dict[tuple[str, str] | None, list[_Group]] = field(
@@ -179,7 +180,7 @@ class _TenantTails:
 
     def follow(
         self,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         table: TenantStreams | None,
         room: _QueueBudget,
     ) -> TailQueue:
@@ -254,9 +255,9 @@ class _TenantTails:
         self.state[ref] = _FOLLOWED
 
 
-def _pair_of(matchers: Sequence[Matcher]) -> tuple[str, str] | None:
+def _pair_of(matchers: Conditions) -> tuple[str, str] | None:
     """Return a label that every matching stream has; None if none is known."""
-    for matcher in matchers:
+    for matcher in matchers_in(matchers):
         if matcher.type is MatchType.EQUAL and matcher.value:
             return matcher.name, matcher.value
     return None
@@ -276,7 +277,7 @@ class Tails:
         self._room = _QueueBudget()
 
     def follow(
-        self, tenant: str, matchers: Sequence[Matcher], table: TenantStreams | None
+        self, tenant: str, matchers: Conditions, table: TenantStreams | None
     ) -> TailQueue:
         """Return a queue that gets the matching entries from now on.
 

@@ -1,8 +1,8 @@
 """The values that all other packages exchange.
 
-Entries: `tenants`, `labels`, `matchers`, `value_matching`, `stream_list`, `batch`,
-`joined_batch`, `arrow_batch`, `group_batch`, `runs`, `label_maps`, `levels`. Outcomes:
-`results`, `backfill`, `ui_links`. Stored data: `object_keys`, `chunk_refs`,
-`segment_refs`, `rollups`, `pattern_rows`, `tombstones`. For operators: `problems`,
-`process_status`, `refusals`.
+Entries: `tenants`, `labels`, `matchers`, `value_matching`, `label_policy`,
+`stream_list`, `batch`, `joined_batch`, `arrow_batch`, `group_batch`, `runs`,
+`label_maps`, `levels`. Outcomes: `results`, `backfill`, `ui_links`. Stored data:
+`object_keys`, `chunk_refs`, `segment_refs`, `rollups`, `pattern_rows`, `tombstones`.
+For operators: `problems`, `process_status`, `refusals`.
 """

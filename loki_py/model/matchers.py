@@ -1,9 +1,11 @@
-"""Matchers: a stream selector's condition on one label."""
+"""Conditions on the labels of a stream: matchers, and alternatives of selectors."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property
+from hashlib import blake2b
+from typing import TypeAlias
 
 import re2
 
@@ -55,9 +57,44 @@ _QUIET = re2.Options()
 _QUIET.log_errors = False
 
 
-def selects(matchers: Sequence[Matcher], labels: LabelSet) -> bool:
-    """Return whether every matcher matches the label set."""
-    return all(matcher.matches(labels.get(matcher.name)) for matcher in matchers)
+Selector: TypeAlias = tuple[Matcher, ...]
+
+
+@dataclass(frozen=True)
+class AnyOf:
+    """The condition that a stream matches at least one of several selectors.
+
+    LogQL has no such operator. It always stands for a caller's restriction to some
+    streams; see `label_policy`.
+    """
+
+    selectors: tuple[Selector, ...]
+
+    @cached_property
+    def key(self) -> str:
+        """A digest of the selectors, for the keys of caches."""
+        return blake2b(repr(self.selectors).encode(), digest_size=16).hexdigest()
+
+    def __hash__(self) -> int:
+        return hash(self.key)
+
+    def __str__(self) -> str:
+        return " or ".join(f"{{{', '.join(map(str, s))}}}" for s in self.selectors)
+
+
+Condition: TypeAlias = Matcher | AnyOf
+Conditions: TypeAlias = Sequence[Condition]
+"""A stream is selected if it satisfies all of them."""
+
+
+def selects(conditions: Conditions, labels: LabelSet) -> bool:
+    """Return whether the label set satisfies every condition."""
+    return all(
+        each.matches(labels.get(each.name))
+        if isinstance(each, Matcher)
+        else any(selects(selector, labels) for selector in each.selectors)
+        for each in conditions
+    )
 
 
 _SPECIAL = str.maketrans({each: f"\\{each}" for each in r"\.+*?()|[]{}^$"})

@@ -5,7 +5,7 @@ of time. The same stream, level, pattern and span may occur in several rows; the
 that merges rows decides how to combine them.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import TypeAlias
 
 import numpy as np
@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from loki_py.errors import CorruptData
 from loki_py.model.labels import LabelSet, labels_of_canonical
-from loki_py.model.matchers import Matcher, selects
+from loki_py.model.matchers import Conditions, selects
 from loki_py.model.runs import StreamRuns
 from loki_py.model.tombstones import StreamTombstones, Tombstones
 
@@ -91,7 +91,7 @@ def check_rows(rows: "pa.Table") -> PatternRows:
 
 
 def selected_rows(
-    rows: PatternRows, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    rows: PatternRows, matchers: Conditions, *, start_ns: int, end_ns: int
 ) -> PatternRows:
     """Return the rows of matching streams whose spans begin in [start, end).
 

@@ -155,8 +155,8 @@ class Kind(Enum):
     )
     FILES_NOT_RELOADED = _Texts(
         "warning",
-        "Tokens or certificates cannot be read",
-        "Correct the file. The last valid ones are in force.",
+        "Tokens, keys or certificates cannot be read",
+        "Check the file or the identity provider. The last valid ones are in force.",
     )
     CLOCKS_DIFFER = _Texts(
         "warning",

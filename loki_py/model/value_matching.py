@@ -1,19 +1,40 @@
-"""Apply a matcher to the distinct values of a label, all at once."""
+"""Apply matchers to the distinct values of labels, all at once."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.matchers import Conditions, Matcher, MatchType
 
 _VECTOR_VALUES_MIN = 64
 """The minimum number of values for a vectorised match; below it, a loop is cheaper."""
 
 _REGEXP_CHARS = frozenset("\\.+*?()[]{}^$")
 _NEGATED = frozenset({MatchType.NOT_EQUAL, MatchType.NOT_REGEXP})
+
+
+def streams_matched(
+    conditions: Conditions,
+    candidates: npt.NDArray[np.bool_],
+    matched: Callable[[Matcher], npt.NDArray[np.bool_]],
+) -> npt.NDArray[np.bool_]:
+    """Return a mask of the candidates that satisfy every condition.
+
+    Args:
+        matched: returns the mask of the streams that one matcher matches.
+    """
+    found = candidates.copy()
+    for each in conditions:
+        if isinstance(each, Matcher):
+            found &= matched(each)
+        else:
+            before, found = found, np.zeros_like(found)
+            for selector in each.selectors:
+                found |= streams_matched(selector, before, matched)
+    return found
 
 
 def values_matched(

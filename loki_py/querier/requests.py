@@ -1,7 +1,7 @@
 """The querier's requests and responses."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
@@ -120,6 +120,7 @@ class QueryCost:
         bytes_estimated: line bytes of all matching chunks, from the index.
         skipped: chunks that were not read.
         plans: the physical plan of each leaf, if `explain` was requested.
+        is_restricted: whether this comes from `of_visible_streams`.
     """
 
     read: ReadStats = field(default_factory=ReadStats)
@@ -133,6 +134,21 @@ class QueryCost:
     bytes_estimated: int = 0
     skipped: Skipped = NOTHING_SKIPPED
     plans: Sequence[LeafPlan] | None = None
+    is_restricted: bool = False
+
+    def of_visible_streams(self) -> "QueryCost":
+        """Return only the figures that hidden streams have no effect on.
+
+        Streams share blocks, row groups and Bloom filters. So the amount that a search
+        reads or skips would reveal whether a hidden line contains its string.
+        """
+        plans = self.plans and [
+            LeafPlan(each.scan, each.chunks_count, (), (), 0) for each in self.plans
+        ]
+        read = ReadStats(chunks_matched=self.read.chunks_matched)
+        return replace(
+            self, read=read, skipped=NOTHING_SKIPPED, plans=plans, is_restricted=True
+        )
 
 
 @dataclass(frozen=True, slots=True)

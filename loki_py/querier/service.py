@@ -4,6 +4,7 @@ Owns nothing; the caller that created the executor and the sources closes them.
 """
 
 import asyncio
+import copy
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -20,6 +21,7 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import Leaf, LogPlan, MetricPlan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
+from loki_py.model.label_policy import LabelPolicy
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
 from loki_py.model.stream_list import StreamList
 from loki_py.querier import limits as rules
@@ -99,6 +101,12 @@ class Querier:
         self._metrics = metrics or QueryMetrics(
             CollectorRegistry(), executor.slots, self._memory, self._results
         )
+
+    def restricted_to(self, policy: LabelPolicy) -> "Querier":
+        """Return a view that sees only some streams; it shares queues and caches."""
+        view = copy.copy(self)
+        view._sources = replace(self._sources, policy=policy)  # noqa: SLF001
+        return view
 
     async def query_range(self, tenant: str, request: RangeRequest) -> QueryResponse:
         """Return the log entries or metric points of a range query.
@@ -269,6 +277,8 @@ class Querier:
             exec_ns=self._clock.monotonic_ns() - began_ns,
             plans=[each.plan for each in outcomes] if explain else None,
         )
+        if self._sources.policy:
+            cost = cost.of_visible_streams()
         warnings = (warning for each in outcomes for warning in each.selected.gone)
         return value, cost, tuple(dict.fromkeys(warnings))
 

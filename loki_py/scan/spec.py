@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Condition
 from loki_py.scan.line_fields import WantedFields
 from loki_py.scan.line_search import LineSearch
 from loki_py.scan.prefilter import Prefilter
@@ -58,7 +58,7 @@ class Scan:
             otherwise 0.
     """
 
-    matchers: tuple[Matcher, ...]
+    matchers: tuple[Condition, ...]
     start_ns: int
     end_ns: int
     columns: Columns = field(default_factory=Columns)

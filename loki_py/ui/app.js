@@ -248,6 +248,7 @@ async function logIn() {
   session = await (await import("./login.js")).logIn();
 }
 
+const isRestricted = () => session?.selectors.length > 0;
 const refresh = () => show({ isFresh: true });
 const openViews = async () =>
   (await import("./views.js")).openViews(session, (typed) => {
@@ -256,6 +257,7 @@ const openViews = async () =>
   });
 
 async function openAlert() {
+  if (isRestricted()) return showToast("Alerts need access to all streams of the tenant");
   if (isEdited()) await runQuery();
   if (isEdited()) return; // the text has an error, and the state has the previous search
   if (currentView() === "trace") return showToast("An alert needs a search, not a trace");
@@ -275,7 +277,7 @@ function openMore() {
   openMenu(
     byId("more"),
     item("Saved views and history", openViews),
-    item("Alert on this search…", openAlert),
+    !isRestricted() && item("Alert on this search…", openAlert),
     item("Administration: status, storage, deletes…", () => go({ view: "running" })),
     item("Confirm expensive queries…", () => setTimeout(chooseCostLimit)),
     item("API reference", () => open("docs", "_blank", "noopener")),

@@ -1,7 +1,7 @@
 /** Hints for queries that fail or return nothing. */
 
 import { linesOf, requestLoki } from "./api.js";
-import { el, link } from "./dom.js";
+import { byId, el, link } from "./dom.js";
 import { ALL } from "./logql.js";
 import { refusalsHint } from "./refusals.js";
 import { go, state } from "./state.js";
@@ -78,7 +78,10 @@ export async function explainEmptyResult(host, query, { fromMs }, refresh, signa
     title.after(refused);
     refreshOnFirstLine(refresh, signal);
     window = await olderWindow(signal);
-    if (!window) return title.replaceChildren("This store has no lines yet");
+    const none = byId("visible").hidden
+      ? "This store has no lines yet"
+      : "No lines that you may see";
+    if (!window) return title.replaceChildren(none);
     document.body.dataset.view = view;
     drawEmpty();
   }

@@ -11,22 +11,12 @@ const MESSAGES = {
 };
 const button = byId("tenant");
 
-/** Fetch the session, and prompt for a missing token or tenant.
- *
- * Return the session: {needs_token, needs_tenant, tenant, name, tenants, scopes}. */
+/** Fetch the session, and prompt for a missing login or tenant. Return the session. */
 export async function logIn() {
   const sent = state.tenant;
   let session = await request("session");
   for (let problem = ""; session.needs_token && !session.name; ) {
-    const kind = { type: "password", autocomplete: "current-password" };
-    const token = el("input", { ...kind, required: true, "aria-label": "Token" });
-    const form = [
-      problem && el("p.refused", { role: "alert" }, problem),
-      el("p", "This store requires a token."),
-      token,
-    ];
-    await openDialog("Log in", el("div", form), [["enter", "Log in"]]);
-    const body = new URLSearchParams({ token: token.value });
+    const body = new URLSearchParams({ token: await askForToken(session, problem) });
     try {
       await request("session", {}, { method: "POST", body });
       session = await request("session");
@@ -51,7 +41,34 @@ export async function logIn() {
   }
   button.replaceChildren("tenant ", el("b", state.tenant), " ▾");
   button.onclick = () => chooseTenant(own, session.tenants.includes("*"));
+  if (state.tenant !== sent) session = await request("session"); // selectors depend on it
+  showSelectors(session.selectors);
   return session;
+}
+
+/** Offer the login at the identity provider, which leaves this page, and a field for a token. */
+async function askForToken({ login_url: loginUrl }, problem) {
+  const kind = { type: "password", autocomplete: "current-password" };
+  const token = el("input", { ...kind, required: true, "aria-label": "Token" });
+  const href = `${loginUrl}?${new URLSearchParams({ return_to: location.search + location.hash })}`;
+  const form = [
+    problem && el("p.refused", { role: "alert" }, problem),
+    loginUrl && el("p", el("a.sign-on", { href }, "Continue with single sign-on")),
+    el("p", loginUrl ? "Or enter a token." : "This store requires a token."),
+    token,
+  ];
+  await openDialog("Log in", el("div", form), [["enter", "Log in"]]);
+  return token.value;
+}
+
+function showSelectors(selectors) {
+  const content = [
+    el("p", "You see only the streams that match:"),
+    selectors.map((text) => el("pre.code", { tabindex: 0 }, text)),
+  ];
+  byId("visible").hidden = !selectors.length;
+  byId("visible").onclick = () => openDialog("Your streams", el("div", content));
+  byId("alert").hidden = selectors.length > 0; // rules see all streams
 }
 
 function chooseTenant(own, hasWildcard) {

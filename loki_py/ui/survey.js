@@ -216,6 +216,8 @@ export const showBusy = (isBusy) => meta.classList.toggle("busy", isBusy);
 /** Show how much a query read and how long it took; a click shows what it skipped. */
 export async function drawCost(stats, query, range, signal) {
   const { totalBytesProcessed: bytes, execTime } = stats.summary;
+  // The store does not tell a restricted user how much it has read.
+  if (stats.restricted) return byId("cost").replaceChildren(el("b", spanOf(execTime)));
   storedBytes ||= await bytesOf(query, range, signal);
   const rest = storedBytes > bytes * 1.5 ? ` of ${sizeOf(storedBytes)}, skipped the rest` : "";
   const text = ["read ", el("b", sizeOf(bytes)), `${rest} · `, el("b", spanOf(execTime))];

@@ -53,7 +53,10 @@ const closing = (act) => (event) => {
 
 /** Show saved views and recent queries; `rerun(typed)` runs one of the latter. */
 export async function openViews(session, rerun) {
-  const mayShare = !session?.needs_token || session.scopes.includes("write");
+  // Shared views may quote lines, so only users who see all streams have them.
+  const places = session?.selectors.length ? [LOCAL] : [SHARED, LOCAL];
+  const mayWrite = !session?.needs_token || session.scopes.includes("write");
+  const mayShare = mayWrite && places.includes(SHARED);
   const [lists, problem] = [el("div"), el("p.problem", { role: "alert" })];
   const attempt = async (change) => {
     problem.textContent = "";
@@ -62,7 +65,7 @@ export async function openViews(session, rerun) {
     } catch (error) {
       problem.textContent = error.message;
     }
-    const sections = [SHARED, LOCAL].map((place) => sectionOf(place, mayShare, attempt));
+    const sections = places.map((place) => sectionOf(place, mayShare, attempt));
     lists.replaceChildren(...(await Promise.all(sections)));
   };
   attempt(() => {});
@@ -95,7 +98,7 @@ function formOf(mayShare, attempt) {
     event.preventDefault(); // Enter would otherwise close the dialog
     save();
   });
-  const text = mayShare ? " Share" : " Share (needs the scope write)";
+  const text = mayShare ? " Share" : " Share (needs the scope write, and all streams)";
   return el("p.row-form", name, el("label", share, text), button("Save", save));
 }
 

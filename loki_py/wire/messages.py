@@ -8,6 +8,8 @@ Format (version 1), integers little-endian:
 the payload begins at a multiple of 8 bytes. A reader ignores unknown fields and rejects
 unknown versions. The payload depends on the header, see `payloads`.
 
+The field `restrictions` must not be ignored, so it is sent only to peers that know it.
+
 Pure: `transport` sends and receives.
 """
 
@@ -22,7 +24,8 @@ from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
 from loki_py.model.arrow_batch import BatchShape
 from loki_py.model.group_batch import PushKind
-from loki_py.model.matchers import Matcher
+from loki_py.model.label_policy import Restrictions, matchers_in, restrictions_in
+from loki_py.model.matchers import Condition, Conditions, Matcher
 from loki_py.model.process_status import ProcessStatus
 from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.scopes import Spans
@@ -149,15 +152,17 @@ class SelectRequest(msgspec.Struct):
     newest_first: bool
     literals: tuple[str, ...] = ()
     cells: bool = False
+    restrictions: Restrictions = ()
 
     @classmethod
     def of(cls, tenant: str, scan: Scan, *, cells: bool) -> "SelectRequest":
-        rows = scan.matchers, scan.start_ns, scan.end_ns
-        columns, literals = ColumnsDesc.of(scan.columns), scan.prefilter.literals
-        return cls(tenant, *rows, columns, scan.newest_first, literals, cells)
+        rows = matchers_in(scan.matchers), scan.start_ns, scan.end_ns
+        how = ColumnsDesc.of(scan.columns), scan.newest_first, scan.prefilter.literals
+        return cls(tenant, *rows, *how, cells, restrictions_in(scan.matchers))
 
     def scan(self) -> Scan:
-        rows = self.matchers, self.start_ns, self.end_ns
+        matchers: tuple[Condition, ...] = (*self.matchers, *self.restrictions)
+        rows = matchers, self.start_ns, self.end_ns
         prefilter = Prefilter.of_literals(*self.literals)
         return Scan(*rows, self.columns.columns(), self.newest_first, prefilter)
 
@@ -264,6 +269,7 @@ class PacksRequest(msgspec.Struct):
     tenant: str
     packs: list[str]
     question: LeafDesc
+    restrictions: Restrictions = ()
 
 
 class ColumnDesc(msgspec.Struct):
@@ -329,6 +335,14 @@ class SeriesRequest(msgspec.Struct):
     matchers: tuple[Matcher, ...]
     start_ns: int
     end_ns: int
+    restrictions: Restrictions = ()
+
+    @classmethod
+    def of(
+        cls, tenant: str, conditions: Conditions, *, start_ns: int, end_ns: int
+    ) -> "SeriesRequest":
+        restrictions = restrictions_in(conditions)
+        return cls(tenant, matchers_in(conditions), start_ns, end_ns, restrictions)
 
 
 class SeriesResponse(msgspec.Struct):
@@ -347,6 +361,7 @@ class TailRequest(msgspec.Struct):
 
     tenant: str
     matchers: tuple[Matcher, ...]
+    restrictions: Restrictions = ()
 
 
 class TailUpdate(msgspec.Struct):

@@ -10,7 +10,7 @@ from typing import get_args
 import httpx
 import pytest
 
-from loki_py.api.auth.access import Access
+from loki_py.api.auth.gates import Access
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
@@ -194,7 +194,9 @@ async def test_audit_log_names_who_did_what(guarded):
     [call] = guarded.calls()
     assert call.pop("time").endswith("Z")
     assert call == {
+        "event": "admin call",
         "who": "root",
+        "issuer": "",
         "client": "127.0.0.1",
         "method": "POST",
         "route": "log_level",
@@ -337,7 +339,7 @@ async def test_cross_site_flush_is_refused(tmp_path):
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("security: {enabled: true}", "neither tokens, tokens_file nor"),
+        ("security: {enabled: true}", "neither tokens, tokens_file, issuers"),
         ("security: {tokens: [{name: a}]}", "sha256: Field required"),
         (
             "security: {tokens: [{name: a, sha256: x, tenants: [a], scopes: [read]}]}",

@@ -157,7 +157,6 @@ def test_schema_config_selects_either_the_bucket_or_the_directory(chosen):
         ("storage_config: {aws: {storage_class: GLACIER}}", "cannot be queried"),
         ("limits_config: {s3_sse_type: SSE-KMS}", "limits_config.s3_sse_type: "),
         ("distributor: {kafka_writes_enabled: true}", "never to Kafka"),
-        ("lbac: {enabled: true}", "lbac.enabled: "),
         ("server: {http_tls_config: {cert: PEM}}", "only files are read: cert_file"),
     ],
 )

@@ -119,7 +119,10 @@ def test_unknown_token_key_error_lists_only_the_valid_keys():
     with pytest.raises(ConfigInvalid) as caught:
         parse_tokens(f"[{{name: x, token: {SECRET}}}]")
 
-    assert str(caught.value) == "0: a key is not one of name, sha256, tenants, scopes"
+    assert (
+        str(caught.value)
+        == "0: a key is not one of name, tenants, scopes, selectors, sha256"
+    )
 
 
 def test_values_that_are_not_secret_are_shown():
@@ -158,7 +161,7 @@ def test_values_in_errors_are_short_and_redacted(value, text):
 def test_every_secret_setting_is_in_a_section_that_errors_redact():
     secrets = [*secret_keys(Config, ""), *secret_keys(TokenConfig, "security.tokens.")]
 
-    assert len(secrets) == 19
+    assert len(secrets) == 21
     for key in secrets:
         assert key.removeprefix("limits_config.").startswith(
             tuple(f"{section}." for section in SECRET_SECTIONS)

@@ -8,7 +8,7 @@ from fakes.format_pages import json_example
 from harness import Api, Server
 
 from loki_py.analysis.saved_views import VIEWS_MAX
-from loki_py.api.auth.access import Access, access_of
+from loki_py.api.auth.gates import Access, access_of
 
 VIEWS = "/loki/api/v1/views"
 

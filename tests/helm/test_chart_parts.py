@@ -20,7 +20,7 @@ from chart_cases import (
 from fakes.etcd_server import EtcdCluster, EtcdServer
 from helm_program import merged, notes, rendered
 
-from loki_py.api.auth.access import Access, access_of
+from loki_py.api.auth.gates import Access, access_of
 
 
 def test_etcd_compacts_revisions_and_lists_all_members():

@@ -7,7 +7,7 @@ environment (--config.expand-env) or from --set. It contains no secrets.
 {{- $written := include "loki-py.configWritten" . | fromYaml -}}
 {{- $text := toYaml (mergeOverwrite $written .Values.loki.config) -}}
 {{- /* Quoted, so that YAML does not parse an address or a password as a number. */ -}}
-{{- range $name := list "POD_NAME" "POD_IP" "ZONE" "ETCD_PASSWORD" -}}
+{{- range $name := list "POD_NAME" "POD_IP" "ZONE" "ETCD_PASSWORD" "LOGIN_CLIENT_SECRET" "LOGIN_COOKIE_SECRET" -}}
 {{- $text = replace (printf "FROM_ENV_%s" $name) (printf "'${%s}'" $name) $text -}}
 {{- end -}}
 {{- $text -}}
@@ -69,9 +69,39 @@ chunk_store_config:
 limits_config:
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- include "loki-py.configSecurity" (default dict .Values.security) }}
 runtime_config:
   file: /etc/loki-py/runtime/overrides.yaml
   period: 10s
+{{- end -}}
+
+{{/* Only what is set, so that pods of an earlier release accept the file. Takes `security`. */}}
+{{- define "loki-py.configSecurity" -}}
+{{- $security := dict -}}
+{{- range $key := list "tokens" "issuers" -}}
+{{- with get $ $key -}}
+{{- $security = merge $security (dict "enabled" true $key .) -}}
+{{- end -}}
+{{- end -}}
+{{- with .login -}}
+{{- if .url -}}
+{{- $login := dict "url" .url "issuer" .issuer "client_id" .clientId "scopes" .scopes "session_duration" .sessionDuration "cookie_secret" "FROM_ENV_LOGIN_COOKIE_SECRET" -}}
+{{- if .clientSecretKey -}}
+{{- $_ := set $login "client_secret" "FROM_ENV_LOGIN_CLIENT_SECRET" -}}
+{{- end -}}
+{{- $_ := set $security "login" $login -}}
+{{- end -}}
+{{- end -}}
+{{- if .auditReads -}}
+{{- $_ := set $security "audit_reads" true -}}
+{{- end -}}
+{{- with $security }}
+security:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- if .labelPolicyHeader }}
+lbac: {enabled: true}
+{{- end }}
 {{- end -}}
 
 {{- define "loki-py.configRing" -}}

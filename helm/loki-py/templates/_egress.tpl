@@ -31,7 +31,7 @@ networkPolicy.egress.ports plus the ports of the addresses in the values.
 {{- $addresses = concat $addresses (splitList "," .) (list "redis:6379") -}}
 {{- end -}}
 {{- /* Alertmanagers, remote-write receivers, proxies, identity providers. loki-py does not connect to the URLs under `server`. */ -}}
-{{- $settings := list (omit .Values.loki.config "server") .Values.loki.limits .Values.loki.overrides | toJson -}}
+{{- $settings := list (omit .Values.loki.config "server") (.Values.security).issuers .Values.loki.limits .Values.loki.overrides | toJson -}}
 {{- $addresses = concat $addresses (regexFindAll `https?://[^/?#,"\s]+` $settings -1) -}}
 {{- $ports := list -}}
 {{- range .Values.networkPolicy.egress.ports -}}

@@ -48,6 +48,7 @@ location {{ .prefix }}/api/prom/ { proxy_pass {{ .scheme }}://read; }
 location = {{ .prefix }}/ { proxy_pass {{ .scheme }}://read; }
 location {{ .prefix }}/ui/ { proxy_pass {{ .scheme }}://read; }
 location = {{ .prefix }}/session { proxy_pass {{ .scheme }}://read; }
+location {{ .prefix }}/session/ { proxy_pass {{ .scheme }}://read; }
 {{- end -}}
 
 {{- define "loki-py.gatewayConfig" -}}
@@ -71,6 +72,10 @@ http {
   scgi_temp_path /tmp/scgi;
   server_tokens off;
   access_log off;
+  # For tokens with many groups, and the cookies of a login.
+  large_client_header_buffers 4 32k;
+  proxy_buffer_size 16k;
+  proxy_buffers 4 16k;
   map $http_upgrade $connection_wanted {
     default upgrade;
     "" "";

@@ -182,6 +182,16 @@ volumeMounts:
   valueFrom: {secretKeyRef: {name: {{ .passwordSecret }}, key: {{ .passwordKey }}}}
 {{- end }}
 {{- end }}
+{{- with (.root.Values.security).login }}
+{{- if .url }}
+- name: LOGIN_COOKIE_SECRET
+  valueFrom: {secretKeyRef: {name: {{ .existingSecret }}, key: {{ .cookieSecretKey }}}}
+{{- if .clientSecretKey }}
+- name: LOGIN_CLIENT_SECRET
+  valueFrom: {secretKeyRef: {name: {{ .existingSecret }}, key: {{ .clientSecretKey }}}}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- with .values.extraEnv }}
 {{ toYaml . }}
 {{- end }}

@@ -65,6 +65,11 @@
 {{- fail "etcd.external.username needs etcd.external.passwordSecret" -}}
 {{- end -}}
 {{- end -}}
+{{- with (.Values.security).login -}}
+{{- if and (or .url .clientId .existingSecret) (not (and .url .clientId .existingSecret $.Values.security.issuers)) -}}
+{{- fail "security.login needs url, clientId and existingSecret, and its provider in security.issuers" -}}
+{{- end -}}
+{{- end -}}
 {{- include "loki-py.validateListeners" . -}}
 {{- $needed := add (int .Values.loki.gracefulShutdownSeconds) (int .Values.loki.preStopSleepSeconds) | int -}}
 {{- /* `helm upgrade --reuse-values` from a release without feeders has no such values. */ -}}

@@ -95,25 +95,19 @@ class _StopAtOnce:
         return True
 
 
+@dataclass(frozen=True, slots=True)
 class InsightQuerier:
     """Computes insights for all tenants."""
 
-    def __init__(
-        self,
-        querier: Querier,
-        executor: QueryExecutor,
-        overrides: Overrides,
-        clock: Clock,
-    ) -> None:
-        self._querier = querier
-        self._executor = executor
-        self._overrides = overrides
-        self.clock = clock
+    querier: Querier
+    executor: QueryExecutor
+    overrides: Overrides
+    clock: Clock
 
     def baseline_ns(self, tenant: str, selection_ns: int) -> int:
         """Return the length of the default baseline, within the tenant's limit."""
         length_ns = max(BASELINE_FACTOR * selection_ns, 1)
-        max_ns = self._overrides.limits_of(tenant).query_length_ns_max
+        max_ns = self.overrides.limits_of(tenant).query_length_ns_max
         return min(length_ns, max_ns or length_ns)
 
     async def compute(
@@ -130,7 +124,7 @@ class InsightQuerier:
         async with self._timeout(tenant):
             makers = [await self._draw(tenant, each, warnings) for each in requests]
             attempt = partial(self._analyze, analysis, makers)
-            insight, _, _ = await self._querier.run(tenant, attempt)
+            insight, _, _ = await self.querier.run(tenant, attempt)
         return replace(insight, warnings=list(dict.fromkeys(warnings)))
 
     async def trace(
@@ -142,7 +136,7 @@ class InsightQuerier:
         """
         query, _ = self._checked(tenant, request)
         analysis = partial(id_fields, id_chars=len(trace_id))
-        allowed = self._overrides.limits_of(tenant).query_entries_max
+        allowed = self.overrides.limits_of(tenant).query_entries_max
         limit = min(lines_max, allowed or lines_max)
         search = RangeRequest("", request.start_ns, request.end_ns, NS_PER_S, limit)
         search = replace(
@@ -153,11 +147,11 @@ class InsightQuerier:
             fields = await self.compute(tenant, analysis, request)
             for text in trace_queries(query, trace_id, fields.items):
                 search = replace(search, query=text)
-                response = await self._querier.query_range(tenant, search)
+                response = await self.querier.query_range(tenant, search)
                 assert isinstance(response.result.data, Streams)
                 results.append(response.result.data)
                 warnings += response.warnings
-        lines = await self._executor.call(partial(merged, results), tenant=tenant)
+        lines = await self.executor.call(partial(merged, results), tenant=tenant)
         if len(lines) >= limit:
             warnings.append(f"only the first {limit} lines with this id are shown")
         return lines[:limit], list(dict.fromkeys(warnings))
@@ -165,7 +159,7 @@ class InsightQuerier:
     @asynccontextmanager
     async def _timeout(self, tenant: str) -> AsyncIterator[None]:
         """Apply the tenant's query timeout to several queries together."""
-        timeout_ns = self._overrides.limits_of(tenant).query_timeout_ns
+        timeout_ns = self.overrides.limits_of(tenant).query_timeout_ns
         timeout_s = timeout_ns / NS_PER_S or None
         try:
             async with asyncio.timeout(timeout_s):
@@ -191,7 +185,7 @@ class InsightQuerier:
                 context.memory.set(make, ANALYSIS_COPIES * samples[-1].size_bytes)
             return Insight(analysis(*samples), samples)
 
-        return await self._executor.call(work, tenant=context.tenant), []
+        return await self.executor.call(work, tenant=context.tenant), []
 
     async def _draw(
         self, tenant: str, request: SampleRequest, warnings: list[str]
@@ -201,7 +195,7 @@ class InsightQuerier:
         reservoir = Reservoir(query, request.size)
         if scan is not None:
             reservoir = await self._filled(tenant, request, query, scan, warnings)
-        drawn = await self._executor.call(reservoir.finish, tenant=tenant)
+        drawn = await self.executor.call(reservoir.finish, tenant=tenant)
         times = {"start_ns": request.start_ns, "end_ns": request.end_ns}
         shares = reservoir.others.share, reservoir.errors.share
         return partial(sample_of, query, drawn, shares=shares, **times)
@@ -242,7 +236,7 @@ class InsightQuerier:
         self, tenant: str, request: SampleRequest
     ) -> tuple[ast.LogQuery, Scan | None]:
         """Return the query and its scan; the scan is None if the range is too old."""
-        limits = self._overrides.limits_of(tenant)
+        limits = self.overrides.limits_of(tenant)
         query = parse(request.query)
         if not isinstance(query, ast.LogQuery):
             raise QueryInvalid("expected a log query, not a metric query")
@@ -263,14 +257,14 @@ class InsightQuerier:
 
         async def attempt(context: QueryContext) -> tuple[int, list[LeafOutcome]]:
             leaf = LeafScan(scan, Reservoir(query, 0), _StopAtOnce())
-            outcome = await self._querier.scan(context, leaf)
+            outcome = await self.querier.scan(context, leaf)
             recent = (f for each in outcome.selected.tenants for f in each.recent)
             recent_bytes = sum(
                 f.line_bytes_max or f.rows_max * ROW_BYTES for f in recent
             )
             return outcome.selected.line_bytes + recent_bytes, [outcome]
 
-        return (await self._querier.run(tenant, attempt))[0]
+        return (await self.querier.run(tenant, attempt))[0]
 
     async def _read(
         self,
@@ -287,11 +281,11 @@ class InsightQuerier:
         async def attempt(context: QueryContext) -> tuple[Reservoir, list[LeafOutcome]]:
             reservoir = Reservoir(query, size, share)
             leaf = LeafScan(scan, reservoir, sampling=sampling if share < 1 else None)
-            outcome = await self._querier.scan(context, leaf)
-            await self._executor.call(reservoir.collected)  # frees the spare rows
+            outcome = await self.querier.scan(context, leaf)
+            await self.executor.call(reservoir.collected)  # frees the spare rows
             return reservoir, [outcome]
 
-        reservoir, _, missing = await self._querier.run(tenant, attempt)
+        reservoir, _, missing = await self.querier.run(tenant, attempt)
         warnings += missing
         return reservoir
 

@@ -33,8 +33,9 @@ from loki_py.deletion.active import ActiveTombstones
 from loki_py.logql import ast
 from loki_py.logql.parser import parse_log_query
 from loki_py.model.batch import EntryBatch
+from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, restricted
 from loki_py.model.labels import LabelSet, labels_of_canonical
-from loki_py.model.matchers import Matcher, selects
+from loki_py.model.matchers import Conditions, selects
 from loki_py.model.pattern_rows import SPAN_NS, PatternRows, live_rows
 from loki_py.model.tombstones import Tombstone, Tombstones
 
@@ -80,7 +81,7 @@ class OneInstance:
     warnings: Callable[[], Sequence[str]] = tuple
 
     async def patterns(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[PatternsInMemory]]:
         in_memory = await self.source.patterns(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
@@ -90,18 +91,19 @@ class OneInstance:
 
 @dataclass(frozen=True, slots=True)
 class PatternQuerier:
-    """Serves pattern queries of all tenants; hides what `tombstones` cover, if set."""
+    """Serves all tenants' pattern queries; hides what tombstones or the policy hide."""
 
     sources: PatternSources
     store: PatternStore
     tombstones: ActiveTombstones | None = None
     replication_factor: float = math.inf
+    policy: LabelPolicy = field(default_factory=lambda: UNRESTRICTED)
     _slots: FairSemaphore = field(default_factory=lambda: FairSemaphore(QUERIES_MAX))
 
     async def select(
         self,
         tenant: str,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         *,
         start_ns: int,
         end_ns: int,
@@ -111,6 +113,7 @@ class PatternQuerier:
 
         Raises: RequestRejected if the range is too large; Unavailable.
         """
+        matchers = restricted(matchers, tenant, self.policy)
         async with self._slots.slot(tenant):
             in_memory, warnings = await self.sources.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns

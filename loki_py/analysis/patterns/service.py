@@ -35,7 +35,7 @@ from loki_py.errors import Unavailable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch
 from loki_py.model.levels import DETECTED_LEVEL
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions
 from loki_py.model.pattern_rows import selected_rows
 
 T = TypeVar("T")
@@ -138,7 +138,7 @@ class PatternService:
         task.add_done_callback(self._on_sample_done)
 
     async def patterns(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> PatternsInMemory:
         """Return the counts that are not stored yet; see `PatternSource.patterns`."""
 

@@ -31,7 +31,7 @@ from loki_py.errors import (
     Undecodable,
     UnknownVersion,
 )
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions
 from loki_py.model.object_keys import pattern_day_prefix, pattern_key
 from loki_py.model.pattern_rows import (
     NO_ROWS,
@@ -172,7 +172,7 @@ class PatternStore:
     def read(
         self,
         tenant: str,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         *,
         start_ns: int,
         end_ns: int,

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from loki_py.analysis.patterns.drain import Drain, LineCluster
 from loki_py.analysis.patterns.tokens import tokens_of
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher, selects
+from loki_py.model.matchers import Conditions, selects
 from loki_py.model.pattern_rows import SPAN_NS, PatternRows, RowsBuilder
 
 RETAINED_NS = 3 * 3_600 * 1_000_000_000
@@ -99,7 +99,7 @@ class PatternTable:
                 del self._trees[key]
 
     def rows(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> PatternRows:
         """Return the counts of matching streams in [start, end)."""
         built = RowsBuilder()

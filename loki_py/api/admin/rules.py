@@ -206,6 +206,8 @@ async def tried(
         raise ValidationFailed("the body is not UTF-8") from None
     groups = await asyncio.to_thread(read_groups, text)
     await asyncio.to_thread(check_groups, groups)
+    queries = (("query", rule.expr) for group in groups for rule in group.rules)
+    request.parameters = Parameters(queries)  # for the audit log
     run = partial(trials.run, tenant, start_ns=times.start_ns, end_ns=times.end_ns)
     found = [trial_shown(group, await run(group)) for group in groups]
     return _success({"groups": found})

@@ -1,4 +1,6 @@
 """Authentication and authorization: identify caller and tenant, and check rights.
 
-Reading order: `tenants`, `access`, `tokens`, `cookies`, `sites`, `audit`.
+Who may do what: `tenants`, `rights`, `gates`, `access`, `policy_header`.
+Credentials: `tokens`; of identity providers: `keys`, `discovery`, `claims`, `issuers`.
+Browsers: `cookies`, `sessions`, `login`, `sites`. The record of it all: `audit`.
 """

@@ -1,4 +1,4 @@
-"""Check tokens: which right each route needs, and which rights a token has.
+"""Check a request's token against the gate of its route.
 
 Pure. Without a `Guard`, security is off.
 """
@@ -6,16 +6,16 @@ Pure. Without a `Guard`, security is off.
 import base64
 from collections.abc import Callable
 from dataclasses import dataclass
-from enum import Enum
 from hashlib import sha256
 from typing import NamedTuple
 
+from loki_py.api.auth.gates import Access, Gate, PolicyUse
+from loki_py.api.auth.rights import NOBODY, WHATEVER, Principal
+from loki_py.api.auth.sessions import SESSION
 from loki_py.api.auth.tenants import SEPARATOR, Tenancy
-from loki_py.config.security_schema import ANY_TENANT
+from loki_py.config.security_schema import ANY_TENANT, AUTHORIZATION_CHARS_MAX
 from loki_py.errors import AccessDenied
-
-AUTHORIZATION_CHARS_MAX = 8_192
-"""The maximum length of an `Authorization` header; longer ones are refused unparsed."""
+from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, Restrictions
 
 _WITHOUT_TENANCY = (
     ", which has all logs while auth_enabled is false. Set auth_enabled: true, or give "
@@ -23,106 +23,36 @@ _WITHOUT_TENANCY = (
 )
 
 
-class Access(Enum):
-    """The right that a route needs."""
-
-    OPEN = "nothing"
-    KNOWN = "any token"
-    READ = "read"
-    WRITE = "write"
-    METRICS = "metrics"
-    ADMIN = "admin"
-
-
-_ACCESS_OF_PATH = {
-    "/": Access.OPEN,
-    "/ui/{digest}/{name}": Access.OPEN,
-    "/session": Access.OPEN,
-    "/ready": Access.OPEN,
-    "/docs": Access.OPEN,
-    "/docs/{name}": Access.OPEN,
-    "/openapi.json": Access.OPEN,
-    "/loki/api/v1/status/buildinfo": Access.KNOWN,
-    "/metrics": Access.METRICS,
-    "/loki/api/v1/delete": Access.ADMIN,
-    "/feeder/events": Access.WRITE,
-    "/loki/api/v1/backfill": Access.ADMIN,
-    "/loki/api/v1/release_streams": Access.ADMIN,
-}
-
-
-_RULES = ("/loki/api/v1/rules/{", "/api/prom/rules/{")
-
-
-def access_of(path: str, *, has_tenant: bool, is_change: bool = False) -> Access:
-    """Return the right that a route needs.
-
-    By default, a route that has a tenant needs `read`, and any other route needs
-    `admin`.
-
-    Args:
-        is_change: whether the route has no GET. Changing rules needs `admin`, and
-            changing shared views `write`.
-    """
-    if is_change and path.startswith(_RULES):
-        return Access.ADMIN
-    if is_change and path == "/loki/api/v1/views":
-        return Access.WRITE
-    if path.startswith("/iceberg/"):
-        return Access.KNOWN  # the tenant is in the path, see `api.lake.iceberg`
-    default = Access.READ if has_tenant else Access.ADMIN
-    return _ACCESS_OF_PATH.get(path, default)
-
-
-@dataclass(frozen=True, slots=True)
-class Gate:
-    """What a route requires of its callers.
-
-    Attributes:
-        has_tenant: whether the route accesses a tenant's data.
-        accepts_several: whether a request may name several tenants, provided that
-            multi-tenant queries are enabled.
-        name: the route's name in metrics.
-    """
-
-    access: Access
-    has_tenant: bool = True
-    accepts_several: bool = False
-    name: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Principal:
-    """The owner of a valid token.
-
-    Attributes:
-        tenants: the tenants that the token is valid for; `*` means all.
-        scopes: `read`, `write`, `metrics`, `admin`.
-    """
-
-    name: str
-    tenants: frozenset[str]
-    scopes: frozenset[str]
-
-    @property
-    def is_for_all(self) -> bool:
-        """Whether the token is valid for all tenants."""
-        return ANY_TENANT in self.tenants
-
-    @property
-    def reads_metrics(self) -> bool:
-        """Whether the token may read metrics; read access to all tenants is enough."""
-        return "metrics" in self.scopes or ("read" in self.scopes and self.is_for_all)
-
-
-NOBODY = Principal("anonymous", frozenset(), frozenset())
-
-
 class Caller(NamedTuple):
-    """The caller and tenant of a request; `tenant` is "" on routes without a tenant."""
+    """The caller of a request.
+
+    Attributes:
+        tenant: "" on routes without a tenant.
+        policy: hides streams of the request's tenants. On a route without a tenant,
+            it matters only whether it is empty.
+    """
 
     principal: Principal = NOBODY
     tenant: str = ""
+    policy: LabelPolicy = UNRESTRICTED
+
+    def narrowed(self, policy: LabelPolicy) -> "Caller":
+        """Return the caller with further restrictions; its own still apply."""
+        tenants = self.tenant.split(SEPARATOR) if self.tenant else policy
+        added = {
+            tenant: self.policy.get(tenant, ()) + policy[tenant]
+            for tenant in tenants
+            if tenant in policy
+        }
+        return self._replace(policy={**self.policy, **added})
+
+    def check_policy(self, gate: Gate) -> None:
+        """Raise AccessDenied if the caller is restricted and the route cannot be."""
+        if self.policy and gate.policy_use is PolicyUse.REFUSES:
+            raise AccessDenied(
+                f"{self.principal.name} may see only some streams, and this route "
+                "cannot hide the others"
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,11 +63,13 @@ class Guard:
         find: returns the owner of a token, given the SHA-256 of the token's secret.
         verify: returns the owner of a token that an identity provider signed; raises
             AccessDenied.
+        resume: the same for the session of a login.
     """
 
     tenancy: Tenancy
     find: Callable[[bytes], Principal | None]
     verify: Callable[[str], Principal] | None = None
+    resume: Callable[[str], Principal] | None = None
 
     def principal_of(self, authorization: str) -> Principal:
         """Return the owner of the token in this header.
@@ -152,58 +84,75 @@ class Guard:
         found = self.find(sha256(token.encode()).digest())
         if found is not None:
             return found
+        if self.resume is not None and token.startswith(f"{SESSION}."):
+            return self.resume(token)
         if self.verify is not None and token.count(".") == 2:
             return self.verify(token)
         raise AccessDenied("unknown token", status=401)
 
-    def name_of(self, authorization: str) -> str:
-        """Return the name of the token's owner, `anonymous` if the token is invalid."""
+    def owner_of(self, authorization: str) -> Principal:
+        """Like `principal_of`, but return NOBODY if the token is invalid."""
         try:
-            return self.principal_of(authorization).name
+            return self.principal_of(authorization)
         except AccessDenied:
-            return NOBODY.name
+            return NOBODY
 
     def admit(self, authorization: str, org_id: str, gate: Gate) -> Caller:
         """Check the request's token against the route's gate, and return the caller.
 
-        If the token is valid for exactly one tenant, the tenant header may be omitted.
+        If the token has the scope on exactly one tenant, the tenant header may be
+        omitted.
 
         Raises: AccessDenied, TenantInvalid.
         """
-        access = gate.access
-        if access is Access.OPEN:
+        if gate.access is Access.OPEN:
             return Caller()
         principal = self.principal_of(authorization)
-        if access is Access.METRICS:
-            if not principal.reads_metrics:
-                raise AccessDenied(f"{principal.name} may not read metrics")
-            return Caller(principal)
-        if access is not Access.KNOWN and access.value not in principal.scopes:
-            raise AccessDenied(f"{principal.name} may not {access.value}")
+        scope = WHATEVER if gate.access is Access.KNOWN else gate.access.value
+        if (anywhere := principal.restrictions_on(scope, WHATEVER)) is None:
+            verb = "read metrics" if gate.access is Access.METRICS else scope
+            lack = f"may not {verb}" if principal.grants else "has no role"
+            raise AccessDenied(f"{principal.name} {lack}")
         if gate.has_tenant:
-            return Caller(principal, self._tenant_of(principal, org_id, gate))
-        if access is not Access.KNOWN and not principal.is_for_all:
+            return self._caller_in(principal, scope, org_id, gate)
+        found: Restrictions | None = anywhere
+        if scope != WHATEVER:
+            found = principal.restrictions_on(scope, ANY_TENANT)
+        if found is None:
             raise AccessDenied(f"{principal.name} lacks access to all tenants")
-        return Caller(principal)
+        return Caller(principal, "", {ANY_TENANT: found} if found else UNRESTRICTED)
 
-    def _tenant_of(self, principal: Principal, org_id: str, gate: Gate) -> str:
-        if not org_id and len(principal.tenants) == 1 and not principal.is_for_all:
-            [org_id] = principal.tenants
+    def _caller_in(
+        self, principal: Principal, scope: str, org_id: str, gate: Gate
+    ) -> Caller:
+        if not org_id:
+            own = principal.tenants_with(scope)
+            org_id = own.pop() if len(own) == 1 and ANY_TENANT not in own else ""
         tenant = self.tenancy.tenant_of(org_id, several=gate.accepts_several)
+        policy = {}
         for one in tenant.split(SEPARATOR):
-            if one not in principal.tenants and not principal.is_for_all:
-                why = "" if self.tenancy.enabled else _WITHOUT_TENANCY
-                raise AccessDenied(
-                    f"{principal.name} has no access to tenant '{one}'{why}"
-                )
-        return tenant
+            if (found := principal.restrictions_on(scope, one)) is None:
+                raise self._refusal(principal, scope, one)
+            if found:
+                policy[one] = found
+        return Caller(principal, tenant, policy)
+
+    def _refusal(self, principal: Principal, scope: str, tenant: str) -> AccessDenied:
+        name = principal.name
+        if principal.restrictions_on(WHATEVER, tenant) is not None:
+            return AccessDenied(f"{name} may not {scope} in tenant '{tenant}'")
+        why = "" if self.tenancy.enabled else _WITHOUT_TENANCY
+        return AccessDenied(f"{name} has no access to tenant '{tenant}'{why}")
 
 
 def _token_of(authorization: str) -> str:
     scheme, _, given = authorization.partition(" ")
     given = given.strip()
-    if not given or len(authorization) > AUTHORIZATION_CHARS_MAX:
+    if not given:
         raise AccessDenied("a token is needed", status=401)
+    if (size := len(authorization)) > AUTHORIZATION_CHARS_MAX:
+        text = f"authorization has {size} bytes; limit is {AUTHORIZATION_CHARS_MAX}"
+        raise AccessDenied(text, status=401)
     if scheme.lower() == "bearer":
         return given
     if scheme.lower() == "basic":

@@ -1,4 +1,4 @@
-"""The audit log: admin calls and refused requests."""
+"""The audit log: admin calls, logins, refused requests and, on request, reads."""
 
 import asyncio
 import os
@@ -26,26 +26,33 @@ Further callers are counted together, under the name `others`.
 QUERY_CHARS_MAX = 2_048
 """The maximum length of the request parameters in one line of the audit log."""
 
+USER_CHARS_MAX = 256
+LOGQL_CHARS_MAX = 128 << 10
+"""The maximum length of a read's query in the audit log. No valid query is longer, so
+padding cannot hide one."""
+
 _REFUSED = "access denied"
-_SECRET_NAMES = re.compile("(?i)token|password|secret|authorization|api_?key")
-_TOKENS = re.compile(r"lpy_[\w-]+|eyJ[\w.-]+")
+_SECRET_NAMES = re.compile("(?i)token|password|secret|authorization|api_?key|^code$")
+_TOKENS = re.compile(r"lpy_[\w.-]+|eyJ[\w.-]+")
 """Matches our own tokens and JWTs."""
 
 _log = logger_of("audit")
 _MODE = 0o640
 
 
-class AdminCall(msgspec.Struct, kw_only=True):
+class AuditedCall(msgspec.Struct, kw_only=True):
     """One line of the audit log; the field names are the line's JSON keys.
 
     Attributes:
-        who: the name of a token, the subject of a JWT, or `anonymous`.
+        who: the name of a token or user, or `anonymous`.
+        issuer: the identity provider that knows the user by that name.
         client: the address that the request came from.
         query: parameters of the path, the URL and a form, without secrets.
         repeats: how often the same request was refused since the last line.
     """
 
     who: str = ANONYMOUS
+    issuer: str = ""
     client: str = ""
     method: str = ""
     route: str = ""
@@ -54,10 +61,36 @@ class AdminCall(msgspec.Struct, kw_only=True):
     status: int
     repeats: int = 0
     time: str = ""
+    event: str = ""
 
     def __post_init__(self) -> None:
         """Remove secrets and shorten long parameters."""
         self.query = without_secrets(self.query[:QUERY_CHARS_MAX])
+
+
+class AuditedRead(AuditedCall, kw_only=True):
+    """The line for a read; its `query` has the parameters other than `logql`.
+
+    Attributes:
+        logql: the query or the selectors.
+        start, end: the time range after defaults were applied; "" if there is none.
+        bytes: the size of the response as it was sent.
+        restricted: whether selectors hid streams from the caller.
+        unverified_grafana_user: the header `X-Grafana-User`, which any client can set.
+    """
+
+    logql: str = ""
+    start: str = ""
+    end: str = ""
+    bytes: int = 0
+    restricted: bool = False
+    unverified_grafana_user: str = ""
+
+    def __post_init__(self) -> None:
+        """Remove secrets and shorten long parameters."""
+        super().__post_init__()
+        self.logql = _TOKENS.sub("<secret>", self.logql[:LOGQL_CHARS_MAX])
+        self.unverified_grafana_user = self.unverified_grafana_user[:USER_CHARS_MAX]
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,18 +100,26 @@ class AuditLog:
     Attributes:
         file: the file that JSON lines are appended to. If empty, calls are written to
             the server's log, at level `warn` so that the log level rarely hides them.
+        has_reads: whether callers report reads too.
     """
 
     file: str = ""
     clock: Clock = field(default_factory=SystemClock)
     repeats_s: float = REPEATS_S
+    has_reads: bool = False
     _repeats: Counter[tuple[str, ...]] = field(default_factory=Counter)
 
-    def note(self, call: AdminCall) -> None:
+    def note(self, call: AuditedCall) -> None:
         """Log an admin call, whether it succeeded or not."""
         self._note("admin call", call)
 
-    def note_refused(self, call: AdminCall) -> None:
+    def note_login(self, call: AuditedCall) -> None:
+        self._note("login", call)
+
+    def note_read(self, call: AuditedRead) -> None:
+        self._note("read", call)
+
+    def note_refused(self, call: AuditedCall) -> None:
         """Log a refused request.
 
         Repeated refusals of one caller are logged only as a periodic count, so that a
@@ -86,31 +127,31 @@ class AuditLog:
         """
         key = _key_of(call)
         if key not in self._repeats and len(self._repeats) >= CALLERS_MAX:
-            call = AdminCall(who="others", status=call.status)
+            call = AuditedCall(who="others", status=call.status)
             key = _key_of(call)
         if key in self._repeats:
             self._repeats[key] += 1
             return
         self._log_refused(call)
 
-    def _log_refused(self, call: AdminCall) -> None:
+    def _log_refused(self, call: AuditedCall) -> None:
         self._repeats[_key_of(call)] = 0
         self._note(_REFUSED, call)
         loop = asyncio.get_running_loop()
         loop.call_later(self.repeats_s, self._log_repeats, call)
 
-    def _log_repeats(self, call: AdminCall) -> None:
+    def _log_repeats(self, call: AuditedCall) -> None:
         call.repeats = self._repeats.pop(_key_of(call))
         if call.repeats:
             self._log_refused(call)
 
-    def _note(self, event: str, call: AdminCall) -> None:
+    def _note(self, event: str, call: AuditedCall) -> None:
         fields = msgspec.structs.asdict(call)
-        del fields["time"]  # log events have their own timestamp
+        del fields["time"], fields["event"]  # log events have their own
         if not self.file:
             _log.warning(event, **fields)
             return
-        call.time = print_time(self.clock.now_ns())
+        call.time, call.event = print_time(self.clock.now_ns()), event
         try:
             # Opened for each call, so that the file may be moved away at any time.
             with open(self.file, "ab", opener=partial(os.open, mode=_MODE)) as file:
@@ -129,5 +170,5 @@ def without_secrets(query: str) -> str:
     return _TOKENS.sub("<secret>", "&".join(pairs))
 
 
-def _key_of(call: AdminCall) -> tuple[str, ...]:
+def _key_of(call: AuditedCall) -> tuple[str, ...]:
     return call.who, call.client, call.route, str(call.status)

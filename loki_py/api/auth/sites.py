@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from loki_py.api.auth.audit import AdminCall, AuditLog
+from loki_py.api.auth.audit import AuditedCall, AuditLog
 from loki_py.api.auth.tenants import RawHeaders
 from loki_py.api.http.errors import failure_of
 from loki_py.api.http.responses import response_of
@@ -133,8 +133,8 @@ def refusing(
     return entry
 
 
-def _call_of(scope: Scope, status: int) -> AdminCall:
-    return AdminCall(
+def _call_of(scope: Scope, status: int) -> AuditedCall:
+    return AuditedCall(
         client=scope["client"][0] if scope.get("client") else "",
         method=scope["method"],
         route=scope["path"],

@@ -4,6 +4,7 @@ If the caller is at fault, the response has the exception's message. Messages of
 internal errors are only logged.
 """
 
+import json
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -15,6 +16,7 @@ from loki_py.errors import (
     ClientGone,
     IngestionRateExceeded,
     LokiError,
+    PolicyInvalid,
     QueryTimeout,
     RequestRejected,
     Unavailable,
@@ -37,6 +39,7 @@ TEXT_HEADERS: Headers = (
     ("content-type", "text/plain; charset=utf-8"),
     ("x-content-type-options", "nosniff"),
 )
+_JSON_HEADERS: Headers = (("content-type", "application/json"), *TEXT_HEADERS[1:])
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +66,9 @@ def failure_of(error: BaseException) -> Failure:
             return Failure(CLIENT_GONE_STATUS, text)
         case QueryTimeout():
             return Failure(error.status, TIMEOUT_TEXT)
+        case PolicyInvalid():
+            body = json.dumps({"status": "error", "error": str(error)})
+            return Failure(error.status, body, headers=_JSON_HEADERS)
         case RequestRejected() | Unavailable():
             headers = (*TEXT_HEADERS, *_more_headers_of(error))
             is_server_error = isinstance(error, Unavailable)

@@ -239,6 +239,7 @@ async def times_of(
         start_ns = parse_time(start, default_ns=min(end_ns, now_ns) - since_ns)
     except ValidationFailed as error:
         raise ValidationFailed(f"could not parse '{name}' parameter: {error}") from None
+    request.times_ns = start_ns, end_ns
     return Times(start_ns, end_ns)
 
 

@@ -23,7 +23,7 @@ class Sent:
     """How much of one response was written to its connection.
 
     Attributes:
-        body_bytes: bytes of the body as sent, after any compression.
+        body_bytes: bytes of the body after any compression, or of all frames.
         is_whole: whether the response is complete.
     """
 
@@ -40,6 +40,8 @@ class Sent:
                 self.status = message["status"]
             elif message["type"] == "websocket.accept":
                 self.status, self.is_whole = 101, True
+            elif message["type"] == "websocket.send":
+                self.body_bytes += len(message["text"].encode())
             elif message["type"] == "http.response.body":
                 self.body_bytes += len(message.get("body", b""))
                 self.is_whole = not message.get("more_body", False)

@@ -20,22 +20,23 @@ import grpc
 import msgspec
 import pyarrow as pa
 
-from loki_py.api.auth.access import Access, Gate
-from loki_py.api.auth.audit import AdminCall
+from loki_py.api.auth.access import Caller
+from loki_py.api.auth.audit import AuditedCall, AuditedRead
+from loki_py.api.auth.gates import Access, Gate, PolicyUse, push_gate
 from loki_py.api.context import ApiContext, TokenWatch
 from loki_py.api.http.errors import CLIENT_GONE_STATUS, failure_of
 from loki_py.api.push.bodies import PushCaps, reserve_decoded
 from loki_py.api.push.grpc_calls import cut_for_trailers
-from loki_py.api.push.grpc_server import STATUS_KEY
+from loki_py.api.push.grpc_server import STATUS_KEY, address_of
 from loki_py.api.push.handler import note_failure
 from loki_py.base.encoding.expansion import Expansion
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.base.runtime.scheduler import Job
-from loki_py.cluster.transport.grpc_names import host_port
+from loki_py.cluster.transport.grpc_names import METADATA_OPTION, host_port
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import ServerConfig
-from loki_py.config.units import NS_PER_S
+from loki_py.config.units import NS_PER_S, print_time
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ClientGone, NotReady, ValidationFailed
 from loki_py.logql import ast
@@ -62,8 +63,10 @@ POLL_S = 0.1
 
 SERVICE = "arrow.flight.protocol.FlightService"
 
-_GET = Gate(Access.READ, accepts_several=True, name="flight_get")
-_PUT = Gate(Access.WRITE, name="flight_put")
+_GET = Gate(
+    Access.READ, accepts_several=True, name="flight_get", policy_use=PolicyUse.FILTERS
+)
+_PUT = push_gate(name="flight_put")
 _CODES = {
     401: grpc.StatusCode.UNAUTHENTICATED,
     403: grpc.StatusCode.PERMISSION_DENIED,
@@ -93,9 +96,9 @@ class _Put(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class _AdmittedCall(NamedTuple):
-    """The tenant and token of a Flight call that has passed the access check."""
+    """The caller and token of a Flight call that has passed the access check."""
 
-    tenant: str
+    caller: Caller
     token_watch: TokenWatch
 
 
@@ -135,6 +138,7 @@ class FlightService:
                     min(bytes_max + 2 * COMMAND_BYTES_MAX, (1 << 31) - 1),
                 ),
                 ("grpc.so_reuseport", 0),
+                METADATA_OPTION,
             ],
             maximum_concurrent_rpcs=self.settings.grpc_calls_max,
         )
@@ -156,26 +160,28 @@ class FlightService:
         await asyncio.to_thread(self._server.stop(GRACE_S).wait)
 
     def _admit(self, gate: Gate, rpc: Any) -> _AdmittedCall:
-        strings = {
-            name: [v for key, v in rpc.invocation_metadata() if key == name] or [""]
-            for name in ("authorization", "x-scope-orgid")
-        }
-        raw = [(n.encode(), v.encode()) for n, each in strings.items() for v in each]
+        headers = _headers_of(rpc)
+        raw = [(name.encode(), value.encode()) for name, value in headers]
 
         async def admitted() -> _AdmittedCall:
             context = self.context
             context.check_running()
             try:
-                tenant = context.caller_of(raw, gate).tenant
+                caller = await context.admit(raw, gate)
             except Exception as error:
                 status = failure_of(error).status
                 context.note_refused(
-                    AdminCall(method="gRPC", route=gate.name, status=status),
-                    authorization=strings["authorization"][0],
-                    org_id=strings["x-scope-orgid"][0],
+                    AuditedCall(
+                        client=address_of(rpc.peer()),
+                        method="gRPC",
+                        route=gate.name,
+                        status=status,
+                    ),
+                    authorization=dict(headers).get("authorization", ""),
+                    org_id=dict(headers).get("x-scope-orgid", ""),
                 )
                 raise
-            return _AdmittedCall(tenant, TokenWatch(raw, gate, context))
+            return _AdmittedCall(caller, TokenWatch(raw, gate, context, caller.policy))
 
         return self._on_loop(admitted())
 
@@ -191,8 +197,38 @@ class FlightService:
             if is_metric and (ticket.end - ticket.start) // ticket.step > POINTS_MAX:
                 raise ValidationFailed(f"over {POINTS_MAX} steps; choose a longer step")
             schema = schema_of(ticket.columns, is_metric=is_metric)
-            yield encode_data(schema)
-            yield from self._exported(call, ticket, schema)
+            with self._audited(call.caller, ticket, rpc) as read:
+                yield encode_data(schema)
+                for message in self._exported(call, ticket, schema):
+                    read.bytes += len(message)
+                    yield message
+
+    @contextlib.contextmanager
+    def _audited(
+        self, caller: Caller, ticket: _Ticket, rpc: Any
+    ) -> Iterator[AuditedRead]:
+        read = AuditedRead(
+            who=caller.principal.name,
+            issuer=caller.principal.issuer,
+            client=address_of(rpc.peer()),
+            method="gRPC",
+            route=_GET.name,
+            tenant=caller.tenant,
+            status=CLIENT_GONE_STATUS,
+            logql=ticket.query,
+            start=print_time(ticket.start, fraction=True),
+            end=print_time(ticket.end, fraction=True),
+            restricted=bool(caller.policy),
+        )
+        try:
+            yield read
+            read.status = 200
+        except Exception as error:
+            read.status = failure_of(error).status
+            raise
+        finally:
+            if self.context.audit.has_reads:
+                self.context.audit.note_read(read)
 
     def _put(self, messages: Iterator[bytes], rpc: Any) -> Iterator[bytes]:
         with self._handling(_PUT, rpc):
@@ -214,7 +250,7 @@ class FlightService:
         caps: PushCaps,
     ) -> bool:
         """Store the next batch; return False if there is none."""
-        with caps.reservation(call.tenant) as reservation:
+        with caps.reservation(call.caller.tenant) as reservation:
             reserve, bytes_max = (
                 partial(reserve_decoded, reservation),
                 caps.decoded_bytes_max,
@@ -235,7 +271,7 @@ class FlightService:
         assert self.pushes is not None
         self.context.check_running()
         call.token_watch.check()
-        await self.pushes[0].push(call.tenant, batch, push_format=FORMAT)
+        await self.pushes[0].push(call.caller.tenant, batch, push_format=FORMAT)
 
     def _exported(
         self, call: _AdmittedCall, ticket: _Ticket, schema: "pa.Schema"
@@ -253,10 +289,11 @@ class FlightService:
 
         async def run() -> Sequence[str]:
             assert self.querier is not None
+            querier = self.querier.restricted_to(call.caller.policy)
             try:
-                with Job(call.tenant):
+                with Job(call.caller.tenant):
                     return await export(
-                        self.querier, call.tenant, request, ticket.columns, send
+                        querier, call.caller.tenant, request, ticket.columns, send
                     )
             finally:
                 has_ended.set()
@@ -313,6 +350,11 @@ class FlightService:
                 status=status,
                 duration_ns=context.clock.monotonic_ns() - started_ns,
             )
+
+
+def _headers_of(rpc: Any) -> list[tuple[str, str]]:
+    metadata = rpc.invocation_metadata()
+    return [(name, value) for name, value in metadata if isinstance(value, str)]
 
 
 def _decoded(command: bytes, kind: type[T]) -> T:

@@ -154,9 +154,11 @@ def _admitted(request: LokiRequest, namespace: str) -> str | None:
         check_tenant(tenant)
     except TenantInvalid:
         return None
-    is_allowed = principal.is_for_all or tenant in principal.tenants
-    if request.context.guard is not None and not is_allowed:
-        raise AccessDenied(f"{principal.name} has no access to tenant '{tenant}'")
+    if request.context.guard is not None:
+        if (restrictions := principal.restrictions_on("read", tenant)) is None:
+            raise AccessDenied(f"{principal.name} has no access to tenant '{tenant}'")
+        if restrictions:
+            raise AccessDenied(f"{principal.name} may see only some of its streams")
     return tenant if is_readable else None
 
 
@@ -176,15 +178,14 @@ def _no_namespace(namespace: str) -> EncodedResponse:
 
 
 def _readable(request: LokiRequest, tenants: Iterable[str]) -> list[str]:
-    """Filter the tenants down to those that the caller could query with LogQL."""
+    """Filter the tenants down to those whose streams the caller could all query."""
     context = request.context
     principal, found = request.caller.principal, set(tenants)
     context.check_running()
     if context.guard is not None:
         if "read" not in principal.scopes:
             raise AccessDenied(f"{principal.name} may not read")
-        if not principal.is_for_all:
-            found &= principal.tenants
+        found = {one for one in found if principal.restrictions_on("read", one) == ()}
     header = only_value(request.scope["headers"], b"x-scope-orgid")
     if not context.tenancy.enabled:
         found &= {context.tenancy.no_auth_tenant}

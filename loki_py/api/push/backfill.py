@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import msgspec
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from loki_py.api.auth.access import Access, Gate
+from loki_py.api.auth.gates import Access, push_gate
 from loki_py.api.context import ApiContext
 from loki_py.api.http.errors import failure_of
 from loki_py.api.push.bodies import PushBody, PushCaps
@@ -24,7 +24,7 @@ from loki_py.wire.push import PushDecoder
 BACKFILL_ROUTES = {BACKFILL_PATH: "loki_api_v1_backfill"}
 
 _DIALECT = Dialect(
-    BACKFILL_ROUTES, "backfill failed", failure_of, text_of, Gate(Access.ADMIN)
+    BACKFILL_ROUTES, "backfill failed", failure_of, text_of, push_gate(Access.ADMIN)
 )
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 from urllib.parse import quote
 
-from loki_py.api.auth.audit import AdminCall
+from loki_py.api.auth.audit import AuditedCall
 from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import RETRY_AFTER_S, Failure, failure_of
 from loki_py.api.push.handler import (
@@ -91,7 +91,7 @@ class PushMethod:
             if response.code != OK:
                 status = failure.status
             context.note_refused(
-                AdminCall(
+                AuditedCall(
                     client=client, method=METHOD, route=self.route, status=status
                 ),
                 authorization=dict(headers).get("authorization", ""),
@@ -114,7 +114,7 @@ class PushMethod:
         context = self.acceptor.context
         context.check_running()
         raw = [(name.encode(), value.encode()) for name, value in headers]
-        tenant, origin = context.pusher_of(raw, client)
+        tenant, origin = await context.pusher_of(raw, client)
         policy = dict(headers).get(POLICY_HEADER.decode(), "")
 
         async def read_pushed(reservation: BodyReservation) -> PushedBody:

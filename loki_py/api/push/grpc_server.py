@@ -19,6 +19,7 @@ import grpc
 
 from loki_py.api.push.grpc_calls import OK, PushMethod
 from loki_py.base.runtime.scheduler import FairSemaphore, Quota
+from loki_py.cluster.transport.grpc_names import METADATA_OPTION
 from loki_py.config.certificates import ServerCertificates
 from loki_py.errors import ClientGone, NotReady, Overloaded, ValidationFailed
 
@@ -48,6 +49,7 @@ class PushServer:
                 ("grpc.max_receive_message_length", message_bytes_max),
                 ("grpc.per_message_decompression", 0),
                 ("grpc.so_reuseport", 0),
+                METADATA_OPTION,
                 ("grpc.keepalive_permit_without_calls", 1),
                 ("grpc.http2.min_recv_ping_interval_without_data_ms", PING_MS_MIN),
                 ("grpc.http2.max_frame_size", FRAME_BYTES_MAX),
@@ -102,7 +104,7 @@ class PushHandlers:
         self, method: PushMethod, _messages: AsyncIterator[bytes], call: Call
     ) -> bytes:
         metadata = call.invocation_metadata() or ()
-        client = _address_of(call.peer())
+        client = address_of(call.peer())
         with ExitStack() as cleanup:
 
             async def read(tenant: str) -> bytes:
@@ -145,6 +147,6 @@ class PushHandlers:
         raise ValidationFailed("the call has no message")
 
 
-def _address_of(peer: str) -> str:
+def address_of(peer: str) -> str:
     """Return the IP address in a gRPC peer string such as `ipv4:127.0.0.1:53124`."""
     return unquote(peer.partition(":")[2].rpartition(":")[0]).strip("[]")

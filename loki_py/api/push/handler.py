@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, Protocol, TypeAlias
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from loki_py.api.auth.access import Gate
-from loki_py.api.auth.audit import AdminCall
+from loki_py.api.auth.audit import AuditedCall
+from loki_py.api.auth.gates import Gate
 from loki_py.api.context import REFUSED, WRITERS, ApiContext
 from loki_py.api.http.bodies import BodyReservation, read_body
 from loki_py.api.http.errors import Failure, failure_of
@@ -224,7 +224,7 @@ class PushRoute:
     async def _accept(self, scope: Scope, receive: Receive) -> bytes | None:
         acceptor, headers = self.acceptor, dict(scope["headers"])
         acceptor.context.check_running()
-        tenant, origin = acceptor.context.pusher_of(
+        tenant, origin = await acceptor.context.pusher_of(
             scope["headers"], _address_of(scope), self.dialect.gate
         )
         length = headers.get(b"content-length", b"")
@@ -255,7 +255,7 @@ def _note_refused(
 ) -> None:
     headers = dict(scope["headers"])
     context.note_refused(
-        AdminCall(
+        AuditedCall(
             client=_address_of(scope),
             method="POST",
             route=route,

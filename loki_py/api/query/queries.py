@@ -136,6 +136,7 @@ async def query_once(
         tags=parse_tags(request.headers.get(_TAGS_HEADER, "")),
         explain=explain,
     )
+    request.times_ns = params.time_ns, params.time_ns
     return await _response_of(await queries.query(tenant, params))
 
 

@@ -3,6 +3,7 @@
 from typing import Any
 
 from loki_py.logql.printer import print_matchers
+from loki_py.model.label_policy import matchers_in
 from loki_py.querier.plan.explain import LeafPlan
 from loki_py.querier.requests import QueryCost
 from loki_py.scan.spec import ReadStats, Skipped
@@ -132,13 +133,14 @@ def stats_of(cost: QueryCost) -> dict[str, Any]:
             "bloomFilterTime": 0,
         },
         "skipped": _skipped_of(cost.skipped, read),
+        **({"restricted": True} if cost.is_restricted else {}),
         **({} if cost.plans is None else {"plan": [*map(_plan_of, cost.plans)]}),
     }
 
 
 def _plan_of(plan: LeafPlan) -> dict[str, Any]:
     return {
-        "selector": print_matchers(plan.scan.matchers),
+        "selector": print_matchers(matchers_in(plan.scan.matchers)),
         "chunks": plan.chunks_count,
         "steps": [step._asdict() for step in plan.steps],
         "tasksCount": plan.tasks_count,
@@ -233,6 +235,10 @@ _PLAN_SCHEMA = {
     "items": {"type": "object"},
     "description": "With `explain=true`: the steps and tasks of each scan.",
 }
+_RESTRICTED_SCHEMA = {
+    "type": "boolean",
+    "description": "Present if selectors limit the caller; what was read is then 0.",
+}
 _RESPONSE_SCHEMA = _object_of(
     {
         "status": {"type": "string"},
@@ -240,7 +246,13 @@ _RESPONSE_SCHEMA = _object_of(
             {
                 "resultType": {"enum": ["streams", "matrix", "vector", "scalar"]},
                 "result": {"type": "array"},
-                "stats": _object_of({"skipped": _SKIPPED_SCHEMA, "plan": _PLAN_SCHEMA}),
+                "stats": _object_of(
+                    {
+                        "skipped": _SKIPPED_SCHEMA,
+                        "plan": _PLAN_SCHEMA,
+                        "restricted": _RESTRICTED_SCHEMA,
+                    }
+                ),
             }
         ),
         "warnings": {"type": "array", "items": {"type": "string"}},

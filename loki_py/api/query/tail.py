@@ -17,6 +17,7 @@ from pydantic import BeforeValidator, WithJsonSchema
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
+from loki_py.api.audited_requests import audit_request
 from loki_py.api.context import RECHECK_S, TokenWatch
 from loki_py.api.dependencies import Tails, Tenant
 from loki_py.api.http.errors import TEXT_HEADERS, failure_of
@@ -127,6 +128,8 @@ async def tail(
     """Follow new lines, over a websocket."""
     if tail is None:
         return Response("Bad Request\n", 400, dict(TEXT_HEADERS))
+    # A tail can last for an hour, so its start gets a line too.
+    audit_request(request, request.right.gate, status=101, size=0)
     return Frames(tail, request.right)
 
 

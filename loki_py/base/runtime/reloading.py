@@ -26,25 +26,15 @@ def failure_text(error: Exception) -> str:
     return f"{type(error).__name__} at {frame.filename}:{frame.lineno}"
 
 
-class Reloader(TaskService):
-    """Calls each function in `loads` at startup and then once per period.
-
-    A failure at startup aborts the startup. Later failures are logged and counted.
+class ReloadStatus:
+    """Records whether each file, or other source of settings, could last be read.
 
     Attributes:
-        errors: why the last call of a function failed, by its name.
+        errors: why the last attempt failed, by the name of the source.
     """
 
-    def __init__(
-        self,
-        loads: Mapping[str, Callable[[], None]],
-        *,
-        period_ns: int,
-        registry: CollectorRegistry,
-    ) -> None:
-        self._loads = loads
+    def __init__(self, registry: CollectorRegistry) -> None:
         self.errors: dict[str, str] = {}
-        self._period_s = period_ns / 1e9
         new = Metrics(registry, "loki_py_reload_")
         self._succeeded = new.gauge(
             "successful",
@@ -58,6 +48,33 @@ class Reloader(TaskService):
         )
         self._failures = new.counter("failures", "Failed reloads of the files.", "what")
 
+    def note_success(self, what: str) -> None:
+        self.errors.pop(what, None)
+        self._succeeded.labels(what).set(1)
+        self._succeeded_at.labels(what).set_to_current_time()
+
+    def note_failure(self, what: str, text: str) -> None:
+        self.errors[what] = text
+        self._succeeded.labels(what).set(0)
+        self._failures.labels(what).inc()
+
+
+class Reloader(TaskService):
+    """Calls each function in `loads` at startup and then once per period.
+
+    A failure at startup aborts the startup. Later failures are logged and counted.
+    """
+
+    def __init__(
+        self,
+        loads: Mapping[str, Callable[[], None]],
+        *,
+        period_ns: int,
+        status: ReloadStatus,
+    ) -> None:
+        self._loads, self._status = loads, status
+        self._period_s = period_ns / 1e9
+
     async def start(self) -> None:
         for what in self._loads:
             self._load(what)
@@ -69,17 +86,13 @@ class Reloader(TaskService):
             for what in self._loads:
                 try:
                     self._load(what)
-                    self.errors.pop(what, None)
                 except Exception as error:  # noqa: BLE001  # the file may be fixed
-                    self.errors[what] = failure_text(error)
-                    _log.error("not reloaded", what=what, error=self.errors[what])
+                    _log.error("not reloaded", what=what, error=failure_text(error))
 
     def _load(self, what: str) -> None:
         try:
             self._loads[what]()
-        except Exception:
-            self._succeeded.labels(what).set(0)
-            self._failures.labels(what).inc()
+        except Exception as error:
+            self._status.note_failure(what, failure_text(error))
             raise
-        self._succeeded.labels(what).set(1)
-        self._succeeded_at.labels(what).set_to_current_time()
+        self._status.note_success(what)

@@ -7,14 +7,19 @@ from typing import Any, get_args
 
 import yaml
 
+from loki_py.api.auth.rights import selector_of
 from loki_py.config.security_schema import ScopeName
-from loki_py.errors import ConfigInvalid
+from loki_py.errors import ConfigInvalid, QueryInvalid
 
 SECRET_BYTES = 32
 
 
 def new_token(
-    name: str, *, tenants: Sequence[str] = (), scopes: Sequence[str] = ()
+    name: str,
+    *,
+    tenants: Sequence[str] = (),
+    scopes: Sequence[str] = (),
+    selectors: Sequence[str] = (),
 ) -> str:
     """Return the text to print, with the secret and the configuration that accepts it.
 
@@ -22,7 +27,7 @@ def new_token(
         tenants: defaults to `fake`, the tenant used when `auth_enabled` is false.
         scopes: defaults to `read`.
 
-    Raises: ConfigInvalid if a scope does not exist.
+    Raises: ConfigInvalid if a scope does not exist, or a selector is invalid.
     """
     known = get_args(ScopeName)
     scopes = scopes or ["read"]
@@ -36,6 +41,13 @@ def new_token(
     if tenants or set(scopes) != {"metrics"}:
         fields["tenants"] = list(tenants) or ["fake"]
     fields["scopes"] = list(scopes)
+    if selectors:
+        fields["selectors"] = list(selectors)
+    for text in selectors:
+        try:
+            selector_of(text)
+        except QueryInvalid as error:
+            raise ConfigInvalid(f"selector {text!r}: {error}") from None
     line = yaml.safe_dump(
         fields,
         default_flow_style=True,

@@ -38,6 +38,7 @@ from loki_py.cluster.replicas.partials import encode_counts, leaf_spec_of
 from loki_py.errors import CorruptData, TenantInvalid, Unavailable
 from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.batch import EntryBatch
+from loki_py.model.label_policy import Restrictions, restrictions_in
 from loki_py.model.labels import LabelSet
 from loki_py.scan.digests import KIND, digests_of
 from loki_py.scan.duplicates import DuplicateFilter
@@ -78,10 +79,12 @@ class Scoped:
     Attributes:
         duplicates: the duplicate filter that all calls for the scope share; None if no
             fragments overlap.
+        restrictions: those that the fragments were selected under.
     """
 
     fragments: Mapping[int, Fragment]
     duplicates: DuplicateFilter | None = None
+    restrictions: Restrictions = ()
 
 
 @dataclass(slots=True)
@@ -262,7 +265,9 @@ class ReadCalls:
         scoped = await self._scoped(session, request.share, bits)
         some = {n: scoped.fragments[n] for n in request.units if n in scoped.fragments}
         leaf = leaf_spec_of(request.question)
-        work = partial(self._leaves.run, replace(scoped, fragments=some), leaf)
+        restrictions = restrictions_in(session.scan.matchers)
+        chosen = replace(scoped, fragments=some, restrictions=restrictions)
+        work = partial(self._leaves.run, chosen, leaf)
         async for message in responses(request.tenant, self._reads, work):
             yield message
 

@@ -29,7 +29,7 @@ from loki_py.cluster.protocols import (
 from loki_py.cluster.replicas.assignment import are_few, assigned_fragments
 from loki_py.errors import LokiError, QuorumNotReached, RequestRejected
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 from loki_py.scan.spec import Scan, Skipped
@@ -151,7 +151,7 @@ class ReplicatedSource:
         )
 
     async def series(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[LabelSet]]:
         """Return the label sets that any ingester has."""
         found = await self._responses(
@@ -165,7 +165,7 @@ class ReplicatedSource:
     async def labels(
         self,
         tenant: str,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         *,
         name: str | None,
         start_ns: int,
@@ -182,7 +182,7 @@ class ReplicatedSource:
         return WithWarnings({labels.get(name) for labels in found} - {""}, warnings)
 
     async def patterns(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[PatternsInMemory]]:
         """Return the ingesters' counts; see `PatternSources.patterns`."""
         found = await self._responses(

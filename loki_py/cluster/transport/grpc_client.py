@@ -17,6 +17,7 @@ import msgspec
 from loki_py.base.runtime.tasks import Tasks
 from loki_py.cluster.protocols import (
     CALLS,
+    RESTRICTIONS_VERSION,
     Arrivals,
     InstanceLost,
     PatternsInMemory,
@@ -35,8 +36,9 @@ from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import BodyTooLarge, LokiError
 from loki_py.model.group_batch import GroupBatch
+from loki_py.model.label_policy import matchers_in, restrictions_in
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions
 from loki_py.ring.desc import InstanceDesc, Placement
 from loki_py.scan.spec import Scan
 from loki_py.wire import messages as wire
@@ -116,6 +118,7 @@ class GrpcIngester:
             new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
             self._methods[name] = new(names.method_of(name, version))
         self._supports_groups = supports_groups(instance)
+        self.applies_restrictions = version >= RESTRICTIONS_VERSION
         self._shared_bytes_max = shared_bytes_max(self._message_bytes_max)
         open_stream = partial(
             channel.stream_stream(names.method_of(names.CALL_STREAM, version)),
@@ -217,8 +220,15 @@ class GrpcIngester:
             data = await self._response_to("Loads", encode_message(report), timeout_s)
             return decode_message(data, wire.LoadTotals)[0]
 
+    def _check_applies(self, conditions: Conditions) -> None:
+        """Count a peer as absent from a read whose restrictions it would ignore."""
+        if not self.applies_restrictions and restrictions_in(conditions):
+            reason = "its release has no access by label; upgrade it"
+            raise InstanceLost(self.instance_id, reason)
+
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return the instance's matching fragments, which are read on demand."""
+        self._check_applies(scan.matchers)
         request = wire.SelectRequest.of(tenant, scan, cells=self._compares)
         with failures_of(self.instance_id):
             header, payload = await self._unary("Select", request, wire.SelectResponse)
@@ -229,17 +239,23 @@ class GrpcIngester:
             return found.decode(payload, self._labels)
 
     async def series(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[LabelSet]]:
-        request = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
+        self._check_applies(matchers)
+        request = wire.SeriesRequest.of(
+            tenant, matchers, start_ns=start_ns, end_ns=end_ns
+        )
         with failures_of(self.instance_id):
             header, payload = await self._unary("Series", request, wire.SeriesResponse)
             return WithWarnings(decode_labels(payload, self._labels), header.missing)
 
     async def patterns(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> PatternsInMemory:
-        request = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
+        self._check_applies(matchers)
+        request = wire.SeriesRequest.of(
+            tenant, matchers, start_ns=start_ns, end_ns=end_ns
+        )
         with failures_of(self.instance_id):
             header, payload = await self._unary(
                 "Patterns", request, wire.PatternsResponse
@@ -247,8 +263,11 @@ class GrpcIngester:
             rows = await asyncio.to_thread(decode_patterns, payload)
         return PatternsInMemory(header.writer, rows, tuple(header.covered))
 
-    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
-        request = wire.TailRequest(tenant, tuple(matchers))
+    def tail(self, tenant: str, matchers: Conditions) -> Subscription:
+        self._check_applies(matchers)
+        request = wire.TailRequest(
+            tenant, matchers_in(matchers), restrictions_in(matchers)
+        )
         with failures_of(self.instance_id):
             call = self._call("Tail", encode_message(request))
         return RemoteSubscription(self.instance_id, call, self._labels)

@@ -2,7 +2,7 @@
 
 from typing import TypeAlias
 
-CALLS_VERSION = 4
+CALLS_VERSION = 5
 """The newest version of this protocol, which a ring entry advertises.
 From version 2 on, the callee checks that a call is addressed to its identity. The
 version is part of the gRPC service name, so a process that lacks this check cannot
@@ -45,6 +45,10 @@ WINDOW_BYTES = 4 << 20
 By default gRPC adapts it with pings. On a connection with a few messages a second that
 adds a ping and its acknowledgement to nearly every message.
 """
+
+METADATA_OPTION = "grpc.max_metadata_size", 64 << 10
+"""For ports that clients use. gRPC's default of 8 KiB refuses large tokens at
+random."""
 
 Options: TypeAlias = list[tuple[str, int | str]]
 
@@ -98,6 +102,7 @@ def server_options(message_bytes_max: int) -> Options:
     return [
         *_shared_options(message_bytes_max),
         ("grpc.so_reuseport", 0),
+        METADATA_OPTION,
         ("grpc.http2.min_recv_ping_interval_without_data_ms", KEEPALIVE_MS // 2),
         ("grpc.http2.max_ping_strikes", 0),
     ]

@@ -19,6 +19,7 @@ from loki_py.cluster.transport.old_pushes import OldPushCalls
 from loki_py.errors import Overloaded
 from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch
+from loki_py.model.matchers import Conditions
 from loki_py.model.tenants import check_tenant
 from loki_py.wire import messages as wire
 from loki_py.wire.group_messages import decode_group
@@ -91,7 +92,7 @@ class IngesterCalls(ReadCalls):
     async def series(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
         found, missing = await self._ingester.series(
             request.tenant,
-            request.matchers,
+            (*request.matchers, *request.restrictions),
             start_ns=request.start_ns,
             end_ns=request.end_ns,
         )
@@ -101,7 +102,7 @@ class IngesterCalls(ReadCalls):
     async def patterns(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
         in_memory = await self._ingester.patterns(
             request.tenant,
-            request.matchers,
+            (*request.matchers, *request.restrictions),
             start_ns=request.start_ns,
             end_ns=request.end_ns,
         )
@@ -116,9 +117,8 @@ class IngesterCalls(ReadCalls):
 
         If the caller reads too slowly, the ingester's bounded queue drops entries.
         """
-        with closing(
-            self._ingester.tail(request.tenant, request.matchers)
-        ) as subscription:
+        conditions: Conditions = (*request.matchers, *request.restrictions)
+        with closing(self._ingester.tail(request.tenant, conditions)) as subscription:
             await subscription.begun()
             yield _tail_update(_NOTHING)
             while True:

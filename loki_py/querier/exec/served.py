@@ -5,6 +5,7 @@ threads of this process's own queries may themselves be waiting for other proces
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from loki_py.base.runtime.scheduler import FairSemaphore
@@ -44,7 +45,9 @@ class ServedLeaves:
         )
 
     async def run(self, scoped: Scoped, spec: LeafSpec, take: Take) -> ReadStats:
-        found = TenantFragments([*scoped.fragments.values()])
+        found = TenantFragments(
+            [*scoped.fragments.values()], restrictions=scoped.restrictions
+        )
         return await self.evaluate(found, spec, take, scoped.duplicates)
 
     async def evaluate(
@@ -122,7 +125,9 @@ class ShardCalls:
 
         async def evaluate(take: Take) -> ReadStats:
             scan, keys = spec.scan(), frozenset(request.packs)
-            found = await self._sources.select_packs(request.tenant, scan, keys)
+            policy = {request.tenant: request.restrictions}
+            sources = replace(self._sources, policy=policy)
+            found = await sources.select_packs(request.tenant, scan, keys)
             return await self._leaves.evaluate(found, spec, take)
 
         return responses(request.tenant, self._slots, evaluate)

@@ -65,13 +65,14 @@ class QueryShards:
         shards = shards_of(
             independent,
             own_id=self.own_id,
-            peer_ids=[*peers],
+            peer_ids=_able_of(peers, planner),
             tenant=tenant,
             limits=limits,
         )
         query, calls = leaf_desc_of(run.leaf.spec), {}
         for name, packs in shards.items():
-            request = PacksRequest(tenant, sorted(pack.origin for pack in packs), query)
+            keys = sorted(pack.origin for pack in packs)
+            request = PacksRequest(tenant, keys, query, planner.restrictions)
             call = peers[name].fetch("MapPacks", request)
             calls[name] = asyncio.run_coroutine_threadsafe(call, loop)
         delegated = {pack for packs in shards.values() for pack in packs}
@@ -95,3 +96,9 @@ class QueryShards:
         finally:
             for future in calls.values():
                 future.cancel()
+
+
+def _able_of(peers: dict[str, Peer], planner: Planner) -> list[str]:
+    """Return the peers that would select the same streams as the planner."""
+    is_restricted = bool(planner.restrictions)
+    return [n for n, p in peers.items() if p.applies_restrictions or not is_restricted]

@@ -99,24 +99,18 @@ class IndexStats:
     entries: int
 
 
+@dataclass(frozen=True, slots=True)
 class IndexQuerier:
     """Serves metadata requests; all methods may raise RequestRejected or Unavailable.
 
-    Args:
+    Attributes:
         querier: runs the scans that the requests need.
     """
 
-    def __init__(
-        self,
-        querier: Querier,
-        executor: QueryExecutor,
-        overrides: Overrides,
-        clock: Clock,
-    ) -> None:
-        self._querier = querier
-        self._executor = executor
-        self._overrides = overrides
-        self._clock = clock
+    querier: Querier
+    executor: QueryExecutor
+    overrides: Overrides
+    clock: Clock
 
     async def stats(
         self, tenant: str, request: MetadataRequest
@@ -137,7 +131,7 @@ class IndexQuerier:
 
     async def volume(self, tenant: str, request: VolumeRequest) -> QueryResponse:
         """Return the bytes of each series, for the whole range or for each interval."""
-        limits = self._overrides.limits_of(tenant)
+        limits = self.overrides.limits_of(tenant)
         if not limits.volume_enabled:
             raise RequestRejected("not found", status=404)
         [given] = matcher_groups((request.query,) if request.query else ())
@@ -154,7 +148,7 @@ class IndexQuerier:
         volumes, cost, warnings = await self._volumes(
             tenant, matchers, request, edges_ns
         )
-        found = await self._executor.call(
+        found = await self.executor.call(
             lambda: series_volumes(
                 volumes,
                 grouping,
@@ -176,8 +170,8 @@ class IndexQuerier:
         self, tenant: str, request: MetadataRequest
     ) -> WithWarnings[Mapping[str, int]]:
         """Return the number of values of each label that is useful for filtering."""
-        series, warnings = await self._querier.series(tenant, request)
-        counts = await self._executor.call(lambda: _counts_of(series), tenant=tenant)
+        series, warnings = await self.querier.series(tenant, request)
+        counts = await self.executor.call(lambda: _counts_of(series), tenant=tenant)
         return WithWarnings(counts, warnings)
 
     async def detected_fields(
@@ -185,7 +179,7 @@ class IndexQuerier:
     ) -> WithWarnings[Mapping[str, DetectedField]]:
         """Return the fields of the newest lines of a query."""
         sample, warnings = await self._sample(tenant, request)
-        found = await self._executor.call(
+        found = await self.executor.call(
             lambda: fields_of(sample, count_max=request.limit), tenant=tenant
         )
         return WithWarnings(found, warnings)
@@ -195,7 +189,7 @@ class IndexQuerier:
     ) -> WithWarnings[Sequence[str]]:
         """Return the values that a field has in the newest lines of a query."""
         sample, warnings = await self._sample(tenant, request)
-        found = await self._executor.call(
+        found = await self.executor.call(
             lambda: values_of(sample, name, count_max=request.limit), tenant=tenant
         )
         return WithWarnings(found, warnings)
@@ -205,7 +199,7 @@ class IndexQuerier:
     ) -> WithWarnings[Streams]:
         if not isinstance(parse(request.query), ast.LogQuery):
             raise QueryInvalid("only log selector is supported")
-        response = await self._querier.query_range(
+        response = await self.querier.query_range(
             tenant,
             RangeRequest(
                 query=request.query,
@@ -227,21 +221,21 @@ class IndexQuerier:
         edges_ns: "np.typing.NDArray[np.int64]",
     ) -> tuple[Volumes, QueryCost, tuple[str, ...]]:
         """Return the volumes of [start, end), what reading them cost, and warnings."""
-        limits = self._overrides.limits_of(tenant)
+        limits = self.overrides.limits_of(tenant)
         start_ns, end_ns = request.start_ns, request.end_ns
         rules.check_labels(limits, matchers)
         span = rules.metadata_span(
-            limits, start_ns=start_ns, end_ns=end_ns, now_ns=self._clock.now_ns()
+            limits, start_ns=start_ns, end_ns=end_ns, now_ns=self.clock.now_ns()
         )
         scan = Scan(tuple(matchers), span.start_ns, end_ns, _IN_PLACE)
 
         async def attempt(context: QueryContext) -> tuple[Volumes, list[LeafOutcome]]:
             context.limits = None  # exempt from the chunk and byte limits
             counter = VolumeCounter(edges_ns)
-            outcome = await self._querier.scan(context, LeafScan(scan, counter))
-            return await self._executor.call(counter.volumes), [outcome]
+            outcome = await self.querier.scan(context, LeafScan(scan, counter))
+            return await self.executor.call(counter.volumes), [outcome]
 
-        volumes, cost, warnings = await self._querier.run(tenant, attempt)
+        volumes, cost, warnings = await self.querier.run(tenant, attempt)
         cost = replace(cost, streams_matched=len(volumes.used), bytes_estimated=0)
         return volumes, cost, warnings
 

@@ -29,6 +29,7 @@ from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.logql.query_spec import LeafSpec
 from loki_py.logql.stages.search import with_search
 from loki_py.model.batch import Rows
+from loki_py.model.label_policy import Restrictions
 from loki_py.model.tombstones import FOR_EVER
 from loki_py.querier.plan.coalesce import coalesced
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
@@ -151,6 +152,10 @@ class Planner:
         self._duplicates = duplicates or self.own_duplicates
         is_small = sum(pack.line_bytes for pack in self.packs) < 2 * TASK_LINE_BYTES
         self._task_bytes = TASK_LINE_BYTES // 2 if is_small else TASK_LINE_BYTES
+
+    @property
+    def restrictions(self) -> Restrictions:
+        return self._found.restrictions
 
     def recent_tasks(self, stats: ReadStats) -> list[ScanTask]:
         """Return the tasks for the ingesters' fragments."""
@@ -388,13 +393,17 @@ class Planner:
         ]
 
     def _fragment_key(self, task: ScanTask) -> str:
-        """Return the cache key of a task's undeleted rows; "" if they vary by query."""
+        """Return the cache key of a task's visible rows; "" if they vary by query."""
         live_from_ns, active = self._found.live_from_ns, self._tombstones.tombstones
         is_expiring = live_from_ns is not None and task.fragment.min_ns <= live_from_ns
         if task.duplicates or task.relabel or is_expiring:
             return ""
-        key = task.fragment.cache_key
-        if not (key and task.tombstones):
+        if not (key := task.fragment.cache_key):
+            return ""
+        # Not every fragment's key names its streams, and the query's text does not
+        # show the restrictions.
+        key = " ".join([key, *(each.key for each in self._found.restrictions)])
+        if not task.tombstones:
             return key
         return f"{key} {active.requests!r}" if active.retention == FOR_EVER else ""
 

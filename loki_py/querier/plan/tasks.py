@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from loki_py.chunks.pack.byte_ranges import ByteRange
+from loki_py.model.label_policy import Restrictions
 from loki_py.model.labels import LabelSet
 from loki_py.model.tombstones import NO_TOMBSTONES, StreamTombstones, Tombstones
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
@@ -25,6 +26,8 @@ class TenantFragments:
         live_from_ns: the scan's start after clamping it to the retention period; None
             if the start was not changed.
         relabel: returns the label sets as a query over several tenants shows them.
+        restrictions: the caller's; the fragments have only the streams that satisfy
+            them.
     """
 
     recent: Sequence[Fragment] = ()
@@ -32,6 +35,7 @@ class TenantFragments:
     tombstones: Tombstones = NO_TOMBSTONES
     live_from_ns: int | None = None
     relabel: Relabel | None = None
+    restrictions: Restrictions = ()
 
 
 class AccessPath(StrEnum):

@@ -14,7 +14,8 @@ from loki_py.cluster.protocols import (
 )
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.errors import DataUnreadable, PackGone
-from loki_py.model.matchers import Matcher
+from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, restricted
+from loki_py.model.matchers import Conditions
 from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import NO_TOMBSTONES, Tombstones
 from loki_py.querier.plan.tasks import TenantFragments
@@ -72,12 +73,15 @@ class Sources:
         ingesters: one ingester, or one source that represents a whole ring.
         on_lost: called with an instance that was lost while it was read.
         tombstones: the active tombstones; None if nothing is ever deleted or expired.
+        policy: hides streams from every method, and so from all that reads entries,
+            series or labels.
     """
 
     ingesters: Sequence[LabelledSource]
     store: StoreReader
     on_lost: Callable[[str], None] | None = None
     tombstones: ActiveTombstones | None = None
+    policy: LabelPolicy = field(default_factory=lambda: UNRESTRICTED)
     _series_slots: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(SERIES_READ_MAX)
     )
@@ -142,14 +146,16 @@ class Sources:
         raise PackGone(f"one of {len(keys)} packs is not in the index")
 
     async def _live(self, tenant: str, scan: Scan) -> tuple[TenantFragments, Scan]:
-        """Return the tombstones, and the scan without the expired time range."""
+        """Return what hides entries, and the scan of only what may be visible."""
         tombstones, start_ns = await self._tombstones_in(
             tenant, scan.start_ns, scan.end_ns
         )
+        if restrictions := self.policy.get(tenant, ()):
+            scan = replace(scan, matchers=(*scan.matchers, *restrictions))
+        live = TenantFragments(tombstones=tombstones, restrictions=restrictions)
         if start_ns == scan.start_ns:
-            return TenantFragments(tombstones=tombstones), scan
-        live = TenantFragments(tombstones=tombstones, live_from_ns=start_ns)
-        return live, replace(scan, start_ns=start_ns)
+            return live, scan
+        return replace(live, live_from_ns=start_ns), replace(scan, start_ns=start_ns)
 
     async def _prepared(self, tenant: str, start_ns: int, responses: Awaitable[T]) -> T:
         """Await the ingesters' responses, refreshing the index concurrently if needed.
@@ -183,7 +189,7 @@ class Sources:
         return tombstones.within(start_ns=start_ns, end_ns=end_ns), start_ns
 
     async def series(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[StreamList]:
         """Return the label sets of matching streams with entries in [start, end).
 
@@ -192,6 +198,7 @@ class Sources:
         tombstones, start_ns = await self._tombstones_in(tenant, start_ns, end_ns)
         if tombstones:
             return await self._live_series(tenant, matchers, start_ns, end_ns)
+        matchers = restricted(matchers, tenant, self.policy)
         calls = [
             source.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
             for source in self.ingesters
@@ -208,7 +215,7 @@ class Sources:
     async def labels(
         self,
         tenant: str,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         *,
         name: str | None,
         start_ns: int,
@@ -225,6 +232,7 @@ class Sources:
             live = await self._live_series(tenant, matchers, start_ns, end_ns)
             listed = await asyncio.to_thread(live.value.listed, name)
             return WithWarnings(listed, live.warnings)
+        matchers = restricted(matchers, tenant, self.policy)
         times = {"start_ns": start_ns, "end_ns": end_ns}
         calls = [
             each.labels(tenant, matchers, name=name, **times) for each in self.ingesters
@@ -236,7 +244,7 @@ class Sources:
         )
 
     async def _live_series(
-        self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, start_ns: int, end_ns: int
     ) -> WithWarnings[StreamList]:
         """Return the label sets with entries that are neither deleted nor expired."""
         scan = Scan(tuple(matchers), start_ns, end_ns, TIMES_ONLY)

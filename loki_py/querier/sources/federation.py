@@ -20,8 +20,9 @@ from loki_py.cluster.protocols import WithWarnings, warnings_of
 from loki_py.config.limits import Limits, Overrides
 from loki_py.logql import ast
 from loki_py.logql.exec.range_plan import rewritten
+from loki_py.model.label_policy import matchers_in
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions, Selector
 from loki_py.model.stream_list import Fingerprints, LabelColumn, Positions, StreamList
 from loki_py.querier.sources.catalog import Selected, Sources
 from loki_py.scan.spec import Scan, Skipped
@@ -44,10 +45,10 @@ def labels_of(tenant: str, labels: LabelSet) -> LabelSet:
     return LabelSet.of({**shown, TENANT_LABEL: tenant})
 
 
-def tenants_of(
-    tenant: str, matchers: Sequence[Matcher]
-) -> tuple[list[str], tuple[Matcher, ...]]:
+def tenants_of(tenant: str, conditions: Conditions) -> tuple[list[str], Selector]:
     """Return the tenants of `a|b` that are selected, and the matchers for streams."""
+    matchers = matchers_in(conditions)
+    assert len(matchers) == len(conditions)  # restrictions are added for each tenant
     tenants = [
         one
         for one in tenant.split(SEPARATOR)
@@ -191,7 +192,7 @@ class FederatedSources(Sources):
         )
 
     async def series(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[StreamList]:
         if SEPARATOR not in tenant:
             return await Sources.series(
@@ -210,7 +211,7 @@ class FederatedSources(Sources):
     async def labels(
         self,
         tenant: str,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         *,
         name: str | None,
         **times: int,

@@ -23,7 +23,7 @@ from loki_py.chunks.pack.rollups import RollupTable, decoded_blocks
 from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions
 from loki_py.model.stream_list import StreamList
 from loki_py.querier.plan.pack_fragments import GAP_BYTES_MAX, PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
@@ -127,7 +127,7 @@ class StoreReader:
         return select() if is_small else await asyncio.to_thread(select)
 
     async def series(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> StreamList:
         """Return the label sets of matching streams with chunks in [start, end).
 
@@ -139,7 +139,7 @@ class StoreReader:
     async def labels(
         self,
         tenant: str,
-        matchers: Sequence[Matcher],
+        matchers: Conditions,
         *,
         name: str | None,
         start_ns: int,
@@ -252,7 +252,7 @@ class StoreReader:
         return pack
 
     async def _selector(
-        self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
+        self, tenant: str, matchers: Conditions, start_ns: int, end_ns: int
     ) -> Callable[[], ChunkSelection]:
         index = await self.index.get(tenant, start_ns)
         for problem in index.missing:

@@ -9,7 +9,7 @@ Owns a task for each instance, and a supervisor task; `close` cancels them all.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 
@@ -21,7 +21,7 @@ from loki_py.cluster.protocols import Arrivals, EntryFeed, InstanceLost, Subscri
 from loki_py.cluster.replicas.source import ReadRing
 from loki_py.errors import LokiError, QuorumNotReached
 from loki_py.model.batch import EntryBatch
-from loki_py.model.matchers import Matcher
+from loki_py.model.matchers import Conditions
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadTracker
 from loki_py.scan.digests import keys_of
@@ -51,7 +51,7 @@ class ReplicatedFeed:
     replication_factor: int
     zone_aware: bool
 
-    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
+    def tail(self, tenant: str, matchers: Conditions) -> Subscription:
         return _ReplicatedSubscription(self, tenant, matchers)
 
 
@@ -79,9 +79,7 @@ class _RecentEntries:
 class _ReplicatedSubscription:
     """One tail over all ingesters; a `Subscription`."""
 
-    def __init__(
-        self, feed: ReplicatedFeed, tenant: str, matchers: Sequence[Matcher]
-    ) -> None:
+    def __init__(self, feed: ReplicatedFeed, tenant: str, matchers: Conditions) -> None:
         self._feed = feed
         self._tenant = tenant
         self._matchers = matchers

@@ -9,7 +9,7 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from prometheus_client import CollectorRegistry
@@ -24,6 +24,7 @@ from loki_py.logql import ast
 from loki_py.logql.exec.tail_leaf import TailEntries, TailEvaluator
 from loki_py.logql.parser import parse
 from loki_py.model.batch import EntryBatch
+from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, restricted
 from loki_py.model.results import Labels, Streams
 from loki_py.querier import limits as rules
 from loki_py.querier.exec.executor import QueryExecutor
@@ -110,6 +111,7 @@ class TailQuerier:
         feed: sends new entries.
         querier: reads stored entries.
         duration_ns_max: how long a tail may last.
+        policy: hides streams from the feed; `querier` must have the same.
     """
 
     feed: EntryFeed
@@ -119,7 +121,12 @@ class TailQuerier:
     clock: Clock
     metrics: TailMetrics
     duration_ns_max: int
+    policy: LabelPolicy = field(default_factory=lambda: UNRESTRICTED)
     _open: Counter[str] = field(default_factory=Counter)
+
+    def restricted_to(self, policy: LabelPolicy) -> "TailQuerier":
+        """Return a view that sees only some streams; it shares the count of tails."""
+        return replace(self, querier=self.querier.restricted_to(policy), policy=policy)
 
     def check(self, tenant: str, request: TailQuery) -> None:
         """Check a request before anything is opened.
@@ -180,7 +187,8 @@ class TailSession:
         if not isinstance(query, ast.LogQuery):
             raise TailEnded(ONLY_SELECTORS)
         evaluator = TailEvaluator(query, categorized=request.categorized)
-        subscription = service.feed.tail(self._tenant, query.matchers)
+        visible = restricted(query.matchers, self._tenant, service.policy)
+        subscription = service.feed.tail(self._tenant, visible)
         try:
             await subscription.begun()
             found = await self._backlog()

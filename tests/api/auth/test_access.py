@@ -5,16 +5,11 @@ from hashlib import sha256
 
 import pytest
 
-from loki_py.api.auth.access import (
-    AUTHORIZATION_CHARS_MAX,
-    Access,
-    Gate,
-    Guard,
-    access_of,
-)
+from loki_py.api.auth.access import Guard
+from loki_py.api.auth.gates import Access, Gate, access_of
 from loki_py.api.auth.tenants import Tenancy
 from loki_py.api.auth.tokens import TokenRegistry
-from loki_py.config.security_schema import TokenConfig
+from loki_py.config.security_schema import AUTHORIZATION_CHARS_MAX, TokenConfig
 from loki_py.errors import AccessDenied, TenantInvalid
 
 
@@ -36,7 +31,7 @@ def guard_of(*, tenancy=True):
 
 def admit(secret, access, *, org_id="", has_tenant=True, guard=None):
     guard = guard or guard_of()
-    principal, tenant = guard.admit(
+    principal, tenant, _ = guard.admit(
         f"Bearer {secret}", org_id, Gate(access, has_tenant)
     )
     return principal.name, tenant

@@ -5,11 +5,12 @@ import asyncio
 import pytest
 from structlog.testing import capture_logs
 
-from loki_py.api.auth.audit import CALLERS_MAX, QUERY_CHARS_MAX, AdminCall, AuditLog
+from loki_py.api.auth.audit import CALLERS_MAX, QUERY_CHARS_MAX, AuditedCall, AuditLog
 from loki_py.base.runtime.clock import ManualClock
 
 CALL = {
     "who": "bob",
+    "issuer": "",
     "client": "10.0.0.1",
     "method": "POST",
     "route": "flush",
@@ -23,8 +24,8 @@ async def test_admin_call_and_denial_are_logged_as_different_events():
     audit = AuditLog(clock=ManualClock())
 
     with capture_logs() as events:
-        audit.note(AdminCall(**CALL))
-        audit.note_refused(AdminCall(**{**CALL, "status": 403}))
+        audit.note(AuditedCall(**CALL))
+        audit.note_refused(AuditedCall(**{**CALL, "status": 403}))
 
     level = {"component": "audit", "log_level": "warning", "repeats": 0}
     assert events == [
@@ -46,8 +47,8 @@ async def test_repeated_denials_of_one_caller_are_logged_as_a_count():
 
     with capture_logs() as events:
         for _ in range(50):
-            audit.note_refused(AdminCall(**CALL))
-        audit.note_refused(AdminCall(**{**CALL, "who": "eve"}))
+            audit.note_refused(AuditedCall(**CALL))
+        audit.note_refused(AuditedCall(**{**CALL, "who": "eve"}))
         assert [(each["who"], each["repeats"]) for each in events] == [
             ("bob", 0),
             ("eve", 0),
@@ -62,7 +63,7 @@ async def test_denials_beyond_the_caller_limit_are_counted_together():
 
     with capture_logs() as events:
         for number in range(3 * CALLERS_MAX):
-            audit.note_refused(AdminCall(**{**CALL, "client": str(number)}))
+            audit.note_refused(AuditedCall(**{**CALL, "client": str(number)}))
         assert len(events) == CALLERS_MAX + 1
         await wait_for_repeats(events, 2 * CALLERS_MAX - 1)
 
@@ -80,14 +81,14 @@ async def test_denials_beyond_the_caller_limit_are_counted_together():
     ],
 )
 def test_query_string_is_redacted_and_truncated(query, kept):
-    assert AdminCall(**{**CALL, "query": query}).query == kept
+    assert AuditedCall(**{**CALL, "query": query}).query == kept
 
 
 def test_call_is_logged_with_an_error_if_the_audit_file_is_unwritable(tmp_path):
     audit = AuditLog(file=str(tmp_path / "no" / "file"), clock=ManualClock())
 
     with capture_logs() as events:
-        audit.note(AdminCall(**CALL))
+        audit.note(AuditedCall(**CALL))
 
     [event] = events
     assert event["event"] == "cannot write the audit file"

@@ -16,7 +16,7 @@ from launcher.ports import free_port
 from loki_py.api.listener import ListenerContext
 from loki_py.api.syslog import inbox, tcp, udp
 from loki_py.api.syslog.service import SyslogService
-from loki_py.app.security import api_of, security_warnings
+from loki_py.app.security import security_of, security_warnings
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT, Discard, PushResult
 from loki_py.config.limits import StaticOverrides
@@ -52,7 +52,7 @@ class Receiver:
         base = SimpleNamespace(
             config=config, clock=clock, registry=self.registry, refusals=None
         )
-        api, certificates, _ = api_of(base, lambda: True)
+        api, certificates, *_ = security_of(base, lambda: True)
         shared = certificates, overrides, self.registry
         self.service = SyslogService(
             ListenerContext(config, api, *shared, None, pushes, False)

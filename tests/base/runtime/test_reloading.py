@@ -7,7 +7,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from loki_py.base.runtime.reloading import Reloader
+from loki_py.base.runtime.reloading import Reloader, ReloadStatus
 from loki_py.errors import ConfigInvalid
 
 MILLISECOND_NS = 1_000_000
@@ -35,7 +35,9 @@ class FakeLoader:
 
 def reloader_of(load):
     registry = CollectorRegistry()
-    reloader = Reloader({"keys": load}, period_ns=MILLISECOND_NS, registry=registry)
+    reloader = Reloader(
+        {"keys": load}, period_ns=MILLISECOND_NS, status=ReloadStatus(registry)
+    )
     return reloader, lambda name="loki_py_reload_successful": registry.get_sample_value(
         name, {"what": "keys"}
     )

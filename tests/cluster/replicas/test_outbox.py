@@ -18,6 +18,7 @@ from loki_py.cluster.replicas.outbox import (
 from loki_py.cluster.replicas.partials import leaf_desc_of
 from loki_py.cluster.replicas.serving import ReadCalls, Session
 from loki_py.logql.exec.log_leaf import LogPartial
+from loki_py.scan.spec import Scan
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import MapResponse, decode_message
 
@@ -121,7 +122,7 @@ async def test_evaluation_ends_when_the_reader_disconnects():
     await ingester.push(group_of("t", batch_of(ROWS)))
     reads = reads_of(ingester, leaves)
     streams = batch_of(ROWS).streams
-    session = reads.open(Session("t", None, [], streams))
+    session = reads.open(Session("t", Scan((), 0, 1), [], streams))
     scope = wire.ScopeDesc([(0, 60)])
     leaf = leaf_desc_of(question_about('{app="a"}'))
     request = wire.MapRequest("t", session, [], scope, leaf)

@@ -7,9 +7,13 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from loki_py.api.auth.access import Access, Gate, Guard
+from loki_py.api.auth.access import Guard
+from loki_py.api.auth.claims import Roles
+from loki_py.api.auth.gates import Access, Gate
+from loki_py.api.auth.issuers import Issuer, JwtVerifier
+from loki_py.api.auth.keys import KeyFile
 from loki_py.api.auth.tenants import Tenancy
-from loki_py.api.auth.tokens import JwtVerifier, TokenRegistry
+from loki_py.api.auth.tokens import TokenRegistry
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.security_schema import JwtConfig
 from loki_py.errors import AccessDenied, ConfigInvalid
@@ -47,9 +51,9 @@ class Provider:
 
     def verifier(self):
         config = JwtConfig(jwks_file=str(self.file), audience="logs", issuer="us")
-        verifier = JwtVerifier(config, SystemClock())
-        verifier.load()
-        return verifier
+        self.keys = KeyFile(config.jwks_file)
+        self.keys.load()
+        return JwtVerifier([Issuer(config, self.keys, Roles(config))], SystemClock())
 
 
 @pytest.fixture
@@ -71,7 +75,7 @@ def test_guard_accepts_signed_tokens(provider):
     )
     header = f"Bearer {provider.token(tenants='team')}"
 
-    principal, tenant = guard.admit(header, "", Gate(Access.READ))
+    principal, tenant, _ = guard.admit(header, "", Gate(Access.READ))
 
     assert (principal.name, tenant) == ("someone", "team")
     with pytest.raises(AccessDenied, match="someone may not write"):
@@ -146,7 +150,7 @@ def test_key_rotation_invalidates_tokens_already_verified(provider):
     verifier.verify(old)
 
     provider.rotate("k2")
-    verifier.load()
+    provider.keys.load()
 
     assert verifier.verify(provider.token()).name == "someone"
     with pytest.raises(AccessDenied, match="its signing key is unknown"):
@@ -159,7 +163,7 @@ def test_invalid_key_file_leaves_the_old_keys_in_use(provider, text):
     provider.file.write_text(text)
 
     with pytest.raises(ConfigInvalid, match=r"jwks\.json"):
-        verifier.load()
+        provider.keys.load()
 
     assert verifier.verify(provider.token()).name == "someone"
 

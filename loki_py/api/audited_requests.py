@@ -1,0 +1,69 @@
+"""Decide which HTTP requests the audit log gets, and describe them."""
+
+from typing import Any
+from urllib.parse import urlencode
+
+from loki_py.api.auth.audit import AuditedCall, AuditedRead
+from loki_py.api.auth.cookies import authorization_of
+from loki_py.api.auth.gates import Access, Gate
+from loki_py.api.auth.rights import NOBODY
+from loki_py.api.context import REFUSED
+from loki_py.api.http.requests import LokiRequest
+from loki_py.config.units import print_time
+
+_LOGQL = {"query", "match", "match[]"}
+
+
+def audit_request(request: LokiRequest, gate: Gate, *, status: int, size: int) -> None:
+    """Log an admin call, a refused request, or a read if reads are audited.
+
+    Args:
+        size: the bytes of the response that were sent.
+    """
+    context = request.context
+    is_refused = context.guard is not None and status in REFUSED
+    # A caller who loses access during a response has both read and been refused.
+    was_admitted = request.caller.principal is not NOBODY
+    if context.audit.has_reads and gate.is_read and (was_admitted or not is_refused):
+        context.audit.note_read(_read_of(request, gate, status, size))
+    if not (is_refused or gate.access is Access.ADMIN):
+        return
+    parameters = str(request.parameters) or request.url.query
+    call = AuditedCall(status=status, **_fields_of(request, gate, parameters))
+    if is_refused:
+        context.note_refused(
+            call,
+            authorization=authorization_of(request.scope["headers"]),
+            org_id=request.headers.get("x-scope-orgid", ""),
+        )
+    else:
+        context.audit.note(call)
+
+
+def _read_of(request: LokiRequest, gate: Gate, status: int, size: int) -> AuditedRead:
+    pairs = request.parameters.multi_items()
+    others = urlencode([pair for pair in pairs if pair[0] not in _LOGQL])
+    start, end = [print_time(at, fraction=True) for at in request.times_ns] or ("", "")
+    return AuditedRead(
+        **_fields_of(request, gate, others),
+        status=status,
+        logql="\n".join(value for name, value in pairs if name in _LOGQL),
+        start=start,
+        end=end,
+        bytes=size,
+        restricted=bool(request.caller.policy),
+        unverified_grafana_user=request.headers.get("x-grafana-user", ""),
+    )
+
+
+def _fields_of(request: LokiRequest, gate: Gate, parameters: str) -> dict[str, Any]:
+    principal = request.caller.principal
+    return {
+        "who": principal.name,
+        "issuer": principal.issuer,
+        "client": request.client.host if request.client else "",
+        "method": request.scope["method"],
+        "route": gate.name,
+        "query": "&".join(filter(None, (urlencode(request.path_params), parameters))),
+        "tenant": request.caller.tenant,
+    }

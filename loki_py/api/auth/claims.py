@@ -1,0 +1,146 @@
+"""Turn the verified claims of a JWT into rights, through the issuer's roles. Pure."""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from hashlib import blake2b
+from typing import Any, TypeAlias, get_args
+
+import msgspec
+
+from loki_py.api.auth.rights import Grant, Principal, grant_of
+from loki_py.config.security_schema import IssuerConfig, RoleConfig, ScopeName
+from loki_py.model.matchers import Matcher, MatchType, literal_regex
+
+Claims: TypeAlias = Mapping[str, Any]
+
+ROLE_ID_BYTES = 6
+NAME_CHARS_MAX = 256
+
+_SCOPES = frozenset(get_args(ScopeName))
+
+
+class Identity(msgspec.Struct, frozen=True, array_like=True):
+    """What we keep of the claims; with 200 groups it still fits into a cookie.
+
+    Attributes:
+        role_ids: see `Role.role_id`.
+        tenants, scopes: those that the claims give directly.
+    """
+
+    name: str
+    role_ids: tuple[bytes, ...]
+    tenants: frozenset[str]
+    scopes: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True)
+class _Wanted:
+    """The values of which a claim must have one."""
+
+    claim: str
+    exact: frozenset[str]
+    pattern: Matcher | None
+
+    @classmethod
+    def of(cls, claim: str, given: Sequence[str]) -> "_Wanted":
+        values = [each.lower() for each in given] if claim == "email" else given
+        patterns = "|".join(
+            ".*".join(map(literal_regex, each.split("*")))
+            for each in values
+            if "*" in each
+        )
+        pattern = Matcher(claim, MatchType.REGEXP, patterns) if patterns else None
+        return cls(claim, frozenset(values), pattern)
+
+    def is_in(self, values: frozenset[str]) -> bool:
+        if not self.exact.isdisjoint(values):
+            return True
+        return self.pattern is not None and any(map(self.pattern.matches, values))
+
+
+@dataclass(frozen=True, slots=True)
+class Role:
+    """A grant for the tokens with certain claims.
+
+    Attributes:
+        role_id: a digest of the required claims. A login stores it, so it gets the
+            role's current rights, and loses them if other claims become required.
+    """
+
+    name: str
+    role_id: bytes
+    wanted: Sequence[_Wanted]
+    grant: Grant
+
+    @classmethod
+    def of(cls, config: RoleConfig) -> "Role":
+        """Raises: ConfigInvalid."""
+        claims = sorted((name, sorted(each)) for name, each in config.claims.items())
+        digest = blake2b(ascii(claims).encode(), digest_size=ROLE_ID_BYTES).digest()
+        wanted = [_Wanted.of(name, values) for name, values in claims]
+        return cls(config.name, digest, wanted, grant_of(config))
+
+
+class Roles:
+    """The rules of one issuer. Raises: ConfigInvalid if a selector is invalid."""
+
+    def __init__(self, config: IssuerConfig) -> None:
+        self._config = config
+        self._roles = [Role.of(each) for each in config.roles]
+        self._claims = {each.claim for role in self._roles for each in role.wanted}
+
+    def identity_of(self, claims: Claims) -> Identity:
+        config = self._config
+        values = {name: values_of(claims, name) for name in self._claims}
+        role_ids = [
+            role.role_id
+            for role in self._roles
+            if all(each.is_in(values[each.claim]) for each in role.wanted)
+        ]
+        name = min(values_of(claims, config.name_claim), default=str(claims["sub"]))
+        tenants = values_of(claims, config.tenants_claim)
+        words = " ".join(values_of(claims, config.scopes_claim)).split()
+        name, scopes = _as_text(name[:NAME_CHARS_MAX]), _SCOPES.intersection(words)
+        return Identity(name, tuple(role_ids), tenants, scopes)
+
+    def principal_of(self, identity: Identity) -> Principal:
+        role_ids: Collection[bytes] = set(identity.role_ids)
+        roles = [role for role in self._roles if role.role_id in role_ids]
+        grants = [role.grant for role in roles]
+        # Clients can often choose their own `scope`. So without tenants it gives only
+        # `metrics`, and only where there are no roles to decide that.
+        has_own = identity.tenants or (identity.scopes and not self._roles)
+        if has_own and self._config.tenants_claim:
+            grants.append(Grant(identity.tenants, identity.scopes))
+        names = [role.name for role in roles]
+        return Principal(identity.name, grants, self._config.issuer, names)
+
+
+def values_of(claims: Claims, name: str) -> frozenset[str]:
+    """Return the values of a claim as strings; dots in its name may be nesting.
+
+    Anyone can enter any email address at some providers, so `email` counts only if the
+    provider has verified it. It is returned in lower case.
+    """
+    values = frozenset(_values_at(claims, name) if name else ())
+    if name != "email":
+        return values
+    is_verified = "true" in _values_at(claims, "email_verified")
+    return frozenset(each.lower() for each in values if is_verified)
+
+
+def _values_at(claims: Claims, path: str) -> Iterator[str]:
+    for name, value in claims.items():
+        if name == path:
+            for each in value if isinstance(value, list) else [value]:
+                if isinstance(each, bool | int):
+                    yield str(each).lower()
+                elif isinstance(each, str) and each:
+                    yield _as_text(each)
+        elif isinstance(value, dict) and path.startswith(f"{name}."):
+            yield from _values_at(value, path[len(name) + 1 :])
+
+
+def _as_text(value: str) -> str:
+    """Escape lone surrogates, which JSON allows but UTF-8 does not."""
+    return value.encode(errors="backslashreplace").decode()

@@ -1,0 +1,67 @@
+"""Construct what recognizes callers: static tokens, identity providers, the login."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from loki_py.api.auth.access import Guard
+from loki_py.api.auth.claims import Roles
+from loki_py.api.auth.discovery import Discovery
+from loki_py.api.auth.issuers import Issuer, JwtVerifier
+from loki_py.api.auth.keys import KeyFile
+from loki_py.api.auth.login import Login
+from loki_py.api.auth.tenants import Tenancy
+from loki_py.api.auth.tokens import TokenRegistry
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lifecycle import Service
+from loki_py.base.runtime.reloading import ReloadStatus
+from loki_py.base.system.extras import require_extra
+from loki_py.config.schema import Config
+from loki_py.config.security_schema import IssuerConfig
+
+
+class Credentials:
+    """Raises ConfigInvalid if a selector is invalid, or the login lacks its extra.
+
+    Attributes:
+        loads: read files again, by their name in metrics.
+        services: fetch the keys of providers.
+    """
+
+    def __init__(self, config: Config, clock: Clock, status: ReloadStatus) -> None:
+        settings = config.security
+        self.loads: dict[str, Callable[[], None]] = {}
+        self.services: dict[str, Service] = {}
+        self._folder, self._status = Path(config.issuers_directory), status
+        self._files: dict[str, KeyFile] = {}
+        self._discoveries: dict[str, Discovery] = {}
+        self._tokens = TokenRegistry(settings.tokens, settings.tokens_file)
+        if settings.tokens_file:
+            self.loads["tokens"] = self._tokens.load
+        issuers = [
+            Issuer(each, self._source_of(each), Roles(each))
+            for each in (settings.all_issuers if settings.enabled else ())
+        ]
+        self._verifier = JwtVerifier(issuers, clock) if issuers else None
+        self.login = None
+        if settings.login.is_on:
+            require_extra("login", "authlib", "httpx2", needed_by="security.login")
+            issuer = next(i for i in issuers if i.config is settings.login_issuer)
+            self.login = Login(settings.login, issuer, clock)
+
+    def guard_of(self, tenancy: Tenancy) -> Guard:
+        verify = self._verifier.verify if self._verifier else None
+        resume = self.login.sessions.principal_of if self.login else None
+        return Guard(tenancy, self._tokens.find, verify, resume)
+
+    def _source_of(self, config: IssuerConfig) -> KeyFile | Discovery:
+        if config.jwks_file:
+            if (path := config.jwks_file) not in self._files:
+                name = f"jwks:{path}" if self._files else "jwks"
+                self._files[path] = KeyFile(path)
+                self.loads[name] = self._files[path].load
+            return self._files[path]
+        if config.issuer not in self._discoveries:
+            found = Discovery(config, self._folder, self._status)
+            self._discoveries[config.issuer] = found
+            self.services[f"discovery-{len(self._discoveries)}"] = found
+        return self._discoveries[config.issuer]
