@@ -64,7 +64,7 @@ async function askForToken({ login_url: loginUrl }, problem) {
 function showSelectors(selectors) {
   const content = [
     el("p", "You see only the streams that match:"),
-    selectors.map((text) => el("pre.code", { tabindex: 0 }, text)),
+    ...selectors.map((text) => el("p", el("code", text))),
   ];
   byId("visible").hidden = !selectors.length;
   byId("visible").onclick = () => openDialog("Your streams", el("div", content));

@@ -92,12 +92,16 @@ def serious_violations(page):
 class Reader:
     """A browser window that records errors; `close` fails the test if there are any.
 
+    Args:
+        also: another site that it may visit.
+
     Attributes:
         errors: script errors, CSP violations and requests to other hosts.
     """
 
-    def __init__(self, browser, server, **options):
+    def __init__(self, browser, server, *, also="blob:", **options):
         self.server = server
+        self._allowed = server.url, "blob:", also
         self.errors = []
         context = browser.new_context(
             **{"viewport": {"width": 1345, "height": 860}, **options}
@@ -123,7 +127,7 @@ class Reader:
             self.errors.append(text)
 
     def _check_request(self, url):
-        if not url.startswith((self.server.url, "blob:")):
+        if not url.startswith(self._allowed):
             self.errors.append(f"asked {url}")
 
 

@@ -1,0 +1,273 @@
+"""The login at an identity provider: what it accepts, and all that it must refuse."""
+
+import copy
+import json
+import random
+from urllib.parse import parse_qsl, urlsplit
+
+import pytest
+from fakes.identity_provider import IdentityProvider, bearer, running_store
+
+from loki_py.api.auth import cookies, discovery
+from loki_py.app.environment import SYSTEM
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.config.units import HOUR_NS
+
+HOME = "https://logs.test/"
+LABELS = "/loki/api/v1/labels"
+ROLE = {"name": "a", "claims": {"groups": "a"}, "tenants": ["fake"], "scopes": ["read"]}
+
+
+class MovedClock(SystemClock):
+    ahead_ns = 0
+
+    def now_ns(self):
+        return super().now_ns() + MovedClock.ahead_ns
+
+
+@pytest.fixture
+def provider(monkeypatch):
+    monkeypatch.setattr(discovery, "INTERVAL_S_MIN", 0.02)
+    with IdentityProvider() as provider:
+        yield provider
+
+
+def store_of(folder, provider, roles=(ROLE,), **login):
+    security = {
+        "enabled": True,
+        "issuers": [{"issuer": provider.issuer, "roles": roles}],
+        "login": {"url": HOME, "client_id": "ui", "cookie_secret": "c" * 32} | login,
+        "audit_file": str(folder / "audit"),
+    }
+    environment = copy.copy(SYSTEM)
+    environment.clock = MovedClock()
+    return running_store(folder, {"security": security}, environment)
+
+
+@pytest.fixture
+async def store(tmp_path, provider):
+    async with store_of(tmp_path, provider) as store:
+        yield store
+
+
+async def begin(store, return_to=""):
+    response = await store.get("/session/login", params={"return_to": return_to})
+    assert response.status_code == 303, response.text
+    return response.headers["location"]
+
+
+async def log_in(store, provider, return_to="", **claims):
+    url = await begin(store, return_to)
+    response = provider.authorize(url, **{"groups": ["a"]} | claims)
+    return await store.get("/session/callback", params=response)
+
+
+async def assert_refused(store, response, text, status=403):
+    assert (response.status_code, text in response.text) == (status, True), (
+        response.text
+    )
+    assert (await store.get(LABELS)).status_code == 401
+
+
+async def test_login_begun_on_one_member_ends_on_another(store, provider, tmp_path):
+    url = await begin(store, "?query=a#line")
+    async with store_of(tmp_path / "other", provider) as other:
+        other.cookies = store.cookies
+        response = provider.authorize(url, groups=["x", "a"])
+        done = await other.get("/session/callback", params=response)
+        store.cookies = other.cookies
+        assert (await store.get(LABELS)).status_code == 200
+
+    asked = dict(parse_qsl(urlsplit(url).query))
+    assert asked["code_challenge_method"] == "S256"
+    assert asked["redirect_uri"] == f"{HOME}session/callback"
+    assert done.headers["location"] == f"{HOME}?query=a#line"
+    assert list(store.cookies) == [cookies.NAME]
+    session = (await store.get("/session")).json()
+    assert (session["name"], session["roles"]) == ("user", ["a"])
+    line = json.loads((tmp_path / "other/audit").read_text())
+    assert (line["event"], line["who"]) == ("login", "user")
+    assert line["issuer"] == provider.issuer
+
+
+@pytest.mark.parametrize(
+    ("claims", "text"),
+    [
+        ({"nonce": "another"}, "nonce"),
+        ({"nonce": None}, "nonce"),
+        ({"aud": "another"}, "Audience"),
+        ({"aud": ["ui", "another"], "azp": "another"}, "azp"),
+        ({"iss": "https://another.test"}, "Invalid issuer"),
+        ({"exp": 1}, "expired"),
+        ({"groups": ["b"]}, "user has no role"),
+        ({"groups": None, "_claim_names": {"groups": "s"}}, "there are too many"),
+        ({"groups": [], "sub": "<b>"}, "&lt;b&gt; has no role"),
+    ],
+)
+async def test_wrong_id_token_is_refused(store, provider, claims, text):
+    await assert_refused(store, await log_in(store, provider, **claims), text)
+
+
+async def test_id_token_with_a_wrong_signature_is_refused(store, provider):
+    url = await begin(store)
+    provider.add_key("first")  # the store has the former key of this name
+    response = provider.authorize(url, groups=["a"])
+
+    done = await store.get("/session/callback", params=response)
+
+    await assert_refused(store, done, "Signature verification failed")
+
+
+async def test_id_token_of_a_new_key_is_accepted(store, provider):
+    url = await begin(store)
+    provider.add_key("second")
+
+    await store.get("/session/callback", params=provider.authorize(url, groups=["a"]))
+
+    assert (await store.get(LABELS)).status_code == 200
+
+
+@pytest.mark.parametrize(
+    ("changes", "text"),
+    [
+        ({"state": "another"}, "has not begun this login"),
+        ({"state": ""}, "has not begun this login"),
+        ({"code": "another"}, "invalid_grant"),
+        ({"iss": "https://another.test"}, "another issuer"),
+        ({"error": "access_denied"}, "has refused the login: access_denied"),
+    ],
+)
+async def test_wrong_callback_is_refused(store, provider, tmp_path, changes, text):
+    response = provider.authorize(await begin(store), groups=["a"])
+
+    done = await store.get("/session/callback", params=response | changes)
+
+    await assert_refused(store, done, text)
+    assert "code=<secret>" in (tmp_path / "audit").read_text()
+
+
+async def test_code_of_another_attempt_is_refused(store, provider):
+    one, other = [provider.authorize(await begin(store), groups=["a"]) for _ in "ab"]
+
+    done = await store.get("/session/callback", params=one | {"code": other["code"]})
+
+    await assert_refused(store, done, "invalid_grant")
+
+
+async def test_callback_in_another_browser_is_refused(store, provider):
+    response = provider.authorize(await begin(store), groups=["a"])
+    store.cookies.clear()
+
+    done = await store.get("/session/callback", params=response)
+
+    await assert_refused(store, done, "has not begun this login")
+
+
+@pytest.mark.parametrize(
+    "response", [(500, b""), (200, b"<html>"), (200, []), (200, {"access_token": "a"})]
+)
+async def test_failing_token_endpoint_is_reported(store, provider, response):
+    provider.broken["/token"] = response
+
+    await assert_refused(store, await log_in(store, provider), "the provider", 502)
+
+
+@pytest.mark.parametrize(
+    "link",
+    [
+        "https://other.test/",
+        "//other.test",
+        "https://logs.test.other.test/",
+        "https://logs.test@other.test/",
+        "http://logs.test/",
+        "javascript:alert(1)",
+        "/\t/other.test",
+        "https://[",
+    ],
+)
+async def test_return_address_on_another_site_is_refused(store, link):
+    response = await store.get("/session/login", params={"return_to": link})
+
+    assert response.status_code == 400
+    assert not store.cookies
+
+
+@pytest.mark.parametrize("link", ["/\\other.test", "\\\\other.test", "?a=\r\nb: c"])
+async def test_odd_return_address_stays_on_our_site(store, provider, link):
+    location = (await log_in(store, provider, link)).headers["location"]
+
+    assert location.startswith(HOME)
+    assert set(location).isdisjoint("\\\r\n")
+
+
+async def test_link_that_does_not_fit_a_cookie_leads_home(store, provider):
+    link = "?query=" + random.Random(1).randbytes(4_000).hex()
+
+    assert (await log_in(store, provider, link)).headers["location"] == HOME
+
+
+async def test_abandoned_logins_do_not_pile_up(store, provider):
+    for _ in range(40):
+        await begin(store)
+
+    assert sum(map(len, store.cookies.values())) <= cookies.TOKEN_CHARS_MAX
+    assert (await log_in(store, provider)).status_code == 303
+
+
+async def test_attempts_and_logins_expire(store, provider, monkeypatch):
+    await log_in(store, provider)
+    late = provider.authorize(await begin(store), groups=["a"])
+
+    monkeypatch.setattr(MovedClock, "ahead_ns", 11 * HOUR_NS)
+    assert (await store.get(LABELS)).status_code == 200
+    monkeypatch.setattr(MovedClock, "ahead_ns", 12 * HOUR_NS)
+
+    done = await store.get("/session/callback", params=late)
+    await assert_refused(store, done, "more than 15 minutes")
+
+
+async def test_changed_or_foreign_cookie_is_no_session(store, provider):
+    await begin(store)
+    [attempt] = store.cookies.values()
+    await log_in(store, provider)
+    kind, content, signature = store.cookies[cookies.NAME].split(".")
+    store.cookies.clear()
+
+    for token in (
+        f"{kind}.{content}A.{signature}",
+        f"{kind}.{content}.",
+        attempt,
+        attempt.replace("lpy_login", kind),
+        provider.token(aud="ui", groups=["a"]),  # the issuer has no audience
+    ):
+        assert (await store.get(LABELS, headers=bearer(token))).status_code == 401
+
+
+@pytest.mark.parametrize(
+    ("role", "login", "status"),
+    [
+        ({"name": "renamed"}, {}, 200),
+        ({"scopes": ["write"]}, {}, 403),
+        ({"claims": {"groups": "b"}}, {}, 403),
+        ({}, {"cookie_secret": "d" * 32}, 401),
+    ],
+)
+async def test_login_follows_the_current_settings(
+    store, provider, tmp_path, role, login, status
+):
+    await log_in(store, provider)
+
+    async with store_of(tmp_path / "new", provider, [ROLE | role], **login) as changed:
+        changed.cookies = store.cookies
+        assert (await changed.get(LABELS)).status_code == status
+
+
+@pytest.mark.parametrize(("count", "status"), [(400, 303), (600, 403)])
+async def test_roles_that_do_not_fit_a_cookie_give_an_error_not_a_loop(
+    tmp_path, provider, count, status
+):
+    groups = [f"g{number}" for number in range(count)]
+    roles = [ROLE | {"claims": {"groups": group}} for group in groups]
+
+    async with store_of(tmp_path, provider, roles) as store:
+        assert (await log_in(store, provider, groups=groups)).status_code == status
