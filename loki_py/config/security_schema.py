@@ -16,7 +16,6 @@ from pydantic import (
 )
 
 from loki_py.config.redaction import kind_of
-from loki_py.config.scalars import text_of, value_of
 from loki_py.config.sections import (
     HIDDEN,
     DurationNs,
@@ -92,14 +91,11 @@ class TokenConfig(RightsConfig):
 
 
 def _as_list(given: object) -> object:
-    is_list = isinstance(value_of(given), list | tuple)
-    return given if is_list else [text_of(given)]
+    return [given] if isinstance(given, str) else given
 
 
 _ClaimValues = Annotated[
-    tuple[Annotated[str, Field(min_length=1)], ...],
-    BeforeValidator(_as_list),
-    Field(min_length=1),
+    tuple[str, ...], BeforeValidator(_as_list), Field(min_length=1)
 ]
 
 

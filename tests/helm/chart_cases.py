@@ -41,12 +41,28 @@ EXTRA_VOLUME = {
     "extraVolumes": [{"name": "extra", "emptyDir": {}}],
     "extraVolumeMounts": [{"name": "extra", "mountPath": "/etc/extra"}],
 }
+ROLE = {"name": "a", "claims": {"groups": "/a"}, "tenants": ["t"], "scopes": ["read"]}
+SECURITY = {
+    "tokens": [
+        {"name": "t", "sha256": "1" * 64, "tenants": ["t"], "scopes": ["write"]}
+    ],
+    "issuers": [
+        {
+            "issuer": "https://login.example:8443",
+            "roles": [ROLE | {"selectors": ['{team=~"a$|b"}']}],
+        }
+    ],
+    "login": {"url": "https://logs.example", "clientId": "ui", "existingSecret": "sso"},
+    "auditReads": True,
+    "labelPolicyHeader": True,
+}
 EVERYTHING = merged(
     SCALABLE,
     {
         "image": {"registry": "registry.example", "digest": f"sha256:{'a' * 64}"},
         "commonLabels": {"team": "observability"},
         "memcached": {"enabled": True, "replicas": 3},
+        "security": SECURITY,
         "gateway": {
             **EXTRA_VOLUME,
             "enabled": True,

@@ -69,6 +69,12 @@ def push(browser, app, headers=None):
     return browser.post("/loki/api/v1/push", json={"streams": streams}, headers=headers)
 
 
+def test_login_routes_and_large_tokens_reach_the_store(browser):
+    response = browser.get("/session/login", headers={"X-Large": "x" * 12_000})
+
+    assert response.text.strip() == "security.login is not configured"
+
+
 def values_of(browser, label, user):
     path = f"/loki/api/v1/label/{label}/values"
     response = browser.get(path, headers={"Authorization": credentials(user)})

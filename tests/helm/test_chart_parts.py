@@ -211,6 +211,7 @@ OWN_RECEIVER = {"ruler_remote_write_config": {"c": {"url": "http://mimir/push"}}
     ("values", "ports"),
     [
         ({}, []),
+        ({"security": {"issuers": [{"issuer": "https://login:8443/a"}]}}, [8443]),
         ({"loki": {"config": {"ruler": RULER}}}, [9090, 9093, 9443]),
         ({"loki": {"overrides": {"team-a": OWN_RECEIVER}}}, [80]),
         ({"loki": {"config": {"server": {"http_allowed_origins": ["http://a"]}}}}, []),

@@ -27,6 +27,8 @@ def started(name, component):
         container = spec["containers"][0]
         environment = {"POD_NAME": "logs-0", "POD_IP": "10.0.0.7", "ETCD_PASSWORD": "0"}
         environment |= {e["name"]: e["value"] for e in container["env"] if "value" in e}
+        login = (e["name"] for e in container["env"] if e["name"].startswith("LOGIN_"))
+        environment |= {name: name * 2 for name in login}
         assert {"serve", "--config.expand-env"} <= set(container["args"])
         options = [arg.split("=", 1) for arg in container["args"] if "=" in arg]
         target = [value for option, value in options if option == "--target"]
@@ -82,6 +84,16 @@ def test_loki_py_accepts_the_generated_overrides(name):
 
     wanted = VALUE_SETS[name].get("loki", {}).get("overrides", {})
     assert set(tenants) == set(wanted)
+
+
+def test_security_values_reach_the_process_with_secrets_from_the_environment():
+    [(config, _)] = started("everything", "read")
+
+    security, login = config.security, config.security.login
+    assert (security.enabled, security.audit_reads, config.lbac.enabled) == (True,) * 3
+    assert security.issuers[0].roles[0].selectors == ('{team=~"a$|b"}',)
+    assert login.client_secret.get_secret_value() == "LOGIN_CLIENT_SECRET" * 2
+    assert login.cookie_secret.get_secret_value() == "LOGIN_COOKIE_SECRET" * 2
 
 
 def test_default_install_is_one_process_without_s3_or_etcd():

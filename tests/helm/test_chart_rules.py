@@ -154,7 +154,7 @@ def test_config_maps_that_are_mounted_exist_and_all_are_used(name):
 def test_secrets_are_referenced_but_never_created(name):
     given = set(
         re.findall(
-            r"'(s3-credentials|etcd-password|etcd-tls|google|users)'",
+            r"'(s3-credentials|etcd-password|etcd-tls|google|sso|users)'",
             str(VALUE_SETS[name]),
         )
     )

@@ -6,6 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from loki_py.config.limits import Limits
+from loki_py.model.matchers import AnyOf
+from loki_py.querier.exec.shards import _able_of
 from loki_py.querier.plan.shards import SHARD_LOAD_MAX, shards_of
 
 PACKS = [SimpleNamespace(origin=f"t/packs/{n}", line_bytes=100) for n in range(30)]
@@ -70,3 +72,10 @@ def test_most_packs_stay_with_their_querier_when_the_time_range_moves():
 
 def test_shard_count_is_limited_by_max_queriers_per_tenant():
     assert len(shards(tsdb_max_bytes_per_shard="1B", max_queriers_per_tenant=2)) == 1
+
+
+@pytest.mark.parametrize(("restrictions", "able"), [((), "bc"), ((AnyOf(()),), "c")])
+def test_earlier_release_gets_no_shard_of_a_restricted_query(restrictions, able):
+    peers = {name: SimpleNamespace(applies_restrictions=name == "c") for name in "bc"}
+
+    assert _able_of(peers, SimpleNamespace(restrictions=restrictions)) == list(able)

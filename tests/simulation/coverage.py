@@ -46,6 +46,7 @@ EXPECTED = {
     "response with a warning",
     "push without a clear outcome",
     "query abandoned",
+    "restricted responses compared",
     "factor raised",
     "factor lowered",
     "delete request cancelled in time",

@@ -21,6 +21,7 @@ from simulation.nodes import Node
 from simulation.platform.scheduler import SCHEDULER, Signal
 from simulation.queries import (
     EVERYTHING,
+    RESTRICTION,
     LogQuery,
     Query,
     SeriesQuery,
@@ -42,6 +43,8 @@ DASHBOARD_DAYS = 12
 RETRY_S = 2.0
 TAIL_LAG_S = 3.0
 """How long a line may take from its acknowledgement to a tail, without faults."""
+
+RESTRICTED_EVERY = 5
 
 OPTIMIZATIONS = {
     "Bloom filters": ("skipped", "rowGroups", "withoutText"),
@@ -274,9 +277,21 @@ def _refusals_in(response: Response, path: str) -> str:
 
 
 def check_query(world: World, node: Node, tenant: TenantModel, chosen: Query) -> None:
+    """Check a query; repeat some as a restricted reader, who finds the caches warm."""
+    _check_response(world, node, tenant, chosen)
+    world.queries_count += 1
+    if world.queries_count % RESTRICTED_EVERY == 0 and node.is_running:
+        _check_response(world, node, tenant, chosen, RESTRICTION)
+
+
+def _check_response(
+    world: World, node: Node, tenant: TenantModel, chosen: Query, selectors=()
+) -> None:
     is_series = isinstance(chosen, SeriesQuery)
     path = SERIES if is_series else QUERY_RANGE
     params, may_warn = chosen.params(), world.lost_s is not None
+    if selectors:
+        params["selectors"] = [each.text for each in selectors]
     with tenant.observed() as bounds:
         response = world.request(node, "GET", path, tenant.name, **params)
     what = f"{tenant.name} at {node}, {params}"
@@ -295,9 +310,15 @@ def check_query(world: World, node: Node, tenant: TenantModel, chosen: Query) ->
             raise Violation(f"a response warns without cause: {what}: {warnings}")
         world.reach("response with a warning")
         bounds.must -= bounds.at_risk
-    if difference := chosen.difference(result, bounds.must, bounds.may):
+    must, may = (
+        {e for e in each if any(s.matches(e) for s in selectors)} if selectors else each
+        for each in (bounds.must, bounds.may)
+    )
+    if difference := chosen.difference(result, must, may):
         raise Violation(f"{difference}; {what}")
     world.reach("responses compared")
+    if selectors:
+        world.reach("restricted responses compared")
     if not is_series:
         _note_optimizations(world, body["data"]["stats"])
 

@@ -69,6 +69,16 @@ def selector(name: str, value: str) -> Filter:
     return Filter(f'{{{name}="{value}"}}', lambda e: e.labels[name] == value)
 
 
+RESTRICTION = (
+    selector("service_name", "api"),
+    Filter(
+        '{service_name!="api", host=~"a|b"}',
+        lambda e: e.labels["service_name"] != "api" and e.labels["host"] != "c",
+    ),
+)
+"""A restricted reader sees the streams that match one of these."""
+
+
 def random_filter(rng: random.Random, sample: Entry) -> Filter:
     """Return a random filter, which usually matches `sample`."""
     service = sample.labels["service_name"]

@@ -7,7 +7,7 @@ import pickle
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from dataclasses import dataclass, field, replace
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 from fakes.memory_store import MemoryStore
 from simulation.platform.grpc_network import GrpcNetwork
@@ -170,9 +170,17 @@ class Server:
             f"/ready: {lifecycle.reason_not_ready()!r}; services: {states}"
         )
 
-    def request(self, method, path, tenant="", *, body=b"", **params) -> Response:
-        """Return the response when it is complete, or when the process has ended."""
+    def request(
+        self, method, path, tenant="", *, body=b"", selectors=(), **params
+    ) -> Response:
+        """Return the response when it is complete, or when the process has ended.
+
+        Args:
+            selectors: restrict the request to the streams that match one of them.
+        """
         scope = _scope_of("http", path, tenant, params) | {"method": method}
+        policy = (f"{tenant}:{quote(each)}".encode() for each in selectors)
+        scope["headers"] += [(b"x-prom-label-policy", each) for each in policy]
         with self._opened(scope, {"type": "http.request", "body": body}) as response:
             self.changed.wait_for(lambda: self._is_over(response))
         return response

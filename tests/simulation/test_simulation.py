@@ -41,6 +41,7 @@ def test_fixed_seeds_find_no_failure(nightly):
         "disk lost within the tolerance",
         "ring repaired",
         "tenants with equal label sets",
+        "restricted responses compared",
         "day divided",
         "packs kept by a merge",
         "merges postponed",

@@ -36,6 +36,7 @@ OUTAGE_S_MAX = 200
 
 FIXED_SETTINGS = {
     "auth_enabled": "true",
+    "lbac.enabled": "true",
     "otlp.grpc_listen_port": "0",
     "querier.worker_threads": "2",
     "limits_config.max_entries_limit_per_query": "0",
@@ -66,6 +67,7 @@ class World:
             if responses have no reason to warn.
         skew_span_ns: the furthest that clocks have been behind and ahead.
         pushes_count: the number of pushes in flight.
+        queries_count: the number of queries that were checked.
         live_entries: entries that were pushed rather than backfilled, so that an open
             tail must show them.
         foreign: the keys of objects that the store did not write and must not delete.
@@ -77,6 +79,7 @@ class World:
         self.reached: Counter[str] = Counter()
         self.factor = self.weakest_factor = setup.factor
         self.is_calm = self.is_healing = self.are_overrides_empty = False
+        self.queries_count = 0
         self.disturbances = self.pushes_count = self.overrides_emptied = 0
         self.disturbers: list[Fiber] = []
         self.lost_disks: set[str] = set()

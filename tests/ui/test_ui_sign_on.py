@@ -1,4 +1,4 @@
-"""Single sign-on at a real provider, through a load balancer and under a path prefix."""
+"""Single sign-on at a real provider, behind a load balancer and a path prefix."""
 
 import contextlib
 import json

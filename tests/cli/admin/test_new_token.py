@@ -34,3 +34,14 @@ def test_unknown_scope_is_refused(run):
 
     assert (status, out) == (2, "")
     assert "'metric' is not a scope; use read, write, metrics, admin" in err
+
+
+def test_selectors_are_checked_and_printed(run):
+    selector = '{team="a", env!="it\'s"}'
+
+    _, out, _ = run("token", "grafana", "--selector", selector)
+    status, _, err = run("token", "grafana", "--selector", "team=a")
+
+    [token] = parse_tokens(out.splitlines()[-1])
+    assert token.selectors == (selector,)
+    assert (status, "selector 'team=a'" in err) == (2, True)

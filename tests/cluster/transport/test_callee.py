@@ -10,7 +10,9 @@ from loki_py.cluster.protocols import InstanceLost
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport import grpc_server
 from loki_py.errors import NotReady
+from loki_py.model.matchers import AnyOf, Matcher, MatchType
 from loki_py.ring.desc import Placement
+from loki_py.scan.spec import Scan
 
 ENTRY = {"name": "i-1", "cluster_id": "c", "disk_id": "d", "reads": {"calls": 2}}
 BATCH = batch_of([({"app": "a"}, 1, "one")])
@@ -109,3 +111,23 @@ async def test_server_of_an_old_release_rejects_calls_addressed_to_a_newer_one(
     async with served(FakeIngester(), **ENTRY) as (client, _):
         with pytest.raises(InstanceLost, match="unimplemented"):
             await CALLS["push"](client)
+
+
+RESTRICTED = (AnyOf(((Matcher("team", MatchType.EQUAL, "a"),),)),)
+RESTRICTED_CALLS = {
+    "select": lambda client: client.select("t", Scan(RESTRICTED, 0, 1)),
+    "series": lambda client: client.series("t", RESTRICTED, start_ns=0, end_ns=1),
+    "patterns": lambda client: client.patterns("t", RESTRICTED, start_ns=0, end_ns=1),
+    "tail": lambda client: client.tail("t", RESTRICTED).begun(),
+}
+
+
+@pytest.mark.parametrize("call", RESTRICTED_CALLS.values(), ids=RESTRICTED_CALLS)
+async def test_earlier_release_never_gets_a_restricted_call(call):
+    callee = Callee()
+    entry = ENTRY | {"reads": {"calls": 4}}
+    async with served(FakeIngester(), callee=callee, **entry) as (client, _):
+        with pytest.raises(InstanceLost, match="its release has no access by label"):
+            await call(client)
+
+    assert callee.admitted == []
