@@ -11,7 +11,8 @@ from loki_py.api.context import REFUSED
 from loki_py.api.http.requests import LokiRequest
 from loki_py.config.units import print_time
 
-_LOGQL = {"query", "match", "match[]"}
+_LOGQL = {"query", "match", "match[]", "regexp", "id"}
+"""The parameters that say what is searched for."""
 
 
 def audit_request(request: LokiRequest, gate: Gate, *, status: int, size: int) -> None:

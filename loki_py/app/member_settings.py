@@ -69,6 +69,8 @@ def shared_settings(config: Config, roles: Collection[str]) -> dict[str, str]:
         found["auth_enabled"] = config.auth_enabled
         if not config.auth_enabled:
             found["no_auth_tenant"] = config.no_auth_tenant
+    if "querier" in roles or "ruler" in roles:
+        found["lbac.enabled"] = config.lbac.enabled  # the others would show everything
     return {key: json.dumps(value) for key, value in found.items()}
 
 

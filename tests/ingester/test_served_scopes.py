@@ -10,8 +10,9 @@ from fakes.served import served
 from test_ingester_service import SECOND, IngesterRig
 
 from loki_py.cluster.protocols import InstanceLost
-from loki_py.model.matchers import Matcher, MatchType
-from loki_py.scan.scopes import Scope
+from loki_py.logql.query_spec import LeafSpec, QuerySpec
+from loki_py.model.matchers import AnyOf, Matcher, MatchType
+from loki_py.scan.scopes import ALWAYS, Scope
 from loki_py.scan.spec import Columns, ReadStats, Scan
 
 
@@ -51,3 +52,30 @@ async def test_remote_read_with_a_scope_outside_the_scan_returns_no_rows(head):
 async def test_remote_read_of_an_unknown_fragment_number_is_an_error(head):
     with pytest.raises(InstanceLost, match="session has no fragment 1"):
         await asyncio.to_thread(replace(head[0], number=1).read, Columns(), ReadStats())
+
+
+async def test_restricted_reader_does_not_get_the_cached_result_of_another(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr("loki_py.ingester.head.SECTION_BYTES", 1)
+    rig = IngesterRig(tmp_path)
+    now_ns = rig.clock.now_ns()
+    text = 'sum(count_over_time({app=~".+"} |= "line" [1m]))'
+    end_ns = now_ns + 600 * SECOND
+    leaf = LeafSpec(QuerySpec(text, now_ns, end_ns, 60 * SECOND, 1, forward=True), 0)
+    batch = rig.batch((0, 1, "line"), (1, 2, "line"), (1, 3, "line"))
+    first = tuple(Matcher(n, MatchType.EQUAL, v) for n, v in batch.streams[0].pairs)
+    found = []
+    async with rig.ingester() as ingester, served(ingester) as (client, _):
+        await ingester.push(group_of("t", batch))
+        for restrictions in ((), (), (AnyOf((first,)),)):
+            scan, stats = leaf.scan(), ReadStats()
+            scan = replace(scan, matchers=(*scan.matchers, *restrictions))
+            [whole] = (await client.select("t", scan)).fragments
+            fragment = whole.restrict(Scope(np.ones(len(whole.streams), bool), ALWAYS))
+            [[result]] = await asyncio.to_thread(
+                fragment.evaluate, [fragment], leaf, stats
+            )
+            found.append((result.matched, stats.results_found))
+
+    assert found == [(3, 0), (3, 1), (1, 0)]

@@ -27,9 +27,6 @@ QUERY_CHARS_MAX = 2_048
 """The maximum length of the request parameters in one line of the audit log."""
 
 USER_CHARS_MAX = 256
-LOGQL_CHARS_MAX = 128 << 10
-"""The maximum length of a read's query in the audit log. No valid query is longer, so
-padding cannot hide one."""
 
 _REFUSED = "access denied"
 _SECRET_NAMES = re.compile("(?i)token|password|secret|authorization|api_?key|^code$")
@@ -89,7 +86,10 @@ class AuditedRead(AuditedCall, kw_only=True):
     def __post_init__(self) -> None:
         """Remove secrets and shorten long parameters."""
         super().__post_init__()
-        self.logql = _TOKENS.sub("<secret>", self.logql[:LOGQL_CHARS_MAX])
+        # A query that has run stays whole, or padding could hide it. The limits on a
+        # request's size bound it.
+        logql = self.logql[:QUERY_CHARS_MAX] if self.status == 400 else self.logql
+        self.logql = _TOKENS.sub("<secret>", logql)
         self.unverified_grafana_user = self.unverified_grafana_user[:USER_CHARS_MAX]
 
 
