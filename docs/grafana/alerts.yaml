@@ -291,7 +291,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Tokens, keys or certificates cannot be read on {{ $labels.instance }}."
+          summary: "Tokens, keys, certificates or the audit file cannot be used on {{ $labels.instance }}."
 
       - alert: LokiPyClocksDiffer
         expr: max by (job) (loki_py_problems{kind="clocks_differ"}) > 0

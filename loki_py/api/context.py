@@ -141,8 +141,9 @@ class ApiContext:
         """Log a refused request with its caller's name and its tenant header."""
         if self.guard is None or call.status not in REFUSED:
             return
-        owner = self.guard.owner_of(authorization)
-        call.who, call.issuer = owner.name, owner.issuer
+        if call.who == NOBODY.name:
+            owner = self.guard.owner_of(authorization)
+            call.who, call.issuer = owner.name, owner.issuer
         call.tenant = org_id[:TENANT_BYTES_MAX]
         self.audit.note_refused(call)
 

@@ -1,11 +1,14 @@
 """The routes by which a browser logs in and out, with a token or at a provider."""
 
+import asyncio
 from html import escape
 from typing import Annotated
+from urllib.parse import urlencode
 
 from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
+from loki_py.api.auth.access import Caller
 from loki_py.api.auth.audit import AuditedCall
 from loki_py.api.auth.cookies import (
     TOKEN_CHARS_MAX,
@@ -16,8 +19,9 @@ from loki_py.api.auth.cookies import (
     fits_cookie,
 )
 from loki_py.api.auth.gates import Access, Gate, PolicyUse
-from loki_py.api.auth.login import ATTEMPT_S_MAX, Login
+from loki_py.api.auth.login import ATTEMPT_S_MAX, Login, UserRefused
 from loki_py.api.auth.rights import NOBODY
+from loki_py.api.dependencies import Lake
 from loki_py.api.http.pages import page_of
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, json_response
@@ -25,6 +29,7 @@ from loki_py.api.route import LokiRoute
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import AccessDenied, RequestRejected, ValidationFailed
+from loki_py.storage.inventory import tenants_in
 
 router = APIRouter(prefix="/session", route_class=LokiRoute)
 
@@ -82,6 +87,17 @@ async def log_out() -> Response:
     return Response(status_code=204, headers={"set-cookie": cookie_of("")})
 
 
+@router.get("/tenants")
+async def readable_tenants(request: LokiRequest, store: Lake) -> EncodedResponse:
+    """The tenants in the bucket that the token may read without selectors."""
+    context, principal = request.context, request.caller.principal
+    context.check_running()
+    # Without a token, only a proxy knows which tenants are the caller's.
+    stored = await asyncio.to_thread(tenants_in, store) if context.guard else []
+    own = [each for each in stored if principal.restrictions_on("read", each) == ()]
+    return json_response({"status": "success", "data": sorted(own)})
+
+
 @router.get("/login", status_code=303)
 async def begin_login(
     request: LokiRequest,
@@ -110,6 +126,8 @@ async def finish_login(request: LokiRequest, state: _Text = "") -> Response:
     try:
         done = await login.finish(request.parameters, attempt)
     except AccessDenied as error:
+        if isinstance(error, UserRefused):
+            request.caller = Caller(error.principal)  # for the audit log
         _log.info("login failed", reason=str(error))
         return _with_cookies(_failure_page(login, error), *ended)
     request.context.audit.note_login(
@@ -119,6 +137,7 @@ async def finish_login(request: LokiRequest, state: _Text = "") -> Response:
             client=request.client.host if request.client else "",
             method="GET",
             route="session_callback",
+            query=urlencode([("role", name) for name in done.principal.roles]),
             status=303,
         )
     )

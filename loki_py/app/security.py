@@ -85,6 +85,9 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
     certificates = _certificates_of(config)
     names = "certificates", "syslog_certificates"
     loads |= {n: each.load for n, each in zip(names, certificates, strict=True) if each}
+    audit = AuditLog(settings.audit_file, clock, has_reads=settings.audit_reads)
+    if audit.file and audit.has_reads:
+        loads["audit"] = audit.check_file
     credentials = Credentials(config, clock, status)
     loads |= credentials.loads
     services = dict(credentials.services)
@@ -101,7 +104,7 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
         is_running,
         compress_responses=config.frontend.compress_responses,
         guard=credentials.guard_of(tenancy) if settings.enabled else None,
-        audit=AuditLog(settings.audit_file, clock, has_reads=settings.audit_reads),
+        audit=audit,
         headers=headers,
         refusals=base.refusals,
         login=credentials.login,

@@ -73,9 +73,12 @@ def start_logs(config: Config, notes: Notes) -> LogLevel:
 
 def verify(config: Config) -> None:
     """Check the settings as far as possible without opening files or ports."""
+    from loki_py.api.auth.rights import grant_of  # noqa: PLC0415  loads LogQL
     from loki_py.deletion.retention import check_retention  # noqa: PLC0415  loads LogQL
 
     roles_of(config)
     check_retention(config.limits)
+    for each in config.security.all_rights:
+        grant_of(each)
     log_retention(config, {})
     _log.info("configuration is valid")

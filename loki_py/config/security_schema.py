@@ -12,6 +12,7 @@ from pydantic import (
     SecretStr,
     TypeAdapter,
     ValidationError,
+    field_validator,
     model_validator,
 )
 
@@ -54,7 +55,14 @@ class RightsConfig(Section):
     name: str = Field(min_length=1)
     tenants: tuple[str, ...] = ()
     scopes: tuple[ScopeName, ...] = Field(min_length=1)
-    selectors: tuple[str, ...] = Field((), min_length=1, exclude_if=lambda v: not v)
+    selectors: tuple[str, ...] = Field((), exclude_if=lambda given: not given)
+
+    @field_validator("selectors", mode="before")
+    @classmethod
+    def _check_selectors(cls, given: object) -> object:
+        if not given:
+            raise ValueError("is empty; leave the key out to allow all streams")
+        return given
 
     @model_validator(mode="after")
     def _check_tenants(self) -> Self:
@@ -269,7 +277,11 @@ class SecurityConfig(Section):
 
     @property
     def login_issuer(self) -> IssuerConfig:
-        """The first entry for the provider at which users log in."""
+        """The entry whose roles apply to logins.
+
+        That is the provider's entry for our client id, else the one without an
+        audience, else its only one.
+        """
         found = [
             each
             for each in self.all_issuers
@@ -279,7 +291,14 @@ class SecurityConfig(Section):
             raise ValueError(
                 "login.issuer must name one of the issuers that have no jwks_file"
             )
-        return found[0]
+        by_audience = {each.audience: each for each in reversed(found)}
+        own = by_audience.get(self.login.client_id) or by_audience.get("")
+        if own is None and len(found) > 1:
+            raise ValueError(
+                f"the issuer {found[0].issuer} has several entries; the one for the "
+                "login needs login.client_id as its audience, or none"
+            )
+        return own or found[0]
 
 
 class LbacConfig(Section):

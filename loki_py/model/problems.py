@@ -155,7 +155,7 @@ class Kind(Enum):
     )
     FILES_NOT_RELOADED = _Texts(
         "warning",
-        "Tokens, keys or certificates cannot be read",
+        "Tokens, keys, certificates or the audit file cannot be used",
         "Check the file or the identity provider. The last valid ones are in force.",
     )
     CLOCKS_DIFFER = _Texts(

@@ -4,6 +4,9 @@ import re
 
 from loki_py.errors import TenantInvalid
 
+TENANT_LABEL = "__tenant_id__"
+"""In a query of several tenants, the label that says whose a stream is."""
+
 TENANT_BYTES_MAX = 150
 _UNSUPPORTED = re.compile(r"[^a-zA-Z0-9!\-_.*'()]")
 

@@ -301,6 +301,7 @@ onChange((before) => {
     applyDisplayOptions();
   }
 });
+addEventListener("logged-out", () => fail({ status: 401 }));
 addEventListener("warning", ({ detail }) => warn(detail));
 listenToEditor(runQuery, focusResults);
 byId("skip").addEventListener("click", focusResults);

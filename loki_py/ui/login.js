@@ -9,6 +9,7 @@ const MESSAGES = {
   lost: "The browser did not store the token: it does so only over HTTPS or on localhost.",
   wrong: "This token is unknown or has expired.",
 };
+const LISTING_MS_MAX = 3_000;
 const button = byId("tenant");
 
 /** Fetch the session, and prompt for a missing login or tenant. Return the session. */
@@ -25,7 +26,7 @@ export async function logIn() {
       problem = error.status === 401 ? MESSAGES.wrong : error.message;
     }
   }
-  const own = (session.tenants ?? []).filter((each) => each !== "*");
+  const own = await tenantsOf(session);
   button.hidden = !session.needs_tenant;
   // A proxy may set the tenant, whichever one the page has sent.
   if (session.needs_tenant && session.tenant && session.tenant !== sent) {
@@ -44,6 +45,15 @@ export async function logIn() {
   if (state.tenant !== sent) session = await request("session"); // selectors depend on it
   showSelectors(session.selectors);
   return session;
+}
+
+/** Return the user's tenants. For a user of all tenants, those in the bucket are added. */
+async function tenantsOf({ needs_tenant: needsTenant, tenants }) {
+  const named = tenants.filter((each) => each !== "*");
+  if (!needsTenant || !tenants.includes("*")) return named;
+  const signal = AbortSignal.timeout(LISTING_MS_MAX);
+  const { data = [] } = await request("session/tenants", {}, { signal }).catch(() => ({}));
+  return [...new Set([...named, ...data])];
 }
 
 /** Offer the login at the identity provider, which leaves this page, and a field for a token. */

@@ -121,12 +121,13 @@ export async function follow(list, bar, query, signal) {
       rate.dataset.why = rate.textContent = `${reason || "interrupted"}; reconnecting`;
       // Warn only on the second refused WebSocket: the first may just mean a server restart.
       const failure = await probe().then(
-        () => "",
-        (error) => error.message,
+        () => null,
+        (error) => error,
       );
       if (signal.aborted) return;
+      if (failure?.status === 401) return dispatchEvent(new CustomEvent("logged-out"));
       refusals = failure ? 0 : refusals + 1;
-      if (failure) warn(`The store does not respond: ${failure}`);
+      if (failure) warn(`The store does not respond: ${failure.message}`);
       else if (refusals > 1) warn(reason || REFUSED);
       setTimeout(open, RETRY_MS);
     };

@@ -108,9 +108,17 @@ async def test_wrong_id_token_is_refused(store, provider, claims, text):
     await assert_refused(store, await log_in(store, provider, **claims), text)
 
 
+async def test_user_without_a_role_is_named_in_the_audit_log(store, provider, tmp_path):
+    await log_in(store, provider, groups=[])
+
+    line = json.loads((tmp_path / "audit").read_text())
+    assert (line["event"], line["who"]) == ("access denied", "user")
+
+
 async def test_id_token_with_a_wrong_signature_is_refused(store, provider):
     url = await begin(store)
-    provider.add_key("first")  # the store has the former key of this name
+    provider.broken["/keys"] = provider._response("/keys", {})
+    provider.add_key("first")  # the store gets the former key of this name
     response = provider.authorize(url, groups=["a"])
 
     done = await store.get("/session/callback", params=response)

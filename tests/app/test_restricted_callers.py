@@ -11,7 +11,7 @@ from fakes.identity_provider import bearer, running_store
 
 from loki_py.api import context
 from loki_py.api.auth.gates import Access, PolicyUse
-from loki_py.errors import AccessDenied
+from loki_py.errors import AccessDenied, ConfigInvalid
 
 POLICY = "X-Prom-Label-Policy"
 TEAMS = "/loki/api/v1/label/team/values"
@@ -226,3 +226,22 @@ async def test_audit_has_failed_and_refused_reads_but_no_probes(store, tmp_path)
         ("read", 200),
         ("access denied", 403),
     ]
+
+
+async def test_audit_of_reads_does_not_start_without_its_file(tmp_path):
+    security = {"audit_reads": True, "audit_file": str(tmp_path / "no/file")}
+
+    with pytest.raises(ConfigInvalid, match=r"security\.audit_file"):
+        async with running_store(tmp_path, {"security": security}):
+            pass
+
+
+async def test_stored_tenants_are_listed_only_for_a_token(store, tmp_path):
+    await store.post("/flush", headers=bearer("root"))
+    response = await store.get("/session/tenants", headers=bearer("root"))
+    assert response.json()["data"] == ["fake"]
+
+    chunks = {"filesystem": {"chunks_directory": str(tmp_path / "chunks")}}
+    common = {"path_prefix": str(tmp_path / "open"), "storage": chunks}
+    async with running_store(tmp_path, {"common": common}) as unsecured:
+        assert (await unsecured.get("/session/tenants")).json()["data"] == []

@@ -62,7 +62,7 @@ EVERYTHING = merged(
         "image": {"registry": "registry.example", "digest": f"sha256:{'a' * 64}"},
         "commonLabels": {"team": "observability"},
         "memcached": {"enabled": True, "replicas": 3},
-        "security": SECURITY,
+        "security": SECURITY | {"tokens": []},
         "gateway": {
             **EXTRA_VOLUME,
             "enabled": True,

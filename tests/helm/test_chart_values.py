@@ -6,7 +6,7 @@ import tomllib
 
 import pytest
 import yaml
-from chart_cases import CLUSTER, EVERYTHING, S3, SCALABLE, ZONES
+from chart_cases import CLUSTER, EVERYTHING, S3, SCALABLE, SECURITY, ZONES
 from helm_program import FOLDER, HelmFailed, helm, rendered
 
 SCHEMA = json.loads((FOLDER / "values.schema.json").read_text())
@@ -84,6 +84,21 @@ INCONSISTENT_VALUES = {
         "ring": {"zones": ZONES[:2]},
     },
     "names zone-a twice": {**CLUSTER, "ring": {"zones": [*ZONES, ZONES[0]]}},
+    "use either it or security.tokens": {
+        "gateway": {
+            "enabled": True,
+            "basicAuth": {"enabled": True, "existingSecret": "u"},
+        },
+        "security": {"tokens": SECURITY["tokens"]},
+    },
+    "security.issuers needs an audience": {
+        "security": {"issuers": SECURITY["issuers"]}
+    },
+    "security.login needs url": {"security": {"login": {"url": "https://a.example"}}},
+    "would replace the list in security": {
+        "security": {"tokens": SECURITY["tokens"]},
+        "loki": {"config": {"security": {"tokens": SECURITY["tokens"]}}},
+    },
     "needs gateway.basicAuth.existingSecret": {
         "gateway": {"enabled": True, "basicAuth": {"enabled": True}}
     },

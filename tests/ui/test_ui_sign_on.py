@@ -10,6 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from urllib.parse import urlencode
 
+import httpx
 import pytest
 from fakes.nginx_server import running_nginx
 from fakes.oidc_provider import CLIENT_ID, CLIENT_SECRET, OidcProvider
@@ -21,6 +22,7 @@ from launcher.ports import free_port
 
 GROUPS = [str(uuid.UUID(int=number * 3**70)) for number in range(200)]
 ACCOUNTS = {"many-groups": {"groups": GROUPS}, "no-role": {"groups": ["others"]}}
+ALL_TENANTS = {"name": "all", "claims": {"sub": "operator"}, "tenants": ["*"]}
 ROLES = [
     {
         "name": f"team-{number}",
@@ -31,7 +33,10 @@ ROLES = [
     }
     for number, group in enumerate(GROUPS)
 ]
-AGENT = {"name": "agent", "tenants": ["prod"], "scopes": ["write"]}
+TOKENS = [
+    {"name": "agent", "tenants": ["prod"], "scopes": ["write"]},
+    {"name": "root", "tenants": ["*"], "scopes": ["admin"]},
+]
 PATHS = " ".join(
     f"{kind}_temp_path FOLDER/{kind};"
     for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
@@ -56,10 +61,14 @@ def site(tmp_path_factory):
     with contextlib.ExitStack() as stack:
         provider = OidcProvider(f"{url}/session/callback", ACCOUNTS)
         stack.enter_context(provider)
+        operator = ALL_TENANTS | {"scopes": ["read"]}
         security = {
             "enabled": True,
-            "tokens": [AGENT | {"sha256": sha256(b"agent").hexdigest()}],
-            "issuers": [{"issuer": provider.issuer, "roles": ROLES}],
+            "tokens": [
+                each | {"sha256": sha256(each["name"].encode()).hexdigest()}
+                for each in TOKENS
+            ],
+            "issuers": [{"issuer": provider.issuer, "roles": [*ROLES, operator]}],
             "login.url": url,
             "login.client_id": CLIENT_ID,
             "login.client_secret": CLIENT_SECRET,
@@ -77,6 +86,7 @@ def site(tmp_path_factory):
                 for team in ("7", "hidden")
             ]
             push(member, streams, Authorization="Bearer agent")
+            httpx.post(f"{member.url}/flush", headers={"Authorization": "Bearer root"})
         folder = tmp_path_factory.mktemp("balancer")
         config = balancer_of(port, members)
         stack.enter_context(
@@ -145,6 +155,22 @@ def test_two_tabs_log_in_at_once_each_to_its_own_link(reader, site):
         finish(page, "many-groups")
         expect(page.locator("#tenant")).to_have_text("tenant prod ▾")
         assert state_of(page)["search"] == name
+
+
+def test_user_of_all_tenants_gets_a_stored_one_and_a_new_login_in_a_tail(reader):
+    page = reader.open(view="live")
+    sockets = []
+    page.route_web_socket("**/tail?*", sockets.append)
+    begin(page)
+    finish(page, "operator")
+    expect(page.locator("#tenant")).to_have_text("tenant prod ▾")
+    expect(page.locator("#visible")).to_be_hidden()
+    expect(page.locator("#run")).to_have_text("Run")
+
+    page.context.clear_cookies()
+    sockets[-1].close(code=1011, reason="the login has expired")
+
+    expect(page.get_by_label("Token")).to_be_visible()
 
 
 def test_user_without_a_role_is_told_so_and_gets_no_session(reader):

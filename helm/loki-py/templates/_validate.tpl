@@ -70,6 +70,19 @@
 {{- fail "security.login needs url, clientId and existingSecret, and its provider in security.issuers" -}}
 {{- end -}}
 {{- end -}}
+{{- with .Values.security -}}
+{{- if and .tokens $.Values.gateway.enabled $.Values.gateway.basicAuth.enabled -}}
+{{- fail "gateway.basicAuth removes tokens from requests: use either it or security.tokens" -}}
+{{- end -}}
+{{- range .issuers -}}
+{{- if not (or .audience $.Values.security.login.url) -}}
+{{- fail "each of security.issuers needs an audience, unless it serves security.login" -}}
+{{- end -}}
+{{- end -}}
+{{- if or (and .tokens (($.Values.loki.config).security).tokens) (and .issuers (($.Values.loki.config).security).issuers) -}}
+{{- fail "loki.config.security would replace the list in security: set tokens and issuers in only one of them" -}}
+{{- end -}}
+{{- end -}}
 {{- include "loki-py.validateListeners" . -}}
 {{- $needed := add (int .Values.loki.gracefulShutdownSeconds) (int .Values.loki.preStopSleepSeconds) | int -}}
 {{- /* `helm upgrade --reuse-values` from a release without feeders has no such values. */ -}}

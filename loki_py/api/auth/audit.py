@@ -6,12 +6,14 @@ import re
 from collections import Counter
 from dataclasses import dataclass, field
 from functools import partial
+from typing import BinaryIO
 
 import msgspec
 
 from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.units import print_time
+from loki_py.errors import ConfigInvalid
 
 ANONYMOUS = "anonymous"
 REPEATS_S = 10.0
@@ -109,6 +111,13 @@ class AuditLog:
     has_reads: bool = False
     _repeats: Counter[tuple[str, ...]] = field(default_factory=Counter)
 
+    def check_file(self) -> None:
+        """Raise ConfigInvalid if the file cannot be written."""
+        try:
+            self._opened().close()
+        except OSError as error:
+            raise ConfigInvalid(f"security.audit_file: {error}") from None
+
     def note(self, call: AuditedCall) -> None:
         """Log an admin call, whether it succeeded or not."""
         self._note("admin call", call)
@@ -153,11 +162,14 @@ class AuditLog:
             return
         call.time, call.event = print_time(self.clock.now_ns()), event
         try:
-            # Opened for each call, so that the file may be moved away at any time.
-            with open(self.file, "ab", opener=partial(os.open, mode=_MODE)) as file:
+            with self._opened() as file:
                 file.write(msgspec.json.encode(call) + b"\n")
         except OSError as error:
             _log.error("cannot write the audit file", error=str(error), **fields)
+
+    def _opened(self) -> BinaryIO:
+        """Open the file for one line, so that it may be moved away at any time."""
+        return open(self.file, "ab", opener=partial(os.open, mode=_MODE))
 
 
 def without_secrets(query: str) -> str:

@@ -61,6 +61,7 @@ _ACCESS_OF_PATH = {
     "/session": Access.OPEN,
     "/session/login": Access.OPEN,
     "/session/callback": Access.OPEN,
+    "/session/tenants": Access.KNOWN,
     "/ready": Access.OPEN,
     "/docs": Access.OPEN,
     "/docs/{name}": Access.OPEN,

@@ -36,6 +36,8 @@ EXCHANGES_MAX = 16
 SHOWN_CHARS_MAX = 300
 """The maximum length of a provider's error text in our own."""
 
+_OVERAGE = "; the provider has left out the groups, because there are too many"
+
 
 class Attempt(msgspec.Struct, frozen=True, array_like=True):
     """A login that has begun. `link` is the URL to open afterwards."""
@@ -60,6 +62,14 @@ class Finished:
     principal: Principal
     token: str
     link: str
+
+
+class UserRefused(AccessDenied):
+    """The provider has named the user, who cannot use this store."""
+
+    def __init__(self, principal: Principal, reason: str) -> None:
+        super().__init__(f"{principal.name} {reason}")
+        self.principal = principal
 
 
 class Login:
@@ -106,8 +116,8 @@ class Login:
         opened = self._attempts.opened(attempt)
         if opened is None or opened[0].state != response.get("state"):
             raise AccessDenied(
-                "this browser has not begun this login, or it has taken more than "
-                f"{ATTEMPT_S_MAX // 60} minutes"
+                f"this browser has not begun this login at {self.config.home}, or it "
+                f"has taken more than {ATTEMPT_S_MAX // 60} minutes"
             )
         if error := response.get("error"):
             raise _refusal(error, response.get("error_description"))
@@ -120,9 +130,9 @@ class Login:
         principal = issuer.roles.principal_of(identity)
         if not principal.grants:
             hint = _OVERAGE if "_claim_names" in claims else ""
-            raise AccessDenied(f"{principal.name} has no role in this store{hint}")
+            raise UserRefused(principal, f"has no role in this store{hint}")
         if not fits_cookie(token := self.sessions.signer.signed(identity)):
-            raise AccessDenied(f"{principal.name} has too many roles for a cookie")
+            raise UserRefused(principal, "has too many roles for a cookie")
         return Finished(principal, token, opened[0].link)
 
     def _link_of(self, return_to: str) -> str:
@@ -205,9 +215,6 @@ class Login:
         except JoseError as error:
             raise AccessDenied(f"token refused: {error.description}") from None
         return claims
-
-
-_OVERAGE = "; the provider has left out the groups, because there are too many"
 
 
 def _refusal(*texts: object) -> AccessDenied:

@@ -9,6 +9,7 @@ from loki_py.errors import ConfigInvalid, QueryInvalid
 from loki_py.logql.parser import parse_selector
 from loki_py.model.label_policy import Restrictions, restriction_of
 from loki_py.model.matchers import Selector
+from loki_py.model.tenants import TENANT_LABEL
 
 WHATEVER = ""
 """In place of a scope or a tenant: it does not matter which."""
@@ -56,6 +57,9 @@ def selector_of(text: str) -> Selector:
     """
     if not (selector := parse_selector(text, allows_any=True)):
         raise QueryInvalid("a selector needs at least one matcher")
+    if any(each.name == TENANT_LABEL for each in selector):
+        # Stored streams lack that label, so a negative matcher would match them all.
+        raise QueryInvalid(f"a selector cannot choose tenants by {TENANT_LABEL}")
     return selector
 
 

@@ -24,11 +24,11 @@ from loki_py.model.label_policy import matchers_in
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions, Selector
 from loki_py.model.stream_list import Fingerprints, LabelColumn, Positions, StreamList
+from loki_py.model.tenants import TENANT_LABEL
 from loki_py.querier.sources.catalog import Selected, Sources
 from loki_py.scan.spec import Scan, Skipped
 
 SEPARATOR = "|"
-TENANT_LABEL = "__tenant_id__"
 STORED_LABEL = "original___tenant_id__"
 
 _SMALLEST = (

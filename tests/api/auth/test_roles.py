@@ -10,7 +10,7 @@ from loki_py.api.auth.claims import Roles
 from loki_py.api.auth.gates import Access, Gate
 from loki_py.api.auth.rights import Grant, Principal, selector_of
 from loki_py.api.auth.tenants import Tenancy
-from loki_py.app.credentials import Credentials
+from loki_py.cli.settings import verify
 from loki_py.config.loader import parse_config
 from loki_py.errors import AccessDenied, ConfigInvalid
 from loki_py.model.labels import LabelSet
@@ -135,6 +135,18 @@ def role_with(keys):
     return f"issuers: [{{{ISSUER}, roles: [{{{RIGHTS}, {keys}}}]}}]"
 
 
+def entries_of(*audiences):
+    entry = "{issuer: 'https://login.test', audience: '%s', tenants_claim: t}"
+    return f"issuers: [{', '.join(entry % each for each in audiences)}]"
+
+
+@pytest.mark.parametrize("audiences", [("api", "ui"), ("api", ""), ("api",)])
+def test_login_uses_the_entry_for_its_client(audiences):
+    security = config_of(f"{entries_of(*audiences)}, login: {{{LOGIN}}}").security
+
+    assert security.login_issuer.audience == audiences[-1]
+
+
 GOOD = role_with("claims: {a: b}")
 
 
@@ -149,6 +161,8 @@ GOOD = role_with("claims: {a: b}")
         (role_with("claims: {a: b}, selectors: null"), "selectors"),
         (role_with("claims: {a: b}, selector: ['{a=\"b\"}']"), "selector"),
         (role_with("claims: {a: b}, selectors: ['{}']"), "selectors of r: a selector"),
+        (role_with("claims: {a: b}, selectors: ['{__tenant_id__!=\"b\"}']"), "tenants"),
+        (f"{entries_of('a', 'b')}, login: {{{LOGIN}}}", "has several entries"),
         (role_with("claims: {a: b}, selectors: ['a=b']"), "selectors of r: parse"),
         (role_with("claims: {a: b}, selectors: " + json.dumps(['{a="b"} |= "c"'])),
         "only label"), (f"issuers: [{{{ISSUER}}}]", "nobody would have access"),
@@ -162,4 +176,4 @@ GOOD = role_with("claims: {a: b}")
 )  # fmt: skip
 def test_setting_that_could_give_too_much_or_cannot_work_is_refused(security, text):
     with pytest.raises(ConfigInvalid, match=text):
-        Credentials(config_of(security), None, None)
+        verify(config_of(security))
