@@ -205,13 +205,14 @@ RULER = {
     "remote_write": {"clients": {"c": {"url": "http://prometheus:9090/api/v1/write"}}},
 }
 OWN_RECEIVER = {"ruler_remote_write_config": {"c": {"url": "http://mimir/push"}}}
+ISSUER = {"issuer": "https://login:8443/a", "audience": "logs"}
 
 
 @pytest.mark.parametrize(
     ("values", "ports"),
     [
         ({}, []),
-        ({"security": {"issuers": [{"issuer": "https://login:8443/a"}]}}, [8443]),
+        ({"security": {"issuers": [ISSUER]}}, [8443]),
         ({"loki": {"config": {"ruler": RULER}}}, [9090, 9093, 9443]),
         ({"loki": {"overrides": {"team-a": OWN_RECEIVER}}}, [80]),
         ({"loki": {"config": {"server": {"http_allowed_origins": ["http://a"]}}}}, []),
