@@ -42,6 +42,7 @@ def test_acknowledged_lines_that_were_not_stored_fail_the_run():
     assert records["counts"]["problem"].startswith("tenant-0 has 0 lines, not ")
 
 
+@pytest.mark.nightly
 def test_costs_of_a_ring_are_counted_per_push():
     """One agent's pushes never overlap, so each has its own call and fsyncs."""
     status, records = run("--members=2", "--agents=1", "--tenants=1", "--phases=agents")

@@ -68,6 +68,7 @@ class Session:
 
 
 @pytest.mark.usefixtures("programs")
+@pytest.mark.nightly
 def test_ctrl_c_stops_everything_and_the_next_run_has_the_lines(tmp_path):
     with Session(tmp_path) as first, Api(first.port, "team-a") as api:
         api.request("POST", "/loki/api/v1/lines?label=app=web", body=b"flushed")

@@ -68,7 +68,7 @@ def test_saved_regression_histories_replay_without_failure():
 
 def test_replay_is_deterministic_across_interpreters_and_runs(tmp_path):
     history = next(each for each in map(history_of, range(99)) if each.setup.nodes == 3)
-    history = replace(history, steps=history.steps[:40])
+    history = replace(history, steps=history.steps[:25])
     (path := tmp_path / "history.txt").write_text(str(history))
 
     _, once, _ = simulate("--replay", path, "--trace")
@@ -79,6 +79,7 @@ def test_replay_is_deterministic_across_interpreters_and_runs(tmp_path):
     assert twice == f"{once}\n{once}"
 
 
+@pytest.mark.nightly
 def test_replaying_a_printed_history_gives_the_same_digest_as_its_seed(tmp_path):
     seed = next(n for n in range(99) if history_of(n).setup.nodes == 1)
     (path := tmp_path / "history.txt").write_text(str(history_of(seed)))

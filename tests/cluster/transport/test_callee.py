@@ -109,7 +109,8 @@ async def test_server_of_an_old_release_rejects_calls_addressed_to_a_newer_one(
     async with served(FakeIngester(), reads={}) as (client, _):
         assert not (await CALLS["push"](client)).rejected
     async with served(FakeIngester(), **ENTRY) as (client, _):
-        with pytest.raises(InstanceLost, match="unimplemented"):
+        # gRPC reports the second if the refusal arrives while it sends the message.
+        with pytest.raises(InstanceLost, match=r"unimplemented|error from Core"):
             await CALLS["push"](client)
 
 
