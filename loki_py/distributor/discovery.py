@@ -11,7 +11,7 @@ from loki_py.config.limits import Limits
 from loki_py.distributor.level_words import (
     level_of_severity_number,
 )
-from loki_py.distributor.levels import LevelDetector
+from loki_py.distributor.levels import detector_of
 from loki_py.distributor.streams import SEVERITY_NUMBER, ResolvedStream
 from loki_py.model.batch import EntryBatch, with_names_as_columns
 from loki_py.model.levels import DETECTED_LEVEL
@@ -19,66 +19,41 @@ from loki_py.model.levels import DETECTED_LEVEL
 Strings: TypeAlias = pa.LargeStringArray
 
 
-class LevelDiscovery:
-    """Finds the level of entries in their labels, their metadata or their line.
+def with_levels(
+    batch: EntryBatch, streams: Sequence[ResolvedStream], limits: Limits
+) -> EntryBatch:
+    """Return the batch with `detected_level` for every entry."""
+    if not len(batch):
+        return batch
+    sources = DETECTED_LEVEL, *limits.log_level_fields, SEVERITY_NUMBER
+    batch = with_names_as_columns(batch, sources)
+    known = _known(batch, streams, limits)
+    found = detector_of(limits).levels_of(batch.line, known)
+    return batch.with_metadata(DETECTED_LEVEL, found)
 
-    One detector is cached for each configured list of level field names.
+
+def _known(
+    batch: EntryBatch, streams: Sequence[ResolvedStream], limits: Limits
+) -> Strings | None:
+    """Return the levels known without reading the line; None if there are none.
+
+    An entry's level comes from the first of these sources that has one:
+    `detected_level`, the labels, the metadata, the severity number.
     """
-
-    _DETECTORS_MAX = 64
-
-    def __init__(self) -> None:
-        self._detectors: dict[tuple[tuple[str, ...], int, bool], LevelDetector] = {}
-
-    def with_levels(
-        self, batch: EntryBatch, streams: Sequence[ResolvedStream], limits: Limits
-    ) -> EntryBatch:
-        """Return the batch with `detected_level` for every entry."""
-        if not len(batch):
-            return batch
-        sources = DETECTED_LEVEL, *limits.log_level_fields, SEVERITY_NUMBER
-        batch = with_names_as_columns(batch, sources)
-        known = self._known(batch, streams, limits)
-        found = self._detector(limits).levels_of(batch.line, known)
-        return batch.with_metadata(DETECTED_LEVEL, found)
-
-    def _known(
-        self, batch: EntryBatch, streams: Sequence[ResolvedStream], limits: Limits
-    ) -> Strings | None:
-        """Return the levels known without reading the line; None if there are none.
-
-        An entry's level comes from the first of these sources that has one:
-        `detected_level`, the labels, the metadata, the severity number.
-        """
-        metadata = batch.metadata
-        sources = []
-        if DETECTED_LEVEL in metadata:
-            sources.append(metadata[DETECTED_LEVEL])
-        if any(map(attrgetter("level"), streams)):
-            sources.append(_of_streams([s.level for s in streams], batch))
-        sources += [
-            metadata[name] for name in limits.log_level_fields if name in metadata
-        ]
-        if SEVERITY_NUMBER in metadata:
-            sources.append(_mapped(metadata[SEVERITY_NUMBER], level_of_severity_number))
-        if any(map(attrgetter("severity"), streams)):
-            sources.append(_of_streams([s.severity for s in streams], batch))
-        if not sources:
-            return None
-        return sources[0] if len(sources) == 1 else pc.coalesce(*sources)
-
-    def _detector(self, limits: Limits) -> LevelDetector:
-        names, depth_max = limits.log_level_fields, limits.log_level_json_depth_max
-        key = (names, depth_max, limits.extended_level_detection)
-        detector = self._detectors.get(key)
-        if detector is None:
-            if len(self._detectors) >= self._DETECTORS_MAX:
-                self._detectors.clear()
-            detector = LevelDetector(
-                names, json_depth_max=depth_max, is_extended=key[2]
-            )
-            self._detectors[key] = detector
-        return detector
+    metadata = batch.metadata
+    sources = []
+    if DETECTED_LEVEL in metadata:
+        sources.append(metadata[DETECTED_LEVEL])
+    if any(map(attrgetter("level"), streams)):
+        sources.append(_of_streams([s.level for s in streams], batch))
+    sources += [metadata[name] for name in limits.log_level_fields if name in metadata]
+    if SEVERITY_NUMBER in metadata:
+        sources.append(_mapped(metadata[SEVERITY_NUMBER], level_of_severity_number))
+    if any(map(attrgetter("severity"), streams)):
+        sources.append(_of_streams([s.severity for s in streams], batch))
+    if not sources:
+        return None
+    return sources[0] if len(sources) == 1 else pc.coalesce(*sources)
 
 
 def _of_streams(levels: Sequence[str | None], batch: EntryBatch) -> Strings:

@@ -4,11 +4,13 @@ The kernel `levels.c` does the work and documents the rules.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
 
 import numpy as np
 import pyarrow as pa
 
 from loki_py.base.kernels.sandbox import Output, run
+from loki_py.config.limits import Limits
 from loki_py.distributor import level_words as words
 from loki_py.model.batch import buffers_of
 
@@ -17,6 +19,7 @@ _WORD_BYTES_MAX = 255
 _RANK_MAX = 254
 _NAME_BYTES_MAX = max(map(len, words.LEVELS))
 _NULL = 0
+_DETECTORS_MAX = 64
 _DEPTH_MAX = 2**32 - 1
 
 # These three are also defined in `levels.c`.
@@ -52,13 +55,18 @@ class LevelDetector:
         self._arguments = depth_max, int(is_extended), b"".join(tables)
 
     def levels_of(
-        self, line: "pa.LargeStringArray", stated: "pa.LargeStringArray | None" = None
+        self,
+        line: "pa.LargeStringArray",
+        stated: "pa.LargeStringArray | None" = None,
+        *,
+        is_default: bool = False,
     ) -> "pa.LargeStringArray":
         """Return the level of each line.
 
         Args:
             stated: levels that take precedence where they are not null. A known
                 spelling becomes one of `level_words.LEVELS`; others stay as they are.
+            is_default: `stated` yields to a field or a header in the line.
         """
         count, (text, offsets) = len(line), buffers_of(line)
         given: tuple[object, ...] = _NULL, _NULL, _NULL, 0
@@ -68,15 +76,27 @@ class LevelDetector:
             validity = stated.buffers()[0] if stated.null_count else _NULL
             given = values, ends, validity, stated.offset
             size_bytes += len(values)
-            text = text if stated.null_count else text[:0]
+            text = text if stated.null_count or is_default else text[:0]
         _, names, starts = run(
             "find_levels",
-            *(text, offsets, *given, count, *self._arguments),
+            *(text, offsets, *given, int(is_default), count, *self._arguments),
             Output(np.uint8, len(text)),
             *(Output(np.uint8, size_bytes), Output(np.int64, count + 1)),
         )
         copies = map(pa.py_buffer, (starts.copy(), names[: starts[-1]].copy()))
         return pa.Array.from_buffers(pa.large_string(), count, [None, *copies])
+
+
+def detector_of(limits: Limits) -> LevelDetector:
+    """Return the detector for a tenant's settings."""
+    return _cached_detector(
+        limits.log_level_fields,
+        json_depth_max=limits.log_level_json_depth_max,
+        is_extended=limits.extended_level_detection,
+    )
+
+
+_cached_detector = lru_cache(_DETECTORS_MAX)(LevelDetector)
 
 
 def _encode_words(codes: Mapping[bytes, int]) -> bytes:

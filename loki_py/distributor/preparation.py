@@ -16,7 +16,7 @@ from loki_py.base.encoding.words import Bytes
 from loki_py.config.limits import Limits
 from loki_py.config.units import print_time
 from loki_py.distributor import refusals
-from loki_py.distributor.discovery import LevelDiscovery
+from loki_py.distributor.discovery import with_levels
 from loki_py.distributor.generic_fields import GenericFields
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import StreamResolver
@@ -163,7 +163,6 @@ class Preparation:
 
     def __init__(self) -> None:
         self._resolver = StreamResolver()
-        self._levels = LevelDiscovery()
         self._fields = GenericFields()
 
     def prepare(
@@ -232,7 +231,7 @@ class Preparation:
         if limits.increment_duplicate_timestamp:
             batch = with_distinct_timestamps(batch)
         if limits.allow_structured_metadata and limits.discover_log_levels:
-            batch = self._levels.with_levels(batch, verdict.streams, limits)
+            batch = with_levels(batch, verdict.streams, limits)
         if limits.allow_structured_metadata and limits.discover_generic_fields:
             batch = self._fields.with_fields(batch, limits.discover_generic_fields)
         return within_columns_max(batch)

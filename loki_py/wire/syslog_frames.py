@@ -5,6 +5,10 @@
 
 Each frame chooses its own form; a counted message begins with `<`. A datagram is one
 message. Trailing line ends are removed, and empty messages are dropped.
+
+A line that begins with neither a priority nor syslog's time continues a message with a
+priority that ended with LF. It is joined to that if both arrive together and fit into
+one message; otherwise it is a frame of its own, with the same header.
 """
 
 from collections.abc import Sequence
@@ -15,6 +19,10 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.base.kernels.sandbox import Output, run
+from loki_py.config.units import NS_PER_S
+
+FURTHER_LINES_NS_MAX = 10 * NS_PER_S
+"""A line that arrives longer after a message does not continue it."""
 
 _OPEN, _CLOSED, _DATAGRAM = range(3)
 
@@ -26,10 +34,14 @@ class StreamState:
     Attributes:
         rest: the start of an incomplete frame.
         skip: what is left of a truncated message, in the kernel's encoding.
+        header: the start of the message that further lines continue.
+        header_ns: when that arrived.
     """
 
     rest: bytes = b""
     skip: int = 0
+    header: bytes = b""
+    header_ns: int = 0
 
 
 class Segment(NamedTuple):
@@ -48,9 +60,11 @@ class Segment(NamedTuple):
 
 
 class Frames(NamedTuple):
-    """Whole messages; `spans` has a row of start, end and segment for each.
+    """Whole messages.
 
     Attributes:
+        spans: for each, its start, end and segment; then the start and end of the text
+            with its header, which differ only for further lines.
         unframed_count: the priorities, such as `<14>`, in what was cut off from lines.
             Each is taken for a message whose sender writes no line ends.
     """
@@ -61,25 +75,39 @@ class Frames(NamedTuple):
     unframed_count: int
 
 
-def frames_of(segments: Sequence[Segment], *, message_bytes_max: int) -> Frames:
+def frames_of(
+    segments: Sequence[Segment], *, message_bytes_max: int, now_ns: int
+) -> Frames:
     """Return the messages that these segments complete; longer ones are truncated.
 
     A connection may have only one of the segments.
     """
     parts, described = [], []
     for data, _, stream, is_last in segments:
-        parts.append(stream.rest + data if stream else data)
-        kind = _DATAGRAM if stream is None else _CLOSED if is_last else _OPEN
-        described.append((len(parts[-1]), kind, stream.skip if stream else 0))
+        if stream is None:
+            parts.append(data)
+            described.append((len(data), _DATAGRAM, 0, 0))
+            continue
+        if now_ns - stream.header_ns > FURTHER_LINES_NS_MAX:
+            stream.header = b""
+        parts.append(b"".join((stream.header, stream.rest, data)))
+        kind = _CLOSED if is_last else _OPEN
+        described.append((len(parts[-1]), kind, stream.skip, len(stream.header)))
     data, count = b"".join(parts), len(segments)
     frames_max = len(data) // 2 + count
     left, counts, spans = run(
         "frame_syslog",
         *(data, np.array(described, np.uint32), count, message_bytes_max),
-        *(Output(np.uint32, length) for length in (2 * count, 3, 3 * frames_max)),
+        *(Output(np.uint32, length) for length in (4 * count, 3, 5 * frames_max)),
     )
-    lefts = left.reshape(-1, 2).tolist()
-    for segment, part, (size, skip) in zip(segments, parts, lefts, strict=True):
-        if segment.stream:
-            segment.stream.rest, segment.stream.skip = part[len(part) - size :], skip
-    return Frames(data, spans.reshape(-1, 3)[: counts[0]].copy(), *counts[1:].tolist())
+    end = 0
+    for segment, part, (size, skip, header_start, header_end) in zip(
+        segments, parts, left.reshape(-1, 4).tolist(), strict=True
+    ):
+        start, end = end, end + len(part)
+        if stream := segment.stream:
+            if header_start >= start + len(stream.header):
+                stream.header_ns = now_ns
+            stream.rest, stream.skip = data[end - size : end], skip
+            stream.header = data[header_start:header_end]
+    return Frames(data, spans.reshape(-1, 5)[: counts[0]].copy(), *counts[1:].tolist())

@@ -1,15 +1,18 @@
 """Parse syslog messages into columns, with `syslog_messages.c`. Pure.
 
-    message := "<" priority ">" (rfc5424 | rfc3164)  |  line
+    message := ["<" priority ">"] (rfc5424 | rfc3164)
     rfc5424 := "1" time host program procid msgid ("-" | element+) [line]
     element := "[" id["@" number] (name '="' value '"')* "]"
-    rfc3164 := [[number ":" [host ":"] [number ":"]] time [":" | host]] [tag] line
+    rfc3164 := [[cisco | "1"] time [":" | [time] host [host]]] [tag] line
+    cisco   := [number ":"] [host ":"] [number ":"]
     tag     := program ["[" procid "]"] ":"
+    time    := date clock [zone]
 
-Spaces separate the parts. The numbers before a time are Cisco's. No message is
-invalid: what is not recognized stays in its line.
+Spaces separate the parts. No message is invalid: what is not recognized stays in its
+line.
 """
 
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -36,7 +39,7 @@ class Messages(NamedTuple):
     Attributes:
         priority: facility * 8 + severity, or 255.
         zone: with NO_ZONE or NAMED_ZONE, `time_ns` is the local time read as UTC. The
-            name is the last word of `stamp`.
+            name is the last word in capitals of `stamp`.
         pairs: row, name and value of the parameters in structured data.
         stamp: the time as it was written.
     """
@@ -53,19 +56,26 @@ class Messages(NamedTuple):
     line: "pa.LargeStringArray"
 
 
-def messages_of(frames: Frames, now_ns: int) -> Messages:
-    """Parse one or more messages; `now_ns` supplies the year of dates without one."""
-    data, rows = frames.data, len(frames.spans)
-    today, pairs_max = (
-        datetime.fromtimestamp(now_ns // NS_PER_S, UTC),
-        data.count(b'="'),
-    )
-    text, byte = Output(np.uint8, len(data)), Output(np.uint8, rows)
+def messages_of(frames: Frames, now_ns: int, zone_names: Iterable[str]) -> Messages:
+    """Parse one or more messages.
+
+    Args:
+        now_ns: supplies the year of dates without one.
+        zone_names: the words that are a zone if they follow a time.
+    """
+    data, spans, rows = frames.data, frames.spans, len(frames.spans)
+    today = datetime.fromtimestamp(now_ns // NS_PER_S, UTC)
+    calendar = today.year, today.month, f"{' '.join(zone_names)} \0".encode()
+    pairs_max = data.count(b'="') + data.count(b"]")
+    # Further lines repeat their header, and an empty element is shorter than its value.
+    repeated = (spans[:, 4] - spans[:, 3]).sum(where=spans[:, 3] != spans[:, 0])
+    text = Output(np.uint8, len(data) + int(repeated) + pairs_max)
+    byte = Output(np.uint8, rows)
     by_row, by_pair = Output(np.int64, rows + 1), Output(np.int64, pairs_max + 1)
     names = Output(np.uint8, len(data) + pairs_max * _NAME_EXTRA_BYTES)
     (pairs,), priority, zone, time_ns, pair_row, *texts = run(
         "parse_syslog",
-        *(data, frames.spans, rows, today.year, today.month),
+        *(data, spans, rows, *calendar),
         *(Output(np.uint32, 1), byte, byte, by_row, by_pair),
         *(names, by_pair, text, by_pair, *(text, by_row) * _FIELDS),
     )

@@ -24,8 +24,8 @@ FRAMES = [
 
 
 def split(segments):
-    frames = frames_of(segments, message_bytes_max=LIMIT)
-    return [frames.data[a:b] for a, b, _ in frames.spans], frames.truncated_count
+    frames = frames_of(segments, message_bytes_max=LIMIT, now_ns=0)
+    return [frames.data[a:b] for a, b, *_ in frames.spans], frames.truncated_count
 
 
 def read_in_parts(data, size):
@@ -79,6 +79,6 @@ def test_messages_that_are_cut_off_with_a_line_are_counted(size):
         Segment(data[at : at + size], "", state) for at in range(0, len(data), size)
     ]
 
-    found = [frames_of([each], message_bytes_max=LIMIT) for each in parts]
+    found = [frames_of([each], message_bytes_max=LIMIT, now_ns=0) for each in parts]
 
     assert sum(each.unframed_count for each in found) == 28

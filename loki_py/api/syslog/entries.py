@@ -14,7 +14,9 @@ from loki_py.config.limits import Limits
 from loki_py.config.syslog_schema import SyslogConfig
 from loki_py.config.zones import parse_zone
 from loki_py.distributor.level_words import SYSLOG
+from loki_py.distributor.levels import detector_of
 from loki_py.importing.assembly import DistinctTimes
+from loki_py.importing.times.names import ZONE_ABBREVIATIONS
 from loki_py.model.batch import (
     EntryBatch,
     StreamIndex,
@@ -23,6 +25,7 @@ from loki_py.model.batch import (
     with_names_as_columns,
     within_columns_max,
 )
+from loki_py.model.levels import DETECTED_LEVEL
 from loki_py.model.results import Mask
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.syslog_frames import Frames, Segment, frames_of
@@ -41,7 +44,7 @@ _BY_PRIORITY = {
     for name, values in {
         "facility": [name for name in _FACILITIES for _ in _SEVERITIES],
         "severity": _SEVERITIES * len(_FACILITIES),
-        "detected_level": [*SYSLOG.levels.values()] * len(_FACILITIES),
+        DETECTED_LEVEL: [*SYSLOG.levels.values()] * len(_FACILITIES),
     }.items()
 }
 _OWN_NAMES = pa.array(
@@ -92,12 +95,15 @@ class SyslogDecoder:
     ) -> Entries | None:
         """Return the messages that the segments complete; None if there are none."""
         sizes = self._settings.message_bytes_max, limits.line_bytes_max
-        frames = frames_of(segments, message_bytes_max=min(filter(None, sizes)))
+        frames = frames_of(
+            segments, message_bytes_max=min(filter(None, sizes)), now_ns=now_ns
+        )
         if frames.unframed_count:
             self._on_unframed(frames.unframed_count)
         if not len(frames.spans):
             return None
-        messages = _with_hosts(messages_of(frames, now_ns), frames, segments)
+        messages = messages_of(frames, now_ns, ZONE_ABBREVIATIONS)
+        messages = _with_hosts(messages, frames, segments)
         streams, stream = self._streams_of(messages, now_ns)
         times, is_replaced = self._times_of(messages, streams, stream, limits, now_ns)
         overflows = np.array([s is self._streams.overflow for s in streams])[stream]
@@ -106,7 +112,7 @@ class SyslogDecoder:
         )
         if limits.allow_structured_metadata:
             batch = _with_metadata(
-                batch, messages, is_replaced=is_replaced, overflows=overflows
+                batch, messages, limits, is_replaced=is_replaced, overflows=overflows
             )
         is_wanted = self._settings.use_incoming_timestamp
         adjusted = {
@@ -190,9 +196,18 @@ def _with_hosts(
 
 
 def _with_metadata(
-    batch: EntryBatch, messages: Messages, *, is_replaced: Mask, overflows: Mask
+    batch: EntryBatch,
+    messages: Messages,
+    limits: Limits,
+    *,
+    is_replaced: Mask,
+    overflows: Mask,
 ) -> EntryBatch:
     own = {name: each.take(messages.priority) for name, each in _BY_PRIORITY.items()}
+    if limits.discover_log_levels:
+        own[DETECTED_LEVEL] = detector_of(limits).levels_of(
+            messages.line, own[DETECTED_LEVEL], is_default=True
+        )
     for name, values, is_wanted in (
         ("procid", messages.procid, True),
         ("msgid", messages.msgid, True),

@@ -27,7 +27,8 @@ def times_of(messages: Messages, zone: tzinfo | None, now_ns: int) -> Timestamps
     times, is_local = messages.time_ns.copy(), messages.zone == NO_ZONE
     if len(named := np.flatnonzero(messages.zone == NAMED_ZONE)):
         is_local[named] = True
-        names = pc.replace_substring_regex(messages.stamp.take(named), ".* ", "")
+        stamps = messages.stamp.take(named)
+        names = pc.replace_substring_regex(stamps, "^.*[0-9 ]([A-Z]+)[ 0-9]*$", r"\1")
         for name in ZONE_ABBREVIATIONS.intersection(names.unique().to_pylist()):
             rows = named[np.asarray(pc.equal(names, name))]
             times[rows] = _from_local(times[rows], zone_named(name) or zone, now_ns)

@@ -1,6 +1,7 @@
 /* Detect the log level of each line, from a field or a word (distributor/levels.py).
  *
- * A level that labels or metadata state is only normalized; its line is not read.
+ * A level that labels or metadata state is only normalized; its line is not read. But if it is a
+ * default, such as syslog's priority, a field or the line's own header takes precedence.
  *
  * Loki's rules: a line within braces is JSON, and the first level key with a string value is
  * used. In other lines, a field `name=value` outside quotes is used; earlier names in the list
@@ -24,7 +25,7 @@ struct levels {
     const u8 *stated_text;
     const i64 *stated; /* like `line`; NULL if no entry has a stated level */
     const u8 *validity; /* Arrow's bitmap of `stated`; NULL if it has no nulls */
-    u32 first_bit, count, json_depth_max, is_extended;
+    u32 first_bit, is_default, count, json_depth_max, is_extended;
     const u8 *tables; /* those below, one after the other */
     u8 *key; /* scratch space of the same size as `text` */
     u8 *level_text;
@@ -37,6 +38,7 @@ struct levels {
 };
 
 enum { UNKNOWN, NUMBERS_COUNT = 64, LEVEL_KEY = 0x80, ONLY_SET_OFF = 0x80, HEAD_BYTES = 200 };
+enum { CLOCK_BYTES_MAX = 48 }; /* how far a time of day is from a header's start, and from its level */
 
 static inline bool is_digit(u8 byte) { return byte >= '0' && byte <= '9'; }
 
@@ -304,7 +306,7 @@ static u8 level_after_header(const struct levels *levels, const u8 *first, const
     return level_in_json(levels, brace, end);
 }
 
-static u8 level_of_line(const struct levels *levels, const u8 *first, const u8 *end) {
+static u8 level_of_field(const struct levels *levels, const u8 *first, const u8 *end) {
     const u8 *json_end = end;
     if (levels->is_extended && *first == '{' && !is_json(first, end))
         for (json_end = first; json_end < end && *json_end != '\n';)
@@ -314,7 +316,18 @@ static u8 level_of_line(const struct levels *levels, const u8 *first, const u8 *
         code = level_in_json(levels, first, json_end);
     else if (!(code = level_in_fields(levels, first, end)) && levels->is_extended)
         code = end > first && end[-1] == '}' ? level_after_header(levels, first, end) : UNKNOWN;
-    return code ? code : level_in_text(levels, first, end);
+    return code;
+}
+
+/* The level in a header that a logger wrote: one of HEADERS, or a marked word soon after a time of
+ * day. A word alone may be a part of the message, as in the kernel's `INFO: task blocked`. */
+static u8 level_of_logger(const struct levels *levels, const u8 *first, const u8 *end) {
+    u8 code = level_in_header(levels, first, end);
+    const u8 *limit = first + least(end - first, CLOCK_BYTES_MAX);
+    for (const u8 *at = first + 1; !code && at + 5 < limit; at++)
+        if (*at == ':' && at[3] == ':' && is_digit(at[-1]) && is_digit(at[2]) && is_digit(at[5]))
+            return level_of_marked_word(levels, first, at + least(end - at, CLOCK_BYTES_MAX), end);
+    return code;
 }
 
 static void add_json_names(words names) {
@@ -348,13 +361,20 @@ static struct span name_of(struct levels *levels, u8 code) {
 
 static struct span level_of_row(struct levels *levels, u32 row) {
     u32 bit = levels->first_bit + row;
-    if (levels->stated && (!levels->validity || levels->validity[bit / 8] >> bit % 8 & 1)) {
-        struct span stated = text_of(levels->stated_text, levels->stated, row);
-        words known = find(levels->stated_values, stated.at, stated.end - stated.at, true);
-        return known ? name_of(levels, known[1]) : stated;
+    bool is_stated = levels->stated && (!levels->validity || levels->validity[bit / 8] >> bit % 8 & 1);
+    if (!is_stated || levels->is_default) {
+        struct span line = text_of(levels->text, levels->line, row);
+        u8 code = level_of_field(levels, line.at, line.end);
+        if (!code && !is_stated)
+            code = level_in_text(levels, line.at, line.end);
+        else if (!code && levels->is_extended)
+            code = level_of_logger(levels, line.at, line.end);
+        if (code || !is_stated)
+            return name_of(levels, code);
     }
-    struct span line = text_of(levels->text, levels->line, row);
-    return name_of(levels, level_of_line(levels, line.at, line.end));
+    struct span stated = text_of(levels->stated_text, levels->stated, row);
+    words known = find(levels->stated_values, stated.at, stated.end - stated.at, true);
+    return known ? name_of(levels, known[1]) : stated;
 }
 
 KERNEL(find_levels, struct levels)(struct levels *levels) {

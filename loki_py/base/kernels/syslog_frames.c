@@ -1,19 +1,23 @@
 /* Find the messages in received bytes; wire/syslog_frames.py has the grammar. */
-#include "bytes.h"
+#include "syslog_times.h"
 
-enum { COUNT_DIGITS_MAX = 9, PRIORITY_BYTES_MAX = 5 };
+enum { COUNT_DIGITS_MAX = 9, PRIORITY_BYTES_MAX = 5, HEADER_BYTES_MAX = 1024 };
 static const u32 SKIP_LINE = UINT32_MAX;
 
 enum kind { OPEN, CLOSED, DATAGRAM };
 
+struct place { u32 start, end; };
+
 struct framing {
     const u8 *data;
-    /* `skip`: the bytes that are left of a truncated message, or SKIP_LINE. */
-    const struct segment { u32 size, kind, skip; } *segment;
+    /* `skip`: the bytes that are left of a truncated message, or SKIP_LINE. The first `header_size`
+     * bytes were read before: they begin the message that further lines continue. */
+    const struct segment { u32 size, kind, skip, header_size; } *segment;
     u32 segments, message_bytes_max;
-    struct left { u32 size, skip; } *left; /* for each segment, what awaits more bytes */
+    struct left { u32 size, skip; struct place header; } *left; /* what awaits more bytes */
     struct { u32 frames, truncated, unframed; } *count;
-    struct frame { u32 start, end, segment; } *frame;
+    /* `first`: the start of the message, of which the frame may be a further part. */
+    struct frame { struct place text; u32 segment; struct place first; } *frame;
 };
 
 static bool is_end(u8 byte) { return byte == '\n' || byte == 0; }
@@ -39,19 +43,27 @@ static u32 take_count(struct span *in) {
     return count;
 }
 
-static void add_frame(struct framing *f, u32 segment, struct span text, bool is_cut) {
+static struct span without_ends(struct span text) {
     while (text.at < text.end && (is_end(text.end[-1]) || text.end[-1] == '\r'))
         text.end--;
+    return text;
+}
+
+/* Return the new frame; NULL if the text is empty. */
+static struct frame *add_frame(struct framing *f, u32 segment, struct span text, bool is_cut) {
+    text = without_ends(text);
     if ((u32)(text.end - text.at) > f->message_bytes_max) {
         is_cut = true;
         text.end = text.at + f->message_bytes_max;
         for (int i = 0; i < 3 && (*text.end & 0xC0) == 0x80; i++) /* whole UTF-8 characters */
             text.end--;
     }
-    if (text.at < text.end) {
-        f->count->truncated += is_cut;
-        f->frame[f->count->frames++] = (struct frame){text.at - f->data, text.end - f->data, segment};
-    }
+    if (text.at >= text.end)
+        return NULL;
+    struct place place = {text.at - f->data, text.end - f->data};
+    f->count->truncated += is_cut;
+    f->frame[f->count->frames] = (struct frame){place, segment, place};
+    return &f->frame[f->count->frames++];
 }
 
 static bool is_priority(const u8 *at, const u8 *end) {
@@ -77,9 +89,38 @@ static u32 skip_rest(struct framing *f, struct span *in, u32 skip, bool is_open)
     return skip - size;
 }
 
+/* The message that further lines belong to, if any, and its last frame in this segment. */
+struct open_message { struct place header; struct frame *last; };
+
+static void add_line(struct framing *f, u32 segment, struct span text, struct open_message *open) {
+    struct span start = text;
+    struct stamp stamp;
+    take(&start, "\xEF\xBB\xBF");
+    if ((text = without_ends(text)).at == text.end)
+        return;
+    bool has_priority = is_priority(start.at, text.end);
+    if (has_priority || !open->header.end || take_bsd(&start, &stamp, (struct calendar){0})) {
+        *open = (struct open_message){.last = add_frame(f, segment, text, false)};
+        if (has_priority && open->last) {
+            open->header = open->last->text;
+            open->header.end = least(open->header.end, open->header.start + HEADER_BYTES_MAX);
+        }
+    } else if (open->last && text.end - f->data - open->last->text.start <= f->message_bytes_max) {
+        open->last->text.end = text.end - f->data;
+        if (open->last->first.start == open->last->text.start)
+            open->last->first = open->last->text;
+    } else if ((open->last = add_frame(f, segment, text, false))) {
+        open->last->first = open->header;
+    }
+}
+
 static struct left split_stream(struct framing *f, u32 segment, struct span in) {
     bool is_open = f->segment[segment].kind == OPEN;
-    u32 skip = f->segment[segment].skip;
+    u32 skip = f->segment[segment].skip, header_size = f->segment[segment].header_size;
+    struct open_message open = {0};
+    if (header_size)
+        open.header = (struct place){in.at - f->data, in.at - f->data + header_size};
+    in.at += header_size;
     while (!(skip = skip_rest(f, &in, skip, is_open)) && in.at < in.end) {
         struct span text = in;
         u32 count = take_count(&text), size = text.end - text.at;
@@ -87,12 +128,17 @@ static struct left split_stream(struct framing *f, u32 segment, struct span in) 
         bool is_whole = count ? count <= size : text.end < in.end;
         if (!is_whole && is_open && size <= f->message_bytes_max + COUNT_DIGITS_MAX + 1)
             break;
-        add_frame(f, segment, text, count && !is_whole);
+        if (count)
+            add_frame(f, segment, text, !is_whole);
+        else
+            add_line(f, segment, text, &open);
+        if (count || (is_whole && !*text.end)) /* a count or a NUL ends the message */
+            open = (struct open_message){0};
         u32 taken = least(text.end - text.at, f->message_bytes_max);
         in.at = text.at + taken;
         skip = count ? count - taken : SKIP_LINE;
     }
-    return (struct left){in.end - in.at, skip};
+    return (struct left){in.end - in.at, skip, open.header};
 }
 
 KERNEL(frame_syslog, struct framing)(struct framing *f) {

@@ -8,11 +8,13 @@ enum { PRIORITY_MAX = 191, NO_PRIORITY = 255, FIELD_BYTES_MAX = 255 };
 enum { NAME_BYTES_MAX = 64, PARAMETERS_MAX = 99, STRUCTURED_BYTES_MAX = 32 << 10 };
 enum field { STAMP, HOST, PROGRAM, PROCID, MSGID, LINE, FIELDS };
 
+static const char BYTE_ORDER_MARK[] = "\xEF\xBB\xBF";
+
 struct syslog {
     const u8 *data;
-    const struct { u32 start, end, segment; } *frame;
+    const struct frame { u32 start, end, segment, first_start, first_end; } *frame;
     u32 rows;
-    struct date today;
+    struct calendar calendar;
     u32 *pairs;
     u8 *priority, *zone;
     i64 *time, *pair_row;
@@ -23,16 +25,10 @@ struct parameter { struct span element, name, value; };
 
 struct message {
     struct span field[FIELDS];
-    i64 time;
-    u8 zone;
+    struct instant instant;
     u32 parameters;
+    u8 priority;
 };
-
-static bool is_among(u8 byte, const char *bytes) {
-    while (*bytes && (u8)*bytes != byte)
-        bytes++;
-    return *bytes;
-}
 
 /* Up to `bytes_max` bytes, until a space, a control character or one of `ends`. */
 static bool take_word(struct span *in, const char *ends, int bytes_max, struct span *word) {
@@ -58,15 +54,25 @@ static bool take_parameter(struct span *in, struct parameter *found) {
     return take(in, "\"");
 }
 
-/* All structured data; return the number of its parameters. Without any, nothing is taken. */
+/* All structured data; return the number of its parameters. Without any, nothing is taken.
+ *
+ * An element without parameters counts as one with the value `true`. Text such as `[main]` is an
+ * element only if something else shows that: a number after `@`, a parameter, or a byte order mark. */
 static u32 take_structured(struct span *in, struct parameter *parameter) {
+    static const u8 TRUE[] = "true";
     struct span rest = *in, element, enterprise;
     u32 count = 0;
+    bool is_sure = false;
     while (take(&rest, "[")) {
-        if (!take_word(&rest, "@=]\"", NAME_BYTES_MAX, &element))
+        if (count == PARAMETERS_MAX || !take_word(&rest, "@=]\"", NAME_BYTES_MAX, &element))
             return 0;
-        take_word(&rest, "=]\"", NAME_BYTES_MAX, &enterprise);
-        for (; take(&rest, " "); parameter[count++].element = element)
+        if (take_word(&rest, "=]\"", NAME_BYTES_MAX, &enterprise))
+            is_sure |= is_digit(enterprise.at[1]);
+        if (take(&rest, "]")) {
+            parameter[count++] = (struct parameter){element, {0}, {TRUE, TRUE + sizeof TRUE - 1}};
+            continue;
+        }
+        for (is_sure = true; take(&rest, " "); parameter[count++].element = element)
             if (count == PARAMETERS_MAX || !take_parameter(&rest, &parameter[count]))
                 return 0;
         if (!take(&rest, "]"))
@@ -75,26 +81,40 @@ static u32 take_structured(struct span *in, struct parameter *parameter) {
     if (!count || rest.at - in->at > STRUCTURED_BYTES_MAX)
         return 0;
     take_gap(&rest);
+    if (!(take(&rest, BYTE_ORDER_MARK) || is_sure))
+        return 0;
     *in = rest;
     return count;
 }
 
-static bool read_5424(struct span in, struct date today, struct message *m, struct parameter *found) {
+static bool take_stamp(struct span *in, struct calendar calendar, struct message *m) {
+    const u8 *start = in->at;
+    if (!take_time(in, calendar, &m->instant))
+        return false;
+    m->field[STAMP] = (struct span){start, in->at};
+    return true;
+}
+
+static bool read_5424(struct span in, struct calendar calendar, struct message *m,
+                      struct parameter *found) {
     if (!take(&in, "1 "))
         return false;
-    for (struct span *field = m->field; field < m->field + LINE; field++) {
+    bool has_time = take_stamp(&in, calendar, m);
+    if (!(has_time ? m->instant.form == ISO : m->priority != NO_PRIORITY && take(&in, "-")) ||
+        !take(&in, " "))
+        return false;
+    for (struct span *field = m->field + HOST; field < m->field + LINE; field++) {
         if (!(take_word(&in, "", FIELD_BYTES_MAX, field) && take_gap(&in)))
+            return false;
+        if (field == m->field + PROGRAM && field->end[-1] == ':') /* the tag of RFC 3164 */
             return false;
         field->at += field->end - field->at == 1 && *field->at == '-';
     }
-    struct span stamp = m->field[STAMP], rest = in;
-    if (stamp.at < stamp.end && !take_time(&stamp, today, &m->time, &m->zone))
-        return false;
+    struct span rest = in;
     if (take(&rest, "-") && take_gap(&rest))
         in = rest;
     else
         m->parameters = take_structured(&in, found);
-    take(&in, "\xEF\xBB\xBF");
     /* Some devices send nothing but structured data; it is then the line too. */
     m->field[LINE] = m->parameters && in.at == in.end ? rest : in;
     return true;
@@ -103,13 +123,13 @@ static bool read_5424(struct span in, struct date today, struct message *m, stru
 /* `program: `, `program[procid]: ` or `program[procid] `. */
 static bool take_tag(struct span *in, struct message *m) {
     struct span rest = *in, program, procid = {0};
-    if (!take_word(&rest, "[:=\"{%", FIELD_BYTES_MAX, &program))
+    if (!take_word(&rest, "[:=\"{%,", FIELD_BYTES_MAX, &program))
         return false;
     bool has_procid = take(&rest, "["), is_number = true;
     for (const u8 *at = program.at; at < program.end; at++)
         is_number &= is_digit(*at);
-    if (is_number ||
-        (has_procid && !(take_word(&rest, "]", FIELD_BYTES_MAX, &procid) && take(&rest, "]"))))
+    if (has_procid ? !(take_word(&rest, "]", FIELD_BYTES_MAX, &procid) && take(&rest, "]"))
+                   : is_number)
         return false;
     bool has_colon = take(&rest, ":"), has_gap = take_gap(&rest);
     if (has_procid + has_colon + has_gap < 2)
@@ -120,27 +140,57 @@ static bool take_tag(struct span *in, struct message *m) {
     return true;
 }
 
-/* A name or an address, and a space. */
+/* A name or an address, and a space. A level in this place begins the line. */
 static bool take_host(struct span *in, struct message *m) {
+    static const char LEVELS[] = "TRACE DEBUG INFO NOTICE WARN WARNING ERROR CRITICAL FATAL ";
     const u8 *at = in->at;
     while (at < in->end && (is_letter(*at) || is_digit(*at) || is_among(*at, "-._:")))
         at++;
     if (at == in->at || at - in->at > FIELD_BYTES_MAX || at == in->end || *at != ' ')
         return false;
-    m->field[HOST] = (struct span){in->at, at - (at[-1] == ':')};
+    struct span host = {in->at, at - (at[-1] == ':')};
+    if (*host.at < 'a' && is_listed(LEVELS, host))
+        return false;
+    m->field[HOST] = host;
     in->at = at + 1;
     return true;
 }
 
-/* A timestamp, perhaps after Cisco's mark for a clock that is not synchronized. */
-static bool take_stamp(struct span *in, struct date today, struct message *m) {
+/* The host's name once more, and a space. */
+static bool take_again(struct span *in, struct span host) {
     struct span rest = *in;
-    if (!take(&rest, "*"))
-        take(&rest, ".");
-    const u8 *start = rest.at;
-    if (!take_time(&rest, today, &m->time, &m->zone))
+    while (host.at < host.end && rest.at < rest.end && *rest.at == *host.at)
+        host.at++, rest.at++;
+    if (host.at < host.end || !take(&rest, " "))
         return false;
-    m->field[STAMP] = (struct span){start, rest.at};
+    *in = rest;
+    return true;
+}
+
+/* Find a tag after one more word, such as a level or a model; both stay in the line. Prose may look
+ * like that, so the tag needs the number of a process, or the word must be like `daemon.info` or
+ * end with a colon. */
+static void find_later_tag(struct span in, struct message *m) {
+    static const char SEVERITIES[] = "emerg alert crit err warn warning notice info debug ";
+    struct message found = {0};
+    struct span word, severity;
+    if (!(take_word(&in, "=\"{", FIELD_BYTES_MAX, &word) && take(&in, " ") && take_tag(&in, &found)))
+        return;
+    for (severity = (struct span){word.end, word.end}; severity.at > word.at && severity.at[-1] != '.';)
+        severity.at--;
+    struct span procid = found.field[PROCID];
+    bool has_process = procid.at && is_digit(*procid.at) && procid.end[1] == ':';
+    if (has_process || word.end[-1] == ':' ||
+        (severity.at > word.at && is_listed(SEVERITIES, severity)))
+        m->field[PROGRAM] = found.field[PROGRAM], m->field[PROCID] = procid;
+}
+
+/* A timestamp, perhaps after Cisco's mark for a clock that is not synchronized. */
+static bool take_marked_stamp(struct span *in, struct calendar calendar, struct message *m) {
+    struct span rest = *in;
+    take_any(&rest, "*.");
+    if (!take_stamp(&rest, calendar, m))
+        return false;
     *in = rest;
     return true;
 }
@@ -155,37 +205,80 @@ static bool take_sequence(struct span *in) {
     return true;
 }
 
-/* Everything up to the end of the timestamp. */
-static bool take_until_stamp(struct span *in, struct date today, struct message *m) {
-    struct span rest = *in;
-    bool is_numbered = take_sequence(&rest);
-    take_sequence(&rest);
-    if (!take_stamp(&rest, today, m)) {
-        if (!(is_numbered && take_host(&rest, m)))
-            return false;
-        take_sequence(&rest);
-        if (!take_stamp(&rest, today, m)) {
-            m->field[HOST] = (struct span){0};
-            return false;
-        }
+static bool begins_with(struct span in, const char *text) { return take(&in, text); }
+
+/* Everything up to the end of the timestamp; the caller must restore the span and the message. */
+static bool take_until_stamp(struct span *in, struct calendar calendar, struct message *m) {
+    if (take(in, "1 ")) { /* the version of RFC 5424, without its other fields */
+        const u8 *start = in->at;
+        if (!take_unix_time(in, &m->instant))
+            return take_stamp(in, calendar, m);
+        m->field[STAMP] = (struct span){start, in->at};
+        return true;
     }
-    *in = rest;
-    return true;
+    take(in, ": ");
+    bool is_numbered = take_sequence(in);
+    take_sequence(in);
+    if (take_marked_stamp(in, calendar, m))
+        return true;
+    if (!take_host(in, m))
+        return false;
+    take_sequence(in);
+    return take_marked_stamp(in, calendar, m) && (is_numbered || begins_with(*in, ": %"));
 }
 
-static void read_3164(struct span in, struct date today, struct message *m) {
-    take(&in, " ");
-    bool may_have_host = take_until_stamp(&in, today, m);
-    if (may_have_host) {
-        may_have_host = !take(&in, ":");
-        while (take(&in, " "))
-            continue;
+/* What follows the timestamp; return whether it shows that this is a header. */
+static bool take_after_stamp(struct span *in, struct calendar calendar, struct message *m) {
+    bool may_have_host = !take(in, ":");
+    while (take(in, " "))
+        continue;
+    /* A device may add a more exact time. */
+    struct message exact = *m;
+    struct span rest = *in;
+    if (m->instant.form == BSD && is_digit(*rest.at) && take_stamp(&rest, calendar, &exact) &&
+        exact.instant.form == ISO && take(&rest, " "))
+        *in = rest, *m = exact, m->instant.form = BSD;
+    if (take_tag(in, m))
+        return true;
+    if (may_have_host && !begins_with(*in, "last message repeated") && take_host(in, m)) {
+        take_again(in, m->field[HOST]);
+        if (!take(in, ": ") && !take_tag(in, m))
+            find_later_tag(*in, m);
     }
+    return m->field[PROGRAM].at || begins_with(*in, "%");
+}
+
+/* Applications begin their own lines with times too. So a time that is not syslog's begins a header
+ * only if a tag follows; without a priority, that also holds for an ISO time. */
+static void read_3164(struct span in, struct calendar calendar, struct message *m) {
+    bool has_priority = m->priority != NO_PRIORITY;
+    if (has_priority)
+        take(&in, " ");
+    struct message found = *m;
     struct span rest = in;
-    if (!take_tag(&in, m) && may_have_host && !take(&rest, "last message repeated") &&
-        take_host(&in, m) && !take(&in, ": "))
+    if (take_until_stamp(&rest, calendar, &found) &&
+        (take_after_stamp(&rest, calendar, &found) || found.instant.form == BSD ||
+         (found.instant.form == ISO && has_priority)))
+        in = rest, *m = found;
+    else if (has_priority)
         take_tag(&in, m);
     m->field[LINE] = in;
+}
+
+static struct message message_of(struct span text, struct calendar calendar, struct parameter *found) {
+    take(&text, BYTE_ORDER_MARK);
+    struct span in = text;
+    int priority;
+    if (!(take(&in, "<") && take_number(&in, 1, 3, &priority) && take(&in, ">") &&
+          priority <= PRIORITY_MAX))
+        in = text, priority = NO_PRIORITY;
+    struct message m = {.priority = priority};
+    if (!read_5424(in, calendar, &m, found)) {
+        m = (struct message){.priority = priority};
+        read_3164(in, calendar, &m);
+    }
+    take(&m.field[LINE], BYTE_ORDER_MARK);
+    return m;
 }
 
 /* Append the letters and digits of a name, with one underscore for each run of other bytes. */
@@ -228,21 +321,14 @@ static u8 *write_unescaped(u8 *to, struct span value) {
     return to;
 }
 
-static void add_message(struct syslog *s, u32 row, struct span text) {
+static void add_message(struct syslog *s, u32 row, struct frame frame) {
     struct parameter parameter[PARAMETERS_MAX];
     u64 hashes[PARAMETERS_MAX];
-    struct message m = {0};
-    struct span in = text;
-    int priority;
-    if (!(take(&in, "<") && take_number(&in, 1, 3, &priority) && take(&in, ">") &&
-          priority <= PRIORITY_MAX)) {
-        priority = NO_PRIORITY;
-        m.field[LINE] = text;
-    } else if (!read_5424(in, s->today, &m, parameter)) {
-        m = (struct message){0};
-        read_3164(in, s->today, &m);
-    }
-    s->priority[row] = priority, s->time[row] = m.time, s->zone[row] = m.zone;
+    struct span first = {s->data + frame.first_start, s->data + frame.first_end};
+    struct message m = message_of(first, s->calendar, parameter);
+    if (frame.first_start != frame.start)
+        m.parameters = 0, m.field[LINE] = (struct span){s->data + frame.start, s->data + frame.end};
+    s->priority[row] = m.priority, s->time[row] = m.instant.time, s->zone[row] = m.instant.zone;
     for (int i = 0; i < FIELDS; i++)
         add_text(&s->field[i], row, copy_to(&s->field[i], m.field[i]));
     for (u32 i = 0; i < m.parameters; i++, ++*s->pairs) {
@@ -257,5 +343,5 @@ KERNEL(parse_syslog, struct syslog)(struct syslog *s) {
     for (int i = 0; i < FIELDS; i++)
         *s->field[i].offset = 0;
     for (u32 row = 0; row < s->rows; row++)
-        add_message(s, row, (struct span){s->data + s->frame[row].start, s->data + s->frame[row].end});
+        add_message(s, row, s->frame[row]);
 }

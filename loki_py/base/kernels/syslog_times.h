@@ -1,4 +1,4 @@
-/* Read the timestamps of syslog messages, for syslog_messages.c.
+/* Read the timestamps of syslog messages, for syslog_frames.c and syslog_messages.c.
  *
  * A function `take…` moves the span's start past what it has read. After a failure the span is
  * unchanged, unless the comment says that the caller must restore it. */
@@ -8,10 +8,13 @@
 #include "bytes.h"
 
 enum zone { NO_TIME, KNOWN_ZONE, NO_ZONE, NAMED_ZONE };
-enum { YEAR_MIN = 1970, YEAR_MAX = 2200 };
+enum form { NO_FORM, BSD, ISO, OTHER_FORM };
+enum { YEAR_MIN = 1970, YEAR_MAX = 2200, OFFSET_HOURS_MAX = 15 };
 
-struct date { int year, month; };
-struct stamp { int year, month, day, second, nanos, offset_s; enum zone zone; };
+/* Today's date, and the known names of zones, each followed by a space. */
+struct calendar { int year, month; const char *zone_names; };
+struct stamp { int year, month, day, second, nanos, offset_s; enum zone zone; enum form form; };
+struct instant { i64 time; enum zone zone; enum form form; };
 
 static inline bool is_digit(u8 byte) { return (u8)(byte - '0') < 10; }
 
@@ -26,6 +29,19 @@ static bool take(struct span *in, const char *text) {
     return true;
 }
 
+static bool is_among(u8 byte, const char *bytes) {
+    while (*bytes && (u8)*bytes != byte)
+        bytes++;
+    return *bytes;
+}
+
+/* One of the bytes. */
+static bool take_any(struct span *in, const char *bytes) {
+    bool is_found = in->at < in->end && is_among(*in->at, bytes);
+    in->at += is_found;
+    return is_found;
+}
+
 static bool take_number(struct span *in, int digits_min, int digits_max, int *number) {
     int count = 0, value = 0;
     for (; count < digits_max && in->at + count < in->end && is_digit(in->at[count]); count++)
@@ -37,6 +53,12 @@ static bool take_number(struct span *in, int digits_min, int digits_max, int *nu
     return true;
 }
 
+static void take_fraction(struct span *in, struct stamp *stamp) {
+    if (take_any(in, ".,"))
+        for (int scale = 100000000; in->at < in->end && is_digit(*in->at); scale /= 10)
+            stamp->nanos += (*in->at++ - '0') * scale;
+}
+
 /* `15:04:05[.999]`; the caller must restore the span. */
 static bool take_clock(struct span *in, struct stamp *stamp) {
     int hour, minute, second;
@@ -44,28 +66,78 @@ static bool take_clock(struct span *in, struct stamp *stamp) {
           take(in, ":") && take_number(in, 2, 2, &second)))
         return false;
     stamp->second = hour * 3600 + minute * 60 + second;
-    if (take(in, ".") || take(in, ","))
-        for (int scale = 100000000; in->at < in->end && is_digit(*in->at); scale /= 10)
-            stamp->nanos += (*in->at++ - '0') * scale;
+    take_fraction(in, stamp);
     return hour < 24 && minute < 60 && second <= 60;
 }
 
-/* `2006-01-02T15:04:05[.999][Z|+07:00]`; the caller must restore the span. */
-static bool take_iso(struct span *in, struct stamp *stamp) {
-    if (!(take_number(in, 4, 4, &stamp->year) && take(in, "-") &&
-          take_number(in, 2, 2, &stamp->month) && take(in, "-") &&
-          take_number(in, 2, 2, &stamp->day) && take(in, "T") && take_clock(in, stamp)))
+static inline bool ends_word(struct span in) { return in.at == in.end || *in.at == ' ' || *in.at == ':'; }
+
+/* `+07:00`, `+0700` or `+07`; with `digits_min` 1 also `+7`. */
+static bool take_offset(struct span *in, int digits_min, struct stamp *stamp) {
+    struct span rest = *in, clock;
+    int sign = take(&rest, "+") ? 1 : -take(&rest, "-"), hours, minutes = 0;
+    if (!(sign && take_number(&rest, digits_min, 2, &hours)))
         return false;
-    int sign = take(in, "+") ? 1 : -take(in, "-"), hours = 0, minutes = 0;
-    if (sign) {
-        if (!take_number(in, 2, 2, &hours))
-            return false;
-        take(in, ":");
-        take_number(in, 2, 2, &minutes);
-    }
+    clock = rest;
+    take(&clock, ":");
+    if (take_number(&clock, 2, 2, &minutes))
+        rest = clock;
+    if (hours > OFFSET_HOURS_MAX || minutes >= 60 || !ends_word(rest))
+        return false;
     stamp->offset_s = sign * (hours * 3600 + minutes * 60);
-    stamp->zone = sign || take(in, "Z") ? KNOWN_ZONE : NO_ZONE;
+    *in = rest;
     return true;
+}
+
+/* `names` has a space after each name, and ends with NUL. */
+static bool is_listed(const char *names, struct span word) {
+    for (; *names; names++) {
+        const u8 *at = word.at;
+        while (at < word.end && *at == (u8)*names)
+            at++, names++;
+        if (at == word.end && *names == ' ')
+            return true;
+        while (*names != ' ')
+            names++;
+    }
+    return false;
+}
+
+static struct span take_capitals(struct span *in) {
+    struct span word = {in->at, in->at};
+    while (word.end < in->end && (u8)(*word.end - 'A') < 26)
+        word.end++;
+    in->at = word.end;
+    return word;
+}
+
+/* An offset, perhaps after a space, `UTC` or `GMT`; or a name. A name that is not known counts only
+ * before Cisco's `: %`, which tells it from that of a program. */
+static void take_zone(struct span *in, struct calendar calendar, struct stamp *stamp) {
+    struct span rest = *in;
+    take(&rest, " ");
+    struct span name = take_capitals(&rest), after = rest;
+    bool has_name = name.at < name.end, is_utc = has_name && is_listed("Z UTC GMT ", name);
+    if (is_utc)
+        take(&after, " ");
+    if ((is_utc || !has_name) && take_offset(&after, has_name ? 1 : 2, stamp)) {
+        stamp->zone = KNOWN_ZONE, *in = after;
+        if (take(&after, " DST") && ends_word(after))
+            *in = after;
+    } else if (has_name && ends_word(rest) &&
+               (is_listed(calendar.zone_names, name) || take(&after, ": %"))) {
+        stamp->zone = is_utc ? KNOWN_ZONE : NAMED_ZONE, *in = rest;
+    }
+}
+
+/* `2006-01-02T15:04:05[.999]`, or with other separators; the caller must restore the span. */
+static bool take_iso(struct span *in, struct stamp *stamp) {
+    if (!(take_number(in, 4, 4, &stamp->year) && take_any(in, "-/:") &&
+          take_number(in, 2, 2, &stamp->month) && take_any(in, "-/:") &&
+          take_number(in, 2, 2, &stamp->day)))
+        return false;
+    stamp->form = take(in, "T") ? ISO : OTHER_FORM;
+    return (stamp->form == ISO || take_any(in, " -")) && take_clock(in, stamp);
 }
 
 /* A space and a year, if a space or colon follows. */
@@ -79,33 +151,24 @@ static void take_year(struct span *in, struct stamp *stamp) {
     }
 }
 
-/* Cisco's name of a zone. Only its `: %` tells it from the name of a program. */
-static void take_zone_name(struct span *in, struct stamp *stamp) {
-    struct span rest = *in;
-    if (take(&rest, " UTC:") || take(&rest, " GMT:")) {
-        stamp->zone = KNOWN_ZONE;
-        in->at = rest.at - 1;
-    } else if (take(&rest, " ")) {
-        while (rest.at < rest.end && (u8)(*rest.at - 'A') < 26)
-            rest.at++;
-        if (take(&rest, ": %")) {
-            stamp->zone = NAMED_ZONE;
-            in->at = rest.at - 3;
-        }
-    }
-}
-
-/* `Jan _2 [2006] 15:04:05[.999] [2006]`; the caller must restore the span. */
-static bool take_bsd(struct span *in, struct stamp *stamp, struct date today) {
+static bool take_month(struct span *in, int *month) {
     static const char MONTHS[12][5] = {"Jan ", "Feb ", "Mar ", "Apr ", "May ", "Jun ",
                                        "Jul ", "Aug ", "Sep ", "Oct ", "Nov ", "Dec "};
-    for (stamp->month = 1; !take(in, MONTHS[stamp->month - 1]);)
-        if (++stamp->month > 12)
-            return false;
-    /* The latest year in which the month is at most the next one. */
-    int ahead = stamp->month - today.month;
-    stamp->year = today.year + (ahead == -11) - (ahead > 1);
-    stamp->zone = NO_ZONE;
+    for (*month = 1; *month <= 12; ++*month)
+        if (take(in, MONTHS[*month - 1]))
+            return true;
+    return false;
+}
+
+/* `[2006] Jan _2 [2006] 15:04:05[.999] [2006]`; the caller must restore the span. */
+static bool take_bsd(struct span *in, struct stamp *stamp, struct calendar calendar) {
+    int year = 0;
+    if ((take_number(in, 4, 4, &year) && !take(in, " ")) || !take_month(in, &stamp->month))
+        return false;
+    /* Without a year, it is the latest in which the month is at most the next one. */
+    int ahead = stamp->month - calendar.month;
+    stamp->year = year ? year : calendar.year + (ahead == -11) - (ahead > 1);
+    stamp->form = BSD;
     take(in, " ");
     if (!take_number(in, 1, 2, &stamp->day))
         return false;
@@ -113,7 +176,6 @@ static bool take_bsd(struct span *in, struct stamp *stamp, struct date today) {
     if (!(take(in, " ") && take_clock(in, stamp)))
         return false;
     take_year(in, stamp);
-    take_zone_name(in, stamp);
     return true;
 }
 
@@ -124,18 +186,37 @@ static int days_until(int year, int month) {
     return year * 365 + year / 4 - year / 100 + year / 400 + (153 * (month - 3) + 2) / 5 - 719468;
 }
 
-/* A timestamp of either form. Its zone is NO_TIME if the date does not exist. */
-static bool take_time(struct span *in, struct date today, i64 *time, u8 *zone) {
+/* `1136214245[.999]`. */
+static inline bool take_unix_time(struct span *in, struct instant *found) {
     struct span rest = *in;
     struct stamp stamp = {0};
-    if (!(is_digit(*in->at) ? take_iso(&rest, &stamp) : take_bsd(&rest, &stamp, today)))
+    int high, low;
+    if (!(take_number(&rest, 5, 5, &high) && take_number(&rest, 5, 5, &low) && high < 70000))
         return false;
+    take_fraction(&rest, &stamp);
+    if (!ends_word(rest))
+        return false;
+    *found = (struct instant){(high * 100000ll + low) * 1000000000 + stamp.nanos, KNOWN_ZONE, ISO};
     *in = rest;
+    return true;
+}
+
+/* A timestamp with its zone, which is NO_TIME if the date does not exist. */
+static inline bool take_time(struct span *in, struct calendar calendar, struct instant *found) {
+    struct span rest = *in;
+    struct stamp stamp = {.zone = NO_ZONE};
+    if (!take_iso(&rest, &stamp) && (rest = *in, !take_bsd(&rest, &stamp, calendar)))
+        return false;
+    take_zone(&rest, calendar, &stamp);
+    if (stamp.form == BSD)
+        take_year(&rest, &stamp);
+    *in = rest;
+    *found = (struct instant){.form = stamp.form};
     i64 days = days_until(stamp.year, stamp.month) + stamp.day - 1;
     if (YEAR_MIN <= stamp.year && stamp.year <= YEAR_MAX && stamp.month && stamp.month <= 12 &&
         stamp.day && days < days_until(stamp.year, stamp.month + 1)) {
-        *time = (days * 86400 + stamp.second - stamp.offset_s) * 1000000000 + stamp.nanos;
-        *zone = stamp.zone;
+        found->time = (days * 86400 + stamp.second - stamp.offset_s) * 1000000000 + stamp.nanos;
+        found->zone = stamp.zone;
     }
     return true;
 }

@@ -7,7 +7,7 @@ from loki_py.cli.terminal import shown
 from loki_py.config.limits import Limits
 from loki_py.config.units import print_time
 from loki_py.distributor.level_words import LEVELS, UNKNOWN
-from loki_py.distributor.levels import LevelDetector
+from loki_py.distributor.levels import detector_of
 from loki_py.importing.notes import Notes
 from loki_py.importing.options import NotALog, Unreadable
 from loki_py.importing.pipeline import ImportItem
@@ -65,12 +65,7 @@ def _first_entries(
 def _printed(batch: EntryBatch) -> Iterator[str]:
     """Yield the entries, with the levels that a default store gives them."""
     assert batch.line is not None
-    limits = Limits()
-    detector = LevelDetector(
-        limits.log_level_fields,
-        json_depth_max=limits.log_level_json_depth_max,
-        is_extended=limits.extended_level_detection,
-    )
+    detector = detector_of(Limits())
     stated = batch.metadata.get("detected_level")
     for row, found in enumerate(detector.levels_of(batch.line).to_pylist()):
         level = (stated is not None and stated[row].as_py()) or found

@@ -11,7 +11,7 @@ from loki_py.api.syslog.streams import IDLE_NS
 from loki_py.config.limits import Limits
 from loki_py.config.syslog_schema import SyslogConfig
 from loki_py.config.units import HOUR_NS
-from loki_py.wire.syslog_frames import Segment
+from loki_py.wire.syslog_frames import FURTHER_LINES_NS_MAX, Segment, StreamState
 
 TIME, SENDER = "2024-03-01T10:00:00Z", "192.0.2.1"
 
@@ -109,6 +109,40 @@ MESSAGES = [
     ("<14>date=2024-03-01 a=b", SENDER, "syslog", NOW_NS, "date=2024-03-01 a=b"),
     ("<192>too high", SENDER, "syslog", NOW_NS, "<192>too high"),
     ("no: priority", SENDER, "syslog", NOW_NS, "no: priority"),
+    ("Mar  1 10:00:00 nvr CEF:0|a", "nvr", "syslog", TEN_NS, "CEF:0|a"),
+    (f"Mar  1 07:00:00 {TIME} nvr CEF:0|a", "nvr", "syslog", TEN_NS, "CEF:0|a"),
+    (f"{TIME} gate cron[1]: ran", "gate", "cron", TEN_NS, "ran"),
+    (f"1 {TIME} h p - - - m", "h", "p", TEN_NS, "m"),
+    (f"{TIME} worker started", SENDER, "syslog", NOW_NS, f"{TIME} worker started"),
+    ("\ufeff<14>Mar  1 10:00:00 h p: \ufeffm", "h", "p", TEN_NS, "m"),
+    ("<14>Mar  1 10:00:00 gw gw sshd[5]: m", "gw", "sshd", TEN_NS, "m"),
+    ("<14>Mar  1 10:00:00 gw gw: m", "gw", "gw", TEN_NS, "m"),
+    ("<14>Mar  1 10:00:00 lb info tmm[5]: m", "lb", "tmm", TEN_NS, "info tmm[5]: m"),
+    ("<14>Mar  1 10:00:00 h kern.err ab: m", "h", "ab", TEN_NS, "kern.err ab: m"),
+    ("<14>Mar  1 10:00:00 ap 7a,U6: wifi: m", "ap", "wifi", TEN_NS, "7a,U6: wifi: m"),
+    ("<14>Mar  1 10:00:00 h login failed: m", "h", "syslog", TEN_NS, "login failed: m"),
+    ("<14>Mar  1 10:00:00 301877120456[6]: m", SENDER, "301877120456", TEN_NS, "m"),
+    ("<14>2024:03:01-10:00:00 utm ulogd[4]: m", "utm", "ulogd", TEN_NS, "m"),
+    ("<14>2024-03-01 10:00:00 nas backup: m", "nas", "backup", TEN_NS, "m"),
+    (
+        "<14>2024-03-01 10:00:00 a b",
+        SENDER,
+        "syslog",
+        NOW_NS,
+        "2024-03-01 10:00:00 a b",
+    ),
+    (f"<14>{TIME} INFO app: m", SENDER, "syslog", TEN_NS, "INFO app: m"),
+    ("<14>: 2024 Mar  1 10:00:00 UTC: %A: b", SENDER, "syslog", TEN_NS, "%A: b"),
+    ("<14>sw1: 2024 Mar  1 05:00:00 EST: %A: b", "sw1", "syslog", TEN_NS, "%A: b"),
+    ("<14>job: Mar  1 09:00:00 m", SENDER, "job", NOW_NS, "Mar  1 09:00:00 m"),
+    (
+        "<14>1 1709287200.5 mx flows a=b",
+        "mx",
+        "syslog",
+        TEN_NS + 5 * 10**8,
+        "flows a=b",
+    ),
+    (f"<14>1 {TIME} h p: one two three", "h", "p", TEN_NS, "one two three"),
 ]
 STRUCTURED = (
     f"<163>1 {TIME} h p 42 ID7 "
@@ -133,6 +167,109 @@ def test_header_gives_the_stream_and_the_time(message, host, program, time_ns, l
     labels = f'{{host="{host}", service_name="{program}"}}'
 
     assert rows(message)[0][:3] == (labels, time_ns, line)
+
+
+@pytest.mark.parametrize(
+    "stamp",
+    [
+        "2024-03-01T05:00:00 -0500",
+        "2024-03-01T15:30:00.000 +05:30",
+        "2024-03-01 07:00:00 -03",
+        "2024-03-01T05:00:00 EST",
+        "Mar  1 2024 07:00:00-03:00",
+        "Mar  1 2024 12:00:00+02:00 DST",
+        "Mar  1 07:00:00 GMT-3",
+        "Mar  1 18:00:00 2024 UTC+08:00",
+        "Mar  1 10:00:00 UTC",
+        "Mar  1 05:00:00 EST 2024",
+        "Mar  1 19:00:00 CST",  # ambiguous, so the configured zone applies
+    ],
+)
+@pytest.mark.parametrize("host", ["EAST ", ""])
+def test_zone_after_the_time_belongs_to_it(stamp, host):
+    [row] = rows(f"<14>{stamp} {host}p: m", decoder=decoder_of(timezone="Asia/Tokyo"))
+
+    labels = f'{{host="{host.strip() or SENDER}", service_name="p"}}'
+    assert row[:3] == (labels, TEN_NS, "m")
+
+
+@pytest.mark.parametrize(
+    ("data", "metadata"),
+    [
+        ("[audit@32473] \ufeff", {"audit": "true"}),
+        ("[audit@32473] ", {"audit": "true"}),
+        ("[origin] \ufeff", {"origin": "true"}),
+        ('[a][b c="1"] ', {"a": "true", "b_c": "1"}),
+    ],
+)
+def test_element_without_parameters_is_structured_data(data, metadata):
+    [(_, _, line, found)] = rows(f"<14>1 - - - - - {data}m")
+
+    assert (line, len(found)) == ("m", 3 + len(metadata))
+    assert found.items() >= metadata.items()
+
+
+@pytest.mark.parametrize(
+    ("priority", "line", "level"),
+    [
+        (30, '{"level":"error","msg":"gone"}', "error"),
+        (27, "time=10:00 level=info msg=up", "info"),
+        (27, "2024-03-01 10:00:00,120 - shop - INFO - up", "info"),
+        (30, "E0301 10:00:00.120000 1 a.go:5] gone", "error"),
+        (30, '{"level":"own"}', "info"),
+        (30, "no error was found", "info"),
+        (3, "[81.5] INFO: task blocked", "error"),
+    ],
+)
+def test_level_that_a_line_states_beats_the_priority(priority, line, level):
+    message = f"<{priority}>Mar  1 10:00:00 3fa81c02be77[640]: {line}"
+
+    assert rows(message)[0][3]["detected_level"] == level
+
+
+def rows_of_stream(parts, pause_ns=0, **limits):
+    decoder, state, found = decoder_of(), StreamState(), []
+    for at, part in enumerate(parts):
+        segment = Segment(part.encode(), SENDER, state)
+        if entries := decoder.decode(
+            [segment], Limits(**limits), NOW_NS + at * pause_ns
+        ):
+            found += rows_of(entries.batch)
+    return found
+
+
+TRACE = ["failed", "java.io.IOException: no", "", "\tat A.b(A.java:1)", f"{TIME} x: y"]
+
+
+@pytest.mark.parametrize("size", [1, 7, 40, 1_000])
+@pytest.mark.parametrize("limit", [45, 1_000])
+def test_further_lines_on_tcp_keep_the_header_of_their_message(size, limit):
+    text = "<11>Mar  1 10:00:00 h p[5]: " + "\n".join(TRACE) + "\n<14>q: next\n"
+    parts = [text[at : at + size] for at in range(0, len(text), size)]
+
+    *own, last = rows_of_stream(parts, max_line_size=limit)
+
+    assert "\n".join(row[2] for row in own).split() == " ".join(TRACE).split()
+    assert len(own) == 1 or min(size, limit) < len(text)
+    assert {(row[0], row[1] // 1_000, row[3]["severity"]) for row in own} == {
+        ('{host="h", service_name="p"}', TEN_NS // 1_000, "err")
+    }
+    assert last[2] == "next"
+
+
+@pytest.mark.parametrize(
+    ("parts", "pause_ns"),
+    [
+        (["<11>p: a\0b\n"], 0),
+        (["8 <11>p: ab\n"], 0),
+        (["<11>p: a\nMar  1 10:00:30 b\n"], 0),
+        (["<11>p: a\n", "x\n", "b\n"], FURTHER_LINES_NS_MAX),
+    ],
+)
+def test_line_after_the_end_of_a_message_is_a_message_of_its_own(parts, pause_ns):
+    labels, _, line, _ = rows_of_stream(parts, pause_ns)[-1]
+
+    assert (labels, line) == (f'{{host="{SENDER}", service_name="syslog"}}', "b")
 
 
 def test_priority_ids_and_structured_data_become_metadata():
