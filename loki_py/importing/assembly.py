@@ -133,7 +133,7 @@ def _joined(rows: pl.DataFrame) -> pl.DataFrame:
     sizes = rows["line"].str.len_bytes().to_numpy().astype(np.int64) + 1
     continues &= ~_is_overflowing(sizes, continues)
     breaks = pl.Series(["", "\n"]).gather((continues & ~is_glued).astype(np.uint32))
-    text = _arrow_of(breaks + rows["line"])
+    text = arrow_of(breaks + rows["line"])
     starts = np.flatnonzero(~continues)
     ends = np.append(starts[1:], len(rows))
     offsets = pa.py_buffer(offsets_of(text)[np.append(starts, len(rows))])
@@ -219,13 +219,13 @@ def _batch_of(
         pairs = {**labels, **found_labels, **given}
         streams.append(LabelSet.of({k: v for k, v in pairs.items() if v}))
     metadata = {
-        name.removeprefix(METADATA): _arrow_of(entries[name])
+        name.removeprefix(METADATA): arrow_of(entries[name])
         for name in entries.columns
         if name.startswith(METADATA) and entries[name].null_count() < len(entries)
     }
-    batch = EntryBatch(streams, stream, times, _arrow_of(entries["line"]), metadata)
+    batch = EntryBatch(streams, stream, times, arrow_of(entries["line"]), metadata)
     return within_columns_max(batch)
 
 
-def _arrow_of(texts: pl.Series) -> "pa.LargeStringArray":
+def arrow_of(texts: pl.Series) -> "pa.LargeStringArray":
     return texts.rechunk().to_arrow(compat_level=pl.CompatLevel.oldest())

@@ -20,6 +20,7 @@ from loki_py.importing.formats import (
     line_formats,
     otlp_files,
     parquet_rows,
+    pushed_lines,
     tables,
 )
 from loki_py.importing.formats.context import FileContext
@@ -27,6 +28,7 @@ from loki_py.importing.formats.lines import lines_of
 from loki_py.importing.notes import Notes
 from loki_py.importing.options import FileOptions, Format, NotALog, Unreadable
 from loki_py.importing.sources import Source
+from loki_py.importing.times.file_times import FILE_TIME
 from loki_py.importing.times.formats import HINT
 from loki_py.importing.unpacking import CHUNK_BYTES
 from loki_py.model.batch import EntryBatch
@@ -95,7 +97,7 @@ def entries_of(
         notes.recognized["format"] = Format.PARQUET
         frames = tables.frames_of(_parquet_tables(source, content, notes), file)
     else:
-        frames = _text_frames(source, content, file)
+        frames = _file_frames(source, content, file)
     labels = _labels_of(source, options)
     yield from assembly.batches_of(
         frames, labels, options.labels, notes.lines, is_live=source.is_live
@@ -122,34 +124,50 @@ def _parquet_tables(
     notes.read_bytes = source.size_bytes if content.file else notes.read_bytes
 
 
-def _text_frames(
+def _file_frames(
     source: Source, content: Content, file: FileContext
 ) -> Iterator[pl.DataFrame]:
-    options, notes = file.options, file.notes
+    options = file.options
     chunks = in_utf8(content.chunks, options.encoding)
     start = next(filter(None, chunks), b"")
     if file.is_live and not options.time_format:
         start = _until_first_time(start, chunks)
-    chunks = chain([start], chunks)
+    if options.format is Format.AUTO:
+        _check_is_text(content.head, start)
+    is_csv = bool(_CSV_ENDING.search(source.name))
+    return text_frames(start, chunks, file, is_named_csv=is_csv)
+
+
+def text_frames(
+    start: bytes,
+    rest: Iterator[bytes],
+    file: FileContext,
+    *,
+    is_named_csv: bool = False,
+) -> Iterator[pl.DataFrame]:
+    """Return the rows of `assembly` for UTF-8 whose format `start` shows.
+
+    Raises: Unreadable.
+    """
+    options, notes = file.options, file.notes
+    chunks: Iterator[bytes] = chain([start], rest)
     # Excel for Mac may end rows with a carriage return alone.
     if start.count(b"\r") > 1 and b"\n" not in start:
         start = start.replace(b"\r", b"\n")
         chunks = (chunk.replace(b"\r", b"\n") for chunk in chunks)
-    if options.format is Format.AUTO:
-        _check_is_text(content.head, start)
+    is_plain = file.is_pushed and options.time_format == FILE_TIME
     may_be_json = options.format in _JSON_FORMATS and not options.time_regex
     if may_be_json and (layout := json_records.json_layout_of(start, file)):
         chunks = json_records.one_per_line(chunks, layout, notes)
-    elif options.format in {Format.AUTO, Format.CSV}:
-        is_csv = options.format is Format.CSV or bool(
-            options.delimiter or _CSV_ENDING.search(source.name)
-        )
+    elif options.format in {Format.AUTO, Format.CSV} and not is_plain:
+        is_csv = options.format is Format.CSV or bool(options.delimiter or is_named_csv)
         if table := csv_rows.csv_layout_of(start, file, is_csv=is_csv):
             notes.recognized["format"] = f"{Format.CSV}, delimiter {table.delimiter!r}"
             return tables.frames_of(csv_rows.csv_tables(chunks, table, notes), file)
         if options.format is Format.CSV:
             raise Unreadable("no header row was found; without one, use --format text")
-    return line_formats.frames_of(lines_of(chunks, notes), file)
+    frames_of = pushed_lines.frames_of if is_plain else line_formats.frames_of
+    return frames_of(lines_of(chunks, notes), file)
 
 
 def _until_first_time(start: bytes, chunks: Iterator[bytes]) -> bytes:

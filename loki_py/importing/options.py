@@ -11,7 +11,7 @@ RATIO_MAX = 200
 """The default limit on the decompression ratio. Real logs reach 100 at most; a higher
 ratio suggests a decompression bomb."""
 
-DECODER_VERSION = 2
+DECODER_VERSION = 3
 """Raise it when a file may give other entries than before. Checkpoints count entries,
 so those of another version are ignored."""
 
@@ -66,6 +66,11 @@ class FileOptions:
     delimiter: str = ""
     joins_lines: bool = True
     ratio_max: int = RATIO_MAX
+
+    @property
+    def has_zone(self) -> bool:
+        """Whether the user has chosen the zone; UTC is the default of the feeder."""
+        return self.zone not in {None, UTC}
 
 
 class Unreadable(ValidationFailed):

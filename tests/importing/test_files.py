@@ -550,3 +550,13 @@ def test_partial_line_is_not_continued_by_a_line_of_the_next_day():
     text = f"{T}Z stdout P a\n2023-11-15T22:13:20Z stdout F b\n"
 
     assert [line for _, line in timed(text)] == ["a", "b"]
+
+
+def test_level_in_a_message_of_the_journal_beats_its_priority():
+    texts = ['{"level":"error"}', "no error"]
+    records = [
+        {"__REALTIME_TIMESTAMP": "1700000000000000", "PRIORITY": "6", "MESSAGE": text}
+        for text in texts
+    ]
+
+    assert levels("\n".join(map(json.dumps, records))) == ["error", "info"]

@@ -297,7 +297,13 @@ def test_line_that_contradicts_the_guess_stops_the_file_and_is_named(text, error
         ("order 1500000123 shipped", BERLIN, "plain number"),
         ('{"date":"2023-11-14"}', BERLIN, "midnight"),
         ('{"time":"2023-11-14 10:13:20 μμ"}', BERLIN, "line 1: only the start of time"),
-        (f'{{"time":"{T}","tz":"-0500"}}', None, "tz is ignored"),
+        (f'{{"time":"{T}","user_tz":"-0500"}}', None, "user_tz is ignored"),
+        (f'{{"time":"{T}","utc_offset":-5}}', None, "utc_offset is ignored"),
+        (
+            f'{{"time":"{T}","due":"2023-11-14T23:13:20Z"}}',
+            None,
+            "due may hold the same",
+        ),
         (f'{{"time":"{T}"}}\n{{"a":1}}', BERLIN, "line 2: no time was found in it"),
     ],
 )
@@ -373,3 +379,18 @@ def test_zone_in_the_name_of_a_column_overrides_the_zone_option(name, hour):
 def test_time_format_that_cannot_work_is_named_in_the_error(layout, error):
     with pytest.raises(Unreadable, match=error):
         timed("10:15 x", time_regex="^[0-9:]+", time_format=layout)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'date=2023-11-14 time=17:13:20 dev="a" tz="-0500"',
+        '{"time":"2023-11-14 23:13:20","timezone":"Europe/Berlin"}',
+        f'{{"time":"{T}Z","tz":"+09:00"}}',
+        "time,timezone,msg\n2023-11-15 07:13:20,JST,a",
+        '"Time","Line","tsNs"\n2023-11-14 17:13:20,a,1700000000250000000',
+        f'{{"time":"2023-11-15 03:43:20","timestamp_utc":"{T}"}}',
+    ],
+)
+def test_another_field_gives_the_zone_or_the_exact_time(text):
+    assert (seconds(text), messages(text)) == ([T], "")

@@ -115,7 +115,7 @@ class _LinesStore:
         given = LinesParameters.parse(pushed.query)
         count, size_bytes = _measured(self._chunks_of(pushed))
         reserve_decoded(reservation, size_bytes + _ENTRY_BYTES * count)
-        decoded = decode_lines(self._chunks_of(pushed), given, limits, now_ns)
+        decoded = decode_lines(lambda: self._chunks_of(pushed), given, limits, now_ns)
         return count, size_bytes, decoded
 
     def _chunks_of(self, pushed: PushedBody) -> Iterator[bytes]:

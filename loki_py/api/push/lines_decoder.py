@@ -1,9 +1,12 @@
 """Decode a body of text, logfmt or JSON lines with the import's decoders."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
+
+import numpy as np
+import polars as pl
 
 from loki_py.api.push.lines_parameters import LinesParameters
 from loki_py.base.encoding.text import in_utf8
@@ -13,14 +16,17 @@ from loki_py.config.zones import parse_zone
 from loki_py.distributor.preparation import with_lines_truncated
 from loki_py.errors import ValidationFailed
 from loki_py.importing import assembly
-from loki_py.importing.content import is_binary
+from loki_py.importing.content import is_binary, text_frames
 from loki_py.importing.formats import pushed_lines
 from loki_py.importing.formats.context import FileContext
 from loki_py.importing.formats.lines import lines_of
 from loki_py.importing.notes import Notes
-from loki_py.importing.options import DateOrder, FileOptions, Unreadable
+from loki_py.importing.options import DateOrder, FileOptions, NoTimeFound, Unreadable
 from loki_py.importing.times.file_times import FILE_TIME
 from loki_py.model.batch import EntryBatch, concat
+from loki_py.model.labels import LabelSet
+from loki_py.wire.label_text import check_count
+from loki_py.wire.push_columns import COUNTS_MAX
 
 CHUNK_BYTES = 256 << 10
 
@@ -40,9 +46,18 @@ class DecodedLines(NamedTuple):
 
 
 def decode_lines(
-    chunks: Iterable[bytes], given: LinesParameters, limits: Limits, now_ns: int
+    read: Callable[[], Iterable[bytes]],
+    given: LinesParameters,
+    limits: Limits,
+    now_ns: int,
 ) -> DecodedLines:
-    """Decode a decompressed body, but stop once it exceeds the tenant's burst.
+    """Decode a body as the import does, but stop once it exceeds the tenant's burst.
+
+    A sender cannot be asked for an option. So where an import would stop or leave
+    something out, each line is read alone, with a warning.
+
+    Args:
+        read: returns the decompressed body.
 
     Raises: ValidationFailed.
     """
@@ -53,29 +68,65 @@ def decode_lines(
         time_format=FILE_TIME if given.time == "arrival" else "",
         joins_lines=given.multiline,
     )
-    notes = Notes()
-    file = FileContext.of(options, notes, lambda: now_ns, is_live=False)
-    frames = pushed_lines.frames_of(lines_of(_text_of(chunks), notes), file)
-    batches, size_bytes = [], 0
+    file = FileContext.of(options, Notes(), lambda: now_ns, is_pushed=True)
     try:
-        for batch in assembly.batches_of(
-            frames, given.labels(), {}, notes.lines, is_live=False
-        ):
-            batches.append(batch)
-            size_bytes += _rate_bytes_of(batch, limits)
-            if size_bytes > limits.ingestion_burst_bytes:
-                return DecodedLines(None, [], size_bytes)
+        text = _text_of(read())
+        return _decoded(text_frames(next(text, b""), text, file), file, given, limits)
     except Unreadable as error:
-        raise ValidationFailed(_with_parameters(str(error))) from None
+        file = FileContext.of(options, Notes(), lambda: now_ns, is_pushed=True)
+        if not isinstance(error, NoTimeFound):
+            file.notes.warn(f"each line was read alone, because {error}")
+    frames = pushed_lines.frames_of(lines_of(_text_of(read()), file.notes), file)
+    try:
+        return _decoded(frames, file, given, limits)
+    except Unreadable as error:
+        raise ValidationFailed(
+            f"nothing was stored: {_with_parameters(str(error))}"
+        ) from None
+
+
+def _decoded(
+    frames: Iterable[pl.DataFrame],
+    file: FileContext,
+    given: LinesParameters,
+    limits: Limits,
+) -> DecodedLines:
+    """Raises: Unreadable, also if a line would be left out."""
+    notes, labels = file.notes, given.labels()
+    batches, size_bytes = [], 0
+    for batch in assembly.batches_of(frames, {}, labels, notes.lines, is_live=False):
+        if batch.metadata and not limits.allow_structured_metadata:
+            raise Unreadable("its fields would be structured metadata, which is off")
+        batches.append(batch)
+        size_bytes += _rate_bytes_of(batch, limits)
+        if size_bytes > limits.ingestion_burst_bytes:
+            return DecodedLines(None, [], size_bytes)
+        check_count(notes.lines.entries, what="lines", count_max=COUNTS_MAX["entries"])
     if notes.problems:
-        raise ValidationFailed(f"nothing was stored: {notes.problems[0]}")
+        raise Unreadable(notes.problems[0])
     if not batches:
         return DecodedLines(None, [])
-    batch = concat([replace(each, streams=batches[0].streams) for each in batches])
+    batch = _joined(batches)
     batches.clear()  # frees a copy of all lines
     # Otherwise a line without a time would make older lines "too far behind".
     batch = batch.take(batch.timestamp_ns.argsort(kind="stable"))
     return DecodedLines(batch, [*map(_with_parameters, notes.warnings)])
+
+
+def _joined(batches: Sequence[EntryBatch]) -> EntryBatch:
+    """Concatenate batches that each have their own list of streams."""
+    positions: dict[LabelSet, int] = {}
+    numbers = [
+        [positions.setdefault(labels, len(positions)) for labels in each.streams]
+        for each in batches
+    ]
+    streams = [*positions]
+    return concat(
+        [
+            replace(each, streams=streams, stream=np.array(own, np.uint32)[each.stream])
+            for each, own in zip(batches, numbers, strict=True)
+        ]
+    )
 
 
 def _rate_bytes_of(batch: EntryBatch, limits: Limits) -> int:

@@ -8,10 +8,9 @@ import numpy as np
 import polars as pl
 
 from loki_py.config.units import NS_PER_S
-from loki_py.distributor.level_words import SYSLOG
 from loki_py.importing.assembly import LABEL, LEVEL, METADATA
 from loki_py.importing.formats.context import NUMBER, FileContext, nullable
-from loki_py.importing.formats.levels import levels_of_numbers
+from loki_py.importing.formats.levels import levels_of_priorities
 from loki_py.importing.formats.log_lines import is_trace
 from loki_py.importing.options import Format
 from loki_py.importing.times.formats import ISO
@@ -156,7 +155,7 @@ def _journal(batch: pl.DataFrame, file: FileContext) -> pl.DataFrame:
     columns |= {
         f"{LABEL}service_name": first_of("SYSLOG_IDENTIFIER", "_COMM", "_SYSTEMD_UNIT"),
         f"{LABEL}host": first_of("_HOSTNAME"),
-        LEVEL: levels_of_numbers(first_of("PRIORITY"), SYSLOG),
+        LEVEL: levels_of_priorities(first_of("PRIORITY"), message),
     }
     return _unwrapped(batch, message, times, file).with_columns(**columns)
 

@@ -32,10 +32,12 @@ class FileContext:
     Attributes:
         is_live: it is a pipe. An empty batch of lines then means that the writer has
             paused, so what waits for more lines must go on without them.
+        is_pushed: it is the body of a push, which need not be a log with times.
     """
 
     times: FileTimes
     is_live: bool = False
+    is_pushed: bool = False
 
     @classmethod
     def of(
@@ -44,15 +46,16 @@ class FileContext:
         notes: Notes,
         modified_ns: Callable[[], int],
         *,
-        is_live: bool,
+        is_live: bool = False,
+        is_pushed: bool = False,
     ) -> "FileContext":
-        return cls(FileTimes(TimeContext(options, notes, modified_ns)), is_live)
+        times = FileTimes(TimeContext(options, notes, modified_ns))
+        return cls(times, is_live, is_pushed)
 
     def with_options(self, options: FileOptions) -> "FileContext":
         """Return the state for decoding the file anew, with other options."""
-        return FileContext(
-            FileTimes(replace(self.times.context, options=options)), self.is_live
-        )
+        context = replace(self.times.context, options=options)
+        return replace(self, times=FileTimes(context))
 
     @property
     def options(self) -> FileOptions:

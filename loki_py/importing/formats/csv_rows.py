@@ -93,13 +93,15 @@ def _is_confirmed(
     names: Sequence[str], above: list[str], below: list[list[str]], file: FileContext
 ) -> bool:
     """Return whether a column is named like a time and has times, after no log line."""
-    if min(map(rank_of, names)) == NameRank.OTHER:
+    # A script may print a table whose times are data.
+    rank_max = NameRank.USUAL if file.is_pushed else NameRank.TIMELIKE
+    if min(map(rank_of, names)) > rank_max:
         return False
     if timed_count(pl.Series(above, dtype=pl.String)):
         return False
     rows = [row for row in below if len(row) == len(names)]
     table = pl.DataFrame(rows, dict.fromkeys(names, pl.String), orient="row")
-    found = candidates_of(columns_of(table), file, rank_max=NameRank.TIMELIKE)
+    found = candidates_of(columns_of(table), file, rank_max=rank_max)
     has_times = any(
         not each.score.is_rare and not each.score.is_in_text for each in found
     )

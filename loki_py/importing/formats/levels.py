@@ -6,6 +6,7 @@ numbers here are the same: those of `distributor.level_words`.
 
 import polars as pl
 
+from loki_py.config.limits import Limits
 from loki_py.distributor.level_words import (
     EXTENDED_CODE_OF_VALUE,
     EXTENDED_SCALES,
@@ -14,6 +15,8 @@ from loki_py.distributor.level_words import (
     SYSLOG,
     NumberScale,
 )
+from loki_py.distributor.levels import detector_of
+from loki_py.importing.assembly import arrow_of
 from loki_py.importing.formats.time_fields import Columns, named_first, words_of
 from loki_py.importing.notes import Notes
 
@@ -58,7 +61,7 @@ def levels_of_field(
         scales = [SYSLOG, PINO]
         notes.warn(f"the numbers in {name} were taken for those of syslog, or of pino")
     for scale in scales:
-        levels = levels.fill_null(levels_of_numbers(values, scale))
+        levels = levels.fill_null(_of_numbers(values, scale))
     if (is_unknown := is_number & levels.is_null()).any():
         notes.warn(
             f"the numbers in {name} mean different levels in different programs, so "
@@ -67,7 +70,16 @@ def levels_of_field(
     return levels.set(is_unknown, "unknown")
 
 
-def levels_of_numbers(values: pl.Series, scale: NumberScale) -> pl.Series:
+def levels_of_priorities(priorities: pl.Series, lines: pl.Series) -> pl.Series:
+    """Return the levels of syslog's numbers, unless a line states its own."""
+    defaults = _of_numbers(priorities, SYSLOG)
+    found = detector_of(Limits()).levels_of(
+        arrow_of(lines.fill_null("")), arrow_of(defaults), is_default=True
+    )
+    return pl.Series(found).set(defaults.is_null(), None)
+
+
+def _of_numbers(values: pl.Series, scale: NumberScale) -> pl.Series:
     levels = {str(number): level for number, level in scale.levels.items()}
     return values.replace_strict(levels, default=None, return_dtype=pl.String)
 

@@ -8,7 +8,7 @@ from itertools import chain
 import numpy as np
 import polars as pl
 
-from loki_py.importing.formats import containers, w3c
+from loki_py.importing.formats import containers, pushed_lines, w3c
 from loki_py.importing.formats.boundaries import Boundaries
 from loki_py.importing.formats.context import (
     Decoder,
@@ -59,9 +59,14 @@ def frames_of(
     Raises: NoTimeFound, Contradiction; any error of `batches`.
     """
     rest = iter(batches)
-    decoder, first = _detected(rest, file)
-    if decoder is None:
+    decoder, sample, first = _sampled(rest, file)
+    if sample.is_empty():
+        yield from first
         return
+    if file.is_pushed and not _is_log(sample, file):
+        yield from pushed_lines.frames_of(chain(first, rest), file)
+        return
+    decoder = decoder or _decoder_of(sample["line"], file)
     last_ns = None
     for frame in decoded(chain(first, rest), decoder, file):
         if frame.is_empty():
@@ -100,10 +105,14 @@ class _Provisional:
         return self.current.decode(batch)
 
 
-def _detected(
+def _sampled(
     batches: Iterator[pl.DataFrame], file: FileContext
-) -> tuple[Decoder | None, Iterator[pl.DataFrame]]:
-    """Read a sample; return its decoder, None if it is blank, and the sample again."""
+) -> tuple[Decoder | None, pl.DataFrame, Iterator[pl.DataFrame]]:
+    """Read a sample, which is empty if all is blank.
+
+    Returns: a pipe's decoder, if that ended the sample; the sample; and an iterator
+    that yields it again, and raises the error that ended it.
+    """
     sample, error = pl.DataFrame(), None
     try:
         for batch in filter(len, batches):
@@ -116,20 +125,23 @@ def _detected(
                 break
             # A pipe may stay quiet for hours, so begin as soon as it has shown a time.
             if file.is_live and (decoder := _pipe_decoder_of(sample["line"], file)):
-                return decoder, iter([sample])
+                return decoder, sample, iter([sample])
     except (Unreadable, OSError) as raised:
         error = raised
 
     def again() -> Iterator[pl.DataFrame]:
-        yield sample
+        yield from filter(len, [sample])
         if error:
             raise error
 
-    if len(sample):
-        return _decoder_of(sample["line"], file), again()
-    if error:
-        raise error
-    return None, iter(())
+    return None, sample, again()
+
+
+def _is_log(sample: pl.DataFrame, file: FileContext) -> bool:
+    lines = sample["line"].filter(sample["line"].str.contains(r"\S"))
+    return pushed_lines.is_log(sample, file) or (
+        _format_of(lines.head(SAMPLE_ROWS), file) not in {Format.TEXT, *_RECORDS}
+    )
 
 
 def _pipe_decoder_of(lines: pl.Series, file: FileContext) -> Decoder | None:

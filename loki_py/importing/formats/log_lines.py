@@ -18,6 +18,8 @@ from loki_py.importing.times.formats import SEARCH_CHARS
 from loki_py.importing.times.stamps import NO_TIME, Mask
 
 _LEVEL_FIELD = r'(?i)(?:level|lvl|severity)\w*"?\s*[:=]'
+_TRACEBACK = r"Traceback \(most recent call last\):$"
+_EXCEPTION = r"^[A-Za-z_][\w.<>]*(?:: |:?$)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,9 +137,17 @@ def matches_of(lines: pl.Series, pattern: str) -> pl.Series:
 
 def is_trace(lines: pl.Series) -> Mask:
     """Return which lines look like part of a stack trace, whatever their time."""
-    found: Mask = (
-        _is_indented(lines) | lines.str.contains(f"^$|{TRACE_LINE}").to_numpy()
-    )
+    is_indented = _is_indented(lines)
+    found: Mask = is_indented | lines.str.contains(f"^$|{TRACE_LINE}").to_numpy()
+    # Python's exceptions may have any name. They follow the indented frames, which
+    # follow `Traceback`, perhaps in the batch before.
+    outer = np.flatnonzero(~is_indented)
+    before = np.append(-1, outer[:-1])[: len(outer)]
+    is_next = outer - before > 1
+    if len(rows := outer[is_next]):
+        before = before[is_next]
+        has_title = lines[before].str.contains(_TRACEBACK).to_numpy() | (before < 0)
+        found[rows] |= has_title & lines[rows].str.contains(_EXCEPTION).to_numpy()
     return found
 
 

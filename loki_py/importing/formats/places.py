@@ -45,6 +45,7 @@ LOG_LINE = rf'{END}(?:{_LEVEL}){END}|\[ *(?:\w*:)?{_ANY_LEVEL} *\]|\] "[A-Z]+ '
 TRACE_LINE = (
     r"^(?:Caused by: |Suppressed: |Traceback \(most recent call last\)"
     r"|During handling of the above |The above exception was |goroutine [0-9]+ \["
+    r"|\[signal |exit status [0-9]+$|Node\.js v[0-9]"
     r"|created by |[\w.$]+(?:Exception|Error|Throwable)(?::|$)|[\w./*()-]+\(.*\)$)"
 )
 """Matches the lines of stack traces that are not indented."""

@@ -1,8 +1,7 @@
-"""Decode the lines of a push, which get the time of arrival if they have no time.
+"""Decode the lines of a push that is no log with times, such as a script's output.
 
-A push may have a single line, which is too little to guess a format from. So each line
-is judged alone, and a time counts only where loggers put it: at the start of text, or
-in a field with a usual name.
+Each line is judged alone, and gets the time of arrival unless it has one where loggers
+put it: at the start of text, or in a field with a usual name.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -13,13 +12,38 @@ import polars as pl
 from loki_py.importing.formats.boundaries import Role
 from loki_py.importing.formats.context import FileContext
 from loki_py.importing.formats.log_lines import is_trace, unread_lines
+from loki_py.importing.formats.places import Place
 from loki_py.importing.formats.record_times import JSON, LOGFMT, RecordTimes
+from loki_py.importing.formats.text_layout import layout_of
 from loki_py.importing.formats.text_times import TextTimes
-from loki_py.importing.times.file_times import FILE_TIME
+from loki_py.importing.notes import Notes
+from loki_py.importing.times.file_times import FILE_TIME, SAMPLE_ROWS
+from loki_py.importing.times.formats import SEARCH_CHARS
 from loki_py.importing.times.stamps import NO_TIME, Ints
 
 _CLOSING_BRACKET = r"^[\]}][,;]?$"
 """Matches the last line of a pretty-printed value."""
+
+
+def is_log(sample: pl.DataFrame, file: FileContext) -> bool:
+    """Return whether these lines are read like a file: the first or most have a time.
+
+    Lines of stack traces do not count. Several lines may also show a layout that one
+    alone cannot, such as a unix time at their start.
+    """
+    outer = sample.filter(~is_trace(sample["line"])).head(SAMPLE_ROWS)
+    trial = FileContext.of(file.options, Notes(), file.times.context.modified_ns)
+    records = [RecordTimes(trial, syntax) for syntax in (JSON, LOGFMT)]
+    for part in filter(len, (outer[:1], outer)):
+        if np.mean(_times_of(part, records, trial) != NO_TIME) > 0.5:
+            return True
+    texts = outer["line"].filter(~outer["line"].str.contains(JSON.pattern))
+    layout = layout_of(texts.str.head(SEARCH_CHARS)) if len(texts) > 1 else None
+    if layout is None or layout.doubt or layout.has_blocks:
+        return False
+    return layout.has_level or (
+        layout.place <= Place.AFTER_FIELDS and not layout.form.is_distinct
+    )
 
 
 def frames_of(

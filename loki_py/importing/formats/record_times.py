@@ -95,7 +95,7 @@ class RecordTimes:
         while len(rows) and (
             own := fields.pop(0) if fields else self._new_field(records)
         ):
-            columns = self.syntax.columns_of(records, [*own.names])
+            columns = self.syntax.columns_of(records, own.all_names)
             times[rows] = found = own.read(columns, numbers[rows])
             rows, records = rows[found == NO_TIME], records.filter(found == NO_TIME)
         return times
@@ -107,6 +107,6 @@ class RecordTimes:
         known = {each.names for each in (self.main, *self._others) if each}
         found = candidates_of(columns, self.file, rank_max=NameRank.USUAL)
         if best := next((each for each in found if each.names not in known), None):
-            self._others.append(field_of(best, self.file, is_main=False))
+            self._others.append(field_of(best, columns, self.file, is_main=False))
             return self._others[-1]
         return None

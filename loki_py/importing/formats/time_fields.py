@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC
+from datetime import UTC, tzinfo
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -17,6 +17,7 @@ from loki_py.importing.times.file_times import FieldReader, format_of_field
 from loki_py.importing.times.formats import DATE_ONLY, TimeFormat
 from loki_py.importing.times.stamps import (
     DAY_S,
+    HOUR_S,
     Ints,
     is_ordered,
     is_zone_offset,
@@ -56,10 +57,16 @@ _TIME_WORD = re.compile(
     r"|datum|zeit|uhrzeit|zeitstempel)$"
 )
 _ZONE_FIELD = re.compile(r"\b(?:tz|time ?zone|utc ?offset)$")
+_EXACT_NAME = re.compile(
+    "(?:ts|time|stamp|date|epoch|unix|utc|iso|8601|event|log|[mnu]?s"
+    "|(?:milli|micro|nano|sec|ond)s?)+"
+)
+"""Matches names that say how a time is written, but not that it is another one."""
 _CLOCK_ONLY = r"^[0-9]{1,2}[:.][0-9]{2}(?:[:.][0-9]{2}|\s*$| ?[AaPp])"
 _MIDNIGHT = r"[ T]0?0:00(?::00(?:\.0+)?)?$"
 _DIFFERENT_S = 300
 """Two fields hold different times if they are further apart than this."""
+_OFFSET_S_MAX = 14 * HOUR_S + 2
 
 
 class NameRank(IntEnum):
@@ -80,10 +87,19 @@ class Columns:
 
 @dataclass(frozen=True, slots=True)
 class TimeField:
-    """One field, a date and a time of day, or seconds and their nanoseconds."""
+    """One field, a date and a time of day, or seconds and their nanoseconds.
+
+    Attributes:
+        zone_name: of the field with the zone of times that name none.
+    """
 
     names: tuple[str, ...]
     reader: FieldReader
+    zone_name: str = ""
+
+    @property
+    def all_names(self) -> list[str]:
+        return [*self.names, *filter(None, [self.zone_name])]
 
     def is_decided(self, columns: Columns) -> bool:
         """See `Decoder.is_decided`."""
@@ -91,10 +107,13 @@ class TimeField:
 
     def read(self, columns: Columns, numbers: Ints) -> Ints:
         """Return the time of each record, or NO_TIME; raise Contradiction."""
-        return self.reader.read(_texts_of(columns, self.names), numbers)
+        zones = (
+            columns.column(self.zone_name).replace("", None) if self.zone_name else None
+        )
+        return self.reader.read(_texts_of(columns, self.names), numbers, zones)
 
     def __str__(self) -> str:
-        return f"in {' and '.join(self.names)}, {self.reader.main_reader}"
+        return f"in {' and '.join(self.all_names)}, {self.reader.main_reader}"
 
 
 class Score(NamedTuple):
@@ -125,6 +144,7 @@ class Candidate:
     position: int
     seconds: npt.NDArray[np.float64]
     has_zone: bool
+    has_fraction: bool
 
     def __str__(self) -> str:
         return " and ".join(self.names)
@@ -176,15 +196,8 @@ def time_field_of(
         return None
     if not given and found[0].score.rank > NameRank.USUAL:
         _check_usual_fields(columns)
-    best = found[0] if given else _best_of(found, file)
-    zone_names = [n for n in columns.names if _ZONE_FIELD.search(" ".join(words_of(n)))]
-    field = field_of(best, file, is_main=True, is_utc=is_utc)
-    is_local = not (best.has_zone or field.reader.zone)
-    if zone_names and is_local and file.options.zone is None:
-        file.notes.warn(
-            f"the field {zone_names[0]} is ignored; --timezone names the zone"
-        )
-    return field
+    best = found[0] if given else _exact_form_of(_best_of(found, file), found, file)
+    return field_of(best, columns, file, is_main=True, is_utc=is_utc)
 
 
 def _check_usual_fields(columns: Columns) -> None:
@@ -203,15 +216,44 @@ def _check_usual_fields(columns: Columns) -> None:
 
 
 def field_of(
-    candidate: Candidate, file: FileContext, *, is_main: bool, is_utc: bool = False
+    candidate: Candidate,
+    columns: Columns,
+    file: FileContext,
+    *,
+    is_main: bool,
+    is_utc: bool = False,
 ) -> TimeField:
-    name = str(candidate)
-    is_utc |= not {"utc", "gmt"}.isdisjoint(words_of(name))
-    stated = re.search(r"\((.+)\)$", name)
-    zone = (stated and zone_of(stated[1])) or (UTC if is_utc else None)
+    name, zone = str(candidate), _zone_in_name(candidate) or (UTC if is_utc else None)
     is_whole = candidate.score.rank < NameRank.OTHER
     reader = FieldReader(file.times, name, candidate.form, is_main, is_whole, zone)
-    return TimeField(candidate.names, reader)
+    is_local = not (candidate.has_zone or zone or file.options.has_zone)
+    zone_name = _zone_field_of(columns, file) if is_local else ""
+    return TimeField(candidate.names, reader, zone_name)
+
+
+def _zone_in_name(candidate: Candidate) -> tzinfo | None:
+    stated = re.search(r"\((.+)\)$", name := str(candidate))
+    is_utc = not {"utc", "gmt"}.isdisjoint(words_of(name))
+    return (stated and zone_of(stated[1])) or (UTC if is_utc else None)
+
+
+def _zone_field_of(columns: Columns, file: FileContext) -> str:
+    """Return the field with the zone of the records' times; warn of a doubtful one.
+
+    A field such as `user_timezone`, or one with several names of zones, may be data.
+    """
+    names = {name: " ".join(words_of(name)) for name in columns.names}
+    found = [name for name, words in names.items() if _ZONE_FIELD.search(words)]
+    for name in found:
+        values = columns.column(name).drop_nulls().unique()
+        are_offsets = values.str.contains("^(?:UTC|GMT)?[+-][0-9]{2}:?[0-9]{2}$").all()
+        is_one_name = len(values) == 1 and not values.str.contains("^[+-]?[0-9]").any()
+        is_zone = are_offsets or (is_one_name and zone_of(values[0]))
+        if is_zone and _ZONE_FIELD.fullmatch(names[name]):
+            return name
+    if found:
+        file.notes.warn(f"the field {found[0]} is ignored; --timezone names the zone")
+    return ""
 
 
 def candidates_of(
@@ -295,9 +337,8 @@ def _candidate_of(
     seconds = np.full(len(texts), np.nan)
     seconds[stamps["row"]] = own_s
     has_zone = stamps["zone"].null_count() < len(stamps)
-    return Candidate(
-        names, form, score, columns.names.index(names[0]), seconds, has_zone
-    )
+    position, has_fraction = columns.names.index(names[0]), stamps["has_fraction"].any()
+    return Candidate(names, form, score, position, seconds, has_zone, has_fraction)
 
 
 def _best_of(found: Sequence[Candidate], file: FileContext) -> Candidate:
@@ -324,6 +365,32 @@ def _best_of(found: Sequence[Candidate], file: FileContext) -> Candidate:
             f"the time is taken from {best}, but the records are not in its order; "
             + advice
         )
+    return best
+
+
+def _exact_form_of(
+    best: Candidate, found: Sequence[Candidate], file: FileContext
+) -> Candidate:
+    """For a local time, prefer a field that has the same time with a zone."""
+    if best.has_zone or _zone_in_name(best):
+        return best
+    for other in found:
+        apart_s = np.abs(best.seconds - other.seconds)
+        is_same = (apart_s <= _OFFSET_S_MAX) & is_zone_offset(apart_s)
+        if not ((other.has_zone or _zone_in_name(other)) and is_same.mean() > 0.9):
+            continue
+        is_exact = _EXACT_NAME.fullmatch("".join(words_of(str(other))))
+        if (
+            is_exact
+            and other.has_fraction >= best.has_fraction
+            and other.score.missing_count <= best.score.missing_count
+        ):
+            return other
+        if not file.options.has_zone and np.nanmax(apart_s) > _DIFFERENT_S:
+            file.notes.warn(
+                f"the time is taken from {best}, which names no zone, but {other} may "
+                "hold the same time in another zone; --time-field names the field"
+            )
     return best
 
 

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, tzinfo
+from datetime import tzinfo
 
 import numpy as np
 import polars as pl
@@ -82,7 +82,7 @@ class FileTimes:
         dated = [each for each in readers if each.form is not UNIX_TIME]
         stated_s = set().union(*(each.zones.stated_s for each in dated))
         assumed_s = set().union(*(each.zones.assumed_s for each in dated))
-        is_given = self.context.options.zone not in {None, UTC}
+        is_given = self.context.options.has_zone
         if stated_s and assumed_s and stated_s.isdisjoint(assumed_s) and not is_given:
             self.context.notes.warn(
                 "times without an offset were read in another zone than the file's "
@@ -114,8 +114,13 @@ class FieldReader:
         """See `TimeReader.is_decided`."""
         return self.main_reader.is_decided(stamps_of(self.form, texts, is_field=True))
 
-    def read(self, texts: pl.Series, numbers: Ints) -> Ints:
+    def read(
+        self, texts: pl.Series, numbers: Ints, zones: pl.Series | None = None
+    ) -> Ints:
         """Return the time of each value in unix nanoseconds, or NO_TIME.
+
+        Args:
+            zones: for each value, its zone if it names none; or null.
 
         Raises: Contradiction.
         """
@@ -127,6 +132,9 @@ class FieldReader:
             stamps = stamps_of(form, texts, is_field=True).filter("is_valid")
             found = stamps["row"].to_numpy()
             own = numbers[rows[found]]
+            if zones is not None:
+                zone = pl.coalesce("zone", "doubtful_zone", zones[rows[found]])
+                stamps = stamps.with_columns(zone)
             times[rows[found]] = self._reader_of(form).read(stamps, own)
             self._check_rest(stamps, own)
             if len(found) == len(rows):

@@ -13,7 +13,7 @@ from loki_py.wire.push import PushDecoder
 
 S = 10**9
 TEN_NS = 1_709_287_200 * S  # 2024-03-01T10:00:00Z
-NOW_NS = TEN_NS + 600 * S
+NOW_NS = TEN_NS + 60 * S
 TIMED = [
     "2024-03-01T10:00:00Z started",
     "[2024-03-01 11:00:00 +0100] INFO started",
@@ -44,7 +44,7 @@ UNTIMED = [
 def decoded(body, query=""):
     given = LinesParameters.parse(f"timezone=UTC&{query}".encode())
     data = body.encode() if isinstance(body, str) else body
-    return decode_lines([data], given, Limits(), NOW_NS)
+    return decode_lines(lambda: [data], given, Limits(), NOW_NS)
 
 
 def entries_of(body, query=""):
@@ -59,12 +59,12 @@ def test_single_line_gets_its_own_time_or_that_of_its_arrival(line):
 
 
 @pytest.mark.parametrize("chunk_bytes", [200, 10_000])
-def test_mixed_lines_get_the_same_times_as_alone(chunk_bytes, monkeypatch):
+def test_lines_that_are_no_log_get_the_same_times_as_alone(chunk_bytes, monkeypatch):
     monkeypatch.setattr(lines_decoder, "CHUNK_BYTES", chunk_bytes)
 
-    found = entries_of("\r\n".join(UNTIMED[:5] + TIMED + UNTIMED[5:]))
+    found = entries_of("\r\n".join(UNTIMED + TIMED + UNTIMED))
 
-    assert found == [*enumerate(TIMED, TEN_NS), *enumerate(UNTIMED, NOW_NS)]
+    assert found == [*enumerate(TIMED, TEN_NS), *enumerate(UNTIMED * 2, NOW_NS)]
 
 
 def test_stack_traces_are_joined_unless_multiline_is_false():
@@ -76,12 +76,52 @@ def test_stack_traces_are_joined_unless_multiline_is_false():
     assert len(entries_of("  PID CMD\n10001 sh\n    7 ps")) == 3
 
 
+@pytest.mark.parametrize("head", ["failed", f"{TIMED[0]} ERROR"])
+@pytest.mark.parametrize(
+    "end", ["shop.Basket.DoesNotExist: no", "socket.timeout: late", "KeyboardInterrupt"]
+)
+def test_traceback_ends_with_an_exception_of_any_name(head, end):
+    trace = f'{head}\nTraceback (most recent call last):\n  File "a.py"\n    f()\n{end}'
+
+    assert [line for _, line in entries_of(f"{trace}\n{head}")] == [trace, head]
+
+
+@pytest.mark.parametrize("query", ["", "time=arrival"])
+@pytest.mark.parametrize("between", [",", ",\n "])
+def test_array_of_records_without_times_is_split(query, between):
+    found = entries_of(f'[{{"msg":"a"}}{between}{{"msg":"b"}}]', query)
+
+    assert found == [(NOW_NS, '{"msg":"a"}'), (NOW_NS + 1, '{"msg":"b"}')]
+
+
+def test_table_whose_times_are_data_is_stored_line_by_line():
+    lines = ["user,created_at", "a,2020-01-01 10:00:00", "b,2020-02-01 10:00:00"]
+
+    assert entries_of("\n".join(lines)) == [*enumerate(lines, NOW_NS)]
+
+
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [
+        ('[{"time":"2024-03-01T10:00:00Z"},\n{"time":', "its JSON is cut off"),
+        ("2024-03-01 10:00:00 CST a\n2024-03-01 10:00:01 CST b", "several zones"),
+        ("time,msg\n2024-03-01 10:00:00,a\n2024-03-01 10:00:01,a\n,b", "has no time"),
+    ],
+)
+def test_body_at_which_an_import_would_fail_is_stored_line_by_line(body, reason):
+    batch, warnings, _ = decoded(body)
+
+    assert sorted(batch.line.to_pylist()) == sorted(body.split("\n"))
+    assert warnings[0].startswith("each line was read alone, because ")
+    assert reason in warnings[0]
+
+
 @pytest.mark.parametrize(
     ("line", "query", "expected_ns"),
     [
         (TIMED[0], "time=arrival", NOW_NS),
         ("2024-03-01 11:00:00 a", "timezone=Europe/Berlin", TEN_NS),
-        ('{"e":{"at":1709287200}}\na=1 b=2', "time_field=e.at", TEN_NS),
+        ('{"e":{"at":1709287200}}', "time_field=e.at", TEN_NS),
         ("03/02/2024 10:00:00 a", "date_order=dmy", TEN_NS - 27 * 86_400 * S),
     ],
 )
@@ -134,7 +174,7 @@ def test_decoding_stops_at_the_burst():
         iter([b"line\n" * 1_000] * 100),
         Limits(ingestion_burst_size_mb=0.01),
     )
-    result = decode_lines(chunks, LinesParameters(), limits, NOW_NS)
+    result = decode_lines(lambda: chunks, LinesParameters(), limits, NOW_NS)
 
     assert result.batch is None
     assert result.refused_bytes > limits.ingestion_burst_bytes
@@ -150,7 +190,9 @@ def test_bytes_that_are_not_stored_do_not_count_towards_the_burst(truncates):
     )
     body = b"x" * 20_000 + b"\n" * 20_000 + b"short"
 
-    assert len(decode_lines([body], LinesParameters(), limits, NOW_NS).batch) == 2
+    assert (
+        len(decode_lines(lambda: [body], LinesParameters(), limits, NOW_NS).batch) == 2
+    )
 
 
 @pytest.mark.parametrize("count", [1, 2])
