@@ -1,11 +1,11 @@
 """Object stores, where flushed data lives, and the caches in front of them.
 
 Reading order: `abc`, `filesystem`; `buckets` lists the remote stores, which share
-`retries`, `checksums` and `ranges`: `s3` with `s3_ranges` and `aws_credentials`;
-`cloud` (Azure and GCS) with `cloud_client`, `cloud_errors`, `azure_account` and
-`gcs_account`. Caches: `cache`, `caching`, `cache_remote`, `cache_memcached`,
-`cache_redis`. On top of any store: `deferred`, `identity`, `fetch`, `packs`,
-`inventory`, `removal`, `documents`.
+`retries`, `checksums` and `ranges`: `s3` with `s3_ranges`, `s3_uploads` and
+`aws_credentials`; `cloud` (Azure and GCS) with `cloud_client`, `cloud_errors`,
+`upload_watch`, `azure_account` and `gcs_account`. Caches: `cache`, `caching`,
+`cache_remote`, `cache_memcached`, `cache_redis`. On top of any store: `deferred`,
+`identity`, `fetch`, `packs`, `inventory`, `removal`, `documents`.
 
 The libraries of a store or a cache are imported only if the settings need them.
 """

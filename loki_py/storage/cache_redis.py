@@ -4,12 +4,14 @@ A cluster, or a group that sentinels watch, counts as one server.
 """
 
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 import redis
 from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode, LoadBalancingStrategy
+from redis.exceptions import ClusterError, RedisClusterException
 from redis.retry import Retry
 
 from loki_py.config.cache_schema import RedisConfig
@@ -23,6 +25,8 @@ VALUE_BYTES_MAX = 1 * MIB
 
 SILENCE_S_MIN = 1.0
 """Connections are patient for this long, although queries may stop waiting earlier."""
+
+_LOST = (redis.ConnectionError, redis.TimeoutError, ClusterError, RedisClusterException)
 
 
 def redis_backend(config: RedisConfig, metrics: CacheMetrics) -> Backend:
@@ -50,15 +54,18 @@ class _Server:
         self._client: Any = None
 
     def get_many(self, names: Sequence[str]) -> Mapping[str, bytes]:
-        client = self._connected()
-        is_cluster = isinstance(client, redis.RedisCluster)
-        values = client.mget_nonatomic(names) if is_cluster else client.mget(names)
+        with self._connection() as client:
+            is_cluster = isinstance(client, redis.RedisCluster)
+            values = client.mget_nonatomic(names) if is_cluster else client.mget(names)
         found = zip(names, values, strict=True)
         return {name: value for name, value in found if isinstance(value, bytes)}
 
     def put_many(self, values: Mapping[str, bytes]) -> None:
         try:
-            with self._connected().pipeline(transaction=False) as pipeline:
+            with (
+                self._connection() as client,
+                client.pipeline(transaction=False) as pipeline,
+            ):
                 for name, value in values.items():
                     pipeline.set(name, value, px=self._ttl_ms)
                 pipeline.execute()
@@ -70,21 +77,38 @@ class _Server:
             ) from None
 
     def delete_many(self, names: Sequence[str]) -> None:
-        self._connected().delete(*names)
+        with self._connection() as client:
+            client.delete(*names)
 
     def close(self) -> None:
         if self._client is not None:
             _close(self._client)
 
-    def _connected(self) -> Any:
-        if self._client is None:
-            # Connect outside the lock, so that no thread waits for another's timeout.
-            new = _client_of(self._config)
-            with self._lock:
-                self._client = self._client or new
-            if self._client is not new:
-                _close(new)
-        return self._client
+    @contextmanager
+    def _connection(self) -> Iterator[Any]:
+        """Yield the client; drop that of a cluster if it fails.
+
+        It knows only the nodes that it has found, and all of them may have moved. A
+        new client starts from the configured endpoint.
+        """
+        client = self._client or self._connect()
+        try:
+            yield client
+        except _LOST:
+            if isinstance(client, redis.RedisCluster):
+                with self._lock:
+                    self._client = None if self._client is client else self._client
+                _close(client)
+            raise
+
+    def _connect(self) -> Any:
+        # Connect outside the lock, so that no thread waits for another's timeout.
+        new = _client_of(self._config)
+        with self._lock:
+            client = self._client = self._client or new
+        if client is not new:
+            _close(new)
+        return client
 
 
 def _client_of(config: RedisConfig) -> Any:

@@ -6,10 +6,11 @@ after the retries that `storage.retries` allows.
 
 import itertools
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
+from http import HTTPStatus
 from typing import Any, BinaryIO, TypeVar
 
 from prometheus_client import CollectorRegistry
@@ -22,6 +23,7 @@ from loki_py.storage.checksums import CHECKSUM_NAME, check_checksum, checksum_of
 from loki_py.storage.cloud_errors import CloudError
 from loki_py.storage.gcs_account import gcs_factory
 from loki_py.storage.retries import BucketMetrics, Retries, is_transient
+from loki_py.storage.upload_watch import run_upload
 
 T = TypeVar("T")
 
@@ -78,7 +80,7 @@ class CloudClient:
         self._metrics = metrics or BucketMetrics(CollectorRegistry(), self._name)
         self.retries = Retries(account.backoff, self._metrics)
         try:
-            self._objects, self._listings, self._probes = _clients_of(account, bucket)
+            clients = _clients_of(account, bucket)
         except ConfigInvalid:
             raise
         except Exception as error:  # noqa: BLE001  # obstore has no common base class
@@ -88,6 +90,8 @@ class CloudClient:
                     "account_key, or AccountKey of the connection string, is not base64"
                 )
             raise ConfigInvalid(f"{self._name}: {reason}") from None
+        self._objects, self._uploads, self._listings, self._probes = clients
+        self._silence_s = _silence_of(account).total_seconds()
 
     def probe(self, folder: str) -> None:
         """List a folder once, without retries, to see whether the bucket responds."""
@@ -98,10 +102,10 @@ class CloudClient:
         """Upload a seekable file, with its checksum as metadata."""
         attributes, size = {CHECKSUM_NAME: checksum_of(file)}, file.tell()
 
-        def upload() -> None:
+        def start() -> Awaitable[object]:
             file.seek(0)
             is_large = size > 2 * PART_BYTES
-            self._objects.put(
+            upload: Awaitable[object] = self._uploads.put_async(
                 key,
                 file if is_large else file.read(),
                 attributes=attributes,
@@ -109,11 +113,21 @@ class CloudClient:
                 chunk_size=PART_BYTES,
                 max_concurrency=PART_THREADS,
             )
+            return upload
 
-        self._retried("Put", key, upload)
+        self._retried("Put", key, partial(run_upload, start, self._silence_s))
         self._metrics.bytes.labels("Put").inc(size)
 
     def head(self, key: str) -> CloudObject:
+        """Return the current version of an object."""
+        if not self.is_azure:
+            # obstore needs the Content-Length, which GCS leaves out for a large object
+            # with Content-Encoding: gzip. The response to a range has the size too.
+            try:
+                return self.get(key, (0, 1))[1]
+            except CloudError as error:
+                if error.http_status != HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
+                    raise
         return _object_of(self._retried("Head", key, partial(self._objects.head, key)))
 
     def get(
@@ -213,28 +227,27 @@ class CloudClient:
         return result
 
 
-def _clients_of(
-    account: AzureAccount | GcsAccount, bucket: str
-) -> tuple[Any, Any, Any]:
-    """Return obstore's clients for objects, for listings, and for `probe`.
+def _clients_of(account: AzureAccount | GcsAccount, bucket: str) -> list[Any]:
+    """Return obstore's clients for objects, uploads, listings, and `probe`.
 
-    Only the second retries by itself, because we can restart a listing only before it
-    has yielded an object.
+    Only that for listings retries by itself, because we can restart a listing only
+    before it has yielded an object.
     """
     options = {
         # The scheme of the endpoint decides; the clouds' own endpoints use TLS.
         "allow_http": True,
         "timeout": timedelta(seconds=REQUEST_S_MAX),
-        "read_timeout": _delta_of(account.silence_ns_max or SILENCE_NS),
         "user_agent": "loki_py",
     }
+    reads = options | {"read_timeout": _silence_of(account)}
     new: Callable[..., Any]
     if isinstance(account, AzureAccount):
         new, headers = azure_factory(account, bucket), {}
     else:
         # Without this header, GCS unpacks objects that have Content-Encoding: gzip,
         # and ignores ranges. Listings must lack it, as obstore cannot unpack them.
-        new, headers = gcs_factory(account, bucket), {"accept-encoding": "gzip"}
+        new = gcs_factory(account, bucket, _silence_of(account))
+        headers = {"accept-encoding": "gzip"}
     backoff = account.backoff
     retries = {
         "max_retries": min(backoff.retries_max, PAGE_RETRIES_MAX),
@@ -246,14 +259,17 @@ def _clients_of(
             "base": 2,
         },
     }
-    return (
-        new(
-            client_options=options | {"default_headers": headers},
-            retry_config={"max_retries": 0},
-        ),
-        new(client_options=options, retry_config=retries),
-        new(client_options=options, retry_config={"max_retries": 0}),
-    )
+    once = {"max_retries": 0}
+    return [
+        new(client_options=reads | {"default_headers": headers}, retry_config=once),
+        new(client_options=options, retry_config=once),
+        new(client_options=reads, retry_config=retries),
+        new(client_options=reads, retry_config=once),
+    ]
+
+
+def _silence_of(account: AzureAccount | GcsAccount) -> timedelta:
+    return _delta_of(account.silence_ns_max or SILENCE_NS)
 
 
 def _next_page(pages: Iterator[Any]) -> list[Any]:

@@ -7,6 +7,7 @@ credentials, such as those of workload identity federation, go through google-au
 import json
 import os
 from collections.abc import Callable, Mapping
+from datetime import timedelta
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -36,8 +37,13 @@ _LOADERS = {
 """For each `type` of credentials, the module below `google` and its constructor."""
 
 
-def gcs_factory(account: GcsAccount, bucket: str) -> "Callable[..., GCSStore]":
+def gcs_factory(
+    account: GcsAccount, bucket: str, silence: timedelta
+) -> "Callable[..., GCSStore]":
     """Return a function from obstore's client options to a client.
+
+    Args:
+        silence: how long a token service may send nothing.
 
     Raises: ConfigInvalid if a library is missing; ValueError for wrong credentials.
     """
@@ -53,7 +59,7 @@ def gcs_factory(account: GcsAccount, bucket: str) -> "Callable[..., GCSStore]":
     if not isinstance(found, dict):
         raise ValueError("the credentials are not a JSON object")  # noqa: TRY004
     if found.get("type", "service_account") != "service_account":
-        provider = _provider_of(found)
+        provider = _provider_of(found, silence)
     elif found:
         settings["service_account_key"] = text
     return partial(GCSStore, bucket, config=settings, credential_provider=provider)
@@ -71,7 +77,7 @@ def _default_credentials() -> str:
         return ""
 
 
-def _provider_of(found: Mapping[str, Any]) -> Any:
+def _provider_of(found: Mapping[str, Any], silence: timedelta) -> Any:
     """Return a function that fetches access tokens."""
     kind = str(found["type"])
     if kind not in _LOADERS:
@@ -80,6 +86,7 @@ def _provider_of(found: Mapping[str, Any]) -> Any:
     # ruff: disable[PLC0415]
     from google.auth.credentials import with_scopes_if_required
     from google.auth.exceptions import GoogleAuthError
+    from google.auth.transport.requests import Request
     from obstore.auth.google import GoogleCredentialProvider
     # ruff: enable[PLC0415]
 
@@ -94,4 +101,5 @@ def _provider_of(found: Mapping[str, Any]) -> Any:
         credentials = with_scopes_if_required(load(found), SCOPES)  # type: ignore[no-untyped-call]
     except (GoogleAuthError, KeyError, TypeError) as error:
         raise ValueError(f"the credentials are incomplete: {error}") from None
-    return GoogleCredentialProvider(credentials)
+    request: Any = partial(Request(), timeout=silence.total_seconds())
+    return GoogleCredentialProvider(credentials, request=request)

@@ -40,6 +40,7 @@ from loki_py.storage.checksums import CHECKSUM_NAME, check_checksum, checksum_of
 from loki_py.storage.ranges import TAIL_BYTES, RangeInput
 from loki_py.storage.retries import BucketMetrics, Retries, is_transient
 from loki_py.storage.s3_ranges import URL_VALID_S, RangeClient, SignedUrl
+from loki_py.storage.s3_uploads import UploadSender
 
 PART_BYTES = 8 * 1024 * 1024
 """Part size of a multipart upload; S3 requires at least 5 MiB."""
@@ -113,6 +114,7 @@ class S3Store:
         )
         self._checksum: str = config.put_checksum
         self._client: Any = None
+        self._uploads: UploadSender | None = None
         self.was_reachable = False
 
     def start(self) -> None:
@@ -124,9 +126,11 @@ class S3Store:
         Raises: StoreRefused if the bucket does not exist or access is denied.
         """
         self._client = new_client(self._config)
+        self._uploads = UploadSender(self._config, self._client)
         events = self._client.meta.events
         for operation in ("PutObject", "UploadPart"):
             events.register(f"provide-client-params.s3.{operation}", self._add_checksum)
+            events.register(f"before-send.s3.{operation}", self._uploads.send)
         try:
             with _errors_of("S3.List", self._config.bucket):
                 self._client.list_objects_v2(
@@ -150,8 +154,8 @@ class S3Store:
 
     def close(self) -> None:
         self._ranges.close()
-        if self._client is not None:
-            self._client.close()
+        for client in filter(None, (self._client, self._uploads)):
+            client.close()
 
     def put(self, key: str, source: bytes | Path) -> None:
         """Upload an object with its checksum; large objects use a multipart upload.

@@ -19,11 +19,13 @@ class Faults:
             "503", "stall" (no response), "cut" (half the response, then a close) or
             "lost" (the server executes the request, but its response is dropped).
         delay_s: the delay before each chunk of a response.
+        upload_delay_s: the delay after each chunk of a request.
         rewrite: transforms each chunk of a response.
     """
 
     fault: Callable[[int, bytes], str] = lambda _number, _first: ""
     delay_s: float = 0.0
+    upload_delay_s: float = 0.0
     rewrite: Callable[[bytes], bytes] | None = None
     requests: int = 0
     injected: list[str] = field(default_factory=list)
@@ -38,10 +40,12 @@ class FaultProxy:
 
     def __init__(self, target_port: int) -> None:
         self.faults = Faults()
-        self._target_port = target_port
+        self.target_port = target_port
         self._lock = threading.Lock()
         self._open: set[socket.socket] = set()
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=128)
+        # As on a real line, what is not read yet stays with the sender.
+        self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, CHUNK_BYTES)
         self.port = self._listener.getsockname()[1]
         self._threads = [threading.Thread(target=self._accept, daemon=True)]
         self._threads[0].start()
@@ -66,7 +70,7 @@ class FaultProxy:
             except OSError:
                 return
             try:
-                server = socket.create_connection(("127.0.0.1", self._target_port), 5)
+                server = socket.create_connection(("127.0.0.1", self.target_port), 5)
             except OSError:
                 client.close()
                 continue
@@ -119,6 +123,7 @@ class _Connection:
                     break
                 if self.fault != "stall":
                     self.server.sendall(data)
+                time.sleep(self.proxy.faults.upload_delay_s)
         except OSError:
             pass
         finally:

@@ -1,5 +1,6 @@
 """The object store contract and its faults, on Azurite and on MinIO in place of GCS."""
 
+import contextlib
 import json
 import os
 import re
@@ -212,6 +213,29 @@ def test_every_request_survives_one_fault(server, proxy, fault):
     assert list(store.list("")) == []
 
 
+def test_upload_may_take_longer_than_the_timeout_while_it_moves(server, proxy):
+    settings = server.settings(server.new_bucket(), port=proxy.port)
+    store, data = started(settings, request_timeout="1s", max_retries=0), DATA * 4
+    proxy.faults.upload_delay_s = 0.08
+
+    store.put("t/1", data)
+
+    assert store.get("t/1") == data
+
+
+def test_size_is_found_without_the_length_of_the_whole_object(gcs):
+    """GCS states none for a large object with Content-Encoding: gzip."""
+    with contextlib.ExitStack() as stack:
+        stack.callback((proxy := FaultProxy(gcs.port)).stop)
+        store = started(gcs.settings(gcs.new_bucket(), port=proxy.port), max_retries=0)
+        store.put("t/large", DATA)
+        store.put("t/empty", b"")
+        length = b"Content-Length: %d\r\n" % len(DATA)
+        proxy.faults.rewrite = lambda chunk: chunk.replace(length, b"")
+
+        assert (store.size("t/large"), store.size("t/empty")) == (len(DATA), 0)
+
+
 @pytest.mark.parametrize("read", ["get", "open_input"])
 def test_object_that_is_changed_on_its_way_is_not_returned(server, proxy, read):
     store = started(
@@ -293,12 +317,9 @@ def test_identity_is_exchanged_for_a_token_of_azure(
     assert sent in request.body
 
 
-@pytest.mark.parametrize("in_file", [False, True])
-def test_external_account_is_exchanged_for_a_token_of_google(
-    gcs, identity_provider, tmp_path, monkeypatch, in_file
-):
+def external_account(identity_provider, tmp_path):
     (tmp_path / "token").write_text("pod-token")
-    account = json.dumps(
+    return json.dumps(
         {
             "type": "external_account",
             "audience": "//iam.googleapis.com/projects/1/pools/p/providers/k",
@@ -307,6 +328,29 @@ def test_external_account_is_exchanged_for_a_token_of_google(
             "credential_source": {"file": str(tmp_path / "token")},
         }
     )
+
+
+def test_silent_token_service_is_like_a_silent_bucket(identity_provider, tmp_path):
+    identity_provider.hang()
+    account = json.dumps(external_account(identity_provider, tmp_path))
+
+    store = started(
+        {"common.storage.gcs.bucket_name": "logs"},
+        service_account=account,
+        endpoint=f"http://127.0.0.1:{free_port()}",
+        request_timeout="200ms",
+        max_retries=0,
+    )
+
+    with pytest.raises(Unavailable, match="timed out"):
+        store.put("t/1", b"x")
+
+
+@pytest.mark.parametrize("in_file", [False, True])
+def test_external_account_is_exchanged_for_a_token_of_google(
+    gcs, identity_provider, tmp_path, monkeypatch, in_file
+):
+    account = external_account(identity_provider, tmp_path)
     own = {"bucket_name": "logs", "service_account": json.dumps(account)}
     if in_file:
         del own["service_account"]

@@ -5,6 +5,7 @@ import contextlib
 import pytest
 import redis
 from fakes.certificates import Authority
+from fakes.fault_proxy import FaultProxy
 from fakes.redis_server import RedisServer
 from prometheus_client import CollectorRegistry
 from test_memcached import KEYS, PROBE_NS, eventually, reads_are_right, waits  # noqa: F401
@@ -178,6 +179,26 @@ def test_cluster_is_found_from_any_of_its_nodes(start):
         with cache_at(f"{nodes[1].address}, {nodes[0].address}") as cache:
             cache.forget(KEYS[1:])
             eventually(lambda: list(cache.get_many(KEYS)) == KEYS[:1])
+
+
+def test_cluster_is_found_again_after_all_its_nodes_have_moved(start):
+    def new_cluster():
+        lines = "cluster-enabled yes", f"cluster-port {free_port()}"
+        node = start(*lines, "cluster-announce-ip 127.0.0.1")
+        with redis.Redis("127.0.0.1", node.port) as client:
+            client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16_383)
+        return node
+
+    old, new = new_cluster(), new_cluster()
+    with contextlib.ExitStack() as stack:
+        stack.callback((service := FaultProxy(old.port)).stop)
+        cache = stack.enter_context(cache_at(f"127.0.0.1:{service.port}"))
+        eventually(lambda: holds_values(cache))
+
+        old.kill()
+        service.target_port = new.port
+
+        eventually(lambda: holds_values(cache))
 
 
 def test_process_starts_without_the_cache_if_its_library_is_missing(monkeypatch):

@@ -312,3 +312,16 @@ def test_range_comes_through_boto3_if_the_presigned_url_fails(moto, fault):
         assert presigned == ([True, False] if fault else [True])
         assert file.read_at(1_000, 200_000) == DATA[200_000:201_000]
         assert (sum(presigned) == 2) == (fault in {"", "503"})
+
+
+def test_upload_may_take_longer_than_the_timeouts_while_it_moves(moto):
+    settings = {
+        "http_config": {"dial_timeout": "200ms", "response_header_timeout": "1500ms"},
+        "backoff_config": {"max_retries": 0},
+    }
+    with through_proxy(moto, **settings) as (store, faults, _):
+        faults.upload_delay_s = 0.06
+
+        store.put("t/1", DATA * 6)
+
+        assert store.get("t/1") == DATA * 6

@@ -146,3 +146,20 @@ def dropped_datagrams(bound: socket.socket) -> int:
         return int(_MEMINFO_DROPS.unpack(found)[0])
     except (OSError, struct.error):
         return 0
+
+
+def unsent_bytes() -> dict[str, int] | None:
+    """Return the undelivered bytes of each of our TCP connections; None if unknown."""
+    rows = [*_lines(Path("/proc/net/tcp")), *_lines(Path("/proc/net/tcp6"))]
+    if not rows:
+        return None
+    own = set()
+    with os.scandir("/proc/self/fd") as descriptors:
+        for each in descriptors:
+            with suppress(OSError):  # it was closed meanwhile
+                own.add(os.readlink(each))  # noqa: PTH115
+    return {
+        fields[9]: int(fields[4].partition(":")[0], 16)
+        for fields in map(str.split, rows)
+        if f"socket:[{fields[9]}]" in own
+    }

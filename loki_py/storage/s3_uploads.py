@@ -1,0 +1,51 @@
+"""Connections for uploads to S3, on which a timeout means silence. Does I/O.
+
+boto3's own allow only the time to connect for each block that is sent. They also let
+the kernel take megabytes at once, and on a slow line the time for the response ends
+before those have left.
+"""
+
+import os
+import socket
+from typing import Any
+
+from botocore.httpsession import URLLib3Session
+from botocore.session import Session
+from botocore.utils import get_environ_proxies
+
+from loki_py.config.storage_schema import S3Config
+from loki_py.config.units import NS_PER_S
+
+UNSENT_BYTES_MAX = 128 << 10
+"""What the kernel takes beyond the bytes that are on their way."""
+
+
+class UploadSender:
+    """Sends the signed uploads of a client; `send` handles its `before-send` event."""
+
+    def __init__(self, config: S3Config, client: Any) -> None:
+        http = config.http
+        silence_s = http.silence_ns_max / NS_PER_S
+        authority = (
+            http.ca_file
+            or Session().get_config_variable("ca_bundle")
+            or os.environ.get("REQUESTS_CA_BUNDLE")
+            or True
+        )
+        self._session = URLLib3Session(
+            verify=not http.insecure_skip_verify and authority,
+            proxies=get_environ_proxies(client.meta.endpoint_url),
+            timeout=(max(silence_s, http.connect_ns_max / NS_PER_S), silence_s),
+            max_pool_connections=http.connections_max,
+            socket_options=[
+                (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
+                (socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX),
+                (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+            ],
+        )
+
+    def send(self, request: Any, **_: object) -> Any:
+        return self._session.send(request)
+
+    def close(self) -> None:
+        self._session.close()
