@@ -82,7 +82,7 @@ class Outbox:
             message = messages[failures % len(messages)]
             name_fires = partial(self._fires, name, message[0].subject[0])
             try:
-                await self._webhooks.send(self._tenant, message, name_fires)
+                sent = await self._webhooks.send(self._tenant, message, name_fires)
             except RequestFailed as error:
                 if not failures:
                     _log.warning("alerts were not sent", webhook=name, error=str(error))
@@ -92,7 +92,7 @@ class Outbox:
                 await asyncio.sleep(max(pause_s, wanted_s))
             else:
                 failures = 0
-                self._mark_sent(message)
+                self._mark_sent(sent)
 
     def _fires(self, webhook: str, alert_name: str) -> bool:
         return any(

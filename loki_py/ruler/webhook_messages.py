@@ -30,6 +30,9 @@ LINE_CHARS_MAX = 500
 SLACK_CHARS_MAX = 3_900
 """Slack splits a message above 4,000 characters, which would break its code blocks."""
 
+SLACK_HALVINGS_MAX = 4
+"""How often that size is halved for a receiver that takes less."""
+
 _NEVER = "0001-01-01T00:00:00Z"
 _COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 _CONTROLS = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]+")
@@ -117,7 +120,41 @@ class Message:
         return ui_link(self.ui_url, start_ns, end_ns, tenant=self.tenant, query=query)
 
 
-def encode_alertmanager(message: Message) -> bytes:
+class Body(NamedTuple):
+    """The body of a request about the first `alerts_count` alerts of a message."""
+
+    data: bytes
+    alerts_count: int
+
+
+def _alertmanager_bodies(message: Message) -> Iterator[Body]:
+    count = len(message.alerts)
+    while count:
+        part = replace(
+            message, alerts=message.alerts[:count], samples=message.samples[:count]
+        )
+        yield Body(_encode_alertmanager(part), count)
+        count //= 2
+    [first] = part.alerts
+    short = tuple((name, _one_line(text)) for name, text in first.alert.annotations)
+    first = replace(first, alert=replace(first.alert, annotations=short))
+    yield Body(_encode_alertmanager(replace(part, alerts=[first], samples=[])), 1)
+
+
+def _slack_bodies(message: Message) -> Iterator[Body]:
+    for halvings in range(SLACK_HALVINGS_MAX + 1):
+        data = _encode_slack(message, SLACK_CHARS_MAX >> halvings)
+        yield Body(data, len(message.alerts))
+
+
+BODIES: Mapping[str, Callable[[Message], Iterator[Body]]] = {
+    "alertmanager": _alertmanager_bodies,
+    "slack": _slack_bodies,
+}
+"""For each format: the body of a message, and then ever shorter ones."""
+
+
+def _encode_alertmanager(message: Message) -> bytes:
     """Return version 4 of the body that Alertmanager posts to its webhooks."""
     name, is_firing = message.alerts[0].subject
     status = "firing" if is_firing else "resolved"
@@ -153,14 +190,14 @@ def encode_alertmanager(message: Message) -> bytes:
     return msgspec.json.encode(body)
 
 
-def encode_slack(message: Message) -> bytes:
+def _encode_slack(message: Message, chars_max: int) -> bytes:
     """Return a body for an incoming webhook of Slack.
 
     Labels and annotations can come from logs too. So they are in a code block with the
     lines, where nothing is a mention, a named link or formatting.
     """
     name, is_firing = message.alerts[0].subject
-    title = _escaped(_one_line(name), LINE_CHARS_MAX)
+    title = _escaped(_one_line(name), min(LINE_CHARS_MAX, chars_max // 4))
     text, shown = f"*{'Firing' if is_firing else 'Resolved'}:* `{title}`", 0
     for each, lines in message.with_lines():
         alert, labels = each.alert, message.labels_of(each)
@@ -171,20 +208,20 @@ def encode_slack(message: Message) -> bytes:
         until = "" if is_firing else f" until {print_time(alert.resolved_ns)}"
         facts.append(f"from {print_time(alert.fired_ns)}{until}")
         block = "\n".join([*map(_one_line, facts), "", *lines]).rstrip()
-        link = f"<{escape(message.link_to(each))}|Show the lines>"
-        part = f"\n```\n{_escaped(block, SLACK_CHARS_MAX // 2)}\n```\n{link}"
-        if shown == DETAILED_MAX or (shown and len(text + part) > SLACK_CHARS_MAX):
+        part = f"\n```\n{_escaped(block, chars_max // 2)}\n```"
+        link = f"\n<{escape(message.link_to(each))}|Show the lines>"
+        if (
+            shown
+            or len(text + part + link) <= chars_max
+            or chars_max == SLACK_CHARS_MAX
+        ):
+            part += link
+        if shown == DETAILED_MAX or (shown and len(text + part) > chars_max):
             text += f"\nand {len(message.alerts) - shown} more"
             break
         text, shown = text + part, shown + 1
     options = {"parse": "none", "unfurl_links": False, "unfurl_media": False}
     return msgspec.json.encode({"text": text, **options})
-
-
-ENCODERS: Mapping[str, Callable[[Message], bytes]] = {
-    "alertmanager": encode_alertmanager,
-    "slack": encode_slack,
-}
 
 
 def _common(mappings: Iterable[Mapping[str, str]]) -> dict[str, str]:

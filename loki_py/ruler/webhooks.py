@@ -1,7 +1,7 @@
 """Post alerts to the configured webhooks, each with sample lines and a link."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import TypeAlias
 
@@ -14,8 +14,9 @@ from loki_py.ruler.deliveries import Delivery
 from loki_py.ruler.metrics import WebhookMetrics
 from loki_py.ruler.receivers import Receiver, webhook_target
 from loki_py.ruler.webhook_messages import (
+    BODIES,
     DETAILED_MAX,
-    ENCODERS,
+    Body,
     Message,
     Search,
     search_of,
@@ -28,6 +29,7 @@ FindLines: TypeAlias = Callable[[str, Search, int], Awaitable[list[str]]]
 """Returns the newest lines, given tenant, search and limit. Raises: LokiError."""
 
 _HEADERS = {"Content-Type": "application/json"}
+_MAY_MEAN_TOO_LONG = frozenset({400, 413, 422})
 _log = logger_of("ruler")
 
 
@@ -71,8 +73,8 @@ class Webhooks:
 
     async def send(
         self, tenant: str, alerts: Sequence[Delivery], name_fires: Callable[[], bool]
-    ) -> None:
-        """Send the message about alerts of one webhook and subject.
+    ) -> Sequence[Delivery]:
+        """Send the message about alerts of one webhook and subject; return those in it.
 
         Each attempt queries the sample lines, because they may have been deleted.
 
@@ -87,15 +89,32 @@ class Webhooks:
                 message = Message(
                     tenant, alerts, samples, self._ui_url, labels, name_fires()
                 )
-                await self._receivers[name].post(
-                    ENCODERS[own.format](message), _HEADERS
-                )
+                count = await self._post(name, BODIES[own.format](message))
         except RequestFailed:
             self.failing.add(name)
             self._metrics.failed.labels(name).inc()
             raise
         self.failing.discard(name)
         self._metrics.sent.labels(name).inc()
+        return alerts[:count]
+
+    async def _post(self, name: str, bodies: Iterator[Body]) -> int:
+        """Send ever shorter bodies until one is taken; return the count of its alerts.
+
+        Raises: RequestFailed.
+        """
+        body = next(bodies)
+        while True:
+            try:
+                await self._receivers[name].post(body.data, _HEADERS)
+            except RequestFailed as error:
+                size = len(body.data)
+                shorter = next((b for b in bodies if len(b.data) < size), None)
+                if error.status not in _MAY_MEAN_TOO_LONG or shorter is None:
+                    raise
+                body = shorter
+            else:
+                return body.alerts_count
 
     async def _samples(
         self, tenant: str, alerts: Sequence[Delivery], count: int

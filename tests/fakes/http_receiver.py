@@ -26,7 +26,7 @@ class HttpReceiver:
 
     Attributes:
         statuses: status codes for the next responses; afterwards the default is 204.
-        refuses: returns whether a body gets a 400.
+        refuses: returns whether a body gets `refusal_status`.
         headers: added to every response.
         response_body: the body of responses other than 204.
         port: 0 for any free port.
@@ -35,6 +35,7 @@ class HttpReceiver:
 
     statuses: list[int] = field(default_factory=list)
     refuses: Callable[[bytes], bool] = lambda _: False
+    refusal_status: int = 400
     received: list[Received] = field(default_factory=list)
     headers: Mapping[str, str] = field(default_factory=dict)
     response_body: bytes = b""
@@ -102,4 +103,4 @@ class HttpReceiver:
     def _status_of(self, body: bytes) -> int:
         if self.statuses:
             return self.statuses.pop(0)
-        return 400 if self.refuses(body) else 204
+        return self.refusal_status if self.refuses(body) else 204

@@ -62,7 +62,7 @@ class Setup:
 async def setup(monkeypatch):
     monkeypatch.setattr(outbox, "PAUSE_S_MAX", 0.02)
     monkeypatch.setattr(group_task, "SHUTDOWN_SEND_S", 0.1)
-    with HttpReceiver() as receiver:
+    with HttpReceiver(refusal_status=503) as receiver:
         made = Setup(receiver)
         yield made
         await made.stop()
@@ -297,6 +297,39 @@ async def test_slack_gets_log_text_as_escaped_code_in_one_short_message(setup):
     assert "<" not in code
     assert rest.startswith("\n<http://ui/?tenant=t&amp;query=")
     assert rest.endswith("|Show the lines>\nand 29 more")
+
+
+@pytest.mark.parametrize("chars_max", [2_000, 300])
+async def test_text_that_is_refused_is_sent_shorter(setup, chars_max):
+    setup.receiver.refusal_status = 400
+    setup.receiver.refuses = lambda body: len(json.loads(body)["text"]) > chars_max
+    setup.world.lines = ["x" * 400] * 3
+    setup.world.found[EXPR] = [(("app", f"app{n}"),) for n in range(3)]
+    await setup.start(chat={"format": "slack"})
+
+    [message] = await setup.messages(1)
+
+    assert "app=app0" in message["text"]
+    assert message["text"].endswith("and 2 more")
+    assert ("Show the lines" in message["text"]) == (chars_max == 2_000)
+
+
+@pytest.mark.parametrize("bytes_max", [4_000, 1_500])
+async def test_alerts_that_are_refused_together_are_sent_in_parts(setup, bytes_max):
+    setup.receiver.refusal_status = 413
+    setup.receiver.refuses = lambda body: len(body) > bytes_max
+    setup.world.lines, apps = ["x" * 400] * 2, [f"app{n}" for n in range(9)]
+    setup.world.found[EXPR] = [(("app", app),) for app in apps]
+    await setup.start()
+
+    def sent():
+        bodies = map(json.loads, setup.receiver.bodies())
+        return [each["labels"]["app"] for body in bodies for each in body["alerts"]]
+
+    await until(lambda: len(sent()) >= len(apps))
+    await setup.evaluations()
+
+    assert sorted(sent()) == apps
 
 
 @pytest.mark.parametrize("status", [404, 307])
