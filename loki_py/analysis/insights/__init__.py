@@ -5,7 +5,7 @@ turns the rows into tables. `fields` and `patterns` summarize a sample, with the
 `templates`. `conditions` prints the LogQL filter for each result. `traces` has the
 queries that find one request.
 
-"What changed?": `features` and `numbers` list what lines have in common, `evidence`
-scores how much each feature changed, `candidates` selects and classifies them, and
-`changes` groups and ranks them.
+"What changed?": `features` and `numbers` list what lines have in common, with the
+help of `tracebacks`. `evidence` scores how much each feature changed, `candidates`
+selects and classifies them, and `changes` groups and ranks them.
 """

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
+import polars as pl
 
 from loki_py.analysis.insights.candidates import Change, ChangeFinder
 from loki_py.analysis.insights.conditions import Condition, filter_of
@@ -18,7 +19,7 @@ from loki_py.analysis.insights.evidence import Evidence
 from loki_py.analysis.insights.features import Features, features_of
 from loki_py.analysis.insights.sample import Sample, example_of, services_of
 from loki_py.base.runtime.checkpoints import checkpoint
-from loki_py.logql.exec.frame import Mask, true_in
+from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.model.results import Floats
 
 OVERLAP_MIN = 0.8
@@ -115,6 +116,8 @@ class _Report:
         self._is_baseline = true_in(features.lines["is_baseline"])
         self._weight = features.lines["weight"].to_numpy()
         self._totals = np.bincount(self._is_baseline, self._weight, 2).clip(min=1)
+        self._exceptions = set(features.lines["exception"].drop_nulls())
+        self._has_exception = true_in(features.lines["has_exception"])
 
     def findings(self, changes: Iterable[Change]) -> list[list[Change]]:
         """Return the changes of each finding, the likeliest cause first."""
@@ -139,7 +142,16 @@ class _Report:
 
     def _in_order(self, finding: _Finding) -> list[Change]:
         first, *related = *self._cause_first(finding.same), *finding.parts
-        return [first, *sorted(related, key=lambda each: not self._is_unseen(each))]
+        return [
+            first,
+            *sorted(
+                related,
+                key=lambda each: (
+                    not self._is_exception(each),
+                    not self._is_unseen(each),
+                ),
+            ),
+        ]
 
     def _excess_of(self, change: Change) -> Floats:
         """Return what each row of a change adds to its excess."""
@@ -150,15 +162,17 @@ class _Report:
     def _cause_first(self, same: list[Change]) -> list[Change]:
         """Put the likeliest cause first, and give it the finding's top score.
 
-        Something that the baseline never had says what is wrong. Otherwise, the most
-        affected feature says where: `pod=…` among the errors is a cause, while
-        `status=503` on the same lines is only a symptom.
+        An exception, or something that the baseline never had, says what is wrong.
+        Otherwise, the most affected feature says where: `pod=…` among the errors is a
+        cause, while `status=503` on the same lines is only a symptom.
         """
         first = best = same[0]
         rivals = [each for each in same if _tier(each) == _tier(best)]
         unseen = [each for each in rivals if self._is_unseen(each)]
         located = [each for each in rivals if each.affected]
-        if unseen:
+        if exceptions := [*filter(self._is_exception, rivals)]:
+            first = exceptions[0]
+        elif unseen:
             first = min(unseen, key=lambda each: each.kind != "pattern")
         elif located:
             first = self._most_affected(located)
@@ -183,13 +197,24 @@ class _Report:
         stands_out = MORE_AFFECTED_MIN * max(whole - own, 1) < part.affected * rest
         return part if stands_out else service
 
+    def _is_exception(self, change: Change) -> bool:
+        return change.conditions[0].operand in self._exceptions
+
     def _is_unseen(self, change: Change) -> bool:
         """Return whether a change is a value or a pattern that the baseline lacks."""
         is_plain = not (change.affected or change.conditions[0].is_numeric)
         return is_plain and not self._is_baseline[change.rows].any()
 
+    def _with_exception(self, rows: Rows) -> Rows:
+        """Return the rows that show the exception; all of a side that has none."""
+        shows, side = self._has_exception[rows], self._is_baseline[rows]
+        lacks = np.bincount(side, shows, 2) == 0
+        return np.asarray(rows[shows | lacks[side.astype(np.intp)]])
+
     def described(self, change: Change, *related: Change) -> dict[str, Any]:
         (first, *within), rows = change.conditions, change.rows
+        if self._is_exception(change):
+            rows = self._with_exception(rows)  # the lines that the filter finds
         is_baseline = self._is_baseline[rows]
         counts = np.bincount(is_baseline, self._weight[rows], 2)
         share, baseline_share = (counts / self._totals).tolist()
@@ -215,7 +240,7 @@ class _Report:
             "lastSeen": str(times_ns.max()),
             "score": round(change.score, 1),
             "services": services_of(lines),
-            "example": example_of(lines),
+            "example": example_of(_telling_first(lines)),
             "filter": filter_of(*change.conditions),
             "exclude": filter_of(*change.conditions, negated=True),
             "related": [
@@ -223,6 +248,12 @@ class _Report:
                 for each in related[:RELATED_MAX]
             ],
         }
+
+
+def _telling_first(lines: pl.DataFrame) -> pl.DataFrame:
+    """Sort exceptions before other lines, and those before the frames of tracebacks."""
+    is_frame = pl.col("exception").is_not_null() & ~pl.col("is_named")
+    return lines.sort(~pl.col("has_exception"), is_frame, maintain_order=True)
 
 
 def _named(condition: Condition) -> dict[str, str]:

@@ -84,6 +84,7 @@ class Evidence:
         self._time_ratio = selection_ns / (baseline.end_ns - baseline.start_ns)
         self._weight = lines["weight"].to_numpy()
         self._is_error = true_in(lines["is_error"])
+        self._is_fault = self._is_error | true_in(lines["is_fault"])
         self._weights = [
             _weights_in(lines, sample, is_baseline=sample is baseline)
             for sample in (selection, baseline)
@@ -98,7 +99,7 @@ class Evidence:
         A flood of errors is no such traffic, and nor is a surge of other services.
         """
         cell, count = 2 * self._service + self._slice // INTERVALS, self._service.max()
-        now, before = _sums(cell, self._weight * ~self._is_error, count + 1, 2).T
+        now, before = _sums(cell, self._weight * ~self._is_fault, count + 1, 2).T
         overall = _divided(now.sum(), before.sum())
         return np.where(before > 0, _divided(now, before).clip(max=overall), overall)
 
@@ -110,7 +111,7 @@ class Evidence:
         count, weight = len(self._features), self._weight[row]
         cell = feature * 2 * INTERVALS + self._slice[row]
         slices = _sums(cell, weight, count, 2, INTERVALS)
-        errors = _sums(cell // INTERVALS, weight * self._is_error[row], count, 2)
+        errors = _sums(cell // INTERVALS, weight * self._is_fault[row], count, 2)
         lines = slices.sum(axis=2)
         squares = [_sums(feature, weight * each[row], count) for each in self._weights]
         ratios = _sums(feature, weight * self._healthy_ratio[row], count)

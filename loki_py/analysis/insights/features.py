@@ -19,6 +19,7 @@ from loki_py.analysis.insights.fields import (
 from loki_py.analysis.insights.numbers import RISES_WITH_TIME, Outliers, outliers_of
 from loki_py.analysis.insights.sample import Sample
 from loki_py.analysis.insights.templates import masked, messages_of, templates_of
+from loki_py.analysis.insights.tracebacks import tracebacks_in
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.model.levels import ERROR_LEVELS
@@ -47,7 +48,7 @@ class Features:
 
     Attributes:
         lines: those of the selection, then those of the baseline, with the additional
-            columns `is_baseline`, `message` and `template`.
+            columns `is_baseline`, `message`, `template` and those of `tracebacks_in`.
         table: `name`, `operator` and `operand` of each value and pattern.
         outliers: the features of numbers, which are numbered after those of `table`.
         feature, row: parallel arrays, with one element for each feature of each line.
@@ -85,15 +86,11 @@ def features_of(selection: Sample, baseline: Sample) -> Features:
     count = len(selection.lines)
     shifted = pl.col("row") + count
     lines = pl.concat([selection.lines, baseline.lines.with_columns(shifted)])
-    messages = messages_of(lines["line"])
-    lines = lines.with_columns(
-        is_baseline=pl.col("row") >= count,
-        message=messages,
-        template=templates_of(messages),
-    )
+    lines = lines.with_columns(is_baseline=pl.col("row") >= count)
+    lines, patterns = _with_patterns(lines)
     cells = pl.concat([selection.cells, baseline.cells.with_columns(shifted)])
     cells = cells.hstack(lines["is_baseline", "timestamp_ns"][cells["row"]])
-    fields, pairs = {}, [_pairs("", "|>", lines["template"], lines["row"])]
+    fields, pairs = {}, [_pairs("", "|>", patterns["template"], patterns["row"])]
     for field in commonest_fields(cells.filter(~_IS_ERROR_LEVEL), FIELDS_MAX):
         checkpoint()
         if not _is_clock(field):
@@ -109,6 +106,26 @@ def features_of(selection: Sample, baseline: Sample) -> Features:
     feature = np.repeat(np.arange(len(sizes)), sizes)
     row = np.concatenate([grouped["row"].explode().to_numpy(), *more])
     return Features(lines, grouped.select(keys), outliers, feature, row, fields)
+
+
+def _with_patterns(lines: pl.DataFrame) -> tuple[pl.DataFrame, pl.DataFrame]:
+    """Return the lines with their messages, and the `row`s of each `template`.
+
+    All lines of a traceback have the template of its exception. Those that say
+    something else have their own too.
+    """
+    messages = messages_of(lines["line"])
+    lines = lines.with_columns(message=messages, template=templates_of(messages))
+    lines = lines.hstack(tracebacks_in(lines))
+    own = lines.filter("is_named").select("row", "template")
+    lines = lines.with_columns(
+        template=pl.coalesce("exception", "template"),
+        # The numbers of frames are no measurements.
+        message=pl.when(pl.col("exception").is_null())
+        .then("message")
+        .otherwise(pl.lit("")),
+    )
+    return lines, pl.concat([lines.select("row", "template"), own])
 
 
 def _pairs(

@@ -11,7 +11,7 @@ import polars as pl
 
 from loki_py.analysis.insights.reservoir import SERVICE, Drawn
 from loki_py.logql import ast
-from loki_py.logql.exec.frame import Frame, true_in
+from loki_py.logql.exec.frame import Frame, Mask, true_in
 from loki_py.logql.exec.portions import in_portions
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.field_table import (
@@ -39,10 +39,13 @@ depend on the order of addition."""
 
 _IS_JSON = r"^\s*\{"
 _IS_LOGFMT = r'(?:^|\s)[\w.-]+=(?:"(?:[^"\\]|\\.)*"|\S*)\s+[\w.-]+='
+_QUOTED = r'="(?:[^"\\]|\\.)*"'
+_PAIR, _LISTED_PAIR = r"(?:^|\s)[\w.-]+=", r"[,;] [\w.-]+="
 _IS_DURATION = r"^(?:[0-9]+(?:\.[0-9]+)?(?:ns|us|µs|ms|s|m|h))+$"
 _IS_SIZE = r"^[0-9]+(?:\.[0-9]+)? ?(?:[kKMGT]i?)?B$"
 _DRAWN = {
     "timestamp_ns": pl.Int64,
+    "stream": pl.UInt64,
     "is_error": pl.Boolean,
     "weight": pl.Float64,
     "pool_weight": pl.Float64,
@@ -56,7 +59,8 @@ class Sample:
 
     Attributes:
         lines: a row for each line: `row` (numbered from 0), `line`, `timestamp_ns`,
-            `service`, `level`, and as in `Drawn`: `is_error`, `weight`, `pool_weight`.
+            `stream` (a hash), `service`, `level`, and as in `Drawn`: `is_error`,
+            `weight`, `pool_weight`.
         cells: a row for each field of each line: `row`, `name`, `value`, `source`,
             `parser` ("" if the query needs no extra parser for the field), `type`,
             `number` (null for text; in seconds or bytes if the value has a unit) and
@@ -134,7 +138,8 @@ def example_of(lines: pl.DataFrame) -> str:
 def _table_of(drawn: Drawn) -> pl.DataFrame:
     weight = np.round(drawn.weight * _WEIGHT_STEPS) / _WEIGHT_STEPS
     is_error = np.full(len(weight), drawn.is_error)
-    columns = [drawn.rows.timestamp_ns, is_error, weight, drawn.pool_weight]
+    stream = StreamTable(drawn.rows.streams).fingerprints(drawn.rows.stream)
+    columns = [drawn.rows.timestamp_ns, stream, is_error, weight, drawn.pool_weight]
     return pl.DataFrame(columns, _DRAWN, orient="col")
 
 
@@ -148,9 +153,17 @@ def _cells_of(frame: Frame) -> Iterator[pl.DataFrame]:
             yield fields_table(frame.row, name, labels, "label")
     is_json = true_in(frame.lines.str.contains(_IS_JSON))
     is_logfmt = true_in(frame.lines.str.contains(_IS_LOGFMT)) & ~is_json
+    is_logfmt[is_logfmt] = ~_is_prose(frame.lines.filter(is_logfmt))
     for parser, fits in ((JSON, is_json), (LOGFMT, is_logfmt)):
         if fits.any():
             yield from parsed_fields(parsed_by(parser, frame, fits), parser)
+
+
+def _is_prose(lines: pl.Series) -> Mask:
+    """Return which lines separate their pairs by commas, as in `Seat(from=a, to=b)`."""
+    bare = lines.str.replace_all(_QUOTED, "=")
+    pairs, listed = map(bare.str.count_matches, (_PAIR, _LISTED_PAIR))
+    return true_in(2 * listed >= pairs)
 
 
 def with_numbers(cells: pl.DataFrame) -> pl.DataFrame:

@@ -81,6 +81,18 @@ def templates_of(texts: pl.Series) -> pl.Series:
     return marked.replace(templates)
 
 
+def templates_within(names: pl.Series, texts: pl.Series) -> pl.Series:
+    """Return templates for a name and its text anywhere in a line; null for no name."""
+    found = pl.DataFrame({"name": names, "text": texts})
+    distinct = found.drop_nulls().unique(maintain_order=True)
+    whole = _REST_MARK + distinct["name"] + templates_of(distinct["text"])
+    whole = whole.str.strip_suffix(_REST_MARK) + _REST_MARK
+    distinct = distinct.with_columns(template=whole)
+    return found.join(distinct, ["name", "text"], "left", maintain_order="left")[
+        "template"
+    ]
+
+
 def _clusters(members: list[_Words]) -> Iterator[tuple[Sequence[str], list[_Words]]]:
     """Yield the words of each template with the strings that it matches."""
     waiting = [members]
