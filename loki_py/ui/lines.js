@@ -1,7 +1,7 @@
 /** A virtualized list of log lines: only the visible rows are in the DOM. */
 
 import { el, link } from "./dom.js";
-import { cellValue, summaryOf } from "./parse.js";
+import { cellValue, summarize, summaryOf } from "./parse.js";
 import { drawLine } from "./text.js";
 import { dayOf, msOf, stampOf } from "./time.js";
 
@@ -61,6 +61,7 @@ export class LineList {
       const at = [...this.#rows].find(([, row]) => row.firstChild.contains(target))?.[0];
       if (at >= 0 && getSelection().isCollapsed) this.choose(at, { isOpen: at !== this.opened });
     });
+    host.addEventListener("copy", (event) => this.#copy(event));
     host.addEventListener("keyup", ({ key, target }) => {
       const at = [...this.#rows].find(([, row]) => row === target)?.[0];
       if (key === "Tab" && at >= 0 && at !== this.chosen) this.choose(at);
@@ -294,6 +295,7 @@ export class LineList {
       isOpen && "open",
       isChosen && "chosen",
       isWrapped && "wrapped",
+      !isOpen && !this.isRaw && "folded",
     ];
     row.className = classes.filter(Boolean).join(" ");
     Object.assign(row, {
@@ -308,7 +310,7 @@ export class LineList {
     service.textContent = service.title =
       entry.stream.service_name ?? Object.values(entry.stream)[0];
     level.textContent = entry.level === "other" ? "" : entry.level;
-    const { message, rest } = this.isRaw ? { message: entry.line, rest: "" } : summaryOf(entry);
+    const { message, rest } = this.#textOf(entry, isOpen);
     const charsMax = isOpen ? OPEN_CHARS_MAX : isWrapped ? WRAPPED_CHARS_MAX : undefined;
     drawLine(text.firstChild, message, this.highlight, charsMax);
     drawLine(text.lastChild, rest && ` ${rest}`, this.highlight, charsMax);
@@ -324,6 +326,27 @@ export class LineList {
       this.openedObserver.disconnect();
       this.openedObserver.observe(row);
     }
+  }
+
+  #textOf(entry, isOpen) {
+    if (this.isRaw) return { message: entry.line, rest: "" };
+    if (isOpen) return summarize(entry, this.highlight, { isFolded: false });
+    return summaryOf(entry, this.highlight);
+  }
+
+  /** Copy selected rows as they are stored; a selection within one line is copied as it is shown.
+   * @param {ClipboardEvent} event
+   */
+  #copy(event) {
+    const selection = getSelection();
+    const rows = [...this.#rows]
+      .filter(([, row]) => selection.containsNode(row.firstChild.lastChild, true))
+      .sort(([a], [b]) => a - b);
+    const shown = rows[0]?.[1].firstChild.lastChild.textContent ?? "";
+    const isPart = selection.rangeCount && !String(selection.getRangeAt(0)).includes(shown);
+    if (!rows.length || (rows.length === 1 && isPart)) return;
+    event.clipboardData.setData("text/plain", rows.map(([at]) => this.entries[at].line).join("\n"));
+    event.preventDefault();
   }
 
   /** Sort the row elements by line, because text selection follows DOM order. */

@@ -1,6 +1,10 @@
 /** Finds the fields and the message of a line, as the store's parsers would. */
 
+import { folded } from "./fold.js";
+
 const PAIR = /(?:^|\s)([A-Za-z_@][\w.-]*)=("(?:\\.|[^"\\])*"|[^\s"]*)/g;
+const LISTED_PAIR = /[,;] [\w.-]+=/g;
+const QUOTED = /="(?:\\.|[^"\\])*"/g;
 const JSON_SCALAR = /"(?:\\.|[^"\\])*"|-?\d[\d.eE+-]*/g;
 const ESCAPES = { n: "\n", t: "\t", r: "\r" };
 const PARSED_CHARS_MAX = 200_000;
@@ -9,8 +13,6 @@ const MESSAGES = [/^(msg|message|_msg|_m)$/i, /^(event|log|body|text)$/i];
 const ERRORS = /(^|_)(err|error|exception|cause|reason|stack|stack_?trace)$/i;
 /** Names of time fields. A line's summary omits them, because the time has its own column. */
 const TIMES = /^_?(t|ts|time|timestamp|logged_at)$/i;
-const LEADING_TIME =
-  /^(\d{4}[-/]\d\d[-/]\d\d[T ]|[A-Z][a-z]{2} [ \d]\d )\d\d:\d\d:\d\d([.,]\d+)?(Z|[+-]\d\d:?\d\d)?\s[\s|]*(?=\S)/;
 const LEVELS = /^(level|lvl|severity|log_?level)$/i;
 
 /** A JSON number in its original spelling, because JavaScript rounds integers above 2^53. */
@@ -57,7 +59,9 @@ export function fieldsIn(line, json = jsonOf(line)) {
     name.replace(/[^\w]/g, "_"),
     value.startsWith('"') ? unescaped(value) : value,
   ]);
-  return pairs.length > 1 ? Object.fromEntries(pairs) : {};
+  // In prose, commas separate the pairs, as in `Seat(from=a, to=b)`.
+  const listed = text.replace(QUOTED, "=").match(LISTED_PAIR) ?? [];
+  return pairs.length > Math.max(1, 2 * listed.length) ? Object.fromEntries(pairs) : {};
 }
 
 function unescaped(quoted) {
@@ -92,28 +96,27 @@ export function cellValue(entry, name) {
 }
 
 /** Split a line into `message` (its message and error fields) and `rest` (its other fields).
- *
- * A plain-text line has only a `message`.
  * @param {Entry} entry
+ * @param {RegExp | null} highlight what it matches is not left out
  */
-export function summaryOf(entry) {
-  entry.summary ??= summarize(entry);
+export function summaryOf(entry, highlight) {
+  if (entry.summary?.highlight !== highlight)
+    entry.summary = { ...summarize(entry, highlight), highlight };
   return entry.summary;
 }
 
-/** Like `summaryOf`, but uncached; needs only `line` and `level`, not a whole entry. */
-export function summarize({ line, level }) {
+/** Like `summaryOf`, but uncached; `isFolded` puts the message of text before its header. */
+export function summarize({ line, level }, highlight = null, { isFolded = true } = {}) {
+  const fold = (text) => (isFolded ? folded(text, level, highlight) : { message: text, rest: "" });
+  const isHit = (text) => highlight && text.search(highlight) >= 0;
   const json = jsonOf(line);
   const isLogfmt = !json && line.length <= PARSED_CHARS_MAX && !line.replace(PAIR, "").trim();
   const pairs = json
     ? [...scalarsOf(json, "", { withArrays: true })]
     : Object.entries(isLogfmt ? fieldsIn(line, null) : {});
-  const shown = pairs.filter(
-    ([name]) => !TIMES.test(name) && (level === "other" || !LEVELS.test(name)),
-  );
-  if (!shown.length || Array.isArray(json)) {
-    return { message: line.replace(LEADING_TIME, ""), rest: "" };
-  }
+  const hasColumn = (name) => TIMES.test(name) || (level !== "other" && LEVELS.test(name));
+  const shown = pairs.filter(([name, value]) => !hasColumn(name) || isHit(`${name}=${value}`));
+  if (!shown.length || Array.isArray(json)) return fold(line);
   const message = MESSAGES.map((names) => shown.find(([name]) => names.test(name))).find(Boolean);
   const errors = shown.filter(
     ([name, value]) => ERRORS.test(name) && !/^(true|false|)$/.test(value),
@@ -124,7 +127,8 @@ export function summarize({ line, level }) {
     .map(([name, value]) => `${name}=${/\s/.test(value) ? `"${value}"` : value}`)
     .join(" ");
   if (!first.length) return { message: rest, rest: "" };
-  return { message: first.map(([, value]) => value.trimEnd()).join(": "), rest };
+  const own = fold(first.map(([, value]) => value.trimEnd()).join(": "));
+  return { message: own.message, rest: `${own.rest} ${rest}`.trim() };
 }
 
 /** Return the default table columns: the most common fields whose values vary.

@@ -1,6 +1,7 @@
 /** Renders a log line with ANSI colours, search highlights and escaped invisible characters. */
 
 import { el } from "./dom.js";
+import { LONG_ID } from "./ids.js";
 
 /** The maximum number of characters drawn for a line that is neither wrapped nor opened. */
 export const DRAWN_MAX = 1_000;
@@ -21,6 +22,7 @@ export function drawLine(host, line, highlight, drawnMax = DRAWN_MAX) {
     !highlight &&
     text === line &&
     text.search(INVISIBLE) < 0 &&
+    text.search(LONG_ID) < 0 &&
     old === host.lastChild &&
     old?.data
   ) {
@@ -69,8 +71,19 @@ function drawHighlighted(place, text, highlight) {
   let start = 0;
   for (const found of highlight ? text.matchAll(highlight) : []) {
     if (!found[0]) continue;
-    drawEscaped(place, text.slice(start, found.index));
+    drawWithIds(place, text.slice(start, found.index));
     drawEscaped(place.appendChild(el("mark")), found[0]);
+    start = found.index + found[0].length;
+  }
+  drawWithIds(place, text.slice(start));
+}
+
+/** The style sheet shortens a `span.id` in the list; its whole text can still be copied. */
+function drawWithIds(place, text) {
+  let start = 0;
+  for (const found of text.matchAll(LONG_ID)) {
+    drawEscaped(place, text.slice(start, found.index));
+    place.append(el("span.id", found[0]));
     start = found.index + found[0].length;
   }
   drawEscaped(place, text.slice(start));

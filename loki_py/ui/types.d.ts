@@ -11,7 +11,7 @@ interface Entry {
   metadata: Labels;
   parsed: Labels;
   fields?: Labels;
-  summary?: { message: string; rest: string };
+  summary?: { message: string; rest: string; highlight: RegExp | null };
 }
 
 interface TimeRange {
