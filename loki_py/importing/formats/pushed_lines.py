@@ -18,7 +18,7 @@ from loki_py.importing.formats.text_layout import layout_of
 from loki_py.importing.formats.text_times import TextTimes
 from loki_py.importing.notes import Notes
 from loki_py.importing.times.file_times import FILE_TIME, SAMPLE_ROWS
-from loki_py.importing.times.formats import SEARCH_CHARS
+from loki_py.importing.times.formats import HINT, SEARCH_CHARS
 from loki_py.importing.times.stamps import NO_TIME, Ints
 
 _CLOSING_BRACKET = r"^[\]}][,;]?$"
@@ -31,6 +31,8 @@ def is_log(sample: pl.DataFrame, file: FileContext) -> bool:
     Lines of stack traces do not count. Several lines may also show a layout that one
     alone cannot, such as a unix time at their start.
     """
+    if not sample["line"].str.contains(HINT).any():
+        return False
     outer = sample.filter(~is_trace(sample["line"])).head(SAMPLE_ROWS)
     trial = FileContext.of(file.options, Notes(), file.times.context.modified_ns)
     records = [RecordTimes(trial, syntax) for syntax in (JSON, LOGFMT)]
