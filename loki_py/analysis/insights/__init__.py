@@ -6,6 +6,6 @@ turns the rows into tables. `fields` and `patterns` summarize a sample, with the
 queries that find one request.
 
 "What changed?": `features` and `numbers` list what lines have in common, with the
-help of `tracebacks`. `evidence` scores how much each feature changed, `candidates`
-selects and classifies them, and `changes` groups and ranks them.
+help of `tracebacks` and `traceback_forms`. `evidence` scores how much each feature
+changed, `candidates` selects and classifies them, and `changes` groups and ranks them.
 """

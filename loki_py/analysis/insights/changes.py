@@ -38,7 +38,8 @@ RELATED_MAX = 5
 class _Finding:
     """Changes with the `same` excess, and the patterns that are `parts` of it.
 
-    `mask` and `excess` are those of the first change.
+    `mask` and `excess` are those of the first change, without the tracebacks that are
+    findings of their own.
     """
 
     mask: Mask
@@ -122,8 +123,11 @@ class _Report:
     def findings(self, changes: Iterable[Change]) -> list[list[Change]]:
         """Return the changes of each finding, the likeliest cause first."""
         findings: list[_Finding] = []
-        covered = np.zeros(len(self._weight), np.bool_)
-        for change in changes:
+        covered, in_tracebacks = np.zeros((2, len(self._weight)), np.bool_)
+        # Several exceptions of one service are not a single finding.
+        for change in sorted(
+            changes, key=lambda c: (_tier(c), not self._is_exception(c))
+        ):
             checkpoint()
             rows, excess = change.rows, self._excess_of(change)
             needed = OVERLAP_MIN * excess.sum()
@@ -135,9 +139,10 @@ class _Report:
                 elif change.kind == "pattern":
                     nearest.parts.append(change)
             elif len(findings) < FINDINGS_MAX:
-                mask = np.zeros_like(covered)
-                mask[rows] = covered[rows] = True
-                findings.append(_Finding(mask, excess.sum(), [change]))
+                mask, is_own = np.zeros_like(covered), ~in_tracebacks[rows]
+                mask[rows[is_own]] = covered[rows] = True
+                in_tracebacks[rows] |= self._is_exception(change)
+                findings.append(_Finding(mask, excess[is_own].sum(), [change]))
         return [self._in_order(each) for each in findings]
 
     def _in_order(self, finding: _Finding) -> list[Change]:
@@ -252,8 +257,7 @@ class _Report:
 
 def _telling_first(lines: pl.DataFrame) -> pl.DataFrame:
     """Sort exceptions before other lines, and those before the frames of tracebacks."""
-    is_frame = pl.col("exception").is_not_null() & ~pl.col("is_named")
-    return lines.sort(~pl.col("has_exception"), is_frame, maintain_order=True)
+    return lines.sort(~pl.col("has_exception"), "is_mute", maintain_order=True)
 
 
 def _named(condition: Condition) -> dict[str, str]:

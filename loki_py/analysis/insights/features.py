@@ -37,9 +37,8 @@ IDENTIFIER_SHARE_MAX = 0.5
 of the lines that have the field."""
 
 _IS_TIME = r"^.{0,17}(?:\d{4}[-/]\d\d[-/]\d\d|\d\d:\d\d:\d\d).{0,30}$"
-_IS_ERROR_LEVEL = pl.col("name").str.contains("(?i)level|lvl|severity") & pl.col(
-    "value"
-).str.contains(f"^(?:{ERROR_LEVELS})")
+_IS_LEVEL = pl.col("name").str.contains("(?i)level|lvl|severity")
+_IS_ERROR_OR_UNKNOWN = pl.col("value").str.contains(f"^unknown$|^(?:{ERROR_LEVELS})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +90,9 @@ def features_of(selection: Sample, baseline: Sample) -> Features:
     cells = pl.concat([selection.cells, baseline.cells.with_columns(shifted)])
     cells = cells.hstack(lines["is_baseline", "timestamp_ns"][cells["row"]])
     fields, pairs = {}, [_pairs("", "|>", patterns["template"], patterns["row"])]
-    for field in commonest_fields(cells.filter(~_IS_ERROR_LEVEL), FIELDS_MAX):
+    for field in commonest_fields(
+        cells.filter(~(_IS_LEVEL & _IS_ERROR_OR_UNKNOWN)), FIELDS_MAX
+    ):
         checkpoint()
         if not _is_clock(field):
             fields[field.name] = field
@@ -117,7 +118,9 @@ def _with_patterns(lines: pl.DataFrame) -> tuple[pl.DataFrame, pl.DataFrame]:
     messages = messages_of(lines["line"])
     lines = lines.with_columns(message=messages, template=templates_of(messages))
     lines = lines.hstack(tracebacks_in(lines))
-    own = lines.filter("is_named").select("row", "template")
+    is_mute = pl.col("is_mute").mean().over("template") > 0.5
+    own = lines.filter(~is_mute).select("row", "template")
+    traced = lines.select("row", template="exception").drop_nulls()
     lines = lines.with_columns(
         template=pl.coalesce("exception", "template"),
         # The numbers of frames are no measurements.
@@ -125,7 +128,7 @@ def _with_patterns(lines: pl.DataFrame) -> tuple[pl.DataFrame, pl.DataFrame]:
         .then("message")
         .otherwise(pl.lit("")),
     )
-    return lines, pl.concat([lines.select("row", "template"), own])
+    return lines, pl.concat([own, traced])
 
 
 def _pairs(

@@ -85,12 +85,18 @@ def templates_within(names: pl.Series, texts: pl.Series) -> pl.Series:
     """Return templates for a name and its text anywhere in a line; null for no name."""
     found = pl.DataFrame({"name": names, "text": texts})
     distinct = found.drop_nulls().unique(maintain_order=True)
-    whole = _REST_MARK + distinct["name"] + templates_of(distinct["text"])
-    whole = whole.str.strip_suffix(_REST_MARK) + _REST_MARK
-    distinct = distinct.with_columns(template=whole)
-    return found.join(distinct, ["name", "text"], "left", maintain_order="left")[
-        "template"
+    templates = [
+        # Like any constant words, these let a short text have a wildcard.
+        own.with_columns(template=templates_of("a b " + own["text"]).str.slice(4))
+        for own in distinct.partition_by("name")
     ]
+    if not templates:
+        return names
+    found = found.join(
+        pl.concat(templates), ["name", "text"], "left", maintain_order="left"
+    )
+    rest = found["template"].str.strip_suffix(_REST_MARK).str.strip_suffix(_WORD_MARK)
+    return _REST_MARK + found["name"] + rest + _REST_MARK
 
 
 def _clusters(members: list[_Words]) -> Iterator[tuple[Sequence[str], list[_Words]]]:

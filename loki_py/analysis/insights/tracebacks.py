@@ -1,51 +1,31 @@
-"""Find the exception of each traceback of Python, Java, Go or Node. Pure.
+"""Find the exception that each line of a traceback belongs to. Pure.
 
 A traceback is one entry, or an entry for each line, perhaps each with the prefix of a
-logger. A sample may have only some of those lines. So a line is recognized by its form
-where that is enough, and belongs to the nearest exception of its stream: in Python the
-next one, elsewhere the one before.
-
-The patterns also accept the escapes of a JSON string.
+logger. Some lines are known by their form, and others only by their neighbours, which
+a sample may lack. So what the neighbours show for enough lines of one *kind*, the same
+text of one service, holds for all of them, in the selection and in the baseline alike.
 """
 
 import polars as pl
 
-from loki_py.analysis.insights.templates import masked, regex_of, templates_within
+from loki_py.analysis.insights.templates import masked, templates_within
+from loki_py.analysis.insights.traceback_forms import (
+    FRAME,
+    WHOLE,
+    exception_in,
+    with_forms,
+)
 from loki_py.config.units import NS_PER_S
 
 NEAR_NS = NS_PER_S // 2
 """Lines that follow each other within this time may be one traceback."""
 
-PREFIXES_MAX = 20
-
-_SPACE, _BREAK = r"(?:[ \t]|\\t)", r"(?:\n|\\n)"
-_END = rf'\s*(?:$|{_BREAK}|\\r|")'
-_TITLE = r"Traceback \(most recent call last\):"
-_PYTHON_FRAME = rf'{_TITLE}|(?:  )?File \\?"[^"\n]+", line [0-9]+'
-_OTHER_FRAME = (
-    r"(?:\t|\\t| |(?-u:\b))at (?:[\w$./<>-]+\((?:[\w$ ]+\.\w+(?::[0-9]+)?|Native Method"
-    r"|Unknown Source)[^()\n]*\)|[^\n]{0,200}?[/:.][^\s:]+:[0-9]+:[0-9]+\)?(?: \{)?"
-    rf"{_END})|goroutine [0-9]+ \[|(?:\t|\\t)\S+\.go:[0-9]+"
-)
-_FRAME = rf"(?:{_PYTHON_FRAME}|{_OTHER_FRAME})"
-_CHAIN = "During handling of the above exception|The above exception was the direct"
-_FILLER = (
-    r"^\s*(?:[~^]+$|\.\.\. ?\w+ |\[Previous line|created by |\[signal "
-    r"|exit status [0-9]|Node\.js v|[\w./*()\[\]-]+\(.*\)$|\}?$)"
-)
-"""Matches the other lines of tracebacks, after their prefix."""
-
-_CAUSE = r"(?:Caused by|Suppressed|\[cause\]): "
-_TEXT = r'(?P<text>:[^\n\r"\\]*|{end})'
-_USUAL = (
-    r"(?:^|[^\w.$\\]|\\[nt])(?P<name>(?:[\w$]+\.)*(?:[A-Z][\w$]*)?(?:Error|Exception"
-    r"|Throwable)(?: \[\w+\])?|panic|fatal error)"
-)
-_ANY = r"(?P<name>(?:\w+\.)+[A-Za-z]\w*|[A-Z][a-z]+[A-Z0-9]\w*|Exception)"
-_USUAL_EXCEPTION = _USUAL + _TEXT.format(end=_END)
-_ANY_EXCEPTION = _ANY + _TEXT.format(end=_END)
+SOME, MOST = 0.2, 0.5
+"""The shares of a kind that are enough if its form is a hint, and if it is not."""
 
 _NO_FAULT = "^(?i:trace|debug|info|warn)"
+_HAS_HEADER = r"[0-9]:[0-9]{2}:[0-9]|[A-Z]{4}|(?i:level|severity)|^\{"
+_TIME = pl.col("timestamp_ns")
 
 
 def tracebacks_in(lines: pl.DataFrame) -> pl.DataFrame:
@@ -56,147 +36,143 @@ def tracebacks_in(lines: pl.DataFrame) -> pl.DataFrame:
 
     Returns:
         For each line `exception`, the template of its traceback's exception, or null;
-        `has_exception`, whether the line shows that; `is_named`, whether it says
-        something of its own, as a logger's message or a cause does; and `is_fault`,
-        whether it belongs to a traceback that no level calls harmless.
+        `has_exception`, whether the line shows that; `is_mute`, whether it says nothing
+        else, unlike a logger's message or a cause; and `is_fault`, whether it belongs
+        to a traceback that no level calls harmless.
     """
-    has_frame = lines["line"].str.contains(_FRAME)
     parts = lines.select("row", "level").with_columns(
         name=pl.lit(None, pl.String),
         text=pl.lit(""),
         has_exception=False,
-        is_named=False,
+        is_mute=False,
     )
-    if has_frame.any():
-        is_whole = has_frame & lines["line"].str.contains(f"{_BREAK}{_SPACE}*{_FRAME}")
-        services = lines.filter(has_frame & ~is_whole)["service"].implode()
-        single = lines.filter(~is_whole, pl.col("service").is_in(services))
-        for found in (_in_entries(lines.filter(is_whole)), _by_lines(single)):
-            parts = parts.update(found.drop_nulls("name"), "row")
-    is_traced = pl.col("name").is_not_null()
-    templates = templates_within(parts["name"], parts["text"])
+    has_frame = lines["line"].str.contains(FRAME)
+    is_whole = has_frame & lines["line"].str.contains(WHOLE)
+    found = []
+    if is_whole.any():
+        exception = exception_in(pl.col("line")).struct.unnest()
+        found.append(
+            lines.filter(is_whole).select("row", exception, has_exception=True)
+        )
+    if len(services := lines["service"].filter(has_frame & ~is_whole)):
+        is_alike = pl.col("service").is_in(services.implode())
+        found.append(_by_lines(lines.filter(~is_whole, is_alike)))
+    for each in found:
+        parts = parts.update(each.drop_nulls("name"), "row")
     return parts.select(
         "has_exception",
-        "is_named",
-        exception=templates,
-        is_fault=is_traced & ~pl.col("level").str.contains(_NO_FAULT),
+        "is_mute",
+        exception=templates_within(parts["name"], parts["text"]),
+        is_fault=pl.col("name").is_not_null()
+        & ~pl.col("level").str.contains(_NO_FAULT),
     )
-
-
-def _in_entries(entries: pl.DataFrame) -> pl.DataFrame:
-    """Return the exception of entries that each have a whole traceback."""
-    line = pl.col("line")
-    last = rf"(?s)^.*(?:{_PYTHON_FRAME}).*?{_BREAK}{_ANY_EXCEPTION}"
-    ended, begun = map(line.str.extract_groups, (last, _USUAL_EXCEPTION))
-    found = pl.when(ended.struct["name"].is_not_null()).then(ended).otherwise(begun)
-    return _without_end(entries.select("row", found.struct.unnest())).with_columns(
-        has_exception=True, is_named=True
-    )
-
-
-def _without_end(found: pl.DataFrame) -> pl.DataFrame:
-    return found.with_columns(pl.col("text").str.replace(r"(?s)^[^:].*|\s+$", ""))
 
 
 def _by_lines(lines: pl.DataFrame) -> pl.DataFrame:
-    """Return the exception, and its line's level, for the lines of tracebacks."""
-    lines = _classified(lines.sort("stream", "timestamp_ns", maintain_order=True))
-    thrown = pl.when("is_thrown").then(pl.struct("name", "text", "level"))
-    lines = lines.filter("is_part").with_columns(thrown=thrown)
-    after, before = (
-        pl.col("thrown").fill_null(strategy=way).over("stream")
-        for way in ("backward", "forward")
+    """Return the exception, and its line's level, for the lines of tracebacks.
+
+    Python's frames belong to the next exception, and others to the one before, unless
+    only the other one is near. All further lines belong to the nearer.
+    """
+    lines = with_forms(lines.sort("stream", "timestamp_ns", maintain_order=True))
+    lines = lines.with_columns(kind=masked(lines["message"]))
+    lines = _with_surroundings(_with_exceptions(_with_inner(lines))).filter("is_part")
+    is_thrown, is_inner = pl.col("is_thrown"), pl.col("is_inner") & ~pl.col("is_blank")
+    thrown = pl.when(is_thrown).then(pl.struct("name", "text", "level"))
+    before, after = (
+        thrown.forward_fill().over("stream"),
+        thrown.backward_fill().over("stream"),
     )
-    anywhere = pl.col("thrown").drop_nulls().first().over("service")
-    nearest = pl.coalesce(pl.when("precedes").then(after), before, after, anywhere)
+    to_before, to_after = _distance_ns(is_thrown, -1), _distance_ns(is_thrown, 1)
+    in_python = pl.when("is_frame").then("is_python").forward_fill().over("stream")
+    has_order = (to_before <= NEAR_NS) == (to_after <= NEAR_NS)
+    takes_next = (
+        pl.when(has_order & (is_inner | pl.col("is_exception")) & ~pl.col("is_header"))
+        .then(in_python.fill_null(False))
+        .otherwise(pl.col("is_header") | (to_after < to_before))
+    )
+    anywhere = thrown.drop_nulls().first().over("service")
+    nearest = pl.coalesce(pl.when(takes_next).then(after), before, after, anywhere)
     return lines.select(
         "row",
         nearest.struct.unnest(),
-        has_exception="is_thrown",
-        is_named=pl.col("is_named") & ~pl.col("is_thrown"),
+        has_exception=is_thrown,
+        is_mute=is_thrown | pl.col("is_inner"),
     )
 
 
-def _classified(lines: pl.DataFrame) -> pl.DataFrame:
-    """Add `is_part`, `is_thrown`, `is_named`, and `precedes` (its exception)."""
-    lines = _with_forms(lines)
-    is_frame, is_python = pl.col("is_frame"), pl.col("is_python")
-    is_title = pl.col("message").str.contains(_TITLE)
-    is_chain, is_cause = map(pl.col("message").str.contains, (_CHAIN, _CAUSE))
-    is_blank = pl.col("rest").str.strip_chars().eq_missing("")
-    is_filler = pl.col("rest").str.contains(_FILLER).fill_null(False) | is_chain
-    # Source code looks like any other text, so its neighbours must show what it is.
-    is_indented = pl.col("rest").str.contains(f"^{_SPACE}").fill_null(False)
-    is_code = (is_indented | is_filler) & (_near(is_frame, -1) | _near(is_frame, 1))
-    is_code |= _next_to(is_python & ~is_title, -1) & pl.col("name").is_null()
-    lines = lines.with_columns(is_code=is_code & ~is_frame)
-    is_code = pl.col("is_code").any().over("service", "message") & ~is_blank
-    lines = lines.with_columns(is_inner=is_frame | is_code | pl.col("is_code"))
-    is_inner, is_alone = pl.col("is_inner"), pl.col("is_alone")
-    is_beside = _next_to(is_inner, -1) | _next_to(is_inner, 1)
-    is_exception = pl.col("name").is_not_null() & ~is_frame
-    is_exception &= ~is_code | is_cause
-    is_exception &= (is_alone & pl.col("is_usual")) | is_beside
-    is_header = ~is_inner & ~is_alone & (is_exception | pl.col("is_error"))
-    is_header &= _next_to(is_title, 1) | (
-        ~is_exception & _next_to(is_exception & ~_next_to(is_inner, -1), 1)
-    )
-    lines = lines.with_columns(is_exception=is_exception, is_header=is_header)
-    is_exception, is_header = pl.col("is_exception"), pl.col("is_header")
-    is_handled = _next_to(is_chain, 1) | (_next_to(is_blank, 1) & _next_to(is_chain, 2))
-    in_python = pl.when(is_frame).then(is_python).fill_null(strategy="forward")
-    in_python = in_python.over("stream").fill_null(is_python.any().over("service"))
-    return lines.with_columns(
-        is_part=is_inner | is_exception | is_header,
-        is_thrown=is_exception & ~(is_header | is_cause | is_handled),
-        is_named=is_exception | is_header,
-        precedes=is_header | (in_python & ~is_blank & ~is_cause),
-    )
-
-
-def _with_forms(lines: pl.DataFrame) -> pl.DataFrame:
-    """Add what each line shows by itself; `rest` follows a prefix that frames have."""
-    message = pl.col("message").str.replace(r"(?:\\[rn]|[\r\n])+$", "")
+def _with_inner(lines: pl.DataFrame) -> pl.DataFrame:
+    """Add `is_inner`: frames, and what stands between them, such as source code."""
+    is_filler = pl.col("is_filler") & _near(pl.col("is_frame"))
+    follows_frame = _next_to(pl.col("is_python") & ~pl.col("is_title"), -1)
     lines = lines.with_columns(
-        message,
-        is_frame=message.str.contains(_FRAME),
-        is_python=message.str.contains(_PYTHON_FRAME),
+        is_filler=is_filler & ~pl.col("is_cause"),
+        follows_frame=follows_frame & pl.col("name").is_null(),
     )
-    before_frame = rf"^((?:.*? )??)(?:{_PYTHON_FRAME}|{_OTHER_FRAME})"
-    prefixes = masked(lines["message"].str.extract(before_frame).drop_nulls())
-    usual = prefixes.value_counts(name="count").sort("count", "text", descending=True)
-    known = sorted(usual["text"][:PREFIXES_MAX], key=len, reverse=True)
-    either = "|".join(
-        regex_of(each.removesuffix(" ")) + "(?: |$)" * bool(each) for each in known
+    is_code = (_share("is_filler") > 0) | (_share("follows_frame") > MOST)
+    return lines.with_columns(
+        is_inner=is_code | pl.col("is_frame") | pl.col("is_chain")
     )
-    rest = pl.col("message").str.extract(rf"(?s)^(?:{either})(.*)")
-    alone = rest.str.extract_groups(f"^(?:{_CAUSE})?{_ANY_EXCEPTION}")
-    within = pl.col("message").str.extract_groups(_USUAL_EXCEPTION)
-    is_alone, is_usual = (each.struct["name"].is_not_null() for each in (alone, within))
-    return _without_end(
-        lines.with_columns(
-            pl.when(is_alone).then(alone).otherwise(within).struct.unnest(),
-            rest=rest,
-            is_alone=is_alone
-            | rest.str.starts_with(within.struct["name"]).fill_null(False),
-            is_usual=is_usual,
-        )
+
+
+def _with_exceptions(lines: pl.DataFrame) -> pl.DataFrame:
+    """Add `is_exception`, and `is_thrown` for those that end a chain of causes."""
+    is_inner, is_chain = pl.col("is_inner"), pl.col("is_chain")
+    lines = lines.with_columns(
+        is_beside=_next_to(is_inner, -1) | _next_to(is_inner, 1),
+        is_handled=_next_to(is_chain, 1)
+        | (_next_to(pl.col("is_blank"), 1) & _next_to(is_chain, 2))
+        | (_next_to(pl.col("is_title"), 1) & ~pl.col("is_alone")),
     )
+    is_sure = (pl.col("is_alone") & pl.col("is_usual")) | pl.col("is_cause")
+    is_exception = (is_sure | (_share("is_beside") > SOME)) & ~is_inner
+    lines = lines.with_columns(is_exception=is_exception & pl.col("name").is_not_null())
+    is_exception = pl.col("is_exception")
+    is_last = is_exception & ~pl.col("is_cause") & (_share("is_handled") <= SOME)
+    lines = lines.with_columns(is_thrown=is_last)
+    is_thrown = pl.col("is_thrown")
+    return lines.with_columns(
+        is_thrown | (is_exception & ~is_thrown.any().over("service"))
+    )
+
+
+def _with_surroundings(lines: pl.DataFrame) -> pl.DataFrame:
+    """Add `is_part`: also the logger's message, and the details of an exception."""
+    is_core = pl.col("is_inner") | pl.col("is_exception")
+    has_no_level = pl.col("level").is_in(["", "unknown"])
+    # In bare text, a level is only a word of the line.
+    is_bare = ~pl.col("line").str.contains(_HAS_HEADER)
+    is_alike = has_no_level | ((pl.col("has_prefix") | is_bare) & pl.col("is_error"))
+    lines = lines.with_columns(is_loose=is_alike & _near(is_core))
+    lines = lines.with_columns(
+        is_part=is_core | (is_alike & (_share("is_loose") > MOST))
+    )
+    is_part = pl.col("is_part")
+    is_header = _next_to(pl.col("is_title"), 1) | (~is_part & _next_to(is_part, 1))
+    is_header &= pl.col("is_error") & ~pl.col("is_inner") & ~pl.col("is_thrown")
+    return lines.with_columns(is_header=is_header, is_part=is_part | is_header)
+
+
+def _share(column: str) -> pl.Expr:
+    return pl.col(column).mean().over("service", "kind")
 
 
 def _next_to(is_wanted: pl.Expr, steps: int) -> pl.Expr:
     """Return whether the line that many steps on in the stream is wanted, and near."""
-    stream, time_ns = pl.col("stream"), pl.col("timestamp_ns")
-    is_near = (time_ns.shift(-steps) - time_ns).abs() <= NEAR_NS
+    stream, is_near = pl.col("stream"), (_TIME.shift(-steps) - _TIME).abs() <= NEAR_NS
     found = is_wanted.shift(-steps) & (stream.shift(-steps) == stream) & is_near
     return found.fill_null(False)
 
 
-def _near(is_wanted: pl.Expr, direction: int) -> pl.Expr:
-    """Return whether a wanted line of the stream is near, in that direction."""
-    time_ns = pl.col("timestamp_ns")
-    wanted_ns = pl.when(is_wanted).then(time_ns)
-    nearest_ns = (
-        wanted_ns.backward_fill() if direction > 0 else wanted_ns.forward_fill()
+def _near(is_wanted: pl.Expr) -> pl.Expr:
+    distances = (_distance_ns(is_wanted, direction) for direction in (-1, 1))
+    return pl.min_horizontal(distances) <= NEAR_NS
+
+
+def _distance_ns(is_wanted: pl.Expr, direction: int) -> pl.Expr:
+    """Return how far the stream's nearest wanted line is in that direction."""
+    wanted = pl.when(is_wanted).then(_TIME)
+    nearest = wanted.backward_fill() if direction > 0 else wanted.forward_fill()
+    return (
+        (nearest.over("stream") - _TIME).abs().cast(pl.Float64).fill_null(float("inf"))
     )
-    return ((nearest_ns.over("stream") - time_ns).abs() <= NEAR_NS).fill_null(False)

@@ -1,6 +1,7 @@
 """A traceback is one finding, named after its exception, however it is logged."""
 
 import json
+import random
 
 import pytest
 from test_changes import END, NOW, findings, line, sampled, traffic
@@ -42,7 +43,16 @@ TRACEBACKS = {
     "KeyboardInterrupt": python("KeyboardInterrupt"),
     "ValueError: no": python("KeyError: 1") + CHAIN + python("ValueError: no"),
     "java.lang.IllegalStateException: cart <_> is empty": JAVA,
-    "panic: runtime error: index out of range [<_>] with length <_>": GO,
+    "feign.FeignException$Gone: cart <_> is empty": JAVA.replace(
+        "java.lang.IllegalStateException", "feign.FeignException$Gone"
+    ),
+    "panic serving <_> nil map": "http: panic serving 10.0.0.1:55: nil map"
+    + GO[GO.index("\n") :],
+    "db.Error: no": python("db.Error: no\nDETAIL: key exists\n[SQL: INSERT]"),
+    "Error: gone": "/app/a.js:3\nthrow e\n^\n\nError: gone"
+    + NODE[NODE.index("\n") :]
+    + " {\n  errno: -2\n}\n\nNode.js v20.1.0",
+    "panic: runtime error: index out of range [<_>] with length ": GO,
     "TypeError: Cannot read properties of undefined (reading 'id')": NODE,
 }
 HEADER = "request failed"
@@ -79,7 +89,7 @@ def test_traceback_is_one_finding_whose_filter_finds_its_exception(exception, lo
     [found] = findings(entries)
 
     assert (found["category"], found["value"]) == ("errors", f"<_>{exception}<_>")
-    assert exception.partition(":")[0] in found["example"]
+    assert exception.split()[0].rstrip(":") in found["example"]
     filtered = sampled(entries, NOW, END, stages=found["filter"])
     assert found["lines"] == filtered.total == 7
 
@@ -112,3 +122,36 @@ def test_other_lines_of_the_service_keep_their_own_finding():
     assert [each["value"] for each in findings(traffic() + usual + new)] == [
         "no card <_>"
     ]
+
+
+@pytest.mark.parametrize("logger", ["plain", "prefixed"])
+@pytest.mark.parametrize(
+    "text", [TRACEBACKS["ValueError: no"], GO], ids=["chain", "go"]
+)
+def test_steady_tracebacks_are_no_finding_in_samples_of_different_shares(text, logger):
+    rng = random.Random(1)
+    entries = logged(text, logger, [rng.uniform(0, END) for _ in range(750)])
+
+    assert findings(traffic() + entries, size=2_000) == []
+
+
+def test_text_of_an_exception_may_vary_and_another_exception_is_another_finding():
+    entries = traffic() + logged(JAVA, "plain", range(NOW + 5, END, 10))
+    for at, key in enumerate("abcdefgh"):
+        entries += logged(python(f"KeyError: '{key}'"), "plain", [NOW + 10 * at])
+
+    assert sorted(each["value"][:24] for each in findings(entries)) == [
+        "<_>KeyError: <_>",
+        "<_>java.lang.IllegalStat",
+    ]
+
+
+def test_new_error_beside_a_new_traceback_is_named_after_its_own_message():
+    entries = traffic() + logged(JAVA, "whole", range(NOW, END, 10))
+    entries += [
+        line("pay", at_s + 5, "no card", "error") for at_s in range(NOW, END, 10)
+    ]
+
+    found = {each["value"][:13] for each in findings(entries)}
+
+    assert found == {"no card", "<_>java.lang."}
