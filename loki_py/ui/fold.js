@@ -5,7 +5,6 @@
  */
 
 import { isIdName, LONG_ID } from "./ids.js";
-import { levelOf } from "./levels.js";
 
 const HEADER_CHARS_MAX = 400;
 const PARTS_MAX = 16;
@@ -22,25 +21,46 @@ const TIME = `(?:${DATE})${CLOCK}${ZONE}(?: (?:19|20)\\d\\d(?=\\]))?|\\d\\d:\\d\
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: colours are escape sequences
 const COLOURS = /\x1b\[[\d;]*m/g;
-const GAP = `(?:[ \\t|]|${COLOURS.source})`;
+const GAP = `(?:[\\s|]|${COLOURS.source})`;
 /** Return the pattern of a part: its text, perhaps in brackets, and the separators after it. */
-const part = (text) =>
+const part = (text, end = "(?=\\[)") =>
   new RegExp(
-    `(?:${COLOURS.source})*(?:\\[ *(${text}) *\\]|(${text}))[:,]?(?:${GAP}+(?:(?:-+|:)${GAP}+)*|(?=\\[))`,
+    `(?:${COLOURS.source})*(?:\\[ *(${text}) *\\]|(${text}))[:,]?(?:${GAP}+(?:(?:-+|:)${GAP}+)*|${end})`,
     "y",
   );
+/** A colon may be the only separator, as in `ERROR:shop.api:failed`. */
+const AT_COLON = "(?=\\[)|(?<=:)(?=[A-Za-z])";
 
 const TIME_PART = part(`${TIME}|\\d{6} \\d{6}`);
+const TIME_GROUP_PART = part(`(?<=\\[)(?:${TIME}):? [^\\]]{1,60}`);
 const KLOG_PART = part(`[DIWE]\\d{4} ${CLOCK} +\\d+`);
-const WORD_PART = part("[A-Za-z]{1,8}");
+const WORD_PART = part("[A-Za-z]{1,8}", AT_COLON);
 const FIELD_PART = part("[^\\s\\]]+\\]?|(?<=\\[)[^\\]]{1,100}");
-const GROUP_PART = part("(?<=\\[ *)(?:[^[\\]]|\\[[^[\\]]*\\]){1,200}|\\d+(?= ---)");
-const LOGGER_PART = part("[A-Za-z][\\w$]*(?:\\.[A-Za-z_][\\w$]*)+(?:[#:@]\\d+)?");
+const GROUP_PART = part("(?<=\\[ *)(?:[^[\\]]|\\[[^[\\]]*\\]){1,200}|\\d+(?= ---)|\\d+#\\d+");
+const LOGGER_PART = part(
+  [
+    /\S+\.\S+(?= +: )/,
+    /[A-Za-z][\w$/-]*(?:\.[A-Za-z_][\w$]*)+(?:(?::[\w<>]+)?[#:@]\d+\]?|\[\d+\])?/,
+  ]
+    .map((each) => each.source)
+    .join("|"),
+  AT_COLON,
+);
 const ID_PART = part(`[\\w.-]+(?:: ?|=)(?:${LONG_ID.source})`);
 
+/** Names that begin a message, although they look like a logger's: exceptions and files. */
+const SUBJECT =
+  /(Exception|Error|Timeout|Exist|Found)(\$\w+)?$|\b(exceptions?|errors?)\.|^[\w/-]+\.[a-z]+$/;
+
 /** The levels that the column spells out; it shows `fatal` as `error`, for example. */
-const SHOWN_LEVEL = /^([DIWE]|debug|dbg|info|inf|information|notice|warn|wrn|warning|err|error)$/i;
-const ANY_LEVEL = /^(trace|fatal|severe|crit|critical)$/i;
+const SHOWN_LEVELS = Object.entries({
+  debug: /^(D|debug|dbg|dbug)$/i,
+  info: /^(I|info|inf|notice)$/i,
+  warn: /^(W|warn|wrn|warning)$/i,
+  error: /^(E|err|error|fail)$/i,
+});
+const OTHER_LEVEL = /^(trace|fatal|severe|crit|critical)$/i;
+const levelIn = (word) => SHOWN_LEVELS.find(([, pattern]) => pattern.test(word))?.[0];
 
 /** Split a line into its `message` and the `rest` of its header.
  * @param {string} level that of the entry, as in its column
@@ -70,7 +90,7 @@ function headerOf(text, level) {
   while (parts.length < PARTS_MAX) {
     const at = parts.at(-1)?.end ?? 0;
     const time = parts.length <= 2 && partAt(TIME_PART, text, at);
-    const found = time || idAt(text, at) || (hasLevel && sourceAt(text, at));
+    const found = time || idAt(text, at) || (hasLevel && sourceAt(text, at, parts.at(-1).isLevel));
     if (!found || (time && parts.some((each) => each.isTime))) break;
     parts.push({ ...found, role: time ? "folded" : "moved", isTime: Boolean(time) });
   }
@@ -81,16 +101,23 @@ function headerOf(text, level) {
  * time. */
 function untilLevel(text, level) {
   const klog = partAt(KLOG_PART, text, 0);
-  if (klog) return [{ ...klog, role: level === "other" ? "kept" : "folded", isTime: true }];
+  if (klog)
+    return [{ ...klog, role: level === "other" ? "kept" : "folded", isTime: true, isLevel: true }];
   const parts = [];
   while (parts.length < PARTS_MAX / 2 + 2) {
     const at = parts.at(-1)?.end ?? 0;
     const word = partAt(WORD_PART, text, at);
     if (word && isLevel(word, parts)) {
-      const isShown = SHOWN_LEVEL.test(word.value) && levelIn(word.value) === level;
+      const isShown = levelIn(word.value) === level;
       return [...parts, { ...word, role: isShown ? "folded" : "kept", isLevel: true }];
     }
+    const group = partAt(TIME_GROUP_PART, text, at);
     const time = partAt(TIME_PART, text, at);
+    if (group && !time) {
+      const isShown = levelIn(group.value.split(" ").at(-1)) === level;
+      parts.push({ ...group, role: isShown ? "folded" : "moved", isTime: true });
+      continue;
+    }
     const found = time ?? partAt(FIELD_PART, text, at);
     // A word in small letters begins a sentence, and a colon a message, as after `sshd[7]:`.
     const isField = found && (found.isSetOff || !/^[A-Za-z][a-z]*$/.test(found.value));
@@ -102,7 +129,7 @@ function untilLevel(text, level) {
 }
 
 function isLevel({ value, isSetOff }, before) {
-  if (!SHOWN_LEVEL.test(value) && !ANY_LEVEL.test(value)) return false;
+  if (!levelIn(value) && !OTHER_LEVEL.test(value)) return false;
   const followsTime = before.some((each) => each.isTime);
   if (value.length === 1) return followsTime && /[A-Z]/.test(value) && !before.at(-1).isTime;
   const isCapitals = value === value.toUpperCase();
@@ -111,8 +138,6 @@ function isLevel({ value, isSetOff }, before) {
     ? isSetOff || isCapitals
     : !before.length && (isCapitals || (!/[A-Z]/.test(value) && isSetOff));
 }
-
-const levelIn = (word) => ({ D: "debug", I: "info", W: "warn", E: "error" })[word] ?? levelOf(word);
 
 /** Return a trace's or a span's id with its name. */
 function idAt(text, at) {
@@ -123,18 +148,21 @@ function idAt(text, at) {
 
 /** Return a logger's name, or a group in brackets such as a thread. A message may begin with the
  * like of either, so what follows must confirm it. */
-function sourceAt(text, at) {
+function sourceAt(text, at, followsLevel = false) {
   const logger = partAt(LOGGER_PART, text, at);
   if (logger) {
-    const isFollowed = logger.isSetOff || text[logger.end] === "[" || /\d$/.test(logger.value);
-    return isFollowed && !/(Exception|Error)$/.test(logger.value) && logger;
+    const isFollowed = logger.isSetOff || text[logger.end] === "[" || /\d\]?$/.test(logger.value);
+    const isSubject = SUBJECT.test(logger.value) && text[at + logger.value.length] === ":";
+    return isFollowed && !isSubject && logger;
   }
   const group = partAt(GROUP_PART, text, at);
   if (!group) return null;
-  const isContext = group.value === "-" || /^(req-)?[\da-f-]{16}/.test(group.value);
+  const isContext = /^-$|^(req-)?[\da-f-]{16}/.test(group.value);
   const isSeparated = /[-:|] +$/.test(text.slice(at, group.end));
-  const isBeforeLogger = text[group.end - 1] === " " && sourceAt(text, group.end);
-  return (isContext || isSeparated || isBeforeLogger) && group;
+  const isSpaced = text[group.end - 1] === " ";
+  return (
+    (isContext || isSeparated || (isSpaced && (followsLevel || sourceAt(text, group.end)))) && group
+  );
 }
 
 /** Match a part; it `isSetOff` if brackets, a separator or padding end it, not just a space. */

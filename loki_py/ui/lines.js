@@ -31,6 +31,7 @@ export class LineList {
   highlight = null;
   /** @type {string[]} */
   columns = [];
+  isSearch = true;
   isWrapped = false;
   isRaw = false;
   /** Returns the details panel of an opened line.
@@ -73,10 +74,10 @@ export class LineList {
     this.openedObserver = new ResizeObserver(() => this.#fitOpened());
   }
 
-  /** Replace the entries; matches of `highlight` are marked. */
-  show(entries, { highlight = this.highlight } = {}) {
+  /** Replace the entries; matches of `highlight` are marked, and not folded if `isSearch`. */
+  show(entries, { highlight = this.highlight, isSearch = true } = {}) {
     if (this.entries.length) this.host.scrollTop = 0;
-    Object.assign(this, { highlight, entries: [], chosen: -1, opened: -1 });
+    Object.assign(this, { highlight, isSearch, entries: [], chosen: -1, opened: -1 });
     this.#heights = new Heights();
     this.#invalidateRows();
     this.add(entries);
@@ -156,10 +157,11 @@ export class LineList {
 
   /** Return the entries, the selection and the scroll position, for `restore`. */
   position() {
-    const { entries, highlight, chosen, opened, hasDays } = this;
+    const { entries, highlight, isSearch, chosen, opened, hasDays } = this;
     return {
       entries,
       highlight,
+      isSearch,
       chosen,
       opened,
       hasDays,
@@ -331,7 +333,7 @@ export class LineList {
   #textOf(entry, isOpen) {
     if (this.isRaw) return { message: entry.line, rest: "" };
     if (isOpen) return summarize(entry, this.highlight, { isFolded: false });
-    return summaryOf(entry, this.highlight);
+    return summaryOf(entry, this.isSearch ? this.highlight : null);
   }
 
   /** Copy selected rows as they are stored; a selection within one line is copied as it is shown.

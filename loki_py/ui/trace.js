@@ -24,7 +24,7 @@ export async function drawTrace(host, list, query, range, signal) {
   });
   const entries = entriesOf(result, false);
   list.onEnd = () => {};
-  list.show(entries, { highlight: new RegExp(escaped(state.trace), "gi") });
+  list.show(entries, { highlight: new RegExp(escaped(state.trace), "gi"), isSearch: false });
   host.replaceChildren(...(entries.length ? timelineOf(entries, list) : notFound()));
   if (ms) list.choose(entries.findIndex(({ ns }) => ns === state.line));
 }
