@@ -162,6 +162,10 @@ def text_frames(
     elif options.format in {Format.AUTO, Format.CSV} and not is_plain:
         is_csv = options.format is Format.CSV or bool(options.delimiter or is_named_csv)
         if table := csv_rows.csv_layout_of(start, file, is_csv=is_csv):
+            if file.is_pushed and table.start > 1 + start.startswith(
+                (b"sep=", b'"sep=')
+            ):
+                raise Unreadable("the lines above its table would be left out")
             notes.recognized["format"] = f"{Format.CSV}, delimiter {table.delimiter!r}"
             return tables.frames_of(csv_rows.csv_tables(chunks, table, notes), file)
         if options.format is Format.CSV:

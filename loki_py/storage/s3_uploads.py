@@ -16,7 +16,7 @@ from botocore.utils import get_environ_proxies
 from loki_py.config.storage_schema import S3Config
 from loki_py.config.units import NS_PER_S
 
-UNSENT_BYTES_MAX = 128 << 10
+UNSENT_BYTES_MAX = 32 << 10
 """What the kernel takes beyond the bytes that are on their way."""
 
 

@@ -67,7 +67,7 @@ def messages_of(frames: Frames, now_ns: int, zone_names: Iterable[str]) -> Messa
     today = datetime.fromtimestamp(now_ns // NS_PER_S, UTC)
     calendar = today.year, today.month, f"{' '.join(zone_names)} \0".encode()
     codes = np.frombuffer(data, np.uint8)
-    pairs_max = sum(np.count_nonzero(codes == mark) for mark in b"=]")
+    pairs_max = sum(int(np.count_nonzero(codes == mark)) for mark in b"=]")
     # Further lines repeat their header, and an empty element is shorter than its value.
     repeated = (spans[:, 4] - spans[:, 3]).sum(where=spans[:, 3] != spans[:, 0])
     text = Output(np.uint8, len(data) + int(repeated) + pairs_max)

@@ -32,6 +32,8 @@ BODIES = [
     json.dumps(RECORDS),
     json.dumps({"id": 7, "records": RECORDS}, indent=2),
     "".join(map(json.dumps, RECORDS)),
+    json.dumps(RECORDS).replace("time", "published"),
+    "1709287200.120 81 10.0.0.1 TCP_MISS/200\n1709287201.500 9 10.0.0.2 TCP_HIT/200",
     f"{T} ERROR query failed:\nSELECT *\nFROM t\n{T} INFO next",
     f"\tat A.b(A.java:1)\n{T} panic: no\n\ngoroutine 1 [running]:\nexit status 2",
     'date=2024-03-01 time=05:00:00 devname="fw" tz="-0500"',

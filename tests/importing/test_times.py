@@ -298,6 +298,8 @@ def test_line_that_contradicts_the_guess_stops_the_file_and_is_named(text, error
         ('{"date":"2023-11-14"}', BERLIN, "midnight"),
         ('{"time":"2023-11-14 10:13:20 μμ"}', BERLIN, "line 1: only the start of time"),
         (f'{{"time":"{T}","user_tz":"-0500"}}', None, "user_tz is ignored"),
+        (f'{{"time":"{T}","gmtoff":-18000}}', None, "gmtoff is ignored"),
+        (f"[{T}] [EST] a", None, "line 1: the field after the time may be its zone"),
         (f'{{"time":"{T}","utc_offset":-5}}', None, "utc_offset is ignored"),
         (
             f'{{"time":"{T}","due":"2023-11-14T23:13:20Z"}}',
@@ -386,6 +388,8 @@ def test_time_format_that_cannot_work_is_named_in_the_error(layout, error):
     [
         'date=2023-11-14 time=17:13:20 dev="a" tz="-0500"',
         '{"time":"2023-11-14 23:13:20","timezone":"Europe/Berlin"}',
+        '{"time":"2023-11-14 17:13:20","offset":"-05:00"}',
+        f'{{"time":"{T}","zone":"eu-west-1a","offset":1500}}',
         f'{{"time":"{T}Z","tz":"+09:00"}}',
         "time,timezone,msg\n2023-11-15 07:13:20,JST,a",
         '"Time","Line","tsNs"\n2023-11-14 17:13:20,a,1700000000250000000',

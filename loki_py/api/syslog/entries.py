@@ -205,9 +205,10 @@ def _with_metadata(
 ) -> EntryBatch:
     own = {name: each.take(messages.priority) for name, each in _BY_PRIORITY.items()}
     if limits.discover_log_levels:
-        own[DETECTED_LEVEL] = detector_of(limits).levels_of(
-            messages.line, own[DETECTED_LEVEL], is_default=True
-        )
+        defaults = own[DETECTED_LEVEL]
+        levels = detector_of(limits).levels_of(messages.line, defaults, is_default=True)
+        is_of_kernel = messages.priority < len(_SEVERITIES)  # it chooses priorities
+        own[DETECTED_LEVEL] = pc.if_else(is_of_kernel, defaults, levels)
     for name, values, is_wanted in (
         ("procid", messages.procid, True),
         ("msgid", messages.msgid, True),

@@ -319,15 +319,27 @@ static u8 level_of_field(const struct levels *levels, const u8 *first, const u8 
     return code;
 }
 
-/* The level in a header that a logger wrote: one of HEADERS, or a marked word soon after a time of
- * day. A word alone may be a part of the message, as in the kernel's `INFO: task blocked`. */
+/* The level in a header that a logger wrote: one of HEADERS, or a marked word at the start or soon
+ * after a time of day. Directly after the time, a tab or a slash marks it too. */
 static u8 level_of_logger(const struct levels *levels, const u8 *first, const u8 *end) {
     u8 code = level_in_header(levels, first, end);
-    const u8 *limit = first + least(end - first, CLOCK_BYTES_MAX);
-    for (const u8 *at = first + 1; !code && at + 5 < limit; at++)
-        if (*at == ':' && at[3] == ':' && is_digit(at[-1]) && is_digit(at[2]) && is_digit(at[5]))
-            return level_of_marked_word(levels, first, at + least(end - at, CLOCK_BYTES_MAX), end);
-    return code;
+    if (code || (code = level_of_marked_word(levels, first, first + least(end - first, 2), end)))
+        return code;
+    const u8 *at = first + 1, *limit = first + least(end - first, CLOCK_BYTES_MAX);
+    while (at + 5 < limit &&
+           !(*at == ':' && at[3] == ':' && is_digit(at[-1]) && is_digit(at[2]) && is_digit(at[5])))
+        at++;
+    if (at + 5 >= limit)
+        return UNKNOWN;
+    limit = at + least(end - at, CLOCK_BYTES_MAX);
+    while (at < limit && !is_space(*at++))
+        continue;
+    const u8 *behind = at;
+    while (behind < limit && is_letter(*behind))
+        behind++;
+    if (behind < limit && (*behind == '\t' || *behind == '/'))
+        code = level_of_value(levels, at, behind);
+    return code ? code : level_of_marked_word(levels, first, limit, end);
 }
 
 static void add_json_names(words names) {

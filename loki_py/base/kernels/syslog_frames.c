@@ -123,7 +123,10 @@ static struct left split_stream(struct framing *f, u32 segment, struct span in) 
     in.at += header_size;
     while (!(skip = skip_rest(f, &in, skip, is_open)) && in.at < in.end) {
         struct span text = in;
-        u32 count = take_count(&text), size = text.end - text.at;
+        u32 count = take_count(&text);
+        if (open.header.end && !is_priority(text.at, text.end)) /* a line such as `200 <html>` */
+            count = 0, text = in;
+        u32 size = text.end - text.at;
         text.end = count ? text.at + least(count, size) : line_end(text.at, text.end);
         bool is_whole = count ? count <= size : text.end < in.end;
         if (!is_whole && is_open && size <= f->message_bytes_max + COUNT_DIGITS_MAX + 1)

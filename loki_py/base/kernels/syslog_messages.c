@@ -120,11 +120,17 @@ static bool read_5424(struct span in, struct calendar calendar, struct message *
     return true;
 }
 
-/* `program: `, `program[procid]: ` or `program[procid] `. */
+/* `program: `, `program[procid]: ` or `program[procid] `. Before `[procid]: `, the name may have
+ * colons, as that of an image does. */
 static bool take_tag(struct span *in, struct message *m) {
     struct span rest = *in, program, procid = {0};
     if (!take_word(&rest, "[:=\"{%,", FIELD_BYTES_MAX, &program))
         return false;
+    struct span after = rest, more;
+    int number;
+    if (take_word(&after, "[=\"{%,", FIELD_BYTES_MAX - (program.end - program.at), &more) &&
+        take(&after, "[") && take_number(&after, 1, 9, &number) && take(&after, "]: "))
+        rest.at = program.end = more.end;
     bool has_procid = take(&rest, "["), is_number = true;
     for (const u8 *at = program.at; at < program.end; at++)
         is_number &= is_digit(*at);
@@ -148,7 +154,7 @@ static bool take_host(struct span *in, struct message *m) {
         at++;
     if (at == in->at || at - in->at > FIELD_BYTES_MAX || at == in->end || *at != ' ')
         return false;
-    struct span host = {in->at, at - (at[-1] == ':')};
+    struct span host = {in->at, at - (at[-1] == ':' && (at - in->at < 2 || at[-2] != ':'))};
     if (*host.at < 'a' && is_listed(LEVELS, host))
         return false;
     m->field[HOST] = host;

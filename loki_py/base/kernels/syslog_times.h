@@ -140,14 +140,14 @@ static bool take_iso(struct span *in, struct stamp *stamp) {
     return (stamp->form == ISO || take_any(in, " -")) && take_clock(in, stamp);
 }
 
-/* A space and a year, if a space or colon follows. */
+/* A space and a year, if a space follows, perhaps after a colon; `2001:db8::` is a host. */
 static void take_year(struct span *in, struct stamp *stamp) {
     struct span rest = *in;
     int year;
     if (take(&rest, " ") && take_number(&rest, 4, 4, &year) && YEAR_MIN <= year && year <= YEAR_MAX &&
-        (take(&rest, " ") || take(&rest, ":"))) {
+        (*rest.at == ' ' || (*rest.at == ':' && rest.at[1] == ' ')) && rest.at < rest.end) {
         stamp->year = year;
-        in->at = rest.at - 1;
+        *in = rest;
     }
 }
 

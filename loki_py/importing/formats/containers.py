@@ -152,10 +152,14 @@ def _journal(batch: pl.DataFrame, file: FileContext) -> pl.DataFrame:
     )
     names = ["_SYSTEMD_UNIT", "_PID", *names[:JOURNAL_FIELDS_MAX]]
     columns = {f"{METADATA}{name.strip('_').lower()}": first_of(name) for name in names}
+    # The kernel chooses its priorities, whatever words its messages have.
+    is_of_kernel = first_of("SYSLOG_IDENTIFIER").eq_missing("kernel")
     columns |= {
         f"{LABEL}service_name": first_of("SYSLOG_IDENTIFIER", "_COMM", "_SYSTEMD_UNIT"),
         f"{LABEL}host": first_of("_HOSTNAME"),
-        LEVEL: levels_of_priorities(first_of("PRIORITY"), message),
+        LEVEL: levels_of_priorities(
+            first_of("PRIORITY"), message.set(is_of_kernel, "")
+        ),
     }
     return _unwrapped(batch, message, times, file).with_columns(**columns)
 

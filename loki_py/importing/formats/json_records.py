@@ -184,8 +184,13 @@ def _records_key(head: bytes, documents: pl.Series, file: FileContext) -> bytes:
                     f"it is one record, although the items of {name} have times too"
                 )
             return b""
+        others = [*map(bytes.decode, keys[:at]), *outer.names]
+        if file.is_pushed and others and not named_first([name], _WRAPPER_KEYS):
+            # The sender may not be able to send the other fields again.
+            notes.warn(f"it is one record, although the items of {name} have times")
+            return b""
         notes.recognized["records"] = f"in the array {name}"
-        if others := [*map(bytes.decode, keys[:at]), *outer.names]:
+        if others:
             notes.warn(
                 f"the records are the items of {name}; the fields beside it, such as "
                 f"{others[0]}, are not stored"

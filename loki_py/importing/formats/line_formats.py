@@ -8,6 +8,7 @@ from itertools import chain
 import numpy as np
 import polars as pl
 
+from loki_py.config.units import DAY_NS, MINUTE_NS
 from loki_py.importing.formats import containers, pushed_lines, w3c
 from loki_py.importing.formats.boundaries import Boundaries
 from loki_py.importing.formats.context import (
@@ -31,7 +32,7 @@ from loki_py.importing.formats.record_times import (
 )
 from loki_py.importing.formats.text_layout import DISTINCT_FORMATS, layout_of
 from loki_py.importing.formats.text_times import TextTimes
-from loki_py.importing.notes import Skip
+from loki_py.importing.notes import Notes, Skip
 from loki_py.importing.options import Format, NoTimeFound, Unreadable
 from loki_py.importing.times.file_times import (
     FILE_TIME,
@@ -40,7 +41,7 @@ from loki_py.importing.times.file_times import (
     FieldReader,
     format_of_field,
 )
-from loki_py.importing.times.formats import SEARCH_CHARS
+from loki_py.importing.times.formats import HINT, SEARCH_CHARS
 
 SAMPLE_BYTES_MAX = 4 << 20
 """The sample ends here, even if it has fewer than SAMPLE_ROWS lines."""
@@ -138,10 +139,29 @@ def _sampled(
 
 
 def _is_log(sample: pl.DataFrame, file: FileContext) -> bool:
+    """Return whether the body of a push is read like a file."""
     lines = sample["line"].filter(sample["line"].str.contains(r"\S"))
-    return pushed_lines.is_log(sample, file) or (
-        _format_of(lines.head(SAMPLE_ROWS), file) not in {Format.TEXT, *_RECORDS}
+    return (
+        pushed_lines.is_log(sample, file)
+        or _format_of(lines.head(SAMPLE_ROWS), file) not in {Format.TEXT, *_RECORDS}
+        or (len(lines) > 1 and _has_recent_times(sample.head(SAMPLE_ROWS), file))
     )
+
+
+def _has_recent_times(sample: pl.DataFrame, file: FileContext) -> bool:
+    """Return whether most lines have a time of the last day, and nothing is in doubt.
+
+    Such times are the lines' own even in an unusual field or place.
+    """
+    if not sample["line"].str.contains(HINT).any():
+        return False
+    trial = FileContext.of(file.options, Notes(), file.times.context.modified_ns)
+    try:
+        times = _decoder_of(sample["line"], trial).decode(sample)["time"].drop_nulls()
+    except Unreadable:
+        return False
+    are_recent = (file.modified_ns - times).is_between(-MINUTE_NS, DAY_NS).all()
+    return are_recent and 2 * len(times) > len(sample) and not trial.notes.warnings
 
 
 def _pipe_decoder_of(lines: pl.Series, file: FileContext) -> Decoder | None:

@@ -12,7 +12,6 @@ import polars as pl
 from loki_py.importing.formats.boundaries import Role
 from loki_py.importing.formats.context import FileContext
 from loki_py.importing.formats.log_lines import is_trace, unread_lines
-from loki_py.importing.formats.places import Place
 from loki_py.importing.formats.record_times import JSON, LOGFMT, RecordTimes
 from loki_py.importing.formats.text_layout import layout_of
 from loki_py.importing.formats.text_times import TextTimes
@@ -28,8 +27,8 @@ _CLOSING_BRACKET = r"^[\]}][,;]?$"
 def is_log(sample: pl.DataFrame, file: FileContext) -> bool:
     """Return whether these lines are read like a file: the first or most have a time.
 
-    Lines of stack traces do not count. Several lines may also show a layout that one
-    alone cannot, such as a unix time at their start.
+    Lines of stack traces do not count. Several lines with levels may also show a layout
+    that one alone cannot, such as one with unix times.
     """
     if not sample["line"].str.contains(HINT).any():
         return False
@@ -41,11 +40,7 @@ def is_log(sample: pl.DataFrame, file: FileContext) -> bool:
             return True
     texts = outer["line"].filter(~outer["line"].str.contains(JSON.pattern))
     layout = layout_of(texts.str.head(SEARCH_CHARS)) if len(texts) > 1 else None
-    if layout is None or layout.doubt or layout.has_blocks:
-        return False
-    return layout.has_level or (
-        layout.place <= Place.AFTER_FIELDS and not layout.form.is_distinct
-    )
+    return bool(layout and layout.has_level and not (layout.doubt or layout.has_blocks))
 
 
 def frames_of(

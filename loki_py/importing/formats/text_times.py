@@ -17,11 +17,17 @@ from loki_py.importing.formats.places import (
     placed,
 )
 from loki_py.importing.formats.text_layout import TextLayout, follows_empty_line
-from loki_py.importing.times.formats import FORMATS, SEARCH_CHARS
+from loki_py.importing.times.file_times import SAMPLE_ROWS
+from loki_py.importing.times.formats import AREAS, FORMATS, SEARCH_CHARS
+from loki_py.importing.times.names import ZONE_ABBREVIATIONS
 from loki_py.importing.times.reader import TimeReader
 from loki_py.importing.times.stamps import NO_TIME, UNKNOWN_MONTH, Ints, Mask
 
 _VALUE = r'=[^\s"]+'
+_SET_OFF_ZONE = (
+    rf"{CLOCK}\S* ?[\[|] ?(?:[+-][01][0-9]:?[0-9]{{2}}|(?:{AREAS})/[\w/]+"
+    rf"|{'|'.join(sorted(ZONE_ABBREVIATIONS - {'UTC', 'GMT', 'Z'}))}) ?[\]|]"
+)
 _IS_DISTINCT = np.array([form.is_distinct for form in FORMATS])
 
 
@@ -97,12 +103,22 @@ class TextTimes:
         rows = stamps["row"].to_numpy()[is_read]
         times = self.main_reader.read(stamps.filter(is_read), batch.numbers[rows])
         batch.assign(rows, roles[is_read], times)
+        self._check_set_off_zones(batch, rows[:SAMPLE_ROWS])
         is_cut = stamps["rest"].str.contains(r"^\+[0-9]").to_numpy()[is_read]
         self.file.notes.warn_about(
             batch.numbers[rows[is_cut]],
             "what follows the time may be an offset, and was not read; --time-regex "
             "and --time-format name the format",
         )
+
+    def _check_set_off_zones(self, batch: TimedLines, rows: Ints) -> None:
+        if self.main_reader.zones.assumed_s and not self.file.options.has_zone:
+            has_zone = batch.heads[rows].str.contains(_SET_OFF_ZONE).to_numpy()
+            self.file.notes.warn_about(
+                batch.numbers[rows[has_zone]][:1],
+                "the field after the time may be its zone, and was not read; "
+                "--timezone names the zone",
+            )
 
     def read_others(self, batch: TimedLines, rows: Ints, near_ns: Ints | None) -> None:
         """Search the lines `rows` for times of all formats, in all places.

@@ -56,7 +56,10 @@ _TIME_WORD = re.compile(
     r"(?:time|timestamp|date)s?$|^(?:ts|epoch|when|created|logged|received|start|utc"
     r"|datum|zeit|uhrzeit|zeitstempel)$"
 )
-_ZONE_FIELD = re.compile(r"\b(?:tz|time ?zone|utc ?offset)$")
+_ZONE_FIELD = re.compile(
+    r"\b(?:tz|time ?zone|(?:utc|gmt|tz|(?:time ?)?zone) ?off(?:set)?)$"
+)
+_MAYBE_ZONE_FIELDS = ("zone", "offset")
 _EXACT_NAME = re.compile(
     "(?:ts|time|stamp|date|epoch|unix|utc|iso|8601|event|log|[mnu]?s"
     "|(?:milli|micro|nano|sec|ond)s?)+"
@@ -244,12 +247,12 @@ def _zone_field_of(columns: Columns, file: FileContext) -> str:
     """
     names = {name: " ".join(words_of(name)) for name in columns.names}
     found = [name for name, words in names.items() if _ZONE_FIELD.search(words)]
-    for name in found:
+    for name in (*found, *named_first(columns.names, _MAYBE_ZONE_FIELDS)):
         values = columns.column(name).drop_nulls().unique()
         are_offsets = values.str.contains("^(?:UTC|GMT)?[+-][0-9]{2}:?[0-9]{2}$").all()
         is_one_name = len(values) == 1 and not values.str.contains("^[+-]?[0-9]").any()
-        is_zone = are_offsets or (is_one_name and zone_of(values[0]))
-        if is_zone and _ZONE_FIELD.fullmatch(names[name]):
+        is_zone = (len(values) and are_offsets) or (is_one_name and zone_of(values[0]))
+        if is_zone and (name not in found or _ZONE_FIELD.fullmatch(names[name])):
             return name
     if found:
         file.notes.warn(f"the field {found[0]} is ignored; --timezone names the zone")

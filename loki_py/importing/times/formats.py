@@ -60,9 +60,9 @@ _HALF = (
 )
 # ModSecurity doubles the minus sign.
 _OFFSET = r"(?:\+|--?)(?:0[0-9]|1[0-4]):?(?:00|30|45)|[+-][0-9]:(?:00|30|45)"
-_AREAS = "Africa|America|Asia|Atlantic|Australia|Canada|Etc|Europe|Indian|Pacific|US"
+AREAS = "Africa|America|Asia|Atlantic|Australia|Canada|Etc|Europe|Indian|Pacific|US"
 _SURE_ZONE = (
-    rf"Z| ?(?:{_OFFSET})|[+-][01][0-9]| (?:{_AREAS})/[A-Za-z0-9_/+-]+"
+    rf"Z| ?(?:{_OFFSET})|[+-][01][0-9]| (?:{AREAS})/[A-Za-z0-9_/+-]+"
     rf"|(?: \(| )?(?:UTC|GMT)(?: ?(?:{_OFFSET})|[+-][01]?[0-9])?"
 )
 _OTHER_NAMES = "|".join(sorted(name for name in ZONE_ABBREVIATIONS if name[-1] != "T"))

@@ -94,9 +94,18 @@ def test_array_of_records_without_times_is_split(query, between):
     assert found == [(NOW_NS, '{"msg":"a"}'), (NOW_NS + 1, '{"msg":"b"}')]
 
 
-def test_table_whose_times_are_data_is_stored_line_by_line():
-    lines = ["user,created_at", "a,2020-01-01 10:00:00", "b,2020-02-01 10:00:00"]
-
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["user,created_at", "a,2020-01-01 10:00:00", "b,2020-02-01 10:00:00"],
+        [
+            '{"created_at":"2020-01-01T10:00:00Z"}',
+            '{"created_at":"2020-02-01T10:00:00Z"}',
+        ],
+        ["1610612736\t/var", "1288490188\t/home"],
+    ],
+)
+def test_output_whose_times_are_data_is_stored_line_by_line(lines):
     assert entries_of("\n".join(lines)) == [*enumerate(lines, NOW_NS)]
 
 
@@ -104,6 +113,7 @@ def test_table_whose_times_are_data_is_stored_line_by_line():
     ("body", "reason"),
     [
         ('[{"time":"2024-03-01T10:00:00Z"},\n{"time":', "its JSON is cut off"),
+        ("ERROR: no\ntime,msg\n2024-03-01 10:00:00,a", "above its table"),
         ("2024-03-01 10:00:00 CST a\n2024-03-01 10:00:01 CST b", "several zones"),
         ("time,msg\n2024-03-01 10:00:00,a\n2024-03-01 10:00:01,a\n,b", "has no time"),
     ],
@@ -127,6 +137,12 @@ def test_body_at_which_an_import_would_fail_is_stored_line_by_line(body, reason)
 )
 def test_parameters_decide_the_time(line, query, expected_ns):
     assert entries_of(line, query)[0][0] == expected_ns
+
+
+def test_record_with_a_list_of_steps_stays_whole():
+    body = '{"status":"failed","steps":[{"time":"2024-03-01T10:00:00Z"}]}'
+
+    assert decoded(body).batch.line.to_pylist() == [body]
 
 
 def test_label_values_may_contain_any_text():

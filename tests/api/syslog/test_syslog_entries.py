@@ -116,6 +116,8 @@ MESSAGES = [
     (f"{TIME} worker started", SENDER, "syslog", NOW_NS, f"{TIME} worker started"),
     ("\ufeff<14>Mar  1 10:00:00 h p: \ufeffm", "h", "p", TEN_NS, "m"),
     ("<14>Mar  1 10:00:00 gw gw sshd[5]: m", "gw", "sshd", TEN_NS, "m"),
+    ("<14>Mar  1 10:00:00 2001:db8:: p: m", "2001:db8::", "p", TEN_NS, "m"),
+    ("<14>Mar  1 10:00:00 h a.io/web:1.2/c[7]: m", "h", "a.io/web:1.2/c", TEN_NS, "m"),
     ("<14>Mar  1 10:00:00 gw gw: m", "gw", "gw", TEN_NS, "m"),
     ("<14>Mar  1 10:00:00 lb info tmm[5]: m", "lb", "tmm", TEN_NS, "info tmm[5]: m"),
     ("<14>Mar  1 10:00:00 h kern.err ab: m", "h", "ab", TEN_NS, "kern.err ab: m"),
@@ -218,7 +220,12 @@ def test_element_without_parameters_is_structured_data(data, metadata):
         (30, "E0301 10:00:00.120000 1 a.go:5] gone", "error"),
         (30, '{"level":"own"}', "info"),
         (30, "no error was found", "info"),
-        (3, "[81.5] INFO: task blocked", "error"),
+        (3, "INFO: task blocked", "error"),
+        (27, "INFO:root:up", "info"),
+        (27, "[INFO] up", "info"),
+        (27, "info about the failure", "error"),
+        (27, "2024-03-01T10:00:00Z\tinfo\tup", "info"),
+        (27, "[2024-03-01 10:00:00,123: INFO/MainProcess] up", "info"),
     ],
 )
 def test_level_that_a_line_states_beats_the_priority(priority, line, level):
@@ -238,7 +245,14 @@ def rows_of_stream(parts, pause_ns=0, **limits):
     return found
 
 
-TRACE = ["failed", "java.io.IOException: no", "", "\tat A.b(A.java:1)", f"{TIME} x: y"]
+TRACE = [
+    "failed",
+    "java.io.IOException: no",
+    "",
+    "\tat A.b(A.java:1)",
+    f"{TIME} x: y",
+    "3 <b>",
+]
 
 
 @pytest.mark.parametrize("size", [1, 7, 40, 1_000])
