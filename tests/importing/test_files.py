@@ -560,3 +560,10 @@ def test_level_in_a_message_of_the_journal_beats_its_priority():
     ]
 
     assert levels("\n".join(map(json.dumps, records))) == ["error", "info"]
+
+
+@pytest.mark.parametrize("blank", ["   ", "\t", " , "])
+def test_row_of_white_space_is_empty(blank):
+    text = f"time,msg\n{T},a\n{blank}\n{T},b\n{T},c\n"
+
+    assert ([line for _, line in timed(text)], messages(text)) == ([*"abc"], "")

@@ -159,9 +159,8 @@ def _parsed(
     spans = frame.select(breaks).to_series().to_numpy().astype(np.int64) + 1
     numbers = before + 1 + np.cumsum(spans) - spans
     frame = frame.select(pl.all().replace("", None))
-    has_values = (
-        frame.select(pl.any_horizontal(pl.all().is_not_null())).to_series().to_numpy()
-    )
+    has_text = pl.any_horizontal(pl.all().str.contains(r"\S")).fill_null(False)
+    has_values = frame.select(has_text).to_series().to_numpy()
     notes.warn_about(
         numbers[is_repaired & has_values],
         f"it does not have the {len(layout.names)} fields of the header; extra ones "
