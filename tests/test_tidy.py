@@ -267,6 +267,7 @@ def test_tasks_that_nobody_awaits_are_supervised():
         "api.query.tail", "api.route", "app.serve", "base.runtime.tasks",
         "cluster.replicas.outbox", "cluster.replicas.source", "compaction.service",
         "importing.feeder.service", "querier.service", "querier.tail.replicated_feed",
+        "storage.upload_watch",
     }  # fmt: skip
     found = {
         name
