@@ -12,5 +12,5 @@ HTTP `routes` are added after startup.
 `stateful_set`, `shared_formats` and `ring_metrics`. `machine` and `memory` manage host
 resources, `http_protocol` and `websockets` limit connections, and `stop_deadline`
 limits shutdown time. `body_process` and `merge_process` are worker processes;
-`store_checks` and `local_checks` implement CLI commands.
+`store_checks`, `local_checks` and `backups` implement CLI commands.
 """

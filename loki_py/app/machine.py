@@ -165,6 +165,12 @@ def instance_id_of(configured: str) -> str:
     return _NOT_IN_IDS.sub("-", name.lower()).strip("-") or "ingester"
 
 
+def create_privately(config: Config) -> None:
+    """Deny other users of this machine access to what this process creates."""
+    denied = 0o027 if config.security.group_may_read else 0o077
+    os.umask(os.umask(denied) | denied)
+
+
 def keep_private(config: Config) -> None:
     """Deny other users of this machine access to our existing and future files.
 
@@ -172,8 +178,7 @@ def keep_private(config: Config) -> None:
     data directory itself keeps its mode too, because it may hold other people's files.
     """
     for_group = config.security.group_may_read
-    denied = 0o027 if for_group else 0o077
-    os.umask(os.umask(denied) | denied)
+    create_privately(config)
     for name in (config.wal_directory, config.block_directory, config.chunks_directory):
         _close(Path(name), 0o007 if for_group else 0o077)
 

@@ -15,6 +15,7 @@ import msgspec
 import typer
 
 from loki_py.base.encoding.sizes import decimal_size_text
+from loki_py.cli.admin.backup_command import backup
 from loki_py.cli.admin.index_commands import verify
 from loki_py.cli.admin.sql_commands import sql
 from loki_py.cli.admin.status_commands import refusals, release_streams, status
@@ -297,6 +298,7 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "release-streams": release_streams,
     "compact": compact,
     "verify": verify,
+    "backup": backup,
     "sql": sql,
     "mcp": mcp,
     "fmt": fmt,

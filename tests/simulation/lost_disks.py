@@ -1,6 +1,5 @@
 """Steps that lose, unmount or restore disks, following the documented procedures."""
 
-import contextlib
 import os
 import shutil
 from dataclasses import dataclass, field
@@ -12,6 +11,8 @@ from simulation.nodes import ENDINGS, Node
 from simulation.platform.scheduler import SCHEDULER
 from simulation.steps import NODES, NotPossible, in_cluster, step
 from simulation.world import World
+
+from loki_py.storage.backup import back_up
 
 COPY_S_MAX = 0.05
 """The maximum time to copy one file of a backup."""
@@ -115,16 +116,22 @@ def _stop_cleanly(node: Node) -> None:
 
 @step(1.5, share=0.3, node=NODES)
 def back_up_disk(world, rng, *, node):
-    """Back up a data directory while the store runs: WAL, block files, then packs."""
+    """Back up a data directory while the store runs, as `loki-py backup` does."""
     chosen = world.member(node, "ingester")
     safe = {name: set(each.safe) for name, each in world.tenants.items()}
     backup = DiskBackup(safe, _etcd_faults_of(world))
+    sources = {part: chosen.data / part for part in _parts_of(world)}
+    (target := world.folder / "backups" / chosen.name).mkdir(
+        parents=True, exist_ok=True
+    )
     with chosen.reserved():
-        for part in _parts_of(world):
-            for path in sorted((chosen.data / part).rglob("*")):
-                SCHEDULER.sleep(rng.random() ** 4 * COPY_S_MAX)
-                with contextlib.suppress(FileNotFoundError, IsADirectoryError):
-                    backup.files[path] = path.read_bytes()
+        if not all(map(Path.is_dir, sources.values())):
+            raise NotPossible
+        back_up(
+            sources, target, lambda _: SCHEDULER.sleep(rng.random() ** 4 * COPY_S_MAX)
+        )
+    for path in sorted(filter(Path.is_file, target.rglob("*"))):
+        backup.files[chosen.data / path.relative_to(target)] = path.read_bytes()
     chosen.backup = backup
 
 

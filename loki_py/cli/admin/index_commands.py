@@ -37,6 +37,9 @@ BucketUrl = Annotated[
 Assignments = Annotated[
     list[str] | None, typer.Option("--set", help="Set a key, as key.path=value.")
 ]
+ExpandEnv = Annotated[
+    bool, option("Replace ${NAME:default} in the file.", "--config.expand-env")
+]
 
 
 def verify(
@@ -46,6 +49,7 @@ def verify(
     data_dir: DataDir = "",
     bucket: BucketUrl = "",
     assignments: Assignments = None,
+    expand_env: ExpandEnv = False,
 ) -> None:
     """Check a bucket or directory against its index and checksums; change nothing."""
     from loki_py.app.store_checks import verify_all  # noqa: PLC0415  # quick start
@@ -64,7 +68,8 @@ def verify(
                 f"{tenant}: {done_bytes / 1e6:,.1f} of {total_bytes / 1e6:,.1f} MB read"
             )
 
-    settings, count = settings_of(config, data_dir, assignments, bucket), 0
+    settings = settings_of(config, data_dir, assignments, bucket, expand_env=expand_env)
+    count = 0
     for each in verify_all(settings, tenants or (), show_progress):
         count += 1
         print(f"{shown(each.problem)}\n  repair: {each.repair}")
@@ -84,11 +89,13 @@ def rebuild(
     data_dir: DataDir = "",
     bucket: BucketUrl = "",
     assignments: Assignments = None,
+    expand_env: ExpandEnv = False,
 ) -> None:
     """Make the index match the packs; no server may write to the store."""
     from loki_py.app.store_checks import rebuild_all  # noqa: PLC0415  # quick start
 
-    settings, has_problems = settings_of(config, data_dir, assignments, bucket), False
+    settings = settings_of(config, data_dir, assignments, bucket, expand_env=expand_env)
+    has_problems = False
     for tenant, found in rebuild_all(settings, tenants or ()):
         has_problems |= bool(found.problems)
         for line in (
@@ -102,7 +109,12 @@ def rebuild(
 
 
 def settings_of(
-    config: Path | None, data_dir: str, assignments: list[str] | None, bucket: str = ""
+    config: Path | None,
+    data_dir: str,
+    assignments: list[str] | None,
+    bucket: str = "",
+    *,
+    expand_env: bool = False,
 ) -> "Config":
     from loki_py.cli import settings as reading  # noqa: PLC0415  # quick start
 
@@ -113,7 +125,9 @@ def settings_of(
         if scheme not in _BUCKET_KEYS or not name:
             raise typer.BadParameter("the bucket is not an s3://, az:// or gs:// URL")
         shortcuts |= {_BUCKET_KEYS[scheme]: name, "common.storage.prefix": prefix}
-    settings, _ = reading.read_config(config, shortcuts, (), assignments or ())
+    settings, _ = reading.read_config(
+        config, shortcuts, (), assignments or (), expand_env=expand_env
+    )
     remote = settings.common.storage.remote
     if bucket and not (remote and bucket.startswith(remote.address)):
         raise typer.BadParameter("the configuration chooses another kind of store")
