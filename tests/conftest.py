@@ -50,7 +50,7 @@ def pytest_collection_modifyitems(config, items):
             if hypothesis.is_hypothesis_test(item.obj):
                 item.add_marker(pytest.mark.timeout(NIGHTLY_PROPERTY_S_MAX))
         return
-    skip = pytest.mark.skip(reason="runs with --nightly")
+    skip = pytest.mark.skip(reason="slow; scripts/test --nightly runs it")
     for item in items:
         if item.get_closest_marker("nightly"):
             item.add_marker(skip)
@@ -59,7 +59,7 @@ def pytest_collection_modifyitems(config, items):
 def pytest_terminal_summary(terminalreporter):
     skipped = terminalreporter.stats.get("skipped", [])
     if lines := summary(report.longrepr[2] for report in skipped):
-        terminalreporter.section("missing programs", yellow=True)
+        terminalreporter.section("skipped", yellow=True)
         terminalreporter.write_line("\n".join(lines))
 
 

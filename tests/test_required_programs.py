@@ -22,18 +22,19 @@ def test_skips_for_missing_programs_are_summarized_with_install_commands(monkeyp
         reasons.append(f"Skipped: {skipped.value}")
 
     assert required.summary(reasons) == [
-        "3 skipped for lack of etcd, minio",
-        "as root: apt-get install etcd-server",
+        "3 for lack of etcd, minio",
+        "as root, scripts/test --install installs etcd-server",
         "with micromamba on PATH, scripts/test installs minio-server",
+        "1: runs with --nightly",
     ]
-    assert required.summary(reasons[:1]) == []
+    assert required.summary([]) == []
 
 
 @pytest.mark.usefixtures("nothing_installed")
 def test_missing_program_fails_in_ci(monkeypatch):
     monkeypatch.setenv("CI", "true")
 
-    with pytest.raises(pytest.fail.Exception, match="apt-get install etcd-server"):
+    with pytest.raises(pytest.fail.Exception, match="--install installs etcd-server"):
         required.require("etcd")
 
 

@@ -1,6 +1,7 @@
 """Find a program that a test needs; without it the test is skipped, or fails in CI."""
 
 import os
+from collections import Counter
 from collections.abc import Iterable
 
 import pytest
@@ -49,22 +50,22 @@ def require(name: str) -> str:
 
 
 def summary(skip_reasons: Iterable[str]) -> list[str]:
-    """Return lines that say what to install; empty if no program was missing."""
-    named = (reason.removeprefix("Skipped: ") for reason in skip_reasons)
-    names = [each.removesuffix(_MISSING) for each in named if each.endswith(_MISSING)]
-    if not names:
-        return []
-    missing = sorted(set(names))
-    return [
-        f"{len(names)} skipped for lack of {', '.join(missing)}",
-        *_commands(missing),
-    ]
+    """Return lines that say what was skipped, and how to run it."""
+    counts = Counter(reason.removeprefix("Skipped: ") for reason in skip_reasons)
+    lacking = [each for each in sorted(counts) if each.endswith(_MISSING)]
+    lines = []
+    if names := [each.removesuffix(_MISSING) for each in lacking]:
+        count = sum(map(counts.pop, lacking))
+        lines += [f"{count} for lack of {', '.join(names)}", *_commands(names)]
+    return lines + [f"{count}: {reason}" for reason, count in counts.most_common()]
 
 
 def _commands(names: list[str]) -> list[str]:
     commands = []
     if packages := [DEBIAN[name] for name in names if name in DEBIAN]:
-        commands.append(f"as root: apt-get install {' '.join(packages)}")
+        commands.append(
+            f"as root, scripts/test --install installs {' '.join(packages)}"
+        )
     if packages := [CONDA_FORGE[name] for name in names if name in CONDA_FORGE]:
         commands.append(
             f"with micromamba on PATH, scripts/test installs {' '.join(packages)}"
