@@ -147,13 +147,6 @@ class HttpProtocol(HttpToolsProtocol):
     def on_body(self, body: bytes) -> None:
         """Buffer a part of the body."""
         self._overhead_bytes -= 2 * len(body) + CHUNK_BYTES_FREE
-        # Avoid uvicorn's two copies (to a bytearray, then to bytes) of a one-part body.
-        waiting: Any = self.cycle.body
-        if not waiting:
-            waiting = b""
-        elif isinstance(waiting, bytes):
-            waiting = bytearray(waiting)
-        self.cycle.body = waiting
         super().on_body(body)
 
     def on_message_complete(self) -> None:

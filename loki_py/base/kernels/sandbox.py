@@ -12,7 +12,6 @@ import threading
 from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -31,7 +30,6 @@ _LOCKED_BYTES_MAX = 128 << 10
 _QUOTES = b'"' * PADDING
 """The padding after each input: quotes, which terminate any unclosed JSON string."""
 
-_NO_VALUES = SimpleNamespace(params=(), results=())
 _WHOLE_MEMORY = ctypes.c_ubyte * (1 << 32)
 _PAGE_BYTES = 65_536
 _FILE = Path(__file__).with_name("kernels.wasm")
@@ -63,11 +61,6 @@ class Sandbox:
         self._first = self._exports["__heap_base"].value(self._store)
         self._arguments = self._exports["arguments"].value(self._store)
         self._bytes = memoryview(b"")
-        for each in self._exports.values():
-            if isinstance(each, wasmtime.Func):
-                # wasmtime looks up the function's type on each call, which releases
-                # the GIL six times. Replace that lookup with a constant.
-                vars(each)["type"] = lambda _: _NO_VALUES
         if size_bytes:
             self._grow(size_bytes)
 
