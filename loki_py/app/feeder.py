@@ -15,7 +15,7 @@ from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.metrics import DistributorMetrics
 
 if TYPE_CHECKING:
-    from loki_py.importing.feeder.buckets import SourceBuckets
+    from loki_py.importing.buckets.abc import SourceBucket
     from loki_py.importing.feeder.status import FeederParts
 
 
@@ -64,11 +64,11 @@ def feeder_component(
     return Component(FeederParts(feeder, lister, queue), services)
 
 
-def _source_clients(config: Config) -> "dict[str, SourceBuckets]":
+def _source_clients(config: Config) -> "dict[str, SourceBucket]":
     """Return the client for each source bucket. Raises: ConfigInvalid, Unavailable."""
     # ruff: disable[PLC0415]
-    from loki_py.importing.feeder.cloud_buckets import CloudBucket
-    from loki_py.importing.feeder.s3_buckets import S3Buckets
+    from loki_py.importing.buckets.cloud import CloudBucket
+    from loki_py.importing.buckets.s3 import S3Bucket
     from loki_py.storage.cloud_client import CloudClient
     from loki_py.storage.s3 import new_client
     # ruff: enable[PLC0415]
@@ -81,11 +81,13 @@ def _source_clients(config: Config) -> "dict[str, SourceBuckets]":
         "az": store.azure if is_default(own.azure) else own.azure,
         "gs": store.gcs if is_default(own.gcs) else own.gcs,
     }
-    s3 = cache(lambda: S3Buckets(new_client(own.s3.instead_of(store.s3))))
-    clients: dict[str, SourceBuckets] = {}
+    s3 = cache(lambda: new_client(own.s3.instead_of(store.s3)))
+    clients: dict[str, SourceBucket] = {}
     for bucket in {each.bucket for each in own.sources}:
         scheme, _, name = bucket.rpartition("://")
         clients[bucket] = (
-            CloudBucket(CloudClient(accounts[scheme], name)) if scheme else s3()
+            CloudBucket(CloudClient(accounts[scheme], name))
+            if scheme
+            else S3Bucket(s3(), name)
         )
     return clients

@@ -7,7 +7,6 @@ which is `-` on Azure by default, replaces the colons.
 """
 
 import base64
-import contextlib
 import errno
 import os
 import re
@@ -17,9 +16,9 @@ from pathlib import Path
 from typing import Protocol
 
 from loki_py.base.encoding.checksum import crc32c
+from loki_py.importing.buckets.addresses import SCHEMES, NamedBucket
 from loki_py.importing.loki_index import ChunkRef
 from loki_py.importing.options import Unreadable
-from loki_py.importing.remote import SCHEMES, bucket_of
 
 OBJECT_BYTES_MAX = 1 << 30
 
@@ -68,7 +67,8 @@ class _DirectoryObjects:
 
 class _RemoteObjects:
     def __init__(self, address: str, s3_endpoint: str) -> None:
-        self._bucket, prefix = bucket_of(address, s3_endpoint=s3_endpoint)
+        self._bucket = NamedBucket(address, s3_endpoint=s3_endpoint)
+        prefix = self._bucket.prefix
         self._prefix = prefix and f"{prefix.rstrip('/')}/"
 
     def sizes(self, folder: str) -> Iterator[tuple[str, int]]:
@@ -76,14 +76,10 @@ class _RemoteObjects:
             yield each.key.removeprefix(self._prefix), each.size_bytes
 
     def read(self, key: str) -> bytes:
-        body = self._bucket.open(self._prefix + key)
-        data = bytearray()
-        with contextlib.closing(body):
-            while part := body.read(8 << 20):
-                data += part
-                if len(data) > OBJECT_BYTES_MAX:
-                    raise _too_large()
-        return bytes(data)
+        data = self._bucket.start_of(self._prefix + key, OBJECT_BYTES_MAX + 1)
+        if len(data) > OBJECT_BYTES_MAX:
+            raise _too_large()
+        return data
 
 
 def _too_large() -> Unreadable:

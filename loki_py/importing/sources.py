@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import BinaryIO, cast
 
 from loki_py.importing import docker
+from loki_py.importing.buckets.addresses import SCHEMES, NamedBucket
 from loki_py.importing.options import Unreadable
 from loki_py.importing.pipes import Pipe
-from loki_py.importing.remote import SCHEMES, bucket_of
 
 _STDIN = "/dev/stdin"
 
@@ -69,7 +69,8 @@ def sources_of(
 
 
 def _objects(address: str, s3_endpoint: str) -> Iterator[Source]:
-    bucket, prefix = bucket_of(address, s3_endpoint=s3_endpoint)
+    bucket = NamedBucket(address, s3_endpoint=s3_endpoint)
+    prefix = bucket.prefix
     for each in bucket.objects(prefix):
         yield Source(
             address.removesuffix(prefix).removesuffix("/") + f"/{each.key}",

@@ -13,7 +13,7 @@ from loki_py.api.push.lines_decoder import decode_lines
 from loki_py.api.push.lines_parameters import LinesParameters
 from loki_py.config.limits import Limits
 from loki_py.config.zones import parse_zone
-from loki_py.importing.feeder.buckets import Version
+from loki_py.importing.buckets.abc import Version
 from loki_py.importing.feeder.events import ObjectRef
 from loki_py.importing.feeder.ledger import Ledger
 from loki_py.importing.feeder.reader import (
@@ -82,7 +82,7 @@ def pushed(data, zone, now_ns):
 def fed(data, zone, now_ns):
     ref, batches = ObjectRef("logs", "app.log"), []
     bucket = SimpleNamespace(
-        version_of=lambda _: Version(ref, "etag", len(data), now_ns),
+        version_of=lambda _: Version(ref.key, "etag", len(data), now_ns),
         range_of=lambda _, offset, end: data[offset:end],
     )
 

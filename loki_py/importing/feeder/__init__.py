@@ -5,6 +5,6 @@ which tenant. Decoding is deterministic, so an object that is read twice gives
 duplicates, which the store drops. Receipts (markers for fully imported object versions)
 and checkpoints only avoid that repeated work.
 
-Reading order: `events`, `routing`, `service`; `reader` (one object), `buckets` with
-`s3_buckets` and `cloud_buckets`, `ledger`; `listing`, `sqs`, `status`.
+Reading order: `events`, `routing`, `service`; `reader` (one object), `ledger`;
+`listing`, `sqs`, `status`.
 """

@@ -123,12 +123,13 @@ class Lister(TaskService):
         load = partial(_Receipts, feeder.ledger, prefix)
         receipts = await in_own_thread(load, name=name)
 
-        pages = feeder.buckets[prefix.bucket].pages_of(prefix)
+        pages = feeder.buckets[prefix.bucket].pages_of(prefix.prefix)
 
         def new_objects() -> list[ObjectRef] | None:
             """Return those of the next page; None after the last page."""
-            if (etags := next(pages, None)) is None:
+            if (page := next(pages, None)) is None:
                 return None
+            etags = {ObjectRef(prefix.bucket, each.key): each.etag for each in page}
             routes = {ref: feeder.router.route_of(ref) for ref in etags}
             own = [ref for ref, r in routes.items() if r and r.prefix == prefix]
             listing.listed += len(own)

@@ -9,11 +9,11 @@ import pyarrow as pa
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import ObjectNotFound, RequestRejected
-from loki_py.importing.feeder.buckets import (
-    SourceBuckets,
+from loki_py.importing.buckets.abc import (
+    SourceBucket,
     SourceDenied,
     Version,
-    open_version,
+    VersionFile,
 )
 from loki_py.importing.feeder.events import ObjectRef
 from loki_py.importing.feeder.ledger import Ledger, Quarantined, digest_of, receipt_of
@@ -76,7 +76,7 @@ class ObjectReader:
         count_bytes: called with the bytes that were read from a source.
     """
 
-    buckets: Mapping[str, SourceBuckets]
+    buckets: Mapping[str, SourceBucket]
     ledger: Ledger
     sink: Sink
     count_bytes: Callable[[int], None]
@@ -92,7 +92,7 @@ class ObjectReader:
         ref, ledger = reading.ref, self.ledger
         before, outcome = ledger.quarantined(ref), ObjectOutcome.KNOWN
         try:
-            version = reading.version = self.buckets[ref.bucket].version_of(ref)
+            version = reading.version = self.buckets[ref.bucket].version_of(ref.key)
             receipt = receipt_of(ref, version.etag)
             if not ledger.has_receipt(reading.route.prefix, receipt):
                 if before and before.etag == version.etag and not is_retry:
@@ -144,13 +144,13 @@ class ObjectReader:
     def _parts(self, reading: ObjectProgress, version: Version) -> Iterator[EntryBatch]:
         """Yield the entries, each with the address of its object or archive member."""
         # The bucket is the default service, so that objects share a stream.
-        buckets = self.buckets[version.ref.bucket]
+        bucket = self.buckets[reading.ref.bucket]
         source = Source(
-            str(version.ref),
+            str(reading.ref),
             version.size_bytes,
             version.modified_ns,
-            lambda: cast("BinaryIO", open_version(buckets, version)),
-            service=version.ref.bucket.rpartition("/")[2],
+            lambda: cast("BinaryIO", VersionFile(bucket, version)),
+            service=reading.ref.bucket.rpartition("/")[2],
         )
         try:
             for batch in batches_of(source, reading.route.options, reading.notes):

@@ -25,7 +25,7 @@ from loki_py.errors import (
     Unavailable,
     ValidationFailed,
 )
-from loki_py.importing.feeder.buckets import SourceBuckets
+from loki_py.importing.buckets.abc import SourceBucket
 from loki_py.importing.feeder.events import BucketEvent, ObjectRef, notification_of
 from loki_py.importing.feeder.ledger import Ledger, Quarantined
 from loki_py.importing.feeder.reader import ObjectOutcome, ObjectProgress, ObjectReader
@@ -98,7 +98,7 @@ class Feeder:
         last_error: the error of the last object that failed.
     """
 
-    buckets: Mapping[str, SourceBuckets]
+    buckets: Mapping[str, SourceBucket]
 
     def __init__(
         self,
@@ -106,7 +106,7 @@ class Feeder:
         ledger: Ledger,
         metrics: FeederMetrics,
         *,
-        new_clients: Callable[[], Mapping[str, SourceBuckets]],
+        new_clients: Callable[[], Mapping[str, SourceBucket]],
         push: Callable[[str, EntryBatch], Awaitable[BackfillResult]],
         concurrency: int,
     ) -> None:

@@ -25,7 +25,7 @@ from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 from loki_py.distributor.backfill import Backfill
 from loki_py.errors import NotReady
-from loki_py.importing.feeder import buckets, reader, s3_buckets, service, sqs
+from loki_py.importing.feeder import reader, service, sqs
 from loki_py.importing.feeder.routing import Prefix
 
 pytestmark = pytest.mark.slow
@@ -259,7 +259,7 @@ async def test_interrupted_import_is_not_acknowledged_and_resumes_on_redelivery(
 ):
     count = 40_000
     bucket.put("a", text_of(*(f" {n:080}\n\tat frame" for n in range(count))))
-    monkeypatch.setattr(buckets, "RANGE_BYTES", 1 << 20)
+    monkeypatch.setattr("loki_py.importing.buckets.abc.RANGE_BYTES", 1 << 20)
     monkeypatch.setattr(reader, "CHECKPOINT_BYTES", 1)
 
     def break_off(params, **_):
@@ -291,7 +291,7 @@ async def test_event_is_not_acknowledged_while_s3_is_busy(
     tmp_path, bucket, monkeypatch, code
 ):
     bucket.put("a", text_of(" line"))
-    monkeypatch.setattr(s3_buckets, "TRIES_MAX", 1)
+    monkeypatch.setattr("loki_py.importing.buckets.s3.TRIES_MAX", 1)
 
     def busy(model, **_):
         # The response to HEAD has no body, and so no code.

@@ -1,8 +1,8 @@
-"""Source buckets on S3, or on a server that speaks its protocol. Blocking."""
+"""A source bucket on S3, or on a server that speaks its protocol. Blocking."""
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
@@ -14,9 +14,7 @@ from urllib3.exceptions import HTTPError
 from loki_py.base.runtime.tasks import backoff_s
 from loki_py.config.units import unix_ns_of
 from loki_py.errors import ObjectNotFound, Unavailable
-from loki_py.importing.feeder.buckets import SourceDenied, Version
-from loki_py.importing.feeder.events import ObjectRef
-from loki_py.importing.feeder.routing import Prefix
+from loki_py.importing.buckets.abc import RANGE_BYTES, SourceDenied, Version
 from loki_py.importing.options import Unreadable
 from loki_py.storage.s3 import BUSY_CODES
 
@@ -35,26 +33,28 @@ _accepts_gzip = ContextVar("accepts_gzip", default=False)
 
 
 @dataclass(frozen=True, slots=True)
-class S3Buckets:
-    """`SourceBuckets` for all buckets of one S3 service."""
+class S3Bucket:
+    """A `SourceBucket` that boto3 reads; several may share a client."""
 
     client: Any
+    name: str
 
     def __post_init__(self) -> None:
         # Add the header after signing, because Google changes it on the way.
-        self.client.meta.events.register("before-send.s3", _add_accept_encoding)
-
-    def pages_of(self, prefix: Prefix) -> Iterator[dict[ObjectRef, str]]:
-        request = partial(
-            self.client.list_objects_v2, Bucket=prefix.bucket, Prefix=prefix.prefix
+        self.client.meta.events.register(
+            "before-send.s3", _add_accept_encoding, unique_id=__name__
         )
+
+    def pages_of(self, prefix: str) -> Iterator[list[Version]]:
+        request = partial(self.client.list_objects_v2, Bucket=self.name, Prefix=prefix)
         more: dict[str, str] = {}
         while True:
             page = _retried(partial(request, **more))
-            yield {
-                ObjectRef(prefix.bucket, each["Key"]): each["ETag"].strip('"')
+            yield [
+                Version(each["Key"], _etag_of(each), each["Size"], _time_of(each))
                 for each in page.get("Contents", ())
-            }
+                if not each["Key"].endswith("/")
+            ]
             if not (token := page.get("NextContinuationToken")):
                 return
             more = {"ContinuationToken": token}
@@ -62,8 +62,8 @@ class S3Buckets:
     def close(self) -> None:
         self.client.close()
 
-    def version_of(self, ref: ObjectRef) -> Version:
-        head = _retried(lambda: self._head_of(ref))
+    def version_of(self, key: str) -> Version:
+        head = _retried(lambda: self._head_of(key))
         encoding = head["ResponseMetadata"]["HTTPHeaders"].get(
             "x-goog-stored-content-encoding"
         )
@@ -72,21 +72,21 @@ class S3Buckets:
             or "ContentLength" not in head
         )
         if is_gzip:
-            head = _retried(lambda: self._head_of(ref), accepts_gzip=True)
+            head = _retried(lambda: self._head_of(key), accepts_gzip=True)
         if "ContentLength" not in head:
             raise Unreadable("the server does not tell the size of the object")
-        etag, modified_ns = head["ETag"].strip('"'), unix_ns_of(head["LastModified"])
-        return Version(ref, etag, head["ContentLength"], modified_ns, is_gzip)
+        size_bytes = head["ContentLength"]
+        return Version(key, _etag_of(head), size_bytes, _time_of(head), is_gzip)
 
-    def _head_of(self, ref: ObjectRef) -> Any:
+    def _head_of(self, key: str) -> Any:
         try:
-            return self.client.head_object(Bucket=ref.bucket, Key=ref.key)
+            return self.client.head_object(Bucket=self.name, Key=key)
         except ClientError as error:
             if error.response.get("Error", {}).get("Code") not in {"400", "403"}:
                 raise
             # The response to HEAD has no body, so only a GET tells the error's code.
             response = self.client.get_object(
-                Bucket=ref.bucket, Key=ref.key, Range="bytes=0-0"
+                Bucket=self.name, Key=key, Range="bytes=0-0"
             )
             response["Body"].close()
             raise Unavailable(str(error)) from error
@@ -94,8 +94,8 @@ class S3Buckets:
     def range_of(self, version: Version, offset: int, end: int) -> bytes:
         def fetch() -> bytes:
             response = self.client.get_object(
-                Bucket=version.ref.bucket,
-                Key=version.ref.key,
+                Bucket=self.name,
+                Key=version.key,
                 IfMatch=f'"{version.etag}"',
                 Range=f"bytes={offset}-{end - 1}",
             )
@@ -105,6 +105,26 @@ class S3Buckets:
                 return bytes(body.read())
 
         return _retried(fetch, accepts_gzip=version.is_gzip)
+
+    def start_of(self, key: str, bytes_max: int) -> bytes:
+        def fetch() -> bytes:
+            # A range would be an error for an empty object.
+            body = self.client.get_object(Bucket=self.name, Key=key)["Body"]
+            data = bytearray()
+            with closing(body):
+                while len(data) < bytes_max and (part := body.read(RANGE_BYTES)):
+                    data += part
+            return bytes(data[:bytes_max])
+
+        return _retried(fetch)
+
+
+def _etag_of(found: Any) -> str:
+    return str(found["ETag"]).strip('"')
+
+
+def _time_of(found: Any) -> int:
+    return unix_ns_of(found["LastModified"])
 
 
 def _retried(request: Callable[[], T], *, accepts_gzip: bool = False) -> T:

@@ -6,36 +6,41 @@ from dataclasses import dataclass
 from itertools import islice
 
 from loki_py.errors import ObjectNotFound
-from loki_py.importing.feeder.buckets import SourceDenied, Version
-from loki_py.importing.feeder.events import ObjectRef
-from loki_py.importing.feeder.routing import Prefix
-from loki_py.storage.cloud_client import PAGE_KEYS, CloudClient
+from loki_py.importing.buckets.abc import SourceDenied, Version
+from loki_py.storage.cloud_client import PAGE_KEYS, CloudClient, CloudObject
 from loki_py.storage.cloud_errors import CloudError
 
 
 @dataclass(frozen=True, slots=True)
 class CloudBucket:
-    """`SourceBuckets` for one bucket."""
+    """A `SourceBucket` that obstore reads."""
 
     client: CloudClient
 
-    def pages_of(self, prefix: Prefix) -> Iterator[dict[ObjectRef, str]]:
+    def pages_of(self, prefix: str) -> Iterator[list[Version]]:
         # obstore shows a folder marker as an empty object.
-        found = (each for each in self.client.objects(prefix.prefix) if each.size_bytes)
+        found = (each for each in self.client.objects(prefix) if each.size_bytes)
         while page := list(islice(found, PAGE_KEYS)):
-            yield {ObjectRef(prefix.bucket, each.key): each.etag for each in page}
+            yield [_version_of(each.key, each) for each in page]
 
-    def version_of(self, ref: ObjectRef) -> Version:
+    def version_of(self, key: str) -> Version:
         with _errors():
-            found = self.client.head(ref.key)
-        return Version(ref, found.etag, found.size_bytes, found.modified_ns)
+            return _version_of(key, self.client.head(key))
 
     def range_of(self, version: Version, offset: int, end: int) -> bytes:
         with _errors():
-            return self.client.get(version.ref.key, (offset, end), etag=version.etag)[0]
+            return self.client.get(version.key, (offset, end), etag=version.etag)[0]
+
+    def start_of(self, key: str, bytes_max: int) -> bytes:
+        with _errors():
+            return self.client.get(key, (0, bytes_max))[0]
 
     def close(self) -> None:
         """Do nothing; obstore closes connections when it drops their client."""
+
+
+def _version_of(key: str, found: CloudObject) -> Version:
+    return Version(key, found.etag, found.size_bytes, found.modified_ns)
 
 
 @contextmanager
