@@ -21,7 +21,6 @@ from loki_py.model.batch import (
     Rows,
     StreamIndex,
     Timestamps,
-    concat,
     with_names_as_columns,
 )
 from loki_py.model.labels import LabelSet
@@ -82,34 +81,6 @@ def repeated_rows(batch: EntryBatch) -> Rows:
     stream, timestamp_ns = batch.stream[order], batch.timestamp_ns[order]
     same = (stream[1:] == stream[:-1]) & (timestamp_ns[1:] == timestamp_ns[:-1])
     return np.sort(order[_later_equals(batch, order, same)]) if same.any() else _NO_ROWS
-
-
-def duplicate_rows(batches: Sequence[EntryBatch]) -> list[Rows]:
-    """Return per batch the rows, ascending, that repeat an entry of an earlier batch.
-
-    All batches share one `streams` object and have lines and all metadata.
-    Rows that repeat only within their own batch are not reported.
-    """
-    counts = [len(batch) for batch in batches]
-    starts = np.concatenate(([0], np.cumsum(counts))).astype(np.int64)
-    rows = _rows_of_shared_times(batches)
-    if len(rows) == 0:
-        return [rows for _ in batches]
-    owner = np.searchsorted(starts, rows, side="right") - 1
-    candidates = concat(
-        [
-            batch.take(rows[owner == position] - starts[position])
-            for position, batch in enumerate(batches)
-        ]
-    )
-    entry = _entry_ids(candidates, [candidates.stream, candidates.timestamp_ns])
-    first = np.full(int(entry.max()) + 1, len(batches), dtype=np.int64)
-    np.minimum.at(first, entry, owner)
-    repeats = owner > first[entry]
-    return [
-        rows[repeats & (owner == position)] - starts[position]
-        for position in range(len(batches))
-    ]
 
 
 def stream_ranks(streams: Sequence[LabelSet], stream: StreamIndex) -> StreamIndex:
@@ -185,33 +156,6 @@ def _later_equals(
     entry = _entry_ids(batch.take(rows), [group[places]])
     _, firsts = np.unique(entry, return_index=True)
     return np.delete(places, firsts)
-
-
-def _rows_of_shared_times(batches: Sequence[EntryBatch]) -> Rows:
-    """Return the rows, numbered across all batches, whose key is in another batch too.
-
-    The key of a row is its stream, timestamp and line length.
-    """
-    if sum(map(len, batches)) == 0:
-        return np.zeros(0, dtype=np.int64)
-    owner = np.repeat(np.arange(len(batches)), [len(batch) for batch in batches])
-    timestamp_ns = np.concatenate([batch.timestamp_ns for batch in batches])
-    stream = np.concatenate([batch.stream for batch in batches])
-    length = np.concatenate([batch.line_bytes() for batch in batches])
-    key = _packed([stream, timestamp_ns, length])
-    return np.flatnonzero(_in_several_batches(key, owner))
-
-
-def _in_several_batches(
-    key: npt.NDArray[np.uint64], owner: _Ints
-) -> npt.NDArray[np.bool_]:
-    order = np.argsort(key)
-    starts = run_starts(key[order])
-    owners = owner[order]
-    mixed = np.minimum.reduceat(owners, starts) != np.maximum.reduceat(owners, starts)
-    several = np.empty(len(key), dtype=np.bool_)
-    several[order] = np.repeat(mixed, np.diff(np.append(starts, len(key))))
-    return several
 
 
 def _entry_ids(batch: EntryBatch, keys: Sequence[npt.NDArray[np.integer]]) -> _Ints:

@@ -4,8 +4,7 @@ import pytest
 from fakes.entry_batches import batch_of, entry_rows, file_order, rows_of
 from hypothesis import given
 
-from loki_py.chunks.sorting import duplicate_rows, sort_and_deduplicate
-from loki_py.model.batch import concat
+from loki_py.chunks.sorting import sort_and_deduplicate
 
 A, B = {"app": "a"}, {"app": "b"}
 
@@ -86,46 +85,3 @@ def test_keys_wider_than_64_bits_sort_too():
     batch, _ = sort_and_deduplicate(batch_of(rows))
 
     assert rows_of(batch) == sorted(rows_of(batch_of(rows)), key=file_order)
-
-
-@given(entry_rows, entry_rows, entry_rows)
-def test_duplicate_rows_finds_rows_seen_in_earlier_batches(first, second, third):
-    """A row is reported if and only if an earlier batch has an equal one."""
-    parts = [first, second + first[:3], third + second[:3]]
-    streams = batch_of([row for part in parts for row in part]).streams
-    batches = [batch_of(part, streams=streams) for part in parts]
-
-    found = duplicate_rows(batches)
-
-    seen = []
-    for batch, rows in zip(batches, found, strict=True):
-        mine = rows_of(batch)
-        assert rows.tolist() == [i for i, row in enumerate(mine) if row in seen]
-        seen += mine
-
-
-def test_duplicate_rows_ignores_duplicates_within_one_batch():
-    batch = batch_of([(A, 1, "x"), (A, 1, "x")])
-    other = batch_of([(A, 2, "x")])
-    other = type(other)(batch.streams, *_columns(other))
-
-    assert [rows.tolist() for rows in duplicate_rows([batch, other])] == [[], []]
-
-
-def test_duplicate_rows_of_overlapping_batches_are_the_overlap():
-    streams = batch_of([(A, 0, ""), (B, 0, "")]).streams
-    batches = [
-        batch_of(
-            [(A, t, f"line {t}") for t in range(start, start + 6)], streams=streams
-        )
-        for start in (0, 3)
-    ]
-
-    dropped = duplicate_rows(batches)
-
-    assert [len(rows) for rows in dropped] == [0, 3]
-    assert len(sort_and_deduplicate(concat(batches))[0]) == 9
-
-
-def _columns(batch):
-    return batch.stream, batch.timestamp_ns, batch.line, batch.metadata

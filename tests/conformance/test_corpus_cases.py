@@ -56,14 +56,18 @@ def test_result_on_unusual_data_matches_the_recording(case):
 
 
 def test_error_messages_match_the_recording():
-    """At least 95 % of the messages equal Loki's byte for byte."""
-    wrong = []
-    errors = [case for case in CASES if case["status"] >= 400]
-    for case in errors:
+    """They equal Loki's byte for byte, unless Loki names another of several series."""
+    wrong = set()
+    for case in (each for each in CASES if each["status"] >= 400):
         got = comparison.engine_response(
             corpus_batch(), corpus.fragment_source_of, case["path"], case["params"]
         )
-        if error_text(case["body"]) != error_text(got[1]):
-            wrong.append((case["params"]["query"], error_text(got[1])))
+        texts = error_text(case["body"]), error_text(got[1])
+        if texts[0] != texts[1]:
+            wrong.add(case["params"]["query"])
+            assert len({each.partition(" for series: ")[0] for each in texts}) == 1
 
-    assert len(wrong) <= len(errors) * 0.05, wrong
+    assert wrong == {
+        'sum_over_time({app="numbers"} | logfmt | unwrap v [5m])',
+        'sum_over_time({app="numbers"} | logfmt | unwrap duration(v) [5m])',
+    }

@@ -14,7 +14,7 @@ from loki_py.ingester.head import (
 from loki_py.ingester.stream_slots import StreamSlots
 from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.arrow_batch import ArrowBatch
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
 
 
@@ -66,6 +66,22 @@ def test_short_batches_do_not_pile_up_without_queries():
     head = head_of(*[["a"]] * (3 * UNMERGED_MAX), is_read=True)
 
     assert len(head._open._batches) == 1
+
+
+def test_merging_copies_each_row_a_bounded_number_of_times(monkeypatch):
+    """Batches that have become long enough are not merged again."""
+    copied = []
+
+    def counted(batches):
+        copied.extend(map(len, batches if batches[1:] else ()))
+        return concat(batches)
+
+    monkeypatch.setattr("loki_py.ingester.head.concat", counted)
+    count = 6 * UNMERGED_MAX
+
+    head_of(*[["x" * (LONG_BYTES // 8)]] * count, is_read=True).held()
+
+    assert count / 2 < sum(copied) <= 2 * count
 
 
 def test_small_pushes_are_indexed_in_bounded_batches():

@@ -410,18 +410,6 @@ async def test_read_of_a_damaged_block_fails_with_an_error_that_names_the_block(
             await rows_of(ingester)
 
 
-async def test_many_medium_pushes_are_merged_in_bounded_work(tmp_path):
-    """A head merges its short batches, and skips those that are already long enough."""
-    rig = IngesterRig(tmp_path)
-    async with rig.ingester() as ingester:
-        for second in range(70):
-            rows = [(0, second * 10_000 + i, "x") for i in range(9_000)]
-            await ingester.push(group_of("t", rig.batch(*rows)))
-
-        selection = await ingester.select("t", ALL)
-        assert sum(fragment.rows_max for fragment in selection.fragments) == 70 * 9_000
-
-
 async def test_disk_usage_matches_df(tmp_path, monkeypatch):
     """Space that the filesystem reserves for root does not count as available."""
     rig = IngesterRig(tmp_path, disk_ratio_max=0.9)

@@ -172,13 +172,6 @@ class Sections:
         self._decoded[offset] = state, found
         return found
 
-    def are_checked(self, part: BlockPart) -> bool:
-        """Return whether the part's lines can be read without computing a checksum."""
-        state, entries = self.medium.state(), self.directory
-        return all(
-            self._cached(entries[block].lines_offset, state) for block in part.blocks
-        )
-
     def _cached(self, offset: int, state: Hashable) -> Any:
         verified_state, found = self._decoded.get(offset, (None, None))
         return found if verified_state == state else None

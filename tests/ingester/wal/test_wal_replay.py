@@ -91,8 +91,9 @@ def test_torn_last_record_is_truncated_by_the_first_replay(tmp_path):
         assert lines == [(1, "kept")]
         assert (stats.torn_bytes, stats.quarantined) == (length - last, 0)
         assert path.read_bytes() == data[:last]
+        again, stats = replayed(tmp_path)
+        assert (again, stats.torn_bytes) == (lines, 0)
 
-    assert replayed(tmp_path)[1].torn_bytes == 0
     assert not (tmp_path / QUARANTINE_FOLDER).exists()
 
 
