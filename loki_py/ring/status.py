@@ -11,8 +11,8 @@ from loki_py.ring.desc import InstanceDesc, Placement
 from loki_py.ring.replication import lost_domains_max, quorum_of
 from loki_py.ring.reports import Misconfiguration
 
-UNKNOWN_RELEASE = "f25f94c5 or earlier"
-"""The name shown for releases whose ring entries carry no version."""
+UNKNOWN_RELEASE = "0.1.0"
+"""The version of the releases whose ring entries carry none."""
 
 
 class RunningRepair(msgspec.Struct, frozen=True):
