@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
 
-from bench.options import some_of
+from bench.support.options import some_of
 
 RATIO_MAX = 1.25
 ROUNDS_MAX = 3

@@ -30,16 +30,16 @@ from pathlib import Path
 
 import uvloop
 
-from bench.agents import DASHBOARD_S, PANELS, Agents, count_query, tenants_of
-from bench.bodies import FORMATS
-from bench.connections import Connection, Request
-from bench.live_costs import counters_of, etcd_costs, push_costs, resources
-from bench.live_pushes import Pusher, connections_to, summary_of
-from bench.live_targets import targets_of
-from bench.options import add_server_options, some_of
-from bench.server import Server, settled_cpu_s_of
-from bench.stores import Loki, Store
-from bench.workload import NS_PER_S
+from bench.support.connections import Connection, Request
+from bench.support.live_costs import counters_of, etcd_costs, push_costs, resources
+from bench.support.live_pushes import Pusher, connections_to, summary_of
+from bench.support.live_targets import targets_of
+from bench.support.options import add_server_options, some_of
+from bench.support.server import Server, settled_cpu_s_of
+from bench.support.stores import Loki, Store
+from bench.workloads.agents import DASHBOARD_S, PANELS, Agents, count_query, tenants_of
+from bench.workloads.bodies import FORMATS
+from bench.workloads.mixed_logs import NS_PER_S
 from launcher.etcd import Etcd
 
 PHASES = (

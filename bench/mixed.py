@@ -35,17 +35,17 @@ from pathlib import Path
 import numpy as np
 import polars as pl
 
-from bench import delay_proxy
-from bench.bodies import bodies_in
-from bench.multiplied_logs import MultipliedLogs
-from bench.options import add_server_options, some_of
-from bench.queries import Query, expected_of, queries_of
-from bench.real_logs import RealLogs
-from bench.server import Server, runnable_s_of, settled_cpu_s_of
-from bench.sparse_logs import SparseLogs
-from bench.stores import TENANTS, Loki, Store, VictoriaLogs
-from bench.targets import PRUNED, targets_of
-from bench.workload import DAY_NS, Logs, Workload
+from bench.support import delay_proxy
+from bench.support.mixed_targets import PRUNED, targets_of
+from bench.support.options import add_server_options, some_of
+from bench.support.server import Server, runnable_s_of, settled_cpu_s_of
+from bench.support.stores import TENANTS, Loki, Store, VictoriaLogs
+from bench.workloads.bodies import bodies_in
+from bench.workloads.mixed_logs import DAY_NS, Logs, Workload
+from bench.workloads.multiplied_logs import MultipliedLogs
+from bench.workloads.queries import Query, expected_of, queries_of
+from bench.workloads.real_logs import RealLogs
+from bench.workloads.sparse_logs import SparseLogs
 from launcher.ports import free_port
 
 DISK_STATES = ("hot", "flushed", "compacted")

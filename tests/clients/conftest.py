@@ -11,7 +11,7 @@ import pytest
 from e2e.harness import Api, until
 from fakes.required import require
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 
 HERE = Path(__file__).parent

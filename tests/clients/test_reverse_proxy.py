@@ -14,7 +14,7 @@ from fakes.nginx_server import running_nginx
 from websockets.asyncio.client import connect
 from websockets.exceptions import InvalidStatus
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 
 CONFIG = (Path(__file__).parent / "nginx.conf").read_text()

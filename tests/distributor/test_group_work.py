@@ -12,7 +12,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
 )
 
-from bench.bodies import json_of, otlp_of, protobuf_of
+from bench.workloads.bodies import json_of, otlp_of, protobuf_of
 from loki_py.config.limits import Limits
 from loki_py.config.otlp import OtlpRules
 from loki_py.distributor.group_work import (

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from bench.server import Server
+from bench.support.server import Server
 
 __all__ = ["Api", "Ledger", "Response", "Server", "Writers", "until"]
 

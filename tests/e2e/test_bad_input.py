@@ -15,7 +15,7 @@ import pytest
 import zstandard
 from harness import PUSH, Api, Server
 
-from bench.server import MIB, memory_of
+from bench.support.server import MIB, memory_of
 
 BODY_BYTES_MAX = 8 * MIB
 DECODED_BYTES_MAX = 32 * MIB

@@ -15,7 +15,7 @@ from fakes.azurite_server import AzuriteServer
 from fakes.gcs_server import GcsServer
 from fakes.loki_buckets import expected, unpacked
 
-from bench.server import Server
+from bench.support.server import Server
 from loki_py.config.loader import parse_config
 from loki_py.storage.cloud_client import CloudClient
 

@@ -176,7 +176,9 @@ def test_wal_truncated_in_its_last_record_keeps_earlier_records(
                 found = {
                     key: sorted(pairs_of(response_of(api, *key))) for key in WRITTEN
                 }
+            assert not DAMAGE.search(server.log_tail())
 
+        assert not [*copy.glob("data/wal/quarantine/*")]
         assert found == {**WRITTEN, (STREAMS[-1], PUSHES - 1): []}, f"cut by {cut}"
         shutil.rmtree(copy)
 

@@ -1,6 +1,6 @@
 """A real server ingests objects from MinIO's bucket events, and is killed midway."""
 
-from bench.feeder import run
+from bench.features.feeder import run
 
 
 def test_feeder_stores_each_entry_once_despite_kills_and_repeated_events(

@@ -13,7 +13,7 @@ from hypothesis.errors import Unsatisfiable
 from schemathesis.generation import GenerationMode
 from schemathesis.specs.openapi.checks import status_code_conformance
 
-from bench.server import cpu_ms_of
+from bench.support.server import cpu_ms_of
 from loki_py.api.auth.gates import Access, access_of
 from loki_py.api.push.handler import PUSH_ROUTES
 from loki_py.api.push.lines import LINES_ROUTES

@@ -10,9 +10,9 @@ import polars as pl
 import pytest
 from harness import NS_PER_S, PUSH, Api, Server, until
 
-from bench.bodies import bodies_of
-from bench.incidents import KINDS, rank_of, scenario_of
-from bench.workload import DAY_NS, Workload
+from bench.workloads.bodies import bodies_of
+from bench.workloads.incidents import KINDS, rank_of, scenario_of
+from bench.workloads.mixed_logs import DAY_NS, Workload
 
 ALL = '{service_name=~".+"}'
 # A fixed day keeps the tests repeatable: which lines are sampled depends on timestamps.

@@ -8,9 +8,9 @@ from collections import Counter
 import pytest
 
 from bench import live
-from bench.agents import tenants_of
-from bench.connections import StatusError
-from bench.live_pushes import Sent, summary_of
+from bench.support.connections import StatusError
+from bench.support.live_pushes import Sent, summary_of
+from bench.workloads.agents import tenants_of
 
 pytestmark = pytest.mark.slow
 SMALL = "--agents 3 --tenants 3 --seconds 2 --history 60 --settle 0 --phases panels"

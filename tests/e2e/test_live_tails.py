@@ -16,7 +16,7 @@ from e2e.harness import Api, Server, until
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
-from bench.server import cpu_s_of
+from bench.support.server import cpu_s_of
 
 TAIL = "/loki/api/v1/tail"
 MANY = {"limits_config.max_concurrent_tail_requests": "5000"}

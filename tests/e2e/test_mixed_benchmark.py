@@ -10,12 +10,12 @@ import polars as pl
 import pytest
 from fakes.required import require
 
-from bench.multiplied_logs import MultipliedLogs
-from bench.queries import expected_of, queries_of
-from bench.real_logs import RealLogs
-from bench.reference import difference
-from bench.targets import targets_of
-from bench.workload import HOUR_NS, Incident, Workload
+from bench.support.mixed_targets import targets_of
+from bench.workloads.mixed_logs import HOUR_NS, Incident, Workload
+from bench.workloads.multiplied_logs import MultipliedLogs
+from bench.workloads.queries import expected_of, queries_of
+from bench.workloads.real_logs import RealLogs
+from bench.workloads.reference import difference
 
 PROGRAM = Path(__file__).parents[2] / "bench" / "mixed.py"
 

@@ -53,9 +53,10 @@ def test_other_users_cannot_read_the_files_of_a_store(
 def test_only_the_stores_own_folders_are_made_private(tmp_path):
     for name in ("wal", "other"):
         (tmp_path / name).mkdir()
+    tmp_path.chmod(0o755)
 
     keep_private(parse_config("", assignments=[f"common.path_prefix={tmp_path}"]))
 
     modes = {path.name: mode for path, mode in modes_below(tmp_path).items()}
     assert modes == {"wal": 0o700, "other": 0o755}
-    assert stat.S_IMODE(tmp_path.stat().st_mode) == 0o700  # as pytest made it
+    assert stat.S_IMODE(tmp_path.stat().st_mode) == 0o755

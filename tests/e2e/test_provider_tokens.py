@@ -16,7 +16,7 @@ from opentelemetry.proto.collector.logs.v1 import (
 )
 from websockets.sync.client import connect
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 from loki_py.client import FlightClient
 

@@ -10,7 +10,7 @@ import pytest
 from harness import Api, Server, until
 from websockets.sync.client import connect
 
-from bench.server import cpu_s_of
+from bench.support.server import cpu_s_of
 from loki_py.config.units import NS_PER_S
 
 HALF_A_HEAD = b"POST /loki/api/v1/push HTTP/1.1\r\nHost: x\r\nContent-Le"

@@ -21,7 +21,7 @@ from urllib.parse import urlencode
 from e2e.harness import Api, until
 from fakes.etcd_server import EtcdServer
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 from launcher.programs import freeze
 

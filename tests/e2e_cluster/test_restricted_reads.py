@@ -7,7 +7,7 @@ import pytest
 from e2e_cluster.harness import Cluster
 from e2e_cluster.restricted_reads import API, TENANTS, Scenario, Store, tokens
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 from loki_py.api.auth import gates
 

@@ -10,7 +10,7 @@ from fakes.certificates import Authority
 from fakes.nginx_server import running_nginx
 from helm_program import notes, rendered
 
-from bench import server as bench_server
+from bench.support import server as bench_server
 from launcher.ports import free_port
 
 STORE = "logs-loki-py.obs.svc.cluster.local"

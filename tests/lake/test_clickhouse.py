@@ -24,7 +24,7 @@ from fakes.lakes import (
     settings_of,
 )
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 from loki_py.config.loader import parse_config, print_config
 from loki_py.errors import ConfigInvalid

@@ -24,7 +24,7 @@ from fakes.lakes import (
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.exceptions import ForbiddenError, NoSuchNamespaceError, NoSuchTableError
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 
 pytestmark = [

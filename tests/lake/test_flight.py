@@ -21,7 +21,7 @@ from fakes.lakes import (
 )
 from pyarrow import flight
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 from loki_py.client import FlightClient, RequestFailed
 from loki_py.errors import BodyTooLarge, ValidationFailed

@@ -10,7 +10,7 @@ from fakes.fault_proxy import FaultProxy
 from fakes.memcached_server import MemcachedServer
 from fakes.s3_servers import RcloneServer
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 from loki_py.storage.s3 import new_client
 

@@ -12,7 +12,7 @@ from fakes.required import require
 from playwright.sync_api import expect, sync_playwright
 from ui.shop_logs import shop_streams
 
-from bench.server import Server
+from bench.support.server import Server
 
 AXE = Path(__file__).parents[2] / "node_modules/axe-core/axe.min.js"
 TEST_S_MAX = 300

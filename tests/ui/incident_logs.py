@@ -3,8 +3,8 @@
 from playwright.sync_api import expect
 from ui.conftest import push_json
 
-from bench.bodies import bodies_in
-from bench.incidents import scenario_of
+from bench.workloads.bodies import bodies_in
+from bench.workloads.incidents import scenario_of
 
 HOUR_NS = 3_600 * 10**9
 START_NS = 1_767_261_600 * 10**9

@@ -17,7 +17,7 @@ from e2e.harness import Api
 from playwright.sync_api import sync_playwright
 from ui.incident_logs import push_incident
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.cluster import LocalCluster
 from loki_py.model.levels import ERROR_LEVELS
 

@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 from ui.conftest import QUERY_LIMITS, push
 from ui.incident_logs import push_incident, select_last_fifth
 
-from bench.server import Server
+from bench.support.server import Server
 
 DAY_NS = 86_400 * 10**9
 

@@ -14,7 +14,7 @@ import pytest
 from playwright.sync_api import expect
 from ui.conftest import Reader, push, query_in, search, serious_violations, state_of
 
-from bench.server import Server
+from bench.support.server import Server
 
 LOGHUB = os.environ.get("LOKI_PY_LOGHUB", "")
 SHOP = '{app="shop"}'

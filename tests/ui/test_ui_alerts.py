@@ -9,7 +9,7 @@ from fakes.http_receiver import HttpReceiver
 from playwright.sync_api import expect
 from ui.conftest import push, search, serious_violations
 
-from bench.server import Server
+from bench.support.server import Server
 
 NAME = "Cards / {{ 100% }}.."
 

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import expect
 from ui.conftest import Reader
 
-from bench.server import Server
+from bench.support.server import Server
 
 TOKEN = "lpy_a-token.of_a~reader"
 TENANTS = ["team-a", "team-b"]

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import expect
 from ui.conftest import push, search, serious_violations, state_of
 
-from bench.server import Server
+from bench.support.server import Server
 from loki_py.model.levels import ERROR_LEVELS
 
 ID = 9_007_199_254_740_993

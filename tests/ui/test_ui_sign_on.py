@@ -17,7 +17,7 @@ from fakes.oidc_provider import CLIENT_ID, CLIENT_SECRET, OidcProvider
 from playwright.sync_api import expect
 from ui.conftest import Reader, push, search, serious_violations, state_of
 
-from bench.server import Server
+from bench.support.server import Server
 from launcher.ports import free_port
 
 GROUPS = [str(uuid.UUID(int=number * 3**70)) for number in range(200)]

@@ -5,7 +5,7 @@ import tracemalloc
 import pyarrow as pa
 import pytest
 
-from bench.oversized import (
+from bench.features.oversized import (
     BODIES,
     LINE,
     LINES,
@@ -22,7 +22,7 @@ from bench.oversized import (
     repeated,
     sender,
 )
-from bench.server import MIB, Server, memory_of, reset_peak_memory
+from bench.support.server import MIB, Server, memory_of, reset_peak_memory
 from loki_py.api.http.bodies import BodyReservation, BytesInFlight
 from loki_py.base.encoding.compression import decompress
 from loki_py.errors import ClientGone, Overloaded

@@ -8,7 +8,7 @@ import httpx
 import pytest
 from fakes.pushes import Pushes
 
-from bench.server import Server
+from bench.support.server import Server
 from loki_py.api.http.bodies import BytesInFlight
 from loki_py.api.push import handler as push
 from loki_py.api.push.bodies import PushCaps

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from e2e.harness import Api
 
-from bench.server import Server
+from bench.support.server import Server
 from loki_py.app.machine import raise_files_max
 from loki_py.base.system import linux as system
 from loki_py.base.system.mapped_file import MappedFile

@@ -1,0 +1,1 @@
+"""A benchmark for each feature that the main workloads leave out; see `feature.py`."""

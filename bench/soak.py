@@ -1,0 +1,138 @@
+"""Run a cluster for a long time, and check its counts and its use of resources.
+
+    soak.py                    90 minutes: three members, etcd, MinIO and memcached
+            --minutes 240 --tenants 500 --agents 1000
+            --folder DIR       keep the data and the logs
+
+Agents push while their pods are replaced; dashboards, tails and rules read. Every fifth
+tenant has a short retention, and one member is killed and started again. Prints a JSON
+line for each minute and for each check. Exits with status 1 if a check fails.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import json
+import signal
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import uvloop
+
+from bench.support.client import report
+from bench.support.soak_checks import count_checks, level_checks, log_check, sample_of
+from bench.support.soak_load import Load
+from launcher.cluster import LocalCluster
+from launcher.ports import free_port
+
+MEMBERS = 3
+SAMPLES = 90
+
+AGES = {
+    "ingester.head_max_age": 1,
+    "ingester.chunk_idle_period": 3,
+    "ingester.max_chunk_age": 5,
+    "compactor.compaction_interval": 3,
+}
+RETENTION = 20
+KILL_AT = 15
+"""These are in 90ths of the run, so that a run of any length has many of each cycle."""
+
+SETTINGS = {
+    "compactor.retention_delete_delay": "5m",
+    "ingester.hot_tier_size": "128MB",
+    "ingester.unordered_writes_window": "1h",
+    "pattern_ingester.enabled": "true",
+}
+
+
+def settings_of(args: argparse.Namespace, folder: Path, load: Load) -> dict[str, str]:
+    overrides = {t: {"retention_period": f"{s}s"} for t, s in load.retention_s.items()}
+    (file := folder / "overrides.yaml").write_text(json.dumps({"overrides": overrides}))
+    return {
+        **{key: f"{max(round(n * load.tick_s), 1)}s" for key, n in AGES.items()},
+        **SETTINGS,
+        "runtime_config.file": str(file),
+        "ruler.webhooks": json.dumps({"soak": {"url": load.webhook_url}}),
+        **dict(args.set),
+    }
+
+
+async def crash(cluster: LocalCluster, load: Load) -> None:
+    """Kill a member and start it again; new requests avoid it meanwhile."""
+    await asyncio.sleep(KILL_AT * load.tick_s)
+    member = cluster.members["member-2"]
+    with load.without(member.url):
+        member.kill()
+        member.launch()
+        await asyncio.to_thread(member.wait_ready)
+
+
+async def soak(cluster: LocalCluster, load: Load) -> list[dict]:
+    """Run the load and sample the cluster; return the checks."""
+    samples, urls = [], [member.url for member in cluster.members.values()]
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(load.run(urls, SAMPLES * load.tick_s))
+        tasks.create_task(crash(cluster, load))
+        begin_s = time.monotonic()
+        for tick in range(1, SAMPLES + 1):
+            await asyncio.sleep(begin_s + tick * load.tick_s - time.monotonic())
+            with contextlib.suppress(OSError, AssertionError):  # a member is down
+                samples.append(sample := await asyncio.to_thread(sample_of, cluster))
+                minute = round(tick * load.tick_s / 60, 1)
+                report(measured="sample", minute=minute, **sample, **load.counts)
+    return [
+        *await load.checks(),
+        *await count_checks(urls, load),
+        *level_checks(samples),
+        log_check(cluster),
+    ]
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--minutes", type=float, default=90)
+    parser.add_argument("--tenants", type=int, default=50)
+    parser.add_argument("--agents", type=int, default=100)
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--folder", type=Path, help="a new directory")
+    parser.add_argument(
+        "--set", action="append", default=[], metavar="KEY=VALUE",
+        type=lambda setting: setting.split("=", 1),
+    )  # fmt: skip
+    args = parser.parse_args()
+    if args.minutes < 3:
+        parser.error("--minutes must be at least 3, so that rules are evaluated")
+    if not 1 <= args.tenants <= args.agents:
+        parser.error("--tenants must be between 1 and --agents")
+    if args.folder and args.folder.exists():
+        parser.error(f"{args.folder} exists")
+    return args
+
+
+def main() -> int:
+    args = arguments()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers too
+    tick_s = args.minutes * 60 / SAMPLES
+    load = Load(
+        agents=args.agents,
+        tenants=args.tenants,
+        seed=args.seed,
+        tick_s=tick_s,
+        retention_s=round(RETENTION * tick_s),
+        webhook_port=free_port(),
+    )
+    with tempfile.TemporaryDirectory(prefix="soak-") as temporary:
+        (folder := args.folder or Path(temporary)).mkdir(parents=True, exist_ok=True)
+        settings = settings_of(args, folder.absolute(), load)
+        with LocalCluster(folder, MEMBERS, settings=settings) as cluster:
+            checks = uvloop.run(soak(cluster, load))
+    for check in checks:
+        report(measured="check", **check)
+    return any(check["problem"] for check in checks)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
