@@ -1,4 +1,4 @@
-# The cluster of docs/cluster-setup.md in containers, with MinIO and Grafana:
+# The cluster of docs/operate/cluster-setup.md in containers, with MinIO and Grafana:
 #
 #   docker compose up --build
 #

@@ -135,7 +135,7 @@ common:
         min_period: 100ms
         max_period: 3s
         max_retries: 5
-    # Or one of these; see docs/storage.md.
+    # Or one of these; see docs/operate/storage.md.
     azure:
       container_name: ""
       environment: AzureGlobal
@@ -255,7 +255,7 @@ compactor:
 storage:
   disk_share_max: 0.0               # 0.8: beyond 80 % of the disk, oldest days are deleted
 
-ruler:                              # see docs/rules.md
+ruler:                              # see docs/query/rules.md
   alertmanager_url: ""              # http://localhost:9093; comma-separated
   enable_alertmanager_discovery: false
   alertmanager_refresh_interval: 1m
@@ -307,7 +307,7 @@ frontend:
 pattern_ingester:
   enabled: false
 
-# Imports the log files that appear in buckets: docs/feeder.md.
+# Imports the log files that appear in buckets: docs/send/feeder.md.
 feeder:
   sources: []                       # [{bucket: logs, prefix: apps/}]
   list_interval: 10m                # 0s: events only
@@ -392,7 +392,7 @@ limits_config:
   max_query_series: 500
   max_entries_limit_per_query: 5000
 
-# The logs as an Iceberg table, in ClickHouse, and over Arrow Flight; see docs/lake.md.
+# The logs as an Iceberg table, in ClickHouse, and over Arrow Flight; see docs/query/sql.md.
 lake:
   enabled: false
   clickhouse: []

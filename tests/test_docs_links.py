@@ -62,3 +62,38 @@ def test_source_files_that_a_page_names_exist(name):
         for each in named
         if not any(f"/{path}".endswith(f"/{each}") for path in FILES)
     ] == []
+
+
+def test_index_links_to_every_page_of_the_manual():
+    index = ROOT / "docs/README.md"
+    linked = set(re.findall(r"\]\(([^)#]+)", index.read_text()))
+    pages = {name.removeprefix("docs/") for name in PAGES if name.startswith("docs/")}
+    own = {name for name in pages if not name.startswith(("formats/", "decisions/"))}
+
+    assert own - linked == {"README.md"}
+
+
+def test_only_the_upgrade_page_names_released_commits():
+    upgrade = "docs/operate/upgrade.md"
+    commits = set(re.findall(r"`([0-9a-f]{7,8})`", (ROOT / upgrade).read_text()))
+
+    assert len(commits) >= 4
+    assert [
+        name
+        for name in PAGES
+        if any(commit in (ROOT / name).read_text() for commit in commits)
+    ] == [upgrade]
+
+
+def test_pages_that_source_files_name_exist():
+    """Error messages, comments and sample configurations refer to the manual."""
+    sources = [name for name in FILES if name.endswith((".py", ".js", ".yaml"))]
+    named = {
+        page
+        for name in sources
+        if "node_modules" not in name
+        for page in re.findall(r"(?<![\w/])docs/[\w/-]+\.md", (ROOT / name).read_text())
+    }
+
+    assert len(named) > 10
+    assert named - FILES == set()

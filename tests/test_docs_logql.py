@@ -1,4 +1,4 @@
-"""Run every example in docs/logql.md, and check that each LogQL feature has one."""
+"""Run every example in docs/reference/logql.md; each LogQL feature must have one."""
 
 import dataclasses
 import re
@@ -18,7 +18,9 @@ from loki_py.logql.stages.registry import STAGES
 from loki_py.logql.template.builtins import BUILTINS
 from loki_py.logql.template.functions import FUNCTIONS
 
-PAGE = (Path(__file__).parent.parent / "docs" / "logql.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parent.parent / "docs/reference/logql.md").read_text(
+    encoding="utf-8"
+)
 LABELS = {
     "app": "shop", "n": "7", "x": "2.5", "text": "Hello World", "took": "1m30s",
     "size": "2KB", "json": '{"a":[1,2]}', "when": "2026-01-02T03:04:05Z",

@@ -45,7 +45,7 @@ def described(tmp_path_factory):
 
 
 def shown(value):
-    """Format a setting's default value as docs/configuration.md writes it."""
+    """Format a setting's default value as docs/reference/configuration.md writes it."""
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, list):
@@ -64,7 +64,7 @@ def test_every_setting_is_documented_with_its_default_and_meaning():
             value = value[part]
         expected.append((f"`{key}`", f"`{shown(value)}`"))
 
-    rows = rows_of("configuration.md")
+    rows = rows_of("reference/configuration.md")
 
     assert sorted(tuple(row[:2]) for row in rows) == sorted(expected)
     assert all(len(row) == 3 and row[2].endswith((".", ").")) for row in rows)
@@ -90,11 +90,13 @@ def test_every_metric_is_documented_with_its_labels_and_meaning(metrics):
         for name, (kind, labels, text) in metrics.items()
     ]
 
-    assert sorted(rows_of("metrics.md")) == sorted(expected)
+    assert sorted(rows_of("reference/metrics.md")) == sorted(expected)
 
 
 def test_every_route_is_documented_with_its_methods(described):
-    headings = re.findall(r"^### (.+)$", (DOCS / "api.md").read_text(), re.MULTILINE)
+    headings = re.findall(
+        r"^### (.+)$", (DOCS / "reference/api.md").read_text(), re.MULTILINE
+    )
     expected = [
         " ".join([*(method.upper() for method in methods), path])
         for path, methods in described.items()
@@ -110,7 +112,9 @@ def parameter_table(text):
 
 
 def test_every_route_is_documented_with_its_parameters_and_scope(described):
-    parts = re.split(r"^### ", (DOCS / "api.md").read_text(), flags=re.MULTILINE)
+    parts = re.split(
+        r"^### ", (DOCS / "reference/api.md").read_text(), flags=re.MULTILINE
+    )
     common = parameter_table(parts[0])
     for part in parts[1:]:
         path = part.partition("\n")[0].split()[-1]
@@ -176,7 +180,7 @@ def test_each_kind_of_problem_has_one_alert_and_is_documented_with_it():
         for rule in rules
         if (found := re.search(r'loki_py_problems{kind="(\w+)"}', rule["expr"]))
     ]
-    page = (DOCS / "status.md").read_text()
+    page = (DOCS / "reference/problems.md").read_text()
 
     documented = re.findall(r"^\| `(\w+)` \|.*`(LokiPy\w+)` \|$", page, re.MULTILINE)
 
@@ -187,7 +191,7 @@ def test_each_kind_of_problem_has_one_alert_and_is_documented_with_it():
 
 
 def test_each_reason_of_a_refusal_has_a_remedy_and_a_row_in_the_runbook():
-    page = (DOCS / "missing-logs.md").read_text()
+    page = (DOCS / "reference/refusals.md").read_text()
     constants = (value for name, value in vars(refusals).items() if name.isupper())
     named = {
         each for each in constants if isinstance(each, str) and each.isidentifier()
@@ -208,8 +212,9 @@ def test_grafana_data_source_has_the_type_loki():
     assert source["url"] == "http://localhost:3100"
 
 
-def test_examples_in_the_security_docs_are_valid_configurations():
-    text = (DOCS / "security.md").read_text()
+@pytest.mark.parametrize("page", ["security.md", "single-sign-on.md"])
+def test_examples_in_the_security_docs_are_valid_configurations(page):
+    text = (DOCS / "operate" / page).read_text()
     numbers = itertools.count(1)
     blocks = re.findall(r"```yaml\n(.+?)```", text, re.DOTALL)
     assert blocks
@@ -219,7 +224,7 @@ def test_examples_in_the_security_docs_are_valid_configurations():
 
 
 def test_configuration_page_lists_all_loki_limits_that_have_no_effect():
-    text = (DOCS / "configuration.md").read_text()
+    text = (DOCS / "reference/configuration.md").read_text()
     listed = re.search(r"Loki's other limits are read.*?\n\n", text, re.DOTALL).group()
     moved = {"per_tenant_override_config", "per_tenant_override_period"}
 

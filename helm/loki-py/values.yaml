@@ -46,7 +46,7 @@ loki:
   # Additional loki-py configuration; it overrides what the chart generates.
   config: {}
 
-# Who may do what; see docs/security.md. With tokens or issuers, every request needs a token.
+# Who may do what; see docs/operate/security.md. With tokens or issuers, every request needs a token.
 security:
   # Hashes from `loki-py token`: [{name, sha256, tenants, scopes, selectors}]
   tokens: []
@@ -289,8 +289,8 @@ read:
   extraVolumes: []
   extraVolumeMounts: []
 
-# Compacts and deletes flushed data, and evaluates rules: see docs/compaction.md and
-# docs/rules.md. With 0 replicas, none of this runs.
+# Compacts and deletes flushed data, and evaluates rules: see docs/operate/compaction.md and
+# docs/query/rules.md. With 0 replicas, none of this runs.
 backend:
   replicas: 1
   resources:

@@ -296,7 +296,7 @@ class Client:
         end: Moment | None = None,
         limit: int = 20,
     ) -> dict[str, Any]:
-        """Return what changed from the time before the range; see docs/insights.md."""
+        """Return what changed from the time before; see docs/query/insights.md."""
         params = [*_range_params(start, end, selector=query), ("limit", str(limit))]
         return decode_insight(self._get(f"{API}/insights/changes", params))
 
@@ -308,7 +308,7 @@ class Client:
         end: Moment | None = None,
         limit: int = 50,
     ) -> dict[str, Any]:
-        """Return the most frequent patterns of a log query; see docs/insights.md."""
+        """Return a log query's most frequent patterns; see docs/query/insights.md."""
         params = [*_range_params(start, end, selector=query), ("limit", str(limit))]
         return decode_insight(self._get(f"{API}/insights/patterns", params))
 

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable
 
 from loki_py.config.scalars import value_of
 
-PAGE = "docs/configuration.md"
+PAGE = "docs/reference/configuration.md"
 
 SHOWN_CHARS_MAX = 100
 """The longest string that a message shows; for longer strings it shows the type."""

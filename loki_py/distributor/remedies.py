@@ -1,4 +1,4 @@
-"""The setting and the remedy for each reason of a refusal (docs/missing-logs.md)."""
+"""The setting and the remedy for each refusal (docs/reference/refusals.md)."""
 
 from collections.abc import Mapping
 from typing import NamedTuple

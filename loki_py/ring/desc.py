@@ -121,14 +121,13 @@ class InstanceDesc:
         registered_ns: when the instance first registered, by its own clock.
         started_ns: when this process started; distinguishes two processes with one id.
         heartbeat_ns: its last heartbeat, by its own clock.
-        cluster_id, disk_id: see `identity`; empty if the writer ran commit `f25f94c5`
-            or earlier.
+        cluster_id, disk_id: see `identity`; empty if the writer ran release 0.1.0.
         release: the version of loki_py that it runs; also empty for those old writers.
         reads: the newest version of each shared format that it can read, by name.
         holding, repair: set only in holder keys and repair markers; see `holders`.
         report: set only in the ring of all processes.
         process_id: names its heartbeat key (`heartbeats`). If empty, each write of the
-            entry is a heartbeat, as in `c6be589c` and earlier.
+            entry is a heartbeat, as in 0.2.0 and earlier.
         seen_ns: when we saw the heartbeat, in contact time (`RingDesc`); not stored.
     """
 

@@ -1,4 +1,4 @@
-"""The example of docs/rules.md does what the page says."""
+"""The example of docs/query/rules.md does what the page says."""
 
 import re
 from pathlib import Path
@@ -12,7 +12,7 @@ from loki_py.base.runtime.logs import LogLevel
 from loki_py.cli.main import command_line
 from loki_py.config.loader import parse_config
 
-PAGE = (Path(__file__).parents[2] / "docs" / "rules.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/query/rules.md").read_text()
 MINUTE_NS = 60_000_000_000
 NOW_NS = 29_000_000 * MINUTE_NS
 

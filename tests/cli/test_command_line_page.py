@@ -1,4 +1,4 @@
-"""docs/command-line.md lists every command, and only options that exist."""
+"""docs/reference/command-line.md lists every command, and only options that exist."""
 
 import re
 from pathlib import Path
@@ -7,7 +7,7 @@ import typer
 
 from loki_py.cli.main import command_line
 
-PAGE = (Path(__file__).parents[2] / "docs" / "command-line.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/reference/command-line.md").read_text()
 
 
 def commands():

@@ -1,4 +1,4 @@
-"""`docs/clients.md` shows only tested snippets and pinned client versions."""
+"""The page on logging libraries has only tested snippets and pinned versions."""
 
 import json
 import re
@@ -7,14 +7,15 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "clients.md").read_text()
+PAGE = (ROOT / "docs/send/logging-libraries.md").read_text()
 FOLDER = ROOT / "tests" / "clients"
 PROGRAMS = [
     *FOLDER.glob("programs/*.py"),
     *FOLDER.glob("node/*.js"),
     *FOLDER.glob("*.conf"),
 ]
-SNIPPETS = re.findall(r"(?ms)^```\w*\n(.*?)^```", PAGE)
+PROXY_PAGE = (ROOT / "docs/operate/reverse-proxy.md").read_text()
+SNIPPETS = re.findall(r"(?ms)^```\w*\n(.*?)^```", PAGE + PROXY_PAGE)
 
 
 @pytest.mark.parametrize(

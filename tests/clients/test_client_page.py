@@ -1,4 +1,4 @@
-"""`docs/client.md`: every example runs and returns the documented result."""
+"""Every example of the Python client's page returns the documented result."""
 
 import ast
 import logging
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-PAGE = Path(__file__).parents[2] / "docs" / "client.md"
+PAGE = Path(__file__).parents[2] / "docs/send/python-client.md"
 DEFAULT_URL = "http://127.0.0.1:3100"
 ARROW = re.compile(r"#\s*→\s*(.*)$")
 

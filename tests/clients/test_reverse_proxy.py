@@ -1,4 +1,4 @@
-"""The nginx configuration of docs/clients.md, in front of a real store."""
+"""The nginx configuration of docs/operate/reverse-proxy.md, with a real store."""
 
 import asyncio
 import json

@@ -71,8 +71,8 @@ def test_all_unknown_keys_are_reported_together():
         parse_config("kitchen: {}\nfrontend: {colour: blue}")
 
     assert str(caught.value) == (
-        "unknown key 'kitchen'; docs/configuration.md lists all;"
-        " unknown key 'frontend.colour'; docs/configuration.md lists all"
+        "unknown key 'kitchen'; docs/reference/configuration.md lists all;"
+        " unknown key 'frontend.colour'; docs/reference/configuration.md lists all"
     )
 
 
@@ -116,11 +116,11 @@ def test_number_and_boolean_settings_follow_yaml_syntax():
     ("text", "hint"),
     [
         ("server: {http_port: 1}", "'server.http_listen_port'"),
-        ("server: {enabled: true}", "docs/configuration.md lists all"),
+        ("server: {enabled: true}", "docs/reference/configuration.md lists all"),
         ("http_listen_port: 1", "'server.http_listen_port'"),
         ("schema_confg: {}", "'schema_config'"),
         ("compactor: {retention_enabld: true}", "'compactor.retention_enabled'"),
-        ("ingester: {kitchen: 1}", "docs/configuration.md lists all"),
+        ("ingester: {kitchen: 1}", "docs/reference/configuration.md lists all"),
     ],
 )
 def test_hint_suggests_a_related_key_or_points_to_the_docs(text, hint):

@@ -115,7 +115,7 @@ def test_an_empty_overrides_file_overrides_nothing():
     [
         (
             "overrides: {a: {b: 1}}",
-            "overrides.a: unknown limit 'b'; docs/configuration.md lists all",
+            "overrides.a: unknown limit 'b'; docs/reference/configuration.md lists all",
         ),
         ("override: {}", "unknown section 'override'"),
         ("a: [", "not YAML"),

@@ -1,4 +1,4 @@
-"""Operational events, handled as in docs/operations.md, with etcd, MinIO and memcached.
+"""Operational events, handled as the manual says, with etcd, MinIO and memcached.
 
 A writer and a reader run throughout. Each test prints its measurements as a JSON line.
 Timeouts keep their defaults, except in tests that would only be waiting for a heartbeat

@@ -1,4 +1,4 @@
-"""The files and commands of docs/cluster-setup.md make a working cluster."""
+"""The files and commands of docs/operate/cluster-setup.md make a working cluster."""
 
 import contextlib
 import json
@@ -25,7 +25,7 @@ from launcher.minio import ACCESS_KEY, SECRET_KEY
 from launcher.ports import free_port
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/cluster-setup.md").read_text()
+PAGE = (ROOT / "docs/operate/cluster-setup.md").read_text()
 FILES = {path.name: path.read_text() for path in (ROOT / "deploy").iterdir()}
 NGINX = "pid FOLDER/pid; events {{}} http {{ access_log off; {paths} {server} }}"
 TEMPORARY = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")

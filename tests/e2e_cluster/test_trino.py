@@ -32,7 +32,7 @@ from fakes.trino_servers import TrinoError, trino
 from launcher.minio import ACCESS_KEY, SECRET_KEY
 from loki_py.lake.table import SnapshotPart
 
-PAGE = (Path(__file__).parents[2] / "docs" / "lake.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/query/sql.md").read_text()
 COUNTS = """
 SELECT service_name, detected_level, floor(to_unixtime("timestamp") / 3600), count(*)
 FROM loki.shop.logs GROUP BY 1, 2, 3
@@ -61,7 +61,7 @@ write_snapshot(space, "shop", catalog, location, 0)
 
 
 def catalog_of(node, minio):
-    """Return the Trino catalog from docs/lake.md, with this test's URLs and keys."""
+    """Return the manual's Trino catalog, with this test's URLs and keys."""
     text = re.search(r"```properties\n(.+?)```", PAGE, re.DOTALL)[1]
     text = text.replace("http://localhost:3100", node.url)
     text = text.replace("TOKEN", secret_of("shop"))

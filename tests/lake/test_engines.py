@@ -32,7 +32,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:Iceberg scan planning with the polars_iceberg"),
 ]
 
-PAGE = (Path(__file__).parents[2] / "docs" / "lake.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/query/sql.md").read_text()
 ENTRIES = list(entries_of())
 COUNTS = expected_counts(ENTRIES)
 

@@ -1,4 +1,4 @@
-"""The command line of `scripts/simulate`; docs/simulation.md describes it."""
+"""The command line of `scripts/simulate`; docs/internals/simulation.md describes it."""
 
 import argparse
 import contextlib

@@ -14,7 +14,7 @@ DELETE = "/loki/api/v1/delete"
 SPREAD_S, SLOW_SPREAD_S = 2, 30
 """How long until all nodes know a delete request, with etcd up and with etcd down.
 
-The figures are from docs/deletion.md.
+The figures are from docs/reference/delete-requests.md.
 """
 
 

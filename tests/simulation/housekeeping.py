@@ -29,7 +29,7 @@ def finish(world: World) -> None:
     rng = random.Random(world.setup.seed)
     for node in world.members():
         # A temporary file that a failing disk could not delete stays until the next
-        # start; see docs/deletion.md.
+        # start; see docs/reference/delete-requests.md.
         if node.disk.has_failed:
             world.disturb()
             with node.reserved():

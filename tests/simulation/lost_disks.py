@@ -68,7 +68,7 @@ def forget_node(world, _rng, *, node):
     seconds=(2, 10, 30),
 )
 def mount_late(world, _rng, *, node, volume, how, seconds):
-    """The node starts without one of its volumes; see docs/one-process.md."""
+    """The node starts without one of its volumes; see docs/operate/one-process.md."""
     chosen = world.member(node, "ingester")
     folder, unmounted = chosen.data / volume, world.folder / f"{chosen}-volume"
     with chosen.reserved():
@@ -159,7 +159,7 @@ def restore_disk(world, _rng, *, node, how):
         world.note_lost_disk(chosen)
         # The cluster mistakes a restored backup for the original disk if the backup is
         # very recent or etcd had faults since. So tell the ring to forget the node; see
-        # "Known limitations" in docs/operations.md.
+        # "Known limitations" in docs/operate/cluster-failures.md.
         if is_recent or _etcd_faults_of(world) > chosen.backup.etcd_faults:
             _forget(world, chosen)
 

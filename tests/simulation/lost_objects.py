@@ -39,7 +39,7 @@ def back_up_objects(world, _rng):
     tenant=("large", *TENANTS),
 )
 def restore_objects(world, rng, *, tenant):
-    """Restore a tenant's objects as in docs/compaction.md, "Restore from a backup"."""
+    """Restore a tenant's objects as in docs/operate/backup.md."""
     model, keys = world.tenants[tenant], list(world.backup.list(f"{tenant}/"))
     if not keys:
         raise NotPossible

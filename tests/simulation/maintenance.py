@@ -1,4 +1,4 @@
-"""An operator works through the ingesters as quickly as docs/operations.md allows."""
+"""An operator works through the ingesters as quickly as the manual allows."""
 
 from simulation.nodes import ENDINGS
 from simulation.operations import use_all_nodes

@@ -15,7 +15,8 @@ RECOVERY_S_MAX = 600
 
 POLL_S, LOOK_S = 2.0, 5.0
 INDEX_S = 31.0
-"""The time within which every process relists the bucket; see docs/compaction.md."""
+"""The time within which every process relists the bucket; see
+docs/operate/backup.md."""
 
 LASTING = {
     "possible_loss",

@@ -151,7 +151,7 @@ def test_invalid_setting_is_a_usage_error(tmp_path, line):
 
 
 def test_simulation_docs_list_every_step_and_defect_and_have_a_valid_example():
-    page = (SCRIPT.parents[1] / "docs" / "simulation.md").read_text()
+    page = (SCRIPT.parents[1] / "docs/internals/simulation.md").read_text()
     example = page.partition("```text")[2].partition("```")[0]
 
     assert [name for name in (*KINDS, *DEFECTS) if f"`{name}`" not in page] == []

@@ -1,6 +1,6 @@
 """Count the calls of a healthy cluster of any size, and its traffic with etcd.
 
-docs/scaling.md compares these counts with its model.
+docs/operate/scaling.md compares these counts with its model.
 """
 
 import json

@@ -29,7 +29,7 @@ DEFAULT_RETENTION_HOURS = 24
 TRUSTED_SKEW_NS = 2 * HOUR_NS
 """How far ahead a clock may be and still be trusted by a compactor.
 
-The figure is from docs/deletion.md.
+The figure is from docs/reference/delete-requests.md.
 """
 
 OUTAGE_S_MAX = 200
@@ -271,7 +271,7 @@ class World:
         return {entry for entry in entries if entry.id in ids}
 
     def note_lost_disk(self, node: Node) -> None:
-        """Update the model for a lost disk; see "Lost disks" in docs/operations.md.
+        """Update the model for a lost disk; see docs/operate/cluster-failures.md.
 
         A cluster warns about possible losses in its responses; a single process does
         not.

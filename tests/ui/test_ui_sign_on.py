@@ -44,7 +44,7 @@ PATHS = " ".join(
 
 
 def balancer_of(port, members):
-    """Return the example of docs/cluster-setup.md, without TLS."""
+    """Return the example of docs/operate/cluster-setup.md, without TLS."""
     text = (Path(__file__).parents[2] / "deploy/nginx.conf").read_text()
     servers = "".join(f"server 127.0.0.1:{each.port};" for each in members)
     text = re.sub(r"(\s*server 10\..*)+", f" zone shared 64k; {servers}", text)
