@@ -77,6 +77,22 @@ async def test_entry_sent_twice_by_one_replica_is_sent_twice(cluster):
     tail.close()
 
 
+def test_copies_are_recognised_across_generations_in_bounded_memory(monkeypatch):
+    monkeypatch.setattr(replicated_feed, "RECENT_KEYS_MAX", 10)
+    recent = replicated_feed._RecentEntries()
+
+    def fresh_of(sender, numbers):
+        batch = batch_of([(A, number, "line") for number in numbers])
+        return [number for _, number, _ in rows_of(recent.fresh(sender, batch))]
+
+    for first in range(9, 300, 3):
+        new = [first, first + 1, first + 2]
+        assert fresh_of("ab"[first % 2], new) == new
+        assert fresh_of("c", range(max(first - 6, 9), first + 3)) == []
+
+    assert len(recent._older.keys) + len(recent._newer.keys) <= 2 * 12
+
+
 async def test_tail_works_with_one_replica_down(cluster):
     cluster.ingesters[0].error = DOWN
     tail = cluster.feed.tail("t", ())

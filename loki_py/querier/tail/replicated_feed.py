@@ -8,7 +8,6 @@ Owns a task for each instance, and a supervisor task; `close` cancels them all.
 """
 
 import asyncio
-from collections import deque
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
@@ -37,7 +36,7 @@ QUEUE_BYTES_MAX = 4 << 20
 entries queue up in the ingesters."""
 
 RECENT_KEYS_MAX = 50_000
-"""Maximum number of entry hashes kept to recognise duplicates from other replicas."""
+"""Hashes that recognise the copies of other replicas, in each of two generations."""
 
 _Keys = npt.NDArray[np.uint64]
 
@@ -55,24 +54,46 @@ class ReplicatedFeed:
         return _ReplicatedSubscription(self, tenant, matchers)
 
 
+class _SortedKeys:
+    """Hashes of entries in ascending order, each with the number of its sender."""
+
+    def __init__(self) -> None:
+        self.keys: _Keys = np.empty(0, np.uint64)
+        self._senders = np.empty(0, np.int32)
+
+    def has_from_another(self, sender: int, keys: _Keys) -> npt.NDArray[np.bool_]:
+        if not len(self.keys):
+            return np.zeros(len(keys), bool)
+        at = self.keys.searchsorted(keys).clip(max=len(self.keys) - 1)
+        found: npt.NDArray[np.bool_] = self.keys[at] == keys
+        found &= self._senders[at] != sender
+        return found
+
+    def add(self, sender: int, keys: _Keys) -> None:
+        at = self.keys.searchsorted(keys := np.sort(keys))
+        self.keys = np.insert(self.keys, at, keys)
+        self._senders = np.insert(self._senders, at, sender)
+
+
 class _RecentEntries:
     """The hashes of recent entries, each with the instance that first sent it."""
 
     def __init__(self) -> None:
-        self._keys: deque[tuple[str, _Keys]] = deque()
-        self._count = 0
+        self._numbers: dict[str, int] = {}
+        self._older, self._newer = _SortedKeys(), _SortedKeys()
 
     def fresh(self, instance_id: str, batch: EntryBatch) -> EntryBatch:
         """Return the rows that no other instance has sent, and remember them."""
+        sender = self._numbers.setdefault(instance_id, len(self._numbers))
         keys = keys_of(batch)
-        others = [known for name, known in self._keys if name != instance_id]
-        if others:
-            is_fresh = ~np.isin(keys, np.concatenate(others))
-            batch, keys = batch.filter(is_fresh), keys[is_fresh]
-        self._keys.append((instance_id, keys))
-        self._count += len(keys)
-        while self._count > RECENT_KEYS_MAX and len(self._keys) > 1:
-            self._count -= len(self._keys.popleft()[1])
+        is_known = self._older.has_from_another(sender, keys)
+        is_known |= self._newer.has_from_another(sender, keys)
+        if is_known.any():
+            batch, keys = batch.filter(~is_known), keys[~is_known]
+        if len(keys):
+            self._newer.add(sender, keys)
+        if len(self._newer.keys) >= RECENT_KEYS_MAX:
+            self._older, self._newer = self._newer, _SortedKeys()
         return batch
 
 
