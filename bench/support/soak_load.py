@@ -17,7 +17,7 @@ from bench.support.connections import Connection, Request, StatusError
 from bench.workloads.agents import Agent, Agents, tenants_of
 from bench.workloads.mixed_logs import NS_PER_S
 
-LINES, PERIOD_S = 20, 2
+LINES, PERIOD_S = 20, 4
 PUSH_TRIES_MAX = 20
 RETRY_S = 1
 NEW_PODS = 0.05

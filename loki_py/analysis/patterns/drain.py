@@ -6,8 +6,9 @@ the most similar candidate, and tokens that differ become wildcards. He, Zhu, Zh
 Lyu: "Drain: an online log parsing approach with fixed depth tree", 2017.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 from loki_py.analysis.patterns.tokens import WILDCARD, Tokens, text_of
 
@@ -16,6 +17,7 @@ CLUSTERS_MAX = 300
 
 CHILDREN_MAX = 15
 SIMILARITY_MIN = 0.3
+SHARED_SEPARATORS_MAX = 2_000
 
 _NUMBERS = frozenset("0123456789")
 
@@ -31,7 +33,7 @@ class LineCluster:
         seen_ns: when the last line arrived, by the monotonic clock.
     """
 
-    texts: list[str]
+    texts: tuple[str, ...]
     separators: tuple[str, ...]
     samples: dict[int, float] = field(default_factory=dict)
     seen_ns: int = 0
@@ -42,19 +44,28 @@ class LineCluster:
 
 
 @dataclass(slots=True, eq=False)
-class _Node:
-    children: "dict[str, _Node]" = field(default_factory=dict)
+class _Leaf:
+    """The clusters at the end of one path of branches.
+
+    A leaf stands in for the rest of its path as soon as no other leaf shares it, so
+    most tokens need no node.
+    """
+
+    path: tuple[str, ...]
     clusters: list[LineCluster] = field(default_factory=list)
+
+
+_Node = dict[Hashable, "_Node | _Leaf"]
 
 
 class Drain:
     """The clusters of one stream and level, in limited memory."""
 
     def __init__(self) -> None:
-        self._roots: dict[tuple[str, ...], _Node] = {}
-        # Maps each cluster to the branch keys that lead to its leaf of the tree. The
-        # least recently seen cluster comes first.
-        self._seen: dict[LineCluster, Sequence[str]] = {}
+        # The first branch is chosen by the separators and the length of the path.
+        self._root: _Node = {}
+        # The least recently seen cluster comes first.
+        self._seen: dict[LineCluster, _Leaf] = {}
 
     def __len__(self) -> int:
         return len(self._seen)
@@ -64,47 +75,76 @@ class Drain:
 
     def add(self, tokens: Tokens) -> LineCluster:
         """Add a line and return its cluster."""
-        leaf, branches = self._roots.setdefault(tokens.separators, _Node()), []
-        for text in tokens.path:
-            branches.append(_branch_of(leaf, text))
-            leaf = leaf.children[branches[-1]]
+        separators = _shared(tokens.separators)
+        leaf = self._leaf_of(separators, tokens.path)
         cluster = _most_similar(leaf.clusters, tokens)
         if cluster is None:
-            cluster = LineCluster(list(tokens.texts), tokens.separators)
+            cluster = LineCluster(tuple(tokens.texts), separators)
             leaf.clusters.append(cluster)
         else:
             _generalise(cluster, tokens.texts)
-        self._seen[cluster] = self._seen.pop(cluster, branches)
+        self._seen[cluster] = self._seen.pop(cluster, leaf)
         if len(self._seen) > CLUSTERS_MAX:
             self.remove(next(iter(self._seen)))
         return cluster
 
     def remove(self, cluster: LineCluster) -> None:
         """Remove a cluster, and prune the tree nodes that become empty."""
-        node = root = self._roots[cluster.separators]
-        path = []
-        for key in self._seen.pop(cluster):
-            path.append((node, key))
-            node = node.children[key]
-        node.clusters.remove(cluster)
-        while path and not (node.clusters or node.children):
-            node, key = path.pop()
-            del node.children[key]
-        if not (root.clusters or root.children):
-            del self._roots[cluster.separators]
+        leaf = self._seen.pop(cluster)
+        leaf.clusters.remove(cluster)
+        if leaf.clusters:
+            return
+        node: _Node | _Leaf = self._root
+        parents = []
+        for key in ((cluster.separators, len(leaf.path)), *leaf.path):
+            if not isinstance(node, _Leaf):
+                parents.append((node, key))
+                node = node[key]
+        for parent, key in reversed(parents):
+            del parent[key]
+            if parent:
+                break
+
+    def _leaf_of(self, separators: tuple[str, ...], texts: Sequence[str]) -> _Leaf:
+        """Return the leaf for a line's leading tokens; add it if it is new."""
+        first = separators, len(texts)
+        node, path = self._root.get(first), []
+        for depth, text in enumerate(texts):
+            children: _Node = (
+                {node.path[depth]: node} if isinstance(node, _Leaf) else node or {}
+            )
+            path.append(_branch_of(children, text))
+            node = children.get(path[-1])
+        if not isinstance(node, _Leaf):
+            self._insert(first, node := _Leaf(tuple(path)))
+        return node
+
+    def _insert(self, key: Hashable, leaf: _Leaf) -> None:
+        """Add a leaf, and the nodes that it shares with an existing one."""
+        parent = self._root
+        for depth, branch in enumerate(leaf.path):
+            if (child := parent.get(key)) is None:
+                break
+            if isinstance(child, _Leaf):
+                child = parent[key] = {child.path[depth]: child}
+            parent, key = child, branch
+        parent[key] = leaf
 
 
-def _branch_of(node: _Node, text: str) -> str:
-    """Return the key of the node's child for a token, adding the child if needed."""
-    children = node.children
+@lru_cache(SHARED_SEPARATORS_MAX)
+def _shared(separators: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the first equal tuple, so that the pods of a service need only one."""
+    return separators
+
+
+def _branch_of(children: _Node, text: str) -> str:
+    """Return the key of the child for a token, which may not exist yet."""
     if text in children:
         return text
     if WILDCARD in children:
         return WILDCARD
     varies = not _NUMBERS.isdisjoint(text) or len(children) >= CHILDREN_MAX - 1
-    key = WILDCARD if varies else text
-    children[key] = _Node()
-    return key
+    return WILDCARD if varies else text
 
 
 def _most_similar(
@@ -128,7 +168,7 @@ def _most_similar(
 
 
 def _generalise(cluster: LineCluster, texts: Sequence[str]) -> None:
-    cluster.texts = [
+    cluster.texts = tuple(
         mine if mine == other else WILDCARD
         for mine, other in zip(cluster.texts, texts, strict=True)
-    ]
+    )

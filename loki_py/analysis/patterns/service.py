@@ -25,7 +25,7 @@ from loki_py.analysis.patterns.store import (
     UnstoredCounts,
     files_of,
 )
-from loki_py.analysis.patterns.table import RETAINED_NS, SAMPLES_MAX, PatternTable
+from loki_py.analysis.patterns.table import SAMPLES_MAX, PatternTable
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task, report_failure, supervise
@@ -300,7 +300,7 @@ class PatternService:
         now_ns = self._clock.monotonic_ns()
         if now_ns - self._forgot_ns > FORGET_EVERY_NS:
             self._forgot_ns = now_ns
-            self._table.forget(before_ns=now_ns - RETAINED_NS)
+            self._table.forget(now_ns=now_ns)
 
     def _count(self, group: GroupBatch, sample: EntryBatch, weight: float) -> None:
         assert sample.line is not None

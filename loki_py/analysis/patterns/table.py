@@ -18,6 +18,10 @@ from loki_py.model.pattern_rows import SPAN_NS, PatternRows, RowsBuilder
 RETAINED_NS = 3 * 3_600 * 1_000_000_000
 """How long a pattern is remembered after its last line."""
 
+IDLE_NS = 30 * 60 * 1_000_000_000
+"""How long the patterns of a stream and level are remembered after its last line, if
+their counts are stored. Most such streams belong to pods that are gone."""
+
 CLUSTERS_MAX = 100_000
 """Maximum clusters; beyond it, those of the least active streams are evicted."""
 
@@ -85,12 +89,14 @@ class PatternTable:
         else:
             self.uncounted += 1
 
-    def forget(self, *, before_ns: int) -> None:
-        """Remove the patterns last seen before `before_ns`, with their counts."""
+    def forget(self, *, now_ns: int) -> None:
+        """Remove old patterns with their counts, and the patterns of idle streams."""
         self.samples_count = 0
         for key, tree in list(self._trees.items()):
+            is_idle = all(cluster.seen_ns < now_ns - IDLE_NS for cluster in tree)
             for cluster in tree:
-                if cluster.seen_ns < before_ns:
+                is_old = cluster.seen_ns < now_ns - RETAINED_NS
+                if is_old or (is_idle and not cluster.samples):
                     tree.remove(cluster)
                     self._clusters -= 1
                 else:

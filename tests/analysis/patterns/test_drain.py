@@ -87,20 +87,32 @@ def test_tree_size_is_bounded_by_evicting_clusters():
     assert len(tree) <= CLUSTERS_MAX
 
 
-def test_removing_clusters_prunes_their_branches():
-    def nodes_below(node):
-        return sum(1 + nodes_below(child) for child in node.children.values())
+def nodes_below(node):
+    children = node.values() if isinstance(node, dict) else ()
+    return sum(1 + nodes_below(child) for child in children)
 
+
+def test_removing_clusters_prunes_their_branches():
     tree = Drain()
     for words in product("abcdefgh", repeat=4):
         tree.add(tokens_of(" ".join(words) + " end"))
 
     assert len(tree) == CLUSTERS_MAX
-    [root] = tree._roots.values()
-    assert nodes_below(root) <= 4 * CLUSTERS_MAX
+    assert nodes_below(tree._root) <= 4 * CLUSTERS_MAX
     for cluster in tree:
         tree.remove(cluster)
-    assert tree._roots == {}
+    assert tree._root == {}
+
+
+def test_only_words_that_several_patterns_share_need_a_node():
+    tree, rest = Drain(), " of many more words" * 5
+    first = tree.add(tokens_of(f"one line{rest}"))
+    assert nodes_below(tree._root) == 1
+
+    second = tree.add(tokens_of(f"one sentence{rest}"))
+
+    assert nodes_below(tree._root) == 4
+    assert tree.add(tokens_of(f"one line{rest}")) is first is not second
 
 
 WORDS = [

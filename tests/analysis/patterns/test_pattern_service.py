@@ -141,10 +141,23 @@ def test_idle_patterns_are_evicted_and_memory_is_bounded(monkeypatch):
         table.add(key, [words], [0], weight=1, now_ns=number * 60 * S)
 
     assert (len(table), table.samples_count) == (2, 2)
-    table.forget(before_ns=180 * S)
+    table.forget(now_ns=table_module.RETAINED_NS + 180 * S)
     assert (len(table), table.samples_count) == (1, 1)
-    table.forget(before_ns=1_000 * S)
+    table.forget(now_ns=table_module.RETAINED_NS + 1_000 * S)
     assert (len(table), table.samples_count) == (0, 0)
+
+
+def test_idle_stream_is_forgotten_once_its_counts_are_taken():
+    """A stream that still logs keeps its rare patterns."""
+    table, later_ns = PatternTable(), table_module.IDLE_NS + S
+    for level in ("gone", "busy"):
+        table.add(("t", API, level), ["a rare line of text"], [0], weight=1, now_ns=0)
+    table.add(("t", API, "busy"), ["a=1 b=2 c=3"], [0], weight=1, now_ns=later_ns)
+
+    table.forget(now_ns=later_ns)
+    assert len(table.take()["t"]) == len(table) == 3
+    table.forget(now_ns=later_ns)
+    assert len(table) == 2
 
 
 def test_lines_that_need_a_new_count_in_a_full_pattern_table_are_not_counted(
