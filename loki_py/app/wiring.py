@@ -23,6 +23,7 @@ from loki_py.api.backends import (
 )
 from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
+from loki_py.app.backups import adopt_backup
 from loki_py.app.base import Base, Component
 from loki_py.app.compactor import compactor_component
 from loki_py.app.deletion import deletion_of
@@ -304,13 +305,27 @@ def _front_of(
     return Front(routes, pushes, context, early={"/ready": ready}, sites=sites)
 
 
+def _data_directory_of(config: Config) -> Service:
+    lock = DataLock(Path(config.common.path_prefix))
+
+    async def start() -> None:
+        await lock.start()
+        try:
+            adopt_backup(config)
+        except BaseException:
+            await lock.stop()
+            raise
+
+    return Hooks(start, lock.stop)
+
+
 def _shared_services(
     base: Base, ingesters: Ingesters, patterns: Patterns | None
 ) -> dict[str, Service]:
     """Return the services that start before the components, in this order."""
     services: dict[str, Service] = {}
     if ingesters.own is not None:
-        services["data-directory"] = DataLock(Path(base.config.common.path_prefix))
+        services["data-directory"] = _data_directory_of(base.config)
 
     async def start_overrides() -> None:
         await base.overrides.start()

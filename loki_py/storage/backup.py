@@ -71,6 +71,11 @@ def back_up(
     return copier.copied
 
 
+def is_half_replaced(target: Path) -> bool:
+    """Return whether a backup was interrupted between its last renames."""
+    return (target / _WHOLE).exists()
+
+
 def _replace_former(target: Path) -> None:
     """Move a whole new copy into its place, also after an interruption."""
     whole, former = target / _WHOLE, target / _FORMER

@@ -4,14 +4,15 @@ import stat
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 from harness import Api, Ledger, Server, Writers, until
 from test_kill import BUSY, everything
 
-from loki_py.app.backups import back_up_store
+from loki_py.app.backups import adopt_backup, back_up_store
 from loki_py.config.loader import parse_config
-from loki_py.errors import ConfigInvalid, NotReady
+from loki_py.errors import ConfigInvalid
 
 ACKED_MIN = 5_000
 
@@ -46,7 +47,7 @@ def test_copy_of_a_busy_store_has_every_acknowledged_line(tmp_path):
     with Server(BUSY, directory=tmp_path) as restored:
         restored.start()
         found = everything(restored, start_ns)
-        with pytest.raises(NotReady, match="in use by another process"):
+        with pytest.raises(ConfigInvalid, match="a store has run on it"):
             back_up(store_in(tmp_path / "other"), copy)
 
     Ledger(sent=ledger.sent, acked=acked).check(found)
@@ -58,9 +59,12 @@ def store_in(folder):
     return folder
 
 
-def back_up(data, target):
-    config = parse_config("", assignments=[f"common.path_prefix={data}"])
-    return back_up_store(config, target, lambda _: None)
+def config_of(data, *assignments):
+    return parse_config("", assignments=[f"common.path_prefix={data}", *assignments])
+
+
+def back_up(data, target, on_file=lambda _: None):
+    return back_up_store(config_of(data), target, on_file)
 
 
 @pytest.mark.parametrize(
@@ -83,3 +87,48 @@ def test_mistaken_directory_is_refused(tmp_path, data, target, error):
         back_up(tmp_path / data, tmp_path / target)
 
     assert (tmp_path / "copy/installation").read_text() == "data"
+
+
+def test_url_is_refused_as_target(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    with pytest.raises(ConfigInvalid, match="not a URL"):
+        back_up(store_in(tmp_path / "data"), Path("s3://bucket/logs"))
+
+
+def test_store_without_its_objects_does_not_empty_its_backup(tmp_path):
+    data, copy = store_in(tmp_path / "data"), tmp_path / "copy"
+    (data / "chunks/a").mkdir()
+    (data / "chunks/a/pack").touch()
+    back_up(data, copy)
+    (data / "chunks/a").rename(tmp_path / "unmounted")
+
+    with pytest.raises(ConfigInvalid, match="none of the tenants"):
+        back_up(data, copy)
+
+    assert (copy / "chunks/a/pack").exists()
+
+
+def test_store_does_not_start_on_an_interrupted_first_backup(tmp_path):
+    data, copy = store_in(tmp_path / "data"), tmp_path / "copy"
+    (data / "blocks/file").touch()
+    with pytest.raises(ZeroDivisionError):
+        back_up(data, copy, lambda _: 1 / 0)
+
+    with pytest.raises(ConfigInvalid, match="interrupted backup"):
+        adopt_backup(config_of(copy))
+
+    back_up(data, copy)
+    adopt_backup(config_of(copy))
+
+
+def test_restore_names_the_folders_that_must_move(tmp_path):
+    (store_in(tmp_path / "data") / "blocks/file").touch()
+    back_up(tmp_path / "data", copy := tmp_path / "copy")
+    config = config_of(copy, f"ingester.block_dir={tmp_path}/volume")
+
+    with pytest.raises(ConfigInvalid, match=f"{copy}/blocks to {tmp_path}/volume$"):
+        adopt_backup(config)
+
+    (copy / "blocks").rename(tmp_path / "volume")
+    adopt_backup(config)

@@ -9,7 +9,7 @@ import errno
 from collections.abc import Iterator
 from typing import BinaryIO, cast
 
-from loki_py.errors import LokiError, ObjectNotFound
+from loki_py.errors import ConfigInvalid, LokiError, ObjectNotFound
 from loki_py.importing.buckets.abc import SourceBucket, Version, VersionFile
 from loki_py.importing.buckets.cloud import CloudBucket
 from loki_py.storage.cloud_client import DEFAULT_ACCOUNTS, CloudClient
@@ -62,6 +62,8 @@ def _s3_bucket_of(name: str, endpoint: str) -> SourceBucket:
     from loki_py.importing.buckets.s3 import S3Bucket, aws_errors
     # ruff: enable[PLC0415]
 
+    if endpoint and "://" not in endpoint:
+        raise ConfigInvalid(f"the endpoint {endpoint} needs http:// or https://")
     config = Config(retries={"total_max_attempts": S3_ATTEMPTS_MAX})
     with aws_errors():
         client = boto3.client("s3", endpoint_url=endpoint or None, config=config)
