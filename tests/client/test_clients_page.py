@@ -4,25 +4,20 @@ import json
 import re
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/send/logging-libraries.md").read_text()
 FOLDER = ROOT / "tests" / "clients"
-PROGRAMS = [
-    *FOLDER.glob("programs/*.py"),
-    *FOLDER.glob("node/*.js"),
-    *FOLDER.glob("*.conf"),
-]
 PROXY_PAGE = (ROOT / "docs/operate/reverse-proxy.md").read_text()
-SNIPPETS = re.findall(r"(?ms)^```\w*\n(.*?)^```", PAGE + PROXY_PAGE)
+SNIPPETS = re.findall(r"(?ms)^```(\w*)\n(.*?)^```", PAGE + PROXY_PAGE)
 
 
-@pytest.mark.parametrize(
-    "snippet", SNIPPETS, ids=lambda text: re.split("[({]", text)[0].strip()
-)
-def test_snippets_are_parts_of_programs_that_tests_run(snippet):
-    assert any(snippet in program.read_text() for program in PROGRAMS)
+def test_configurations_are_parts_of_files_that_tests_run():
+    """`tests/clients/test_library_page.py` runs the other snippets."""
+    tested = "".join(path.read_text() for path in FOLDER.glob("*.conf"))
+    shown = [text for language, text in SNIPPETS if language not in {"python", "js"}]
+
+    assert len(shown) == 2
+    assert [text for text in shown if text not in tested] == []
 
 
 def test_documented_client_versions_match_the_pinned_versions():
