@@ -13,7 +13,7 @@ from enum import Enum
 import msgspec
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.base.runtime.lanes import Lanes
+from loki_py.base.runtime.lanes import Lanes, is_small
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
 from loki_py.base.runtime.tasks import end_task, report_failure, supervise
@@ -277,7 +277,9 @@ class FlushScheduler:
     ) -> FlushOutcome:
         waiting_bytes = _line_bytes_of(tenant, files)
         has_backlog = waiting_bytes > BACKLOG_PACKS * self._config.pack_bytes_target
-        is_urgent = has_backlog or reason is FlushReason.FORCED
+        # A small flush that paused would hold up the others.
+        small = is_small(waiting_bytes)
+        is_urgent = has_backlog or small or reason is FlushReason.FORCED
         try:
             return await self._lanes.call(
                 BackgroundJob(is_urgent=lambda: is_urgent).run,
@@ -286,6 +288,7 @@ class FlushScheduler:
                 files,
                 clock=self._clock,
                 without=elsewhere,
+                is_small=small,
             )
         except (OSError, LokiError) as error:
             self._metrics.flush_failures.inc()

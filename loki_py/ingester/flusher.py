@@ -14,8 +14,9 @@ adjacent streams or a time span of one large stream.
 import errno
 import io
 import shutil
+import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
@@ -275,6 +276,7 @@ class Flusher:
         self._store = store
         self._instance_id = instance_id
         self._folder = folder
+        self._encoding = threading.Lock()
 
     def start(self) -> None:
         """Make the folder and remove what an interrupted flush left in it."""
@@ -289,18 +291,23 @@ class Flusher:
         *,
         clock: Clock,
         without: frozenset[LabelSet] = frozenset(),
+        is_small: bool = False,
     ) -> FlushOutcome:
         """Write the entries of the tenant in these files; durable on return.
 
         Args:
             without: streams to leave out because they are durable elsewhere. At least
                 one stream must remain.
+            is_small: small flushes upload concurrently, but encode one at a time. Many
+                busy threads would keep the GIL from the event loop.
 
         Raises: OSError, Unavailable if the store refuses. Nothing is visible then.
         """
         now_ns = clock.now_ns()
         newest_ns = max(0, *(local.parts[tenant].max_ns for local in files))
-        merge = _BlockMerge(tenant, files, without)
+        turn = self._encoding if is_small else nullcontext()
+        with turn:
+            merge = _BlockMerge(tenant, files, without)
         packs: list[PackEntry] = []
         while merge.ahead is not None:
             key = pack_key(
@@ -309,10 +316,11 @@ class Flusher:
                 ulid=new_ulid(now_ns),
                 writer=self._instance_id,
             )
-            packs.append(self._write_pack(merge, key))
+            packs.append(self._write_pack(merge, key, turn))
         ulid = new_ulid(now_ns)
         key = index_key(tenant, now_ns=newest_ns, ulid=ulid, writer=self._instance_id)
-        index = encode_index_file(packs, tenant=tenant, writer=self._instance_id)
+        with turn:
+            index = encode_index_file(packs, tenant=tenant, writer=self._instance_id)
         self._store.put(key, index)
         record = FlushRecord(
             ulid=ulid,
@@ -325,18 +333,22 @@ class Flusher:
         chunks_count = sum(len(pack.chunks) for pack in packs)
         return FlushOutcome(record, key, index, chunks_count, merge.damage)
 
-    def _write_pack(self, merge: _BlockMerge, key: str) -> PackEntry:
+    def _write_pack(
+        self, merge: _BlockMerge, key: str, turn: AbstractContextManager[object]
+    ) -> PackEntry:
         """Write and upload the next pack, by way of a local file if there is room."""
         path = self._folder / key.rpartition("/")[2]
         try:
-            summary = self._on_disk(path, merge)
+            with turn:
+                summary = self._on_disk(path, merge)
             if summary is not None:
                 self._store.put(key, path)
         finally:
             path.unlink(missing_ok=True)
         if summary is None:
             memory = io.BytesIO()
-            summary = merge.write(memory, self._instance_id, PACK_BYTES_MIN)
+            with turn:
+                summary = merge.write(memory, self._instance_id, PACK_BYTES_MIN)
             self._store.put(key, memory.getvalue())
         return PackEntry(
             key,

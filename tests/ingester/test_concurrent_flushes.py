@@ -1,6 +1,7 @@
 """Small tenants are flushed concurrently, and each of them once."""
 
 import asyncio
+import contextlib
 import threading
 
 import pytest
@@ -8,6 +9,7 @@ from fakes.ingesters import group_of
 from fakes.memory_store import MemoryStore
 from test_ingester_service import THREE, IngesterRig
 
+from loki_py.chunks.pack.writer import PackWriter
 from loki_py.errors import Unavailable
 
 TENANTS = [f"t{number}" for number in range(8)]
@@ -49,6 +51,25 @@ async def test_tenants_upload_at_the_same_time_and_two_flushes_write_once(tmp_pa
         await asyncio.gather(ingester.flush(), ingester.flush())
 
     assert sorted(tenant for tenant, *_ in rig.flushed) == TENANTS
+
+
+async def test_small_packs_are_encoded_one_at_a_time(tmp_path, monkeypatch):
+    """Each waits a moment for a second one, which must not come."""
+    pair, append, met = threading.Barrier(2), PackWriter.append, []
+
+    def wait_and_append(writer, batch):
+        with contextlib.suppress(threading.BrokenBarrierError):
+            met.append(pair.wait(0.3))
+        append(writer, batch)
+
+    monkeypatch.setattr(PackWriter, "append", wait_and_append)
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        await push_to_all(rig, ingester)
+
+        await ingester.flush()
+
+    assert (len(rig.flushed), met) == (len(TENANTS), [])
 
 
 async def test_refused_tenant_fails_the_flush_and_is_the_only_one_repeated(tmp_path):
