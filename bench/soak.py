@@ -73,6 +73,8 @@ async def crash(cluster: LocalCluster, load: Load) -> None:
 async def soak(cluster: LocalCluster, load: Load) -> list[dict]:
     """Run the load and sample the cluster; return the checks."""
     samples, urls = [], [member.url for member in cluster.members.values()]
+    cancel = asyncio.current_task().cancel  # so that the servers are stopped too
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, cancel)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(load.run(urls, SAMPLES * load.tick_s))
         tasks.create_task(crash(cluster, load))
@@ -114,7 +116,6 @@ def arguments() -> argparse.Namespace:
 
 def main() -> int:
     args = arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers too
     tick_s = args.minutes * 60 / SAMPLES
     load = Load(
         agents=args.agents,
