@@ -19,7 +19,7 @@ from loki_py.api.push.handler import PUSH_ROUTES
 from loki_py.api.push.lines import LINES_ROUTES
 from loki_py.api.push.otlp import OTLP_ROUTES
 
-EXAMPLES = 6
+EXAMPLES = 4
 EXAMPLES_NIGHTLY = 24
 """The number of valid requests, and of invalid requests, per route and method."""
 

@@ -121,6 +121,7 @@ def check_costs(first, last):
     assert last.query_ns <= 2 * first.query_ns
 
 
+@pytest.mark.nightly
 def test_resource_use_stays_flat_over_hundreds_of_flushes():
     check_long_run(FLUSHES)
 

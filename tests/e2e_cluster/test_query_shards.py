@@ -87,6 +87,7 @@ def test_large_query_is_sharded_across_all_queriers(cluster, span):
     assert run_query(other, span)[0] == series
 
 
+@pytest.mark.nightly
 def test_compactors_divide_the_merges_among_themselves(cluster, span):
     """Exactly one compactor merges each tenant's day; query results do not change."""
     querier = cluster.nodes["querier-0"]
