@@ -1,9 +1,9 @@
 """Data that earlier versions stored still opens and gives the same query results."""
 
 import json
-import tarfile
 
 import pytest
+from fakes.archives import extract
 from harness import Api, Server
 from stored import APPS, ARCHIVES, LINES, SETTINGS, TENANTS, push, responses_of
 
@@ -15,8 +15,7 @@ def test_data_of_an_earlier_version_gives_the_same_results(release, tmp_path):
     The old files are a WAL, block files and packs. The merge also has to deduplicate
     the lines that a client sends again.
     """
-    with tarfile.open(ARCHIVES / f"{release}.tar.gz") as stored:
-        stored.extractall(tmp_path, filter="data")
+    extract(ARCHIVES / f"{release}.tar.gz", tmp_path)
     wanted = json.loads((tmp_path / "answers.json").read_text(encoding="utf-8"))
     with Server(SETTINGS, directory=tmp_path) as server:
         server.start()

@@ -7,8 +7,8 @@ import json
 import shutil
 import subprocess
 import sys
-import tarfile
 
+from fakes.archives import extract
 from fakes.moved_clock import MovedClock
 from harness import Server
 from stored_faults import ARCHIVE, SETTINGS, WRITTEN_NS, check_entries, flush
@@ -16,8 +16,7 @@ from stored_formats import HOUR_NS, compact
 
 
 def test_data_that_an_old_release_could_not_read_is_read_verified_and_merged(tmp_path):
-    with tarfile.open(ARCHIVE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract(ARCHIVE, tmp_path)
     old_packs = list(tmp_path.glob("data/chunks/shop/packs/*/*"))
     verify = [sys.executable, "-m", "loki_py", "verify", f"--data-dir={tmp_path}/data"]
     assert subprocess.run(verify, capture_output=True).returncode == 0

@@ -1,11 +1,11 @@
 """Every format that a release wrote is fully readable, before and after compaction."""
 
 import json
-import tarfile
 
 import cramjam
 import pyarrow.parquet as pq
 import pytest
+from fakes.archives import extract
 from fakes.http_receiver import HttpReceiver
 from fakes.moved_clock import MovedClock
 from harness import Api, Server, until
@@ -41,8 +41,7 @@ def release(request):
 
 @pytest.fixture
 def stored(release, tmp_path):
-    with tarfile.open(ARCHIVES / f"{release}.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract(ARCHIVES / f"{release}.tar.gz", tmp_path)
     return tmp_path
 
 

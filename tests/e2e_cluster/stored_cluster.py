@@ -13,6 +13,7 @@ import tempfile
 from pathlib import Path
 
 from e2e_cluster.harness import Cluster, Node
+from fakes.archives import extract
 
 ARCHIVES = Path(__file__).parents[1] / "stored" / "clusters"
 START_NS = 1_741_392_000_000_000_000
@@ -55,8 +56,7 @@ def restore(name, cluster):
     """Fill an empty cluster from an archive; return its members, not started."""
     for each in SURVIVORS:
         cluster.nodes[each] = Node(cluster, each, {"target": "all"})
-    with tarfile.open(ARCHIVES / f"{name}.tar.gz") as archive:
-        archive.extractall(cluster.folder, filter="data")
+    extract(ARCHIVES / f"{name}.tar.gz", cluster.folder)
     for key, value in json.loads((cluster.folder / "etcd.json").read_text()).items():
         cluster.etcd.call("kv/put", key=key, value=value)
     return list(cluster.nodes.values())

@@ -2,8 +2,9 @@
 
 import gzip
 import json
-import tarfile
 from pathlib import Path
+
+from fakes.archives import extract
 
 FOLDER = Path(__file__).parents[1] / "importing" / "loki_buckets"
 NAMES = sorted(path.name.removesuffix(".tar.gz") for path in FOLDER.glob("*.tar.gz"))
@@ -11,8 +12,7 @@ NAMES = sorted(path.name.removesuffix(".tar.gz") for path in FOLDER.glob("*.tar.
 
 def unpacked(name, folder):
     """Extract a bucket; return the directory that contains `index/`."""
-    with tarfile.open(FOLDER / f"{name}.tar.gz") as archive:
-        archive.extractall(folder, filter="data")
+    extract(FOLDER / f"{name}.tar.gz", folder)
     return next(folder.rglob("index")).parent
 
 

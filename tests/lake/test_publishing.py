@@ -1,11 +1,11 @@
 """The Iceberg table follows the index: no duplicates, no deleted or expired entries."""
 
 import contextlib
-import tarfile
 from itertools import count
 from pathlib import Path
 
 import pytest
+from fakes.archives import extract
 from fakes.compactors import DAY, DELAY, HOUR, NOON, rows
 from fakes.flushes import flush
 from fakes.lakes import LakeWorld, lines_of
@@ -214,8 +214,7 @@ def test_metadata_names_with_colliding_field_ids_get_no_column(monkeypatch):
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name)
 async def test_packs_of_earlier_releases_are_rewritten(tmp_path, world, archive):
-    with tarfile.open(archive) as opened:
-        opened.extractall(tmp_path / "old", filter="data")
+    extract(archive, tmp_path / "old")
     root = tmp_path / "old" / "data" / "chunks"
     for kind in ("packs", "index"):
         for path in root.glob(f"shop/{kind}/*/*"):
