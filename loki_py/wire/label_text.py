@@ -24,7 +24,7 @@ _PLAIN_PAIR = re.compile(r'([a-zA-Z_][a-zA-Z0-9_]*+)="([^"\\\n]*+)"')
 _PLAIN_LABELS = re.compile(rf"\{{(?:{_PLAIN_PAIR.pattern}(?:, ?|(?=\}}))|(?!))*+\}}")
 """Matches labels as agents print them, unless a value has an escape.
 
-Without the alternative that always fails, Python before 3.11.5 consumes an incomplete
+Without the alternative that always fails, Debian's Python 3.11.2 consumes an incomplete
 last pair, and so accepts `{a="b", c}`.
 """
 _SPACE = re.compile(r"[ \t\r\n]*")

@@ -55,6 +55,7 @@ def test_valid_label_strings_are_parsed(text, printed):
         ('{a="b', "1:4: parse error: unterminated quoted string"),
         ("{a=`b", "1:4: parse error: unterminated raw string"),
         ('{a="b"} x', '1:9: parse error: unexpected identifier "x"'),
+        ('{a="b", c}', '1:10: parse error: unexpected "}" in label set'),
         ('{é="b"}', "1:2: parse error: unexpected character inside braces: 'é'"),
         ('{a="b",\nc-d="e"}', "2:2: parse error: unexpected character inside braces"),
         (r'{a="\z"}', "1:4: parse error: unknown escape sequence U+007A 'z'"),
