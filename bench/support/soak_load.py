@@ -105,9 +105,10 @@ class Load:
         """Return a check for each kind of client."""
         for tenant in self.tenants:
             request = Request.get("/prometheus/api/v1/rules", tenant)
-            (group,) = json.loads(await response_to(self._urls[0], request))["data"][
-                "groups"
-            ]
+               
+                response =
+                json.loads(await response_to(self._urls[0], request))
+            [group] = response["data"]["groups"]
             for rule in group["rules"]:
                 self.counts["rules"] += 1
                 if rule.get("lastError"):
@@ -129,23 +130,14 @@ class Load:
             self._errors.setdefault(kind, repr(error))
 
     async def _agent(self, agent: Agent, end_s: float) -> None:
-        """Push once a period; repeat a failed push at another member."""
+        """Push once a period, and note the timestamps of the lines."""
         connections = {url: Connection(url) for url in self._urls}
         own = self._rng.choice(self._urls)
         await asyncio.sleep(self._rng.uniform(0, PERIOD_S))
         while time.monotonic() < end_s:
             from_ns = agent.sent_until_ns
             push = self._agents.push(agent, time.time_ns())
-            for tries in itertools.count(1):
-                is_own = tries == 1 and own in self._urls
-                url = own if is_own else self._rng.choice(self._urls)
-                with contextlib.suppress(
-                    *(StatusError, OSError) if tries < PUSH_TRIES_MAX else ()
-                ):
-                    await connections[url].send(push)
-                    break
-                self.counts["retries"] += 1
-                await asyncio.sleep(RETRY_S)
+            await self._deliver(push, own, connections)
             step_ns = (agent.sent_until_ns - from_ns) // LINES
             times_ns = range(from_ns, agent.sent_until_ns, step_ns)
             self.acknowledged[agent.tenant].update(-(-t // NS_PER_S) for t in times_ns)
@@ -153,6 +145,23 @@ class Load:
             await asyncio.sleep(PERIOD_S)
         for connection in connections.values():
             connection.close()
+
+    async def _deliver(
+        self, push: Request, url: str, connections: dict[str, Connection]
+    ) -> None:
+        """Repeat a push at any member until it succeeds, or raise its last error."""
+        for tries in range(1, PUSH_TRIES_MAX + 1):
+            if tries > 1 or url not in self._urls:
+                url = self._rng.choice(self._urls)
+            try:
+                await connections[url].send(push)
+            except (StatusError, OSError):
+                if tries == PUSH_TRIES_MAX:
+                    raise
+                self.counts["retries"] += 1
+                await asyncio.sleep(RETRY_S)
+            else:
+                return
 
     async def _pods(self) -> None:
         while True:
