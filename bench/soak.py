@@ -31,10 +31,10 @@ MEMBERS = 3
 SAMPLES = 90
 
 AGES = {
-    "ingester.head_max_age": 1,
-    "ingester.chunk_idle_period": 3,
-    "ingester.max_chunk_age": 5,
-    "compactor.compaction_interval": 3,
+    "ingester.head_max_age": 2,
+    "ingester.chunk_idle_period": 5,
+    "ingester.max_chunk_age": 10,
+    "compactor.compaction_interval": 5,
 }
 RETENTION = 20
 KILL_AT = 15

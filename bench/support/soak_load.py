@@ -22,8 +22,8 @@ PUSH_TRIES_MAX = 20
 RETRY_S = 1
 NEW_PODS = 0.05
 """The share of the pods that is replaced in each tick."""
-REFRESH_S = 5
-TAILS = 10
+REFRESH_S = 10
+TAILS = 5
 COMPACT_TICKS = 15
 """How often the operator runs `loki-py compact`, which removes expired lines."""
 
@@ -105,9 +105,7 @@ class Load:
         """Return a check for each kind of client."""
         for tenant in self.tenants:
             request = Request.get("/prometheus/api/v1/rules", tenant)
-               
-                response =
-                json.loads(await response_to(self._urls[0], request))
+            response = json.loads(await response_to(self._urls[0], request))
             [group] = response["data"]["groups"]
             for rule in group["rules"]:
                 self.counts["rules"] += 1

@@ -5,16 +5,21 @@ and metadata; two different entries collide with a chance of 1 in 2^64. Processe
 the same `KIND` compute the same hashes.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
+import pyarrow as pa
 
 from loki_py.model.batch import EntryBatch, Timestamps, null_mask_of
 
 KIND = f"2-polars-{pl.__version__}"
 """Identifies the hash function, which may change with the version of polars."""
+
+VALUES_AT_ONCE = 20_000
+"""Short metadata columns are hashed together, since each call of Polars is costly."""
 
 _Keys = npt.NDArray[np.uint64]
 _SPREAD = np.uint64(0x9E3779B97F4A7C15)
@@ -98,12 +103,9 @@ def _pairs_of(batch: EntryBatch) -> "_Keys | None":
         return None
     total = np.zeros(len(batch), np.uint64)
     name_keys = _hashes(pl.Series([*batch.metadata], dtype=pl.String))
-    for name_key, column in zip(name_keys, batch.metadata.values(), strict=True):
-        rows: slice | npt.NDArray[np.intp] = slice(None)
-        if column.null_count:  # skip nulls; most metadata columns are sparse
-            rows = np.flatnonzero(~null_mask_of(column))
-        values = pl.Series(pl.from_arrow(column.drop_null()))
-        total[rows] += _mixed(np.atleast_1d(name_key), _hashes(values))
+    columns, width = [*batch.metadata.values()], 1 + VALUES_AT_ONCE // len(batch)
+    for at in range(0, len(columns), width):
+        _add_pairs(total, name_keys[at : at + width], columns[at : at + width])
     rest = batch.metadata_rest
     if rest is not None and len(rest):
         offsets = np.asarray(rest.offsets)
@@ -115,6 +117,21 @@ def _pairs_of(batch: EntryBatch) -> "_Keys | None":
         ends = offsets - offsets[0]
         total += sums[ends[1:]] - sums[ends[:-1]]
     return total
+
+
+def _add_pairs(
+    total: _Keys, name_keys: _Keys, columns: "Sequence[pa.LargeStringArray]"
+) -> None:
+    """Add the hashes of some metadata columns to those of their rows."""
+    values = [column.drop_null() for column in columns]  # most columns are sparse
+    joined = pa.concat_arrays(values) if values[1:] else values[0]
+    keys, start = _hashes(pl.Series(pl.from_arrow(joined))), 0
+    for name_key, column, own in zip(name_keys, columns, values, strict=True):
+        rows: slice | npt.NDArray[np.intp] = slice(None)
+        if column.null_count:
+            rows = np.flatnonzero(~null_mask_of(column))
+        total[rows] += _mixed(np.atleast_1d(name_key), keys[start : start + len(own)])
+        start += len(own)
 
 
 def _mixed(names: _Keys, values: _Keys) -> _Keys:
