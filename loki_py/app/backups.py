@@ -69,6 +69,7 @@ def adopt_backup(config: Config) -> None:
             "contents of " + ", ".join(moves)
         )
     (data / MARK).unlink()
+    sync_folder(data)
 
 
 def sources_of(config: Config) -> dict[str, Path]:
