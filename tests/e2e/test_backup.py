@@ -12,7 +12,7 @@ from test_kill import BUSY, everything
 
 from loki_py.app.backups import adopt_backup, back_up_store
 from loki_py.config.loader import parse_config
-from loki_py.errors import ConfigInvalid
+from loki_py.errors import ConfigInvalid, NotReady
 
 ACKED_MIN = 5_000
 
@@ -87,6 +87,14 @@ def test_mistaken_directory_is_refused(tmp_path, data, target, error):
         back_up(tmp_path / data, tmp_path / target)
 
     assert (tmp_path / "copy/installation").read_text() == "data"
+
+
+def test_second_backup_to_the_same_directory_is_refused_while_one_runs(tmp_path):
+    data, copy = store_in(tmp_path / "data"), tmp_path / "copy"
+    (data / "blocks/file").touch()
+
+    with pytest.raises(NotReady, match="in use by another process"):
+        back_up(data, copy, lambda _: back_up(data, copy))
 
 
 def test_url_is_refused_as_target(tmp_path, monkeypatch):
