@@ -14,7 +14,7 @@ class Lru(Generic[T]):
     """A thread-safe LRU cache; each value has a size, in the unit of `size_max`.
 
     Args:
-        idle_s_max: each `put` also evicts the values that were unused for this long.
+        idle_s_max: `put` and `trim` evict the values that were unused for this long.
         on_evict: called, under the lock, with each value that is evicted or too large
             to store; not with values that the caller replaces or drops.
 
@@ -55,6 +55,11 @@ class Lru(Generic[T]):
                 self.size += size
             else:
                 self._on_evict(value)
+            self.trim()
+
+    def trim(self) -> None:
+        """Evict the values that are idle, or that exceed the size limit."""
+        with self._lock:
             since_s = time.monotonic() - self._idle_s_max
             while self._entries:
                 oldest, (evicted, _, used_s) = next(iter(self._entries.items()))

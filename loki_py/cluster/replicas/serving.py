@@ -17,6 +17,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from contextvars import Context
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol, TypeVar
@@ -57,6 +58,10 @@ from loki_py.wire.payloads import (
 
 SESSIONS_MAX = 4_096
 IDLE_S_MAX = 120
+
+EXPIRY_CHECK_S = 10
+"""How often idle sessions are ended. A session keeps its block files mapped, so their
+disk space stays in use after they are deleted."""
 
 SCOPES_MAX = EPOCHS_MAX + 1
 """Maximum number of scopes that a session caches. A reader needs one for each epoch,
@@ -187,6 +192,7 @@ class ReadCalls:
 
     def __init__(self, ingester: ServedIngester, *, leaves: LeafRunner) -> None:
         self.sessions: Lru[Session] = Lru(SESSIONS_MAX, idle_s_max=IDLE_S_MAX)
+        self._is_expiry_scheduled = False
         self._ingester = ingester
         self._leaves = leaves
         self._reads = FairSemaphore(READS_MAX)
@@ -280,7 +286,19 @@ class ReadCalls:
         """Store a session and return its name; ends idle and surplus sessions."""
         name = secrets.token_hex(8)
         self.sessions.put(name, session)
+        if not self._is_expiry_scheduled:
+            self._end_idle_sessions()
         return name
+
+    def _end_idle_sessions(self) -> None:
+        """End idle sessions, and repeat that for as long as any is open."""
+        self.sessions.trim()
+        self._is_expiry_scheduled = self.sessions.size > 0
+        if self._is_expiry_scheduled:
+            # The timer must not keep the context of the current request alive.
+            asyncio.get_running_loop().call_later(
+                EXPIRY_CHECK_S, self._end_idle_sessions, context=Context()
+            )
 
     def _session_of(self, tenant: str, name: str) -> Session:
         session = self.sessions.get(name)

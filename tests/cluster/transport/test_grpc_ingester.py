@@ -263,6 +263,22 @@ async def test_session_ends_when_its_fragments_are_garbage_collected():
                 await asyncio.sleep(0.001)
 
 
+async def test_idle_sessions_end_without_another_query(monkeypatch):
+    """A reader may die, and its session keeps deleted block files on the disk."""
+    monkeypatch.setattr("loki_py.cluster.replicas.serving.IDLE_S_MAX", 0.05)
+    monkeypatch.setattr("loki_py.cluster.replicas.serving.EXPIRY_CHECK_S", 0.01)
+    ingester = FakeIngester()
+    await ingester.push(group_of("t", batch_of([(A, 1, "a")])))
+    async with served(ingester) as (client, server), asyncio.timeout(5):
+        for _ in range(2):
+            found = await client.select("t", scan_of())
+            while server.calls[0].sessions.size:  # noqa: ASYNC110  # no event for it
+                await asyncio.sleep(0.001)
+            session = found.fragments[0].selection.header.session
+            with pytest.raises(Unavailable, match="select again"):
+                await client.fetch("Read", read_of("t", session), b"")
+
+
 async def test_session_of_another_tenant_is_refused():
     """Knowing a session's id does not let another tenant read the session."""
     ingester = FakeIngester()
