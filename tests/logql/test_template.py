@@ -49,6 +49,12 @@ def test_error_gives_the_line_number_in_a_multiline_template():
     assert rendered("a\n{{end}}") == "? 2: unexpected {{end}}"
 
 
+@pytest.mark.parametrize("source", ["\ud800{{len 1}}", '{{"\\n\ud800"}}'])
+def test_template_with_a_lone_surrogate_is_refused(source):
+    with pytest.raises(TemplateInvalid, match="template: line: invalid UTF-8"):
+        compile_template(source)
+
+
 def test_error_says_that_it_comes_from_a_label_template():
     with pytest.raises(TemplateError, match='template: label:1:2: executing "label"'):
         render_template("{{div 1 0}}", {}, "", 0, name="label")

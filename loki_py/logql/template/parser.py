@@ -24,6 +24,10 @@ def parse_template(source: str, *, name: str, functions: Container[str]) -> node
 
     Raises: TemplateInvalid.
     """
+    try:
+        source.encode()
+    except UnicodeEncodeError:
+        raise TemplateInvalid(f"template: {name}: invalid UTF-8 encoding") from None
     return _Parser(source, name, functions).tree()
 
 
