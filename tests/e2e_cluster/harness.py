@@ -40,6 +40,8 @@ QUICK = {
     "common.ring.kvstore.etcd.dial_timeout": "1s",
     "ingester_client.remote_timeout": "2s",
 }
+# Otherwise a small tenant has three ingesters, and a fourth may get no line.
+ON_ALL_INGESTERS = {"limits_config.ingestion_tenant_shard_size": "0"}
 
 
 class Node(Server):

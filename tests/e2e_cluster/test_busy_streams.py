@@ -3,12 +3,12 @@
 import time
 
 import pytest
-from e2e_cluster.harness import Cluster, Load, check_found
+from e2e_cluster.harness import ON_ALL_INGESTERS, Cluster, Load, check_found
 
 SETTINGS = {
     "common.replication_factor": "2",
     "limits_config.shard_streams": "{desired_rate: 1B}",
-    "limits_config.ingestion_tenant_shard_size": "0",
+    **ON_ALL_INGESTERS,
     "pattern_ingester.enabled": "true",
 }
 

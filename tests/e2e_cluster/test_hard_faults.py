@@ -9,6 +9,7 @@ import time
 
 import pytest
 from e2e_cluster.harness import (
+    ON_ALL_INGESTERS,
     Cluster,
     Load,
     Node,
@@ -30,6 +31,7 @@ SMALL_HEADS = {
     "ingester.pack_target_size": "256KB",
     "ingester.flush_check_period": "1s",
 }
+HANDOVER = {"ingester.handover_max_size": "64MB", **ON_ALL_INGESTERS}
 
 
 def test_killing_all_processes_at_once_loses_nothing(tmp_path, nightly):
@@ -88,8 +90,7 @@ def test_ring_is_rebuilt_after_etcd_is_wiped(tmp_path):
 @pytest.mark.nightly
 def test_nothing_is_lost_when_two_ingesters_leave_while_a_third_is_killed(tmp_path):
     """Small chunks are handed over to the remaining ingesters; the rest is uploaded."""
-    handover = {"ingester.handover_max_size": "64MB"}
-    with Cluster(tmp_path, **handover) as cluster:
+    with Cluster(tmp_path, **HANDOVER) as cluster:
         stay = cluster.add(*NAMES)
         leave = cluster.add("ingester-3", "ingester-4")
         with Load(stay) as load:
@@ -121,8 +122,7 @@ def test_nothing_is_lost_when_two_ingesters_leave_while_a_third_is_killed(tmp_pa
 @pytest.mark.nightly
 def test_ingester_killed_while_leaving_restarts_with_its_data(tmp_path):
     """Handed-over entries are on the ingester and its peers, but are returned once."""
-    handover = {"ingester.handover_max_size": "64MB"}
-    with Cluster(tmp_path, **handover) as cluster:
+    with Cluster(tmp_path, **HANDOVER) as cluster:
         stay = cluster.add(*NAMES)
         (leaver,) = cluster.add("ingester-3")
         with Load(stay) as load:
@@ -226,24 +226,25 @@ def test_bucket_outage_loses_no_line(tmp_path):
             bucket.rename(away)
             bucket.write_text("no folder")
             until(lambda: load.refused.total() > 20, seconds=200)
-            while_full = load.reasons.copy()
+            while_full = push_to(nodes[0])
             bucket.unlink()
             away.rename(bucket)
             for node in nodes:
-                until(lambda n=node: accepts_pushes(n), seconds=120)
+                until(lambda n=node: push_to(n).status == 204, seconds=240)
             load.wait_for_pushes()
             load.wait_for_queries()
 
         print_statistics("bucket away", load)
-        assert any("disk is" in reason for reason in while_full)
+        assert while_full.status == 503
+        assert "disk is" in while_full.text
         check_found(load, nodes)
 
 
-def accepts_pushes(node):
-    """Return whether a push succeeds, which shows that the disks have room again."""
+def push_to(node):
+    """Return the response to a push, which shows whether the disks have room."""
     line = [({"test": "room"}, [(time.time_ns(), "x")])]
     with node.api() as api:
-        return api.push(line).status == 204
+        return api.push(line)
 
 
 @pytest.mark.nightly

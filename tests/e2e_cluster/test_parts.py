@@ -9,6 +9,7 @@ from collections import Counter
 import pytest
 from e2e_cluster.harness import (
     NS_PER_S,
+    ON_ALL_INGESTERS,
     Cluster,
     Load,
     check_found,
@@ -209,7 +210,7 @@ def _ring_without(node, victims):
 @pytest.mark.nightly
 def test_ingesters_join_and_leave_under_load_without_losing_entries(tmp_path):
     """The cluster scales from three to five and back, without losing entries."""
-    with Cluster(tmp_path) as cluster:
+    with Cluster(tmp_path, **ON_ALL_INGESTERS) as cluster:
         stay = cluster.add(*NAMES)
         with Load(stay) as load:
             load.wait_for_pushes()

@@ -44,7 +44,7 @@ KILLED_PUBLISHER = """
 import dataclasses, os, sys
 from loki_py.app.environment import SYSTEM
 from loki_py.app.merge_process import workspace_of
-from loki_py.compaction.verify import Listing
+from loki_py.compaction.verify import CheckedCatalog
 from loki_py.config.loader import parse_config
 from loki_py.lake.publishing import write_snapshot
 
@@ -53,7 +53,7 @@ space = workspace_of(parse_config("", assignments=settings), "killed", SYSTEM)
 space = dataclasses.replace(
     space, at_step=lambda name: name == step and os.kill(os.getpid(), 9)
 )
-catalog = Listing.of(space.store, "shop").catalog
+catalog = CheckedCatalog.of(space.store, "shop").catalog
 last = catalog.live()[-1]
 catalog.files = {last.key: last}
 write_snapshot(space, "shop", catalog, location, 0)
