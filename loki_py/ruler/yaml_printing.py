@@ -106,7 +106,8 @@ class _Dumper(yaml.SafeDumper):
             self.indent = outer + _ITEM_INDENT if is_item else next_stop
 
     def determine_block_hints(self, text: str) -> str:
-        hints: str = super().determine_block_hints(text)
+        # libyaml needs the indent to be stated before a tab too, not only a space.
+        hints: str = super().determine_block_hints(text.replace("\t", " "))
         step = (self.indent or 0) - (self.indents[-1] or 0)
         return hints.replace(str(_INDENT), str(step))
 

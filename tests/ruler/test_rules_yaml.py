@@ -3,7 +3,7 @@
 import hypothesis.strategies as st
 import pytest
 import yaml
-from hypothesis import given
+from hypothesis import example, given
 
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
 from loki_py.ruler.yaml_printing import in_order, print_group, print_namespaces
@@ -48,6 +48,7 @@ def test_a_group_is_printed_as_it_was_read():
 
 
 @given(text=TEXTS, name=TEXTS)
+@example(text="\tcount(\n\tx)", name="\t\n")
 def test_any_string_round_trips(text, name):
     """PyYAML reads the output correctly too."""
     rule = Rule(alert=text, expr=text, annotations={name: text})
