@@ -40,6 +40,7 @@ BODIES = [
     f'time={T} user_tz="-0500" a=b',
     '"Time","Line","tsNs"\n' + "2024-03-01 05:00:00,a,1709287200250000000\n" * 2,
     json.dumps({"log": "a\n", "stream": "stderr", "time": f"{T}Z"}),
+    "\n".join(f"20240201T10000{n}Z \x1b[31mWARN\x1b[0m a" for n in range(3)),
     f"{T}Z stdout P a\n{T}Z stdout F b\n{T}Z stderr F c",
 ]
 FILE_LABELS = "filename", "service_name"

@@ -39,7 +39,10 @@ _ANY_LEVEL = rf"(?i-u:{_LEVEL}){END}"
 PADDED_LEVEL = rf"^ {{1,6}}(?:{COLOUR})*\[?(?:{_LEVEL}){END}"
 """Matches lines that are indented only to align their level, as with log4j's `%5p`."""
 
-LOG_LINE = rf'{END}(?:{_LEVEL}){END}|\[ *(?:\w*:)?{_ANY_LEVEL} *\]|\] "[A-Z]+ '
+LOG_LINE = (
+    rf"(?:{END}|{COLOUR})(?:{_LEVEL}){END}"
+    rf'|\[ *(?:\w*:)?{_ANY_LEVEL} *\]|\] "[A-Z]+ '
+)
 """Matches the level or the request of a line that is an entry of its own."""
 
 TRACE_LINE = (
