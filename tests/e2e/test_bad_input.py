@@ -15,7 +15,7 @@ import pytest
 import zstandard
 from harness import PUSH, Api, Server
 
-from bench.support.server import MIB, memory_of
+from bench.support.server import MIB, memory_of, reset_peak_memory, settled_cpu_s_of
 
 BODY_BYTES_MAX = 8 * MIB
 DECODED_BYTES_MAX = 32 * MIB
@@ -44,6 +44,13 @@ def api(server, request):
     tenant = f"t{zlib.crc32(request.node.nodeid.encode())}"
     with Api(server.port, tenant) as api:
         yield api
+
+
+def settled_mib_of(server):
+    """Wait for the server's warm-up, reset its peak memory and return its memory."""
+    settled_cpu_s_of(server.pid)
+    reset_peak_memory(server.pid)
+    return memory_of(server.pid)["resident_mib"]
 
 
 def check_nothing_stored(api):
@@ -362,7 +369,7 @@ BAD_SNAPPY = {
 
 @pytest.mark.parametrize("body", BAD_SNAPPY.values(), ids=BAD_SNAPPY)
 def test_corrupt_snappy_is_refused_without_a_large_allocation(server, api, body):
-    before = memory_of(server.pid)["resident_mib_highest"]
+    before = settled_mib_of(server)
 
     response = api.request("POST", PUSH, body=body, headers=SNAPPY)
 
@@ -427,7 +434,7 @@ def test_decompression_bomb_is_refused_at_the_decompressed_size_limit(
 ):
     """A few MB expand to 1 GiB; memory grows by less than three times the limit."""
     body = BOMBS[encoding]()
-    before = memory_of(server.pid)["resident_mib_highest"]
+    before = settled_mib_of(server)
 
     response = api.request(
         "POST", PUSH, body=body, headers={**kind, "Content-Encoding": encoding}
@@ -443,7 +450,7 @@ def test_decompression_bomb_is_refused_at_the_decompressed_size_limit(
 
 def test_snappy_bomb_is_refused_without_a_large_allocation(server, api):
     body = bytes(cramjam.snappy.compress_raw(b" " * (128 * MIB)))
-    before = memory_of(server.pid)["resident_mib_highest"]
+    before = settled_mib_of(server)
 
     response = api.request("POST", PUSH, body=body, headers=SNAPPY)
 
