@@ -21,7 +21,9 @@ def crashing(store, monkeypatch, after):
     return changes
 
 
-@pytest.mark.parametrize("is_lifted", [False, True])
+@pytest.mark.parametrize(
+    "is_lifted", [False, pytest.param(True, marks=pytest.mark.nightly)]
+)
 async def test_crash_after_any_put_or_delete_loses_no_entries(
     tmp_path, monkeypatch, is_lifted
 ):

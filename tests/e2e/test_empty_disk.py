@@ -12,7 +12,7 @@ from stored_faults import ENTRIES, SETTINGS, check_entries, flush, push
 from stored_formats import compact
 
 
-@pytest.fixture(params=["directory", "s3"])
+@pytest.fixture(params=[pytest.param("directory", marks=pytest.mark.nightly), "s3"])
 def storage(request, tmp_path):
     """Return the settings of an object store outside the data directory."""
     (tmp_path / "objects" / "logs").mkdir(parents=True)

@@ -66,6 +66,7 @@ def test_saved_regression_histories_replay_without_failure():
     assert (status, text, summary["seeds"]) == (0, "", len(HISTORIES))
 
 
+@pytest.mark.nightly
 def test_replay_is_deterministic_across_interpreters_and_runs(tmp_path):
     history = next(each for each in map(history_of, range(99)) if each.setup.nodes == 3)
     history = replace(history, steps=history.steps[:25])

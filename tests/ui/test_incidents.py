@@ -22,7 +22,11 @@ def store():
 
 @pytest.mark.parametrize(
     ("kind", "shape", "seed"),
-    [("exception", "logfmt", 4), ("pod", "plain", 5), ("route", "nested", 6)],
+    [
+        pytest.param("exception", "logfmt", 4, marks=pytest.mark.nightly),
+        pytest.param("pod", "plain", 5, marks=pytest.mark.nightly),
+        ("route", "nested", 6),
+    ],
 )
 def test_cause_of_an_incident_is_on_screen_within_three_clicks(
     open_page, store, kind, shape, seed
