@@ -21,6 +21,8 @@ SETTINGS = {
     "auth_enabled": "true",
     # This test has no machine crash, so the WAL needs no fsync. Flushes still sync.
     "ingester.wal.sync": "never",
+    # On a slow machine, the merge process would start between the two measurements.
+    "compactor.compaction_interval": "24h",
 }
 
 
