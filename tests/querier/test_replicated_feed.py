@@ -65,15 +65,16 @@ async def test_entry_from_three_replicas_is_sent_once(cluster):
     tail.close()
 
 
-async def test_entry_sent_twice_by_one_replica_is_sent_twice(cluster):
-    """A single-process installation also sends such an entry twice."""
+async def test_retried_entry_is_sent_once(cluster):
+    """While a push misses its quorum, each retry reaches the healthy replica."""
     tail = cluster.feed.tail("t", ())
     await tail.begun()
     await wait_until_all_are_tailed(cluster)
-    for _ in range(2):
-        cluster.ingesters[0].tails[0].deliver(batch_of([(A, 1, "one")]))
+    for lines in ("b", "b", "aca", "cd"):
+        rows = [(A, ord(line), line) for line in lines]
+        cluster.ingesters[0].tails[0].deliver(batch_of(rows))
 
-    assert len(await received(tail, 2)) == 2
+    assert [line for _, _, line in await received(tail, 4)] == list("bacd")
     tail.close()
 
 
@@ -81,16 +82,16 @@ def test_copies_are_recognised_across_generations_in_bounded_memory(monkeypatch)
     monkeypatch.setattr(replicated_feed, "RECENT_KEYS_MAX", 10)
     recent = replicated_feed._RecentEntries()
 
-    def fresh_of(sender, numbers):
+    def fresh_of(numbers):
         batch = batch_of([(A, number, "line") for number in numbers])
-        return [number for _, number, _ in rows_of(recent.fresh(sender, batch))]
+        return [number for _, number, _ in rows_of(recent.fresh(batch))]
 
     for first in range(9, 300, 3):
         new = [first, first + 1, first + 2]
-        assert fresh_of("ab"[first % 2], new) == new
-        assert fresh_of("c", range(max(first - 6, 9), first + 3)) == []
+        assert fresh_of(new) == new
+        assert fresh_of(range(max(first - 6, 9), first + 3)) == []
 
-    assert len(recent._older.keys) + len(recent._newer.keys) <= 2 * 12
+    assert len(recent._older) + len(recent._newer) <= 2 * 12
 
 
 async def test_tail_works_with_one_replica_down(cluster):

@@ -177,8 +177,6 @@ def tail(world, _rng, *, node, tenant, seconds):
     """
     model, server = world.tenants[tenant], world.serving(node, "querier").server
     params = {"query": EVERYTHING.text, "start": SCHEDULER.true_ns(), "limit": 1}
-    repeats = world.reached["nodes: request repeated"]
-    may_repeat = "nodes" in world.network.weather or SCHEDULER.now_s < world.quiet_s
     with (
         world.watching() as was_calm,
         server.websocket("/loki/api/v1/tail", tenant, **params) as socket,
@@ -194,11 +192,8 @@ def tail(world, _rng, *, node, tenant, seconds):
     lines = (v[1] for f in frames for stream in f["streams"] for v in stream["values"])
     shown = Counter(ID.search(line.encode())[0].decode() for line in lines)
     world.note(f"  tail of {tenant}: {shown.total()} lines")
-    # If the client or the network repeats a push, a tail shows its lines again.
-    may_repeat |= world.reached["nodes: request repeated"] > repeats
-    allowed = Counter(
-        {e.id: model.sendings[e] * (1 + may_repeat) for e in model.sent.values()}
-    )
+    # If the client repeats a push, a tail may show its lines again.
+    allowed = Counter({e.id: model.sendings[e] for e in model.sent.values()})
     if extra := shown - allowed:
         raise Violation(f"a tail has lines too often: {tenant}: {some_of(extra)}")
     if not is_complete:

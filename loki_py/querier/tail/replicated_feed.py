@@ -36,7 +36,7 @@ QUEUE_BYTES_MAX = 4 << 20
 entries queue up in the ingesters."""
 
 RECENT_KEYS_MAX = 50_000
-"""Hashes that recognise the copies of other replicas, in each of two generations."""
+"""Hashes that recognise copies and retried entries, in each of two generations."""
 
 _Keys = npt.NDArray[np.uint64]
 
@@ -54,47 +54,31 @@ class ReplicatedFeed:
         return _ReplicatedSubscription(self, tenant, matchers)
 
 
-class _SortedKeys:
-    """Hashes of entries in ascending order, each with the number of its sender."""
-
-    def __init__(self) -> None:
-        self.keys: _Keys = np.empty(0, np.uint64)
-        self._senders = np.empty(0, np.int32)
-
-    def has_from_another(self, sender: int, keys: _Keys) -> npt.NDArray[np.bool_]:
-        if not len(self.keys):
-            return np.zeros(len(keys), bool)
-        at = self.keys.searchsorted(keys).clip(max=len(self.keys) - 1)
-        found: npt.NDArray[np.bool_] = self.keys[at] == keys
-        found &= self._senders[at] != sender
-        return found
-
-    def add(self, sender: int, keys: _Keys) -> None:
-        at = self.keys.searchsorted(keys := np.sort(keys))
-        self.keys = np.insert(self.keys, at, keys)
-        self._senders = np.insert(self._senders, at, sender)
-
-
 class _RecentEntries:
-    """The hashes of recent entries, each with the instance that first sent it."""
+    """The hashes of recent entries, in two sorted arrays."""
 
     def __init__(self) -> None:
-        self._numbers: dict[str, int] = {}
-        self._older, self._newer = _SortedKeys(), _SortedKeys()
+        self._older: _Keys = np.empty(0, np.uint64)
+        self._newer: _Keys = np.empty(0, np.uint64)
 
-    def fresh(self, instance_id: str, batch: EntryBatch) -> EntryBatch:
-        """Return the rows that no other instance has sent, and remember them."""
-        sender = self._numbers.setdefault(instance_id, len(self._numbers))
-        keys = keys_of(batch)
-        is_known = self._older.has_from_another(sender, keys)
-        is_known |= self._newer.has_from_another(sender, keys)
-        if is_known.any():
-            batch, keys = batch.filter(~is_known), keys[~is_known]
+    def fresh(self, batch: EntryBatch) -> EntryBatch:
+        """Return the rows that were not seen before, and remember them."""
+        keys, rows = np.unique(keys_of(batch), return_index=True)
+        is_new = ~(_is_in(keys, self._older) | _is_in(keys, self._newer))
+        keys, rows = keys[is_new], rows[is_new]
         if len(keys):
-            self._newer.add(sender, keys)
-        if len(self._newer.keys) >= RECENT_KEYS_MAX:
-            self._older, self._newer = self._newer, _SortedKeys()
-        return batch
+            self._newer = np.insert(self._newer, self._newer.searchsorted(keys), keys)
+        if len(self._newer) >= RECENT_KEYS_MAX:
+            self._older, self._newer = self._newer, np.empty(0, np.uint64)
+        return batch if len(rows) == len(batch) else batch.take(np.sort(rows))
+
+
+def _is_in(keys: _Keys, ascending: _Keys) -> npt.NDArray[np.bool_]:
+    if not len(ascending):
+        return np.zeros(len(keys), bool)
+    at = ascending.searchsorted(keys).clip(max=len(ascending) - 1)
+    found: npt.NDArray[np.bool_] = ascending[at] == keys
+    return found
 
 
 class _ReplicatedSubscription:
@@ -187,7 +171,7 @@ class _ReplicatedSubscription:
                 self._live.add(name)
                 self._changed.set()
                 while True:
-                    await self._take(name, await subscription.arrivals())
+                    await self._take(await subscription.arrivals())
         except TimeoutError:
             self._failed[name] = InstanceLost(name, "the tail did not start in time")
         except LokiError as error:
@@ -199,9 +183,9 @@ class _ReplicatedSubscription:
             self._live.discard(name)
             self._changed.set()
 
-    async def _take(self, name: str, arrivals: Arrivals) -> None:
+    async def _take(self, arrivals: Arrivals) -> None:
         for batch in arrivals.batches:
-            fresh = self._recent.fresh(name, batch)
+            fresh = self._recent.fresh(batch)
             if len(fresh):
                 self._batches.append(fresh)
                 self._bytes += fresh.total_line_bytes()
