@@ -19,7 +19,7 @@ TEST_TOOLS = (
 )
 TESTS = (
     "tests/api/push/test_otlp_grpc.py",
-    "tests/api/auth/test_tokens.py",
+    "tests/api/auth/test_issuers.py",
     "tests/cli/test_client_commands.py",
     "tests/config",
     "tests/e2e/test_conformance_http.py",
@@ -41,6 +41,10 @@ def requirements():
 
 def test_every_dependency_has_a_lower_bound():
     assert [each for each in requirements() if ">=" not in each] == []
+
+
+def test_sample_of_tests_exists():
+    assert [path for path in TESTS if not (ROOT / path).exists()] == []
 
 
 @pytest.mark.nightly
