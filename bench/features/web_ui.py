@@ -42,7 +42,8 @@ AT_END = """() => {
 }"""
 SCROLL = """async () => {
   const lines = document.querySelector("#lines");
-  for (lines.scrollTop = 0; lines.scrollTop < 600_000; lines.scrollTop += 3_000) {
+  for (let top = 0; top < Math.min(600_000, lines.scrollHeight); top += 3_000) {
+    lines.scrollTop = top;
     await new Promise(requestAnimationFrame);
   }
 }"""
@@ -59,7 +60,9 @@ def first_view_ms(browser: Browser, url: str) -> float:
     page.wait_for_timeout(REST_MS)
     page.goto(url, wait_until="commit")
     page.wait_for_timeout(REST_MS)
+    deadline = time.monotonic() + LOADED_S_MAX
     while (found := page.evaluate(MARK)) is None:
+        assert time.monotonic() < deadline, "no line is drawn"
         page.wait_for_timeout(REST_MS)
     page.close()
     return found
