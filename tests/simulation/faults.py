@@ -246,17 +246,18 @@ def jump_clock(world, _rng, *, node, by_seconds, seconds):
     how=ENDINGS,
     seconds=SECONDS,
 )
-def reuse_address(world, _rng, *, node, taken_by, how, seconds):
+def reuse_address(world, rng, *, node, taken_by, how, seconds):
     """Take a node down, and restart another node at the first node's address."""
-    first, second = world.member(node), world.member(taken_by)
-    if first is second:
-        raise NotPossible
+    first = world.member(node)
+    second = world.member(taken_by, other_than=first)
     with first.reserved():
         with second.reserved():
             world.disturb()
             first.end(how)
             second.end("kill")
             first.address, second.address = second.address, first.address
+            second.run_until_ready()
+        operations.use_all_nodes(world, rng)
         world.last(seconds)
 
 

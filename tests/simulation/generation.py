@@ -1,6 +1,7 @@
 """Generate a random history (the steps of one simulation) from a seed.
 
-The seed also picks the settings, the cluster's size, and which kinds of steps occur.
+The seed also picks the theme, the settings, the cluster's size, and which kinds of
+steps occur.
 """
 
 import random
@@ -21,6 +22,7 @@ from simulation import (
 # ruff: enable[F401]
 from simulation.history import History, Setup, Step
 from simulation.steps import KINDS, NODES, TENANTS
+from simulation.themes import Theme, theme_of
 
 STEPS = 300
 FOCUS_KINDS, FOCUS_FACTOR = 2, 4
@@ -51,10 +53,7 @@ EAGER_SETTINGS = {
     "ingester.max_chunk_age": ("1m",),
     "compactor.compaction_interval": ("15s", "1m"),
 }
-"""Settings that make the store flush and compact early.
-
-Only some seeds use them, because most ring faults affect only unflushed lines.
-"""
+"""Settings that make the store flush and compact early; see `Theme.eager_share`."""
 
 BUCKET_SETTINGS = {
     f"{CACHE}.embedded_cache.enabled": ("true",),
@@ -126,9 +125,9 @@ PAUSES_MS = (0, 1, 5, 30, 200, 1_000, 3_000)
 
 
 def history_of(seed: int) -> History:
-    rng = random.Random(seed)
-    setup = _setup_of(rng, seed)
-    weights = _weights_of(rng, setup)
+    rng, theme = random.Random(seed), theme_of(seed)
+    setup = _setup_of(rng, seed, theme)
+    weights = _weights_of(rng, setup, theme)
     overlap = rng.choice((0.1, 0.5, 0.9))
     activity = dict(zip(TENANTS, rng.choice(ACTIVITIES), strict=True))
     steps = []
@@ -146,27 +145,35 @@ def history_of(seed: int) -> History:
     return History(setup, steps)
 
 
-def _weights_of(rng: random.Random, setup: Setup) -> dict[str, float]:
-    """Return a weight per step kind; some kinds are omitted, and a few are boosted."""
+def _weights_of(rng: random.Random, setup: Setup, theme: Theme) -> dict[str, float]:
+    """Return a weight per step kind; some kinds are omitted, and a few are boosted.
+
+    A theme omits more of the other rare kinds: if too many faults overlap, queries only
+    fail, and so show nothing.
+    """
+
+    def is_drawn(name: str) -> bool:
+        share = KINDS[name].share ** (2 if theme.kinds else 1)
+        return name in theme.kinds or rng.random() < share
+
     weights = {
         name: kind.weight * rng.choice((0.5, 1, 2))
         for name, kind in sorted(KINDS.items())
-        if kind.fits(setup) and rng.random() < kind.share
+        if kind.fits(setup) and is_drawn(name)
     }
     weights = {n: w for n, w in weights.items() if KINDS[n].follows in {"", *weights}}
     rare = [name for name in weights if KINDS[name].share < 1]
-    for name in rng.sample(rare, min(len(rare), FOCUS_KINDS)):
-        weights[name] *= FOCUS_FACTOR
-    return weights
+    focus = theme.kinds or rng.sample(rare, min(len(rare), FOCUS_KINDS))
+    return {n: w * (FOCUS_FACTOR if n in focus else 1) for n, w in weights.items()}
 
 
-def _setup_of(rng: random.Random, seed: int) -> Setup:
-    nodes = rng.choice((1, 1, 1, 1, 1, 1, 2, 3, 3, 3, 4, 4, 5, 6, 9))
+def _setup_of(rng: random.Random, seed: int, theme: Theme) -> Setup:
+    nodes = rng.choice(theme.nodes)
     readers = int(nodes > 1 and rng.random() < 0.25)
-    factor = rng.choice([f for f in (1, 1, 2, 3, 3, 3, 3, 5) if f <= nodes - readers])
+    factor = rng.choice([f for f in theme.factors if f <= nodes - readers])
     store = rng.choice(("bucket", "directory")) if nodes == 1 else "bucket"
     settings = SETTINGS | (BUCKET_SETTINGS if store == "bucket" else {})
-    settings |= EAGER_SETTINGS if rng.random() < 0.35 else {}
+    settings |= EAGER_SETTINGS if rng.random() < theme.eager_share else {}
     thresholds = _some_of(rng, THRESHOLDS, rng.choice((0, 0.5, 0.8)))
     if nodes > 1 and (draw := rng.random()) < 0.85:
         thresholds |= MOVE_THRESHOLDS | (SIZE_THRESHOLDS if draw < 0.45 else {})
@@ -178,7 +185,8 @@ def _setup_of(rng: random.Random, seed: int) -> Setup:
         zones=3 if factor == 3 and rng.random() < 0.3 else 0,
         store=store,
         jitter_us=rng.choice((20, 200, 2_000)),
-        settings=_some_of(rng, settings, rng.choice((0.1, 0.6, 0.8))),
+        settings=_some_of(rng, settings, rng.choice((0.1, 0.6, 0.8)))
+        | _some_of(rng, theme.settings, 1),
         thresholds=thresholds,
     )
 

@@ -160,6 +160,17 @@ def query(world, rng, *, node, tenant, kind):
     check_query(world, world.serving(node, "querier"), model, chosen)
 
 
+@step(1.5, is_exclusive=True, times=(2, 4), every_seconds=(2, 5))
+def watch(world, rng, *, times, every_seconds):
+    """Use all nodes at intervals, while the faults and repairs go on.
+
+    Most other steps follow each other too quickly to meet a fault's later phases.
+    """
+    for _ in range(times):
+        SCHEDULER.sleep(every_seconds)
+        use_all_nodes(world, rng)
+
+
 @step(5, share=0.3, node=NODES, tenant=("large", *TENANTS), after_ms=(1, 3, 10, 30))
 def abandon_query(world, rng, *, node, tenant, after_ms):
     """The client disconnects before the response; later queries must be unaffected."""

@@ -31,7 +31,7 @@ def simulate(*arguments):
 
 def test_fixed_seeds_find_no_failure(nightly):
     """A new step changes what seeds draw; if coverage is lost, choose other seeds."""
-    status, text, summary = simulate("--seeds", "46-76" if nightly else "75-76")
+    status, text, summary = simulate("--seeds", "40-69" if nightly else "55-56")
 
     assert (status, summary["failures"], text) == (0, 0, "")
     assert summary["reached"]["responses compared"] > 100

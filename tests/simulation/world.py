@@ -178,12 +178,15 @@ class World:
         found = [node for node in self.nodes if node.is_member]
         return [node for node in found if not component or node.has(component)]
 
-    def member(self, number: int, component: str = "") -> Node:
+    def member(
+        self, number: int, component: str = "", *, other_than: Node | None = None
+    ) -> Node:
         """Return the first member numbered `number` or higher that runs the component.
 
         If there is none, return the lowest-numbered member that runs it.
         """
-        return _from(number, self.members(component))
+        nodes = [each for each in self.members(component) if each is not other_than]
+        return _from(number, nodes)
 
     def serving(self, number: int, component: str = "") -> Node:
         """Like `member`, but pick a ready node, or else a listening node."""
