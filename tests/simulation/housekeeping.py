@@ -27,7 +27,7 @@ HURRIED_ROUNDS, COMPACTION_S_MAX = 10, 300
 """Later rounds also wait for running compactors, for at most `COMPACTION_S_MAX`.
 
 A skip can move a tenant to another compactor, which repeats the running merges. So work
-that takes much longer than `ROUND_S` would never end.
+that takes much longer than `ROUND_S` may need more than `ROUNDS_MAX` rounds.
 """
 
 
