@@ -6,16 +6,20 @@
 PROGRAM is the `loki-py` of a release. Unlike the archive of `stored.py`, this one has
 packs large enough for Bloom filters, rollups and promoted columns, both flushed and
 merged; replaced objects; delete requests in every state; rules, alerts, deliveries and
-samples; a view; and the objects of the compactor, the feeder and the lake.
+samples; a view; the objects of the compactor, the feeder and the lake; a day in
+windows, with a pack that a later merge kept; and a WAL record of two tenants. The
+folder `backup` is the release's own backup of it.
 `e2e_cluster/stored_cluster.py` writes what only a cluster stores.
 """
 
 import contextlib
 import hashlib
 import json
+import subprocess
 import sys
 import tarfile
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from fakes.http_receiver import HttpReceiver
@@ -48,6 +52,16 @@ rules:
 
 
 VIEW = {"name": "Errors ☃", "state": {"query": '{app="web"}', "from": "now-6h"}}
+
+WITH_SMALL_WINDOWS = """
+import sys
+from loki_py.cli.main import main
+from loki_py.compaction import windows
+windows.JOB_BYTES, windows.PACK_BYTES_MIN = 200_000, 20_000
+del sys.argv[0]
+main()
+"""
+"""Runs the server so that it treats the archive's small day like a large one."""
 
 
 def webhook_settings(receiver):
@@ -227,6 +241,9 @@ def write_flushed(server, clock):
     send(server, "shop", "POST", "/flush")
     for _ in range(2):  # the first run finds tenant `sized` over its size limit
         compact(server)
+    push(server, "shop", START_NS + 10 * HOUR_NS + HOUR_NS // 2, 10)  # late lines
+    send(server, "shop", "POST", "/flush")
+    compact(server)
     push(server, "shop", START_NS + 33 * HOUR_NS, 4000)
     send(server, "shop", "POST", "/flush")
     delete(server, '{app="api"}', START_NS, WRITTEN_NS - HOUR_NS)
@@ -241,6 +258,17 @@ def has_stored_delivery(server):
     return any(each["sent_ns"] for deliveries in stored for each in deliveries)
 
 
+def push_together(server, start_ns):
+    """Push for both tenants at once, so that they share WAL records."""
+    with ThreadPoolExecutor(16) as pool:
+        pushes = [
+            pool.submit(push, server, TENANTS[n % 2], start_ns + n * NS_PER_S, 1)
+            for n in range(32)
+        ]
+    for each in pushes:
+        each.result()
+
+
 def write_unflushed(server, clock):
     """Create a hot tier, an unflushed block file, a WAL, and the ruler's files."""
     server.settings["ingester.hot_tier_size"] = "2GB"
@@ -251,6 +279,7 @@ def write_unflushed(server, clock):
     server.restart()
     clock.set(WRITTEN_NS)
     push(server, "shop", START_NS + 35 * HOUR_NS + HOUR_NS // 2, 200)
+    push_together(server, WRITTEN_NS - HOUR_NS // 4)
     send(server, "shop", "POST", "/loki/api/v1/rules/web", RULES.encode())
     send(server, "shop", "POST", "/loki/api/v1/views", json.dumps(VIEW).encode())
     until(lambda: has_stored_delivery(server))
@@ -269,7 +298,8 @@ def write(name, program, directory):
         Server(settings, directory=directory, program=program) as server,
     ):
         server.settings |= feeder | webhook_settings(webhook) | {"lake.enabled": "true"}
-        server.prefix = clock.prefix
+        python = str(program.with_name("python"))
+        server.prefix = *clock.prefix, python, "-P", "-c", WITH_SMALL_WINDOWS
         server.start()
         until(lambda: receipts_of(server))
         write_flushed(server, clock)
@@ -280,10 +310,12 @@ def write(name, program, directory):
             "rules": rules_of(server),
             "alerts": alerts_of(server),
         }
+        backup = [program, "backup", directory / "backup", "--data-dir", server.data]
+        subprocess.run(backup, check=True)
         server.kill()
     (directory / "recorded.json").write_text(json.dumps(recorded), encoding="utf-8")
     with tarfile.open(ARCHIVES / f"{name}.tar.gz", "w:gz") as archive:
-        for part in ("data", "sources", "overrides.yaml", "recorded.json"):
+        for part in ("data", "backup", "sources", "overrides.yaml", "recorded.json"):
             archive.add(directory / part, arcname=part)
 
 

@@ -1,6 +1,8 @@
 """Every format that a release wrote is fully readable, before and after compaction."""
 
 import json
+import shutil
+import subprocess
 
 import cramjam
 import pyarrow.parquet as pq
@@ -29,12 +31,14 @@ from stored_formats import (
     webhook_settings,
 )
 
+from launcher.member import PROGRAM
+
 FRAME_HEADER_BYTES = 16
 SAMPLES_HEADER_BYTES = FRAME_HEADER_BYTES + 12
 DELETED_PATTERNS = 'shop /loki/api/v1/patterns {app="web", hour="33"}'
 
 
-@pytest.fixture(params=["a370f99", "f25f94c5", "c6be589c"])
+@pytest.fixture(params=["a370f99", "f25f94c5", "c6be589c", "6369808a"])
 def release(request):
     return request.param
 
@@ -116,7 +120,7 @@ def test_rules_and_alerts_are_restored_and_queued_samples_are_sent(stored):
     assert unpacked(first).startswith(unpacked(request))
 
 
-@pytest.mark.parametrize("release", ["c6be589c"])
+@pytest.mark.parametrize("release", ["c6be589c", "6369808a"])
 def test_views_are_listed_and_a_delivered_alert_is_resolved_but_not_sent_again(stored):
     with HttpReceiver() as webhook:
         settings = settings_of(stored, 1) | webhook_settings(webhook)
@@ -132,7 +136,7 @@ def test_views_are_listed_and_a_delivered_alert_is_resolved_but_not_sent_again(s
     assert [json.loads(each)["status"] for each in messages] == ["resolved"]
 
 
-@pytest.mark.parametrize("release", ["f25f94c5", "c6be589c"])
+@pytest.mark.parametrize("release", ["f25f94c5", "c6be589c", "6369808a"])
 def test_feeder_and_lake_resume_from_their_stored_state(stored):
     snapshots = "data/chunks/fed/lake/metadata/*.metadata.json"
     [old_snapshot] = stored.glob(snapshots)
@@ -158,6 +162,25 @@ def test_feeder_and_lake_resume_from_their_stored_state(stored):
         json.loads(newest.read_text())["snapshots"][0]["summary"]["total-records"]
         == "2"
     )
+
+
+@pytest.mark.parametrize("release", ["6369808a"])
+@pytest.mark.parametrize("is_updated", [False, True])
+def test_backup_is_restored_as_it_is_and_after_an_update(stored, is_updated):
+    recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
+    with Server(settings_of(stored, 1), directory=stored) as server:
+        if is_updated:
+            command = [PROGRAM, "backup", stored / "backup", "--data-dir", server.data]
+            subprocess.run(command, check=True)
+        shutil.rmtree(server.data)
+        (stored / "backup").rename(server.data)
+        server.prefix = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S).prefix
+        server.start()
+
+        assert responses_of(server) == recorded["responses"]
+        assert delete_requests(server, "shop") == recorded["deletes"]["shop"]
+        assert rules_of(server) == recorded["rules"]
+        assert send(server, "shop", "GET", "/loki/api/v1/views").data() == [VIEW]
 
 
 def unpacked(request):

@@ -59,6 +59,11 @@ def restore(name, cluster):
     extract(ARCHIVES / f"{name}.tar.gz", cluster.folder)
     for key, value in json.loads((cluster.folder / "etcd.json").read_text()).items():
         cluster.etcd.call("kv/put", key=key, value=value)
+    # Members would take an etcd with a lower revision for one that lost changes.
+    histories = cluster.folder.glob("*/data/*/cluster.json")
+    revisions = [json.loads(each.read_text())["revision"] for each in histories]
+    for _ in range(max(revisions, default=0)):
+        cluster.etcd.call("kv/put", key=key, value=value)
     return list(cluster.nodes.values())
 
 

@@ -26,7 +26,7 @@ from launcher.ports import free_port
 pytestmark = pytest.mark.nightly
 
 REPAIR_S_MAX = 120
-RELEASED = "c6be589c"
+RELEASED = "6369808a"
 ZONES = "common.ring.zone_awareness_enabled"
 ZONE = "common.ring.instance_availability_zone"
 FACTOR = "common.replication_factor"
@@ -446,6 +446,9 @@ def released(tmp_path_factory):
     if archive.returncode:
         pytest.skip(f"the repository lacks the commit {RELEASED}")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    # Without this, the release would report the version of the installed package.
+    (info := folder / f"loki_py-{RELEASED}.dist-info").mkdir()
+    (info / "METADATA").write_text(f"Name: loki-py\nVersion: 0+{RELEASED}\n")
     return "env", f"PYTHONPATH={folder}"
 
 

@@ -1,12 +1,14 @@
 """A cluster continues from the disks and etcd keys that a release left behind."""
 
+import pytest
 from e2e_cluster.harness import Cluster
 from e2e_cluster.stored_cluster import LINES, START_NS, restore
 
 
-def test_members_keep_their_disks_their_lines_and_the_running_repair(tmp_path):
+@pytest.mark.parametrize("release", ["c6be589c", "6369808a"])
+def test_members_keep_their_disks_their_lines_and_the_running_repair(tmp_path, release):
     with Cluster(tmp_path) as cluster:
-        nodes = restore("c6be589c", cluster)
+        nodes = restore(release, cluster)
         disks = [(n.data / "wal/disk-id").read_text().split()[0] for n in nodes]
 
         cluster.heal()
