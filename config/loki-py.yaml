@@ -10,8 +10,10 @@
 # read (querier), backend (compactor, ruler), or one of these components.
 target: all
 
-# With tenancy on, every request names its tenant in X-Scope-OrgID.
+# With either of these, X-Scope-OrgID names the tenant. auth_enabled refuses a request
+# without that header; tenants_enabled (--tenants) gives it to no_auth_tenant.
 auth_enabled: false
+tenants_enabled: false
 no_auth_tenant: fake
 
 server:

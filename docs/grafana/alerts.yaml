@@ -293,6 +293,13 @@ groups:
         annotations:
           summary: "Tokens, keys, certificates or the audit file cannot be used on {{ $labels.instance }}."
 
+      - alert: LokiPyTenantsMixed
+        expr: max by (job) (loki_py_problems{kind="tenants_mixed"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Tenants are mixed.
+
       - alert: LokiPyClocksDiffer
         expr: max by (job) (loki_py_problems{kind="clocks_differ"}) > 0
         for: 15m

@@ -15,7 +15,7 @@ datasources:
     jsonData:
       maxLines: 1000
       timeout: 60
-      # With auth_enabled, the tenant; a token for one tenant needs no header.
+      # With tenancy on, the tenant; a token for one tenant needs no header.
       # httpHeaderName1: X-Scope-OrgID
     # secureJsonData:
     #   httpHeaderValue1: team-a

@@ -93,6 +93,8 @@ class ApiContext:
         if self.honours_policy_header and gate.access is not Access.OPEN:
             caller = caller.narrowed(policy_in(headers))
         caller.check_policy(gate)
+        if gate.has_tenant and not self.tenancy.enabled:
+            self.tenancy.note_ignored(headers)
         return caller
 
     async def principal_of(self, headers: RawHeaders) -> Principal:

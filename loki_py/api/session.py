@@ -20,8 +20,9 @@ from loki_py.api.auth.cookies import (
 )
 from loki_py.api.auth.gates import Access, Gate, PolicyUse
 from loki_py.api.auth.login import ATTEMPT_S_MAX, Login, UserRefused
-from loki_py.api.auth.rights import NOBODY
-from loki_py.api.dependencies import Lake
+from loki_py.api.auth.rights import NOBODY, Principal
+from loki_py.api.auth.tenants import only_value, parse_tenants
+from loki_py.api.dependencies import Lake, TheStatus
 from loki_py.api.http.pages import page_of
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, json_response
@@ -51,6 +52,7 @@ async def reader(request: LokiRequest) -> EncodedResponse:
         {
             "needs_token": context.guard is not None,
             "needs_tenant": context.tenancy.enabled,
+            "default_tenant": _default_tenant_of(request, principal),
             "login_url": f"{login.config.home}session/login" if login else "",
             "tenant": request.headers.get("x-scope-orgid", ""),
             "name": "" if principal is NOBODY else principal.name,
@@ -88,14 +90,22 @@ async def log_out() -> Response:
 
 
 @router.get("/tenants")
-async def readable_tenants(request: LokiRequest, store: Lake) -> EncodedResponse:
-    """The tenants in the bucket that the token may read without selectors."""
+async def readable_tenants(
+    request: LokiRequest, store: Lake, status: TheStatus
+) -> EncodedResponse:
+    """The tenants with stored data that the caller may read without selectors."""
     context, principal = request.context, request.caller.principal
     context.check_running()
-    # Without a token, only a proxy knows which tenants are the caller's.
-    stored = await asyncio.to_thread(tenants_in, store) if context.guard else []
-    own = [each for each in stored if principal.restrictions_on("read", each) == ()]
-    return json_response({"status": "success", "data": sorted(own)})
+    found: set[str] = set()
+    # With `auth_enabled` and no tokens, only a proxy knows the caller's tenants.
+    if context.guard or context.tenancy.is_optional:
+        found = await status.tenants()
+        found.update(await asyncio.to_thread(tenants_in, store))
+    if context.guard:
+        found = {one for one in found if principal.restrictions_on("read", one) == ()}
+    elif found and (header := only_value(request.scope["headers"], b"x-scope-orgid")):
+        found &= {*parse_tenants(header)}  # a proxy may have set it
+    return json_response({"status": "success", "data": sorted(found)})
 
 
 @router.get("/login", status_code=303)
@@ -143,6 +153,16 @@ async def finish_login(request: LokiRequest, state: _Text = "") -> Response:
     )
     session = cookie_of(done.token, age_s=-(-login.config.session_ns // NS_PER_S))
     return _with_cookies(RedirectResponse(done.link, 303), session, *ended)
+
+
+def _default_tenant_of(request: LokiRequest, principal: Principal) -> str:
+    """Return the tenant that the caller reads if the header is optional and omitted."""
+    tenancy, guard = request.context.tenancy, request.context.guard
+    if not tenancy.is_optional:
+        return ""
+    return (
+        guard.default_tenant_of(principal, "read") if guard else tenancy.no_auth_tenant
+    )
 
 
 def _selectors_of(request: LokiRequest) -> list[str]:

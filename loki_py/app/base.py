@@ -10,6 +10,7 @@ from loki_py.app.environment import Environment
 from loki_py.app.stores import WiredStore
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
+from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
 from loki_py.distributor.refusal_log import RefusalLog
@@ -34,6 +35,7 @@ class Base:
     overrides: FileOverrides
     store: WiredStore
     refusals: RefusalLog
+    ignored_tenants: IgnoredTenants
 
     @property
     def clock(self) -> Clock:

@@ -170,6 +170,7 @@ class Cluster:
             settings=shared_settings(self._config, base.roles),
             store=self.store_proof,
             probes=probes,
+            ignored_tenants=base.ignored_tenants,
         )
         self.state = RingsStatus(
             ingesters=self._ring,

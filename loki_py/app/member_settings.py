@@ -68,6 +68,7 @@ def shared_settings(config: Config, roles: Collection[str]) -> dict[str, str]:
     if "distributor" in roles or "querier" in roles:
         found["auth_enabled"] = config.auth_enabled
         if not config.auth_enabled:
+            found["tenants_enabled"] = config.tenants_enabled
             found["no_auth_tenant"] = config.no_auth_tenant
     if "querier" in roles or "ruler" in roles:
         found["lbac.enabled"] = config.lbac.enabled  # the others would show everything

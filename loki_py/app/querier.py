@@ -38,6 +38,7 @@ class ReadPath:
     def __init__(self, base: Base, ingesters: Ingesters, deletion: Deletion) -> None:
         own, limits_of = base.config.querier, base.overrides.limits_of
         self._clock = base.clock
+        self._warnings = base.ignored_tenants.warnings
         self.deletion = deletion
         self.reader = StoreReader(
             base.store.reads,
@@ -83,6 +84,7 @@ class ReadPath:
             memory=self._memory,
             shards=shards,
             metrics=self._metrics,
+            warnings=self._warnings,
         )
 
     async def _start(self) -> None:

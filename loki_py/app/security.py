@@ -74,8 +74,13 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
     """Raises: ConfigInvalid if a certificate or a selector cannot be used."""
     config, clock, registry = base.config, base.clock, base.registry
     settings, tls = config.security, config.server.http_tls_config
-    several = config.querier.takes_several_tenants
-    tenancy = Tenancy(config.auth_enabled, config.no_auth_tenant, several)
+    tenancy = Tenancy(
+        config.has_tenancy,
+        config.no_auth_tenant,
+        accepts_several=config.querier.takes_several_tenants,
+        is_optional=config.tenants_enabled and not config.auth_enabled,
+        on_ignored=base.ignored_tenants.note,
+    )
     for key, why in security_warnings(config):
         _log.warning(why, setting=key)
     status = ReloadStatus(registry)
@@ -130,7 +135,7 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
         for key in dict.fromkeys(keys):
             if _is_remotely_reachable(str(find(settings, key))):
                 yield key, "anyone who can reach this address has full access"
-    if config.security.enabled and not config.auth_enabled:
+    if config.security.enabled and not config.has_tenancy:
         yield from _unusable_tokens(config)
     for key, tls in (
         ("server.http_tls_config", server.http_tls_config),

@@ -98,6 +98,10 @@ class SelfCheck:
         ingester = self.ingester
         return ingester.release_streams(tenant, idle_ns=idle_ns) if ingester else 0
 
+    def tenants(self) -> list[str]:
+        ingester = self.ingester
+        return ingester.tenants() if ingester and ingester.is_running else []
+
     def _of_process(self) -> Findings:
         cluster = self.cluster_status()
         yield Kind.MEMBER_NOT_READY, self.reason_not_ready() or ""
@@ -115,6 +119,7 @@ class SelfCheck:
             yield Kind.DISK_NEARLY_FULL, ", ".join(texts)
         yield Kind.OVERRIDES_NOT_RELOADED, self.base.overrides.error
         yield Kind.FILES_NOT_RELOADED, "; ".join(self.reload_errors.values())
+        yield Kind.TENANTS_MIXED, self.base.ignored_tenants.problem()
 
     def _of_ingester(self) -> Findings:
         if (ingester := self.ingester) is None or not ingester.is_running:

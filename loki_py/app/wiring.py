@@ -48,6 +48,7 @@ from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.loop_lag import LoopLag
 from loki_py.base.runtime.metrics import log_events_counter, new_registry
 from loki_py.base.runtime.supervisor import Supervisor
+from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
@@ -221,8 +222,18 @@ def _base_of(
     refusals = RefusalLog(
         environment.clock, lambda name: overrides.logs_push_errors.get(name, is_logged)
     )
-    shared = registry, overrides, store, refusals
-    return Base(config, roles, environment, instance_id, *shared)
+    ignored = IgnoredTenants(config.no_auth_tenant)
+    return Base(
+        config,
+        roles,
+        environment,
+        instance_id,
+        registry,
+        overrides,
+        store,
+        refusals,
+        ignored,
+    )
 
 
 def _components_of(

@@ -17,7 +17,7 @@ from loki_py.errors import ConfigInvalid
 
 SERVE, VERSION, HEALTH, LIKE_LOKI = "serve", "version", "health", "--like-loki"
 
-OWN = {"config", "data-dir", "grpc-port", "help", "http-port", "set"}
+OWN = {"config", "data-dir", "grpc-port", "help", "http-port", "set", "tenants"}
 """Options of `serve` that are never looked up among Loki's switches."""
 
 FILES = "config.yaml,config/config.yaml"

@@ -40,6 +40,14 @@ GrpcPort = Annotated[
     int | None,
     typer.Option(min=0, max=65_535, help="Port of gRPC. Default: 9095."),
 ]
+Tenants = Annotated[
+    bool,
+    typer.Option(
+        "--tenants",
+        help="Separate tenants by X-Scope-OrgID. A request without that header "
+        "belongs to no_auth_tenant.",
+    ),
+]
 Assignments = Annotated[
     list[str] | None,
     typer.Option(
@@ -84,6 +92,7 @@ def serve(
     data_dir: DataDir = "",
     http_port: HttpPort = None,
     grpc_port: GrpcPort = None,
+    tenants: Tenants = False,
     assignments: Assignments = None,
     expand_env: ExpandEnv = False,
     verify_config: VerifyConfig = False,
@@ -106,6 +115,7 @@ def serve(
         "common.path_prefix": data_dir,
         "server.http_listen_port": http_port,
         "server.grpc_listen_port": grpc_port,
+        "tenants_enabled": "true" if tenants else None,
     }
     settings, notes = reading.read_config(
         config,

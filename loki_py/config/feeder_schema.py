@@ -165,15 +165,16 @@ class FeederConfig(Section):
             raise ValueError("sqs.queue_url needs sources")
         return self
 
-    def check_tenants(self, only_tenant: str | None) -> None:
+    def check_tenants(self, only_tenant: str | None, *, is_required: bool) -> None:
         """Raise ValueError if entries would get no tenant, or one nobody can query.
 
         Args:
-            only_tenant: the tenant of all requests; None if `auth_enabled` is true.
+            only_tenant: the tenant of all requests; None with tenancy.
+            is_required: whether there is no default tenant.
         """
         for number, source in enumerate(self.sources):
             has_group = TENANT_GROUP in source.groups
-            if only_tenant is None and not (has_group or source.tenant):
+            if is_required and not (has_group or source.tenant):
                 raise ValueError(
                     f"feeder.sources.{number} needs a tenant, or a group `tenant` in "
                     "key_pattern, because auth_enabled is true"
@@ -181,4 +182,5 @@ class FeederConfig(Section):
             if only_tenant and (has_group or source.tenant not in {"", only_tenant}):
                 raise ValueError(
                     f"feeder.sources.{number} names a tenant, which needs auth_enabled"
+                    " or tenants_enabled"
                 )

@@ -40,6 +40,8 @@ from loki_py.config.security_schema import LbacConfig, SecurityConfig
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.config.syslog_schema import SyslogConfig
 from loki_py.config.units import DAY_NS, HOUR_NS, MIB, MINUTE_NS, NS_PER_S
+from loki_py.errors import TenantInvalid
+from loki_py.model.tenants import check_tenant
 
 _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://[^/\s]+")
 _PATH = re.compile(r"(/[\w~-][\w.~-]*)*", re.ASCII)
@@ -352,6 +354,7 @@ class Config(Section):
 
     target: str = "all"
     auth_enabled: bool = False
+    tenants_enabled: bool = False
     no_auth_tenant: str = "fake"
     server: ServerConfig = ServerConfig.model_construct()
     security: SecurityConfig = SecurityConfig.model_construct()
@@ -383,10 +386,20 @@ class Config(Section):
 
     @model_validator(mode="after")
     def _check_tenants(self) -> Self:
-        only = None if self.auth_enabled else self.no_auth_tenant
-        self.feeder.check_tenants(only)
-        self.syslog.check_tenant(only)
+        if self.tenants_enabled and not self.auth_enabled:
+            try:
+                check_tenant(self.no_auth_tenant)
+            except TenantInvalid as error:
+                raise ValueError(f"no_auth_tenant: {error}") from None
+        only = None if self.has_tenancy else self.no_auth_tenant
+        self.feeder.check_tenants(only, is_required=self.auth_enabled)
+        self.syslog.check_tenant(only, is_required=self.auth_enabled)
         return self
+
+    @property
+    def has_tenancy(self) -> bool:
+        """Whether `X-Scope-OrgID` names the tenant; only `auth_enabled` requires it."""
+        return self.auth_enabled or self.tenants_enabled
 
     @property
     def syslog_address(self) -> str:

@@ -51,19 +51,20 @@ class SyslogConfig(Section):
                 raise ValueError(f"{name} comes from each message")
         return labels
 
-    def check_tenant(self, only: str | None) -> None:
+    def check_tenant(self, only: str | None, *, is_required: bool) -> None:
         """Raise ValueError unless queries can reach the tenant.
 
         Args:
-            only: the only tenant, or None with `auth_enabled`.
+            only: the only tenant, or None with tenancy.
+            is_required: whether there is no default tenant.
         """
         if only is not None:
             if self.tenant not in {"", only}:
                 raise ValueError(
-                    "syslog.tenant needs auth_enabled; without it, all logs belong "
-                    f"to {only!r}"
+                    "syslog.tenant needs auth_enabled or tenants_enabled; without "
+                    f"them, all logs belong to {only!r}"
                 )
-        elif self.is_on:
+        elif self.is_on and (self.tenant or is_required):
             if not self.tenant:
                 raise ValueError("with auth_enabled, syslog needs syslog.tenant")
             try:

@@ -235,6 +235,10 @@ class Ingester:
         ]
         return min(found, default=None)
 
+    def tenants(self) -> list[str]:
+        """Return the tenants that have streams here, flushed or not."""
+        return [tenant for tenant, table in self._state.tables.items() if len(table)]
+
     def active_streams(self, count_min: int) -> dict[str, int]:
         """Count the active streams of the tenants that may have at least this many."""
         since_ns = self._clock.now_ns() - self._config.chunk_idle_ns

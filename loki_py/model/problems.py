@@ -158,6 +158,12 @@ class Kind(Enum):
         "Tokens, keys, certificates or the audit file cannot be used",
         "Check the file or the identity provider. The last valid ones are in force.",
     )
+    TENANTS_MIXED = _Texts(
+        "warning",
+        "Tenants are mixed",
+        "To separate new lines, restart with --tenants (tenants_enabled: true) or "
+        "auth_enabled: true. To keep one tenant, stop sending the header, and restart.",
+    )
     CLOCKS_DIFFER = _Texts(
         "warning",
         "Clocks differ",

@@ -77,6 +77,7 @@ class Querier:
         results: the result cache; by default one in this process.
         memory: the budget shared by the running queries of all tenants.
         shards: divides large queries among queriers; None if there are no others.
+        warnings: returns the warnings that apply to all results at present.
     """
 
     def __init__(
@@ -90,6 +91,7 @@ class Querier:
         memory: QueryMemory | None = None,
         shards: QueryShards | None = None,
         metrics: QueryMetrics | None = None,
+        warnings: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
         self._sources = sources
         self._executor = executor
@@ -98,6 +100,7 @@ class Querier:
         self._results = results or ResultCache()
         self._memory = memory or QueryMemory()
         self._shards = shards
+        self._warnings = warnings
         self._metrics = metrics or QueryMetrics(
             CollectorRegistry(), executor.slots, self._memory, self._results
         )
@@ -208,7 +211,8 @@ class Querier:
             for matchers in matcher_groups(request.selectors)
         ]
         values = sorted(chain(*(each.value for each in found)))  # merges sorted runs
-        return WithWarnings(list(dict.fromkeys(values)), warnings_of(found))
+        warnings = warnings_of(found) + self._warnings()
+        return WithWarnings(list(dict.fromkeys(values)), warnings)
 
     async def series(
         self, tenant: str, request: MetadataRequest
@@ -225,7 +229,7 @@ class Querier:
         series = await self._executor.call(
             partial(distinct_streams, lists), tenant=tenant
         )
-        return WithWarnings(series, warnings_of(found))
+        return WithWarnings(series, warnings_of(found) + self._warnings())
 
     def _metadata_span(
         self, tenant: str, request: MetadataRequest
@@ -280,7 +284,7 @@ class Querier:
         if self._sources.policy:
             cost = cost.of_visible_streams()
         warnings = (warning for each in outcomes for warning in each.selected.gone)
-        return value, cost, tuple(dict.fromkeys(warnings))
+        return value, cost, tuple(dict.fromkeys(warnings)) + self._warnings()
 
     async def scan(self, context: QueryContext, leaf: LeafScan) -> LeafOutcome:
         """Select, plan and execute one leaf; its evaluator then holds the result."""

@@ -102,6 +102,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
         probes: whether it calls ingesters, and so probes their addresses.
         store_refusal: why it does not use its object store; empty if it does.
         foreign_mark: the key of a mark that shows another cluster in its object store.
+        ignored_tenants: tenants that its clients have named although tenancy is off.
     """
 
     settings: dict[str, str] = {}
@@ -109,6 +110,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     failed_probes: tuple[FailedProbe, ...] = ()
     store_refusal: str = ""
     foreign_mark: str = ""
+    ignored_tenants: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ import msgspec
 from loki_py.model.problems import listed
 from loki_py.ring.desc import InstanceDesc, Report
 
-TENANCY_KEYS = ("auth_enabled", "no_auth_tenant")
+TENANCY_KEYS = ("auth_enabled", "tenants_enabled", "no_auth_tenant")
 """If these differ, a query may read another tenant than the one that a push wrote."""
 
 
@@ -69,7 +69,7 @@ def corrected_by(own: InstanceDesc, processes: Sequence[InstanceDesc]) -> set[st
         and (
             report.store_refusal
             or report.foreign_mark
-            or any(settings.get(k, v) != v for k, v in report.settings.items())
+            or any(settings.get(k, v) != v for k, v in _settings_of(report).items())
         )
     }
 
@@ -154,10 +154,17 @@ def _addresses(
         )
 
 
+def _settings_of(report: Report) -> Mapping[str, str]:
+    """Return the reported settings; 0.3.0 acts as if `tenants_enabled` were false."""
+    if report.settings.get("auth_enabled") == "false":
+        return {"tenants_enabled": "false"} | report.settings
+    return report.settings
+
+
 def _settings(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
     names: dict[str, dict[str, list[str]]] = {}
     for name, _, report in running:
-        for key, value in report.settings.items():
+        for key, value in _settings_of(report).items():
             names.setdefault(key, {}).setdefault(value, []).append(name)
     for key, by_value in sorted(names.items()):
         if len(by_value) > 1:

@@ -44,7 +44,7 @@ export async function request(path, params = {}, options = {}) {
  * Warnings are shown here, so that no view can forget them. */
 export async function requestLoki(path, params, init) {
   const body = await request(`loki/api/v1/${path}`, params, init);
-  if (body.warnings?.length) warn(`The result is incomplete: ${body.warnings.join("; ")}`);
+  if (body.warnings?.length) warn(`Warning: ${body.warnings.join("; ")}`);
   return body.data ?? body;
 }
 

@@ -1,7 +1,7 @@
 /** The details of an opened line: its labels, fields, JSON tree and actions. */
 
 import { urlOf } from "./api.js";
-import { copy, el, keys, link } from "./dom.js";
+import { copy, el, keys, link, shell } from "./dom.js";
 import { idIn } from "./ids.js";
 import { ALL, quote, withValue } from "./logql.js";
 import { fieldsIn, isBranch, jsonOf } from "./parse.js";
@@ -92,8 +92,6 @@ export const selectorOf = (stream) =>
   `{${Object.entries(stream)
     .map(([name, value]) => `${name}=${quote(value)}`)
     .join(", ")}}`;
-
-const shell = (text) => `'${String(text).replaceAll("'", `'\\''`)}'`;
 
 function queryParams() {
   const { fromMs, toMs } = rangeOf(state);

@@ -95,3 +95,6 @@ export function showToast(text) {
   clearTimeout(toastTimer);
   toastTimer = setTimeout(() => (toast.textContent = ""), 4000);
 }
+
+/** Quote a string for a shell command that the user copies. */
+export const shell = (text) => `'${String(text).replaceAll("'", `'\\''`)}'`;

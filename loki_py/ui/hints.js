@@ -5,6 +5,7 @@ import { byId, el, link } from "./dom.js";
 import { ALL } from "./logql.js";
 import { refusalsHint } from "./refusals.js";
 import { go, state } from "./state.js";
+import { tenantsHint } from "./tenants.js";
 import { clockOf, dayOf, msOf, nsOf } from "./time.js";
 import { drawWelcome } from "./welcome.js";
 
@@ -77,9 +78,11 @@ export async function explainEmptyResult(host, query, { fromMs }, refresh, signa
     const title = drawWelcome(host, "No lines in the last 30 days. Looking further back…", refresh);
     title.after(refused);
     refreshOnFirstLine(refresh, signal);
+    const { tenant, hint } = await tenantsHint();
+    title.after(hint);
     window = await olderWindow(signal);
     const none = byId("visible").hidden
-      ? "This store has no lines yet"
+      ? `${tenant ? `The tenant ${tenant}` : "This store"} has no lines yet`
       : "No lines that you may see";
     if (!window) return title.replaceChildren(none);
     document.body.dataset.view = view;

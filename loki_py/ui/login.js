@@ -1,16 +1,15 @@
-/** Login and tenant selection. The token is stored in a cookie that scripts cannot read. */
+/** Login and logout. The token is stored in a cookie that scripts cannot read. */
 
 import { request } from "./api.js";
 import { byId, el } from "./dom.js";
-import { choose, openDialog } from "./popup.js";
-import { go, state } from "./state.js";
+import { openDialog } from "./popup.js";
+import { state } from "./state.js";
+import { settleTenant } from "./tenants.js";
 
 const MESSAGES = {
   lost: "The browser did not store the token: it does so only over HTTPS or on localhost.",
   wrong: "This token is unknown or has expired.",
 };
-const LISTING_MS_MAX = 3_000;
-const button = byId("tenant");
 
 /** Fetch the session, and prompt for a missing login or tenant. Return the session. */
 export async function logIn() {
@@ -26,34 +25,11 @@ export async function logIn() {
       problem = error.status === 401 ? MESSAGES.wrong : error.message;
     }
   }
-  const own = await tenantsOf(session);
-  button.hidden = !session.needs_tenant;
-  // A proxy may set the tenant, whichever one the page has sent.
-  if (session.needs_tenant && session.tenant && session.tenant !== sent) {
-    go({ tenant: session.tenant }, { replace: true, isQuiet: true });
-  }
-  while (session.needs_tenant && !state.tenant) {
-    if (own.length) go({ tenant: own[0] }, { replace: true, isQuiet: true });
-    else {
-      const name = el("input", { required: true, "aria-label": "Tenant" });
-      await openDialog("Which tenant?", el("p", name), [["enter", "Show its logs"]]);
-      go({ tenant: name.value.trim() }, { replace: true, isQuiet: true });
-    }
-  }
-  button.replaceChildren("tenant ", el("b", state.tenant), " ▾");
-  button.onclick = () => chooseTenant(own, session.tenants.includes("*"));
+  byId("tenant").hidden = !session.needs_tenant;
+  if (session.needs_tenant) await settleTenant(session, sent);
   if (state.tenant !== sent) session = await request("session"); // selectors depend on it
   showSelectors(session.selectors);
   return session;
-}
-
-/** Return the user's tenants. For a user of all tenants, those in the bucket are added. */
-async function tenantsOf({ needs_tenant: needsTenant, tenants }) {
-  const named = tenants.filter((each) => each !== "*");
-  if (!needsTenant || !tenants.includes("*")) return named;
-  const signal = AbortSignal.timeout(LISTING_MS_MAX);
-  const { data = [] } = await request("session/tenants", {}, { signal }).catch(() => ({}));
-  return [...new Set([...named, ...data])];
 }
 
 /** Offer the login at the identity provider, which leaves this page, and a field for a token. */
@@ -79,15 +55,6 @@ function showSelectors(selectors) {
   byId("visible").hidden = !selectors.length;
   byId("visible").onclick = () => openDialog("Your streams", el("div", content));
   byId("alert").hidden = selectors.length > 0; // rules see all streams
-}
-
-function chooseTenant(own, hasWildcard) {
-  const load = async (typed) => {
-    const known = own.filter((name) => name.includes(typed));
-    const allowsTyped = typed && !own.includes(typed) && (!own.length || hasWildcard);
-    return [...known, ...(allowsTyped ? [typed] : [])].map((text) => ({ text }));
-  };
-  choose(button, { label: "Tenant", load, onChoose: ({ text }) => go({ tenant: text, line: "" }) });
 }
 
 /** Delete the session cookie and reload. */

@@ -49,13 +49,15 @@ export function choose(anchor, { label, load, onChoose }) {
       );
     list.replaceChildren(...(shown.length ? shown : [el("p.note", "No matches")]));
   };
-  typed.addEventListener("input", refresh);
+  let loading = refresh();
+  typed.addEventListener("input", () => {
+    loading = refresh();
+  });
   typed.addEventListener("keydown", (event) => {
-    if (event.key === "Enter") list.querySelector("button")?.click();
+    if (event.key === "Enter") loading.then(() => list.querySelector("button")?.click());
   });
   const menu = openMenu(anchor, typed, list);
   menu.addEventListener("keydown", moveFocus);
-  refresh();
 }
 
 function moveFocus(event) {

@@ -1,7 +1,7 @@
 /** The welcome view of an empty store: how to send the first lines. */
 
 import { BASE, request } from "./api.js";
-import { button, copy, el, link, showToast } from "./dom.js";
+import { button, copy, el, link, shell, showToast } from "./dom.js";
 import { state } from "./state.js";
 
 const SAMPLE = [
@@ -11,15 +11,16 @@ const SAMPLE = [
   ["error", "POST /pay status=502 took=1.5s"],
 ];
 
-/** Return a setup snippet for each client, with this store's address filled in. */
+/** Return a setup snippet for each client, with this store's address and the tenant filled in. */
 function snippetsOf() {
   const address = BASE.replace(/\/$/, "");
   const push = `${address}/loki/api/v1/push`;
   const line = '{"streams":[{"stream":{"app":"web"},"values":[["\'$(date +%s%N)\'","hello"]]}]}';
   const tenant = state.tenant;
+  const quoted = JSON.stringify(tenant);
   return {
-    "loki-py": `git log --reverse --format='%h %an: %s' |\n  .venv/bin/loki-py push --addr=${address}${tenant && ` --org-id=${tenant}`} --label app=git`,
-    curl: `curl -H 'Content-Type: application/json' ${tenant && `-H 'X-Scope-OrgID: ${tenant}' `}\\\n  ${push} \\\n  --data-raw '${line}'`,
+    "loki-py": `git log --reverse --format='%h %an: %s' |\n  .venv/bin/loki-py push --addr=${address}${tenant && ` --org-id=${shell(tenant)}`} --label app=git`,
+    curl: `curl -H 'Content-Type: application/json' ${tenant && `-H ${shell(`X-Scope-OrgID: ${tenant}`)} `}\\\n  ${push} \\\n  --data-raw '${line}'`,
     Alloy: `local.file_match "logs" {
   path_targets = [{__path__ = "/var/log/*.log", app = "web"}]
 }
@@ -28,10 +29,12 @@ loki.source.file "logs" {
   forward_to = [loki.write.here.receiver]
 }
 loki.write "here" {
-  endpoint { url = "${push}" }
+  endpoint {
+    url = "${push}"${tenant && `\n    tenant_id = ${quoted}`}
+  }
 }`,
     Promtail: `clients:
-  - url: ${push}
+  - url: ${push}${tenant && `\n    tenant_id: ${quoted}`}
 scrape_configs:
   - job_name: logs
     static_configs:
@@ -39,14 +42,14 @@ scrape_configs:
         labels: {app: web, __path__: /var/log/*.log}`,
     OpenTelemetry: `exporters:
   otlphttp:
-    endpoint: ${address}/otlp
+    endpoint: ${address}/otlp${tenant && `\n    headers: {X-Scope-OrgID: ${quoted}}`}
 service:
   pipelines:
     logs: {receivers: [otlp], exporters: [otlphttp]}`,
     "Python logging": `import logging
 from loki_py.client import LokiHandler
 
-logging.basicConfig(level="INFO", handlers=[LokiHandler("${address}", {"app": "web"})])
+logging.basicConfig(level="INFO", handlers=[LokiHandler("${address}", {"app": "web"}${tenant && `, tenant=${quoted}`})])
 logging.info("hello")`,
   };
 }

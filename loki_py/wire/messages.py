@@ -511,6 +511,7 @@ class StatusRequest(msgspec.Struct):
 
     refusals_of: str = ""
     has_all_refusals: bool = False
+    has_tenants: bool = False
 
 
 class RelayedStatus(msgspec.Struct):
@@ -525,11 +526,13 @@ class StatusResponse(msgspec.Struct):
 
     Attributes:
         has_all_relayed: whether it has run long enough to have heard from them all.
+        tenants: those with streams in its ingester, if the request `has_tenants`.
     """
 
     own: ProcessStatus
     relayed: list[RelayedStatus] = []
     has_all_relayed: bool = False
+    tenants: list[str] = []
 
 
 class ReleaseStreamsRequest(msgspec.Struct):

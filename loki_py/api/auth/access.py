@@ -14,12 +14,12 @@ from loki_py.api.auth.rights import NOBODY, WHATEVER, Principal
 from loki_py.api.auth.sessions import SESSION
 from loki_py.api.auth.tenants import SEPARATOR, Tenancy
 from loki_py.config.security_schema import ANY_TENANT, AUTHORIZATION_CHARS_MAX
-from loki_py.errors import AccessDenied
+from loki_py.errors import AccessDenied, TenantInvalid
 from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, Restrictions
 
 _WITHOUT_TENANCY = (
-    ", which has all logs while auth_enabled is false. Set auth_enabled: true, or give "
-    "the token this tenant"
+    ", which has all logs while tenancy is off. Set auth_enabled: true or "
+    "tenants_enabled: true, or give the token this tenant"
 )
 
 
@@ -100,8 +100,7 @@ class Guard:
     def admit(self, authorization: str, org_id: str, gate: Gate) -> Caller:
         """Check the request's token against the route's gate, and return the caller.
 
-        If the token has the scope on exactly one tenant, the tenant header may be
-        omitted.
+        The tenant header may be omitted if there is a `default_tenant_of` the token.
 
         Raises: AccessDenied, TenantInvalid.
         """
@@ -122,12 +121,24 @@ class Guard:
             raise AccessDenied(f"{principal.name} lacks access to all tenants")
         return Caller(principal, "", {ANY_TENANT: found} if found else UNRESTRICTED)
 
+    def default_tenant_of(self, principal: Principal, scope: str) -> str:
+        """Return the tenant of a request that names none; "" if it must name one.
+
+        That is the only tenant on which the token has the scope. Otherwise it is
+        `no_auth_tenant`, if the header is optional and the token has the scope there.
+        """
+        own = principal.tenants_with(scope)
+        if len(own) == 1 and ANY_TENANT not in own:
+            return own.pop()
+        tenant = self.tenancy.no_auth_tenant
+        return tenant if self.tenancy.is_optional and own & {tenant, ANY_TENANT} else ""
+
     def _caller_in(
         self, principal: Principal, scope: str, org_id: str, gate: Gate
     ) -> Caller:
-        if not org_id:
-            own = principal.tenants_with(scope)
-            org_id = own.pop() if len(own) == 1 and ANY_TENANT not in own else ""
+        org_id = org_id or self.default_tenant_of(principal, scope)
+        if self.tenancy.enabled and not org_id:
+            raise TenantInvalid("no org id", status=401)
         tenant = self.tenancy.tenant_of(org_id, several=gate.accepts_several)
         policy = {}
         for one in tenant.split(SEPARATOR):

@@ -1,6 +1,6 @@
 """Read the tenant from `X-Scope-OrgID`, by Loki's rules."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
@@ -12,6 +12,9 @@ RawHeaders: TypeAlias = Iterable[tuple[bytes, bytes]]
 
 TENANTS_CACHED_MAX = 10_000
 """The maximum number of validated tenant names that are cached."""
+
+IGNORED_BYTES_MAX = 1_024
+"""How much of an ignored header is searched for names."""
 
 SEPARATOR = "|"
 """Separates several tenants in a header."""
@@ -36,10 +39,14 @@ def parse_tenants(header: str) -> tuple[str, ...]:
     """
     if not header:
         raise TenantInvalid("no org id", status=401)
-    tenants = [text.partition(":")[0] for text in header.split(SEPARATOR)]
+    tenants = _names_in(header)
     for tenant in tenants:
         check_tenant(tenant)
     return tuple(sorted(set(tenants)))
+
+
+def _names_in(header: str) -> list[str]:
+    return [text.partition(":")[0] for text in header.split(SEPARATOR)]
 
 
 def parse_tenant(header: str) -> str:
@@ -55,14 +62,25 @@ class Tenancy:
     """How requests name their tenant.
 
     Attributes:
-        enabled: `auth_enabled`; if false, the header is ignored.
+        enabled: if false, the header is ignored.
         accepts_several: whether queries may name several tenants, as `a|b`.
+        is_optional: whether a request without the header belongs to `no_auth_tenant`.
+        on_ignored: is called with each name in an ignored header.
     """
 
     enabled: bool
     no_auth_tenant: str = "fake"
     accepts_several: bool = False
+    is_optional: bool = False
+    on_ignored: Callable[[str], None] = lambda _: None
     _known: set[str] = field(default_factory=set)
+
+    def note_ignored(self, headers: RawHeaders) -> None:
+        """Report the tenants that an admitted request names while tenancy is off."""
+        for key, value in headers:
+            if key == b"x-scope-orgid":
+                for name in _names_in(value[:IGNORED_BYTES_MAX].decode("latin-1")):
+                    self.on_ignored(name)
 
     def tenant_of(self, header: str, *, several: bool = False) -> str:
         """Return the tenant that a header names; "" stands for no header.
@@ -73,7 +91,7 @@ class Tenancy:
 
         Raises: TenantInvalid.
         """
-        if not self.enabled:
+        if not self.enabled or (self.is_optional and not header):
             return self.no_auth_tenant
         if several and self.accepts_several and SEPARATOR in header:
             return SEPARATOR.join(parse_tenants(header))

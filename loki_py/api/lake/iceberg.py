@@ -187,10 +187,10 @@ def _readable(request: LokiRequest, tenants: Iterable[str]) -> list[str]:
             raise AccessDenied(f"{principal.name} may not read")
         found = {one for one in found if principal.restrictions_on("read", one) == ()}
     header = only_value(request.scope["headers"], b"x-scope-orgid")
-    if not context.tenancy.enabled:
-        found &= {context.tenancy.no_auth_tenant}
-    elif header or context.guard is None:
+    if context.tenancy.enabled and header:
         found &= set(parse_tenants(header))
+    elif not context.tenancy.enabled or context.guard is None:
+        found &= {context.tenancy.tenant_of("")}
     return sorted(found)
 
 

@@ -24,7 +24,7 @@ def new_token(
     """Return the text to print, with the secret and the configuration that accepts it.
 
     Args:
-        tenants: defaults to `fake`, the tenant used when `auth_enabled` is false.
+        tenants: defaults to `fake`, the default of `no_auth_tenant`.
         scopes: defaults to `read`.
 
     Raises: ConfigInvalid if a scope does not exist, or a selector is invalid.

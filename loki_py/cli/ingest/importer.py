@@ -66,7 +66,7 @@ class HttpSink:
         if len(found) < len(tenants):
             raise ValidationFailed(
                 f"the store would mix the tenants {', '.join(sorted(tenants))}; start "
-                "it with `--set auth_enabled=true`, or choose one with --tenant"
+                "it with --tenants, or choose one with --tenant"
             )
 
     def _post(self, tenant: str, body: bytes) -> BackfillResult:

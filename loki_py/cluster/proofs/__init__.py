@@ -1,5 +1,6 @@
 """Check what the members of a cluster assume about each other.
 
 `store` proves that this process has the cluster's object store, `addresses` that it
-reaches the ingesters, and `reporter` publishes the results with its settings.
+reaches the ingesters, and `ignored_tenants` notices clients that expect tenancy in
+vain. `reporter` publishes the results with the process's settings.
 """

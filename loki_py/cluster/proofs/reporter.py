@@ -12,6 +12,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService
 from loki_py.cluster.proofs.addresses import PROBE_S_MAX, AddressProbes
+from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.proofs.store import StoreProof
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
@@ -46,6 +47,7 @@ class Reporter(TaskService):
     settings: dict[str, str]
     store: StoreProof
     probes: AddressProbes | None
+    ignored_tenants: IgnoredTenants
     _is_address_settled: bool = False
     _listening_ns: int | None = None  # since when our ingester can be called; monotonic
     _forgotten: frozenset[str] = frozenset()
@@ -99,6 +101,10 @@ class Reporter(TaskService):
         if self._listening_ns is not None and not self.reason_not_ready():
             self._is_address_settled = True
         self._publish()
+        running = reports.reporting(self.processes.writable())
+        self.ignored_tenants.reported = frozenset(
+            name for each in running for name in each.report.ignored_tenants
+        )
         found = self.misconfigurations()
         self.ring.warnings = reports.warnings_of(found)
         for each in found:
@@ -124,9 +130,15 @@ class Reporter(TaskService):
             await asyncio.sleep(TICK_S)
 
     def _publish(self) -> None:
-        failed = self.probes.failures() if self.probes else ()
-        of_store = self.store.reason_not_ready() or "", self.store.foreign_mark
-        self.own.publish(Report(self.settings, bool(self.probes), failed, *of_store))
+        report = Report(
+            self.settings,
+            probes=bool(self.probes),
+            failed_probes=self.probes.failures() if self.probes else (),
+            store_refusal=self.store.reason_not_ready() or "",
+            foreign_mark=self.store.foreign_mark,
+            ignored_tenants=self.ignored_tenants.own,
+        )
+        self.own.publish(report)
 
     def _awaits_probe(self) -> bool:
         """Whether another process may still call us, or report that it cannot."""

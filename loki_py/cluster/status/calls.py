@@ -31,6 +31,9 @@ class OwnProcess(Protocol):
 
     def release_streams(self, tenant: str, *, idle_ns: int) -> int: ...
 
+    def tenants(self) -> list[str]:
+        """Return the tenants that have streams in its ingester."""
+
 
 def as_requested(status: ProcessStatus, request: wire.StatusRequest) -> ProcessStatus:
     """Return the status with only the refusals that the request asks for."""
@@ -69,7 +72,8 @@ class StatusCalls:
         ]
         has_all = since_ns is not None and now_ns - since_ns > 2 * RELAY_NS
         own = as_requested(self._own.status(), request)
-        return wire.StatusResponse(own, relayed, has_all)
+        tenants = self._own.tenants() if request.has_tenants else []
+        return wire.StatusResponse(own, relayed, has_all, tenants)
 
     async def _status(self, request: wire.StatusRequest, _: memoryview) -> bytes:
         return encode_message(self.response_to(request))

@@ -1,4 +1,4 @@
-"""Ask all processes for their status or refusals, or have them release streams.
+"""Ask all processes for their status, refusals or tenants, or to release streams.
 
 A single process uses the same code, with itself as the only member. Used on one event
 loop.
@@ -66,6 +66,14 @@ class StatusService:
         found = summed(each for status in statuses.values() for each in status.refusals)
         absent = [each.name for each in members if each.key not in statuses]
         return WithWarnings(found, _warnings_of(absent, "refusals there are left out"))
+
+    async def tenants(self) -> set[str]:
+        """Return the tenants that have streams in the ingesters that respond."""
+        request = wire.StatusRequest(has_tenants=True)
+        responses, _ = await self._ask_all(
+            self._members(), "Status", request, wire.StatusResponse
+        )
+        return {*self.own.tenants()}.union(*(r.tenants for r in responses.values()))
 
     async def release_streams(self, tenant: str, *, idle_ns: int) -> WithWarnings[int]:
         """Release idle streams; return the most that any one ingester has released."""

@@ -8,6 +8,7 @@ from fakes.memory_kv import MemoryKv
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.proofs.addresses import AddressProbes
+from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.proofs.reporter import Reporter
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.ring.holders import DataRing
@@ -45,6 +46,7 @@ class Process:
             AddressProbes(
                 lambda each: world.processes[each.instance_id], period_ns=5 * SECOND_NS
             ),
+            IgnoredTenants("fake"),
         )
         world.processes[name] = self
 
@@ -179,3 +181,28 @@ async def test_corrected_setting_is_not_reported_again_when_its_process_stops(wo
     await a.reporter.processes.load()
 
     assert (len(a.reporter.processes.writable()), a.messages()) == (1, [])
+
+
+async def test_tenants_that_different_members_ignore_add_up_until_a_restart(world):
+    a, b, reader = (Process(world, name).reporter.ignored_tenants for name in "abr")
+    a.note("north")
+    b.note("south")
+
+    await world.run(3)
+
+    assert "'north' and 'south'" in reader.problem()
+    Process(world, "b")
+    await world.run(3)
+    assert (a.problem(), reader.warnings()) == ("", ())
+
+
+@pytest.mark.parametrize(("value", "count"), [("true", 1), ("false", 0)])
+async def test_member_of_a_release_without_tenants_enabled_counts_as_false(
+    world, value, count
+):
+    Process(world, "old", auth_enabled="false")
+    new = Process(world, "new", auth_enabled="false", tenants_enabled=value)
+
+    await world.run(2)
+
+    assert len(new.messages()) == len(new.reporter.ring.warnings) == count

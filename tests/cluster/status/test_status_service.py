@@ -36,6 +36,9 @@ class Process:
         self.released.append((tenant, idle_ns))
         return len(self.key)
 
+    def tenants(self):
+        return ["shared", f"of-{self.key}"]
+
 
 class World:
     """The ingesters a, b and c, and the reader r; `a` is asked."""
@@ -265,3 +268,9 @@ def test_two_ingesters_of_one_name_are_reported_unless_one_is_a_restart(
     found = misconfigurations([old, new], {})
 
     assert [(each.kind, each.subject) for each in found] == [("name", "a")] * count
+
+
+async def test_tenants_are_those_of_all_ingesters_that_respond(world):
+    world.down.add("b")
+
+    assert await world.service.tenants() == {"shared", "of-a", "of-c"}

@@ -1,0 +1,43 @@
+"""The web UI on a store that was started with `--tenants`."""
+
+import contextlib
+import time
+
+from playwright.sync_api import expect
+from ui.conftest import Reader, push, serious_violations
+
+from bench.support.server import Server
+
+
+def push_for(server, tenant):
+    streams = [({"app": "web"}, [(time.time_ns(), f"of '{tenant}'")])]
+    push(server, streams, **{"X-Scope-OrgID": tenant})
+
+
+def test_default_tenant_opens_at_once_and_unflushed_tenants_are_offered(browser):
+    with (
+        Server({"tenants_enabled": "true"}) as server,
+        contextlib.closing(Reader(browser, server)) as reader,
+    ):
+        server.start()
+        push_for(server, "team-a")
+        page = reader.open()
+        expect(page.locator("#view h2")).to_have_text(
+            "The tenant fake has no lines yet"
+        )
+        assert serious_violations(page) == []
+
+        page.locator("#view").get_by_role("button", name="team-a").click()
+        expect(page.locator(".row")).to_contain_text("of 'team-a'")
+
+        for tenant, name in (("team-b", "team-b"), ("", "fake")):
+            push_for(server, tenant)
+            page.locator("#tenant").click()
+            page.get_by_role("button", name=name, exact=True).click()
+            expect(page.locator(".row")).to_contain_text(f"of '{tenant}'")
+            expect(page.locator("#tenant")).to_have_text(f"tenant {name} ▾")
+
+        page.locator("#tenant").click()
+        page.get_by_role("searchbox", name="Tenant").fill("it's")
+        page.keyboard.press("Enter")
+        expect(page.locator(".code")).to_contain_text(r"--org-id='it'\''s'")
