@@ -55,6 +55,8 @@ SHOWN_CHARS_MAX = 16_384
 """The maximum number of label characters that an error message quotes."""
 
 _BLOCKED_STATUS_SILENT = 200
+_UNIT_OF_DIGITS = {10: "seconds", 13: "milliseconds", 16: "microseconds"}
+"""The digits that a Unix time from 2001 to 2286 has in each wrong unit."""
 
 
 @dataclass(slots=True)
@@ -118,6 +120,13 @@ class Refusals:
 def shown(text: str) -> str:
     """Truncate a string to a length that suits an error message."""
     return text if len(text) <= SHOWN_CHARS_MAX else text[:SHOWN_CHARS_MAX] + "…"
+
+
+def advice_on_unit(timestamp: int) -> str:
+    """Return the end of a message if a timestamp seems to have a wrong unit, or ""."""
+    if timestamp < 0 or (unit := _UNIT_OF_DIGITS.get(len(str(timestamp)))) is None:
+        return ""
+    return f"; {timestamp} looks like {unit}, but timestamps are nanoseconds"
 
 
 def blocked(tenant: str, *, policy: str, until: str, status: int) -> str:

@@ -210,6 +210,9 @@ class _Check:
             if reason in {refusals.TOO_OLD, refusals.TOO_NEW}:
                 value = print_time(value * NS_PER_S)
             message = text.format(labels=labels, value=value, limit=limit)
+            if reason == refusals.TOO_OLD:
+                first_ns = int(self._batch.timestamp_ns[rows[first[index]]])
+                message += refusals.advice_on_unit(first_ns)
             self.refusals.say(message, times=int(times[index]))
         self.refusals.unshown += int(times[order[refusals.MESSAGES_MAX :]].sum())
         self._refuse(reason, mask)

@@ -5,9 +5,12 @@ from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from loki_py.base.encoding.compression import decompress
 from loki_py.base.encoding.expansion import Expansion, Reserve, in_steps, unreserved
+from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch
 from loki_py.model.joined_batch import JoinedBatch
+from loki_py.wire.push_advice import advice_on_encoding, with_advice
 
 NO_STREAMS = "error at least one valid stream is required for ingestion"
 
@@ -28,6 +31,21 @@ class PlainBody(NamedTuple):
     now_ns: int = 0
     repeated_bytes_max: int = 0
     reserve: Reserve = unreserved
+
+
+def decompressed(
+    body: bytes, encoding: str, *, decoded_bytes_max: int, reserve: Reserve
+) -> bytes:
+    """Undo a `Content-Encoding`. Raises: ValidationFailed, BodyTooLarge."""
+    try:
+        return decompress(
+            body,
+            encoding=encoding,
+            decoded_bytes_max=decoded_bytes_max,
+            reserve=reserve,
+        )
+    except ValidationFailed as error:
+        raise with_advice(error, advice_on_encoding(body, encoding)) from None
 
 
 def expansion_of(bodies: Sequence[PlainBody]) -> Expansion:

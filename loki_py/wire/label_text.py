@@ -10,10 +10,15 @@ import re
 
 from loki_py.errors import BodyTooLarge, LabelsInvalid, ValidationFailed
 from loki_py.model.labels import LabelSet, quote
+from loki_py.wire.push_advice import with_advice
 
 LABELS_BYTES_MAX = 16 * 1024 * 1024
 """The maximum size of a label string; a longer one is refused unparsed, as in Loki."""
 
+CONTEXT_CHARS = 200
+"""How much of the labels an error quotes on each side of the mistake."""
+
+_NAME_RULE = "a name has only a-z, A-Z, 0-9 and _, and does not begin with a digit"
 _TOKEN = re.compile(
     r"""[ \t\r\n]*(?:(?P<identifier>[a-zA-Z_][a-zA-Z0-9_]*)|(?P<operator>!=|!~|=~)"""
     r"""|(?P<symbol>[{},=])"""
@@ -59,7 +64,10 @@ def labels_of_json(labels: dict[str, str]) -> LabelSet:
         # Loki prints the object and parses that string, so the column numbers in its
         # errors refer to the printed form.
         printed = (f"{name}={quote(labels[name])}" for name in sorted(labels))
-        return parse_labels("{" + ", ".join(printed) + "}")
+        try:
+            return parse_labels("{" + ", ".join(printed) + "}")
+        except LabelsInvalid as error:
+            raise with_advice(error, _NAME_RULE) from None
     return LabelSet.of(labels)
 
 
@@ -147,10 +155,17 @@ class _Parser:
         line = before.count("\n") + 1
         column = len(before[before.rfind("\n") + 1 :].encode()) + 1
         error = LabelsInvalid(
-            f"couldn't parse labels: {line}:{column}: parse error: {reason}"
+            f"couldn't parse labels: {line}:{column}: parse error: {reason}; "
+            f"the labels are {self._excerpt()}"
         )
         error.labels = self._text
         return error
+
+    def _excerpt(self) -> str:
+        """Return the text around the current token."""
+        start, end = max(self._start - CONTEXT_CHARS, 0), self._start + CONTEXT_CHARS
+        text = self._text[start:end] or "empty"
+        return "…" * (start > 0) + text + "…" * (end < len(self._text))
 
     def _unquoted(self, text: str) -> str:
         body = text[1:-1]

@@ -5,14 +5,20 @@ from functools import cached_property
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
-from loki_py.base.encoding.compression import decompress
 from loki_py.base.encoding.expansion import Expansion, Reserve, unreserved
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import ValidationFailed
 from loki_py.model.joined_batch import JoinedBatch
-from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody, expansion_of
+from loki_py.wire.bodies import (
+    NO_STREAMS,
+    Decoder,
+    PlainBody,
+    decompressed,
+    expansion_of,
+)
 from loki_py.wire.otlp_batch import Records, pushes_of
 from loki_py.wire.otlp_json import decode_records
+from loki_py.wire.push_advice import OTLP_PATH, advice_on_content, with_advice
 
 if TYPE_CHECKING:
     from loki_py.wire.otlp_proto import OtlpProtoDecoder
@@ -61,25 +67,35 @@ class OtlpDecoder(Decoder):
         """
         media_type = content_type.partition(";")[0].strip().lower()
         if media_type not in {JSON_TYPE, PROTO_TYPE}:
-            raise ValidationFailed(f"content type: {content_type} is not supported")
+            raise ValidationFailed(
+                f"content type: {content_type} is not supported; send Content-Type: "
+                f"{JSON_TYPE} or {PROTO_TYPE}"
+            )
         encoding = content_encoding.strip()
         if encoding not in ENCODINGS:
             raise ValidationFailed(
                 f"unsupported content encoding {encoding}: only gzip, lz4 and zstd"
                 " are supported"
             )
-        data = decompress(
-            body,
-            encoding=encoding,
-            decoded_bytes_max=decoded_bytes_max,
-            reserve=reserve,
+        data = decompressed(
+            body, encoding, decoded_bytes_max=decoded_bytes_max, reserve=reserve
         )
         form = _Form(media_type == JSON_TYPE, options["rules"])
         repeated_bytes_max = options.get("repeated_bytes_max", decoded_bytes_max)
         return PlainBody(data, form, options["now_ns"], repeated_bytes_max, reserve)
 
     def decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
-        is_json, rules = cast("_Form", bodies[0].form)
+        form = cast("_Form", bodies[0].form)
+        try:
+            return self._decode_all(bodies, form)
+        except ValidationFailed as error:
+            # Only the error of a body that was decoded alone reaches a client.
+            data = bodies[0].data
+            advice = advice_on_content(data, path=OTLP_PATH, is_json=form.is_json)
+            raise with_advice(error, advice) from None
+
+    def _decode_all(self, bodies: Sequence[PlainBody], form: _Form) -> JoinedBatch:
+        is_json, rules = form
         expansion = expansion_of(bodies)
         if not is_json:
             records = self._proto.decode_all([b.data for b in bodies], rules, expansion)

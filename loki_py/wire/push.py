@@ -1,9 +1,7 @@
 """Decode push bodies, whatever their encoding and content type, into columns."""
 
-import re
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from enum import Enum
-from functools import partial
 from itertools import pairwise
 from typing import Any
 
@@ -11,14 +9,20 @@ from loki_py.base.encoding.compression import decompress
 from loki_py.base.encoding.expansion import Reserve, unreserved
 from loki_py.errors import ValidationFailed
 from loki_py.model.joined_batch import JoinedBatch
-from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody, expansion_of
+from loki_py.wire.bodies import (
+    NO_STREAMS,
+    Decoder,
+    PlainBody,
+    decompressed,
+    expansion_of,
+)
 from loki_py.wire.label_cache import LabelCache
+from loki_py.wire.push_advice import PUSH_PATH, advice_on_content, with_advice
 from loki_py.wire.push_json import JsonDecoder
 from loki_py.wire.push_proto import ProtoDecoder
 
-LINES_PATH = "/loki/api/v1/lines"
-
-_RECORD = re.compile(rb'(?:\xef\xbb\xbf)?\s*\{\s*"')
+_NEEDS_TYPE = "Content-Type is missing"
+_NEEDS_SNAPPY = "a body that is not JSON must be protobuf in snappy's block format"
 _Form = Enum("_Form", ("PROTOBUF", "JSON", "LEGACY_JSON"))
 
 
@@ -50,23 +54,31 @@ class PushDecoder(Decoder):
         """
         media_type = (content_type or "").partition(";")[0].strip().lower()
         if not media_type:
-            raise _with_advice(ValidationFailed("mime: no media type"), body)
+            advice = "" if content_encoding else _advice_on(body, _Form.PROTOBUF)
+            raise ValidationFailed(f"mime: no media type; {advice or _NEEDS_TYPE}")
         form = _Form.PROTOBUF
         if media_type == "application/json":
             form = _Form.LEGACY_JSON if options.get("legacy") else _Form.JSON
-        decoded = partial(
-            decompress, decoded_bytes_max=decoded_bytes_max, reserve=reserve
-        )
         # Some clients label uncompressed JSON as "snappy"; Loki ignores that too.
         outer = "" if content_encoding.strip() == "snappy" else content_encoding.strip()
-        if form is not _Form.PROTOBUF or options.get("is_grpc"):
-            return PlainBody(decoded(body, encoding=outer), form, reserve=reserve)
-        data = decoded(body, encoding=outer) if outer else body
-        try:
-            return PlainBody(decoded(data, encoding="snappy"), form, reserve=reserve)
-        except ValidationFailed as error:
-            if not outer:
-                raise _with_advice(error, body) from None
+        data, bytes_max = body, decoded_bytes_max
+        has_snappy = form is _Form.PROTOBUF and not options.get("is_grpc")
+        if outer or not has_snappy:
+            data = decompressed(
+                body, outer, decoded_bytes_max=bytes_max, reserve=reserve
+            )
+        if has_snappy:
+            try:
+                data = decompress(
+                    data,
+                    encoding="snappy",
+                    decoded_bytes_max=bytes_max,
+                    reserve=reserve,
+                )
+            except ValidationFailed as error:
+                if not outer:
+                    advice = _advice_on(body, form) or _NEEDS_SNAPPY
+                    raise with_advice(error, advice) from None
         return PlainBody(data, form, reserve=reserve)
 
     def decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
@@ -74,7 +86,8 @@ class PushDecoder(Decoder):
             return self._decode_all(bodies)
         except ValidationFailed as error:
             # Only the error of a body that was decoded alone reaches a client.
-            raise _with_advice(error, bodies[0].data) from None
+            advice = _advice_on(bodies[0].data, bodies[0].form)
+            raise with_advice(error, advice) from None
 
     def _decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
         datas, form = [body.data for body in bodies], bodies[0].form
@@ -91,11 +104,5 @@ class PushDecoder(Decoder):
         return pushes
 
 
-def _with_advice(error: ValidationFailed, body: bytes) -> ValidationFailed:
-    """Name the right route in the error, if the body looks like JSON lines."""
-    if not _RECORD.match(body) or b'"streams"' in body:
-        return error
-    return ValidationFailed(
-        f"{error}; to store JSON lines, send them to {LINES_PATH}?label=name=value",
-        status=error.status,
-    )
+def _advice_on(body: bytes, form: Hashable) -> str:
+    return advice_on_content(body, path=PUSH_PATH, is_json=form is not _Form.PROTOBUF)

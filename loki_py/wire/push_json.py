@@ -8,11 +8,12 @@ Bodies of exactly the documented form are decoded directly to columns (`push_col
 Other bodies are decoded again by a more tolerant decoder that gives Loki's errors.
 """
 
+import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import chain
-from typing import Any
+from itertools import chain, islice
+from typing import Any, TypeAlias
 
 import msgspec
 import numpy as np
@@ -21,9 +22,9 @@ import pyarrow as pa
 from loki_py.base.encoding.expansion import OBJECT_BYTES, Reserve, unreserved
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import ValidationFailed
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, Timestamps
 from loki_py.model.joined_batch import JoinedBatch
-from loki_py.model.labels import LabelSet
+from loki_py.model.labels import LabelSet, quote
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import (
     check_count,
@@ -32,6 +33,7 @@ from loki_py.wire.label_text import (
     parse_labels,
 )
 from loki_py.wire.metadata import metadata_columns
+from loki_py.wire.push_advice import TIMESTAMP, advice_on_type
 from loki_py.wire.push_columns import columns_of
 from loki_py.wire.text import decode_json
 from loki_py.wire.timestamps import NotTimestamp, parse_timestamps
@@ -43,6 +45,9 @@ A body of nothing but tiny values would take thirty times its size in memory. No
 realistic body under 100 MB has that many brackets.
 """
 
+SHOWN_CHARS_MAX = 40
+"""How much of an invalid timestamp an error quotes."""
+
 PREFIX = "loghttp.PushRequest.Streams: []loghttp.LogProtoStream: unmarshalerDecoder: "
 """How Loki's decoder starts each error about a body's streams."""
 
@@ -51,6 +56,7 @@ _NOT_OBJECT = "Value looks like object, but can't find closing '}' symbol"
 _NOT_ARRAY = "Value is array, but can't find closing ']' symbol"
 _EXPECTED = {"`str": _NOT_TEXT, "`object": _NOT_OBJECT, "`array": _NOT_ARRAY}
 
+_ROW = re.compile(r"\$\[(\d+)\]")
 _NOTHING = msgspec.Raw(b"")
 
 
@@ -63,6 +69,9 @@ class _Entry(msgspec.Struct, array_like=True, gc=False):
 class _Stream(msgspec.Struct, gc=False):
     stream: msgspec.Raw = _NOTHING
     values: list[_Entry | None] | None = None
+
+
+_Streams: TypeAlias = Sequence[_Stream | None]
 
 
 class _LegacyEntry(msgspec.Struct, gc=False):
@@ -140,21 +149,32 @@ class JsonDecoder:
         if (pushes := self._by_kernel([body], reserve)) is not None:
             return pushes.batch
         reserve(_parsed_bytes(body))
-        streams = list(filter(None, self._tolerant.decode(body).streams or ()))
+        given = self._tolerant.decode(body).streams or []
+        streams = list(filter(None, given))
         values = [list(filter(None, stream.values or ())) for stream in streams]
         entries = list(chain.from_iterable(values))
         return EntryBatch(
-            self._cache.get_all(
-                [bytes(s.stream) for s in streams], self._parsed_labels, reserve
-            ),
+            self._labels_of(given, reserve),
             _stream_column(values),
-            parse_timestamps([entry.timestamp for entry in entries]),
+            _timestamps_of(entries, given),
             pa.array([entry.line for entry in entries], pa.large_string()),
-            *self._metadata_of(entries, reserve),
+            *self._metadata_of(entries, given, reserve),
         )
 
+    def _labels_of(self, streams: _Streams, reserve: Reserve) -> Sequence[LabelSet]:
+        keys = [bytes(each.stream) for each in filter(None, streams)]
+
+        def parse(key: bytes) -> LabelSet:
+            try:
+                return self._parsed_labels(key)
+            except msgspec.ValidationError as error:
+                at = [each and bytes(each.stream) for each in streams].index(key)
+                raise _refusal(str(error), f"streams[{at}].stream") from None
+
+        return self._cache.get_all(keys, parse, reserve)
+
     def _metadata_of(
-        self, entries: Sequence[_Entry], reserve: Reserve
+        self, entries: Sequence[_Entry], streams: _Streams, reserve: Reserve
     ) -> tuple[Any, Any]:
         texts = [bytes(entry.metadata) or b"{}" for entry in entries]
         # Refuse huge metadata before it is decoded.
@@ -162,7 +182,14 @@ class JsonDecoder:
         joined = b"[" + b",".join(texts) + b"]"
         del texts  # frees a copy of all metadata
         reserve(OBJECT_BYTES * _strings_count(joined))
-        objects = self._metadata.decode(joined)
+        try:
+            objects = self._metadata.decode(joined)
+        except msgspec.ValidationError as error:
+            # The error's path begins with the row, which means nothing to the client.
+            if (row := _ROW.search(str(error))) is None:
+                raise
+            place = _place_of(int(row[1]), streams)
+            raise _refusal(_ROW.sub("$", str(error)), f"{place}[2]") from None
         del joined
         return metadata_columns(
             np.repeat(np.arange(len(objects)), list(map(len, objects))),
@@ -229,16 +256,39 @@ def _guarded(decode: Callable[[bytes], EntryBatch], body: bytes) -> EntryBatch:
         return decode_json(body, decode)
     except RecursionError:
         raise ValidationFailed(PREFIX + "exceeded max depth") from None
-    except (msgspec.DecodeError, NotTimestamp) as error:
-        raise ValidationFailed(PREFIX + _reason_of(error)) from None
+    except msgspec.DecodeError as error:
+        raise _refusal(str(error)) from None
 
 
-def _reason_of(error: Exception) -> str:
-    text = str(error)
+def _refusal(message: str, within: str = "") -> ValidationFailed:
+    """Return the error for a message of msgspec about the body, or a place in it."""
     for expected, reason in _EXPECTED.items():
-        if text.startswith(f"Expected {expected}"):
-            return reason
-    return text
+        if message.startswith(f"Expected {expected}"):
+            advice = advice_on_type(message, within) or message
+            return ValidationFailed(f"{PREFIX}{reason}; {advice}")
+    return ValidationFailed(PREFIX + message)
+
+
+def _timestamps_of(entries: Sequence[_Entry], streams: _Streams) -> Timestamps:
+    try:
+        return parse_timestamps([entry.timestamp for entry in entries])
+    except NotTimestamp as error:
+        place, text = _place_of(error.row, streams), entries[error.row].timestamp
+        raise ValidationFailed(
+            f"{PREFIX}{error}; {place}[0] is {quote(text[:SHOWN_CHARS_MAX])}, but "
+            + TIMESTAMP
+        ) from None
+
+
+def _place_of(row: int, streams: _Streams) -> str:
+    """Return where an entry is in the body; rows do not count the nulls there."""
+    places = (
+        (number, at)
+        for number, stream in enumerate(streams)
+        for at, entry in enumerate((stream and stream.values) or ())
+        if entry
+    )
+    return "streams[{}].values[{}]".format(*next(islice(places, row, None)))
 
 
 def _text_of(value: msgspec.Raw) -> str:
@@ -257,5 +307,8 @@ def _parse_times(texts: Sequence[str]) -> Any:
     try:
         times = pa.array(texts, pa.string()).cast(pa.timestamp("ns", "UTC"))
     except pa.ArrowInvalid:
-        raise NotTimestamp("parsing time: not an RFC 3339 time") from None
+        raise ValidationFailed(
+            f"{PREFIX}parsing time: not an RFC 3339 time; each entry needs a ts such "
+            'as "2026-01-01T00:00:00Z"'
+        ) from None
     return times.cast(pa.int64()).to_numpy()

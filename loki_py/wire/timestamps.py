@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from itertools import starmap
 
 import numpy as np
 import pyarrow as pa
@@ -18,7 +19,11 @@ _INT64_MIN, _INT64_MAX = -(2**63), 2**63 - 1
 
 
 class NotTimestamp(ValueError):
-    """A string is not a timestamp; the decoder that read it adds the position."""
+    """The string in `row` is not a timestamp."""
+
+    def __init__(self, message: str, row: int) -> None:
+        super().__init__(message)
+        self.row = row
 
 
 def parse_timestamps(texts: Sequence[str]) -> Timestamps:
@@ -36,12 +41,12 @@ def parse_timestamps(texts: Sequence[str]) -> Timestamps:
             pass  # reported below, with Loki's message
         else:
             return times
-    return np.fromiter(map(_parse_one, texts), np.int64, len(texts))
+    return np.fromiter(starmap(_parse_one, enumerate(texts)), np.int64, len(texts))
 
 
-def _parse_one(text: str) -> int:
+def _parse_one(row: int, text: str) -> int:
     if not _NUMBER.fullmatch(text):
-        raise NotTimestamp(NOT_A_NUMBER)
+        raise NotTimestamp(NOT_A_NUMBER, row)
     if len(text) > 32 or not _INT64_MIN <= (number := int(text)) <= _INT64_MAX:
-        raise NotTimestamp(OUT_OF_RANGE)
+        raise NotTimestamp(OUT_OF_RANGE, row)
     return number

@@ -184,7 +184,8 @@ async def test_push_without_streams_is_unprocessable(world):
 async def test_push_without_content_type_is_refused(world):
     response = await world.client.post(PUSH, content=BODY)
 
-    assert (response.status_code, response.text) == (400, "mime: no media type\n")
+    assert response.status_code == 400
+    assert response.text.startswith("mime: no media type; for JSON, send Content-Type")
 
 
 async def test_unexpected_error_returns_500_without_its_message(world):

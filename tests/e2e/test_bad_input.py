@@ -320,7 +320,7 @@ def test_chunked_body_over_its_limit_is_refused(server):
 @pytest.mark.parametrize(
     ("headers", "text"),
     [
-        ({}, "mime: no media type\n"),
+        ({}, "mime: no media type; for JSON, send Content-Type: application/json\n"),
         (
             {**JSON, "Content-Encoding": "br"},
             'Content-Encoding "br" not supported\n',

@@ -33,9 +33,10 @@ def values(text):
 
 
 def refusal(body, content_type=JSON, **options):
+    """Return the status and Loki's message; `test_push_advice` checks what follows."""
     with pytest.raises(RequestRejected) as caught:
         decode(body, content_type, **options)
-    return caught.value.status, str(caught.value)
+    return caught.value.status, str(caught.value).partition("; ")[0]
 
 
 @pytest.mark.parametrize(
@@ -183,9 +184,7 @@ def test_invalid_label_names_are_rejected(labels, reason):
     "body", ["{}", '{"streams":[]}', '{"streams":null}', '{"other":1}']
 )
 def test_a_body_without_streams_is_rejected_with_422(body):
-    status, text = refusal(body)
-
-    assert (status, text.partition("; to store JSON lines")[0]) == (
+    assert refusal(body) == (
         422,
         "error at least one valid stream is required for ingestion",
     )

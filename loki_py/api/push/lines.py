@@ -34,7 +34,7 @@ from loki_py.distributor.refusals import TOO_NEW, TOO_OLD
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected
 from loki_py.wire.label_text import check_count
-from loki_py.wire.push import LINES_PATH
+from loki_py.wire.push_advice import LINES_PATH
 from loki_py.wire.push_columns import COUNTS_MAX
 
 if TYPE_CHECKING:

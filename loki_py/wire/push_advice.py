@@ -1,0 +1,125 @@
+"""Name the mistake in a refused push, after Loki's own message. Pure.
+
+Loki's messages are those of its decoders, and often point elsewhere: JSON with a wrong
+`Content-Type` is "snappy: corrupt input". This code runs only after a failure.
+"""
+
+import codecs
+import re
+
+from loki_py.errors import ValidationFailed
+
+PUSH_PATH = "/loki/api/v1/push"
+LINES_PATH = "/loki/api/v1/lines"
+OTLP_PATH = "/otlp/v1/logs"
+
+START_BYTES = 4_096
+"""How much of a body decides whether it is text, and of which kind."""
+
+_FORM = '{"streams": [{"stream": {"name": "value"}, "values": [["ns", "line"]]}]}'
+_MAGIC_NUMBERS = {b"\x1f\x8b": "gzip", b"\x28\xb5\x2f\xfd": "zstd"}
+_MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
+_BINARY = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
+_RECORD = re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\[\s*)?\{\s*"')
+_OTLP = re.compile(rb'\s*\{\s*"resource(?:Logs|_logs)"')
+
+TIMESTAMP = 'a timestamp is a string of Unix nanoseconds, such as "1767225600000000000"'
+_RULES = {
+    # The keys are places in a JSON body, without the indexes of streams and entries.
+    "": f"a push has the form {_FORM}",
+    "streams": "it must be an array",
+    "streams[]": "a stream is an object",
+    "streams[].stream": 'labels are an object, such as {"app": "web"}',
+    "streams[].values": 'it must be an array of entries, as in [["ns", "line"]]',
+    "streams[].values[]": 'each entry is an array, as in "values": [["ns", "line"]]',
+    "streams[].values[][0]": TIMESTAMP,
+    "streams[].values[][1]": "a line is a string, also if its text is JSON",
+    "streams[].values[][2]": "structured metadata is an object of strings",
+    "streams[].values[][2][...]": "values of structured metadata are strings",
+}
+_TYPE_ERROR = re.compile(r"Expected `(\w+)[^`]*`, got `(\w+)`(?: - at `\$\.?(.*)`)?")
+_TYPES = {
+    "array": "an array",
+    "bool": "a boolean",
+    "float": "a number",
+    "int": "a number",
+    "object": "an object",
+    "str": "a string",
+}
+
+
+def with_advice(error: ValidationFailed, advice: str) -> ValidationFailed:
+    """Append the advice, if any, to the error's message; return the same error."""
+    if advice:
+        error.args = (f"{error}; {advice}",)
+    return error
+
+
+def advice_on_encoding(body: bytes, encoding: str) -> str:
+    """Return what is wrong if a body is not compressed as `encoding` says, or ""."""
+    for magic, actual in _MAGIC_NUMBERS.items():
+        if body.startswith(magic) and actual != encoding:
+            return f"the body is {actual}, so send Content-Encoding: {actual}"
+    if encoding and _RECORD.match(body):
+        return "the body is not compressed, so leave out Content-Encoding"
+    return ""
+
+
+def advice_on_content(body: bytes, *, path: str, is_json: bool) -> str:
+    """Return what is wrong if a body does not fit its route or its headers, or "".
+
+    Args:
+        body: after the decompression that `Content-Encoding` asked for.
+        path: OTLP_PATH, or PUSH_PATH for all routes of Loki's format.
+        is_json: whether its `Content-Type` is that of JSON.
+    """
+    start = body[:START_BYTES]
+    if not start:
+        return "the body is empty"
+    if advice := advice_on_encoding(start, ""):
+        return advice
+    if start.startswith(_MARKS):
+        if _path_of(body) != LINES_PATH:
+            return "the body begins with a byte order mark; send UTF-8 without one"
+    elif _BINARY.search(start) and not _RECORD.match(start):
+        protobuf = "protobuf needs Content-Type: application/x-protobuf"
+        return f"the body is not text, and {protobuf}" if is_json else ""
+    return _advice_on_text(body, path=path, is_json=is_json)
+
+
+def _advice_on_text(body: bytes, *, path: str, is_json: bool) -> str:
+    own_path = _path_of(body)
+    if own_path == LINES_PATH:
+        if b'"values"' in body[:START_BYTES]:
+            return f"the key streams is missing: {_RULES['']}"
+        kind = "JSON lines" if _RECORD.match(body) else "lines of text"
+        return f"to store {kind}, send them to {LINES_PATH}?label=name=value"
+    if own_path not in {path, None}:
+        return f"a body of this form belongs to {own_path}"
+    return "" if is_json else "for JSON, send Content-Type: application/json"
+
+
+def _path_of(body: bytes) -> str | None:
+    """Return the route for a body that is text; None if it may be damaged JSON."""
+    if _OTLP.match(body):
+        return OTLP_PATH
+    if _RECORD.match(body):
+        return PUSH_PATH if b'"streams"' in body else LINES_PATH
+    start = body[:START_BYTES].lstrip()
+    return None if start.startswith((b"{", b"'{", b'"{', *_MARKS)) else LINES_PATH
+
+
+def advice_on_type(message: str, within: str = "") -> str:
+    """Restate msgspec's message about a wrong type in a JSON push; "" for others.
+
+    Args:
+        within: the place of the value that was decoded, if that was not the body.
+    """
+    if (found := _TYPE_ERROR.fullmatch(message)) is None:
+        return ""
+    wanted, got = (_TYPES.get(name, name) for name in found.group(1, 2))
+    place = within + (found[3] or "")
+    rule = _RULES.get(re.sub(r"\b\[\d+\]", "[]", place), f"it must be {wanted}")
+    if place.endswith("[...]"):
+        return f"{place.removesuffix('[...]')} contains {got}, but {rule}"
+    return f"{place or 'the body'} is {got}, but {rule}"

@@ -1,0 +1,123 @@
+"""A refused push names the mistake and its place, after Loki's message."""
+
+import gzip
+import json
+import time
+
+import cramjam
+import pytest
+import zstandard
+from fakes.identity_provider import running_store
+
+from loki_py.errors import ValidationFailed
+from loki_py.wire.push import PushDecoder
+
+JSON, PROTO = "application/json", "application/x-protobuf"
+CURL = "application/x-www-form-urlencoded"
+STREAM = {"stream": {"a": "b"}, "values": [["1", "x"]]}
+PUSH = json.dumps({"streams": [STREAM]}).encode()
+PROTOBUF = b'\n\x10\n\x07{a="b"}\x12\x05\n\x00\x12\x01x'
+
+
+def advice_on(body, content_type=JSON, encoding=""):
+    with pytest.raises(ValidationFailed) as caught:
+        PushDecoder().decode(
+            body if isinstance(body, bytes) else json.dumps(body).encode(),
+            content_type=content_type,
+            content_encoding=encoding,
+            decoded_bytes_max=1 << 20,
+        )
+    return str(caught.value).partition("; ")[2]
+
+
+@pytest.mark.parametrize(
+    ("entry", "advice"),
+    [
+        ([1, "x"], "[0] is a number, but a timestamp is a string of Unix nanoseconds"),
+        (["2026-01-01", "x"], '[0] is "2026-01-01", but a timestamp'),
+        (["9" * 99, "x"], f'[0] is "{"9" * 40}", but a timestamp'),
+        ([], '[0] is "", but a timestamp'),
+        (["1", {"msg": "x"}], "[1] is an object, but a line is a string"),
+        (["1", None], "[1] is null, but a line is a string"),
+        (["1", "x", {"k": 4}], "[2] contains a number, but values of structured"),
+        (["1", "x", ["k"]], "[2] is an array, but structured metadata is an object"),
+        ("1", " is a string, but each entry is an array"),
+    ],
+)
+def test_wrong_entry_is_named_by_its_place_among_streams_and_nulls(entry, advice):
+    wrong = STREAM | {"values": [["1", "x", {"k": "v"}], None, ["2", "y"], entry]}
+
+    found = advice_on({"streams": [STREAM, None, wrong, STREAM]})
+
+    assert found.startswith("streams[2].values[3]" + advice)
+
+
+@pytest.mark.parametrize(
+    ("body", "advice"),
+    [
+        ({"streams": STREAM}, "streams is an object, but it must be an array"),
+        (
+            {"streams": [STREAM, None, {"stream": "a=b"}]},
+            "streams[2].stream is a string",
+        ),
+        ({"streams": [{"stream": {"a.b": "c"}}]}, 'the labels are {a.b="c"}; a name'),
+        ([{"streams": [STREAM]}], "the body is an array, but a push has the form"),
+        (STREAM, "the key streams is missing"),
+        ({"resourceLogs": []}, "a body of this form belongs to /otlp/v1/logs"),
+        (b"GET /cart 200", "to store lines of text, send them to /loki/api/v1/lines"),
+        (b"", "the body is empty"),
+        (PUSH.decode().encode("utf-8-sig"), "the body begins with a byte order mark"),
+        (PUSH.decode().encode("utf-16"), "the body begins with a byte order mark"),
+    ],
+)
+def test_body_of_another_form_is_named(body, advice):
+    assert advice_on(body).startswith(advice)
+
+
+@pytest.mark.parametrize(
+    ("body", "content_type", "encoding", "advice"),
+    [
+        (PUSH, CURL, "", f"send Content-Type: {JSON}"),
+        (PUSH, "", "", f"send Content-Type: {JSON}"),
+        (gzip.compress(PUSH), CURL, "gzip", f"send Content-Type: {JSON}"),
+        (gzip.compress(PUSH), "", "gzip", "Content-Type is missing"),
+        (gzip.compress(PUSH), JSON, "", "send Content-Encoding: gzip"),
+        (zstandard.compress(PUSH), JSON, "gzip", "send Content-Encoding: zstd"),
+        (PUSH, JSON, "gzip", "leave out Content-Encoding"),
+        (bytes(cramjam.snappy.compress_raw(PROTOBUF)), JSON, "", PROTO),
+        (PROTOBUF, PROTO, "", "protobuf in snappy's block format"),
+    ],
+    ids=lambda value: "body" if isinstance(value, bytes) else None,
+)
+def test_wrong_header_is_named(body, content_type, encoding, advice):
+    assert advice_on(body, content_type, encoding).endswith(advice)
+
+
+@pytest.mark.parametrize("body", [PUSH[:-3], PUSH.replace(b'"', b"'"), b"{}"])
+def test_damaged_or_empty_push_is_not_sent_to_another_route(body):
+    assert advice_on(body) == ""
+
+
+def test_long_labels_are_quoted_only_around_the_mistake():
+    labels = {"a": "x" * 9_000, "b-c": "d", "e": "x" * 9_000}
+
+    found = advice_on({"streams": [{"stream": labels}]})
+
+    assert 'b-c="d"' in found
+    assert len(found) < 600
+
+
+async def test_wrong_units_and_routes_are_named_in_responses(tmp_path):
+    async with running_store(tmp_path, {}) as store:
+        for unit, digits in (
+            ("seconds", 10),
+            ("milliseconds", 13),
+            ("microseconds", 16),
+        ):
+            stream = STREAM | {"values": [[str(time.time_ns())[:digits], "x"]]}
+            response = await store.post("/loki/api/v1/push", json={"streams": [stream]})
+            assert (
+                f" looks like {unit}, but timestamps are nanoseconds" in response.text
+            )
+        response = await store.post("/otlp/v1/logs", json={"streams": [STREAM]})
+        assert "belongs to /loki/api/v1/push" in response.text
