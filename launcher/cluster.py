@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Self
 
 from launcher.etcd import Etcd
-from launcher.member import Member
+from launcher.member import READY_S_MAX, Member
 from launcher.memcached import Memcached
 from launcher.minio import Minio
 from launcher.ports import is_free
-from launcher.programs import Program, StartFailed, find
+from launcher.programs import Program, StartFailed
 
 BUCKET = "logs"
 REPLICAS = 3
@@ -58,7 +58,7 @@ class LocalCluster:
             own = self.etcd.member_settings(name, self.replicas) | shared
             port = first_port and first_port + at
             self.members[name] = Member(own, folder / name, port=port)
-        prefix = _DETACHED if find("setsid") and find("setpriv") else ()
+        prefix = _DETACHED if _can_detach() else ()
         for name, server in self.servers.items():
             server.prefix, server.log = prefix, folder / f"{name}.log"
         for member in self.members.values():
@@ -94,7 +94,7 @@ class LocalCluster:
             member.directory.mkdir(exist_ok=True)
             member.launch()
         for member in members:
-            member.wait_ready(30 + 10 * len(members))
+            member.wait_ready(READY_S_MAX + 10 * len(members))
 
     def _claim_folder(self, stack: contextlib.ExitStack) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -127,3 +127,12 @@ class LocalCluster:
                 member.wait()
         for server in self.servers.values():
             server.terminate()
+
+
+def _can_detach() -> bool:
+    """Whether _DETACHED works; BusyBox and old systems lack `--pdeathsig`."""
+    try:
+        subprocess.run([*_DETACHED, "true"], check=True, capture_output=True)
+    except (OSError, subprocess.CalledProcessError):
+        return False
+    return True

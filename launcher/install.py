@@ -1,20 +1,44 @@
-"""Get etcd, memcached and MinIO into `.venv/servers`, without root.
+"""Get etcd, memcached, MinIO and some tools into `.venv/servers`, without root.
 
-The first two are unpacked from Debian's packages. Debian has no MinIO, so it comes from
-conda-forge, through conda's library py-rattler.
+    python -m launcher.install NAME…
+
+With apt, Debian's packages are unpacked. Other programs come from conda-forge, through
+conda's library py-rattler. Debian has no MinIO, and conda-forge no memcached.
 """
 
+import os
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 from launcher.programs import VENV, StartFailed, find
 
 FOLDER = VENV / "servers"
-DEBIAN = {"etcd": "etcd-server", "memcached": "memcached"}
-CONDA_FORGE = {"minio": "minio-server"}
+SERVERS = ("etcd", "memcached", "minio")
+DEBIAN = {
+    "curl": "curl",
+    "etcd": "etcd-server",
+    "memcached": "memcached",
+    "openssl": "openssl",
+}
+CONDA_FORGE = {
+    "curl": "curl",
+    "etcd": "etcd",
+    "minio": "minio-server",
+    "openssl": "openssl",
+}
+OTHER_INSTALLERS = {
+    "dnf": "sudo dnf install",
+    "yum": "sudo yum install",
+    "zypper": "sudo zypper install",
+    "pacman": "sudo pacman -S",
+    "apk": "sudo apk add",
+    "brew": "brew install",
+}
 STEP_S_MAX = 600
 
 _FROM_CONDA_FORGE = """
@@ -31,50 +55,70 @@ asyncio.run(install())
 """  # noqa: E501
 
 
-def install_missing() -> None:
+def install_missing(names: Sequence[str] = SERVERS) -> None:
     """Install what is missing. Raises: StartFailed with the command to do so."""
-    for name in _missing():
-        print(f"cluster: installing {name} into {FOLDER}", file=sys.stderr)
-        (FOLDER / "bin").mkdir(parents=True, exist_ok=True)
-        try:
-            with tempfile.TemporaryDirectory(dir=FOLDER) as scratch:
-                install = _from_debian if name in DEBIAN else _from_conda_forge
-                install(name, Path(scratch))
-        except (OSError, subprocess.SubprocessError) as error:
-            said = (getattr(error, "stderr", None) or str(error)).strip()
-            print(f"cluster: that failed: {said.splitlines()[-1]}", file=sys.stderr)
-    if missing := _missing():
+    if not _missing(names):
+        return
+    (FOLDER / "bin").mkdir(parents=True, exist_ok=True)
+    sources = (_debian_packages(), _from_debian), (CONDA_FORGE, _from_conda_forge)
+    with tempfile.TemporaryDirectory(dir=FOLDER) as scratch:
+        for packages, install in sources:
+            for name in _missing([each for each in names if each in packages]):
+                print(f"launcher: installing {name} into {FOLDER}", file=sys.stderr)
+                try:
+                    install(name, Path(scratch))
+                except (OSError, subprocess.SubprocessError) as error:
+                    said = str(getattr(error, "stderr", None) or error).strip()
+                    last_line = said.rpartition("\n")[2]
+                    print(f"launcher: that failed: {last_line}", file=sys.stderr)
+    if missing := _missing(names):
         raise StartFailed(f"install {', '.join(missing)} with: {command_for(missing)}")
 
 
-def command_for(names: list[str]) -> str:
-    """Return the shell command that installs these programs."""
-    commands = []
-    if packages := [DEBIAN[name] for name in names if name in DEBIAN]:
+def command_for(names: Sequence[str]) -> str:
+    """Return the shell command that installs these programs on this machine."""
+    commands, debian = [], _debian_packages()
+    if packages := [debian[name] for name in names if name in debian]:
         commands.append(f"sudo apt-get install {' '.join(packages)}")
-    if packages := [CONDA_FORGE[name] for name in names if name in CONDA_FORGE]:
-        target = f"-p {shlex.quote(str(FOLDER / 'conda'))} -c conda-forge"
-        commands.append(f"micromamba create -y {target} {' '.join(packages)}")
+    others = [name for name in names if name not in debian]
+    if packages := [CONDA_FORGE[name] for name in others if name in CONDA_FORGE]:
+        prefix = FOLDER / "conda"
+        verb = "install" if (prefix / "conda-meta").exists() else "create"
+        target = f"-p {shlex.quote(str(prefix))} -c conda-forge"
+        commands.append(f"micromamba {verb} -y {target} {' '.join(packages)}")
+    if rest := " ".join(name for name in others if name not in CONDA_FORGE):
+        installer = next(filter(shutil.which, OTHER_INSTALLERS), None)
+        if installer is None:
+            advice = f"your system's package manager for {rest}"
+            return "  # and ".join([*commands, advice])
+        commands.append(f"{OTHER_INSTALLERS[installer]} {rest}")
     return " && ".join(commands)
 
 
-def _missing() -> list[str]:
-    return [name for name in DEBIAN | CONDA_FORGE if find(name) is None]
+def _debian_packages() -> dict[str, str]:
+    return DEBIAN if shutil.which("apt-get") else {}
+
+
+def _missing(names: Sequence[str]) -> list[str]:
+    return [name for name in names if find(name) is None]
 
 
 def _from_debian(name: str, scratch: Path) -> None:
     """Unpack a package and the libraries that the machine lacks; write a wrapper."""
-    lists, archives, root = scratch / "lists", scratch / "archives", FOLDER / name
+    lists, archives, root = scratch / "lists", scratch / name, FOLDER / name
+    has_lists = lists.exists()
     for folder in (lists, archives):
-        (folder / "partial").mkdir(parents=True)
+        (folder / "partial").mkdir(parents=True, exist_ok=True)
     options = [
         f"Dir::State::Lists={lists}",
         f"Dir::Cache={scratch}",
+        f"Dir::Cache::Archives={archives}",
         "Debug::NoLocking=1",
         "APT::Install-Recommends=0",
     ]
     apt = ["apt-get", "-qq", *(word for each in options for word in ("-o", each))]
-    _run(*apt, "update")
+    if not has_lists:
+        _run(*apt, "update")
     _run(*apt, "install", "--download-only", "--reinstall", DEBIAN[name])
     for package in archives.glob("*.deb"):
         _run("dpkg-deb", "--extract", str(package), str(root))
@@ -89,14 +133,33 @@ def _from_debian(name: str, scratch: Path) -> None:
 
 
 def _from_conda_forge(name: str, scratch: Path) -> None:
-    lock, library = Path(__file__).with_name("installer.lock"), str(scratch)
-    pip = "-m", "pip", "install", "--quiet", "--require-hashes", "--no-deps"
-    _run(sys.executable, *pip, "--target", library, "--requirement", str(lock))
-    prefix = str(FOLDER / "conda")
-    _run(sys.executable, "-c", _FROM_CONDA_FORGE, library, prefix, CONDA_FORGE[name])
+    lock, library = Path(__file__).with_name("installer.lock"), scratch / "rattler"
+    if not library.exists():
+        pip = "-m", "pip", "install", "--quiet", "--require-hashes", "--no-deps"
+        _run(sys.executable, *pip, "--target", library, "--requirement", lock)
+    # The prefix loses the packages that are not named.
+    prefix = FOLDER / "conda"
+    names = [n for n in CONDA_FORGE if n == name or (prefix / "bin" / n).exists()]
+    packages = [CONDA_FORGE[each] for each in names]
+    _run(sys.executable, "-c", _FROM_CONDA_FORGE, library, prefix, *packages)
 
 
-def _run(*command: str) -> None:
+def _run(*command: str | Path) -> None:
+    # scripts/setup writes this file on a machine without certificates.
+    authorities = VENV / "authorities.pem"
+    trusted = {"SSL_CERT_FILE": str(authorities)} if authorities.exists() else {}
     subprocess.run(
-        command, check=True, capture_output=True, text=True, timeout=STEP_S_MAX
+        command,
+        check=True,
+        capture_output=True,
+        text=True,
+        timeout=STEP_S_MAX,
+        env=trusted | dict(os.environ),
     )
+
+
+if __name__ == "__main__":
+    try:
+        install_missing(sys.argv[1:])
+    except StartFailed as failure:
+        sys.exit(f"launcher: {failure}")

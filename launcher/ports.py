@@ -3,9 +3,11 @@
 The kernel can assign a port of its ephemeral range to an outgoing connection at any
 time, so such a port may be taken by the time a server binds it. This module hands out
 ports below that range. A process reserves a port until it exits by binding an abstract
-Unix socket named after the port.
+Unix socket named after the port. Only Linux has those; elsewhere, two processes rarely
+choose the same port, because they begin at different ones.
 """
 
+import errno
 import itertools
 import os
 import socket
@@ -15,6 +17,7 @@ from pathlib import Path
 PORT_MIN = 15_000
 """The lowest port to hand out; lower ports are well-known or often set by hand."""
 
+USUAL_EPHEMERAL_PORT_MIN = 32_768
 PORTS_TRIED_MAX = 10_000
 
 _RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
@@ -36,7 +39,10 @@ def is_free(port: int) -> bool:
 
 def ephemeral_port_min() -> int:
     """Return the first port that the kernel gives to outgoing connections."""
-    return int(_RANGE.read_text().split()[0])
+    try:
+        return int(_RANGE.read_text().split()[0])
+    except OSError:
+        return USUAL_EPHEMERAL_PORT_MIN
 
 
 def _candidates() -> Iterator[int]:
@@ -61,9 +67,9 @@ def _reserve(port: int) -> bool:
     name = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     try:
         name.bind(f"\0loki-py-port-{port}")
-    except OSError:
+    except OSError as error:
         name.close()
-        return False
+        return error.errno != errno.EADDRINUSE
     name.detach()
     return True
 

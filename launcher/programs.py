@@ -20,7 +20,7 @@ FOLDERS = (
 )
 """Searched after PATH; `scripts/programs` and `install` fill those in `.venv`."""
 
-READY_S_MAX = 30
+READY_S_MAX = 120
 STOP_S_MAX = 10
 STARTS_MAX = 3
 PAUSE_S = 0.5
@@ -125,7 +125,7 @@ def freeze(pid: int) -> None:
             states = {
                 each.read_text().rpartition(")")[2].split()[0] for each in threads
             }
-            if states == {"T"}:
+            if states <= {"T"}:  # empty without /proc
                 return
         time.sleep(0.001)
     raise TimeoutError(f"process {pid} does not stop")

@@ -50,8 +50,18 @@ def address_of(config: Config) -> str:
     if not host:
         host = config.server.grpc_listen_address
         if host in _WILDCARDS:
-            host = socket.gethostbyname(socket.gethostname())
+            host = _own_address()
     return host_port(host, config.server.grpc_listen_port)
+
+
+def _own_address() -> str:
+    name = socket.gethostname()
+    try:
+        return socket.gethostbyname(name)
+    except OSError as error:
+        raise ConfigInvalid(
+            f"the host name {name} has no address ({error}); set common.instance_addr"
+        ) from None
 
 
 def disk_folders_of(config: Config) -> tuple[Path, Path]:

@@ -3,12 +3,11 @@
 An empty chunk means that a pipe has paused. Blocking, but opens nothing.
 """
 
-import bz2
-import lzma
 import re
 import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
+from importlib import import_module
 from itertools import chain
 from typing import Any, BinaryIO
 
@@ -113,24 +112,34 @@ def _streams(name: str, chunks: _Chunks) -> _Chunks:
                 decoder = decoder or new()
                 data = yield from _decoded(decoder, data)
                 decoder = None if decoder.eof else decoder
-    except (zlib.error, lzma.LZMAError, zstandard.ZstdError, _Bzip2Error) as error:
+    except (zlib.error, zstandard.ZstdError, _Damaged) as error:
         raise Unreadable(f"its {name} data is damaged: {error}") from None
     if decoder is not None:
         raise Unreadable(f"its {name} data is cut off")
 
 
-class _Bzip2Error(Exception):
-    """Replaces the OSError of `bz2`, because OSError here means that reading failed."""
+class _Damaged(Exception):
+    """An error of `lzma`, or the OSError of `bz2`, which would mean a failed read."""
+
+
+def _optional(module: str) -> Any:
+    """Import a module that a Python lacks if it was built without the C library."""
+    try:
+        return import_module(module)
+    except ImportError:
+        raise Unreadable(f"this Python lacks {module}; decompress it first") from None
 
 
 def _decoded(decoder: Any, data: bytes) -> Generator[bytes, None, bytes]:
     """Yield decompressed data in bounded steps; return the bytes after the stream."""
-    if isinstance(decoder, bz2.BZ2Decompressor | lzma.LZMADecompressor):
+    if hasattr(decoder, "needs_input"):  # bzip2 and xz
         while not decoder.eof and (data or not decoder.needs_input):
             try:
                 found, data = decoder.decompress(data, CHUNK_BYTES), b""
-            except OSError as error:
-                raise _Bzip2Error(error) from None
+            except MemoryError:
+                raise
+            except Exception as error:
+                raise _Damaged(error) from error
             yield from [found] if found else ()
         return decoder.unused_data
     # zlib and zstd decoders get little input at a time, which bounds their output.
@@ -166,9 +175,12 @@ _CODECS: dict[str, tuple[re.Pattern[bytes], Callable[[], Any]]] = {
             max_window_size=WINDOW_BYTES_MAX
         ).decompressobj(),
     ),
-    "bzip2": (re.compile(b"BZh[1-9](1AY&SY|\x17rE8P\x90)"), bz2.BZ2Decompressor),
+    "bzip2": (
+        re.compile(b"BZh[1-9](1AY&SY|\x17rE8P\x90)"),
+        lambda: _optional("bz2").BZ2Decompressor(),
+    ),
     "xz": (
         re.compile(b"\xfd7zXZ\0"),
-        lambda: lzma.LZMADecompressor(memlimit=WINDOW_BYTES_MAX),
+        lambda: _optional("lzma").LZMADecompressor(memlimit=WINDOW_BYTES_MAX),
     ),
 }

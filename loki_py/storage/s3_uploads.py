@@ -13,6 +13,7 @@ from botocore.httpsession import URLLib3Session
 from botocore.session import Session
 from botocore.utils import get_environ_proxies
 
+from loki_py.base.system.linux import options_to_limit_unsent
 from loki_py.config.storage_schema import S3Config
 from loki_py.config.units import NS_PER_S
 
@@ -39,7 +40,7 @@ class UploadSender:
             max_pool_connections=http.connections_max,
             socket_options=[
                 (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
-                (socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX),
+                *options_to_limit_unsent(UNSENT_BYTES_MAX),
                 (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
             ],
         )

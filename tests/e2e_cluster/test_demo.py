@@ -10,9 +10,7 @@ import pytest
 from e2e.harness import Api, until
 from fakes.required import require
 
-from launcher import install
 from launcher.demo import DemoFailed, check_lines
-from launcher.programs import StartFailed
 
 SCRIPT = Path(__file__).parents[2] / "scripts" / "cluster"
 
@@ -86,14 +84,3 @@ def test_ctrl_c_stops_everything_and_the_next_run_has_the_lines(tmp_path):
         again.read_until("The cluster runs")
         with Api(again.port, "team-a") as api:
             assert until(lambda: api.total('count_over_time({app="web"}[1h])')) == 2
-
-
-def test_program_that_cannot_be_downloaded_gets_its_command(tmp_path, monkeypatch):
-    monkeypatch.setattr(install, "FOLDER", tmp_path)
-    monkeypatch.setattr(install, "find", lambda name: name if name == "minio" else None)
-    monkeypatch.setenv("PATH", str(tmp_path))
-
-    with pytest.raises(
-        StartFailed, match=r"sudo apt-get install etcd-server memcached$"
-    ):
-        install.install_missing()

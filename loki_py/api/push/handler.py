@@ -26,9 +26,10 @@ from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected
 from loki_py.wire.bodies import Decoder
 from loki_py.wire.push import PushDecoder
+from loki_py.wire.push_advice import PUSH_PATH
 
 PUSH_ROUTES = {
-    "/loki/api/v1/push": "loki_api_v1_push",
+    PUSH_PATH: "loki_api_v1_push",
     "/api/prom/push": "api_prom_push",
 }
 LEGACY_PATH = "/api/prom/push"

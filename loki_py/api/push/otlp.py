@@ -18,8 +18,9 @@ from loki_py.config.otlp import DefaultOtlpRules
 from loki_py.distributor.service import Distributor
 from loki_py.wire.otlp import FORMAT, OtlpDecoder
 from loki_py.wire.otlp_responses import encode_status
+from loki_py.wire.push_advice import OTLP_PATH
 
-OTLP_ROUTES = {"/otlp/v1/logs": "otlp_v1_logs", "/v1/logs": "v1_logs"}
+OTLP_ROUTES = {OTLP_PATH: "otlp_v1_logs", "/v1/logs": "v1_logs"}
 UNAUTHORIZED = 401
 _LOKIS_DEFAULTS = DefaultOtlpRules.model_construct()
 _STATUS_HEADERS = (

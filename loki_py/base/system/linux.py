@@ -1,8 +1,8 @@
 """Linux-specific system calls, each with a fallback for other systems.
 
 No other module makes these calls. Each function checks at call time whether its system
-call exists, so tests can simulate its absence. The fallbacks are meant for macOS, and
-are tested on Linux only.
+call exists, so tests can simulate its absence. The fallbacks are meant for macOS,
+sandboxes and portable builds of Python, and are tested on Linux only.
 """
 
 import ctypes
@@ -30,6 +30,7 @@ _CGROUP_LIMITS = {
     "": ("sys/fs/cgroup", "memory.max"),
     "memory": ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
 }
+_TCP_NOTSENT_LOWAT = 25
 _SO_MEMINFO, _MEMINFO_DROPS = 55, struct.Struct("32xI")
 
 _madvise = ctypes.CDLL(None, use_errno=True).madvise
@@ -74,7 +75,7 @@ def is_cached(descriptor: int, offset: int) -> bool:
         return False
     try:
         return os.preadv(descriptor, [bytearray(1)], offset, os.RWF_NOWAIT) == 1
-    except OSError:  # not cached, or the file system cannot tell
+    except (OSError, NotImplementedError):  # not cached, or the system cannot tell
         return False
 
 
@@ -148,13 +149,37 @@ def dropped_datagrams(bound: socket.socket) -> int:
         return 0
 
 
+def options_to_limit_unsent(bytes_max: int) -> list[tuple[int, int, int]]:
+    """Return the socket options, if any, that bound a TCP connection's unsent bytes.
+
+    A Python that was built for an old C library lacks the constant, although the kernel
+    has the option. Some sandboxes have the constant, but refuse the option.
+    """
+    name = getattr(
+        socket, "TCP_NOTSENT_LOWAT", _TCP_NOTSENT_LOWAT if IS_LINUX else None
+    )
+    if name is None:
+        return []
+    option = socket.IPPROTO_TCP, name, bytes_max
+    try:
+        with socket.socket() as probe:
+            probe.setsockopt(*option)
+    except OSError:
+        return []
+    return [option]
+
+
 def unsent_bytes() -> dict[str, int] | None:
     """Return the undelivered bytes of each of our TCP connections; None if unknown."""
     rows = [*_lines(Path("/proc/net/tcp")), *_lines(Path("/proc/net/tcp6"))]
     if not rows:
         return None
     own = set()
-    with os.scandir("/proc/self/fd") as descriptors:
+    try:
+        descriptors = os.scandir("/proc/self/fd")
+    except OSError:
+        return None
+    with descriptors:
         for each in descriptors:
             with suppress(OSError):  # it was closed meanwhile
                 own.add(os.readlink(each))  # noqa: PTH115

@@ -5,7 +5,7 @@ import fcntl
 import os
 import re
 import resource
-import time
+import socket
 from pathlib import Path
 
 import pytest
@@ -20,8 +20,11 @@ from loki_py.errors import TruncatedData
 FULL_SYNC = 51
 
 WITHOUT_LINUX = """
-import mmap, os
-del os.fdatasync, os.posix_fadvise, os.RWF_NOWAIT, mmap.MADV_DONTNEED
+import mmap, os, sys, zoneinfo
+del os.fdatasync, os.posix_fadvise, mmap.MADV_DONTNEED
+vars(os).pop("RWF_NOWAIT", None)
+sys.modules.update(dict.fromkeys(["bz2", "lzma"]))
+zoneinfo.reset_tzpath([])
 from loki_py.base.system import linux as system
 system.IS_LINUX = False
 system._madvise = None
@@ -80,8 +83,20 @@ def test_is_cached_is_true_only_if_a_nonblocking_read_succeeds(monkeypatch, fail
         return len(buffers[0])
 
     monkeypatch.setattr(os, "preadv", read)
+    monkeypatch.setattr(os, "RWF_NOWAIT", 8, raising=False)
 
     assert system.is_cached(3, 77) == (not failure)
+
+
+def test_unsent_bytes_are_limited_if_the_kernel_can_whatever_python_knows(monkeypatch):
+    monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)
+    assert system.options_to_limit_unsent(9) == [(socket.IPPROTO_TCP, 25, 9)]
+
+    monkeypatch.setattr(system, "IS_LINUX", False)
+    assert system.options_to_limit_unsent(9) == []
+
+    monkeypatch.setattr(socket, "TCP_NOTSENT_LOWAT", 999, raising=False)
+    assert system.options_to_limit_unsent(9) == []
 
 
 def test_open_files_limit_falls_back_if_unlimited_is_rejected(monkeypatch):
@@ -104,7 +119,8 @@ def test_server_works_without_linux_only_calls(tmp_path):
         for count in range(3):
             server.start()
             with Api(server.port) as api:
-                assert api.push([({"a": "b"}, [(time.time_ns(), "x")])]).status == 204
+                path = "/loki/api/v1/lines?label=a=b&timezone=Asia/Tokyo"
+                assert api.request("POST", path, body=b"x").status == 204
                 if count == 1:
                     api.flush()
                 assert api.total(query) == count + 1
@@ -116,6 +132,7 @@ def test_server_works_without_linux_only_calls(tmp_path):
 def test_no_other_module_makes_linux_only_calls():
     calls = re.compile(
         r"os\.(f(data)?sync|posix_fadvise|setpriority|sched_|RWF_)|\.madvise|\"/?proc/"
+        r"|socket\.(TCP_(?!NODELAY)|SO_(?!REUSEADDR|KEEPALIVE|RCVBUF))"
     )
     package = Path(system.__file__).parents[2]
 
