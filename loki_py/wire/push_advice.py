@@ -21,7 +21,7 @@ _MAGIC_NUMBERS = {b"\x1f\x8b": "gzip", b"\x28\xb5\x2f\xfd": "zstd"}
 _MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
 _BINARY = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 _RECORD = re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\[\s*)?\{\s*"')
-_OTLP = re.compile(rb'\s*\{\s*"resource(?:Logs|_logs)"')
+_OTLP = re.compile(rb'\s*\{\s*"resource_?(?i:logs|spans|metrics)"')
 
 TIMESTAMP = 'a timestamp is a string of Unix nanoseconds, such as "1767225600000000000"'
 _RULES = {
