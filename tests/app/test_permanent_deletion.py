@@ -1,6 +1,5 @@
 """Deleted and expired entries are removed from disk and do not come back."""
 
-import asyncio
 import time
 
 import httpx
@@ -89,9 +88,11 @@ class Store:
         return sorted(line for p in packs for line in pl.read_parquet(p)["line"])
 
 
-async def test_deleted_lines_are_removed_from_disk_after_the_cancel_period(tmp_path):
+async def test_deleted_lines_are_removed_from_disk_after_the_cancel_period(
+    tmp_path, monkeypatch
+):
     """This includes lines that are flushed later, or after a restart."""
-    settings = ["compactor.delete_request_cancel_period=1s"]
+    settings = ["compactor.delete_request_cancel_period=20m"]
     async with Store(tmp_path, *settings) as store:
         await store.push("a", secret=1, plain=1)
         await store.push("b", whole=1)
@@ -103,7 +104,8 @@ async def test_deleted_lines_are_removed_from_disk_after_the_cancel_period(tmp_p
         assert await store.states() == ["received", "received"]
         assert store.on_disk() == ["plain", "secret", "whole"]
 
-        await asyncio.sleep(1.1)
+        for clock in (time.time_ns, time.monotonic_ns):
+            monkeypatch.setattr(time, clock.__name__, lambda c=clock: c() + HOUR // 2)
         await store.run()
 
         assert await store.states() == ["processed", "processed"]

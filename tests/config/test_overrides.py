@@ -137,7 +137,7 @@ async def test_unexpected_error_is_logged_and_reloading_continues():
 
 
 async def until(condition):
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         while not condition():  # noqa: ASYNC110  # there is no event to wait for
             await asyncio.sleep(0.001)
 

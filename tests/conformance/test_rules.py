@@ -14,6 +14,7 @@ from conformance.served_steps import response_to, served, steps_in
 
 STEPS = Path(__file__).parent / "rules"
 EVALUATED = ["templates", "evaluation-errors", "edits", "alert-states"]
+TRIES_MAX = 300
 OVERRIDES = """\
 overrides:
   limits: {ruler_max_rules_per_rule_group: 2, ruler_max_rule_groups_per_tenant: 2}
@@ -32,7 +33,7 @@ async def differences(client, name):
     found = []
     for number, step in enumerate(steps, 1):
         # Retry steps whose response depends on the next rule evaluation.
-        for _ in range(1 + int(step.get("within_s", 0) / 0.2)):
+        for _ in range(TRIES_MAX if "within_s" in step else 1):
             got = await response_to(client, step, scenario)
             wrong = replay_steps.differences(step, got, exact=False)
             if not wrong:

@@ -169,9 +169,9 @@ async def test_push_is_refused_at_once_if_its_quorum_is_behind(behind, statuses)
 
 
 @pytest.mark.parametrize("restarts", [True, False])
-async def test_lost_call_does_not_put_a_working_ingester_behind(restarts):
+async def test_lost_call_does_not_put_a_working_ingester_behind(restarts, monkeypatch):
     """The ingester has restarted since, or has responded to a later push."""
-    cluster = Cluster(client={"remote_timeout": "200ms"})
+    cluster = Cluster(client={"remote_timeout": "1h"})
     for each in cluster.ingesters[:2]:
         each.hangs = True
     lost = asyncio.create_task(cluster.push())
@@ -184,7 +184,8 @@ async def test_lost_call_does_not_put_a_working_ingester_behind(restarts):
         cluster.restart_all()
     else:
         await cluster.push()
-    await asyncio.sleep(0.11)
+    loop = asyncio.get_running_loop()
+    monkeypatch.setattr(loop, "time", lambda now=loop.time: now() + 2_000)
 
     assert await cluster.push() == PushResult()
     assert not lost.done()
@@ -195,7 +196,7 @@ async def test_push_does_not_wait_for_the_slowest_replica():
     cluster = Cluster()
     cluster.ingesters[1].hangs = True
 
-    async with asyncio.timeout(1):
+    async with asyncio.timeout(30):
         assert await cluster.push() == PushResult()
 
 

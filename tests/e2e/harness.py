@@ -19,7 +19,10 @@ __all__ = ["Api", "Ledger", "Response", "Server", "Writers", "until"]
 
 PUSH = "/loki/api/v1/push"
 NS_PER_S = 1_000_000_000
-RESPONSE_S_MAX = 60
+RESPONSE_S_MAX = 240
+WAIT_S_MAX = 120
+"""Only a failing test waits this long, so the limits can suit the slowest machine."""
+
 LINES_MAX = 5_000_000
 WRITERS = 4
 
@@ -137,7 +140,7 @@ def push_body(streams):
     }
 
 
-def until(fact: Callable[[], object], *, seconds: float = 30):
+def until(fact: Callable[[], object], *, seconds: float = WAIT_S_MAX):
     """Poll `fact` and return its first truthy result; fail after `seconds`."""
     deadline = time.monotonic() + seconds
     while True:

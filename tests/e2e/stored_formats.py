@@ -23,6 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from fakes.http_receiver import HttpReceiver
+from fakes.instrumented import running_first
 from fakes.moved_clock import MovedClock
 from fakes.s3_servers import ACCESS_KEY, SECRET_KEY, RcloneServer
 from harness import Api, Server, until
@@ -53,15 +54,11 @@ rules:
 
 VIEW = {"name": "Errors ☃", "state": {"query": '{app="web"}', "from": "now-6h"}}
 
-WITH_SMALL_WINDOWS = """
-import sys
-from loki_py.cli.main import main
+SMALL_WINDOWS = """
 from loki_py.compaction import windows
 windows.JOB_BYTES, windows.PACK_BYTES_MIN = 200_000, 20_000
-del sys.argv[0]
-main()
 """
-"""Runs the server so that it treats the archive's small day like a large one."""
+"""Makes the server treat the archive's small day like a large one."""
 
 
 def webhook_settings(receiver):
@@ -299,7 +296,7 @@ def write(name, program, directory):
     ):
         server.settings |= feeder | webhook_settings(webhook) | {"lake.enabled": "true"}
         python = str(program.with_name("python"))
-        server.prefix = *clock.prefix, python, "-P", "-c", WITH_SMALL_WINDOWS
+        server.prefix = clock.prefix + running_first(SMALL_WINDOWS, python)
         server.start()
         until(lambda: receipts_of(server))
         write_flushed(server, clock)

@@ -15,7 +15,7 @@ from loki_py.storage.filesystem import FilesystemStore
 
 NS_PER_S = 1_000_000_000
 TENANT = "fake"
-SELECTOR = '{app="shop"} |= "error"'
+COUNT = 'sum by (app) (count_over_time({app="shop"} |= "%s" [1h]))'
 
 
 @pytest.fixture(scope="module")
@@ -90,7 +90,7 @@ def test_matching_line_fires_an_alert_that_resolves_later(server, rules, alertma
         "errors",
         Rule(
             alert="Errors",
-            expr=f"sum by (app) (count_over_time({SELECTOR}[3s])) > 0",
+            expr=f"{COUNT % 'error'} unless {COUNT % 'recovered'}",
             labels={"severity": "page"},
             annotations={"summary": "{{ $labels.app }}: {{ $value }}"},
         ),
@@ -101,6 +101,7 @@ def test_matching_line_fires_an_alert_that_resolves_later(server, rules, alertma
     assert alert["labels"] == {"alertname": "Errors", "app": "shop", "severity": "page"}
     assert alert["annotations"] == {"summary": "shop: 1"}
     assert alert["generatorURL"].startswith("http://grafana.example/explore?left=")
+    push(server, "recovered")
     until(lambda: "Errors" not in alertmanager.alerts())
 
 

@@ -10,8 +10,9 @@ from hashlib import sha256
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
-from e2e.harness import PUSH, Server, push_body, until
-from websockets.exceptions import ConnectionClosed
+from e2e.harness import NS_PER_S, PUSH, Server, push_body, until
+from fakes.moved_clock import MovedClock
+from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
 TAIL = "/loki/api/v1/tail"
@@ -39,12 +40,15 @@ class Guarded:
                 "security.jwt.leeway": "0s",
                 "security.reload_period": "100ms",
                 "security.audit_file": str(self.audit),
+                "server.http_server_write_timeout": "10m",
             }
         )
+        self.clock = MovedClock(folder, time.time_ns())
+        self.server.prefix = self.clock.prefix
 
     def allow(self, *names):
-        """Write the tokens file with only these tokens."""
-        self.tokens.write_text(
+        """Replace the tokens file with one that has only these tokens."""
+        (new := self.tokens.with_suffix(".new")).write_text(
             json.dumps(
                 [
                     {
@@ -57,6 +61,7 @@ class Guarded:
                 ]
             )
         )
+        new.replace(self.tokens)
 
     @contextlib.contextmanager
     def send(self, method, path, token, *, body=None, **params):
@@ -89,7 +94,17 @@ class Guarded:
         return connect(
             f"ws://127.0.0.1:{self.server.port}{TAIL}?{query}",
             additional_headers={"Authorization": f"Bearer {token}"},
+            open_timeout=60,
         )
+
+    def expiring_tail(self):
+        """Return a tail and its JWT's expiry, on the real clock, which PyJWT uses."""
+        claims = {"sub": "someone", "aud": "logs", "scope": "read", "tenants": "fake"}
+        for lifetime_s in (2, 8, 32):
+            claims["exp"] = int(time.time()) + lifetime_s
+            with contextlib.suppress(InvalidStatus):  # it has expired on the way
+                return self.tail(jwt.encode(claims, self.key, "ES256")), claims["exp"]
+        raise AssertionError("no JWT is accepted")
 
 
 @pytest.fixture(scope="module")
@@ -110,17 +125,15 @@ def guarded(running):
 def close_reason(tail):
     try:
         while True:
-            tail.recv(timeout=30)
+            tail.recv(timeout=120)
     except ConnectionClosed as ended:
         return ended.rcvd.reason
 
 
 def test_only_tails_with_an_expired_or_revoked_token_are_closed(guarded):
-    expires_s = int(time.time()) + 4  # PyJWT drops fractions of a second
-    claims = {"sub": "someone", "aud": "logs", "exp": expires_s, "scope": "read"}
-    signed = jwt.encode({**claims, "tenants": "fake"}, guarded.key, algorithm="ES256")
     with guarded.tail("kept") as kept, guarded.tail("lost") as lost:
-        with guarded.tail(signed) as expiring:
+        expiring, expires_s = guarded.expiring_tail()
+        with expiring:
             assert close_reason(expiring) == "token refused: Signature has expired"
         assert expires_s < time.time()
         guarded.allow("kept", "writer")
@@ -141,7 +154,7 @@ def test_long_response_is_aborted_when_its_token_is_revoked(guarded):
         assert kept.read(1) == lost.read(1) == b"{"
         guarded.allow("kept", "writer")
         until(lambda: guarded.status_of("GET", RANGE, "lost") == 401)
-        time.sleep(1.5)  # the token is rechecked once a second
+        guarded.clock.advance(2 * NS_PER_S)  # the token is rechecked once a second
 
         with pytest.raises(http.client.IncompleteRead):
             lost.read()
@@ -155,11 +168,13 @@ def test_audit_log_names_refused_callers_and_logs_anonymous_ones_once(guarded):
     guarded.status_of("POST", PUSH, "kept", body=b"{}", access="lpy_guessed")
     guarded.status_of("GET", RANGE, "writer", query="{a=`b`}")
 
-    def lines():
-        return guarded.audit.read_text()[before:].splitlines()
+    def first_records():
+        """Leave out the counts of repeated refusals, which come at any time."""
+        lines = guarded.audit.read_text()[before:].split("\n")[:-1]
+        return [each for each in map(json.loads, lines) if not each.get("repeats")]
 
-    until(lambda: len(lines()) >= 3)  # records are written after the response
-    records = [json.loads(line) for line in lines()]
+    until(lambda: len(first_records()) >= 3)  # records are written after the response
+    records = first_records()
     assert "guessed" not in guarded.audit.read_text()
     assert [(each["who"], each["route"], each["status"]) for each in records] == [
         ("anonymous", "loki_api_v1_push", 401),

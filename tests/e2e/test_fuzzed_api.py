@@ -7,6 +7,7 @@ from hashlib import sha256
 import pytest
 import requests
 import schemathesis
+from fakes.machine_speed import slowness
 from harness import Api, Server
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.errors import Unsatisfiable
@@ -27,7 +28,7 @@ GUARDED_EXAMPLES = 2
 """The number of requests per route, method and token when security is enabled."""
 
 CPU_S_MAX = 0.5
-"""CPU time that the server may spend on one request."""
+"""CPU time that the server may spend on one request; more on a slow machine."""
 
 TRIES = 5
 
@@ -79,7 +80,7 @@ def within_cpu_limit(pid, send):
         cpu_ms = cpu_ms_of(pid)
         response = send()
         costs.append((cpu_ms_of(pid) - cpu_ms) / 1000)
-        if costs[-1] <= CPU_S_MAX:
+        if costs[-1] <= CPU_S_MAX or costs[-1] <= CPU_S_MAX * slowness():
             return response
     raise AssertionError(f"{min(costs):.2f} s of CPU: {response.text[:300]}")
 

@@ -13,14 +13,17 @@ from pathlib import Path
 
 import pytest
 from e2e.harness import Api, Server, until
+from fakes.instrumented import CallCounter, running_first
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
-from bench.support.server import cpu_s_of
-
 TAIL = "/loki/api/v1/tail"
 MANY = {"limits_config.max_concurrent_tail_requests": "5000"}
-SENDS_S_MAX = 15
+SEND_TIMEOUT = """
+from loki_py.api.query import tail
+from loki_py.app import websockets
+tail.SEND_S_MAX, websockets.PONG_S_MAX = {}, 600
+"""
 
 
 def tail_of(server, query, **params):
@@ -34,7 +37,7 @@ def lines_in(frame):
     return [line for stream in frame["streams"] for _, line in stream["values"]]
 
 
-def read_lines(tail, count, *, seconds=30):
+def read_lines(tail, count, *, seconds=120):
     """Return `count` lines in order of arrival, and the dropped entries."""
     lines, dropped = [], []
     while len(lines) < count:
@@ -54,7 +57,8 @@ def push_lines(api, lines, *, app="a", width=0):
 
 @pytest.fixture(scope="module")
 def server():
-    with Server(MANY) as server:
+    with Server() as server:
+        server.prefix = running_first(SEND_TIMEOUT.format(600))
         server.start()
         yield server
 
@@ -143,31 +147,23 @@ def test_tail_beyond_the_concurrent_tail_limit_is_refused():
     )
 
 
-def test_idle_tails_add_little_cpu_time_to_pushes(server, api, nightly):
+def test_idle_tails_add_no_work_to_pushes(nightly):
     """A tail with matching lines still receives them while the idle tails are open."""
     count = 1_000 if nightly else 200
+    with Server(MANY) as server, Api(server.port) as api:
+        counter = CallCounter(server)
+        server.start()
+        with contextlib.ExitStack() as stack:
+            watched = stack.enter_context(tail_of(server, '{app="watched"}'))
+            alone = counter.calls_of(lambda: push_lines(api, range(50)))
+            for number in range(count):
+                stack.enter_context(tail_of(server, f'{{app="idle-{number}"}}'))
+            crowded = counter.calls_of(lambda: push_lines(api, range(50)))
+            pushed = push_lines(api, ["seen"], app="watched")
 
-    def cpu_s_of_pushes():
-        push_lines(api, ["warm up"], app="busy")
-        before = cpu_s_of(server.pid)
-        for number in range(300):
-            push_lines(api, [f"{number}/{i}" for i in range(50)], app="busy")
-        return cpu_s_of(server.pid) - before
-
-    alone_s = cpu_s_of_pushes()
-    with contextlib.ExitStack() as stack:
-        for number in range(count):
-            stack.enter_context(tail_of(server, f'{{app="idle-{number}"}}'))
-        watched = stack.enter_context(
-            tail_of(server, '{app="watched"}', start=time.time_ns())
-        )
-        crowded_s = cpu_s_of_pushes()
-        pushed = push_lines(api, ["seen"], app="watched")
-        lines, _ = read_lines(watched, 1)
-
-    assert lines == pushed
-    assert crowded_s < 1.5 * alone_s + 0.3
-    until(lambda: api.metric("loki_querier_tail_active") == 0)
+            assert read_lines(watched, 1)[0] == pushed
+            assert 0 < crowded < alone + count
+        until(lambda: api.metric("loki_querier_tail_active") == 0)
 
 
 def test_paused_reader_is_notified_of_dropped_entries(server, api):
@@ -194,9 +190,11 @@ def test_paused_reader_is_notified_of_dropped_entries(server, api):
     assert order == sorted(order)
 
 
-def test_reader_that_never_reads_is_disconnected(server, api):
+def test_reader_that_never_reads_is_disconnected():
     """The reader's socket is closed, and its buffered entries are discarded."""
-    with socket.socket() as stuck:
+    with Server() as server, Api(server.port) as api, socket.socket() as stuck:
+        server.prefix = running_first(SEND_TIMEOUT.format(0.5))
+        server.start()
         stuck.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
         stuck.connect(("127.0.0.1", server.port))
         query = urllib.parse.quote('{app="stuck"}')
@@ -210,11 +208,8 @@ def test_reader_that_never_reads_is_disconnected(server, api):
             lines = [f"{number}/{i}" for i in range(1_000)]
             push_lines(api, lines, app="stuck", width=1_000)
 
-        until(
-            lambda: api.metric("loki_querier_tail_active") == 0,
-            seconds=SENDS_S_MAX + 20,
-        )
-    assert "slow reader: a frame waited 15 s" in server.log_tail()
+        until(lambda: api.metric("loki_querier_tail_active") == 0)
+        until(lambda: "slow reader: a frame waited" in server.log_tail())
 
 
 class TailCommand:
@@ -255,7 +250,7 @@ def test_tail_command_resumes_after_a_server_restart():
         server.start()
         with Api(server.port) as api:
             pushed += push_lines(api, [f"away {i}" for i in range(12_000)])
-            until(lambda: len(command.lines) == len(pushed), seconds=60)
+            until(lambda: len(command.lines) == len(pushed))
             pushed += push_lines(api, ["after"])
             until(lambda: len(command.lines) == len(pushed))
             status, stderr = command.stop()

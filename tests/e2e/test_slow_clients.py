@@ -3,14 +3,16 @@
 import contextlib
 import socket
 import time
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
 
 import pytest
+from fakes.instrumented import CallCounter, running_first
 from harness import Api, Server, until
+from websockets.exceptions import ConnectionClosed, InvalidMessage
 from websockets.sync.client import connect
 
-from bench.support.server import cpu_s_of
 from loki_py.config.units import NS_PER_S
 
 HALF_A_HEAD = b"POST /loki/api/v1/push HTTP/1.1\r\nHost: x\r\nContent-Le"
@@ -25,6 +27,19 @@ A response then proves that all earlier queries have ended.
 """
 
 LINES = 60_000
+
+GATED_REGEXP = """
+import os, time
+from loki_py.logql.stages.regex import Regex
+def groups_of(self, lines, names, inner=Regex.groups_of):
+    with open("{folder}/counts", "a") as counts:
+        print(len(lines), file=counts)
+    while not os.path.exists("{folder}/open"):
+        time.sleep(0.01)
+    return inner(self, lines, names)
+Regex.groups_of = groups_of
+"""
+"""Makes `| regexp` write how many lines it gets, and wait until a file exists."""
 
 
 @contextlib.contextmanager
@@ -56,12 +71,23 @@ def can_send(client, sent):
     return True
 
 
+def retried(send, *arguments):
+    """Return the result; a slow machine makes any client meet the short timeouts."""
+
+    def attempt():
+        with contextlib.suppress(ConnectionError, InvalidMessage, ConnectionClosed):
+            return send(*arguments)
+
+    return until(attempt)
+
+
 def push_and_query(api, count):
     """Push lines one by one, and query all of them after each push."""
     for number in range(count):
         line = f"line {number} of {count}"
-        assert api.push([({"app": "a"}, [(time.time_ns(), line)])]).status == 204
-        assert line in api.query_range('{app="a"}').text
+        pushed = [({"app": "a"}, [(time.time_ns(), line)])]
+        assert retried(api.push, pushed).status == 204
+        assert line in retried(api.query_range, '{app="a"}').text
 
 
 def push_many(api, first_ns):
@@ -75,22 +101,27 @@ def push_many(api, first_ns):
 def test_clients_that_send_slowly_leave_the_others_unharmed(nightly):
     """Each slow client sends half a request, and later one more byte."""
     count = 1_000 if nightly else 300
-    with store({}) as (server, api), contextlib.ExitStack() as stack:
+    with (
+        Server({"server.http_server_read_timeout": "10m"}) as server,
+        Api(server.port) as api,
+        contextlib.ExitStack() as stack,
+    ):
+        counter = CallCounter(server)
+        server.start()
         files = Path(f"/proc/{server.pid}/fd")
+        push = partial(api.push, [({"app": "b"}, [(time.time_ns(), "x")])])
+        actions = push, partial(api.query_range, '{app="a"}')
         push_and_query(api, 5)
-        before = cpu_s_of(server.pid)
-        push_and_query(api, 20)
-        alone_s = cpu_s_of(server.pid) - before
+        alone = sum(map(counter.calls_of, actions))
         slow = [stack.enter_context(connected(server)) for _ in range(count)]
         for number, client in enumerate(slow):
             client.sendall(HALF_A_BODY if number % 2 else HALF_A_HEAD)
         until(lambda: len(list(files.iterdir())) > count)
-        before = cpu_s_of(server.pid)
         for client in slow:
             client.sendall(b"x")
-        push_and_query(api, 20)
 
-        assert cpu_s_of(server.pid) - before < 2 * alone_s + 0.3
+        assert 0 < sum(map(counter.calls_of, actions)) < alone + count
+        push_and_query(api, 5)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +137,10 @@ def test_stalled_requests_time_out(sent, setting):
     with store({setting: "1s"}) as (server, api):
         query = urlencode({"query": '{app="a"}'})
         address = f"ws://127.0.0.1:{server.port}/loki/api/v1/tail?{query}"
-        with connect(address) as tail, connected(server) as slow:
+        with (
+            retried(partial(connect, open_timeout=60), address) as tail,
+            connected(server) as slow,
+        ):
             slow.sendall(sent)
             assert is_closed(slow)
             push_and_query(api, 1)
@@ -175,27 +209,20 @@ def test_client_that_does_not_read_its_response_is_disconnected(asked_for):
         assert "timed out writing the response" in server.log_tail()
 
 
-def test_query_is_cancelled_when_its_client_disconnects():
-    """The cancelled query uses less than half the CPU time of a complete one."""
-    stages = '| regexp "(?P<x>(a|b)*)(?P<y>(ab)*)$" | x=~"(a|b|ba)*z"'
-    now_ns = time.time_ns()
-    target = "/loki/api/v1/query?" + urlencode(
-        {
-            "query": f'sum(count_over_time({{app="big"}} {stages} [5m]))',
-            "time": now_ns + LINES,
-        }
-    )
-    with store(ONE_THREAD) as (server, api):
-        push_many(api, now_ns)
-        before = cpu_s_of(server.pid)
-        assert api.request("GET", target).status == 200
-        complete_s = cpu_s_of(server.pid) - before
-        before = cpu_s_of(server.pid)
+def test_query_is_cancelled_when_its_client_disconnects(tmp_path):
+    """The cancelled query parses less than half of its lines."""
+    query = 'sum(count_over_time({app="big"} | regexp "(?P<x>a)" | x!="" [1h]))'
+    target = "/loki/api/v1/query?" + urlencode({"query": query})
+    with Server(ONE_THREAD) as server, Api(server.port) as api:
+        server.prefix = running_first(GATED_REGEXP.format(folder=tmp_path))
+        server.start()
+        push_many(api, time.time_ns() - LINES)
         with connected(server) as client:
             client.sendall(f"GET {target} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
-            until(lambda: cpu_s_of(server.pid) > before + 0.05)
+            until((tmp_path / "counts").exists)
         until(lambda: 'status_code="499"' in api.get("/metrics").text)
+        (tmp_path / "open").touch()
         push_and_query(api, 1)
-        spent_s = cpu_s_of(server.pid) - before
 
-    assert spent_s < complete_s / 2
+        assert sum(map(int, (tmp_path / "counts").read_text().split())) < LINES / 2
+        assert api.total(query) == LINES

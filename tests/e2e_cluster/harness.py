@@ -269,12 +269,12 @@ class Load:
     def wait_for_pushes(self, lines: int = 300) -> None:
         """Wait until this many more lines are acknowledged."""
         wanted = self.acked_count() + lines
-        until(lambda: self.acked_count() >= wanted, seconds=60)
+        until(lambda: self.acked_count() >= wanted)
 
     def wait_for_queries(self, queries: int = 3) -> None:
         """Wait until this many more queries have succeeded."""
         wanted = self.queries[200] + queries
-        until(lambda: self.queries[200] >= wanted, seconds=60)
+        until(lambda: self.queries[200] >= wanted)
 
     def _write(self, number: int, seed: int) -> None:
         rng = random.Random(f"{seed}/{number}")

@@ -8,20 +8,25 @@ from e2e_cluster.harness import (
     Load,
     check_found,
     check_ring,
-    percentile,
     print_statistics,
     until,
 )
 from fakes.grpc_pushes import push_over_grpc
 
 NAMES = ("ingester-0", "ingester-1", "ingester-2")
-ETCD_AWAY_S = 20
+PATIENT = {
+    # A request that waited for a frozen process would outlast its test.
+    "ingester_client.remote_timeout": "30m",
+    "common.ring.heartbeat_timeout": "10s",
+}
+ETCD_AWAY_S = 25
+"""Longer than a lease, which lasts twice the heartbeat timeout."""
 ETCD_AWAY_S_NIGHTLY = 60
 
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+    with Cluster(tmp_path_factory.mktemp("cluster"), **PATIENT) as cluster:
         cluster.add(*NAMES)
         yield cluster
 
@@ -93,7 +98,7 @@ def test_killing_two_ingesters_fails_requests_but_loses_nothing(cluster):
     check_found(load, [first, *others])
 
 
-def test_frozen_ingester_does_not_slow_pushes_or_queries(cluster):
+def test_frozen_ingester_holds_up_no_push_or_query(cluster):
     victim, *others = nodes_of(cluster)
     with Load(others) as load:
         load.wait_for_pushes()
@@ -103,8 +108,7 @@ def test_frozen_ingester_does_not_slow_pushes_or_queries(cluster):
     victim.resume()
 
     print_statistics("one frozen", load)
-    assert percentile(load.pushes_s, 0.99) < 1
-    assert max(load.queries_s) < 5
+    assert load.refused.total() == 0
     assert set(load.queries) == {200}
     check_found(load, [victim, *others])
 

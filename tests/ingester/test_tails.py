@@ -43,7 +43,7 @@ class TailBench:
 
 
 async def rows_of(tail):
-    arrivals = await asyncio.wait_for(tail.arrivals(), 1)
+    arrivals = await asyncio.wait_for(tail.arrivals(), 30)
     return [
         (batch.streams[stream], timestamp_ns, line)
         for batch in arrivals.batches

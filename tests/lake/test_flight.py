@@ -1,12 +1,14 @@
 """Arrow Flight has the same results and access control as the HTTP API."""
 
+import contextlib
 import json
-import time
 from collections import Counter
 
+import httpx
 import polars as pl
 import pyarrow as pa
 import pytest
+from e2e.harness import until
 from fakes.certificates import Authority
 from fakes.compactors import DAY, HOUR
 from fakes.lakes import (
@@ -56,11 +58,12 @@ def server():
 
 class TlsServer(Server):
     def wait_ready(self, seconds):
-        deadline = time.perf_counter() + seconds
-        while "Arrow Flight" not in self.log_tail():
-            assert time.perf_counter() < deadline, self.log_tail()
-            time.sleep(0.05)
-        time.sleep(0.5)
+        def is_ready():
+            with contextlib.suppress(httpx.TransportError):
+                url = f"https://127.0.0.1:{self.port}/ready"
+                return httpx.get(url, verify=False).is_success
+
+        until(is_ready, seconds=seconds)
 
 
 def flight_of(server, token="shop", tenant=None):

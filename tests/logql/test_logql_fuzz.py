@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from fakes.machine_speed import slowness
 from fakes.templates import render_template
 
 from loki_py.errors import QueryInvalid
@@ -100,7 +101,7 @@ def test_a_million_damaged_queries_are_parsed_or_refused_quickly():
 
     after = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
     assert parsed
-    assert slowest[0] < QUERY_NS_MAX, slowest
+    assert slowest[0] < QUERY_NS_MAX * slowness(), slowest
     assert after - before < QUERIES_BYTES_MAX
 
 

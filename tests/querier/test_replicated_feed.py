@@ -39,7 +39,7 @@ async def cluster(monkeypatch):
 async def received(tail, rows):
     """Wait until at least `rows` rows have arrived, and return them."""
     found = []
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         while len(found) < rows:
             for batch in (await tail.arrivals()).batches:
                 found += rows_of(batch)
@@ -47,7 +47,7 @@ async def received(tail, rows):
 
 
 async def wait_until_all_are_tailed(cluster):
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         while not all(i.tails for i in cluster.ingesters):  # noqa: ASYNC110
             await asyncio.sleep(0)
 
@@ -149,7 +149,7 @@ async def test_instance_that_recovers_is_tailed_again(cluster):
     await tail.begun()
     await wait_until_all_are_tailed(cluster)
     cluster.ingesters[0].tails[0].lose(DOWN)
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         while len(cluster.ingesters[0].tails) < 2:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
     cluster.ingesters[0].tails[-1].deliver(batch_of([(A, 1, "one")]))

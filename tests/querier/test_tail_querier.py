@@ -96,7 +96,7 @@ def executor(monkeypatch):
 
 
 async def rows_of(frames):
-    entries = (await asyncio.wait_for(anext(frames), 5)).entries
+    entries = (await asyncio.wait_for(anext(frames), 30)).entries
     return [
         (dict(entries.labels[at])["app"], (time - NOW) / S, line)
         for at, time, line in zip(
@@ -164,7 +164,7 @@ async def test_pipeline_runs_on_live_entries(executor):
     query = '{app="api"} | logfmt | n > 3 | line_format "{{.n}} of {{.app}}"'
 
     async with setup.frames(query) as frames:
-        frame = await asyncio.wait_for(anext(frames), 5)
+        frame = await asyncio.wait_for(anext(frames), 30)
 
     assert frame.entries.line.to_pylist() == ["5 of api"]
     assert dict(frame.entries.labels[0])["n"] == "5"
@@ -185,7 +185,7 @@ async def test_labels_are_categorized_on_request(executor):
     setup.feed.send(entries((API, 1, "n=1")))
 
     async with setup.frames('{app="api"} |= "n=" | logfmt', categorized=True) as frames:
-        entries_ = (await asyncio.wait_for(anext(frames), 5)).entries
+        entries_ = (await asyncio.wait_for(anext(frames), 30)).entries
 
     assert list(entries_.labels) == [(("app", "api"), ("env", "prod"))]
     assert entries_.categories.parsed[entries_.categories.parsed_index[0]] == (
@@ -203,7 +203,7 @@ async def test_delayed_entries_are_sorted_by_timestamp(executor):
         await setup.feed.drained.wait()
         setup.clock.advance(2 * S)
         setup.feed.send(entries((API, -0.5, "came later")))
-        lines = (await asyncio.wait_for(waiting, 5)).entries.line.to_pylist()
+        lines = (await asyncio.wait_for(waiting, 30)).entries.line.to_pylist()
 
     assert lines == ["came later", "late push, first line"]
 
@@ -226,7 +226,7 @@ async def test_dropped_entries_are_reported(executor):
 
     async with setup.frames(ALL) as frames:
         await rows_of(frames)
-        frame = await asyncio.wait_for(anext(frames), 5)
+        frame = await asyncio.wait_for(anext(frames), 30)
 
     assert frame.entries is None
     assert [(each.labels, each.timestamp_ns) for each in frame.dropped] == [
@@ -242,7 +242,7 @@ async def test_tail_ends_after_the_maximum_duration(executor):
         await rows_of(frames)
         setup.clock.advance(3_600 * S)
         with pytest.raises(TailEnded, match=r"^reached tail max duration limit$"):
-            await asyncio.wait_for(anext(frames), 5)
+            await asyncio.wait_for(anext(frames), 30)
 
 
 async def test_busy_tail_also_ends_after_the_maximum_duration(executor):
@@ -253,7 +253,7 @@ async def test_busy_tail_also_ends_after_the_maximum_duration(executor):
         setup.clock.advance(3_600 * S)
         setup.feed.send(BACKLOG)
         with pytest.raises(TailEnded, match="max duration"):
-            await asyncio.wait_for(anext(frames), 5)
+            await asyncio.wait_for(anext(frames), 30)
 
 
 async def test_tail_of_a_metric_query_opens_and_then_ends_with_an_error(executor):

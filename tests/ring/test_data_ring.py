@@ -28,7 +28,7 @@ async def ring(kv):
 
 
 async def until(condition):
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         while not condition():  # noqa: ASYNC110  # MemoryKv has no event for it
             await asyncio.sleep(0)
 

@@ -326,7 +326,7 @@ async def test_background_task_sends_a_heartbeat_immediately_after_join(spawn, k
     watch = kv.watch(SETTINGS.instances_prefix, after_revision=1)
 
     lifecycler.join()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         async for changes in watch:
             if [c for c in changes if b"ACTIVE" in c.entry.value]:
                 break

@@ -34,7 +34,7 @@ RING = RingSettings(
     full_read_period_ns=NS_PER_S,
 )
 CLOCK = SystemClock()
-UNTIL_S_MAX = 20
+UNTIL_S_MAX = 60
 
 
 @pytest.fixture

@@ -40,7 +40,7 @@ async def register(kv, *names):
 
 async def until(condition):
     """Let other tasks run until the condition holds."""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         while not condition():  # noqa: ASYNC110  # MemoryKv has no event for it
             await asyncio.sleep(0)
 

@@ -36,7 +36,7 @@ async def test_admin_call_and_denial_are_logged_as_different_events():
 
 async def wait_for_repeats(events, count):
     """Wait until the events report `count` repeated denials in total."""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         while sum(each["repeats"] for each in events) < count:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
 

@@ -99,7 +99,7 @@ class Socket:
         self.sent.append(message)
 
     async def run(self):
-        await asyncio.wait_for(self.app(self.scope, self.incoming.get, self.send), 5)
+        await asyncio.wait_for(self.app(self.scope, self.incoming.get, self.send), 30)
         return self.sent
 
 

@@ -29,7 +29,7 @@ class FakeLoader:
         """Wait for two more loads; by then, the first load's result is reported."""
         for _ in range(2):
             self.called.clear()
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(30):
                 await self.called.wait()
 
 

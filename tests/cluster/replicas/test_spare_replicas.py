@@ -75,7 +75,7 @@ async def test_spare_is_queried_if_another_replica_fails_or_hangs(trouble):
     first.hangs = trouble == "hangs"
     first.error = Unavailable("down") if trouble == "fails" else None
 
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         queried = [len(await ring.select()) for _ in range(3)]
     assert sorted(queried)[1:] == [3, 3]
 
@@ -107,6 +107,6 @@ async def test_hanging_replica_is_not_awaited_even_if_hot_tiers_hold_packs():
         ingester.packs_covered = frozenset({"packs/1"})
     next(iter(ring.ingesters.values())).hangs = True
 
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         await ring.select()
         assert len(await ring.select()) == 3

@@ -258,7 +258,7 @@ async def test_session_ends_when_its_fragments_are_garbage_collected():
         assert server.calls[0].sessions.size == 1
         del found
         gc.collect()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             while server.calls[0].sessions.size:  # noqa: ASYNC110  # no event for it
                 await asyncio.sleep(0.001)
 
@@ -269,7 +269,7 @@ async def test_idle_sessions_end_without_another_query(monkeypatch):
     monkeypatch.setattr("loki_py.cluster.replicas.serving.EXPIRY_CHECK_S", 0.01)
     ingester = FakeIngester()
     await ingester.push(group_of("t", batch_of([(A, 1, "a")])))
-    async with served(ingester) as (client, server), asyncio.timeout(5):
+    async with served(ingester) as (client, server), asyncio.timeout(30):
         for _ in range(2):
             found = await client.select("t", scan_of())
             while server.calls[0].sessions.size:  # noqa: ASYNC110  # no event for it
@@ -434,7 +434,7 @@ async def test_tail_delivers_entries_over_grpc():
         ingester.tails[0].deliver(dropped=(one,), dropped_count=5)
         arrivals = [await tail.arrivals() for _ in range(4)]
         tail.close()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             while not ingester.tails[0].closed:  # noqa: ASYNC110  # no event for it
                 await asyncio.sleep(0.001)
 

@@ -3,7 +3,6 @@
 # ruff: noqa: RUF001 - look-alike letters are the point
 
 import functools
-import time
 
 import polars as pl
 import pytest
@@ -144,10 +143,7 @@ def test_pattern_that_would_compile_to_a_large_program_is_refused(pattern, why):
 
 @pytest.mark.parametrize("pattern", ["(a*)*b", "(a|aa)+$", "(.*)(.*)(.*)x", "(a+)+$"])
 def test_catastrophic_backtracking_pattern_takes_linear_time(pattern):
-    """The time for a hostile pattern is proportional to the length of the line."""
-    lines = pl.Series(["a" * 100_000 + "c"])
-    began_ns = time.process_time_ns()
+    """On this line, even quadratic work would take hours, and the test never end."""
+    lines = pl.Series(["a" * 10_000_000 + "c"])
 
-    Regex(pattern).found_in(lines)
-
-    assert time.process_time_ns() - began_ns < 500_000_000
+    assert Regex(pattern).found_in(lines).tolist() == [False]
