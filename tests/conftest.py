@@ -1,10 +1,13 @@
-"""Shared by all tests: the --nightly option, Hypothesis profiles and test order."""
+"""Shared by all tests: --suite and --nightly, Hypothesis profiles and test order."""
 
 import gc
 
 import hypothesis
 import pytest
 from fakes.required import summary
+from suites import TESTS, is_left_out
+
+from launcher.member import Member
 
 NIGHTLY_PROPERTY_S_MAX = 1_800
 """10,000 examples need more time than the usual timeout allows."""
@@ -17,6 +20,11 @@ hypothesis.settings.register_profile(
 
 def pytest_addoption(parser):
     parser.addoption(
+        "--suite",
+        choices=["core", "rest"],
+        help="collect only the files that tests/suites.py lists, or only the others",
+    )
+    parser.addoption(
         "--nightly",
         action="store_true",
         help="also run what takes minutes, and more rounds of what is random",
@@ -26,6 +34,12 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     nightly = config.getoption("--nightly")
     hypothesis.settings.load_profile("nightly" if nightly else "default")
+    Member.prefix = "env", f"PYTHONPATH={TESTS}/fakes/without_pandas"
+
+
+def pytest_ignore_collect(collection_path, config):
+    suite = config.getoption("--suite")
+    return True if suite and is_left_out(collection_path, suite) else None
 
 
 @pytest.hookimpl(wrapper=True)

@@ -28,6 +28,7 @@ TESTS = (
     "tests/e2e/test_stop.py",
     "tests/e2e/test_stored_data.py",
     "tests/e2e/test_stored_faults.py",
+    "tests/mission/test_recorded_responses.py",
     "tests/cluster/transport",
 )
 """Tests that together use every dependency that works without an external server."""

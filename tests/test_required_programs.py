@@ -6,6 +6,8 @@ from pathlib import Path
 import pytest
 from fakes import required
 
+from launcher.install import command_for
+
 
 @pytest.fixture
 def nothing_installed(monkeypatch):
@@ -16,15 +18,16 @@ def nothing_installed(monkeypatch):
 def test_skips_for_missing_programs_are_summarized_with_install_commands(monkeypatch):
     monkeypatch.delenv("CI", raising=False)
     reasons = ["Skipped: runs with --nightly"]
-    for name in ("etcd", "minio", "etcd"):
+    for name in ("etcd", "helm", "etcd", "node"):
         with pytest.raises(pytest.skip.Exception) as skipped:
             required.require(name)
         reasons.append(f"Skipped: {skipped.value}")
 
     assert required.summary(reasons) == [
-        "3 for lack of etcd, minio",
-        "as root, scripts/test --install installs etcd-server",
-        "with micromamba on PATH, scripts/test installs minio-server",
+        "4 for lack of etcd, helm, node",
+        f"NOT TESTED: etcd; run: {command_for(['etcd'])}",
+        "as root, scripts/test --install installs nodejs",
+        "with micromamba on PATH, scripts/test --all installs kubernetes-helm",
         "1: runs with --nightly",
     ]
     assert required.summary([]) == []
@@ -34,7 +37,7 @@ def test_skips_for_missing_programs_are_summarized_with_install_commands(monkeyp
 def test_missing_program_fails_in_ci(monkeypatch):
     monkeypatch.setenv("CI", "true")
 
-    with pytest.raises(pytest.fail.Exception, match="--install installs etcd-server"):
+    with pytest.raises(pytest.fail.Exception, match="NOT TESTED: etcd"):
         required.require("etcd")
 
 

@@ -1,8 +1,7 @@
-"""Replay the conformance corpora over HTTP, with the lines in each storage state.
+"""Replay the conformance corpora over HTTP, with the lines in packs.
 
-The lines are in memory, flushed, or merged by the compactor after a restart.
-
-Each corpus is pushed as its own tenant.
+They are flushed, or merged by the compactor after a restart. The core tests repeat this
+with lines in memory. Each corpus is pushed as its own tenant.
 
 tests/conformance/README.md describes the corpus; `replay.py` compares the responses.
 """
@@ -13,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from conformance import replay
-from harness import Api, Server
+from e2e.harness import Api, Server
 
 FOLDER = Path(replay.__file__).parent
 CORPORA = {replay.TENANT: FOLDER, "more": FOLDER / "more"}
@@ -59,7 +58,7 @@ def push_corpus(url, tenant, then=lambda: None):
 
 @pytest.fixture(
     scope="module",
-    params=["memory", pytest.param("flushed", marks=pytest.mark.nightly), "merged"],
+    params=[pytest.param("flushed", marks=pytest.mark.nightly), "merged"],
 )
 def url(request):
     with Server(SETTINGS) as server:
@@ -68,8 +67,7 @@ def url(request):
             is_merged = request.param == "merged"
             for tenant in CORPORA:
                 push_corpus(server.url, tenant, *[api.flush] * is_merged)
-            if request.param != "memory":
-                api.flush()
+            api.flush()
         if is_merged:
             server.restart()
             merge(server)

@@ -6,18 +6,17 @@ from collections.abc import Iterable
 
 import pytest
 
+from launcher import install
 from launcher.programs import find
 
+LAUNCHER = install.DEBIAN | install.CONDA_FORGE
 DEBIAN = {
     "cc": "gcc",
     "chromium": "chromium",
-    "etcd": "etcd-server",
     "ip": "iproute2",
     "logger": "bsdutils",
-    "memcached": "memcached",
     "node": "nodejs",
     "npm": "npm",
-    "openssl": "openssl",
     "prometheus": "prometheus",
     "prometheus-alertmanager": "prometheus-alertmanager",
     "redis-server": "redis-server",
@@ -29,7 +28,6 @@ CONDA_FORGE = {
     "helm": "kubernetes-helm",
     "kube-apiserver": "kubernetes-server",
     "kube-controller-manager": "kubernetes-server",
-    "minio": "minio-server",
     "nginx": "nginx",
     "trino-server": "trino-server",
 }
@@ -39,7 +37,7 @@ _MISSING = " is not installed"
 
 def require(name: str) -> str:
     """Return the path of a program. Call it in the thread of the test or fixture."""
-    assert name in DEBIAN | CONDA_FORGE | NPM, (
+    assert name in LAUNCHER | DEBIAN | CONDA_FORGE | NPM, (
         f"add {name} here and to scripts/programs"
     )
     if (path := find(name)) is not None:
@@ -62,14 +60,20 @@ def summary(skip_reasons: Iterable[str]) -> list[str]:
 
 def _commands(names: list[str]) -> list[str]:
     commands = []
+    if own := [name for name in names if name in LAUNCHER]:
+        commands.append(
+            f"NOT TESTED: {', '.join(own)}; run: {install.command_for(own)}"
+        )
     if packages := [DEBIAN[name] for name in names if name in DEBIAN]:
         commands.append(
             f"as root, scripts/test --install installs {' '.join(packages)}"
         )
     if packages := [CONDA_FORGE[name] for name in names if name in CONDA_FORGE]:
         commands.append(
-            f"with micromamba on PATH, scripts/test installs {' '.join(packages)}"
+            f"with micromamba on PATH, scripts/test --all installs {' '.join(packages)}"
         )
     if packages := [NPM[name] for name in names if name in NPM]:
-        commands.append(f"with npm on PATH, scripts/test installs {' '.join(packages)}")
+        commands.append(
+            f"with npm on PATH, scripts/test --all installs {' '.join(packages)}"
+        )
     return commands
