@@ -141,7 +141,7 @@ def _decoded(decoder: Any, data: bytes) -> Generator[bytes, None, bytes]:
             except Exception as error:
                 raise _Damaged(error) from error
             yield from [found] if found else ()
-        return decoder.unused_data
+        return bytes(decoder.unused_data)
     # zlib and zstd decoders get little input at a time, which bounds their output.
     for at in range(0, len(data), _FEED_BYTES):
         yield from filter(None, [decoder.decompress(data[at : at + _FEED_BYTES])])
