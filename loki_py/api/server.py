@@ -17,6 +17,7 @@ from loki_py.api.http.requests import LISTENER, ListenerState
 from loki_py.api.http.responses import not_found
 from loki_py.api.openapi import LokiApi
 from loki_py.api.route import LokiRoute
+from loki_py.wire.push_advice import advice_on_path
 
 
 class ApiServer:
@@ -76,7 +77,7 @@ class ApiServer:
         scope = request.scope
         path = clean_path(scope["path"])
         if path == scope["path"] or not self._routes_at(path):
-            return not_found()
+            return not_found(advice_on_path(path) if request.method == "POST" else "")
         query = scope["query_string"].decode("latin-1")
         location = quote(path) + (f"?{query}" if query else "")
         status = 301 if scope["method"] in {"GET", "HEAD"} else 308

@@ -156,11 +156,17 @@ class RateLimiter:
         never = size_bytes > limits.ingestion_burst_bytes or not rate_bytes
         if self._shares is not None and not never:
             self._shares.note_refused(tenant, size_bytes)
+        advice = ""
+        if size_bytes > (burst_bytes := limits.ingestion_burst_bytes):
+            advice = (
+                f"; no push may exceed ingestion_burst_size_mb ({burst_bytes} bytes), "
+                "so send smaller ones"
+            )
         raise IngestionRateExceeded(
             f"ingestion rate limit exceeded for user {tenant} (limit: {rate_bytes} "
             f"bytes/sec) while attempting to ingest '{entries_count}' lines totaling "
             f"'{size_bytes}' bytes, reduce log volume or contact your Loki "
-            "administrator to see if the limit can be increased",
+            f"administrator to see if the limit can be increased{advice}",
             retry_after_ns=None if never else int(lacking * NS_PER_S / rate_bytes) + 1,
             entries_count=entries_count,
             size_bytes=size_bytes,

@@ -1,7 +1,7 @@
 """Name the mistake in a refused push, after Loki's own message. Pure.
 
 Loki's messages are those of its decoders, and often point elsewhere: JSON with a wrong
-`Content-Type` is "snappy: corrupt input". This code runs only after a failure.
+`Content-Type` is "snappy: corrupt input". This code runs only for bodies that fail.
 """
 
 import codecs
@@ -16,17 +16,24 @@ OTLP_PATH = "/otlp/v1/logs"
 START_BYTES = 4_096
 """How much of a body decides whether it is text, and of which kind."""
 
+CONTEXT_BYTES = 30
+"""How much of malformed JSON an error quotes on each side of the mistake."""
+
 _FORM = '{"streams": [{"stream": {"name": "value"}, "values": [["ns", "line"]]}]}'
 _MAGIC_NUMBERS = {b"\x1f\x8b": "gzip", b"\x28\xb5\x2f\xfd": "zstd"}
 _MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
 _BINARY = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 _RECORD = re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\[\s*)?\{\s*"')
+_FILE_NAME = re.compile(rb"@?[\w./-]+\.(?:json|jsonl|gz|pb)")
+_MULTIPART = re.compile(rb"--.*\r\nContent-Disposition:", re.IGNORECASE)
+_ENTRIES = re.compile(rb'"(?!streams")(\w{1,40})"\s*:\s*\[\s*[\[{]')
+_OFFSET = re.compile(r"\(byte (\d+)\)")
 _OTLP = re.compile(rb'\s*\{\s*"resource_?(?i:logs|spans|metrics)"')
 
-TIMESTAMP = 'a timestamp is a string of Unix nanoseconds, such as "1767225600000000000"'
+TIMESTAMP = "a timestamp is a string of Unix nanoseconds, as from date +%s%N"
 _RULES = {
     # The keys are places in a JSON body, without the indexes of streams and entries.
-    "": f"a push has the form {_FORM}",
+    "": "it must be an object",
     "streams": "it must be an array",
     "streams[]": "a stream is an object",
     "streams[].stream": 'labels are an object, such as {"app": "web"}',
@@ -60,6 +67,8 @@ def advice_on_encoding(body: bytes, encoding: str) -> str:
     for magic, actual in _MAGIC_NUMBERS.items():
         if body.startswith(magic) and actual != encoding:
             return f"the body is {actual}, so send Content-Encoding: {actual}"
+        if body.startswith(magic):
+            return "with curl, use --data-binary, because -d changes the bytes"
     if encoding and _RECORD.match(body):
         return "the body is not compressed, so leave out Content-Encoding"
     return ""
@@ -78,6 +87,10 @@ def advice_on_content(body: bytes, *, path: str, is_json: bool) -> str:
         return "the body is empty"
     if advice := advice_on_encoding(start, ""):
         return advice
+    if _FILE_NAME.fullmatch(start):
+        return "the body is the name of a file; with curl, use --data-binary @FILE"
+    if _MULTIPART.match(start):
+        return "the body is a form; with curl, use --data-binary @FILE instead of -F"
     if start.startswith(_MARKS):
         if _path_of(body) != LINES_PATH:
             return "the body begins with a byte order mark; send UTF-8 without one"
@@ -91,7 +104,7 @@ def _advice_on_text(body: bytes, *, path: str, is_json: bool) -> str:
     own_path = _path_of(body)
     if own_path == LINES_PATH:
         if b'"values"' in body[:START_BYTES]:
-            return f"the key streams is missing: {_RULES['']}"
+            return f"the key streams is missing: a push has the form {_FORM}"
         kind = "JSON lines" if _RECORD.match(body) else "lines of text"
         return f"to store {kind}, send them to {LINES_PATH}?label=name=value"
     if own_path not in {path, None}:
@@ -107,6 +120,43 @@ def _path_of(body: bytes) -> str | None:
         return PUSH_PATH if b'"streams"' in body else LINES_PATH
     start = body[:START_BYTES].lstrip()
     return None if start.startswith((b"{", b"'{", b'"{', *_MARKS)) else LINES_PATH
+
+
+def advice_on_path(path: str) -> str:
+    """Return the routes of pushes if an unknown path seems meant for one, or ""."""
+    if not path.rstrip("/").endswith(("/push", "/otlp", "/logs")):
+        return ""
+    return f"distributors take Loki's pushes at {PUSH_PATH}, and OTLP at {OTLP_PATH}"
+
+
+def check_no_entries(body: bytes, *, is_legacy: bool) -> None:
+    """Raise ValidationFailed if a body that gave no entries has some in a wrong place.
+
+    Loki acknowledges such a push, and stores nothing.
+    """
+    if found := _ENTRIES.search(body):
+        rule = f"a push has the form {_FORM}"
+        if is_legacy:
+            rule = f"this route takes the key entries; send values to {PUSH_PATH}"
+        raise ValidationFailed(
+            f"no stream has entries; the key {found[1].decode()} at byte "
+            f"{found.start()} is unknown there: {rule}"
+        )
+
+
+def advice_on_syntax(message: str, body: bytes) -> str:
+    """Quote the place that msgspec's message about malformed JSON names; or ""."""
+    if (found := _OFFSET.search(message)) is None or _BINARY.search(
+        body[:CONTEXT_BYTES]
+    ):
+        return ""
+    at = int(found[1])
+    excerpt = body[max(at - CONTEXT_BYTES, 0) : at + CONTEXT_BYTES]
+    text = "".join(
+        char if char.isprintable() else f"<U+{ord(char):04X}>"
+        for char in excerpt.decode(errors="replace")
+    )
+    return f"near `{text}`"
 
 
 def advice_on_type(message: str, within: str = "") -> str:

@@ -33,7 +33,13 @@ from loki_py.wire.label_text import (
     parse_labels,
 )
 from loki_py.wire.metadata import metadata_columns
-from loki_py.wire.push_advice import TIMESTAMP, advice_on_type
+from loki_py.wire.push_advice import (
+    TIMESTAMP,
+    advice_on_syntax,
+    advice_on_type,
+    check_no_entries,
+    with_advice,
+)
 from loki_py.wire.push_columns import columns_of
 from loki_py.wire.text import decode_json
 from loki_py.wire.timestamps import NotTimestamp, parse_timestamps
@@ -153,6 +159,8 @@ class JsonDecoder:
         streams = list(filter(None, given))
         values = [list(filter(None, stream.values or ())) for stream in streams]
         entries = list(chain.from_iterable(values))
+        if streams and not entries:
+            check_no_entries(body, is_legacy=False)
         return EntryBatch(
             self._labels_of(given, reserve),
             _stream_column(values),
@@ -216,6 +224,8 @@ class JsonDecoder:
         streams = self._legacy.decode(body).streams
         values = [stream.entries for stream in streams]
         entries = list(chain.from_iterable(values))
+        if streams and not entries:
+            check_no_entries(body, is_legacy=True)
         return EntryBatch(
             self._cache.get_all(
                 [stream.labels.encode() for stream in streams],
@@ -257,7 +267,8 @@ def _guarded(decode: Callable[[bytes], EntryBatch], body: bytes) -> EntryBatch:
     except RecursionError:
         raise ValidationFailed(PREFIX + "exceeded max depth") from None
     except msgspec.DecodeError as error:
-        raise _refusal(str(error)) from None
+        advice = advice_on_syntax(str(error), body)
+        raise with_advice(_refusal(str(error)), advice) from None
 
 
 def _refusal(message: str, within: str = "") -> ValidationFailed:

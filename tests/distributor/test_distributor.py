@@ -413,7 +413,8 @@ def test_push_over_the_rate_limit_is_rejected_entirely():
             "ingestion rate limit exceeded for user ratey (limit: 4194304 bytes/sec) "
             "while attempting to ingest '45' lines totaling '9000000' bytes, reduce "
             "log volume or contact your Loki administrator to see if "
-            "the limit can be increased"
+            "the limit can be increased; no push may exceed ingestion_burst_size_mb "
+            "(6291456 bytes), so send smaller ones"
         ),
     )
     assert store.ingester.rows() == []

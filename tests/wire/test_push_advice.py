@@ -61,17 +61,23 @@ def test_wrong_entry_is_named_by_its_place_among_streams_and_nulls(entry, advice
             "streams[2].stream is a string",
         ),
         ({"streams": [{"stream": {"a.b": "c"}}]}, 'the labels are {a.b="c"}; a name'),
-        ([{"streams": [STREAM]}], "the body is an array, but a push has the form"),
+        ([{"streams": [STREAM]}], "the body is an array, but it must be an object"),
         (STREAM, "the key streams is missing"),
         ({"resourceLogs": []}, "a body of this form belongs to /otlp/v1/logs"),
         (b"GET /cart 200", "to store lines of text, send them to /loki/api/v1/lines"),
         (b"", "the body is empty"),
+        (b"body.json", "the body is the name of a file"),
+        (b"--x\r\nContent-Disposition: form-data\r\n\r\n" + PUSH, "the body is a form"),
+        (PUSH.replace(b'"x"', b'"x\ny"'), '"x<U+000A>y"]]}]}`'),
+        (PUSH.replace(b"values", b"value"), "the key value at byte 36 is unknown"),
+        ({"streams": [{"labels": "{}", "entries": [{}]}]}, "the key entries at byte"),
+        ({"streams": [{"stream": {"values": [["1", "x"]]}}]}, "the key values at byte"),
         (PUSH.decode().encode("utf-8-sig"), "the body begins with a byte order mark"),
         (PUSH.decode().encode("utf-16"), "the body begins with a byte order mark"),
     ],
 )
 def test_body_of_another_form_is_named(body, advice):
-    assert advice_on(body).startswith(advice)
+    assert advice in advice_on(body)
 
 
 @pytest.mark.parametrize(
@@ -83,6 +89,7 @@ def test_body_of_another_form_is_named(body, advice):
         (gzip.compress(PUSH), "", "gzip", "Content-Type is missing"),
         (gzip.compress(PUSH), JSON, "", "send Content-Encoding: gzip"),
         (zstandard.compress(PUSH), JSON, "gzip", "send Content-Encoding: zstd"),
+        (gzip.compress(PUSH)[:-9], JSON, "gzip", "-d changes the bytes"),
         (PUSH, JSON, "gzip", "leave out Content-Encoding"),
         (bytes(cramjam.snappy.compress_raw(PROTOBUF)), JSON, "", PROTO),
         (PROTOBUF, PROTO, "", "protobuf in snappy's block format"),
@@ -95,7 +102,7 @@ def test_wrong_header_is_named(body, content_type, encoding, advice):
 
 @pytest.mark.parametrize("body", [PUSH[:-3], PUSH.replace(b'"', b"'"), b"{}"])
 def test_damaged_or_empty_push_is_not_sent_to_another_route(body):
-    assert advice_on(body) == ""
+    assert "/loki" not in advice_on(body)
 
 
 def test_long_labels_are_quoted_only_around_the_mistake():
@@ -119,5 +126,7 @@ async def test_wrong_units_and_routes_are_named_in_responses(tmp_path):
             assert (
                 f" looks like {unit}, but timestamps are nanoseconds" in response.text
             )
-        response = await store.post("/otlp/v1/logs", json={"streams": [STREAM]})
-        assert "belongs to /loki/api/v1/push" in response.text
+        for path in ("/otlp/v1/logs", "/api/prom/push", "/api/v1/push", "/otlp/"):
+            response = await store.post(path, json={"streams": [STREAM]})
+            assert response.is_client_error
+            assert "/loki/api/v1/push" in response.text

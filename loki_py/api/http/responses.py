@@ -77,8 +77,9 @@ def wrong_method(methods: set[str]) -> Response:
     return Response(status_code=405, headers={"allow": allowed})
 
 
-def not_found() -> Response:
-    return Response("404 page not found\n", 404, dict(TEXT_HEADERS))
+def not_found(advice: str = "") -> Response:
+    text = f"404 page not found; {advice}" if advice else "404 page not found"
+    return Response(f"{text}\n", 404, dict(TEXT_HEADERS))
 
 
 async def encoded(encode: Callable[[], bytes], *, values_count: int) -> bytes:
