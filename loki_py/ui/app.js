@@ -155,6 +155,7 @@ async function drawPanels(query, range, signal, needsPanels) {
 
 async function explainEmptyResult(query, range, signal) {
   const hints = await import("./hints.js");
+  if (!session) await logIn(); // shows the tenant, which may be why nothing is found
   if (signal.aborted) return;
   [view.hidden, lineHost.hidden, overview.hidden] = [false, true, true];
   // Searching other time ranges is best effort: limits may reject the queries.

@@ -37,6 +37,11 @@ def test_default_tenant_opens_at_once_and_unflushed_tenants_are_offered(browser)
             expect(page.locator(".row")).to_contain_text(f"of '{tenant}'")
             expect(page.locator("#tenant")).to_have_text(f"tenant {name} ▾")
 
+        page.set_viewport_size({"width": 390, "height": 800})
+        reader.open(tenant="long-name-" * 9)
+        expect(page.locator("#tenant")).to_contain_text("long-name")
+        expect(page.locator("#more")).to_be_in_viewport(ratio=1)
+
         page.locator("#tenant").click()
         page.get_by_role("searchbox", name="Tenant").fill("it's")
         page.keyboard.press("Enter")
