@@ -10,12 +10,11 @@ datasources:
     # With security on, the token is the password; the user name is ignored.
     # basicAuth: true
     # basicAuthUser: grafana
-    # secureJsonData:
-    #   basicAuthPassword: $LOKI_PY_TOKEN
     jsonData:
       maxLines: 1000
       timeout: 60
       # With tenancy on, the tenant; a token for one tenant needs no header.
       # httpHeaderName1: X-Scope-OrgID
     # secureJsonData:
+    #   basicAuthPassword: $LOKI_PY_TOKEN
     #   httpHeaderValue1: team-a
