@@ -161,8 +161,9 @@ class Kind(Enum):
     TENANTS_MIXED = _Texts(
         "warning",
         "Tenants are mixed",
-        "To separate new lines, restart with --tenants (tenants_enabled: true) or "
-        "auth_enabled: true. To keep one tenant, stop sending the header, and restart.",
+        "To separate new lines, restart with --tenants (tenants_enabled: true), or "
+        "auth_enabled: true, which requires the header; earlier lines stay in "
+        "no_auth_tenant. To keep one tenant, stop sending the header, and restart.",
     )
     CLOCKS_DIFFER = _Texts(
         "warning",

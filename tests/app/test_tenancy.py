@@ -68,6 +68,14 @@ async def test_header_names_the_tenant_and_earlier_lines_need_none(tmp_path):
         assert await push(store, "invalid", "../a") == 400
 
 
+async def test_invalid_name_is_quoted_as_it_was_sent(tmp_path):
+    async with running_store(tmp_path, TENANTS) as store:
+        headers = {"X-Scope-OrgID": "tëam".encode()}
+        response = await store.get(f"{API}/labels", headers=headers)
+
+    assert response.text == "tenant ID 'tëam' contains unsupported character 'ë'"
+
+
 async def test_auth_enabled_requires_the_header_even_with_tenants_enabled(tmp_path):
     async with running_store(tmp_path, TENANTS | {"auth_enabled": True}) as store:
         assert (await push(store, "x"), await push(store, "x", "a")) == (401, 204)

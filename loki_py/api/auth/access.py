@@ -111,6 +111,8 @@ class Guard:
         if (anywhere := principal.restrictions_on(scope, WHATEVER)) is None:
             verb = "read metrics" if gate.access is Access.METRICS else scope
             lack = f"may not {verb}" if principal.grants else "has no role"
+            if gate.access is Access.ADMIN and principal.grants:
+                lack += "; that needs a token or role with the scope admin"
             raise AccessDenied(f"{principal.name} {lack}")
         if gate.has_tenant:
             return self._caller_in(principal, scope, org_id, gate)

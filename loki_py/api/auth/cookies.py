@@ -73,7 +73,7 @@ def authorization_of(headers: RawHeaders) -> str:
     Raises: ValidationFailed if a header has several different values.
     """
     headers = tuple(headers)
-    if given := only_value(headers, b"authorization"):
+    if given := only_value(headers, b"authorization", "latin-1"):
         return given
     if dict(headers).get(b"sec-fetch-site", b"none") not in _OWN_PAGES:
         return ""

@@ -20,7 +20,7 @@ SEPARATOR = "|"
 """Separates several tenants in a header."""
 
 
-def only_value(headers: RawHeaders, name: bytes) -> str:
+def only_value(headers: RawHeaders, name: bytes, encoding: str = "utf-8") -> str:
     """Return the value of a header, "" if the request has none.
 
     Raises: ValidationFailed if the header has several different values, because a proxy
@@ -29,7 +29,7 @@ def only_value(headers: RawHeaders, name: bytes) -> str:
     found = {value for each, value in headers if each == name}
     if len(found) > 1:
         raise ValidationFailed(f"{len(found)} different values of {name.decode()}")
-    return found.pop().decode("latin-1") if found else ""
+    return found.pop().decode(encoding, "replace") if found else ""
 
 
 def parse_tenants(header: str) -> tuple[str, ...]:
@@ -79,7 +79,8 @@ class Tenancy:
         """Report the tenants that an admitted request names while tenancy is off."""
         for key, value in headers:
             if key == b"x-scope-orgid":
-                for name in _names_in(value[:IGNORED_BYTES_MAX].decode("latin-1")):
+                header = value[:IGNORED_BYTES_MAX].decode(errors="replace")
+                for name in _names_in(header):
                     self.on_ignored(name)
 
     def tenant_of(self, header: str, *, several: bool = False) -> str:

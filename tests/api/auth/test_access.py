@@ -56,7 +56,7 @@ def test_token_is_accepted_for_its_tenants_and_scopes(secret, access, org_id, te
     [
         ("reader", Access.WRITE, "a", "reader may not write"),
         ("writer", Access.READ, "a", "writer may not read"),
-        ("reader", Access.ADMIN, "a", "reader may not admin"),
+        ("reader", Access.ADMIN, "a", "reader may not admin; .* the scope admin"),
         ("reader", Access.READ, "b", "reader has no access to tenant 'b'"),
     ],
 )
