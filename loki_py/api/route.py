@@ -35,6 +35,7 @@ from loki_py.api.http.sockets import is_socket
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import Job
 from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
+from loki_py.wire.push_advice import ROUTES
 
 GET_POST = ["GET", "POST"]
 
@@ -99,7 +100,10 @@ class LokiRoute(APIRoute):
     async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle a request; log and count it once its response is sent or aborted."""
         if scope["method"] not in self.methods:
-            await wrong_method(self.methods)(scope, receive, send)
+            # An agent that was given only the store's address pushes to the web UI.
+            is_push = (scope["method"], self.path) == ("POST", "/")
+            response = wrong_method(self.methods, ROUTES if is_push else "")
+            await response(scope, receive, send)
             return
         if is_socket(scope) and not self.accepts_websockets:
             await not_found()(scope, receive, send)

@@ -114,5 +114,6 @@ def _pushes_of(
     expansion: Expansion,
 ) -> JoinedBatch:
     if any(start == end for start, end in pairwise(records.row_edges)):
-        raise ValidationFailed(NO_STREAMS, status=422)
+        advice = "the body has nothing in resourceLogs[].scopeLogs[].logRecords"
+        raise ValidationFailed(f"{NO_STREAMS}; {advice}", status=422)
     return pushes_of(records, rules, expansion, now_ns=[b.now_ns for b in bodies])

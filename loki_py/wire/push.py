@@ -17,12 +17,20 @@ from loki_py.wire.bodies import (
     expansion_of,
 )
 from loki_py.wire.label_cache import LabelCache
-from loki_py.wire.push_advice import PUSH_PATH, advice_on_content, with_advice
+from loki_py.wire.push_advice import (
+    OTLP_PATH,
+    PUSH_PATH,
+    advice_on_content,
+    with_advice,
+)
 from loki_py.wire.push_json import JsonDecoder
 from loki_py.wire.push_proto import ProtoDecoder
 
 _NEEDS_TYPE = "Content-Type is missing"
-_NEEDS_SNAPPY = "a body that is not JSON must be protobuf in snappy's block format"
+_NEEDS_SNAPPY = (
+    "a body that is not JSON must be protobuf in snappy's block format, and OTLP "
+    f"belongs to {OTLP_PATH}"
+)
 _Form = Enum("_Form", ("PROTOBUF", "JSON", "LEGACY_JSON"))
 
 

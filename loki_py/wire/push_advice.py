@@ -10,6 +10,7 @@ import re
 from loki_py.errors import ValidationFailed
 
 PUSH_PATH = "/loki/api/v1/push"
+LEGACY_PATH = "/api/prom/push"
 LINES_PATH = "/loki/api/v1/lines"
 OTLP_PATH = "/otlp/v1/logs"
 
@@ -21,6 +22,7 @@ CONTEXT_BYTES = 30
 
 _FORM = '{"streams": [{"stream": {"name": "value"}, "values": [["ns", "line"]]}]}'
 _MAGIC_NUMBERS = {b"\x1f\x8b": "gzip", b"\x28\xb5\x2f\xfd": "zstd"}
+_FIRST_FIELD = b"\x0a"  # the tag of OTLP's `resource_logs`
 _MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
 _BINARY = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 _RECORD = re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\[\s*)?\{\s*"')
@@ -31,6 +33,7 @@ _OFFSET = re.compile(r"\(byte (\d+)\)")
 _OTLP = re.compile(rb'\s*\{\s*"resource_?(?i:logs|spans|metrics)"')
 
 TIMESTAMP = "a timestamp is a string of Unix nanoseconds, as from date +%s%N"
+ROUTES = f"distributors take Loki's pushes at {PUSH_PATH}, and OTLP at {OTLP_PATH}"
 _RULES = {
     # The keys are places in a JSON body, without the indexes of streams and entries.
     "": "it must be an object",
@@ -86,7 +89,7 @@ def advice_on_content(body: bytes, *, path: str, is_json: bool) -> str:
     if not start:
         return "the body is empty"
     if advice := advice_on_encoding(start, ""):
-        return advice
+        return f"{advice}, and compress it only once"
     if _FILE_NAME.fullmatch(start):
         return "the body is the name of a file; with curl, use --data-binary @FILE"
     if _MULTIPART.match(start):
@@ -95,9 +98,20 @@ def advice_on_content(body: bytes, *, path: str, is_json: bool) -> str:
         if _path_of(body) != LINES_PATH:
             return "the body begins with a byte order mark; send UTF-8 without one"
     elif _BINARY.search(start) and not _RECORD.match(start):
-        protobuf = "protobuf needs Content-Type: application/x-protobuf"
-        return f"the body is not text, and {protobuf}" if is_json else ""
+        return _advice_on_binary(start, path=path, is_json=is_json)
     return _advice_on_text(body, path=path, is_json=is_json)
+
+
+def _advice_on_binary(start: bytes, *, path: str, is_json: bool) -> str:
+    if not is_json:
+        if path == OTLP_PATH and not start.startswith(_FIRST_FIELD):
+            return f"Loki's own protobuf belongs to {PUSH_PATH}"
+        return ""
+    if b'"streams"' in start:  # snappy leaves the first words as they are
+        return "the body is not text; JSON may be compressed with gzip, but not snappy"
+    return (
+        "the body is not text, and protobuf needs Content-Type: application/x-protobuf"
+    )
 
 
 def _advice_on_text(body: bytes, *, path: str, is_json: bool) -> str:
@@ -124,9 +138,7 @@ def _path_of(body: bytes) -> str | None:
 
 def advice_on_path(path: str) -> str:
     """Return the routes of pushes if an unknown path seems meant for one, or ""."""
-    if not path.rstrip("/").endswith(("/push", "/otlp", "/logs")):
-        return ""
-    return f"distributors take Loki's pushes at {PUSH_PATH}, and OTLP at {OTLP_PATH}"
+    return ROUTES if path.rstrip("/").endswith(("/push", "/otlp", "/logs")) else ""
 
 
 def check_no_entries(body: bytes, *, is_legacy: bool) -> None:
@@ -138,6 +150,8 @@ def check_no_entries(body: bytes, *, is_legacy: bool) -> None:
         rule = f"a push has the form {_FORM}"
         if is_legacy:
             rule = f"this route takes the key entries; send values to {PUSH_PATH}"
+        elif found[1] == b"entries":
+            rule += f", and the old form with entries belongs to {LEGACY_PATH}"
         raise ValidationFailed(
             f"no stream has entries; the key {found[1].decode()} at byte "
             f"{found.start()} is unknown there: {rule}"

@@ -100,7 +100,10 @@ def columns_of(
     if outcome[0] == _MALFORMED:
         return None
     if outcome[0] == _TIME_OUT_OF_RANGE:
-        raise ValidationFailed("proto: timestamp out of range")
+        raise ValidationFailed(
+            "proto: timestamp out of range; its field seconds takes Unix seconds, and "
+            "nanos the rest"
+        )
     streams, rows, pairs = found = counts.tolist()
     if streams > capacity[0] or rows > capacity[1] or pairs > capacity[2]:
         for count, (what, limit) in zip(found, COUNTS_MAX.items(), strict=True):

@@ -285,9 +285,9 @@ def _timestamps_of(entries: Sequence[_Entry], streams: _Streams) -> Timestamps:
         return parse_timestamps([entry.timestamp for entry in entries])
     except NotTimestamp as error:
         place, text = _place_of(error.row, streams), entries[error.row].timestamp
+        shown = quote(text[:SHOWN_CHARS_MAX]) if text else "missing or empty"
         raise ValidationFailed(
-            f"{PREFIX}{error}; {place}[0] is {quote(text[:SHOWN_CHARS_MAX])}, but "
-            + TIMESTAMP
+            f"{PREFIX}{error}; {place}[0] is {shown}, but {TIMESTAMP}"
         ) from None
 
 

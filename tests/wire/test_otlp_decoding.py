@@ -439,7 +439,9 @@ def test_json_with_an_invalid_character_is_accepted(character):
     ],
 )
 def test_protobuf_of_another_message_type_is_rejected(body, expected):
-    assert refusal(body, PROTO) == (400, f"proto: {expected}")
+    status, message = refusal(body, PROTO)
+
+    assert (status, message.partition("; ")[0]) == (400, f"proto: {expected}")
 
 
 @pytest.mark.parametrize("length", [2**31, 2**56 - 1, 2**63 - 1, 2**64 - 1])

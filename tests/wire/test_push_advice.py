@@ -8,6 +8,7 @@ import cramjam
 import pytest
 import zstandard
 from fakes.identity_provider import running_store
+from push_bodies import field, varint
 
 from loki_py.errors import ValidationFailed
 from loki_py.wire.push import PushDecoder
@@ -36,7 +37,7 @@ def advice_on(body, content_type=JSON, encoding=""):
         ([1, "x"], "[0] is a number, but a timestamp is a string of Unix nanoseconds"),
         (["2026-01-01", "x"], '[0] is "2026-01-01", but a timestamp'),
         (["9" * 99, "x"], f'[0] is "{"9" * 40}", but a timestamp'),
-        ([], '[0] is "", but a timestamp'),
+        ([], "[0] is missing or empty, but a timestamp"),
         (["1", {"msg": "x"}], "[1] is an object, but a line is a string"),
         (["1", None], "[1] is null, but a line is a string"),
         (["1", "x", {"k": 4}], "[2] contains a number, but values of structured"),
@@ -70,7 +71,7 @@ def test_wrong_entry_is_named_by_its_place_among_streams_and_nulls(entry, advice
         (b"--x\r\nContent-Disposition: form-data\r\n\r\n" + PUSH, "the body is a form"),
         (PUSH.replace(b'"x"', b'"x\ny"'), '"x<U+000A>y"]]}]}`'),
         (PUSH.replace(b"values", b"value"), "the key value at byte 36 is unknown"),
-        ({"streams": [{"labels": "{}", "entries": [{}]}]}, "the key entries at byte"),
+        ({"streams": [{"labels": "{}", "entries": [{}]}]}, "to /api/prom/push"),
         ({"streams": [{"stream": {"values": [["1", "x"]]}}]}, "the key values at byte"),
         (PUSH.decode().encode("utf-8-sig"), "the body begins with a byte order mark"),
         (PUSH.decode().encode("utf-16"), "the body begins with a byte order mark"),
@@ -88,6 +89,8 @@ def test_body_of_another_form_is_named(body, advice):
         (gzip.compress(PUSH), CURL, "gzip", f"send Content-Type: {JSON}"),
         (gzip.compress(PUSH), "", "gzip", "Content-Type is missing"),
         (gzip.compress(PUSH), JSON, "", "send Content-Encoding: gzip"),
+        (gzip.compress(gzip.compress(PUSH)), JSON, "gzip", "compress it only once"),
+        (bytes(cramjam.snappy.compress_raw(PUSH * 2)), JSON, "snappy", "not snappy"),
         (zstandard.compress(PUSH), JSON, "gzip", "send Content-Encoding: zstd"),
         (gzip.compress(PUSH)[:-9], JSON, "gzip", "-d changes the bytes"),
         (PUSH, JSON, "gzip", "leave out Content-Encoding"),
@@ -97,12 +100,19 @@ def test_body_of_another_form_is_named(body, advice):
     ids=lambda value: "body" if isinstance(value, bytes) else None,
 )
 def test_wrong_header_is_named(body, content_type, encoding, advice):
-    assert advice_on(body, content_type, encoding).endswith(advice)
+    assert advice in advice_on(body, content_type, encoding)
 
 
 @pytest.mark.parametrize("body", [PUSH[:-3], PUSH.replace(b'"', b"'"), b"{}"])
 def test_damaged_or_empty_push_is_not_sent_to_another_route(body):
     assert "/loki" not in advice_on(body)
+
+
+def test_milliseconds_in_a_protobuf_timestamp_are_named():
+    entry = field(1, b"\x08" + varint(1_767_225_600_000))
+    body = field(1, field(1, b'{a="b"}') + field(2, entry))
+
+    assert "Unix seconds" in advice_on(bytes(cramjam.snappy.compress_raw(body)), PROTO)
 
 
 def test_long_labels_are_quoted_only_around_the_mistake():
@@ -126,7 +136,25 @@ async def test_wrong_units_and_routes_are_named_in_responses(tmp_path):
             assert (
                 f" looks like {unit}, but timestamps are nanoseconds" in response.text
             )
-        for path in ("/otlp/v1/logs", "/api/prom/push", "/api/v1/push", "/otlp/"):
+        for path in ("/otlp/v1/logs", "/api/prom/push", "/api/v1/push", "/otlp/", "/"):
             response = await store.post(path, json={"streams": [STREAM]})
             assert response.is_client_error
             assert "/loki/api/v1/push" in response.text
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "advice"),
+    [
+        ("/otlp/v1/logs", cramjam.snappy.compress_raw(PROTOBUF), "/loki/api/v1/push"),
+        ("/otlp/v1/logs", b"\n\x02\x12\x00", "scopeLogs[].logRecords"),
+        ("/loki/api/v1/push", b"\n\x06\x12\x04\x12\x02\x10\x09", "/otlp/v1/logs"),
+    ],
+    ids=["loki", "no records", "otlp"],
+)
+async def test_protobuf_of_another_form_is_named(tmp_path, path, body, advice):
+    async with running_store(tmp_path, {}) as store:
+        headers = {"Content-Type": PROTO}
+        response = await store.post(path, content=bytes(body), headers=headers)
+
+    assert response.is_client_error
+    assert advice in response.text

@@ -71,10 +71,11 @@ def response_of(failure: Failure) -> Response:
     return Response(text, failure.status, dict(failure.headers))
 
 
-def wrong_method(methods: set[str]) -> Response:
+def wrong_method(methods: set[str], advice: str = "") -> Response:
     """Return a 405 response that lists the allowed `methods`."""
     allowed = ", ".join(each for each in METHODS if each in methods)
-    return Response(status_code=405, headers={"allow": allowed})
+    headers = dict(TEXT_HEADERS) if advice else {}
+    return Response(advice, 405, headers | {"allow": allowed})
 
 
 def not_found(advice: str = "") -> Response:

@@ -26,13 +26,12 @@ from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected
 from loki_py.wire.bodies import Decoder
 from loki_py.wire.push import PushDecoder
-from loki_py.wire.push_advice import PUSH_PATH
+from loki_py.wire.push_advice import LEGACY_PATH, PUSH_PATH
 
 PUSH_ROUTES = {
     PUSH_PATH: "loki_api_v1_push",
-    "/api/prom/push": "api_prom_push",
+    LEGACY_PATH: "api_prom_push",
 }
-LEGACY_PATH = "/api/prom/push"
 GRPC_PATH = "/logproto.Pusher/Push"
 POLICY_HEADER = b"x-loki-ingestion-policy"
 
