@@ -48,13 +48,14 @@ async def reader(request: LokiRequest) -> EncodedResponse:
     except AccessDenied:
         principal = NOBODY
     login = context.login
+    named = next((value for key, value in headers if key == b"x-scope-orgid"), b"")
     return json_response(
         {
             "needs_token": context.guard is not None,
             "needs_tenant": context.tenancy.enabled,
             "default_tenant": _default_tenant_of(request, principal),
             "login_url": f"{login.config.home}session/login" if login else "",
-            "tenant": request.headers.get("x-scope-orgid", ""),
+            "tenant": named.decode(errors="replace"),
             "name": "" if principal is NOBODY else principal.name,
             "roles": principal.roles,
             "tenants": sorted(principal.tenants_with("read") or principal.tenants),

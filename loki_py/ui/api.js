@@ -26,12 +26,15 @@ export function urlOf(path, params = {}) {
   return url;
 }
 
+/** Return the UTF-8 of a header's value, one character for each byte, as `fetch` requires. */
+const bytesOf = (text) => String.fromCharCode(...new TextEncoder().encode(text));
+
 /** Send a request and return the response as JSON or text. Throws `HttpError`.
  * @param {RequestInit} [options]
  */
 export async function request(path, params = {}, options = {}) {
   const { headers, ...init } = options;
-  const tenant = state.tenant ? { "X-Scope-OrgID": state.tenant } : {};
+  const tenant = state.tenant ? { "X-Scope-OrgID": bytesOf(state.tenant) } : {};
   const allHeaders = { Accept: "application/json", ...tenant, ...headers };
   const response = await fetch(urlOf(path, params), { headers: allHeaders, ...init });
   if (!response.ok) throw new HttpError(response.status, await response.text());

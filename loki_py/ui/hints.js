@@ -1,11 +1,11 @@
 /** Hints for queries that fail or return nothing. */
 
-import { linesOf, requestLoki } from "./api.js";
+import { linesOf, request, requestLoki } from "./api.js";
 import { byId, el, link } from "./dom.js";
 import { ALL } from "./logql.js";
 import { refusalsHint } from "./refusals.js";
 import { go, state } from "./state.js";
-import { tenantsHint } from "./tenants.js";
+import { currentTenant, drawOtherTenants } from "./tenants.js";
 import { clockOf, dayOf, msOf, nsOf } from "./time.js";
 import { drawWelcome } from "./welcome.js";
 
@@ -17,6 +17,8 @@ const WINDOWS_AT_ONCE = 4;
 const POLL_MS = 3_000;
 const OPERATORS_HINT =
   "AND, OR and NOT are operators in capitals, and text in quotes or lower case.";
+const TOKEN_HINT =
+  "Senders also need a token with the scope write: in the header Authorization: Bearer …, or in LOKI_BEARER_TOKEN for loki-py.";
 /** @type {[RegExp, string][]} */
 const HINTS = [
   [/unexpected \$end, expecting } or ,/, "The selector needs its closing }."],
@@ -77,9 +79,16 @@ export async function explainEmptyResult(host, query, { fromMs }, refresh, signa
   if (!(await hasLines(recent, signal))) {
     const title = drawWelcome(host, "No lines in the last 30 days. Looking further back…", refresh);
     title.after(refused);
-    refreshOnFirstLine(refresh, signal);
-    const { tenant, hint } = await tenantsHint();
-    title.after(hint);
+    poll(async () => (await hasLines(windowOf(0), signal)) && refresh(), signal);
+    const session = await request("session");
+    const tenant = session.needs_tenant && currentTenant(session);
+    if (session.needs_token) host.append(el("p", TOKEN_HINT));
+    if (tenant) {
+      const others = el("div");
+      title.after(others);
+      poll(() => drawOtherTenants(others, session), signal);
+      await drawOtherTenants(others, session);
+    }
     window = await olderWindow(signal);
     const none = byId("visible").hidden
       ? `${tenant ? `The tenant ${tenant}` : "This store"} has no lines yet`
@@ -98,9 +107,9 @@ export async function explainEmptyResult(host, query, { fromMs }, refresh, signa
   else host.append(el("p", "The newest lines of this store are older than ", timeLink, "."));
 }
 
-function refreshOnFirstLine(refresh, signal) {
-  const timer = setInterval(async () => {
-    if (await hasLines(windowOf(0), signal).catch(() => false)) refresh();
-  }, POLL_MS);
+/** Repeat an action until the signal aborts; after a failure, the next turn tries again. */
+function poll(action, signal) {
+  if (signal.aborted) return;
+  const timer = setInterval(() => action().catch(() => {}), POLL_MS);
   signal.addEventListener("abort", () => clearInterval(timer));
 }

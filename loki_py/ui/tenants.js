@@ -9,7 +9,7 @@ import { go, state } from "./state.js";
 const LISTING_MS_MAX = 5_000;
 const LINKS_MAX = 20;
 
-const currentIn = (session) => state.tenant || session.default_tenant;
+export const currentTenant = (session) => state.tenant || session.default_tenant;
 const readsAll = (session) => !session.needs_token || session.tenants.includes("*");
 const switchTo = (session, name) =>
   go({ tenant: name === session.default_tenant ? "" : name, line: "" });
@@ -19,22 +19,21 @@ export async function settleTenant(session, sent) {
   const adopt = (tenant) => go({ tenant }, { replace: true, isQuiet: true });
   // A proxy may set the tenant, whichever one the page has sent.
   if (session.tenant && session.tenant !== sent) adopt(session.tenant);
-  while (!currentIn(session)) adopt((await tenantsOf(session))[0] ?? (await askForTenant()));
-  byId("tenant").replaceChildren("tenant ", el("b", currentIn(session)), " ▾");
+  while (!currentTenant(session)) adopt((await tenantsOf(session))[0] ?? (await askForTenant()));
+  byId("tenant").replaceChildren("tenant ", el("b", currentTenant(session)), " ▾");
   byId("tenant").onclick = () => chooseTenant(session);
 }
 
-/** Return the current tenant, and a paragraph with links to the others; both may be "". */
-export async function tenantsHint() {
-  const session = await request("session");
-  if (!session.needs_tenant) return { tenant: "", hint: "" };
-  const tenant = currentIn(session);
-  const others = (await tenantsOf(session)).filter((name) => name !== tenant);
+/** Fill the host with links to the tenants other than the current one. */
+export async function drawOtherTenants(host, session) {
+  const others = (await tenantsOf(session)).filter((name) => name !== currentTenant(session));
   const links = others
     .slice(0, LINKS_MAX)
     .flatMap((name, at) => [at ? ", " : "", link(name, () => switchTo(session, name))]);
   const more = others.length > LINKS_MAX ? ` and ${others.length - LINKS_MAX} more` : "";
-  return { tenant, hint: links.length ? el("p", "Other tenants: ", links, more) : "" };
+  const hint = el("p", "Other tenants: ", links, more);
+  // Replacing equal links would take the focus from them.
+  if (others.length && hint.textContent !== host.textContent) host.replaceChildren(hint);
 }
 
 /** Return the user's tenants. For a user of all tenants, those with stored data are added. */

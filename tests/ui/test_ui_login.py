@@ -95,6 +95,7 @@ def test_user_logs_in_pushes_a_sample_tails_and_switches_tenant(reader, secured_
     page.get_by_role("button", name="team-b", exact=True).click()
     page.keyboard.press("Escape")
     expect(page.locator("#view h2")).to_have_text("The tenant team-b has no lines yet")
+    expect(page.locator("#view")).to_contain_text("Senders also need a token")
 
 
 def test_tenant_that_a_proxy_sets_is_shown(browser, secured_store):

@@ -20,14 +20,16 @@ def test_default_tenant_opens_at_once_and_unflushed_tenants_are_offered(browser)
         contextlib.closing(Reader(browser, server)) as reader,
     ):
         server.start()
-        push_for(server, "team-a")
         page = reader.open()
         expect(page.locator("#view h2")).to_have_text(
             "The tenant fake has no lines yet"
         )
-        assert serious_violations(page) == []
 
-        page.locator("#view").get_by_role("button", name="team-a").click()
+        push_for(server, "team-a")
+        offered = page.locator("#view").get_by_role("button", name="team-a")
+        expect(offered).to_be_visible()
+        assert serious_violations(page) == []
+        offered.click()
         expect(page.locator(".row")).to_contain_text("of 'team-a'")
 
         for tenant, name in (("team-b", "team-b"), ("", "fake")):
@@ -46,3 +48,7 @@ def test_default_tenant_opens_at_once_and_unflushed_tenants_are_offered(browser)
         page.get_by_role("searchbox", name="Tenant").fill("it's")
         page.keyboard.press("Enter")
         expect(page.locator(".code")).to_contain_text(r"--org-id='it'\''s'")
+
+        reader.open(tenant="日本")
+        expect(page.locator("body")).to_contain_text("unsupported character '日'")
+        expect(page.locator("#tenant")).to_have_text("tenant 日本 ▾")
