@@ -323,7 +323,10 @@ def test_chunked_body_over_its_limit_is_refused(server):
         ({}, "mime: no media type; for JSON, send Content-Type: application/json\n"),
         (
             {**JSON, "Content-Encoding": "br"},
-            'Content-Encoding "br" not supported\n',
+            (
+                'Content-Encoding "br" not supported; the body is not compressed, so '
+                "leave out Content-Encoding\n"
+            ),
         ),
     ],
     ids=["no type", "brotli"],

@@ -18,6 +18,7 @@ from loki_py.api.syslog import inbox, tcp, udp
 from loki_py.api.syslog.service import SyslogService
 from loki_py.app.security import security_of, security_warnings
 from loki_py.base.runtime.clock import SystemClock
+from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT, Discard, PushResult
 from loki_py.config.limits import StaticOverrides
 from loki_py.config.loader import parse_config
@@ -50,7 +51,11 @@ class Receiver:
             )
         )
         base = SimpleNamespace(
-            config=config, clock=clock, registry=self.registry, refusals=None
+            config=config,
+            clock=clock,
+            registry=self.registry,
+            refusals=None,
+            ignored_tenants=IgnoredTenants("fake"),
         )
         api, certificates, *_ = security_of(base, lambda: True)
         shared = certificates, overrides, self.registry
