@@ -33,6 +33,7 @@ _OFFSET = re.compile(r"\(byte (\d+)\)")
 _OTLP = re.compile(rb'\s*\{\s*"resource_?(?i:logs|spans|metrics)"')
 
 TIMESTAMP = "a timestamp is a string of Unix nanoseconds, as from date +%s%N"
+PROTO_TIMESTAMP = "its field seconds takes Unix seconds, and nanos the rest"
 ROUTES = f"distributors take Loki's pushes at {PUSH_PATH}, and OTLP at {OTLP_PATH}"
 _RULES = {
     # The keys are places in a JSON body, without the indexes of streams and entries.

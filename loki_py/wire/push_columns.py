@@ -17,6 +17,7 @@ from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import LabelSet
 from loki_py.wire.label_text import LABELS_BYTES_MAX, check_count
 from loki_py.wire.metadata import metadata_columns
+from loki_py.wire.push_advice import PROTO_TIMESTAMP
 from loki_py.wire.text import texts_of
 
 COUNTS_MAX = {"streams": 2_000_000, "entries": 2_000_000, "fields": 10_000_000}
@@ -100,10 +101,7 @@ def columns_of(
     if outcome[0] == _MALFORMED:
         return None
     if outcome[0] == _TIME_OUT_OF_RANGE:
-        raise ValidationFailed(
-            "proto: timestamp out of range; its field seconds takes Unix seconds, and "
-            "nanos the rest"
-        )
+        raise ValidationFailed(f"proto: timestamp out of range; {PROTO_TIMESTAMP}")
     streams, rows, pairs = found = counts.tolist()
     if streams > capacity[0] or rows > capacity[1] or pairs > capacity[2]:
         for count, (what, limit) in zip(found, COUNTS_MAX.items(), strict=True):
