@@ -108,9 +108,10 @@ def days_of(stamps: pl.DataFrame, order: DateOrder) -> tuple[Ints, Mask]:
 
 def days_since_1970(year: Ints, month: Ints, day: Ints) -> tuple[Ints, Mask]:
     """Return the days, and whether each date exists."""
-    months = ((year - 1970) * 12 + month - 1).astype("datetime64[M]")
+    months = (year - 1970) * 12 + month - 1
     first, following = (
-        each.astype("datetime64[D]").astype(np.int64) for each in (months, months + 1)
+        each.astype("datetime64[M]").astype("datetime64[D]").astype(np.int64)
+        for each in (months, months + 1)
     )
     days = first + day - 1
     is_valid = (month >= 1) & (month <= 12) & (day >= 1) & (days < following)
