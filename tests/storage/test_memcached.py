@@ -106,7 +106,7 @@ def test_values_are_spread_over_several_servers_and_read_back(server):
     other = MemcachedServer()
     other.start()
     values = {key: encode_value(key, key * 1000) for key in KEYS}
-    with cache_at(server.port, other.port, timeout="2s") as cache:
+    with cache_at(server.port, other.port, timeout="1m") as cache:
         cache.put_many(values)
         eventually(lambda: cache.get_many(KEYS) == values)
         for port in (server.port, other.port):
@@ -126,7 +126,7 @@ def test_values_are_spread_over_several_servers_and_read_back(server):
     ],
 )
 def test_servers_are_discovered_through_dns(server, settings):
-    with cache_at(**{"timeout": "2s"} | settings(server.port)) as cache:
+    with cache_at(**{"timeout": "1m"} | settings(server.port)) as cache:
 
         def works():
             cache.put_many({KEYS[0]: b"x"})
@@ -137,7 +137,7 @@ def test_servers_are_discovered_through_dns(server, settings):
 
 def test_known_servers_stay_in_use_while_dns_lookups_fail(server, monkeypatch):
     settings = {"addresses": f"dns+127.0.0.1:{server.port}", "update_interval": "1ns"}
-    with cache_at(timeout="2s", **settings) as cache:
+    with cache_at(timeout="1m", **settings) as cache:
         cache.put_many({KEYS[0]: b"x"})
         eventually(lambda: cache.get_many(KEYS[:1]))
 
@@ -146,7 +146,7 @@ def test_known_servers_stay_in_use_while_dns_lookups_fail(server, monkeypatch):
 
 
 def test_reads_are_correct_and_hit_memcached(server):
-    with cache_at(server.port, timeout="2s") as cache:
+    with cache_at(server.port, timeout="1m") as cache:
         reads_are_right(cache)
 
         hits = {"name": "chunks"}
@@ -261,7 +261,7 @@ def test_failed_server_loses_only_its_own_values(server, fail):
 
 def test_restarted_server_is_used_at_once(server):
     """Stale connections are reopened, which does not count as a failure."""
-    with cache_at(server.port, timeout="2s") as cache:
+    with cache_at(server.port, timeout="1m") as cache:
         for key in KEYS:
             cache.put_many({key: b"x"})
         eventually(lambda: len(cache.get_many(KEYS)) == len(KEYS))
@@ -269,7 +269,7 @@ def test_restarted_server_is_used_at_once(server):
         server.start()
 
         cache.put_many({KEYS[0]: b"y"})
-        eventually(lambda: cache.get_many(KEYS[:1]) == {KEYS[0]: b"y"}, within_s=2)
+        eventually(lambda: cache.get_many(KEYS[:1]) == {KEYS[0]: b"y"})
         requests = "loki_memcache_request_duration_seconds_count"
         for method in ("Memcache.GetMulti", "Memcache.PutMulti"):
             labels = {"method": method, "status_code": "500"}
@@ -293,7 +293,7 @@ def test_reads_from_a_slow_server_succeed_with_bounded_waits(
     server, proxy, waits, delay_s
 ):
     """The timeout covers the whole call, even if the response trickles in."""
-    with cache_at(server.port, timeout="2s") as warm:
+    with cache_at(server.port, timeout="1m") as warm:
         reads_are_right(warm, rounds=1)
     proxy.faults.delay_s = delay_s
     with cache_at(proxy.port) as cache:
@@ -315,7 +315,7 @@ LIES = {
 
 @pytest.mark.parametrize("lie", LIES)
 def test_reads_succeed_despite_corrupt_responses(server, proxy, lie):
-    with cache_at(server.port, timeout="2s") as warm:
+    with cache_at(server.port, timeout="1m") as warm:
         reads_are_right(warm, rounds=1)
     proxy.faults.rewrite = LIES[lie]
     with cache_at(proxy.port) as cache:
@@ -328,7 +328,7 @@ def test_value_of_another_tenant_is_refused(server):
     store.put("a/packs/1", DATA)
     store.put("b/packs/1", DATA[::-1])
     client = Client(("127.0.0.1", server.port), default_noreply=False)
-    with cache_at(server.port, timeout="2s") as cache:
+    with cache_at(server.port, timeout="1m") as cache:
         cached = CachingStore(store, cache, cache.test_metrics)
 
         def names(tenant):

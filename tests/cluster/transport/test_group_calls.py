@@ -97,11 +97,13 @@ async def test_call_is_rejected_if_its_push_sizes_do_not_match_the_payload(sizes
             await client.fetch("PushMany", wire.PushManyRequest(sizes), b"12345678")
 
 
-async def test_each_call_on_a_stream_has_its_own_outcome_and_deadline():
-    async with served(Picky(), client={"remote_timeout": "1s"}) as (client, _):
-        slow, broken, invalid, good = await push_each(
-            client, "slow", "broken", "..", "a"
-        )
+async def test_each_call_on_a_stream_has_its_own_outcome_and_deadline(monkeypatch):
+    loop = asyncio.get_running_loop()
+    async with served(Picky(), client={"remote_timeout": "1h"}) as (client, _):
+        waiting = push_each(client, "slow")
+        broken, invalid, good = await push_each(client, "broken", "..", "a")
+        monkeypatch.setattr(loop, "time", lambda now=loop.time: now() + 3_600)
+        [slow] = await waiting
         [later] = await push_each(client, "a")
 
     assert (type(slow), str(slow)) == (InstanceLost, "ingester i-1: timed out")
