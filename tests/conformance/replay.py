@@ -36,7 +36,8 @@ def call(base, path, data=None, headers=None, params=None):
         with urllib.request.urlopen(req, timeout=60) as r:
             return r.status, r.read().decode("utf-8", "replace")
     except urllib.error.HTTPError as e:
-        return e.code, e.read().decode("utf-8", "replace")
+        with e:
+            return e.code, e.read().decode("utf-8", "replace")
     except Exception as e:
         return 0, repr(e)
 

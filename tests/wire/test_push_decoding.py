@@ -284,7 +284,8 @@ def test_an_invalid_legacy_timestamp_is_rejected(time):
         '{"streams":[{"stream":{"a":"b"},"values":[["1","x"]]}]} trailing',
         '{"streams":' + "[" * 100_000,
         '{"x":' * 100_000,
-        '{"streams":[{"stream":' + '{"a":' * 100_000 + "1" + "}" * 100_000 + "}]}",
+        # Since Python 3.14, only the size of the stack limits the depth.
+        '{"streams":[{"stream":' + '{"a":' * 10**6 + "1" + "}" * 10**6 + "}]}",
         values('[["1","x",' + '{"a":' * 50_000 + "1" + "}" * 50_000 + "]]"),
     ],
     ids=lambda body: body[:20],
