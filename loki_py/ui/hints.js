@@ -86,7 +86,7 @@ export async function explainEmptyResult(host, query, { fromMs }, refresh, signa
     if (tenant) {
       const others = el("div");
       title.after(others);
-      poll(() => drawOtherTenants(others, session), signal);
+      poll(async () => others.isConnected && drawOtherTenants(others, session), signal);
       await drawOtherTenants(others, session);
     }
     window = await olderWindow(signal);
