@@ -1,6 +1,6 @@
 """The compactor's in-memory view of one tenant's index. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 
 from loki_py.base.encoding.ulid import created_ns_of
@@ -157,6 +157,31 @@ class Catalog:
     def sources_of(self, merge: FileSummary) -> list[str]:
         """Return the index files that a merge replaced and that still exist."""
         return sorted(merge.replaces & self.keys())
+
+    def outputs_of(self, merge: FileSummary) -> list[FileSummary]:
+        """Return a merge's remaining index files, starting with `merge` itself."""
+        siblings = merge.merge.siblings if merge.merge else ()
+        return [merge, *filter(None, map(self.files.get, siblings))]
+
+    def written_by(self, merge: FileSummary) -> list[PackRef]:
+        """Return the packs of a merge, except those that it kept from its sources."""
+        kept = pack_keys_of(filter(None, map(self.files.get, merge.replaces)))
+        outputs = self.outputs_of(merge)
+        return [ref for file in outputs for ref in file.packs if ref.key not in kept]
+
+    def replaceable(self, bad: Collection[str]) -> set[str]:
+        """Return the bad packs whose entries come back if open merges are undone.
+
+        The sources of the merge that wrote such a pack are good, or replaceable too.
+        """
+        good, found = self.packs.difference(bad), set[str]()
+        waiting = [m for m in self.open_merges() if m.replaces <= self.files.keys()]
+        while whole := [m for m in waiting if m.merge and {*m.merge.packs} <= good]:
+            waiting = [merge for merge in waiting if merge not in whole]
+            written = {ref.key for merge in whole for ref in self.written_by(merge)}
+            found |= written.intersection(bad)
+            good |= found
+        return found
 
     def unindexed(self) -> list[str]:
         """Return the packs that neither an index file nor a merge record lists."""

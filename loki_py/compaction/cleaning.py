@@ -6,6 +6,7 @@ reasons. The merge stays *open* for a delay, and then ends in one of two ways:
 - Finished, if the new packs pass verification and every reason still applies: the
   sources are deleted, index files first.
 - Undone, as soon as a reason no longer applies or a new pack is lost: the sources stay.
+  Later merges that have kept or read the lost pack are undone first.
 
 Either way, that last index file is then swapped for a copy that hides nothing. So
 sources that remain, or are later restored from a backup, become live again. If the
@@ -69,6 +70,10 @@ class Cleaner:
         Raises: Unavailable; the next round resumes the work.
         """
         catalog = self.catalog
+        # First, because a merge that is undone for another reason keeps its packs.
+        merges = catalog.open_merges()
+        if any(self._bad_packs(each, checks_all=checks_all) for each in merges):
+            self._bring_back_sources()
         for merge in reversed(catalog.open_merges()):
             if self.objects_to_delete(merge) and (objection := self.undo_reason(merge)):
                 self._undo(merge, objection)
@@ -77,7 +82,7 @@ class Cleaner:
         # a merge must end before the later merge that replaced its packs.
         while first := _next_of(waiting, catalog):
             waiting.remove(first)
-            self._end(first, is_ripe=first.key in ripe, checks_all=checks_all)
+            self._end(first, is_ripe=first.key in ripe, is_checked=checks_all)
 
     def objects_to_delete(self, merge: FileSummary) -> list[str]:
         """Return the objects that finishing the merge deletes, in deletion order."""
@@ -123,16 +128,15 @@ class Cleaner:
         is_known = merge.replaces <= self.catalog.files.keys()
         return is_known and self.jobs.run(is_still_expired, merge.replaces, then, now)
 
-    def _end(self, merge: FileSummary, *, is_ripe: bool, checks_all: bool) -> None:
+    def _end(self, merge: FileSummary, *, is_ripe: bool, is_checked: bool) -> None:
         """Finish the merge if its delay is over; undo it if a new pack is bad."""
         catalog, remains = self.catalog, self.objects_to_delete(merge)
         if remains:
             assert merge.merge is not None
-            is_ripe = is_ripe and not _is_blocked(merge, catalog)
-            if bad := self._bad_packs(merge, checks_all=is_ripe or checks_all):
-                self._undo(merge, min(bad.values()), without=bad.keys())
+            if not is_ripe or _is_blocked(merge, catalog):
                 return
-            if not is_ripe:
+            if not is_checked and self._bad_packs(merge, checks_all=True):
+                self._bring_back_sources()
                 return
             for key in remains:
                 self._remove(key, reason_of(merge.merge))
@@ -141,35 +145,55 @@ class Cleaner:
 
     def _bad_packs(self, merge: FileSummary, *, checks_all: bool) -> dict[str, str]:
         """Return an error message for each new pack that fails verification, by key."""
-        problems = {}
-        sources = filter(None, map(self.catalog.files.get, merge.replaces))
-        unchanged = pack_keys_of(sources)  # deleting the sources does not affect these
-        for file in _outputs_of(merge, self.catalog):
-            for ref in (each for each in file.packs if each.key not in unchanged):
-                is_suspect = (
-                    ref.key in self.suspect or ref.key not in self.catalog.packs
-                )
-                try:
-                    if checks_all or is_suspect:
-                        check_pack(self.store, ref)
-                except (CorruptData, ObjectNotFound) as error:
-                    problems[ref.key] = problem_of(ref.key, error)
+        problems, catalog = {}, self.catalog
+        # Deleting the sources does not affect the packs that the merge has kept.
+        for ref in catalog.written_by(merge) if self.objects_to_delete(merge) else ():
+            try:
+                if (
+                    checks_all
+                    or ref.key in self.suspect
+                    or ref.key not in catalog.packs
+                ):
+                    check_pack(self.store, ref)
+            except (CorruptData, ObjectNotFound) as error:
+                problems[ref.key] = problem_of(ref.key, error)
         return problems
+
+    def _bring_back_sources(self) -> None:
+        """Undo the merges that wrote bad packs, and those that have used these packs.
+
+        A bad pack leaves the index only if its sources have all its entries; otherwise
+        queries must report the loss. The merge that wrote it is undone last, so that
+        queries report it until then, and a crash leaves the work to the next round.
+        """
+        catalog, merges = self.catalog, []
+        waiting = catalog.open_merges()
+        while first := _next_of(waiting, catalog):
+            waiting.remove(first)
+            merges.append((first, self._bad_packs(first, checks_all=True)))
+        problems = {key: why for _, bad in merges for key, why in bad.items()}
+        dropped = catalog.replaceable(problems)
+        for merge, bad in reversed(merges):
+            used = pack_keys_of(catalog.outputs_of(merge))
+            used.update(merge.merge.packs if merge.merge else ())
+            if causes := {*bad, *(used & dropped)}:
+                self._drop_from_copies(dropped)
+                self._undo(merge, problems[min(causes)], without=dropped)
+        self._drop_from_copies(dropped)
+
+    def _drop_from_copies(self, packs: Collection[str]) -> None:
+        """Remove packs from the live files that undone merges have left."""
+        catalog = self.catalog
+        outputs = {f.key for m in catalog.open_merges() for f in catalog.outputs_of(m)}
+        for file in catalog.live():
+            if file.key not in outputs and not pack_keys_of([file]).isdisjoint(packs):
+                self._close(file, packs)
 
     def _undo(
         self, merge: FileSummary, why: str, *, without: Collection[str] = ()
     ) -> None:
-        """Make the merge's sources live again.
-
-        Args:
-            without: new packs that failed verification. They are removed from the index
-                only if all sources still exist; otherwise queries must report the loss.
-        """
-        catalog = self.catalog
-        packs = set(merge.merge.packs if merge.merge else ())
-        if not (packs <= catalog.packs and merge.replaces <= catalog.files.keys()):
-            without = ()
-        for file in _outputs_of(merge, catalog):
+        """Make the merge's sources live again, and remove packs from its files."""
+        for file in self.catalog.outputs_of(merge):
             if file is merge or not pack_keys_of([file]).isdisjoint(without):
                 self._close(file, without)
         self.report.undone(merge.day, why)
@@ -190,15 +214,9 @@ class Cleaner:
         self.at_step(f"{key.split('/')[1]} deleted")
 
 
-def _outputs_of(merge: FileSummary, catalog: Catalog) -> list[FileSummary]:
-    """Return the merge's remaining output index files, starting with `merge` itself."""
-    siblings = merge.merge.siblings if merge.merge else ()
-    return [merge, *filter(None, map(catalog.files.get, siblings))]
-
-
 def _follows(merge: FileSummary, other: FileSummary, catalog: Catalog) -> bool:
     """Return whether `merge` replaced an output of `other`."""
-    return any(file.key in merge.replaces for file in _outputs_of(other, catalog))
+    return any(file.key in merge.replaces for file in catalog.outputs_of(other))
 
 
 def _is_blocked(merge: FileSummary, catalog: Catalog) -> bool:

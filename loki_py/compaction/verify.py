@@ -197,20 +197,9 @@ def _of_index(listing: CheckedCatalog) -> Iterator[Finding]:
 
 
 def _of_live_packs(catalog: Catalog, errors: _Errors) -> Iterator[Finding]:
-    with_sources = {
-        key
-        for merge in catalog.open_merges()
-        if merge.merge
-        and merge.merge.packs
-        and catalog.packs.issuperset(merge.merge.packs)
-        for key in (merge.key, *merge.merge.siblings)
-    }
-    repairs = {
-        key: _BY_UNDOING if file.key in with_sources else _RESTORE
-        for file in catalog.live()
-        for key in pack_keys_of([file]) & errors.keys()
-    }
-    for key, repair in sorted(repairs.items()):
+    replaceable = catalog.replaceable(errors)
+    for key in sorted(pack_keys_of(catalog.live()) & errors.keys()):
+        repair = _BY_UNDOING if key in replaceable else _RESTORE
         yield Finding(problem_of(key, errors[key]), repair_of(errors[key], repair))
 
 

@@ -1,12 +1,19 @@
 """An object is deleted only if its deletion is still justified after the delay."""
 
+import itertools
+
 import pytest
 from fakes.compactors import DAY, DELAY, HOUR, NOON, rows
 from fakes.flushes import flush
+from fakes.memory_store import MemoryStore
 from structlog.testing import capture_logs
 
+from loki_py.compaction import schedule
+from loki_py.compaction.catalog import pack_keys_of
 from loki_py.compaction.plan import stored_of
 from loki_py.compaction.size_limits import Cutoff, cutoff_of
+from loki_py.compaction.verify import findings_of
+from loki_py.errors import Unavailable
 from loki_py.index.files import decode_index_file, encode_index_file
 
 
@@ -75,6 +82,73 @@ async def test_chained_merges_are_cleaned_up_without_loss(world):
         await world.run(after=DELAY // 3)
         assert len(await world.rows()) == 120
     assert len(world.objects()) == 4
+
+
+async def merge_chain(world, monkeypatch):
+    """Merge a day, and twice more with late lines; return each merge's new pack."""
+    monkeypatch.setattr(schedule, "TINY_PACK_SHARE", 0)
+    monkeypatch.setattr(schedule, "SETTLED_RATIO", 0)
+    world.flush(0)
+    written = []
+    for hour in (1, 2, 3):
+        world.flush(hour)
+        world.flush(hour, writer="i-1")
+        old = set(world.objects("packs"))
+        await world.run()
+        written += set(world.objects("packs")) - old
+    assert pack_keys_of(world.live()) == set(written)
+    return written
+
+
+@pytest.mark.parametrize("harm", [damage, MemoryStore.delete])
+@pytest.mark.parametrize("lost", [[0], [1], [0, 1], [0, 2], [0, 1, 2]])
+async def test_packs_that_later_merges_have_kept_are_replaced_by_their_sources(
+    world, monkeypatch, harm, lost
+):
+    written = await merge_chain(world, monkeypatch)
+    before = await world.rows()
+    for number in lost:
+        harm(world.store, written[number])
+    findings = findings_of(world.store, "t", lambda *_: None)
+    assert ["loki-py compact" in each.repair for each in findings] == [True] * len(lost)
+
+    for after in (0, DELAY, DELAY):
+        await world.run(after=after)
+        assert await world.rows() == before
+
+
+@pytest.mark.parametrize("deletions", range(3))
+async def test_undoing_a_chain_of_merges_continues_after_a_crash(
+    world, monkeypatch, deletions
+):
+    written = await merge_chain(world, monkeypatch)
+    before, calls, delete = await world.rows(), itertools.count(), world.store.delete
+    delete(written[0])
+
+    def delete_unless_down(key):
+        if "/index/" in key and next(calls) >= deletions:
+            raise Unavailable("down")
+        delete(key)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(world.store, "delete", delete_unless_down)
+        await world.run()
+    world.restart()
+    await world.run()
+
+    assert await world.rows() == before
+
+
+async def test_lost_pack_stays_in_the_index_if_one_of_its_sources_is_lost_too(
+    world, monkeypatch
+):
+    [lost, *_] = await merge_chain(world, monkeypatch)
+    world.store.delete(lost)
+    world.store.delete(min(world.objects("packs")))
+
+    await world.run()
+
+    assert lost in pack_keys_of(world.live())
 
 
 async def test_pack_without_index_file_is_indexed_again(world):
