@@ -3,8 +3,8 @@
 Reading order: `serve` runs what `wiring` constructs for one of the `targets`, from an
 `environment`. Every process has a `base`, with `stores` (and `former_store`),
 `security` (with `credentials`), `deletion` and `notifications`. The components are
-`ingester`, `querier`, `distributor`, `compactor` (with `installation` and
-`retention_log`), `ruler`, `feeder` and the optional `lake`, with extra `listeners`.
+`ingester` (with `volumes`), `querier`, `distributor`, `compactor` (with `installation`
+and `retention_log`), `ruler`, `feeder` and the optional `lake`, with extra `listeners`.
 `status` reports what the `self_check` and its `probes` (with `etcd_servers`) find. The
 HTTP `routes` are added after startup.
 
@@ -12,5 +12,6 @@ HTTP `routes` are added after startup.
 `stateful_set`, `shared_formats` and `ring_metrics`. `machine` and `memory` manage host
 resources, `http_protocol` and `websockets` limit connections, and `stop_deadline`
 limits shutdown time. `body_process` and `merge_process` are worker processes;
-`store_checks`, `local_checks` and `backups` implement CLI commands.
+`store_checks`, `local_checks` and `backups` (with `backup_update` and `backup_losses`)
+implement CLI commands.
 """

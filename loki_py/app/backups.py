@@ -1,47 +1,54 @@
 """What `loki-py backup` copies, and the mistakes of backups and restores. Blocking."""
 
-import asyncio
 import re
 from collections.abc import Callable
 from pathlib import Path
 
-from loki_py.app import former_store, installation
+import msgspec
+
+from loki_py.app import former_store, installation, volumes
+from loki_py.app.backup_update import VERSION, Manifest, Updated, update
 from loki_py.app.machine import LOCK_NAME, DataLock
+from loki_py.app.member_settings import is_clustered
 from loki_py.base.system.folders import sync_folder
 from loki_py.config.schema import Config
-from loki_py.errors import ConfigInvalid
-from loki_py.storage.backup import OBJECTS, Copied, back_up, is_half_replaced
+from loki_py.errors import ConfigInvalid, CorruptData, UnknownVersion
+from loki_py.ingester import disk_id
+from loki_py.ingester.blockstore import write_durably
+from loki_py.storage.backup import Copied, finish_swap, remove_staged
+from loki_py.storage.documents import decode_versioned
 
 MARK = "is-backup"
-"""An empty file that allows backups to replace the contents of its directory."""
+"""The manifest. It allows backups to replace the contents of its directory."""
 
 UNFINISHED = "is-unfinished-backup"
-"""The name of the mark until the first backup is complete."""
+"""An empty file that stands for the mark until the first backup is complete."""
 
 
 def back_up_store(
-    config: Config, target: Path, on_file: Callable[[Copied], None]
-) -> Copied:
+    config: Config,
+    target: Path,
+    on_file: Callable[[Copied], None],
+    *,
+    accepts_losses: bool = False,
+) -> Updated:
     """Make `target` a data directory with all that the store has acknowledged.
 
-    Raises: ConfigInvalid; NotReady if a store or a backup uses `target`; see `back_up`.
+    Raises: ConfigInvalid; NotReady if a store or a backup uses `target`; see `update`.
     """
     sources = sources_of(config)
-    _check_sources(sources)
+    _check_sources(config)
     _check_target(sources, target, Path(config.common.path_prefix))
-    _check_same_store(sources, target)
-    lock = DataLock(target)
-    asyncio.run(lock.start())
-    try:
-        if not (target / MARK).exists():
+    with DataLock(target):
+        finish_swap(target)
+        _check_same_store(sources, target)
+        if (manifest := _manifest_in(target)) is None:
             (target / UNFINISHED).touch()
-        copied = back_up(sources, target, on_file)
-        if (target / UNFINISHED).exists():
-            (target / UNFINISHED).rename(target / MARK)
             sync_folder(target)
-        return copied
-    finally:
-        asyncio.run(lock.stop())
+        done = update(sources, target, manifest, on_file, accepts_losses=accepts_losses)
+        write_durably(target / MARK, [msgspec.json.encode(done.manifest)])
+        (target / UNFINISHED).unlink(missing_ok=True)
+    return done
 
 
 def adopt_backup(config: Config) -> None:
@@ -52,12 +59,16 @@ def adopt_backup(config: Config) -> None:
     Raises: ConfigInvalid if the store would start without some of its files.
     """
     data = Path(config.common.path_prefix)
-    if (data / UNFINISHED).exists() or is_half_replaced(data):
-        raise ConfigInvalid(
-            f"{data} is an interrupted backup; run `loki-py backup` again to finish it"
-        )
     if not (data / MARK).exists():
+        if (data / UNFINISHED).exists():
+            raise ConfigInvalid(
+                f"{data} is an interrupted backup; run `loki-py backup` again to "
+                "finish it"
+            )
+        remove_staged(data)  # release 0.3.0 left them there
         return
+    finish_swap(data)
+    remove_staged(data)  # no delete request would reach these files
     moves = [
         f"{data / name} to {place}"
         for name, place in sources_of(config).items()
@@ -68,33 +79,51 @@ def adopt_backup(config: Config) -> None:
             f"{data} is a backup, and the configuration has other folders; move the "
             "contents of " + ", ".join(moves)
         )
+    (data / UNFINISHED).unlink(missing_ok=True)
+    sync_folder(data)
     (data / MARK).unlink()
     sync_folder(data)
 
 
 def sources_of(config: Config) -> dict[str, Path]:
     """Return what is copied, by its default name, in the order that entries take."""
-    storage, data = config.common.storage, Path(config.common.path_prefix)
-    sources = {
+    data = Path(config.common.path_prefix)
+    return {
         installation.NAME: data / installation.NAME,
         former_store.MARK: data / former_store.MARK,
+        **({} if is_clustered(config) else {volumes.RECORDS: data / volumes.RECORDS}),
         "ruler-wal": Path(config.ruler_wal_directory),
         "patterns": Path(config.pattern_directory),
-        "wal": Path(config.wal_directory),
-        "blocks": Path(config.block_directory),
+        **volumes.folders_of(config),
     }
-    if not storage.remote:
-        sources[OBJECTS] = Path(storage.filesystem.chunks_directory or data / OBJECTS)
-    return sources
 
 
-def _check_sources(sources: dict[str, Path]) -> None:
-    for name in ("blocks", OBJECTS):
-        if name in sources and not sources[name].is_dir():
+def _manifest_in(target: Path) -> Manifest | None:
+    """Return None if no backup was completed. That of release 0.3.0 is empty."""
+    if not (path := target / MARK).exists():
+        return None
+    data = path.read_bytes() or b"{}"
+    try:
+        return decode_versioned(data, Manifest, version=VERSION, what="manifest")
+    except UnknownVersion as error:
+        raise UnknownVersion(error.problem_of(str(path))) from error
+    except CorruptData:
+        return Manifest(has_journal=True)  # this drops the least
+
+
+def _check_sources(config: Config) -> None:
+    advice = (
+        "name the server's directory with --data-dir, and give its --config and --set"
+    )
+    for record in volumes.Volumes(config).missing():
+        if record.moved_from:
             raise ConfigInvalid(
-                f"there is no folder {sources[name]}; name the server's directory with "
-                "--data-dir, or its configuration with --config"
+                f"the store has its {record.name} in {record.moved_from}, not in "
+                f"{record.mark.parent}; {advice}"
             )
+    for folder in volumes.folders_of(config).values():
+        if not folder.is_dir():
+            raise ConfigInvalid(f"there is no folder {folder}; {advice}")
 
 
 def _check_target(sources: dict[str, Path], target: Path, data: Path) -> None:
@@ -112,16 +141,16 @@ def _check_target(sources: dict[str, Path], target: Path, data: Path) -> None:
 
 
 def _check_same_store(sources: dict[str, Path], target: Path) -> None:
-    ids = sources[installation.NAME], target / installation.NAME
-    if all(map(Path.exists, ids)) and ids[0].read_bytes() != ids[1].read_bytes():
+    own = _ids_of(sources[installation.NAME], sources["wal"], sources["blocks"])
+    former = _ids_of(target / installation.NAME, target / "wal", target / "blocks")
+    if any(old not in {"", new} for old, new in zip(former, own, strict=True)):
         raise ConfigInvalid(
-            f"{target} is the backup of another store, or of a disk that this one has "
-            "lost; choose another directory"
+            f"{target} is the backup of another store or member, or of a disk that "
+            "this one has lost; choose another directory"
         )
-    folders = (target / OBJECTS).glob("[!@.]*") if OBJECTS in sources else ()
-    tenants = [each.name for each in folders]
-    if tenants and not any((sources[OBJECTS] / name).exists() for name in tenants):
-        raise ConfigInvalid(
-            f"{sources[OBJECTS]} has none of the tenants of {target}; check that its "
-            "volume is mounted, or choose another directory"
-        )
+
+
+def _ids_of(file: Path, *folders: Path) -> list[str]:
+    """Return the ids of a single process and of a member's folders; "" if absent."""
+    own = file.read_text("ascii", "replace") if file.exists() else ""
+    return [own, *(disk_id.read(each / disk_id.NAME)[0] for each in folders)]

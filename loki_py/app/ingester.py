@@ -11,9 +11,12 @@ from loki_py.analysis.patterns.querier import OneInstance
 from loki_py.analysis.patterns.service import PatternService
 from loki_py.analysis.patterns.store import PatternStore, UnstoredCounts
 from loki_py.app.base import Base, Component
+from loki_py.app.installation import id_in_directory
 from loki_py.app.machine import with_bounded_heads
 from loki_py.app.member_settings import disk_folders_of, index_lag_ns, is_clustered
 from loki_py.app.membership import Shutdown
+from loki_py.app.volumes import Volumes
+from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.cluster.protocols import (
     EntryFeed,
@@ -26,6 +29,7 @@ from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.storage.filesystem import FilesystemStore
+from loki_py.storage.identity import MountedStore
 
 if TYPE_CHECKING:
     from loki_py.app.cluster import Cluster
@@ -110,17 +114,39 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
 def ingester_component(
     base: Base, ingester: Ingester, cluster: "Cluster | None"
 ) -> Component[Shutdown]:
-    async def start_alone() -> None:
-        history = HistoryFiles(disk_folders_of(base.config))
-        ingester.missing_elsewhere = await asyncio.to_thread(history.note_running_alone)
-        await ingester.start()
-
-    services: dict[str, Service] = {"ingester": Hooks(start_alone, ingester.stop)}
-    if cluster is not None:
+    services: dict[str, Service]
+    if cluster is None:
+        services = {"ingester": _alone(base, ingester)}
+    else:
         services = {"ingester": ingester, **cluster.ingester_services()}
     membership = cluster.membership if cluster else None
     shutdown = Shutdown(membership, ingester, base.environment.terminate)
     return Component(shutdown, services, [ingester.reason_not_ready])
+
+
+def _alone(base: Base, ingester: Ingester) -> Service:
+    """Return the ingester as the service of a single process, which has no ring."""
+    volumes, store = Volumes(base.config), base.store.store
+
+    def check_disk() -> tuple[str, ...]:
+        new_id = new_ulid(base.clock.now_ns())
+        warnings = volumes.open(new_id)
+        if isinstance(store, MountedStore):
+            store.mark = volumes.store_mark()
+        id_in_directory(Path(base.config.common.path_prefix), new_id)  # for backups
+        history = HistoryFiles(disk_folders_of(base.config))
+        return warnings + history.note_running_alone()
+
+    async def start() -> None:
+        ingester.missing_elsewhere = await asyncio.to_thread(check_disk)
+        await ingester.start()
+
+    async def stop() -> None:
+        await ingester.stop()
+        is_flushed = ingester.oldest_unflushed_ns() is None
+        await asyncio.to_thread(volumes.close, is_flushed=is_flushed)
+
+    return Hooks(start, stop)
 
 
 def _ingester_of(base: Base, patterns: Patterns | None) -> Ingester:

@@ -38,7 +38,7 @@ _MOVE_AWAY = (
 def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
     """Yield the problems found in the two folders, which need not exist."""
     for path in sorted(wal.glob(f"*{SEGMENT_SUFFIX}")):
-        yield from _checked(path, _check_segment)
+        yield from _checked(path, check_segment)
     for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}")):
         yield from _checked(path, _check_blocks)
     for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}")):
@@ -57,7 +57,8 @@ def _checked(path: Path, check: Callable[["pa.Buffer"], None]) -> Iterator[Findi
         yield Finding(error.problem_of(str(path)), repair_of(error, _RESTORE))
 
 
-def _check_segment(buffer: "pa.Buffer") -> None:
+def check_segment(buffer: "pa.Buffer") -> None:
+    """Raises: CorruptData."""
     try:
         decode_header(buffer)
     except TruncatedData:

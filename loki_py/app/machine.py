@@ -125,7 +125,7 @@ LOCK_NAME = "lock"
 
 @dataclass(slots=True)
 class DataLock:
-    """Locks a directory from `start` to `stop`.
+    """Locks a directory from `start` to `stop`, or in a `with` block.
 
     The lock is released at once if its process is killed, so a new process can start.
     """
@@ -134,6 +134,12 @@ class DataLock:
     _descriptor: int = -1
 
     async def start(self) -> None:
+        self.__enter__()
+
+    async def stop(self) -> None:
+        self.__exit__()
+
+    def __enter__(self) -> None:
         """Make the directory and take its lock.
 
         Raises: NotReady if another process has the lock or the directory cannot be
@@ -154,7 +160,7 @@ class DataLock:
             raise NotReady(f"{self.directory} is in use by another process") from None
         self._descriptor = descriptor
 
-    async def stop(self) -> None:
+    def __exit__(self, *_: object) -> None:
         os.close(self._descriptor)
         self._descriptor = -1
 

@@ -165,7 +165,7 @@ class SelfCheck:
         if not (config.common.storage.remote or (folder / UNFINISHED_FOLDER).is_dir()):
             raise Unavailable(
                 f"{folder} was removed, emptied or unmounted. Bring it back, or "
-                "restart to go on without its objects"
+                "restore a backup"
             )
         if isinstance(store, CheckedStore):  # a wrong store is a misconfiguration
             store = store.unchecked

@@ -15,6 +15,7 @@ from loki_py.app.local_checks import local_findings
 from loki_py.app.machine import DataLock
 from loki_py.app.member_settings import is_clustered
 from loki_py.app.stores import WiredStore, store_of
+from loki_py.app.volumes import Volumes
 from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.compaction.verify import Finding, RebuiltDay, findings_of, rebuild_index
 from loki_py.compaction.workspace import Workspace
@@ -60,6 +61,8 @@ def verify_all(
     if not tenants:
         folders = config.wal_directory, config.block_directory
         yield from local_findings(*map(Path, folders))
+        for record in Volumes(config).missing():
+            yield Finding(record.problem, record.remedy)
 
 
 class SqlDatabase(NamedTuple):
@@ -124,17 +127,11 @@ def rebuild_all(
     clock, folder = SystemClock(), Path(config.common.path_prefix)
     if is_clustered(config):
         asyncio.run(_check_unused(config, clock))
-    lock = DataLock(folder)
-    asyncio.run(lock.start())
-    try:
-        with _store_of(config, opened=True) as wired:
-            store = wired.store
-            space = Workspace(store, "rebuild", folder, clock)
-            for tenant in _chosen(store, tenants):
-                for found in rebuild_index(space, tenant):
-                    yield tenant, found
-    finally:
-        asyncio.run(lock.stop())
+    with DataLock(folder), _store_of(config, opened=True) as wired:
+        space = Workspace(wired.store, "rebuild", folder, clock)
+        for tenant in _chosen(wired.store, tenants):
+            for found in rebuild_index(space, tenant):
+                yield tenant, found
 
 
 def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredStore]:

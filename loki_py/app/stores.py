@@ -28,7 +28,7 @@ from loki_py.storage.cache import (
 from loki_py.storage.caching import CachingStore
 from loki_py.storage.deferred import DeferredStore
 from loki_py.storage.filesystem import FilesystemStore
-from loki_py.storage.identity import CheckedStore
+from loki_py.storage.identity import CheckedStore, MountedStore
 
 log = logger_of("store")
 
@@ -94,6 +94,9 @@ def store_of(
             wired.store, place, str(history), is_directory=not storage.remote
         )
         wired = replace(wired, store=checked, reads=checked)
+    elif not storage.remote:
+        mounted = MountedStore(wired.store)
+        wired = replace(wired, store=mounted, reads=mounted)
     is_shared = caches.memcached.is_enabled or bool(caches.redis.addresses)
     if not (is_shared or caches.embedded.enabled):
         return wired
@@ -137,7 +140,7 @@ def _uncached(
     stores: list[FilesystemStore | Bucket] = [
         next(remaining)
         if each.remote
-        else FilesystemStore(Path(config.directory_of(each)))
+        else FilesystemStore(Path(config.directory_of(each)), has_journal=True)
         for each in places
     ]
     closing = tuple(bucket.close for bucket in buckets)

@@ -46,7 +46,7 @@ class DiskId:
         Raises: OSError if a file exists and cannot be read.
         """
         self.had_folders = all(folder.is_dir() for folder in self.folders)
-        found = [_read(folder / NAME) for folder in self.folders]
+        found = [read(folder / NAME) for folder in self.folders]
         ids = {disk_id for disk_id, _ in found}
         if len(ids) == 1 and "" not in ids:
             self.id, self.serial = min(found)
@@ -71,7 +71,8 @@ class DiskId:
             self.serial += 1
 
 
-def _read(path: Path) -> tuple[str, int]:
+def read(path: Path) -> tuple[str, int]:
+    """Return the id and serial in a file; "" and 0 if it is missing or damaged."""
     try:
         match = _CONTENT.fullmatch(path.read_bytes())
     except FileNotFoundError:

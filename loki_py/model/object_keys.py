@@ -29,6 +29,8 @@ ObjectKind = Literal[
     "packs", "index", "patterns", "deletes", "rules", "alerts", "views", "lake"
 ]
 
+FEEDER_FOLDER = "@feeder"
+
 _KEY_PARTS = re.compile(rf"\d{{4}}-\d\d-\d\d/{ULID_PATTERN}")
 _SUFFIX = ".parquet"
 

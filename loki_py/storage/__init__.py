@@ -6,7 +6,7 @@ Reading order: `abc`, `filesystem`; `buckets` lists the remote stores, which sha
 `upload_watch`, `azure_account` and `gcs_account`. Caches: `cache`, `caching`,
 `cache_remote`, `cache_memcached`, `cache_redis`. On top of any store: `deferred`,
 `identity`, `fetch`, `packs`, `inventory`, `removal`, `documents`. `backup` copies the
-directories of a running store.
+directories of a running store, whose `journal` says what was removed on purpose.
 
 The libraries of a store or a cache are imported only if the settings need them.
 """

@@ -5,20 +5,23 @@ the next has its entries. So folders are copied in that order, and a file that v
 is left out. Objects also replace each other, within a tenant's folder. Such a folder is
 therefore listed again until the copy has just what one listing shows.
 
-The new copy is built beside the former one, with links to its unchanged files, and then
-replaces it. An interrupted backup thus leaves the former one as it was.
+New and changed files are *staged* in a folder of their own, so that they can be checked
+before they change the backup. A *place* is the path of a file relative to the backup.
 """
 
 import os
 import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import get_args
 
 from loki_py.base.system.folders import sync_folder
 from loki_py.base.system.paced_writes import write_paced
 from loki_py.errors import Unavailable
+from loki_py.model.object_keys import ObjectKind
+from loki_py.storage import journal
 from loki_py.storage.filesystem import UNFINISHED_FOLDER
 
 OBJECTS = "chunks"
@@ -29,55 +32,122 @@ LISTINGS_MAX = 50
 
 READ_BYTES = 1 << 20
 
-_BUILT, _WHOLE, _FORMER = ".building", ".whole", ".former"
-_IGNORED = frozenset({UNFINISHED_FOLDER, "lost+found"})
+STAGED = ".building"
+
+_WHOLE, _FORMER = ".whole", ".former"
+"""Release 0.3.0 built a whole copy, and then swapped its folders with the former."""
+
+_IGNORED = frozenset({UNFINISHED_FOLDER, journal.FOLDER, "lost+found"})
 
 
 @dataclass(slots=True)
 class Copied:
-    """The files of a backup, and how many of their bytes it had to copy."""
+    """The files of the store, and how many of their bytes had to be copied."""
 
     files_count: int = 0
     size_bytes: int = 0
     new_bytes: int = 0
 
 
-def back_up(
-    sources: Mapping[str, Path], target: Path, on_file: Callable[[Copied], None]
-) -> Copied:
-    """Replace the copies in `target`, which nobody else may use meanwhile.
+@dataclass(slots=True)
+class Staging:
+    """One update of a backup, which nobody else may use meanwhile.
 
-    Args:
-        sources: the files and folders by their names in the backup, in the order in
-            which entries move. One that is missing leaves its former copy.
+    All methods may raise OSError.
+
+    Attributes:
         on_file: called before each file, with the progress.
-
-    Raises: OSError; Unavailable if the objects change faster than they are copied.
+        sizes: the files of the store, by place.
+        staged: the places of those that the backup lacks, or has with other content.
     """
-    _replace_former(target)
-    (target / _BUILT).mkdir(exist_ok=True)
-    copier = _Copier(target, on_file)
-    for name, source in sources.items():
-        if source.is_file():
-            copier.copy(source, Path(name))
-        elif name == OBJECTS and source.is_dir():
-            copier.copy_objects(source)
-        elif source.is_dir():
-            copier.copy_folder(source, Path(name), _files_in(source))
-    copier.finish()
-    (target / _BUILT).rename(target / _WHOLE)
-    sync_folder(target)
-    _replace_former(target)
-    return copier.copied
+
+    target: Path
+    on_file: Callable[[Copied], None]
+    copied: Copied = field(default_factory=Copied)
+    sizes: dict[str, int] = field(default_factory=dict)
+    staged: set[str] = field(default_factory=set)
+
+    def path_of(self, place: str) -> Path:
+        """Return where the store's version of a file is now."""
+        return self.target / (STAGED if place in self.staged else "") / place
+
+    def stage(self, source: Path, place: str) -> None:
+        """Stage a file, or a folder whose files do not replace each other."""
+        self._copy_all(source, place, files_in(source, place))
+
+    def stage_objects(self, folder: Path, place: str) -> None:
+        """Stage a tenant's folder. Raises: Unavailable if it never stops changing."""
+        listed = files_in(folder, place)
+        for _ in range(LISTINGS_MAX):
+            self._copy_all(folder, place, listed)
+            before, listed = listed, files_in(folder, place)
+            if listed == before and all(each in self.sizes for each in listed):
+                return
+            for gone in set(before).difference(listed) & self.sizes.keys():
+                self._forget(gone)
+        raise Unavailable(f"{folder} changes faster than it can be copied; try again")
+
+    def install(self, places: Collection[str]) -> None:
+        """Move staged files into the backup, durably."""
+        for place in sorted(places):
+            (self.target / place).parent.mkdir(parents=True, exist_ok=True)
+            (self.target / STAGED / place).rename(self.target / place)
+            self.staged.remove(place)
+        self._sync_folders_of(places)
+
+    def remove(self, places: Collection[str]) -> None:
+        """Delete files of the backup, durably, and the subfolders that become empty."""
+        for place in sorted(places):
+            (self.target / place).unlink()
+        for folder in self._sync_folders_of(places):
+            if len(folder.parts) > 1:
+                with suppress(OSError):
+                    (self.target / folder).rmdir()
+
+    def _sync_folders_of(self, places: Iterable[str]) -> list[Path]:
+        """Sync the folders above the places; return them, the deepest first."""
+        above = {folder for place in places for folder in Path(place).parents}
+        for folder in (folders := sorted(above, reverse=True)):
+            sync_folder(self.target / folder)
+        return folders
+
+    def _copy_all(self, source: Path, place: str, places: Iterable[str]) -> None:
+        for each in places:
+            if each not in self.sizes:
+                self._copy(source / Path(each).relative_to(place), each)
+
+    def _copy(self, source: Path, place: str) -> None:
+        """Copy a file as far as it is written; nothing if it is gone."""
+        self.on_file(self.copied)
+        try:
+            file = source.open("rb")
+        except FileNotFoundError:
+            return
+        with file:
+            found, new = os.fstat(file.fileno()), self.target / STAGED / place
+            if not _is_copy(self.target / place, found):
+                self.staged.add(place)
+            if place in self.staged and not _is_copy(new, found):
+                new.parent.mkdir(parents=True, exist_ok=True)
+                new.unlink(missing_ok=True)  # release 0.3.0 left links to the backup
+                with new.open("xb") as copy:
+                    starts = range(0, found.st_size, READ_BYTES)
+                    sizes = (min(READ_BYTES, found.st_size - at) for at in starts)
+                    write_paced(copy, map(file.read, sizes))
+                os.utime(new, ns=(found.st_atime_ns, found.st_mtime_ns))
+                self.copied.new_bytes += found.st_size
+        self.sizes[place] = found.st_size
+        self.copied.files_count += 1
+        self.copied.size_bytes += found.st_size
+
+    def _forget(self, place: str) -> None:
+        self.staged.discard(place)
+        self.copied.files_count -= 1
+        self.copied.size_bytes -= self.sizes.pop(place)
 
 
-def is_half_replaced(target: Path) -> bool:
-    """Return whether a backup was interrupted between its last renames."""
-    return (target / _WHOLE).exists()
-
-
-def _replace_former(target: Path) -> None:
-    """Move a whole new copy into its place, also after an interruption."""
+def finish_swap(target: Path) -> None:
+    """Finish the last renames of an interrupted backup by release 0.3.0."""
     whole, former = target / _WHOLE, target / _FORMER
     if whole.exists():
         former.mkdir(exist_ok=True)
@@ -91,75 +161,47 @@ def _replace_former(target: Path) -> None:
         shutil.rmtree(former)
 
 
-@dataclass(slots=True)
-class _Copier:
-    """Fills the folder of the new copy; paths are relative to that."""
+def remove_staged(target: Path) -> None:
+    if (target / STAGED).exists():
+        shutil.rmtree(target / STAGED)
 
-    target: Path
-    on_file: Callable[[Copied], None]
-    copied: Copied = field(default_factory=Copied)
-    _sizes: dict[Path, int] = field(default_factory=dict)
 
-    def copy_objects(self, root: Path) -> None:
-        (self.target / _BUILT / OBJECTS).mkdir(exist_ok=True)
-        for folder in _entries_of(root):
-            place = Path(OBJECTS, folder.name)
-            if folder.is_dir():
-                self._copy_until_unchanged(Path(folder), place)
-            else:
-                self.copy(Path(folder), place)
+def parts_of_store(folder: Path, place: str) -> Iterator[tuple[Path, str]]:
+    """Yield the tenants' folders, the journals and all else, each with its place.
 
-    def _copy_until_unchanged(self, folder: Path, place: Path) -> None:
-        listed = _files_in(folder)
-        for _ in range(LISTINGS_MAX):
-            self.copy_folder(folder, place, listed)
-            before, listed = listed, _files_in(folder)
-            if listed == before and all(place / each in self._sizes for each in listed):
-                return
-            for gone in set(before).difference(listed):
-                self._note(place / gone, None)
-        raise Unavailable(f"{folder} changes faster than it can be copied; try again")
+    With a prefix, the store is in a subfolder.
+    """
+    for entry in _entries_of(folder):
+        path, own = Path(entry), f"{place}/{entry.name}"
+        names = {each.name for each in _entries_of(path)}
+        is_tenant = entry.name.startswith("@") or names & {*get_args(ObjectKind)}
+        if names and (UNFINISHED_FOLDER in names or not is_tenant):
+            yield from parts_of_store(path, own)
+        else:
+            yield path, own
 
-    def copy_folder(self, folder: Path, place: Path, files: list[Path]) -> None:
-        (self.target / _BUILT / place).mkdir(parents=True, exist_ok=True)
-        for each in files:
-            if place / each not in self._sizes:
-                self.copy(folder / each, place / each)
 
-    def copy(self, source: Path, place: Path) -> None:
-        """Copy a file as far as it is written; nothing if it is gone."""
-        self.on_file(self.copied)
-        try:
-            file = source.open("rb")
-        except FileNotFoundError:
-            return
-        with file:
-            found, new = os.fstat(file.fileno()), self.target / _BUILT / place
-            new.parent.mkdir(parents=True, exist_ok=True)
-            if not (_is_copy(new, found) or _linked(self.target / place, new, found)):
-                new.unlink(missing_ok=True)  # it may be a link to the former copy
-                with new.open("xb") as copy:
-                    starts = range(0, found.st_size, READ_BYTES)
-                    sizes = (min(READ_BYTES, found.st_size - at) for at in starts)
-                    write_paced(copy, map(file.read, sizes))
-                os.utime(new, ns=(found.st_atime_ns, found.st_mtime_ns))
-                self.copied.new_bytes += found.st_size
-        self._note(place, found.st_size)
+def files_in(path: Path, place: str) -> list[str]:
+    """Return the places of the files in a folder, or the place of one file."""
+    return [place] if path.is_file() else [*_walked(path, place)]
 
-    def finish(self) -> None:
-        """Remove what an interrupted backup or a former listing left, and sync."""
-        built = self.target / _BUILT
-        for place in _files_in(built):
-            if place not in self._sizes:
-                (built / place).unlink()
-        for folder, _, _ in os.walk(built):
-            sync_folder(Path(folder))
 
-    def _note(self, place: Path, size_bytes: int | None) -> None:
-        self.copied.size_bytes += (size_bytes or 0) - self._sizes.pop(place, 0)
-        if size_bytes is not None:
-            self._sizes[place] = size_bytes
-        self.copied.files_count = len(self._sizes)
+def _walked(folder: Path, place: str) -> Iterator[str]:
+    for entry in _entries_of(folder):
+        if entry.is_dir():
+            yield from _walked(Path(entry), f"{place}/{entry.name}")
+        elif entry.is_file():
+            yield f"{place}/{entry.name}"
+
+
+def _entries_of(folder: Path) -> list[os.DirEntry[str]]:
+    if folder.name in _IGNORED:
+        return []
+    try:
+        with os.scandir(folder) as entries:
+            return sorted(entries, key=lambda each: each.name)
+    except (FileNotFoundError, NotADirectoryError):
+        return []
 
 
 def _is_copy(path: Path, original: os.stat_result) -> bool:
@@ -169,35 +211,3 @@ def _is_copy(path: Path, original: os.stat_result) -> bool:
     except FileNotFoundError:
         return False
     return (own.st_size, own.st_mtime_ns) == (original.st_size, original.st_mtime_ns)
-
-
-def _linked(former: Path, new: Path, original: os.stat_result) -> bool:
-    if not _is_copy(former, original):
-        return False
-    try:
-        new.unlink(missing_ok=True)
-        new.hardlink_to(former)
-    except OSError:  # the file system has no links
-        return False
-    return True
-
-
-def _files_in(folder: Path) -> list[Path]:
-    return [*_walked(folder, Path())]
-
-
-def _walked(folder: Path, above: Path) -> Iterator[Path]:
-    for entry in _entries_of(folder):
-        if entry.is_dir():
-            yield from _walked(Path(entry), above / entry.name)
-        elif entry.is_file():
-            yield above / entry.name
-
-
-def _entries_of(folder: Path) -> list[os.DirEntry[str]]:
-    try:
-        with os.scandir(folder) as entries:
-            found = [each for each in entries if each.name not in _IGNORED]
-    except FileNotFoundError:
-        return []
-    return sorted(found, key=lambda each: each.name)

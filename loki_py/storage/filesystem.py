@@ -5,6 +5,7 @@ and whose fsync is reliable. Several processes may share the directory.
 """
 
 import contextlib
+import errno
 import fcntl
 import os
 import secrets
@@ -17,6 +18,7 @@ from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.base.system.linux import is_cached
 from loki_py.base.system.paced_writes import write_paced
 from loki_py.errors import ObjectNotFound, Unavailable
+from loki_py.storage import journal
 from loki_py.storage.abc import check_key, check_prefix, is_key
 from loki_py.storage.ranges import RangeInput
 
@@ -31,10 +33,15 @@ CACHED_READS_MIN = 64
 
 
 class FilesystemStore:
-    """An `ObjectStore` below one directory."""
+    """An `ObjectStore` below one directory.
 
-    def __init__(self, root: Path) -> None:
+    Args:
+        has_journal: whether to record changes for backups; see `journal`.
+    """
+
+    def __init__(self, root: Path, *, has_journal: bool = False) -> None:
         self._root = root
+        self._journal = root / journal.FOLDER if has_journal else None
         self._unfinished = root / UNFINISHED_FOLDER
         self._cached_reads = CACHED_READS_MIN
 
@@ -50,6 +57,9 @@ class FilesystemStore:
         """
         with _translating_os_errors(self._root):
             make_folder(self._unfinished)
+            if self._journal:
+                with contextlib.suppress(OSError):  # a full disk must not stop a start
+                    make_folder(self._journal)
             for leftover in self._unfinished.iterdir():
                 _remove_unless_in_use(leftover)
 
@@ -73,6 +83,8 @@ class FilesystemStore:
                 unfinished.unlink(missing_ok=True)
                 raise
             self._sync_folders(target.parent)
+        if self._journal:
+            journal.note_added(self._journal, key)
 
     def get(self, key: str) -> bytes:
         path = self._path_of(key)
@@ -109,8 +121,11 @@ class FilesystemStore:
         """Remove the file, durably; its folder stays."""
         path = self._path_of(key)
         with contextlib.suppress(ObjectNotFound), _translating_not_found(key):
+            is_recorded = self._note_removed(key)
             path.unlink()
             sync_folder(path.parent)
+            if not is_recorded:
+                self._note_removed(key)
 
     def size(self, key: str) -> int:
         with _translating_not_found(key):
@@ -118,6 +133,17 @@ class FilesystemStore:
         if not stat.S_ISREG(found.st_mode):
             raise ObjectNotFound(f"no object {key}")
         return found.st_size
+
+    def _note_removed(self, key: str) -> bool:
+        """Return False if the disk is full; that must not stop what frees it."""
+        try:
+            if self._journal:
+                journal.note_removed(self._journal, key)
+        except OSError as error:
+            if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+                raise Unavailable(f"object store: {self._journal}: {error}") from error
+            return False
+        return True
 
     def _path_of(self, key: str) -> Path:
         check_key(key)

@@ -1,6 +1,6 @@
-"""The marks that identify a cluster's object store, and a store that checks them.
+"""The marks that identify an object store, and stores that check them.
 
-A mark is an empty object (docs/formats/store-marks.md):
+A cluster's mark is an empty object (docs/formats/store-marks.md):
 
     @store/<store id>/<ulid>
 
@@ -8,9 +8,11 @@ A cluster records its newest mark in etcd. A store that has neither that mark no
 later one is another store, or an outdated copy. Blocking; called on threads.
 """
 
+import os
 import re
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import NamedTuple
 
 from loki_py.base.encoding.ulid import ULID_PATTERN
@@ -176,3 +178,27 @@ class CheckedStore(ForwardingStore):
         """Whether somebody has deleted the mark, rather than unmounted the store."""
         folders = self.unchecked.folders("") if mark == self.proven else ()
         return any(name != FOLDER for name in folders)
+
+
+class MountedStore(ForwardingStore):
+    """A single process's directory; it refuses all calls while its volume is gone.
+
+    Attributes:
+        mark: a file that only the right volume has; None if none is known.
+    """
+
+    def __init__(self, unchecked: ObjectStore) -> None:
+        self._unchecked = unchecked
+        self.mark: Path | None = None
+
+    @property
+    def has_slow_reads(self) -> bool:
+        return self._unchecked.has_slow_reads
+
+    def chosen(self) -> ObjectStore:
+        if self.mark and not os.access(self.mark, os.F_OK):
+            raise StoreRefused(
+                f"{self.mark.parent} was removed, emptied or unmounted: it lacks "
+                f"{self.mark.name}. Bring it back, or restore a backup"
+            )
+        return self._unchecked

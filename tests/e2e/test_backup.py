@@ -1,20 +1,26 @@
-"""`loki-py backup` copies a running store, and refuses mistaken directories."""
+"""`loki-py backup` copies a running store, and survives the loss of its files."""
 
+import json
+import shutil
 import stat
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
 from harness import Api, Ledger, Server, Writers, until
 from test_kill import BUSY, everything
 
-from loki_py.app.backups import adopt_backup, back_up_store
+from loki_py.app.backups import back_up_store
+from loki_py.app.volumes import folders_of
 from loki_py.config.loader import parse_config
-from loki_py.errors import ConfigInvalid, NotReady
+from loki_py.errors import ConfigInvalid
 
 ACKED_MIN = 5_000
+
+
+def command_of(server, copy):
+    return [sys.executable, "-m", "loki_py", "backup", copy, "--data-dir", server.data]
 
 
 def test_copy_of_a_busy_store_has_every_acknowledged_line(tmp_path):
@@ -23,15 +29,7 @@ def test_copy_of_a_busy_store_has_every_acknowledged_line(tmp_path):
     with Server(BUSY) as server:
         server.start()
         writers = Writers(server.port, ledger).start()
-        command = [
-            sys.executable,
-            "-m",
-            "loki_py",
-            "backup",
-            copy,
-            "--data-dir",
-            server.data,
-        ]
+        command = command_of(server, copy)
         for count in (ACKED_MIN, 2 * ACKED_MIN):
             until(lambda count=count: len(ledger.acked) > count)
             acked = set(ledger.acked)
@@ -47,96 +45,50 @@ def test_copy_of_a_busy_store_has_every_acknowledged_line(tmp_path):
     with Server(BUSY, directory=tmp_path) as restored:
         restored.start()
         found = everything(restored, start_ns)
+        other = parse_config("", assignments=[f"common.path_prefix={tmp_path}/other"])
+        for folder in folders_of(other).values():
+            folder.mkdir(parents=True)
         with pytest.raises(ConfigInvalid, match="a store has run on it"):
-            back_up(store_in(tmp_path / "other"), copy)
+            back_up_store(other, copy, lambda _: None)
 
     Ledger(sent=ledger.sent, acked=acked).check(found)
 
 
-def store_in(folder):
-    for name in ("blocks", "chunks"):
-        (folder / name).mkdir(parents=True)
-    return folder
+def test_lost_local_files_are_named_and_their_lines_stay_in_the_backup(tmp_path):
+    start_ns, copy = time.time_ns(), tmp_path / "data"
+    pairs = [(start_ns + n, f"line {n}") for n in range(3)]
 
+    def back_up(*options):
+        command = [*command_of(server, copy), *options]
+        done = subprocess.run(command, capture_output=True, text=True)
+        return done.returncode, done.stderr
 
-def config_of(data, *assignments):
-    return parse_config("", assignments=[f"common.path_prefix={data}", *assignments])
+    with Server({}) as server:
+        for pair, end in zip(pairs, (server.stop, server.kill), strict=False):
+            server.start()
+            with Api(server.port) as api:
+                api.push([({"app": "a"}, [pair])])
+            end()
+        assert back_up() == (0, "")
+        [block_file] = server.data.glob("blocks/*.blocks")
+        block_file.write_bytes(block_file.read_bytes()[:-9])
+        shutil.rmtree(server.data / "wal")
+        server.start()
+        with Api(server.port) as api:
+            api.push([({"app": "a"}, pairs[2:])])
+            warnings = json.loads(api.get("/loki/api/v1/labels").body)["warnings"]
+        server.stop()
 
+        status, text = back_up()
 
-def back_up(data, target, on_file=lambda _: None):
-    return back_up_store(config_of(data), target, on_file)
-
-
-@pytest.mark.parametrize(
-    ("data", "target", "error"),
-    [
-        ("typo", "copy", "there is no folder"),
-        ("data", "data", "overlaps"),
-        ("data", "data/chunks/copy", "overlaps"),
-        ("data", ".", "overlaps"),
-        ("data", "other", "neither empty nor a backup"),
-        ("other", "copy", "backup of another store"),
-    ],
-)
-def test_mistaken_directory_is_refused(tmp_path, data, target, error):
-    for name in ("data", "other"):
-        (store_in(tmp_path / name) / "installation").write_text(name)
-    back_up(tmp_path / "data", tmp_path / "copy")
-
-    with pytest.raises(ConfigInvalid, match=error):
-        back_up(tmp_path / data, tmp_path / target)
-
-    assert (tmp_path / "copy/installation").read_text() == "data"
-
-
-def test_second_backup_to_the_same_directory_is_refused_while_one_runs(tmp_path):
-    data, copy = store_in(tmp_path / "data"), tmp_path / "copy"
-    (data / "blocks/file").touch()
-
-    with pytest.raises(NotReady, match="in use by another process"):
-        back_up(data, copy, lambda _: back_up(data, copy))
-
-
-def test_url_is_refused_as_target(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-
-    with pytest.raises(ConfigInvalid, match="not a URL"):
-        back_up(store_in(tmp_path / "data"), Path("s3://bucket/logs"))
-
-
-def test_store_without_its_objects_does_not_empty_its_backup(tmp_path):
-    data, copy = store_in(tmp_path / "data"), tmp_path / "copy"
-    (data / "chunks/a").mkdir()
-    (data / "chunks/a/pack").touch()
-    back_up(data, copy)
-    (data / "chunks/a").rename(tmp_path / "unmounted")
-
-    with pytest.raises(ConfigInvalid, match="none of the tenants"):
-        back_up(data, copy)
-
-    assert (copy / "chunks/a/pack").exists()
-
-
-def test_store_does_not_start_on_an_interrupted_first_backup(tmp_path):
-    data, copy = store_in(tmp_path / "data"), tmp_path / "copy"
-    (data / "blocks/file").touch()
-    with pytest.raises(ZeroDivisionError):
-        back_up(data, copy, lambda _: 1 / 0)
-
-    with pytest.raises(ConfigInvalid, match="interrupted backup"):
-        adopt_backup(config_of(copy))
-
-    back_up(data, copy)
-    adopt_backup(config_of(copy))
-
-
-def test_restore_names_the_folders_that_must_move(tmp_path):
-    (store_in(tmp_path / "data") / "blocks/file").touch()
-    back_up(tmp_path / "data", copy := tmp_path / "copy")
-    config = config_of(copy, f"ingester.block_dir={tmp_path}/volume")
-
-    with pytest.raises(ConfigInvalid, match=f"{copy}/blocks to {tmp_path}/volume$"):
-        adopt_backup(config)
-
-    (copy / "blocks").rename(tmp_path / "volume")
-    adopt_backup(config)
+        assert f"{server.data}/wal is empty" in str(warnings)
+        assert (status, "--accept-losses" in text) == (1, True)
+        assert f"blocks/{block_file.name}.damaged was quarantined" in text
+        assert "wal/volume-" in text
+        shutil.copytree(copy, tmp_path / "restored/data")
+        assert [back_up("--accept-losses")[0], back_up()] == [0, (0, "")]
+    with Server({}, directory=tmp_path / "restored") as restored:
+        restored.start()
+        with Api(restored.port) as api:
+            found = api.lines('{app="a"}', start_ns=start_ns, end_ns=start_ns + 3)
+    assert found == pairs

@@ -4,6 +4,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
+import typer
+
 from loki_py.cli.admin.index_commands import (
     PROGRESS_S,
     Assignments,
@@ -12,11 +14,13 @@ from loki_py.cli.admin.index_commands import (
     ExpandEnv,
     settings_of,
 )
-from loki_py.cli.options import argument
-from loki_py.cli.terminal import say
+from loki_py.cli.options import argument, option
+from loki_py.cli.terminal import say, shown
 
 if TYPE_CHECKING:
     from loki_py.storage.backup import Copied
+
+LOSSES_SHOWN_MAX = 1_000
 
 
 def backup(
@@ -26,6 +30,9 @@ def backup(
     data_dir: DataDir = "",
     assignments: Assignments = None,
     expand_env: ExpandEnv = False,
+    accept_losses: Annotated[
+        bool, option("Drop from the backup what the store has lost.", "--accept-losses")
+    ] = False,
 ) -> None:
     """Copy a running store to a directory, on which a store can start."""
     from loki_py.app.backups import back_up_store  # noqa: PLC0415  # quick start
@@ -41,9 +48,20 @@ def backup(
 
     settings = settings_of(config, data_dir, assignments, expand_env=expand_env)
     create_privately(settings)
-    print(_described(back_up_store(settings, target, show_progress)))
+    done = back_up_store(settings, target, show_progress, accepts_losses=accept_losses)
+    print(_described(done.copied))
     if remote := settings.common.storage.remote:
         say(f"flushed lines are in {remote.address}, which was not copied")
+    for loss in done.losses[:LOSSES_SHOWN_MAX]:
+        say(shown(loss))
+    if (rest := len(done.losses) - LOSSES_SHOWN_MAX) > 0:
+        say(f"and {rest} more")
+    if done.losses and not accept_losses:
+        say(
+            "the store has lost files, so nothing was dropped from the backup. Copy "
+            "them back; or, to give them up, run this once with --accept-losses"
+        )
+        raise typer.Exit(1)
 
 
 def _described(copied: "Copied") -> str:

@@ -19,12 +19,13 @@ from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import ObjectNotFound
 from loki_py.importing.feeder.events import ObjectRef
 from loki_py.importing.feeder.routing import Prefix
+from loki_py.model.object_keys import FEEDER_FOLDER
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 
 DIGEST_CHARS = 32
 
-_QUARANTINE = "@feeder/quarantine/"
+_QUARANTINE = f"{FEEDER_FOLDER}/quarantine/"
 
 
 class Quarantined(msgspec.Struct, frozen=True):
@@ -125,7 +126,7 @@ class Ledger:
 
 
 def _done_folder(prefix: Prefix) -> str:
-    return f"@feeder/done/{digest_of(*prefix)}/"
+    return f"{FEEDER_FOLDER}/done/{digest_of(*prefix)}/"
 
 
 def _receipt_key(prefix: Prefix, receipt: str) -> str:
@@ -133,4 +134,4 @@ def _receipt_key(prefix: Prefix, receipt: str) -> str:
 
 
 def _partial_folder(ref: ObjectRef) -> str:
-    return f"@feeder/partial/{digest_of(*ref)}/"
+    return f"{FEEDER_FOLDER}/partial/{digest_of(*ref)}/"

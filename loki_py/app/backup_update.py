@@ -1,0 +1,216 @@
+"""Bring a backup up to date without ever making it worse. Blocking.
+
+Files are staged and checked, then added, and only then are others removed. Each step
+leaves a directory that a store can start on, with all lines of the backup before. While
+the store has lost something, files are only added (docs/formats/backup.md).
+"""
+
+import os
+from collections.abc import Callable, Collection, Iterable, Mapping
+from enum import IntEnum, auto
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from loki_py.app.backup_losses import Comparison, begins_with, is_segment
+from loki_py.compaction.catalog import FileSummary, pack_keys_of
+from loki_py.ingester.blockstore import BLOCKS_SUFFIX
+from loki_py.model.object_keys import FEEDER_FOLDER
+from loki_py.storage import journal
+from loki_py.storage.backup import (
+    OBJECTS,
+    Copied,
+    Staging,
+    files_in,
+    parts_of_store,
+    remove_staged,
+)
+from loki_py.storage.journal import lasting_of
+
+VERSION = 1
+
+
+class Manifest(msgspec.Struct, frozen=True):
+    """What a backup remembers for the next one; part of the stored format.
+
+    Attributes:
+        has_journal: whether the store has recorded its removals since this backup.
+        accepted: the places of losses that the operator has accepted.
+    """
+
+    version: int = VERSION
+    has_journal: bool = False
+    accepted: tuple[str, ...] = ()
+
+
+class Updated(NamedTuple):
+    """The result of an update.
+
+    Attributes:
+        losses: a message for each loss that was not accepted before.
+    """
+
+    copied: Copied
+    losses: list[str]
+    manifest: Manifest
+
+
+class _Step(IntEnum):
+    """Files are added in this order, and removed in the opposite one.
+
+    A file comes after those that it names, or that make it harmless.
+    """
+
+    PACKS = auto()
+    INDEX_FILES = auto()
+    HIDING_INDEX_FILES = auto()
+    OTHER_OBJECTS = auto()
+    DELETE_REQUESTS = auto()  # after the objects that cancel them
+    BLOCK_FILES = auto()
+    LOCAL_FILES = auto()
+    RECEIPTS = auto()  # they say that entries are stored
+    IDS = auto()
+
+
+def update(
+    sources: Mapping[str, Path],
+    target: Path,
+    manifest: Manifest | None,
+    on_file: Callable[[Copied], None],
+    *,
+    accepts_losses: bool,
+) -> Updated:
+    """Update the copies in `target`, which nobody else may use meanwhile.
+
+    Args:
+        sources: the files and folders by their names in the backup, in the order in
+            which entries move. One that is missing leaves its former copy.
+        manifest: None unless the target has a whole backup.
+
+    Raises: OSError, UnknownVersion; Unavailable if objects change too fast.
+    """
+    names = [name for name, source in sources.items() if source.exists()]
+    former = {place for name in names for place in files_in(target / name, name)}
+    journals = _parts_named(sources, journal.FOLDER)
+    staging = Staging(target, on_file)
+    gone = _stage(staging, sources, journals, former if manifest else ())
+    comparison = Comparison(staging, former)
+    comparison.check()
+    if manifest and not manifest.has_journal:
+        gone -= comparison.merged(gone)
+    losses = comparison.losses(gone, names)
+    known = manifest.accepted if manifest else ()
+    new = {place: text for place, text in losses.items() if place not in known}
+    for name in names:
+        if sources[name].is_dir():
+            (target / name).mkdir(exist_ok=True)
+    has_journal = bool(journals)
+    if manifest and new and not accepts_losses:
+        _apply(comparison, _harmless(comparison), ())
+        has_journal = manifest.has_journal
+    else:
+        _mirror(comparison)
+    remove_staged(target)
+    accepted = sorted(losses.keys() - (() if accepts_losses else new.keys()))
+    manifest = Manifest(VERSION, has_journal, tuple(accepted))
+    return Updated(staging.copied, sorted(new.values()), manifest)
+
+
+def _stage(
+    staging: Staging,
+    sources: Mapping[str, Path],
+    journals: Iterable[tuple[Path, str]],
+    former: Iterable[str],
+) -> set[str]:
+    """Stage the store's files; return the objects that it lacks, but did not remove."""
+    had = set(filter(lasting_of, former)) if OBJECTS in sources else set()
+    added = set[str]()
+    for place, is_added in _records(journals):
+        (added.add if is_added else added.discard)(place)
+    # A receipt says that entries are stored, so it must not be newer than the WAL.
+    for folder, place in _parts_named(sources, FEEDER_FOLDER):
+        staging.stage(folder, place)
+    for name, source in sources.items():
+        if name != OBJECTS:
+            staging.stage(source, name)
+    for folder, place in _parts_named(sources):
+        if folder.name != FEEDER_FOLDER:
+            staging.stage_objects(folder, place)
+    gone = (had | added) - staging.sizes.keys()
+    # The store records a removal first, so now the journal has all that we have seen.
+    gone.difference_update(p for p, is_added in _records(journals) if not is_added)
+    return gone
+
+
+def _parts_named(sources: Mapping[str, Path], name: str = "") -> list[tuple[Path, str]]:
+    parts = parts_of_store(sources[OBJECTS], OBJECTS) if OBJECTS in sources else ()
+    return [(path, place) for path, place in parts if name in {"", path.name}]
+
+
+def _records(journals: Iterable[tuple[Path, str]]) -> Iterable[tuple[str, bool]]:
+    for folder, place in journals:
+        root = place.removesuffix(journal.FOLDER)
+        for key, is_added in journal.records_in(folder):
+            yield root + key, is_added
+
+
+def _mirror(comparison: Comparison) -> None:
+    """Make the backup equal to the store, but keep good copies of what that needs."""
+    staging, former, damaged = comparison.staging, comparison.former, comparison.damaged
+    added = staging.staged - {place for place in damaged if place in former}
+    for place in added & damaged.keys():
+        os.utime(staging.path_of(place), ns=(0, 0))  # so that it is checked again
+    needed = staging.sizes.keys() | comparison.indexed_packs().keys()
+    _apply(comparison, added, set(former) - needed)
+
+
+def _harmless(comparison: Comparison) -> set[str]:
+    """Return the staged files that add entries, and neither hide nor replace any."""
+    staging, former = comparison.staging, comparison.former
+    intact = staging.staged - comparison.damaged.keys()
+
+    def is_whole(file: FileSummary | None, root: str) -> bool:
+        packs = (root + key for key in pack_keys_of([file] if file else []))
+        return file is not None and all(p in intact or p in former for p in packs)
+
+    def is_harmless(place: str) -> bool:
+        if is_segment(place):  # its number may have been used again
+            old = staging.target / place
+            return place not in former or begins_with(staging.path_of(place), old)
+        if not (found := lasting_of(place)):
+            return place.startswith("blocks/") and place.endswith(BLOCKS_SUFFIX)
+        if (file := comparison.stored_index(place)) is None:
+            return True
+        siblings = file.merge.siblings if file.merge else ()
+        files = file, *(comparison.stored_index(found.root + key) for key in siblings)
+        return all(is_whole(each, found.root) for each in files)
+
+    return set(filter(is_harmless, intact))
+
+
+def _apply(
+    comparison: Comparison, added: Collection[str], removed: Collection[str]
+) -> None:
+    adding = {p: _step_of(p, comparison.stored_index(p)) for p in added}
+    removing = {p: _step_of(p, comparison.former_index(p)) for p in removed}
+    for step in _Step:
+        comparison.staging.install([p for p, own in adding.items() if own is step])
+    for step in reversed(_Step):
+        comparison.staging.remove([p for p, own in removing.items() if own is step])
+
+
+def _step_of(place: str, index_file: FileSummary | None) -> _Step:
+    folder, found = place.partition("/")[0], lasting_of(place)
+    if folder != OBJECTS:
+        if place.endswith(BLOCKS_SUFFIX):
+            return _Step.BLOCK_FILES
+        return _Step.LOCAL_FILES if folder in {"wal", "blocks"} else _Step.IDS
+    if found is None:
+        return _Step.RECEIPTS if f"/{FEEDER_FOLDER}/" in place else _Step.OTHER_OBJECTS
+    if found.kind == "index":
+        is_hiding = index_file is not None and bool(index_file.replaces)
+        return _Step.HIDING_INDEX_FILES if is_hiding else _Step.INDEX_FILES
+    if place.endswith(".request"):
+        return _Step.DELETE_REQUESTS
+    return _Step.PACKS if found.kind == "packs" else _Step.OTHER_OBJECTS
