@@ -26,6 +26,7 @@ class Pack:
 class IndexFile:
     packs: frozenset[str]
     replaces: frozenset[str]
+    replaced_packs: frozenset[str]
 
 
 @dataclass(frozen=True)
@@ -41,6 +42,14 @@ class Contents:
 
     def live_packs(self) -> set[str]:
         return set().union(*(self.index[key].packs for key in self.live_index()))
+
+    def written_by(self, key: str) -> set[str]:
+        """Return the new packs of an index file whose merge still has all sources."""
+        file = self.index[key]
+        is_whole = file.replaced_packs <= self.packs.keys()
+        if not (file.replaces and file.replaces <= self.index.keys() and is_whole):
+            return set()
+        return set(file.packs).difference(*(self.index[k].packs for k in file.replaces))
 
     def rows(self, keys: Iterable[str]) -> list[Row]:
         """Return the rows of these packs, skipping any that do not exist."""
@@ -83,7 +92,8 @@ def _decode_index(_: str, data: bytes) -> IndexFile:
     file = pq.ParquetFile(pa.BufferReader(data))
     packs = file.read(["pack"], use_threads=False)["pack"].to_pylist()
     replaces = json.loads(file.metadata.metadata[b"loki_py.replaces"] or "[]")
-    return IndexFile(frozenset(packs), frozenset(replaces))
+    merge = json.loads(file.metadata.metadata.get(b"loki_py.merge", "{}"))
+    return IndexFile(*map(frozenset, (packs, replaces, merge.get("packs", ()))))
 
 
 def _decode_pack(key: str, data: bytes) -> Pack:

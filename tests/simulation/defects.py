@@ -7,6 +7,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from loki_py.chunks.block.reader import BlockFile
+from loki_py.compaction.cleaning import Cleaner
 from loki_py.ingester.repair import Repairer
 from loki_py.ingester.selection import HeadFragment
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
@@ -25,6 +26,13 @@ def _delete_by_number(wal_folder: Path, files) -> None:
     for number in segment_numbers(wal_folder):
         if number <= last:
             segment_path(wal_folder, number).unlink()
+
+
+def _undo_alone(cleaner: Cleaner) -> None:
+    for merge in cleaner.catalog.open_merges():
+        if bad := cleaner._bad_packs(merge, checks_all=True):
+            without = cleaner.catalog.replaceable(bad)
+            cleaner._undo(merge, min(bad.values()), without=without)
 
 
 class _Anybody(str):
@@ -77,6 +85,13 @@ DEFECTS: dict[str, dict[str, object]] = {
     "unchecked-store": {"storage.identity.CheckedStore._difference": lambda *_: ""},
     # An ingester trusts etcd, even if that was emptied or the disk was used alone.
     "no-disk-history": {"ingester.history_files.HistoryFiles.read": lambda _: None},
+    # A backup takes on the state of its store, whatever that has lost.
+    "mirroring-backup": {
+        "app.backup_losses.Comparison.check": lambda _: None,
+        "app.backup_losses.Comparison.losses": lambda *_: {},
+    },
+    # A lost pack undoes the merge that wrote it, but not later ones that have kept it.
+    "undo-one-merge": {"compaction.cleaning.Cleaner._bring_back_sources": _undo_alone},
 }
 """For each defect: the attributes of `loki_py` to patch, and their replacements."""
 

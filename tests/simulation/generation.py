@@ -9,6 +9,7 @@ import random
 # ruff: disable[F401]  # importing these modules registers their steps
 from simulation import (
     administration,
+    backups,
     deletions,
     faults,
     lost_disks,

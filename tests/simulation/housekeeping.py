@@ -57,7 +57,7 @@ def finish(world: World) -> None:
         world.skip(ROUND_HOURS)
         SCHEDULER.sleep(ROUND_S)
         end_s = SCHEDULER.now_s + (COMPACTION_S_MAX if number >= HURRIED_ROUNDS else 0)
-        while SCHEDULER.now_s < end_s and _is_compacting(world):
+        while SCHEDULER.now_s < end_s and is_compacting(world):
             SCHEDULER.sleep(ROUND_S)
     else:
         raise Violation(f"the housekeeping does not finish: {[*filter(None, left)]}")
@@ -66,7 +66,7 @@ def finish(world: World) -> None:
         raise Violation(f"a foreign object was deleted: {min(gone)}")
 
 
-def _is_compacting(world: World) -> bool:
+def is_compacting(world: World) -> bool:
     responses = (n.server.request("GET", "/status") for n in world.members("compactor"))
     members = (m for each in responses if each.is_ok for m in each.json()["members"])
     return any(

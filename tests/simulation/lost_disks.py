@@ -1,35 +1,16 @@
-"""Steps that lose, unmount or restore disks, following the documented procedures."""
+"""Steps that lose or unmount disks, following the documented procedures."""
 
-import os
 import shutil
-from dataclasses import dataclass, field
-from pathlib import Path
 
 from simulation.administration import POLL_S, can_spare
 from simulation.model import Absence, DeleteRequest
 from simulation.nodes import ENDINGS, Node
+from simulation.operations import QUERY_RANGE, all_of
 from simulation.platform.scheduler import SCHEDULER
-from simulation.steps import NODES, NotPossible, in_cluster, step
+from simulation.steps import NODES, NotPossible, Violation, in_cluster, step
 from simulation.world import World
 
-from loki_py.storage.backup import back_up
-
-COPY_S_MAX = 0.05
-"""The maximum time to copy one file of a backup."""
-
-
-@dataclass
-class DiskBackup:
-    """The files of a backup, by path.
-
-    Attributes:
-        safe: each tenant's `TenantModel.safe` entries when the copy began.
-        etcd_faults: the number of etcd faults before the copy began.
-    """
-
-    safe: dict[str, set]
-    etcd_faults: int
-    files: dict[Path, bytes] = field(default_factory=dict)
+from loki_py.app.volumes import Volumes
 
 
 @step(1.5, node=NODES, how=ENDINGS, seconds=(0, 0, 20))
@@ -37,10 +18,11 @@ def lose_disk(world, _rng, *, node, how, seconds=0):
     """Take a node down, and restart it with an empty disk."""
     chosen = world.member(node, "ingester")
     with chosen.reserved():
-        _take_down(world, chosen, how)
+        take_down(world, chosen, how)
         chosen.disk.erase()
+        world.reach("accident: a disk is lost")
         if world.setup.store == "directory":
-            _note_other_directory(world)
+            note_other_directory(world)
         world.note_lost_disk(chosen)
         world.last(seconds)
 
@@ -53,10 +35,11 @@ def forget_node(world, _rng, *, node):
         raise NotPossible
     with chosen.reserved():
         chosen.is_member = False
-        _take_down(world, chosen, "kill")
+        take_down(world, chosen, "kill")
         chosen.disk.erase()
+        world.reach("accident: a disk is lost")
         world.note_lost_disk(chosen)
-        _forget(world, chosen)
+        forget_in_ring(world, chosen)
 
 
 @step(
@@ -72,19 +55,26 @@ def mount_late(world, _rng, *, node, volume, how, seconds):
     chosen = world.member(node, "ingester")
     folder, unmounted = chosen.data / volume, world.folder / f"{chosen}-volume"
     with chosen.reserved():
-        _take_down(world, chosen, how)
+        take_down(world, chosen, how)
         if not folder.exists():
             return
         folder.rename(unmounted)
+        world.reach("accident: a volume is missing")
         chosen.disk.sync_all()
         absences = _note_missing_volume(world, chosen)
+        is_recorded = any(chosen.data.glob(f"volumes/{volume}-*"))
         chosen.start()
         world.last(seconds)
+        if is_recorded and not world.setup.is_cluster:
+            _check_reported(world, chosen)
         _stop_cleanly(chosen)
         if volume == "blocks":
             shutil.copytree(folder, unmounted, dirs_exist_ok=True)
         shutil.rmtree(folder)
         unmounted.rename(folder)
+        if chosen.disk.has_failed:  # it may have kept the record of the empty folder
+            for record in Volumes(world.config_of(chosen)).missing():
+                record.path.unlink()
         chosen.disk.sync_all()
         if world.setup.is_cluster:
             world.note_lost_disk(chosen)
@@ -97,12 +87,22 @@ def _note_missing_volume(world: World, node: Node) -> list:
     if world.setup.is_cluster:
         world.note_lost_disk(node)
         return []
-    absences = []
+    absences, world.lost_s = [], SCHEDULER.now_s
     for tenant in world.tenants.values():
         unflushed = set(tenant.sent.values()) - world.flushed(tenant)
         absences.append((tenant, Absence(unflushed, since_s=SCHEDULER.now_s)))
         tenant.add(absences[-1][1])
     return absences
+
+
+def _check_reported(world: World, node: Node) -> None:
+    node.run_until_ready()
+    response = node.server.request(
+        "GET", QUERY_RANGE, "small", **all_of(world).params()
+    )
+    if response.is_ok and not response.json().get("warnings"):
+        raise Violation("a missing volume is not reported")
+    world.reached["missing volume reported"] += response.is_ok
 
 
 def _stop_cleanly(node: Node) -> None:
@@ -114,82 +114,7 @@ def _stop_cleanly(node: Node) -> None:
         SCHEDULER.sleep(POLL_S)
 
 
-@step(1.5, share=0.3, node=NODES)
-def back_up_disk(world, rng, *, node):
-    """Back up a data directory while the store runs, as `loki-py backup` does."""
-    chosen = world.member(node, "ingester")
-    safe = {name: set(each.safe) for name, each in world.tenants.items()}
-    backup = DiskBackup(safe, _etcd_faults_of(world))
-    sources = {part: chosen.data / part for part in _parts_of(world)}
-    (target := world.folder / "backups" / chosen.name).mkdir(
-        parents=True, exist_ok=True
-    )
-    with chosen.reserved():
-        if not all(map(Path.is_dir, sources.values())):
-            raise NotPossible
-        back_up(
-            sources, target, lambda _: SCHEDULER.sleep(rng.random() ** 4 * COPY_S_MAX)
-        )
-    for path in sorted(filter(Path.is_file, target.rglob("*"))):
-        backup.files[chosen.data / path.relative_to(target)] = path.read_bytes()
-    chosen.backup = backup
-
-
-@step(1, share=1, follows="back_up_disk", node=NODES, how=ENDINGS)
-def restore_disk(world, _rng, *, node, how):
-    """Stop a node that has a backup, restore the backup, and restart the node."""
-    backed_up = [each for each in world.members() if each.backup is not None]
-    if not backed_up:
-        raise NotPossible
-    chosen = backed_up[node % len(backed_up)]
-    with chosen.reserved():
-        _take_down(world, chosen, how)
-        is_recent = _serial_of(chosen) <= _serial_of(chosen, chosen.backup.files) + 1
-        for part in _parts_of(world):
-            shutil.rmtree(chosen.data / part, ignore_errors=True)
-        for path, data in chosen.backup.files.items():
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_bytes(data)
-            os.utime(path, ns=(SCHEDULER.true_ns(),) * 2)
-        chosen.disk.sync_all()
-        world.note_old_files()
-        if not world.setup.is_cluster:
-            _note_restored_process(world, chosen.backup)
-            return
-        world.note_lost_disk(chosen)
-        # The cluster mistakes a restored backup for the original disk if the backup is
-        # very recent or etcd had faults since. So tell the ring to forget the node; see
-        # "Known limitations" in docs/operate/cluster-failures.md.
-        if is_recent or _etcd_faults_of(world) > chosen.backup.etcd_faults:
-            _forget(world, chosen)
-
-
-def _note_restored_process(world: World, backup: DiskBackup) -> None:
-    is_directory = world.setup.store == "directory"
-    for name, tenant in world.tenants.items():
-        with tenant.changing():
-            tenant.safe &= backup.safe[name] | (
-                set() if is_directory else world.flushed(tenant)
-            )
-    if is_directory:
-        _note_other_directory(world)
-
-
-def _etcd_faults_of(world: World) -> int:
-    return sum(n for what, n in world.reached.items() if what.startswith("etcd: "))
-
-
-def _serial_of(node: Node, files: dict[Path, bytes] | None = None) -> int:
-    path = node.data / "wal" / "disk-id"
-    on_disk = {path: path.read_bytes()} if path.exists() else {}
-    return int((on_disk if files is None else files).get(path, b"0").split()[-1])
-
-
-def _parts_of(world: World) -> tuple[str, ...]:
-    return ("wal", "blocks", *["chunks"] * (world.setup.store == "directory"))
-
-
-def _take_down(world: World, node: Node, how: str) -> None:
+def take_down(world: World, node: Node, how: str) -> None:
     """Shut down or kill the node's server, and also end its merge process."""
     world.disturb()
     node.end(how)
@@ -199,7 +124,7 @@ def _take_down(world: World, node: Node, how: str) -> None:
         SCHEDULER.sleep(0.01)
 
 
-def _forget(world: World, node: Node) -> None:
+def forget_in_ring(world: World, node: Node) -> None:
     """Ask the ring to forget the node, and retry until that succeeds."""
     while True:
         others = [each for each in world.members() if each.is_ready]
@@ -214,7 +139,7 @@ def _forget(world: World, node: Node) -> None:
         SCHEDULER.sleep(POLL_S)
 
 
-def _note_other_directory(world: World) -> None:
+def note_other_directory(world: World) -> None:
     """Update the model after the object store directory was lost or replaced.
 
     That directory also holds the delete requests, so their state is now unknown.

@@ -5,13 +5,17 @@ Backup, restore and repair follow the documented procedures.
 
 from simulation.buckets import BucketReader
 from simulation.deletions import cancel_request
+from simulation.housekeeping import is_compacting
 from simulation.model import Absence, DeleteRequest, Retention, SizeLimit
 from simulation.platform.scheduler import SCHEDULER
 from simulation.recovery import heal, recover, run_compactors, wait_for_index
 from simulation.steps import TENANTS, NotPossible, Violation, step
 from simulation.world import World
 
+from loki_py.compaction.catalog import written_ns_of
+
 DELAY_ROUNDS_MAX = 5
+MARGIN_NS = 10 * 10**9
 
 FOREIGN_KEYS = (
     "notes.txt",
@@ -96,6 +100,7 @@ def lose_index_file(world, rng, *, tenant):
         live := world.reader.contents(tenant).live_index(), bool(live)
     ):
         world.objects.delete(key)
+        world.reach("accident: an object is lost")
     for _ in range(2):
         world.skip(3)
         heal(world)
@@ -103,6 +108,37 @@ def lose_index_file(world, rng, *, tenant):
     wait_for_index(world)
     model.forget(absence, has_destroyed=False)
     recover(world, rng)
+
+
+@step(0.7, share=0.3, is_exclusive=True, tenant=("large", *TENANTS))
+def lose_merged_pack(world, rng, *, tenant):
+    """Delete a pack while its merge can be undone; `compact` must bring all back."""
+    if not _merged_packs(world, tenant):
+        raise NotPossible
+    recover(world, rng)
+    if is_compacting(world) or not (packs := _merged_packs(world, tenant)):
+        raise NotPossible  # a running round may have verified the pack already
+    index = world.reader.contents(tenant).index.values()
+    kept = [key for key in packs if sum(key in file.packs for file in index) > 1]
+    world.reached["kept pack lost"] += bool(kept)
+    world.disturb()
+    world.note_old_files()
+    world.objects.delete(lost := rng.choice(kept or packs))
+    world.reach("accident: an object is lost")
+    run_compactors(world, may_set_aside=True)
+    if lost in world.reader.contents(tenant).live_packs():
+        raise Violation(f"a lost pack is not replaced by its sources: {lost}")
+    wait_for_index(world)
+    recover(world, rng)
+
+
+def _merged_packs(world: World, tenant: str) -> list[str]:
+    """Return the live packs of merges that are not about to be finished."""
+    contents = world.reader.contents(tenant)
+    since_ns = world.clocks_ns()[1] - world.config.compactor.grace_ns + MARGIN_NS
+    recent = (key for key in contents.index if written_ns_of(key) > since_ns)
+    written = set().union(*map(contents.written_by, recent))
+    return sorted(written & contents.live_packs())
 
 
 @step(0.5, share=0.2, tenant=TENANTS)

@@ -30,7 +30,8 @@ class Node:
         failing_writes: how many of the next writes raise an unexpected exception.
         is_member: whether the node currently belongs to the deployment.
         skew_ns: by how much its clock is ahead.
-        backup: a `lost_disks.DiskBackup`, if one was made.
+        backup: a `backups.Backup`, if one was completed.
+        backup_disk: the disk that holds it.
         factor: the replication factor that its server was started with.
     """
 
@@ -51,6 +52,7 @@ class Node:
         self.is_member = self.is_reserved = False
         self.skew_ns = self.factor = 0
         self.backup = None
+        self.backup_disk = Disk(folder / f"{self.name}-backup", around.network.reached)
         self.server: Server | None = None
         self._around, self._config_of = around, config_of
         self._children: list[Process] = []

@@ -84,7 +84,7 @@ def _note_healthy(world: World) -> None:
     world.lost_disks.clear()
 
 
-def run_compactors(world: World) -> None:
+def run_compactors(world: World, *, may_set_aside: bool = False) -> None:
     """Run compaction on every compactor, confirming deletions that it holds back."""
     _wait_for("the compactors do not agree", lambda: _problem_of_compactors(world))
     for node in world.members("compactor"):
@@ -93,7 +93,7 @@ def run_compactors(world: World) -> None:
             world.reach("deletion held")
             world.request(node, "POST", "/compactor/confirm")
             done = world.request(node, "POST", "/compactor/run").json()
-        if done["set_aside"]:
+        if done["set_aside"] and not may_set_aside:
             raise Violation(f"an object is damaged: {done['set_aside']}")
 
 
@@ -182,7 +182,8 @@ def _accept_losses(world: World) -> None:
     if world.lost_s is None:
         return
     node = world.serving(0)
-    losses = world.request(node, "GET", "/ring").json()["cluster"]["losses"]
+    cluster = world.request(node, "GET", "/ring").json().get("cluster")
+    losses = cluster["losses"] if cluster else []
     for loss in losses:
         world.reach("possible loss accepted")
         world.request(node, "POST", "/ring", accept=loss["id"])

@@ -38,14 +38,17 @@ THEMES = {
     ),
     "volumes": Theme(
         nodes=(1,),
-        kinds=("flush", "mount_late", "back_up_disk", "restore_disk", "disk_trouble"),
+        kinds=(
+            "flush", "mount_late", "back_up_disk", "back_up_damaged", "restore_disk",
+            "disk_trouble",
+        ),
         turns=3,
     ),
     "removal": Theme(
         nodes=(1, 1, 1, 1, 2, 3),
         kinds=(
             "flush", "compact", "delete", "cancel", "set_retention",
-            "back_up_objects", "restore_objects",
+            "back_up_objects", "restore_objects", "lose_merged_pack",
         ),
         eager_share=0.5,
         settings={"compactor.delete_request_cancel_period": ("1s", "10s")},
