@@ -40,18 +40,19 @@ class Comparison:
     Attributes:
         former: the files of the backup.
         damaged: what is wrong with the store's version of a file.
-        stored: the store's index files, by the folder of their store; for a damaged
-            one, the backup's version.
+        stored: the store's index files, by `Lasting.owner`; for a damaged one, the
+            backup's version.
     """
 
     staging: Staging
     former: Collection[str]
     damaged: dict[str, str] = field(default_factory=dict)
-    stored: dict[str, Catalog] = field(default_factory=dict)
+    stored: dict[tuple[str, str], Catalog] = field(default_factory=dict)
 
     def check(self) -> None:
         """Read the index, and compare each staged file with its checksums."""
         staging = self.staging
+        file: FileSummary | None
         for place, found in _of_kind(staging.sizes, "index"):
             try:
                 file = _summary_of(staging.path_of(place), found)
@@ -60,7 +61,7 @@ class Comparison:
             except CorruptData as error:
                 self.damaged[place] = error.problem_of(place)
                 file = self.former_index(place)
-            self.stored.setdefault(found.root, Catalog()).add([file] if file else [])
+            self.stored.setdefault(found.owner, Catalog()).add([file] if file else [])
         refs = self.indexed_packs()
         for place in sorted(staging.staged):
             staging.on_file(staging.copied)
@@ -78,14 +79,14 @@ class Comparison:
     def indexed_packs(self) -> dict[str, PackRef]:
         return {
             root + ref.key: ref
-            for root, catalog in self.stored.items()
+            for (root, _), catalog in self.stored.items()
             for file in catalog.files.values()
             for ref in file.packs
         }
 
     def stored_index(self, place: str) -> FileSummary | None:
         found = lasting_of(place)
-        catalog = self.stored.get(found.root) if found else None
+        catalog = self.stored.get(found.owner) if found else None
         return catalog.files.get(found.key) if found and catalog else None
 
     def former_index(self, place: str) -> FileSummary | None:
@@ -106,7 +107,7 @@ class Comparison:
         has = self.staging.sizes
         live = {
             root + key
-            for root, catalog in self.stored.items()
+            for (root, _), catalog in self.stored.items()
             for key in pack_keys_of(catalog.live())
         }
         names = (Path(each) for each in (*self.former, *has))
@@ -125,14 +126,13 @@ class Comparison:
         This is the only evidence of what a release without a journal has removed.
         """
         found = {each for each in gone if _kind_of(each) in _EDITED_KINDS}
-        for place, (root, key) in _of_kind(gone, "index"):
-            old, tenant = self.former_index(place), key.partition("/")[0]
-            files = self.stored.get(root, Catalog()).files.values()
-            own = (each for each in files if each.key.startswith(f"{tenant}/"))
-            if old and (not old.packs or any(_may_replace(new, old) for new in own)):
+        for place, index in _of_kind(gone, "index"):
+            old = self.former_index(place)
+            files = self.stored.get(index.owner, Catalog()).files.values()
+            if old and (not old.packs or any(_may_replace(new, old) for new in files)):
                 packs = pack_keys_of([old]).union(old.merge.packs if old.merge else ())
-                keys = *packs, *old.replaces, key
-                found.update(root + each for each in keys)
+                keys = *packs, *old.replaces, index.key
+                found.update(index.root + each for each in keys)
         return found
 
     def _check_staged(self, place: str, ref: PackRef | None) -> None:

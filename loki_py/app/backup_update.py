@@ -24,7 +24,6 @@ from loki_py.storage.backup import (
     Staging,
     files_in,
     parts_of_store,
-    remove_staged,
 )
 from loki_py.storage.journal import lasting_of
 
@@ -111,7 +110,6 @@ def update(
         has_journal = manifest.has_journal
     else:
         _mirror(comparison)
-    remove_staged(target)
     accepted = sorted(losses.keys() - (() if accepts_losses else new.keys()))
     manifest = Manifest(VERSION, has_journal, tuple(accepted))
     return Updated(staging.copied, sorted(new.values()), manifest)

@@ -15,7 +15,7 @@ from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid, CorruptData, UnknownVersion
 from loki_py.ingester import disk_id
 from loki_py.ingester.blockstore import write_durably
-from loki_py.storage.backup import Copied, finish_swap, remove_staged
+from loki_py.storage.backup import OBJECTS, Copied, finish_swap, remove_leftovers
 from loki_py.storage.documents import decode_versioned
 
 MARK = "is-backup"
@@ -23,6 +23,11 @@ MARK = "is-backup"
 
 UNFINISHED = "is-unfinished-backup"
 """An empty file that stands for the mark until the first backup is complete."""
+
+NAMES = frozenset({installation.NAME, former_store.MARK, volumes.RECORDS}).union(
+    {"ruler-wal", "patterns", "wal", "blocks", OBJECTS}
+)
+"""What `sources_of` may return, with any configuration."""
 
 
 def back_up_store(
@@ -48,6 +53,7 @@ def back_up_store(
         done = update(sources, target, manifest, on_file, accepts_losses=accepts_losses)
         write_durably(target / MARK, [msgspec.json.encode(done.manifest)])
         (target / UNFINISHED).unlink(missing_ok=True)
+        remove_leftovers(target, NAMES)
     return done
 
 
@@ -59,16 +65,16 @@ def adopt_backup(config: Config) -> None:
     Raises: ConfigInvalid if the store would start without some of its files.
     """
     data = Path(config.common.path_prefix)
-    if not (data / MARK).exists():
-        if (data / UNFINISHED).exists():
-            raise ConfigInvalid(
-                f"{data} is an interrupted backup; run `loki-py backup` again to "
-                "finish it"
-            )
-        remove_staged(data)  # release 0.3.0 left them there
+    if is_backup := (data / MARK).exists():
+        finish_swap(data)
+    elif (data / UNFINISHED).exists():
+        raise ConfigInvalid(
+            f"{data} is an interrupted backup; run `loki-py backup` again to finish it"
+        )
+    # No delete request would reach these files. Release 0.3.0 kept them in a restore.
+    remove_leftovers(data, NAMES)
+    if not is_backup:
         return
-    finish_swap(data)
-    remove_staged(data)  # no delete request would reach these files
     moves = [
         f"{data / name} to {place}"
         for name, place in sources_of(config).items()

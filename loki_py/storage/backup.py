@@ -157,13 +157,13 @@ def finish_swap(target: Path) -> None:
             new.rename(target / new.name)
         whole.rmdir()
         sync_folder(target)
-    if former.exists():
-        shutil.rmtree(former)
 
 
-def remove_staged(target: Path) -> None:
-    if (target / STAGED).exists():
-        shutil.rmtree(target / STAGED)
+def remove_leftovers(target: Path, names: Collection[str]) -> None:
+    """Delete the working folders of backups, unless they have other names in them."""
+    for folder in (target / STAGED, target / _FORMER):
+        if folder.is_dir() and all(each.name in names for each in folder.iterdir()):
+            shutil.rmtree(folder)
 
 
 def parts_of_store(folder: Path, place: str) -> Iterator[tuple[Path, str]]:

@@ -30,7 +30,7 @@ ATTEMPTS_MAX, RETRY_S = 50, 0.002
 
 _DAY = r"\d{4}-\d\d-\d\d"
 _LASTING = re.compile(
-    r"(?P<root>(?:[^/]+/)*?)(?P<key>(?P<tenant>[^/]+)/(?:"
+    r"(?P<root>(?:[^/]+/)*?)(?P<key>[^/]+/(?:"
     rf"(?:packs|index|patterns)/{_DAY}/{ULID_PATTERN}-[^/]+\.parquet"
     rf"|deletes/{ULID_PATTERN}-[0-9a-f]+\.[a-z]+"
     rf"|(?:rules|views)/(?:[0-9a-f]+/)+{ULID_PATTERN}\.json))"
@@ -44,6 +44,11 @@ class Lasting(NamedTuple):
 
     root: str
     key: str
+
+    @property
+    def owner(self) -> tuple[str, str]:
+        """The folders of the store and of the tenant."""
+        return self.root, self.key.partition("/")[0]
 
     @property
     def kind(self) -> str:
