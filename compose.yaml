@@ -127,6 +127,10 @@ configs:
           server logs-1:3100 resolve;
           server logs-2:3100 resolve;
           server logs-3:3100 resolve;
+          # Pushes go on when failed queries have made nginx skip all of the above.
+          server logs-1:3100 resolve backup max_fails=0;
+          server logs-2:3100 resolve backup max_fails=0;
+          server logs-3:3100 resolve backup max_fails=0;
       }
       server {
           listen 3100;
