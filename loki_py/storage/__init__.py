@@ -1,7 +1,7 @@
 """Object stores, where flushed data lives, and the caches in front of them.
 
 Reading order: `abc`, `filesystem`; `buckets` lists the remote stores, which share
-`retries`, `checksums` and `ranges`: `s3` with `s3_ranges`, `s3_uploads` and
+`retries`, `checksums` and `ranges`: `s3` with `s3_codes`, `s3_ranges`, `s3_uploads` and
 `aws_credentials`; `cloud` (Azure and GCS) with `cloud_client`, `cloud_errors`,
 `upload_watch`, `azure_account` and `gcs_account`. Caches: `cache`, `caching`,
 `cache_remote`, `cache_memcached`, `cache_redis`. On top of any store: `deferred`,

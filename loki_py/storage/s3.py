@@ -15,6 +15,7 @@ import itertools
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar, copy_context
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -38,8 +39,9 @@ from loki_py.storage.abc import Bucket, StoreRefused, check_key, check_prefix, i
 from loki_py.storage.aws_credentials import session_of
 from loki_py.storage.checksums import CHECKSUM_NAME, check_checksum, checksum_of, opened
 from loki_py.storage.ranges import TAIL_BYTES, RangeInput
-from loki_py.storage.retries import BucketMetrics, Retries, is_transient
-from loki_py.storage.s3_ranges import URL_VALID_S, RangeClient, SignedUrl
+from loki_py.storage.retries import BucketMetrics, Retries
+from loki_py.storage.s3_codes import NOT_IMPLEMENTED, is_busy
+from loki_py.storage.s3_ranges import URL_VALID_S, RangeBusy, RangeClient, SignedUrl
 from loki_py.storage.s3_uploads import UploadSender
 
 PART_BYTES = 8 * 1024 * 1024
@@ -61,24 +63,10 @@ _NOT_FOUND = frozenset({"NoSuchKey", "404", "NotFound"})
 _REFUSED = frozenset(
     {"AccessDenied", "InvalidAccessKeyId", "NoSuchBucket", "SignatureDoesNotMatch"}
 )
-BUSY_CODES = frozenset(
-    {
-        "BadDigest",
-        "KMS.ThrottlingException",
-        "OperationAborted",
-        "RequestLimitExceeded",
-        "RequestThrottled",
-        "RequestTimeout",
-        "RequestTimeoutException",
-        "SlowDown",
-        "Throttling",
-        "ThrottlingException",
-        "TooManyRequestsException",
-    }
-)
-"""Errors that a retry may overcome, whatever their HTTP status."""
-_NOT_IMPLEMENTED = "NotImplemented"
 _NO_RESPONSE = (BotoCoreError, HTTPError, OSError, TruncatedData)
+
+_tries_before = ContextVar("tries_before", default=0)
+"""How often the current request was sent before boto3 got it."""
 
 log = logger_of("s3")
 
@@ -298,7 +286,18 @@ class S3Store:
             return str(sign("get_object", dict(self._location(key)), URL_VALID_S))
 
     def _quick_range(self, key: str, url: SignedUrl, offset: int, length: int) -> bytes:
-        if (data := self._ranges.get(url, offset, length)) is None:
+        try:
+            data = self._ranges.get(url, offset, length)
+        except RangeBusy as busy:
+            if (pause_s := self._retries.pause_s("S3.GetObject", 1)) is None:
+                raise Unavailable(
+                    f"s3: S3.GetObject of {key}: {busy}; tried 1 times"
+                ) from None
+            time.sleep(pause_s)
+            retry = copy_context()
+            retry.run(_tries_before.set, 1)
+            return retry.run(self._range, key, offset, length)
+        if data is None:
             return self._range(key, offset, length)
         self._metrics.bytes.labels("S3.GetObject").inc(length)
         return data
@@ -349,7 +348,7 @@ class _Retries(Retries):
         operation: Any,
         attempts: int,
         request_dict: Mapping[str, Any],
-        response: tuple[Any, Mapping[str, Any]] | None,
+        response: tuple[Any, dict[str, Any]] | None,
         caught_exception: Exception | None,
         **_: object,
     ) -> float | None:
@@ -360,16 +359,17 @@ class _Retries(Retries):
         name = "List" if operation.name == "ListObjectsV2" else operation.name
         parsed = {} if response is None else response[1]
         status = parsed.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
-        code = parsed.get("Error", {}).get("Code")
+        code = parsed.get("Error", {}).get("Code", "")
+        attempts += _tries_before.get()
         duration_ns = time.monotonic_ns() - request_dict["context"]["sent_ns"]
         self.note_outcome(
             f"S3.{name}", status=status, tries=attempts, duration_ns=duration_ns
         )
         if 0 < status < 300:
             return None
-        is_busy = is_transient(status) or code in BUSY_CODES
+        parsed["Tries"] = attempts  # for the message of the error
         pause_s = None
-        if is_busy and code != _NOT_IMPLEMENTED:
+        if is_busy(status, code):
             pause_s = self.pause_s(f"S3.{name}", attempts)
         if pause_s is None and caught_exception is not None:
             caught_exception.add_note(f"tried {attempts} times")
@@ -455,7 +455,7 @@ def _message_of(error: Exception) -> str:
         return "; ".join([*str(error).split("\n"), *getattr(error, "__notes__", ())])
     metadata = error.response.get("ResponseMetadata", {})
     message = error.response.get("Error", {}).get("Message") or "no message"
-    tries = metadata.get("RetryAttempts", 0) + 1
+    tries = error.response.get("Tries", 1)
     status = metadata.get("HTTPStatusCode", "no status")
     return f"{status} {_code_of(error)}: {message}; tried {tries} times"
 
@@ -472,7 +472,7 @@ def _refuses_checksum(error: BaseException | None) -> bool:
 
     Backblaze B2 names the header in its error; others respond with `NotImplemented`.
     """
-    if _code_of(error) == _NOT_IMPLEMENTED:
+    if _code_of(error) == NOT_IMPLEMENTED:
         return True
     is_invalid = _code_of(error) in {"InvalidArgument", "InvalidRequest"}
     return is_invalid and "checksum" in str(error).lower()

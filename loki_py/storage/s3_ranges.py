@@ -3,10 +3,12 @@
 boto3 takes 3 ms of CPU for a request, all under the GIL, and a query may send
 thousands. So it signs one URL for an object, and urllib3 fetches the ranges. This is
 only a shortcut: if anything but the range comes back, the caller repeats the request
-through boto3, which knows about retries, redirects and errors. Does I/O.
+through boto3, which knows about retries, redirects and errors. If the server was busy,
+that is a retry like any other, with its pause. Does I/O.
 """
 
 import os
+import re
 import socket
 import ssl
 import time
@@ -19,7 +21,8 @@ import urllib3
 
 from loki_py.config.storage_schema import S3Config
 from loki_py.config.units import NS_PER_S
-from loki_py.storage.retries import Retries, is_transient
+from loki_py.storage.retries import Retries
+from loki_py.storage.s3_codes import is_busy
 
 URL_VALID_S = 120
 """How long a URL is valid. It is used for half of that time, as clocks may differ."""
@@ -28,6 +31,11 @@ PAUSE_S = 60
 """How long the shortcut is not used after it was refused, as a bucket policy may do."""
 
 _OPERATION = "S3.GetObject"
+_CODE = re.compile(rb"<Code>([\w.]{1,64})</Code>")
+
+
+class RangeBusy(Exception):
+    """The server responded with an error that a retry may overcome."""
 
 
 @dataclass(slots=True)
@@ -74,7 +82,10 @@ class RangeClient:
         self._pools.clear()
 
     def get(self, signed: SignedUrl, offset: int, length: int) -> bytes | None:
-        """Return the bytes; None if the request must go through boto3."""
+        """Return the bytes; None if the request must go through boto3.
+
+        Raises: RangeBusy.
+        """
         if self._retries.is_unresponsive or time.monotonic() < self._paused_until_s:
             return None
         url, wanted = signed.get(), f"{offset}-{offset + length - 1}"
@@ -100,7 +111,11 @@ class RangeClient:
         is_partial = status == HTTPStatus.PARTIAL_CONTENT and len(data) == length
         if is_partial and sent.startswith(f"bytes {wanted}/"):
             return data
-        if not status or not (is_transient(status) or status == HTTPStatus.NOT_FOUND):
+        if status >= HTTPStatus.BAD_REQUEST:
+            code = found[1].decode() if (found := _CODE.search(data)) else ""
+            if is_busy(status, code):
+                raise RangeBusy(f"{status} {code}".rstrip())
+        if status != HTTPStatus.NOT_FOUND:
             self._paused_until_s = time.monotonic() + PAUSE_S
         return None
 

@@ -314,6 +314,28 @@ def test_range_comes_through_boto3_if_the_presigned_url_fails(moto, fault):
         assert (sum(presigned) == 2) == (fault in {"", "503"})
 
 
+@pytest.mark.parametrize("retries", [0, 2])
+def test_range_is_retried_only_after_a_pause_and_within_the_limit(
+    rclone, monkeypatch, retries
+):
+    events = []
+    backoff = {"max_retries": retries}
+    with through_proxy(rclone, backoff_config=backoff) as (store, faults, _):
+        store.put("t/1", DATA)
+        file = store.open_input("t/1")
+        faults.fault = lambda _number, _first: events.append("request") or "503"
+        monkeypatch.setattr(
+            "loki_py.storage.retries.backoff_s",
+            lambda doublings, **_: events.append(f"pause {doublings}") or 0.001,
+        )
+
+        with pytest.raises(Unavailable, match=f"503.*tried {retries + 1} "):
+            file.read_at(10, 0)
+
+    expected = ["request", "pause 0", "request", "pause 1", "request"]
+    assert events == expected[: 2 * retries + 1]
+
+
 def test_upload_may_take_longer_than_the_timeouts_while_it_moves(moto):
     settings = {
         "http_config": {"dial_timeout": "200ms", "response_header_timeout": "1500ms"},

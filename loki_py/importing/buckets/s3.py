@@ -16,7 +16,7 @@ from loki_py.config.units import unix_ns_of
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.importing.buckets.abc import RANGE_BYTES, SourceDenied, Version
 from loki_py.importing.options import Unreadable
-from loki_py.storage.s3 import BUSY_CODES
+from loki_py.storage.s3_codes import BUSY_CODES
 
 TRIES_MAX = 3
 
