@@ -14,7 +14,8 @@ from pathlib import Path
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.system.folders import make_folder
-from loki_py.base.system.linux import cgroup_memory_limits, filesystem_of
+from loki_py.base.system.linux import filesystem_of
+from loki_py.base.system.resources import cgroup_memory_limits, usable_cores
 from loki_py.config.schema import Config, DistributorConfig, IngesterConfig
 from loki_py.errors import ConfigInvalid, NotReady
 from loki_py.ingester.generation import SEALED_MAX
@@ -67,7 +68,7 @@ def _address_space_left() -> int | None:
     limit = resource.getrlimit(resource.RLIMIT_AS)[0]
     if limit == resource.RLIM_INFINITY:
         return None
-    return limit - CODE_BYTES - STACK_BYTES_PER_CORE * (os.cpu_count() or 1)
+    return limit - CODE_BYTES - STACK_BYTES_PER_CORE * usable_cores()
 
 
 def check_address_space() -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias
 
 from loki_py.app.memory import keep_freed_memory
+from loki_py.base.system.resources import POOL_VARIABLES
 from loki_py.base.system.worker import serve
 
 if TYPE_CHECKING:
@@ -20,9 +21,7 @@ NICENESS = 10
 pushes. At 19, the merge would starve on a busy machine."""
 
 ENVIRONMENT = {
-    # By default, each of these libraries starts a thread for every core.
-    "POLARS_MAX_THREADS": "1",
-    "OMP_NUM_THREADS": "1",
+    **dict.fromkeys(POOL_VARIABLES, "1"),
     # Make Arrow keep all freed memory, so that each row group can reuse the memory of
     # the previous one.
     "ARROW_DEFAULT_MEMORY_POOL": "mimalloc",

@@ -14,6 +14,7 @@ import signal
 import socket
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import polars as pl
@@ -35,6 +36,7 @@ from loki_py.app.wiring import Wired, wire
 from loki_py.base.kernels.sandbox import compiled, release_memories
 from loki_py.base.runtime.lifecycle import Lifecycle, ServiceState
 from loki_py.base.runtime.logs import LogLevel, logger_of
+from loki_py.base.runtime.scheduler import loop_threads_count
 from loki_py.base.runtime.tasks import end_task, supervise, unrecoverable
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
@@ -81,6 +83,8 @@ def serve(config: Config, log_level: LogLevel) -> int:
 
     deadline = _deadline_of(wired)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        threads = ThreadPoolExecutor(loop_threads_count(), "loop")
+        runner.get_loop().set_default_executor(threads)
         deadline.status = runner.run(_serve(config, wired, deadline.start))
     return deadline.status
 

@@ -19,6 +19,7 @@ from typing import Annotated
 
 import typer
 
+from loki_py.base.system.resources import size_library_pools
 from loki_py.cli.cpu import supported_cpu
 from loki_py.cli.health import health
 from loki_py.cli.loki_switches import VERSION, translated_arguments
@@ -271,6 +272,7 @@ def _run() -> None:
 def main() -> None:
     """Run the command line; errors are one line on standard error."""
     print_utf8()
+    size_library_pools()
     try:
         with supported_cpu():
             _run()

@@ -12,6 +12,7 @@ from typing import Any
 import duckdb
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 
+from loki_py.base.system.resources import usable_cores
 from loki_py.chunks.pack.schema import REST, SERVICE
 from loki_py.compaction.catalog import Catalog
 from loki_py.compaction.index_jobs import summarize
@@ -87,7 +88,9 @@ def connect(
     store: ObjectStore, table: LakeTable, location: str
 ) -> duckdb.DuckDBPyConnection:
     """Return a database in memory with the view `logs`."""
-    database = duckdb.connect(config={"autoinstall_known_extensions": False})
+    database = duckdb.connect(
+        config={"autoinstall_known_extensions": False, "threads": usable_cores()}
+    )
     database.execute("SET TimeZone = 'UTC'")
     folder = location.removeprefix("file://")
     if folder == location:

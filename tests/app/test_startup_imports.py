@@ -33,6 +33,20 @@ def test_command_line_does_not_import_server_dependencies():
     assert not modules & {"numpy", "polars", "pyarrow", "pydantic", "rich", "uvicorn"}
 
 
+def test_libraries_of_any_command_get_a_thread_per_usable_core():
+    sizes = evaluate_after(
+        "import os, sys, loki_py.cli.main as cli",
+        "from loki_py.base.system import resources",
+        "[os.environ.pop(name, None) for name in resources.POOL_VARIABLES]",
+        "resources.usable_cores, cli._run = lambda: 37, lambda: None",
+        "cli.main()",
+        "import polars, pyarrow",
+        expression="[polars.thread_pool_size(), pyarrow.cpu_count()]",
+    )
+
+    assert sizes == [37, 37]
+
+
 def test_plain_server_does_not_import_optional_dependencies():
     """Each of these libraries is imported only if its feature is configured.
 

@@ -1,12 +1,12 @@
 """Under `ulimit -v` the server works, or says why it does not start."""
 
-import os
 import time
 
 import pytest
 from harness import Api, Server
 
 from loki_py.app import machine
+from loki_py.base.system.resources import usable_cores
 
 
 def limited(size_bytes):
@@ -16,7 +16,7 @@ def limited(size_bytes):
 
 
 def test_smallest_accepted_address_space_suffices_to_push_query_and_merge():
-    stacks = machine.STACK_BYTES_PER_CORE * os.cpu_count()
+    stacks = machine.STACK_BYTES_PER_CORE * usable_cores()
     query = 'sum(count_over_time({a="b"} | json | n >= 10 [1h]))'
     with limited(machine.CODE_BYTES + stacks + machine.DATA_BYTES_MIN) as server:
         server.start()

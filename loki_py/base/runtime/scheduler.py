@@ -25,6 +25,7 @@ from typing import Any, Generic, ParamSpec, Self, TypeVar
 
 from loki_py.base.runtime.checkpoints import Preemptible, current_job
 from loki_py.base.system.linux import lower_thread_priority
+from loki_py.base.system.resources import usable_cores
 from loki_py.errors import ClientGone, LimitExceeded, NotReady
 
 P = ParamSpec("P")
@@ -404,11 +405,18 @@ class _TenantExecutor(Executor):
         return future
 
 
+def loop_threads_count() -> int:
+    """Return the size of a loop's default executor: asyncio's, for the usable cores."""
+    return min(usable_cores() + 4, 32)
+
+
 class LoopExecutor(ThreadPoolExecutor):
     """An event loop's default executor; it sends tenants' work to the fair pool."""
 
     def __init__(self, pool: FairThreadPool) -> None:
-        super().__init__(None, "loop", lower_thread_priority, (WORKER_NICENESS,))
+        super().__init__(
+            loop_threads_count(), "loop", lower_thread_priority, (WORKER_NICENESS,)
+        )
         self._tenants = pool
 
     def submit(

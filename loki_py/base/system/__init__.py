@@ -1,4 +1,5 @@
 """Files and system calls. Everything here blocks.
 
-Reading order: `linux`, `folders`, `paced_writes`, `mapped_file`, `worker`, `extras`.
+Reading order: `resources`, `linux`, `folders`, `paced_writes`, `mapped_file`, `worker`,
+`extras`.
 """

@@ -1,8 +1,8 @@
 """Linux-specific system calls, each with a fallback for other systems.
 
-No other module makes these calls. Each function checks at call time whether its system
-call exists, so tests can simulate its absence. The fallbacks are meant for macOS,
-sandboxes and portable builds of Python, and are tested on Linux only.
+Besides `resources`, no other module makes such calls. Each function checks at call time
+whether its call exists, so tests can simulate its absence. The fallbacks are meant for
+macOS, sandboxes and portable builds of Python, and are tested on Linux only.
 """
 
 import ctypes
@@ -15,7 +15,9 @@ import struct
 import sys
 import threading
 from contextlib import suppress
-from pathlib import Path, PurePosixPath
+from pathlib import Path
+
+from loki_py.base.system.resources import lines_of
 
 IS_LINUX = sys.platform == "linux"
 
@@ -25,11 +27,6 @@ _MADV_POPULATE_READ = 22
 _EHWPOISON = 133
 _UNSUPPORTED = frozenset({errno.ENOTSUP, errno.ENOTTY, errno.EINVAL})
 
-_CGROUP_LIMITS = {
-    # Maps a controller list in /proc/self/cgroup to the memory limit's folder and file.
-    "": ("sys/fs/cgroup", "memory.max"),
-    "memory": ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
-}
 _TCP_NOTSENT_LOWAT = 25
 _SO_MEMINFO, _MEMINFO_DROPS = 55, struct.Struct("32xI")
 
@@ -105,39 +102,16 @@ def lower_thread_priority(niceness: int) -> None:
             os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), own)
 
 
-def cgroup_memory_limits(root: Path) -> list[int]:
-    """Return the memory limits of our cgroup and of its ancestors, if any.
-
-    The root cgroup is included, because a container may see its own cgroup as the root.
-    """
-    limits = []
-    groups = dict(line.split(":", 2)[1:] for line in _lines(root / "proc/self/cgroup"))
-    for controllers, (folder, name) in _CGROUP_LIMITS.items():
-        inner = PurePosixPath(groups.get(controllers, "").strip("/"))
-        for each in (inner, *inner.parents):
-            found = _lines(root / folder / each / name)
-            limits += [int(text) for text in found if text.isdecimal()]
-    return limits
-
-
 def filesystem_of(folder: Path, root: Path) -> str:
     """Return the type of a folder's file system, such as `ext4`; "" if unknown."""
     target = Path(os.path.realpath(folder))
     kinds = {}
-    for line in _lines(root / "proc/self/mountinfo"):
+    for line in lines_of(root / "proc/self/mountinfo"):
         mount, _, source = line.partition(" - ")
         point = Path(mount.split()[4].replace("\\040", " "))
         if target.is_relative_to(point):
             kinds[len(point.parts)] = source.split()[0]
     return kinds[max(kinds)] if kinds else ""
-
-
-def _lines(path: Path) -> list[str]:
-    """Return the lines of a system file; an empty list if it cannot be read."""
-    try:
-        return path.read_text().splitlines()
-    except OSError:
-        return []
 
 
 def dropped_datagrams(bound: socket.socket) -> int:
@@ -171,7 +145,7 @@ def options_to_limit_unsent(bytes_max: int) -> list[tuple[int, int, int]]:
 
 def unsent_bytes() -> dict[str, int] | None:
     """Return the undelivered bytes of each of our TCP connections; None if unknown."""
-    rows = [*_lines(Path("/proc/net/tcp")), *_lines(Path("/proc/net/tcp6"))]
+    rows = [*lines_of(Path("/proc/net/tcp")), *lines_of(Path("/proc/net/tcp6"))]
     if not rows:
         return None
     own = set()

@@ -7,7 +7,6 @@ when they are needed.
 """
 
 import asyncio
-import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import TypeVar
@@ -20,6 +19,7 @@ from loki_py.base.runtime.scheduler import (
     Job,
     LoopExecutor,
 )
+from loki_py.base.system.resources import usable_cores
 from loki_py.querier.exec.leaf_run import Threads
 from loki_py.storage.fetch import REQUESTS_MAX
 
@@ -46,7 +46,7 @@ class QueryExecutor:
     def __init__(
         self, *, threads_count: int, concurrent_max: int, outstanding_max: int
     ) -> None:
-        self._workers_count = threads_count or os.cpu_count() or 1
+        self._workers_count = threads_count or usable_cores()
         self._coordinators = _pool("leaf", max(LEAVES_MIN, 2 * concurrent_max))
         self._fetchers = _pool("fetch", REQUESTS_MAX)
         self._callers = _pool("call", max(CALLS_MIN, self._workers_count))

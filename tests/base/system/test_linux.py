@@ -140,4 +140,4 @@ def test_no_other_module_makes_linux_only_calls():
         path.name for path in package.rglob("*.py") if calls.search(path.read_text())
     ]
 
-    assert found == ["linux.py"]
+    assert sorted(found) == ["linux.py", "resources.py"]
