@@ -69,6 +69,18 @@ def push(browser, app, headers=None):
     return browser.post("/loki/api/v1/push", json={"streams": streams}, headers=headers)
 
 
+def test_failed_queries_cannot_take_the_writers_out_of_service():
+    """Pushes have an upstream of their own: a Service, which has only ready pods."""
+    objects = rendered({"gateway": {"enabled": True}})
+    [config] = filter(None, (i.get("data", {}).get("nginx.conf") for i in objects))
+
+    assert re.findall(r"upstream write {\s*server (.*):\d+;\s*keep", config) == [STORE]
+    assert re.findall(r"location (.*) { proxy_pass http://write;", config) == [
+        *(f"= /loki/api/v1/{name}" for name in ("push", "lines", "backfill")),
+        *("= /api/prom/push", "= /otlp/v1/logs", "= /v1/logs"),
+    ]
+
+
 def test_login_routes_and_large_tokens_reach_the_store(browser):
     response = browser.get("/session/login", headers={"X-Large": "x" * 12_000})
 
