@@ -85,11 +85,13 @@ class Cluster:
         membership: our ingester's ring membership; None without an ingester.
     """
 
-    def __init__(self, base: Base, ingester: Ingester | None) -> None:
+    def __init__(
+        self, base: Base, ingester: Ingester | None, leaves: ServedLeaves
+    ) -> None:
         config, clock, registry = base.config, base.clock, base.registry
         ring, factor = config.common.ring, config.common.replication_factor
         self._config, self._clock, self._ingester = config, clock, ingester
-        self._registry = registry
+        self._registry, self._leaves = registry, leaves
         self._own = OwnInstance(base.instance_id, address_of(config), zone=ring.zone)
         self.kv = kv = base.environment.kv_of(config)
         self._network = network = base.environment.network()
@@ -286,7 +288,7 @@ class Cluster:
         """Return the services that expose our ingester to peers once it has started."""
         assert self.membership is not None
         assert self._ingester is not None
-        self._grpc.calls.append(IngesterCalls(self._ingester, leaves=ServedLeaves()))
+        self._grpc.calls.append(IngesterCalls(self._ingester, leaves=self._leaves))
         self._grpc.calls.append(self.loads)
         return {
             "loads": self.loads,

@@ -28,6 +28,9 @@ from loki_py.cluster.protocols import (
 from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.exec.served import ServedLeaves
+from loki_py.querier.memory import QueryMemory
 from loki_py.storage.filesystem import FilesystemStore
 from loki_py.storage.identity import MountedStore
 
@@ -79,6 +82,8 @@ class Ingesters:
     Attributes:
         own: the ingester of this process, if it has one.
         cluster: None for a single process.
+        executor, memory: for all query work of the process, also that of its ingester
+            for other processes.
     """
 
     own: Ingester | None
@@ -88,18 +93,29 @@ class Ingesters:
     patterns: PatternSources
     feed: EntryFeed
     copies: LocalCopies
+    executor: QueryExecutor
+    memory: QueryMemory
 
 
 def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
     own = _ingester_of(base, patterns) if "ingester" in base.roles else None
+    querier = base.config.querier
+    executor = QueryExecutor(
+        threads_count=querier.threads_count,
+        concurrent_max=querier.concurrent_max,
+        outstanding_max=base.config.frontend.outstanding_max,
+    )
+    memory = QueryMemory(
+        querier.memory_bytes_max or base.environment.memory_bytes() // 2
+    )
     if not is_clustered(base.config):
         assert own is not None  # `roles_of` requires an ingester outside a cluster
         sources = own, OneInstance(own, lambda: own.missing), own, own
-        return Ingesters(own, None, own, *sources)
+        return Ingesters(own, None, own, *sources, executor, memory)
     # Only a cluster needs gRPC, and startup is faster without importing it.
     from loki_py.app.cluster import Cluster  # noqa: PLC0415
 
-    cluster = Cluster(base, own)
+    cluster = Cluster(base, own, ServedLeaves(executor, memory))
     return Ingesters(
         own,
         cluster,
@@ -108,6 +124,8 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         patterns=cluster.source,
         feed=cluster.feed,
         copies=cluster.copies,
+        executor=executor,
+        memory=memory,
     )
 
 

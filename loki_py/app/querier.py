@@ -14,10 +14,8 @@ from loki_py.app.deletion import Deletion
 from loki_py.app.ingester import Ingesters, Patterns
 from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.config.limits import Overrides
-from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
 from loki_py.querier.exec.shards import QueryShards
-from loki_py.querier.memory import QueryMemory
 from loki_py.querier.metadata.service import IndexQuerier
 from loki_py.querier.metrics import QueryMetrics
 from loki_py.querier.result_cache import ResultCache
@@ -49,16 +47,15 @@ class ReadPath:
             ingesters.own.on_flushed(self.reader.index.index_added)
         kind = FederatedSources if own.takes_several_tenants else Sources
         on_lost = ingesters.cluster.source.suspect if ingesters.cluster else None
+        self.executor, self._memory = ingesters.executor, ingesters.memory
+        self._is_serving = bool(ingesters.cluster and ingesters.own)
         self.sources = kind(
-            [ingesters.source], self.reader, on_lost, deletion.tombstones
+            [ingesters.source],
+            self.reader,
+            on_lost,
+            deletion.tombstones,
+            coordinate=self.executor.coordinate,
         )
-        self.executor = QueryExecutor(
-            threads_count=own.threads_count,
-            concurrent_max=own.concurrent_max,
-            outstanding_max=base.config.frontend.outstanding_max,
-        )
-        memory_bytes = own.memory_bytes_max or base.environment.memory_bytes() // 2
-        self._memory = QueryMemory(memory_bytes)
         self.results = ResultCache(base.store.shared, clock=base.clock)
         self._metrics = QueryMetrics(
             base.registry, self.executor.slots, self._memory, self.results
@@ -91,9 +88,10 @@ class ReadPath:
         self.executor.serve_loop()  # makes `to_thread` use the tenant's worker threads
 
     async def _stop(self) -> None:
-        for close in (self.executor.close, self.reader.close):
-            # Use a thread, because `close` waits for work that may need the event loop.
-            await asyncio.to_thread(close)
+        # Use threads, because `close` waits for work that may need the event loop.
+        if not self._is_serving:  # else the gRPC server needs it, and closes it later
+            await asyncio.to_thread(self.executor.close)
+        await asyncio.to_thread(self.reader.close)
 
 
 def querier_component(
@@ -132,6 +130,7 @@ def querier_component(
     )
     services = dict(reads.services)
     if cluster is not None:
-        calls = ShardCalls(reads.sources, ServedLeaves(reads.results))
+        leaves = ServedLeaves(executor, ingesters.memory, reads.results)
+        calls = ShardCalls(reads.sources, leaves)
         services |= cluster.querier_services(calls)
     return Component(backend, services)

@@ -1,8 +1,8 @@
 """Run a query and stream its result as Arrow batches while reading."""
 
-import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 import pyarrow as pa
 
@@ -38,7 +38,9 @@ async def export(
     if not isinstance(expr, ast.LogQuery):
         response = await querier.query_range(tenant, request)
         assert isinstance(response.result.data, Matrix)
-        await asyncio.to_thread(_send_samples, response.result.data, columns, send)
+        # Not on a worker, because `send` waits for the client.
+        sending = partial(_send_samples, response.result.data, columns, send)
+        await querier.executor.coordinate(tenant, sending)
         return (*response.result.warnings, *response.warnings)
     spec = querier.log_spec(tenant, request)
     if spec is None:

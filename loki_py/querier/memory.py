@@ -8,7 +8,8 @@ cannot deadlock.
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -77,14 +78,25 @@ class QueryMemory:
         Raises: LimitExceeded if it needs more than a tenant's quota, or more than
             other queries leave free.
         """
+        async with self.holding(tenant, query) as result:
+            return result
+
+    @asynccontextmanager
+    async def holding(
+        self, tenant: str, query: "Callable[[Reservation], Awaitable[T]]"
+    ) -> AsyncIterator[T]:
+        """Like `run`, but keep the query's memory reserved until the block ends."""
         reservation = Reservation(self, tenant)
         while True:
             try:
-                return await query(reservation)
+                result = await query(reservation)
             except OutOfBudget as error:
                 needed_bytes = error.needed_bytes
                 # The traceback's frames would keep the query's data alive.
                 error.__traceback__ = None
+            else:
+                yield result
+                return
             finally:
                 self._release(reservation)
             reservation = await self._wait_for(tenant, needed_bytes)

@@ -94,7 +94,7 @@ class Querier:
         warnings: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
         self._sources = sources
-        self._executor = executor
+        self.executor = executor
         self._overrides = overrides
         self._clock = clock
         self._results = results or ResultCache()
@@ -226,7 +226,7 @@ class Querier:
         times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
         found = [await self._sources.series(tenant, each, **times) for each in groups]
         lists = [each.value for each in found]
-        series = await self._executor.call(
+        series = await self.executor.call(
             partial(distinct_streams, lists), tenant=tenant
         )
         return WithWarnings(series, warnings_of(found) + self._warnings())
@@ -265,7 +265,7 @@ class Querier:
         timeout_s = limits.query_timeout_ns / _NS_PER_S or None
         queued_ns = self._clock.monotonic_ns()
         try:
-            async with asyncio.timeout(timeout_s), self._executor.admitted(tenant):
+            async with asyncio.timeout(timeout_s), self.executor.admitted(tenant):
                 began_ns = self._clock.monotonic_ns()
                 self._metrics.queue_seconds.observe((began_ns - queued_ns) / _NS_PER_S)
                 value, outcomes = await self._sources.retrying(
@@ -299,7 +299,7 @@ class Querier:
             # cutoff, so they must bypass their result caches.
             afresh = replace(leaf.spec.query, afresh=True)
             leaf = replace(leaf, spec=replace(leaf.spec, query=afresh))
-        run = LeafRun(leaf, context, self._executor.threads_of(context.tenant))
+        run = LeafRun(leaf, context, self.executor.threads_of(context.tenant))
         is_shardable = leaf.spec and not leaf.stops_early and len(selected.tenants) == 1
         sharded = self._shards.scanner() if self._shards and is_shardable else None
 
@@ -312,7 +312,7 @@ class Querier:
 
         try:
             if any(each.recent or each.packs for each in selected.tenants):
-                await self._executor.coordinate(context.tenant, plan_and_execute)
+                await self.executor.coordinate(context.tenant, plan_and_execute)
         finally:
             self._metrics.read(context.tenant, run.stats)
         read, chunks = run.stats, selected.chunks_matched
@@ -365,7 +365,7 @@ class Querier:
         is_quick = isinstance(plan, LogPlan) and plan.leaf.evaluator.finishes_quickly
         if is_small or is_quick:
             return plan.finish(), outcomes
-        return await self._executor.call(plan.finish), outcomes
+        return await self.executor.call(plan.finish), outcomes
 
     async def _scan_all(
         self, context: QueryContext, leaves: Sequence[LeafScan]

@@ -26,6 +26,11 @@ class Inline(Executor):
         return future
 
 
+def inline_threads(for_waiting):
+    """Return threads whose workers are the calling thread."""
+    return Threads(for_waiting, for_waiting, Inline(), 2, lambda _: False)
+
+
 class Batches:
     """An evaluator that collects the batches."""
 
@@ -68,7 +73,7 @@ def run_leaf(
     recent = [each for each in fragments if not isinstance(each, PackFragment)]
     leaf = LeafScan(scan, evaluator, evaluator if stops_early else None, **how)
     context = context or QueryContext("t", explain=True)
-    run = LeafRun(leaf, context, threads or Threads(Inline(), Inline(), Inline(), 2))
+    run = LeafRun(leaf, context, threads or inline_threads(Inline()))
     planner = Planner(leaf, TenantFragments(recent, packs, tombstones), run.stats)
     run.scan([planner], planner.unopened(planner.packs))
     return run

@@ -13,8 +13,15 @@ from loki_py.cluster.transport.network import TcpNetwork
 from loki_py.cluster.transport.pool import IngesterPool
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.schema import ServerConfig
+from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.served import ServedLeaves
+from loki_py.querier.memory import QueryMemory
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
+
+
+def served_leaves():
+    executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
+    return ServedLeaves(executor, QueryMemory())
 
 
 @contextlib.asynccontextmanager
@@ -35,7 +42,7 @@ async def served(
     `entry` sets fields of the ingester's ring entry, from which the client is built.
     """
     entry.setdefault("reads", {"calls": CALLS_VERSION})
-    calls = IngesterCalls(ingester, leaves=ServedLeaves())
+    calls = IngesterCalls(ingester, leaves=served_leaves())
     given = ServerConfig(
         grpc_listen_port=0,
         grpc_calls_max=calls_max,

@@ -1,5 +1,8 @@
 """Deleted and expired entries never appear in results, for any kind of query."""
 
+import threading
+from dataclasses import replace
+
 import numpy as np
 import pytest
 from fakes.memory_store import MemoryStore
@@ -7,12 +10,14 @@ from fakes.scans import Batches, batches_of, run_leaf
 from querier.test_querier import API, NOW, WEB, FakeIngester, FakeStore, entries
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.runtime.scheduler import Job
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.store import DeleteStore
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
+from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.sources.catalog import Sources
 from loki_py.scan.spec import Columns, Scan
 
@@ -114,6 +119,23 @@ async def test_series_with_all_entries_deleted_are_not_listed():
     names, _ = await setup.sources.labels("t", ANY, name=None, start_ns=0, end_ns=NOW)
     values, _ = await setup.sources.labels("t", ANY, name="app", start_ns=0, end_ns=NOW)
     assert (names, values) == (["app", "env"], ["web"])
+
+
+async def test_series_are_checked_while_all_workers_are_busy():
+    """The check may wait for other members, which may be waiting for our workers."""
+    setup, may_end = Setup(), threading.Event()
+    executor = QueryExecutor(threads_count=1, concurrent_max=1, outstanding_max=1)
+    setup.sources = replace(setup.sources, coordinate=executor.coordinate)
+    setup.delete('{app="web"} |= "secret"')
+    busy = executor.threads_of("t").workers.submit(may_end.wait, 30)
+    executor.serve_loop()
+    await setup.lines()  # loads the tombstones
+
+    with Job("t"):
+        assert await setup.series() == {API}
+
+    assert not busy.done()
+    may_end.set()
 
 
 async def test_expired_entries_are_hidden_as_time_passes():

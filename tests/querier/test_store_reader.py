@@ -7,7 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.buckets import Bucket
-from fakes.scans import Batches, Inline, batches_of, run_leaf
+from fakes.scans import Batches, batches_of, inline_threads, run_leaf
 from fakes.searches import prefilter_with, search_for
 
 from loki_py.base.runtime.clock import ManualClock
@@ -22,7 +22,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.exec.leaf_run import Threads
 from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.plan import planner
 from loki_py.querier.sources import index as store_index
@@ -523,7 +522,7 @@ async def test_store_with_fast_reads_is_read_without_request_threads(bucket, rea
     bucket.store.has_slow_reads = False
     reader.close()  # stops its request threads
 
-    run_leaf(found.fragments, wanted, batches, threads=Threads(None, None, Inline(), 2))
+    run_leaf(found.fragments, wanted, batches, threads=inline_threads(None))
 
     assert len(expected) == 12_020
     assert sorted(x for b in batches.added for x in b.line.to_pylist()) == expected

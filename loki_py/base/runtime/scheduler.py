@@ -102,11 +102,12 @@ class FairQueue(Generic[T]):
         self._outstanding_max = outstanding_max
         self._waiting: dict[str, deque[T]] = {}
 
-    def push(self, tenant: str, item: T) -> None:
+    def push(self, tenant: str, item: T, *, is_urgent: bool = False) -> None:
         """Queue an item; raise LimitExceeded if the tenant's queue is full."""
         if 0 < self._outstanding_max <= len(self._waiting.get(tenant, ())):
             raise LimitExceeded("too many outstanding requests")
-        self._waiting.setdefault(tenant, deque()).append(item)
+        queue = self._waiting.setdefault(tenant, deque())
+        queue.insert(0 if is_urgent else len(queue), item)
 
     def pop(self) -> tuple[str, T] | None:
         """Return the next item and take 1 of its tenant's quota; None if none fits."""
@@ -347,20 +348,41 @@ class FairThreadPool:
         self._is_closed = False
         self._queue = FairQueue[Callable[[], None]](Quota(count, each_max=each_max))
 
-    def of(self, tenant: str = "") -> Executor:
-        """Return an executor for a tenant; by default, for the current job's tenant."""
-        job = current_job.get()
-        return _TenantExecutor(self, tenant or (job.tenant if job else ""))
+    def of(self, tenant: str = "", *, is_urgent: bool = False) -> Executor:
+        """Return an executor for a tenant; by default, for the current job's tenant.
 
-    def start(self, tenant: str, work: Callable[[], None]) -> None:
+        Args:
+            is_urgent: its work starts before the work that the tenant has queued.
+        """
+        job = current_job.get()
+        return _TenantExecutor(self, tenant or (job.tenant if job else ""), is_urgent)
+
+    def start(
+        self, tenant: str, work: Callable[[], None], *, is_urgent: bool = False
+    ) -> None:
         """Queue work for the tenant; raise NotReady if the pool is closed."""
         with self._lock:
             if self._is_closed:
                 raise NotReady("the process is stopping")
-            self._queue.push(tenant, work)
+            self._queue.push(tenant, work, is_urgent=is_urgent)
             taken = self._queue.pop()
         if taken is not None:
             self._pool.submit(self._run, [taken])
+
+    def run_if_free(self, tenant: str, work: Callable[[], None]) -> bool:
+        """Do the work on the calling thread, in place of one of the tenant's threads.
+
+        Returns False, without doing it, if all of those are busy.
+        """
+        with self._lock:
+            if not self._queue.quota.take(tenant, 1):
+                return False
+        try:
+            work()
+        finally:
+            if (taken := self._next_after(tenant)) is not None:
+                self._pool.submit(self._run, [taken])
+        return True
 
     def close(self) -> None:
         """Reject new work, and wait until the submitted work has finished."""
@@ -375,15 +397,19 @@ class FairThreadPool:
             SCHEDULER.yield_to_lighter(tenant)
             work()
             SCHEDULER.charge(tenant)
-            with self._lock:
-                self._queue.quota.give(tenant, 1)
-                taken = self._queue.pop()
+            taken = self._next_after(tenant)
+
+    def _next_after(self, tenant: str) -> tuple[str, Callable[[], None]] | None:
+        with self._lock:
+            self._queue.quota.give(tenant, 1)
+            return self._queue.pop()
 
 
 @dataclass(frozen=True, slots=True)
 class _TenantExecutor(Executor):
     pool: FairThreadPool
     tenant: str
+    is_urgent: bool
 
     def submit(
         self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
@@ -401,7 +427,7 @@ class _TenantExecutor(Executor):
             else:
                 future.set_result(result)
 
-        self.pool.start(self.tenant, work)
+        self.pool.start(self.tenant, work, is_urgent=self.is_urgent)
         return future
 
 

@@ -1,9 +1,8 @@
 """Let other processes read an ingester: its selections, fragments and partial results.
 
-Owns a pool of reading threads, and a session for each reader. A session holds the
-fragments that the reader may read. It ends when the reader releases it, when it has
-been idle for a while, or when there are too many sessions. Reads from an ended session
-fail, and the reader selects again.
+Owns a session for each reader. A session holds the fragments that the reader may read.
+It ends when the reader releases it, when it has been idle for a while, or when there
+are too many sessions. Reads from an ended session fail, and the reader selects again.
 """
 
 import asyncio
@@ -11,12 +10,12 @@ import secrets
 import threading
 from collections.abc import (
     AsyncIterator,
-    Awaitable,
     Callable,
     Iterator,
     Mapping,
     Sequence,
 )
+from contextlib import AbstractAsyncContextManager
 from contextvars import Context
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -27,9 +26,7 @@ import polars as pl
 
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.scheduler import (
-    TENANTS_AT_ONCE,
     FairSemaphore,
-    FairThreadPool,
 )
 from loki_py.cluster.protocols import Selection, ServedIngester
 from loki_py.cluster.replicas.assignment import are_few
@@ -66,9 +63,6 @@ disk space stays in use after they are deleted."""
 SCOPES_MAX = EPOCHS_MAX + 1
 """Maximum number of scopes that a session caches. A reader needs one for each epoch,
 and one for the time ranges in which the replicas differ."""
-
-READ_THREADS = 2
-"""The number of reading threads per tenant."""
 
 READS_MAX = 8
 """Maximum number of fragments held in memory while they are sent. A single tenant
@@ -147,9 +141,24 @@ class Session:
 
 
 class LeafRunner(Protocol):
-    """Evaluates leaves of plans for queriers in other processes."""
+    """Works for queriers in other processes, within our limits on queries."""
 
-    async def run(self, scoped: Scoped, leaf: LeafSpec, take: Take) -> ReadStats:
+    async def call(self, tenant: str, work: Callable[[], T]) -> T:
+        """Do short work on a worker of the tenant, before its queued work."""
+        ...
+
+    def holding(
+        self, tenant: str, read: Callable[[], EntryBatch]
+    ) -> AbstractAsyncContextManager[EntryBatch]:
+        """Read rows on a worker, and reserve their memory until the block ends.
+
+        Raises: LimitExceeded if there is no memory, and the errors of `read`.
+        """
+        ...
+
+    async def run(
+        self, tenant: str, scoped: Scoped, leaf: LeafSpec, take: Take
+    ) -> ReadStats:
         """Evaluate the fragments; return the read statistics.
 
         Args:
@@ -157,12 +166,12 @@ class LeafRunner(Protocol):
                 thread, but never concurrently. Fragments that cannot change the result
                 are not read.
 
-        Raises: QueryInvalid, DataUnreadable, Unavailable.
+        Raises: QueryInvalid, LimitExceeded, DataUnreadable, Unavailable.
         """
         ...
 
     def close(self) -> None:
-        """Wait for the fragments being evaluated."""
+        """Wait for running work, and refuse more."""
         ...
 
 
@@ -181,6 +190,13 @@ def scope_of(
     return Scope(flags.astype(np.bool_), tuple(request.spans))
 
 
+def _messages_of(batch: EntryBatch, stats: ReadStats) -> Iterator[bytes]:
+    for part in split_batch(batch):
+        shape, rows = encode_batch(part, part.stream)
+        yield encode_message(wire.ReadResponse(shape, encode_counts(stats)), [rows])
+        stats = ReadStats()
+
+
 class ReadCalls:
     """The handlers of an ingester's read calls. Used on one event loop.
 
@@ -196,12 +212,8 @@ class ReadCalls:
         self._ingester = ingester
         self._leaves = leaves
         self._reads = FairSemaphore(READS_MAX)
-        self._threads = FairThreadPool(
-            READ_THREADS * TENANTS_AT_ONCE, each_max=READ_THREADS, name="grpc-read"
-        )
 
     def close(self) -> None:
-        self._threads.close()
         self._leaves.close()
 
     async def select(self, request: wire.SelectRequest, _: memoryview) -> bytes:
@@ -234,21 +246,19 @@ class ReadCalls:
         session = self._session_of(request.tenant, request.session)
         scoped = await self._scoped(session, request.share, bits)
 
-        def encoded() -> Iterator[bytes]:
-            stats = ReadStats()
-            batch = session.read(scoped, request.unit, request.columns.columns(), stats)
-            for part in split_batch(batch):
-                shape, rows = encode_batch(part, part.stream)
-                yield encode_message(
-                    wire.ReadResponse(shape, encode_counts(stats)), [rows]
-                )
-                stats = ReadStats()
+        tenant, columns, stats = request.tenant, request.columns.columns(), ReadStats()
 
-        messages = encoded()
-        async with self._reads.slot(request.tenant):
-            while message := await self._run(
-                request.tenant, lambda: next(messages, b"")
-            ):
+        def rows() -> EntryBatch:
+            nonlocal stats
+            stats = ReadStats()  # a read that finds no memory is repeated
+            return session.read(scoped, request.unit, columns, stats)
+
+        async with (
+            self._reads.slot(tenant),
+            self._leaves.holding(tenant, rows) as batch,
+        ):
+            encode = partial(next, _messages_of(batch, stats), b"")
+            while message := await self._leaves.call(tenant, encode):
                 yield message
 
     async def digests(self, request: wire.DigestsRequest, bits: memoryview) -> bytes:
@@ -258,8 +268,11 @@ class ReadCalls:
         # The read statistics are discarded, because these entries are only hashed to
         # compare replicas.
         read = partial(session.read, scoped, request.unit, Columns(), ReadStats())
-        async with self._reads.slot(request.tenant):
-            found = await self._run(request.tenant, lambda: digests_of(read()))
+        async with (
+            self._reads.slot(request.tenant),
+            self._leaves.holding(request.tenant, read) as batch,
+        ):
+            found = await self._leaves.call(request.tenant, partial(digests_of, batch))
         columns = [found.keys.tobytes(), found.timestamp_ns.tobytes()]
         return encode_message(wire.DigestsResponse(len(found)), columns)
 
@@ -273,7 +286,7 @@ class ReadCalls:
         leaf = leaf_spec_of(request.question)
         restrictions = restrictions_in(session.scan.matchers)
         chosen = replace(scoped, fragments=some, restrictions=restrictions)
-        work = partial(self._leaves.run, chosen, leaf)
+        work = partial(self._leaves.run, request.tenant, chosen, leaf)
         async for message in responses(request.tenant, self._reads, work):
             yield message
 
@@ -313,7 +326,7 @@ class ReadCalls:
     ) -> Scoped:
         scope = partial(session.scoped, request, bits)
         is_quick = request is None or are_few(session.fragments)
-        return scope() if is_quick else await self._run(session.tenant, scope)
+        return scope() if is_quick else await self._leaves.call(session.tenant, scope)
 
     async def _range_digests_of(
         self, tenant: str, found: Selection
@@ -324,7 +337,8 @@ class ReadCalls:
         ):
             return None
         count = partial(found.range_digests, DIGESTS_MAX)
-        return count() if found.are_digests_cached else await self._run(tenant, count)
-
-    def _run(self, tenant: str, work: Callable[[], T]) -> Awaitable[T]:
-        return asyncio.wrap_future(self._threads.of(tenant).submit(work))
+        return (
+            count()
+            if found.are_digests_cached
+            else await self._leaves.call(tenant, count)
+        )

@@ -107,7 +107,9 @@ class IngesterCalls(ReadCalls):
             end_ns=request.end_ns,
         )
         header = wire.PatternsResponse(in_memory.writer, list(in_memory.covered))
-        rows = await asyncio.to_thread(encode_patterns, in_memory.rows)
+        rows = await self._leaves.call(
+            request.tenant, lambda: encode_patterns(in_memory.rows)
+        )
         return encode_message(header, [rows])
 
     async def tail(

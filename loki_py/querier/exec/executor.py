@@ -4,11 +4,16 @@ Each tenant has four kinds of threads. Coordinators wait for the other three kin
 fetchers wait for the object store, callers wait for other processes, and workers only
 compute. No thread waits for its own kind, so a full pool cannot deadlock. Threads start
 when they are needed.
+
+Work for other processes uses the same workers and fetchers, which therefore must never
+wait for another process. It has coordinators of its own, because those of our queries
+may all be waiting for the process that needs one.
 """
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import TypeVar
 
 from loki_py.base.runtime.scheduler import (
@@ -48,6 +53,7 @@ class QueryExecutor:
     ) -> None:
         self._workers_count = threads_count or usable_cores()
         self._coordinators = _pool("leaf", max(LEAVES_MIN, 2 * concurrent_max))
+        self._serving = _pool("served", LEAVES_MIN)
         self._fetchers = _pool("fetch", REQUESTS_MAX)
         self._callers = _pool("call", max(CALLS_MIN, self._workers_count))
         self._workers = _pool("querier", self._workers_count)
@@ -70,18 +76,27 @@ class QueryExecutor:
     def threads_of(self, tenant: str) -> Threads:
         pools = self._fetchers, self._callers, self._workers
         fetchers, callers, workers = (pool.of(tenant) for pool in pools)
-        return Threads(fetchers, callers, workers, self._workers_count)
+        run_if_free = partial(self._workers.run_if_free, tenant)
+        return Threads(fetchers, callers, workers, self._workers_count, run_if_free)
 
     async def coordinate(self, tenant: str, function: Callable[[], T]) -> T:
         """Call a function on a coordinator thread; it may wait for other threads."""
         return await asyncio.wrap_future(self._coordinators.of(tenant).submit(function))
 
-    async def call(self, function: Callable[[], T], *, tenant: str = "") -> T:
+    async def coordinate_served(self, tenant: str, function: Callable[[], T]) -> T:
+        """Like `coordinate`, for another process; the function waits for none."""
+        return await asyncio.wrap_future(self._serving.of(tenant).submit(function))
+
+    async def call(
+        self, function: Callable[[], T], *, tenant: str = "", is_urgent: bool = False
+    ) -> T:
         """Call a function on a worker thread of the tenant.
 
-        The tenant defaults to that of the current job.
+        The tenant defaults to that of the current job. An urgent call is the next that
+        starts.
         """
-        return await asyncio.wrap_future(self._workers.of(tenant).submit(function))
+        workers = self._workers.of(tenant, is_urgent=is_urgent)
+        return await asyncio.wrap_future(workers.submit(function))
 
     def serve_loop(self) -> None:
         """Run a request's `asyncio.to_thread` calls on its tenant's workers."""
@@ -89,7 +104,8 @@ class QueryExecutor:
 
     def close(self) -> None:
         """Wait for running work; queries that need more threads then fail."""
-        for pool in (self._coordinators, self._fetchers, self._callers, self._workers):
+        coordinators = self._coordinators, self._serving
+        for pool in (*coordinators, self._fetchers, self._callers, self._workers):
             pool.close()
 
 

@@ -13,6 +13,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, Future
+from functools import partial
 from itertools import accumulate, chain
 from typing import Any, NamedTuple, cast
 
@@ -61,12 +62,18 @@ sooner, and leaves work for a second worker."""
 
 
 class Threads(NamedTuple):
-    """A tenant's thread pools for object store requests, peer calls and computing."""
+    """A tenant's thread pools for object store requests, peer calls and computing.
+
+    Attributes:
+        run_if_free: runs a function on the calling thread in place of an idle worker;
+            returns False if no worker is idle.
+    """
 
     fetchers: Executor
     callers: Executor
     workers: Executor
     workers_count: int
+    run_if_free: Callable[[Callable[[], None]], bool]
 
     def for_planning(self, pack: Fragment) -> Executor | None:
         """Return the threads that should plan a pack; None for the coordinator."""
@@ -156,9 +163,9 @@ class LeafRun:
             self.listed.append(str(name))
         self.stats.add(stats)
         self.context.note_read(id(self), self.stats.head_bytes + self.stats.block_bytes)
-        for partial in partials:
+        for each in partials:
             self.context.checkpoint()
-            self._add(partial)
+            self._add(each)
 
     @property
     def _left_count(self) -> int:
@@ -290,11 +297,11 @@ class LeafRun:
             self._fetching.popleft()
             self._fetching_bytes -= started.fetch_bytes
             group.append(started)
-        future = None
-        if self._is_alone(group) or _is_cheap([each.task for each in group]):
-            self._evaluation.run(group)
-        else:
-            future = self._threads.workers.submit(self._evaluation.run, group)
+        future, evaluate = None, partial(self._evaluation.run, group)
+        if _is_cheap([each.task for each in group]):
+            evaluate()
+        elif not (self._is_alone(group) and self._threads.run_if_free(evaluate)):
+            future = self._threads.workers.submit(evaluate)
         self._evaluating.append(_Evaluating(group, future))
 
     def _is_alone(self, group: Sequence[StartedTask]) -> bool:

@@ -1,7 +1,7 @@
 """Have other queriers evaluate shards of a metric query, and scan the rest here.
 
 Only packs that need no tombstones and overlap nothing are delegated. If a querier
-fails, its shard is scanned here too.
+fails or lacks the memory, its shard is scanned here too.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.cluster.replicas.partials import decoded_partials, leaf_desc_of
 from loki_py.cluster.replicas.remote_fragments import Peer
 from loki_py.cluster.replicas.source import Suspects
-from loki_py.errors import CorruptData, Unavailable
+from loki_py.errors import CorruptData, LimitExceeded, Unavailable
 from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.plan.planner import Planner
 from loki_py.querier.plan.shards import shards_of
@@ -56,9 +56,7 @@ class QueryShards:
         tenant, limits = run.context.tenant, run.context.limits
         assert limits is not None
         assert run.leaf.spec is not None
-        is_large = (
-            sum(pack.line_bytes for pack in planner.packs) > limits.shard_bytes_max
-        )
+        is_large = sum(p.line_bytes for p in planner.packs) > limits.shard_bytes_max
         independent = list(
             filter(planner.is_independent, planner.packs if is_large else ())
         )
@@ -73,7 +71,7 @@ class QueryShards:
         for name, packs in shards.items():
             keys = sorted(pack.origin for pack in packs)
             request = PacksRequest(tenant, keys, query, planner.restrictions)
-            call = peers[name].fetch("MapPacks", request)
+            call = _fetch_shard(peers[name], request, run)
             calls[name] = asyncio.run_coroutine_threadsafe(call, loop)
         delegated = {pack for packs in shards.values() for pack in packs}
         try:
@@ -84,18 +82,26 @@ class QueryShards:
                 try:
                     messages = run.context.result_of(calls[name])
                     partials = decoded_partials(messages, (), stats)
-                except (Unavailable, CorruptData):
-                    # That querier is unreachable, is stopping, or has no bucket.
+                except (Unavailable, CorruptData, LimitExceeded):
+                    # That querier is down or stopping, or lacks the bucket or memory.
                     now_ns = self.clock.monotonic_ns()
                     loop.call_soon_threadsafe(self._suspects.add, name, now_ns)
                     run.scan([], planner.unopened(run.leaf.sorted_packs(packs)))
                 else:
-                    run.add(
-                        f"remote querier {name} packs={len(packs)}", partials, stats
-                    )
+                    task = f"remote querier {name} packs={len(packs)}"
+                    run.add(task, partials, stats)
+                    del calls[name]
+                    run.context.memory.set((id(run), name), 0)
         finally:
             for future in calls.values():
                 future.cancel()
+
+
+async def _fetch_shard(peer: Peer, request: PacksRequest, run: LeafRun) -> list[bytes]:
+    """Return a shard's messages, with their memory reserved until they are added."""
+    messages = await peer.fetch("MapPacks", request)
+    run.context.memory.set((id(run), peer.instance_id), sum(map(len, messages)))
+    return messages
 
 
 def _able_of(peers: dict[str, Peer], planner: Planner) -> list[str]:

@@ -75,6 +75,8 @@ class Sources:
         tombstones: the active tombstones; None if nothing is ever deleted or expired.
         policy: hides streams from every method, and so from all that reads entries,
             series or labels.
+        coordinate: calls a function of a tenant on a thread that may wait for other
+            processes, which a worker must not do.
     """
 
     ingesters: Sequence[LabelledSource]
@@ -82,6 +84,9 @@ class Sources:
     on_lost: Callable[[str], None] | None = None
     tombstones: ActiveTombstones | None = None
     policy: LabelPolicy = field(default_factory=lambda: UNRESTRICTED)
+    coordinate: Callable[[str, Callable[[], StreamList]], Awaitable[StreamList]] = (
+        lambda _, function: asyncio.to_thread(function)
+    )
     _series_slots: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(SERIES_READ_MAX)
     )
@@ -252,7 +257,7 @@ class Sources:
         if found.missing:
             raise DataUnreadable("; ".join(found.missing))
         async with self._series_slots:
-            live = await asyncio.to_thread(live_streams, found.tenants[0])
+            live = await self.coordinate(tenant, lambda: live_streams(found.tenants[0]))
         return WithWarnings(live, found.gone)
 
 

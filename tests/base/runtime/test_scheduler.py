@@ -103,6 +103,21 @@ def test_busy_tenant_does_not_block_other_tenants_in_the_thread_pool():
     pool.close()
 
 
+def test_work_on_the_calling_thread_takes_the_place_of_a_pool_thread():
+    pool, order, queued = FairThreadPool(8, each_max=1, name="test"), [], []
+
+    def work():
+        queued.append(pool.of("a").submit(order.append, "queued"))
+        queued.append(pool.of("a", is_urgent=True).submit(order.append, "urgent"))
+        assert not pool.run_if_free("a", pytest.fail)
+        order.append("here")
+
+    assert pool.run_if_free("a", work)
+    assert [future.result(60) for future in queued] == [None, None]
+    assert order == ["here", "urgent", "queued"]
+    pool.close()
+
+
 def test_closed_pool_refuses_work_as_not_ready():
     pool = FairThreadPool(8, each_max=2, name="test")
     pool.close()

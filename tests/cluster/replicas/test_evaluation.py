@@ -7,7 +7,7 @@ import msgspec
 import numpy as np
 import pytest
 from fakes.ingesters import FakeIngester, batch_of, group_of
-from fakes.served import served
+from fakes.served import served, served_leaves
 
 from loki_py.cluster.replicas.outbox import Outbox
 from loki_py.cluster.replicas.partials import (
@@ -23,7 +23,6 @@ from loki_py.logql.exec.summaries import SampleBlock
 from loki_py.logql.parser import parse
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.results import Streams
-from loki_py.querier.exec.served import ServedLeaves
 from loki_py.querier.plan.coalesce import REMOTE_ROWS, coalesced
 from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.fragments import BatchFragment
@@ -131,7 +130,7 @@ async def test_fragment_is_not_read_if_its_timestamps_suffice():
     spec = question_about('sum(count_over_time({app="a"}[60s]))')
     scoped = Scoped({0: TimestampsOnly(batch_of(ROWS))})
 
-    stats = await ServedLeaves().run(scoped, spec, [].append)
+    stats = await served_leaves().run("t", scoped, spec, [].append)
 
     assert (stats.units_timed, stats.units_read) == (1, 0)
 
@@ -142,8 +141,8 @@ async def test_older_fragments_are_skipped_once_the_line_limit_is_reached():
     older = [BatchFragment(batch_of([({"app": "a"}, n, "old")])) for n in range(9)]
     partials = []
 
-    stats = await ServedLeaves().run(
-        Scoped(dict(enumerate([*newer, *older]))), spec, partials.append
+    stats = await served_leaves().run(
+        "t", Scoped(dict(enumerate([*newer, *older]))), spec, partials.append
     )
 
     assert stats.units_unneeded >= 2

@@ -97,7 +97,7 @@ class FullLeaves:
         self.error = None
         self.ended = asyncio.Event()
 
-    async def run(self, _fragments, _spec, take, **_):
+    async def run(self, _tenant, _fragments, _spec, take):
         loop = asyncio.get_running_loop()
         many = LogPartial(batch_of([({"app": "a"}, 1, "x" * MESSAGE_BYTES)]), 1)
 

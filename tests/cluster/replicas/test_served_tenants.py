@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 import pyarrow as pa
+from fakes.served import served_leaves
 
 from loki_py.cluster.replicas.serving import READS_MAX, ReadCalls, Session
 from loki_py.model.batch import EntryBatch
@@ -31,13 +32,8 @@ class Slow(BatchFragment):
         return BatchFragment.read(self, columns, stats)
 
 
-class NoLeaves:
-    def close(self):
-        pass
-
-
 async def test_slow_reads_of_one_tenant_do_not_delay_another_tenant():
-    calls = ReadCalls(None, leaves=NoLeaves())
+    calls = ReadCalls(None, leaves=served_leaves())
     slow = Slow(BATCH)
 
     async def count_rows(tenant, fragment):

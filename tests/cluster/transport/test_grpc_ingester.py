@@ -11,7 +11,7 @@ import pyarrow as pa
 import pytest
 from fakes.certificates import Authority
 from fakes.ingesters import FakeIngester, batch_of, group_of, read_all, rows_of
-from fakes.served import served
+from fakes.served import served, served_leaves
 from fakes.wires import Wire
 
 from loki_py.base.runtime.clock import ManualClock, SystemClock
@@ -38,7 +38,6 @@ from loki_py.errors import (
 from loki_py.model.group_batch import PushKind
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.querier.exec.served import ServedLeaves
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
 from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
@@ -404,7 +403,7 @@ async def test_flush_continues_when_its_call_is_cancelled():
 
     ingester.flush = flush
     call = asyncio.create_task(
-        IngesterCalls(ingester, leaves=ServedLeaves()).flush(FlushRequest(), b"")
+        IngesterCalls(ingester, leaves=served_leaves()).flush(FlushRequest(), b"")
     )
     await began.wait()
 
