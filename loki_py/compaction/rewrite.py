@@ -17,6 +17,7 @@ import polars as pl
 import pyarrow as pa
 
 from loki_py.chunks.pack.byte_ranges import SparseFile
+from loki_py.chunks.pack.column_choice import names_by_priority
 from loki_py.chunks.pack.columns import PackColumns
 from loki_py.chunks.pack.order import MERGED_ROW_GROUP_BYTES
 from loki_py.chunks.pack.reader import Pack, row_read
@@ -104,8 +105,14 @@ class Rewriter:
         with ThreadPoolExecutor(FETCH_THREADS, "merge") as pool:
             inputs = list(pool.map(self._opened, merge.packs))
             footers = [each.opened.footer for each in inputs]
-            names = sorted({name for each in footers for name in each.metadata_names})
             has_rest = any(footer.has_rest for footer in footers)
+            span = {"start_ns": merge.start_ns, "end_ns": merge.end_ns}
+            in_span = ((each, each.selection.narrowed(**span)) for each in inputs)
+            names = names_by_priority(
+                {name for footer in footers for name in footer.metadata_names},
+                _batches(pool, in_span, Columns(line=False)),
+                has_rest=has_rest,
+            )
             columns = PackColumns(names, has_rest=has_rest)
             order = MergeOrder(self.streams, _chunks_of(inputs, merge))
             # Half of the free space is left for the new packs and other writers.

@@ -28,6 +28,7 @@ from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.chunks.block.parts import BlockPart
+from loki_py.chunks.pack.column_choice import names_by_priority
 from loki_py.chunks.pack.order import pack_order_of
 from loki_py.chunks.pack.writer import ByteSink, PackSummary, PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
@@ -171,10 +172,15 @@ class _BlockMerge:
         self.ahead: EntryBatch | None = None
         self._files = files
         self._streams, self._numbers = _numbered(tenant, files)
-        self._names = sorted({n for f in files for n in f.file.metadata_names(tenant)})
         self._has_rest = any(local.file.has_rest(tenant) for local in files)
         self._ranks, _ = pack_order_of(self._streams)
         self._slices = list(self._slices_without(without))
+        every = FlushSlice(np.arange(len(self._streams)))
+        self._names = names_by_priority(
+            {name for local in files for name in local.file.metadata_names(tenant)},
+            self._read(every, Columns(line=False)),
+            has_rest=self._has_rest,
+        )
         self.seek(0)
 
     def seek(self, position: int) -> None:

@@ -181,6 +181,18 @@ def test_duplicates_are_found_if_metadata_is_a_column_in_one_pack_only(tmp_path)
     assert [row for row in entries_of(packs) if row[2] == "x"] == [entry]
 
 
+def test_frequent_metadata_name_moves_from_the_map_to_a_column(tmp_path):
+    many = {f"name{n}": "1" for n in range(METADATA_COLUMNS_MAX)}
+    traced = [({"app": "a"}, START + n, "x", {"trace_id": "1"}) for n in (1, 2)]
+    store, rows = MemoryStore(), [({"app": "a"}, START, "y", many), *traced]
+    flush(store, rows, now_ns=START)
+
+    [pack], _ = merged(store, tmp_path)
+
+    assert "trace_id" in pack.footer.metadata_names
+    assert entries_of([pack]) == rows
+
+
 def test_packs_of_all_versions_merge(tmp_path):
     store, old, serial = MemoryStore(), released_packs(), count()
     for pack in old:

@@ -15,6 +15,7 @@ from fakes.scans import batches_of
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.chunks.pack.reader import Pack
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
 from loki_py.errors import DataUnreadable, DurabilityFailed, NotReady
@@ -22,7 +23,7 @@ from loki_py.index.files import decode_index_file
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.ingester.wal.segment_file import Disk
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
@@ -242,6 +243,19 @@ async def test_flush_writes_a_pack_and_an_index_file_that_lists_the_pack(tmp_pat
         assert chunks["entries"].sum() == 3
         assert (await ingester.select("t", ALL)).packs_covered == set(packs)
         assert await rows_of(ingester) == expected(rig, *THREE)
+
+
+async def test_flush_gives_a_column_to_a_frequent_name_that_came_last(tmp_path):
+    rig = IngesterRig(tmp_path)
+    rare = {f"name{n}": ["1"] for n in range(METADATA_COLUMNS_MAX)}
+    async with rig.ingester() as ingester:
+        await ingester.push(group_of("t", rig.batch((0, 0, "first"), **rare)))
+        await ingester.push(group_of("t", rig.batch(*THREE, trace_id=[*"abc"])))
+        await ingester.flush()
+
+    [key] = rig.store.list("t/packs/")
+    pack = Pack.open(pa.py_buffer(rig.store.get(key)))
+    assert "trace_id" in pack.footer.metadata_names
 
 
 async def test_flushed_files_stay_in_the_hot_tier_across_a_restart(tmp_path):

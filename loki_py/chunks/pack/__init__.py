@@ -3,7 +3,7 @@
 The format: `schema`, `order`, `format`, `parquet_footer`, `footer`; its optional parts
 `bloom_filters`, `rollups`, `promoted_fields` and `digests`.
 
-Writing: `writer`, with `columns` and `rollup_writer`.
+Writing: `writer`, with `column_choice`, `columns` and `rollup_writer`.
 
 Reading: `selection` chooses rows, `reader` says which `byte_ranges` they need, and
 `decoding` decodes them, with `row_selection`. Queries use `scan`,

@@ -81,7 +81,8 @@ class PackWriter:
     Args:
         sink: where the bytes go, in order.
         writer: the instance that writes, recorded for debugging.
-        metadata_names: every metadata name that will occur as a column.
+        metadata_names: every metadata name that will occur as a column. If there are
+            too many, the first ones get the pack's columns.
         has_rest: whether any batch has `metadata_rest`.
         is_merged: whether the compactor writes the pack.
         has_digests: whether to store range digests, by which replicas are compared.
