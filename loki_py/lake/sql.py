@@ -116,14 +116,32 @@ def connect(
 
 
 def _columns_of(table: LakeTable, layout: PackLayout, fixed: Sequence[str] = ()) -> str:
-    """Return the expressions for the table's columns in packs of this layout."""
+    """Return the expressions for the table's columns in packs of this layout.
+
+    A name's column has all its values, wherever the pack stores them. So has the map,
+    for a name without a column in the table.
+    """
     columns = [*(fixed or map(_identifier, _TYPES))]
-    columns.append(REST if layout.has_rest else f"NULL::{_MAP} AS {REST}")
+    columns.append(f"{_rest_of(table, layout)} AS {REST}")
     for name, column in table.columns.items():
-        stored = layout.metadata.get(name)
-        value = "NULL::VARCHAR" if stored is None else _identifier(stored)
+        value = f"{REST}[{_literal(name)}]" if layout.has_rest else "NULL::VARCHAR"
+        if name in layout.metadata:
+            value = _identifier(layout.metadata[name])
         columns.append(f"{value} AS {_identifier(column)}")
     return ", ".join(columns)
+
+
+def _rest_of(table: LakeTable, layout: PackLayout) -> str:
+    """Return the expression for the pack's map and its columns that the table lacks."""
+    rest = REST if layout.has_rest else f"NULL::{_MAP}"
+    others = {n: each for n, each in layout.metadata.items() if n not in table.columns}
+    if not others:
+        return rest
+    names = ", ".join(map(_literal, others))
+    values = ", ".join(map(_identifier, others.values()))
+    pairs = f"list_zip([{names}], [{values}])"
+    present = f"list_filter({pairs}, lambda pair: pair[2] IS NOT NULL)"
+    return f"map_concat({rest}, map_from_entries({present}))"
 
 
 def _identifier(text: str) -> str:

@@ -2,7 +2,7 @@
 
 import hashlib
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from enum import Enum
 
 from msgspec import Struct
@@ -123,20 +123,26 @@ def digest_of(texts: Iterable[str]) -> str:
 def columns_of(days: Iterable[TableDay], before: Mapping[str, str]) -> dict[str, str]:
     """Return the table's column for each metadata name.
 
+    If there are too many names, those that are columns in the most packs are chosen.
     A column keeps its name as long as it exists. A new column's name gets `_` appended
     until it is unique; case is ignored, because some engines ignore it. Metadata names
     that share a field id get no column, as readers could not tell their values apart.
     """
-    names = {name for day in days for each in day.layouts for name in each.metadata}
-    names.update(ROLLUP_NAMES)
+    packs = Counter[str]()
+    for day in days:
+        for layout, count in Counter(file.layout for file in day.files).items():
+            packs.update(dict.fromkeys(day.layouts[layout].metadata, count))
+    names = {*packs, *ROLLUP_NAMES}
     ids = Counter(map(metadata_id_of, names))
-    wanted: Sequence[str] = sorted(
+    wanted = sorted(
         (name for name in names if ids[metadata_id_of(name)] == 1),
         key=lambda name: (name not in before, name not in ROLLUP_NAMES, name),
     )
+    ranked = sorted(wanted, key=lambda name: (name not in ROLLUP_NAMES, -packs[name]))
+    chosen = set(ranked[:METADATA_COLUMNS_MAX])
     taken = {"", *FIXED_COLUMNS}
     columns = {}
-    for name in wanted[:METADATA_COLUMNS_MAX]:
+    for name in filter(chosen.__contains__, wanted):
         column = before.get(name, name)
         while column.lower() in taken:
             column += "_"
