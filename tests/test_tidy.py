@@ -62,7 +62,7 @@ MAY_DO_IO = {
     "ingester.disk_id", "ingester.own_holder", "ingester.repair", "ingester.unflushed",
     "compaction.cleaning", "compaction.disk_share", "compaction.external_sort",
     "compaction.holds", "compaction.index_jobs", "compaction.installations",
-    "compaction.merging",
+    "compaction.conflicts", "compaction.merging",
     "compaction.output", "compaction.policy", "compaction.preview",
     "compaction.reports", "compaction.rewrite", "compaction.tenant",
     "compaction.verify", "compaction.workspace",

@@ -9,7 +9,7 @@ Reading order:
 - Pure modules: `catalog`, `windows`, `schedule`, `size_limits`, `retention_rules`,
   `plan`, `merge`.
 - `process` starts a child process, which runs `external_sort`, `output`, `rewrite`,
-  `workspace`, `merging` and `index_jobs`.
+  `workspace`, `merging`, `conflicts` and `index_jobs`.
 - In the server: `installations`, `holds`, `disk_share`, `policy`, `cleaning`,
   `reports`, `tenant`, `preview`, `service`.
 - For the command line: `verify`.

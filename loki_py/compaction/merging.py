@@ -262,6 +262,8 @@ def _publish(
         space.publish, job.tenant, deletes_applied=applied, flushed_ns=flushed_ns
     )
     siblings = [publish(day, packs) for day, packs in days]
+    if job.group.has_tail:
+        publish = partial(publish, flushed_ns=job.files[-1].flushed_ns)
     commit = publish(
         job.day,
         last,

@@ -1,7 +1,8 @@
 """Decide which index files are merged together.
 
 Recent files are merged in size tiers, so that an entry is rewritten a logarithmic
-number of times. Files that hold replicas of the same entries are merged immediately.
+number of times. Files that hold replicas of the same entries are merged immediately,
+and so are files that conflict (see `conflicts`), unless that would cost too much.
 When a window of a day is closed (see `groups_of`), all of its files are merged into
 one. A small day is a single window; `windows` divides a large one.
 
@@ -12,7 +13,7 @@ Pure.
 """
 
 from bisect import bisect
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import accumulate, combinations
 from typing import NamedTuple
 
@@ -37,7 +38,12 @@ if the file weighs this many times as much as all others in the merge."""
 TINY_PACK_SHARE = 1 / 8
 """A pack below this share of the usual size is merged with others in any case."""
 
+CONFLICT_RATIO = 16
+"""For a conflict, a file that was just merged is rewritten up to this many times the
+weight of the other files."""
+
 Files = tuple[FileSummary, ...]
+FindConflicts = Callable[[Files], Mapping[str, int]]
 
 
 class Group(NamedTuple):
@@ -48,12 +54,15 @@ class Group(NamedTuple):
         settled: the packs that stay unless they lose rows or may have duplicates.
         cuts_ns: where windows begin, ascending; no new pack or file spans a cut.
         pack_bytes: the compressed size at which another pack is started.
+        has_tail: whether a cut divides the files' window. The file after that cut takes
+            the place of the last source in flush order, rather than that of the first.
     """
 
     files: Files
     settled: frozenset[str] = frozenset()
     cuts_ns: tuple[int, ...] = ()
     pack_bytes: int = windows.PACK_BYTES_MAX
+    has_tail: bool = False
 
     @classmethod
     def alone(cls, file: FileSummary, live: Sequence[FileSummary]) -> "Group":
@@ -64,7 +73,11 @@ class Group(NamedTuple):
 
 
 def groups_of(
-    files: Sequence[FileSummary], *, now_ns: int, closed_ns: int | None
+    files: Sequence[FileSummary],
+    *,
+    now_ns: int,
+    closed_ns: int | None,
+    find_conflicts: FindConflicts = lambda _: {},
 ) -> list[Group]:
     """Return the groups of live files that are due to be merged; groups are disjoint.
 
@@ -74,6 +87,8 @@ def groups_of(
     Args:
         closed_ns: a window is closed once this much time has passed since both its end
             and its last new file. None closes all windows.
+        find_conflicts: see `conflicts`; called only for files of an open window that
+            overlap in time, if no other merge is due there.
     """
     files = sorted(files, key=lambda f: (f.flushed_ns, f.oldest_ns, f.newest_ns, f.key))
     misplaced = [*_runs(files, {file.key for file in files if not file.is_in_place})]
@@ -91,24 +106,25 @@ def groups_of(
             days.setdefault(day_number_of(file.newest_ns), []).append(file)
     for day, found in days.items():
         if not any(first <= day <= last for first, last in spans):
-            cuts_ns, pack_bytes = windows.cuts_of(found), windows.pack_bytes_of(found)
-            groups += [
-                Group(run, _settled(run, cuts_ns, pack_bytes), (*cuts_ns,), pack_bytes)
-                for run in _due_in_day(found, cuts_ns, now_ns, closed_ns)
-            ]
+            groups += _due_in_day(found, now_ns, closed_ns, find_conflicts)
     return groups
 
 
 def _due_in_day(
     files: Sequence[FileSummary],
-    cuts_ns: Sequence[int],
     now_ns: int,
     closed_ns: int | None,
-) -> Iterator[Files]:
+    find_conflicts: FindConflicts,
+) -> Iterator[Group]:
     """Yield the groups of one day. Files that span windows are split first.
 
     The flushed files of those windows join them, as they may be their replicas.
     """
+    cuts_ns, pack_bytes = windows.cuts_of(files), windows.pack_bytes_of(files)
+
+    def group_of(run: Files) -> Group:
+        return Group(run, _settled(run, cuts_ns, pack_bytes), (*cuts_ns,), pack_bytes)
+
     spanned: set[int] = set()
     by_window: dict[int, list[FileSummary]] = {}
     chosen: set[str] = set()
@@ -120,14 +136,52 @@ def _due_in_day(
             chosen.add(file.key)
     waiting = (file for window in spanned for file in by_window.pop(window, ()))
     chosen.update(file.key for file in waiting if not file.is_merged)
-    yield from _runs(files, chosen)
+    yield from map(group_of, _runs(files, chosen))
     ends_ns = [*cuts_ns, (day_number_of(files[0].newest_ns) + 1) * DAY_NS]
     for window, found in by_window.items():
         if closed_ns is None or _is_closed(found, ends_ns[window], now_ns, closed_ns):
             runs = _runs(found, {file.key for file in found})
-            yield from (run for run in runs if len(run) > 1 or _gains_alone(run[0]))
-        else:
-            yield from filter(_is_due, _runs(found, _smallest_tier(found)))
+            yield from (group_of(r) for r in runs if len(r) > 1 or _gains_alone(r[0]))
+        elif tiers := [*filter(_is_due, _runs(found, _smallest_tier(found)))]:
+            yield from map(group_of, tiers)
+        elif overlapping := _overlapping(found):
+            first_ns = find_conflicts(overlapping)
+            # No other file has a timestamp of a stream in common with these, so they
+            # may be merged past it.
+            if run := tuple(file for file in overlapping if file.key in first_ns):
+                start_ns = min(first_ns.values())
+                yield from _for_conflict(group_of(run), start_ns, now_ns, closed_ns)
+
+
+def _overlapping(files: Sequence[FileSummary]) -> Files:
+    """Return the files that overlap another in time, as many as one merge can take."""
+    some = files[:FILES_AT_ONCE_MAX]
+    return tuple(f for f in some if any(f.overlaps(o) for o in some if o is not f))
+
+
+def _for_conflict(
+    group: Group, start_ns: int, now_ns: int, closed_ns: int
+) -> Iterator[Group]:
+    """Yield the merge of files whose conflict begins at `start_ns`, unless it waits.
+
+    If the files continue a large one, the next flush will probably conflict with their
+    newest entries again. A cut at `start_ns` keeps the older ones out of that merge, or
+    each flush would rewrite the whole window. If much lies after the cut, the merge
+    waits until the other files have grown, or the large one is `closed_ns` old.
+    """
+    *others, large = sorted(group.files, key=lambda file: file.weight_bytes)
+    if large.weight_bytes < TINY_PACK_SHARE * group.pack_bytes:
+        yield group
+        return
+    share = 1.0
+    if large.oldest_ns < start_ns <= large.newest_ns < max(f.newest_ns for f in others):
+        cuts_ns = sorted([*group.cuts_ns, start_ns])
+        group = group._replace(cuts_ns=(*cuts_ns,), has_tail=True)
+        share = windows.share_in(large, start_ns, large.newest_ns + 1)
+    others_bytes = sum(file.weight_bytes for file in others)
+    is_cheap = share * large.weight_bytes <= CONFLICT_RATIO * others_bytes
+    if is_cheap or not large.is_merged or abs(now_ns - large.written_ns) >= closed_ns:
+        yield group
 
 
 def _gains_alone(file: FileSummary) -> bool:

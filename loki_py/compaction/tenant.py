@@ -22,13 +22,14 @@ from loki_py.compaction.catalog import (
     written_ns_of,
 )
 from loki_py.compaction.cleaning import Cleaner
+from loki_py.compaction.conflicts import find_conflicts
 from loki_py.compaction.index_jobs import index_pack, summarize
 from loki_py.compaction.merging import MergeJob, drop_files, merge_files
 from loki_py.compaction.policy import AgeClock, CompactionPolicy
 from loki_py.compaction.process import JobRunner
 from loki_py.compaction.reports import Report
 from loki_py.compaction.rewrite import PackDamaged
-from loki_py.compaction.schedule import Group, groups_of
+from loki_py.compaction.schedule import Files, Group, groups_of
 from loki_py.compaction.size_limits import Cutoff, days_over
 from loki_py.compaction.workspace import AtStep
 from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
@@ -154,6 +155,8 @@ class TenantCompactor:
         # By index file key: the tombstones that a merge last tried on the file, and
         # whether the file is known to have no entry that matches them.
         self._tried: dict[str, tuple[Due, bool]] = {}
+        # The results of `find_conflicts` that were last needed, by the files' keys.
+        self._conflicts: dict[frozenset[str], dict[str, int]] = {}
         self._outdated: Collection[str] = ()
         self._scrubbed: tuple[Tombstones, int] | None = None
         self._merge_ages = AgeClock[str](tools.clock)
@@ -186,6 +189,7 @@ class TenantCompactor:
         if kind.is_manual:
             for memory in (self.bad_packs, self._tried, self.catalog.damaged):
                 memory.clear()
+            self._conflicts.clear()
         await self._call(self.update_due)
         # Ingesters must flush the entries to be deleted before we list the packs.
         evicted = [r for r in self._due.unprocessed if await self._evict(r)]
@@ -252,12 +256,11 @@ class TenantCompactor:
         self._due = tools.policy.at_present(self._due)
 
     def due_merges(self, kind: Round) -> list[MergeJob]:
-        """Return the merges to do next; each file is in at most one merge."""
-        tools, due = self._tools, kind.scheduled(self._due)
+        """Return the merges to do next; each file is in at most one. Blocking."""
+        due = kind.scheduled(self._due)
         live = self.catalog.live()
         readable = [f for f in live if pack_keys_of([f]).isdisjoint(self.bad_packs)]
-        closed_ns = None if kind.closed else tools.closed_ns
-        groups = groups_of(readable, now_ns=tools.clock.now_ns(), closed_ns=closed_ns)
+        groups = self._groups_of(readable, kind)
         grouped = {file.key for group in groups for file in group.files}
         others = [file for file in live if file.key not in grouped]
         removing = [file for file in others if self._has_untried_removals(file, due)]
@@ -300,6 +303,22 @@ class TenantCompactor:
         if due.retention == FOR_EVER or age_ns < self._tools.delay_ns:
             due = replace(due, retention=FOR_EVER, now_ns=0)
         return due.tombstones()
+
+    def _groups_of(self, files: Sequence[FileSummary], kind: Round) -> list[Group]:
+        tools, known, self._conflicts = self._tools, self._conflicts, {}
+
+        def conflicts_of(some: Files) -> dict[str, int]:
+            keys = frozenset(file.key for file in some)
+            if keys not in known:
+                known[keys] = tools.jobs.run(find_conflicts, some)
+            return self._conflicts.setdefault(keys, known[keys])
+
+        return groups_of(
+            files,
+            now_ns=tools.clock.now_ns(),
+            closed_ns=None if kind.closed else tools.closed_ns,
+            find_conflicts=conflicts_of,
+        )
 
     def _has_untried_removals(self, file: FileSummary, due: Due) -> bool:
         """Return whether a file has due tombstones that were not yet tried on it."""
@@ -362,7 +381,8 @@ class TenantCompactor:
         failed: list[set[str]] = []
         until_ns = None  # every tenant gets one large merge, however late its turn is
         for _ in range(PASSES_MAX):
-            jobs = [job for job in self.due_merges(kind) if job.keys not in failed]
+            due = await self._call(self.due_merges, kind)
+            jobs = [job for job in due if job.keys not in failed]
             for job in sorted(jobs, key=lambda job: not is_small(job.line_bytes)):
                 if not is_small(job.line_bytes):
                     if until_ns and self._tools.clock.monotonic_ns() >= until_ns:

@@ -55,7 +55,7 @@ def _starts_of(
     """Yield the starts of the windows into which a time range is divided."""
     end_ns = start_ns + length_ns
     files = [f for f in files if f.oldest_ns < end_ns and start_ns <= f.newest_ns]
-    weights = [file.weight_bytes * _share_in(file, start_ns, end_ns) for file in files]
+    weights = [file.weight_bytes * share_in(file, start_ns, end_ns) for file in files]
     merged = (weight for weight, f in zip(weights, files, strict=True) if f.is_merged)
     additions_bytes = sum(weights) - max(merged, default=0)
     fits = sum(weights) <= JOB_BYTES or additions_bytes <= ADDITIONS_SHARE * JOB_BYTES
@@ -67,7 +67,7 @@ def _starts_of(
         yield from _starts_of(files, part_start_ns, part_ns, divisions[1:])
 
 
-def _share_in(file: FileSummary, start_ns: int, end_ns: int) -> float:
+def share_in(file: FileSummary, start_ns: int, end_ns: int) -> float:
     """Return the share of a file in a time range, if its entries are evenly spread."""
     inside_ns = min(file.newest_ns + 1, end_ns) - max(file.oldest_ns, start_ns)
     return inside_ns / (file.newest_ns + 1 - file.oldest_ns)

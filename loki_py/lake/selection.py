@@ -3,7 +3,7 @@
 Queries drop duplicates while they read, but other engines cannot. The packs of one
 index file contain no duplicates. Two index files can share an entry only if a stream's
 time ranges in them overlap. In that case the smaller file is left out until the
-compactor has merged the two.
+compactor has merged the two; see `compaction.conflicts`.
 
 Blocking; reads the footers of the days that have changed.
 """
@@ -19,6 +19,7 @@ import polars as pl
 from loki_py.chunks.pack.footer import PackFooter
 from loki_py.chunks.pack.schema import SERVICE
 from loki_py.compaction.catalog import Catalog, FileSummary, folder_of
+from loki_py.compaction.conflicts import SPAN_COLUMNS, first_overlap_ns, spans_of
 from loki_py.config.units import DAY_NS
 from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.index.files import PackRef
@@ -37,8 +38,6 @@ FIELD_IDS_VERSION = 3
 """The first pack format version in which columns have Parquet field ids."""
 
 FETCH_THREADS = 8
-
-_SPANS = {"fingerprint": pl.UInt64, "from": pl.Int64, "through": pl.Int64}
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +92,7 @@ def _day_of(
     layouts: list[PackLayout] = []
     missing: list[int] = []
     outdated: list[str] = []
-    taken, is_final = pl.DataFrame(schema=_SPANS), True
+    taken, is_final = pl.DataFrame(schema=SPAN_COLUMNS), True
     for file in sorted(files, key=lambda file: -file.size_bytes):
         has_spans = any(file.overlaps(each) for each in files if each is not file)
         try:
@@ -104,8 +103,9 @@ def _day_of(
             is_final = False
             continue
         old = [pack.key for pack in packs if pack.file is None]
-        spans = _spans_of(packs) if has_spans else taken.clear()
-        if old or _overlap(taken, spans):
+        chunks = [pack.spans for pack in packs if pack.spans is not None]
+        spans = spans_of(chunks) if has_spans else taken.clear()
+        if old or (has_spans and first_overlap_ns(taken, spans) is not None):
             missing.append(file.oldest_ns)
             outdated += old
             continue
@@ -128,7 +128,7 @@ def _day_of(
 def _read(store: ObjectStore, ref: PackRef, *, has_spans: bool) -> _Pack:
     footer = open_pack(store, ref).footer
     layout = PackLayout(dict(footer.metadata_columns), footer.has_rest)
-    spans = footer.chunks.select(*_SPANS) if has_spans else None
+    spans = footer.chunks.select(*SPAN_COLUMNS) if has_spans else None
     if footer.version < FIELD_IDS_VERSION:
         return _Pack(ref.key, None, layout, spans)
     times = int(footer.min_ns.min()), int(footer.max_ns.max())
@@ -148,23 +148,6 @@ def _services_of(footer: PackFooter) -> tuple[str, str] | None:
             return None
         names += statistics.min, statistics.max
     return min(names), max(names)
-
-
-def _spans_of(packs: Sequence[_Pack]) -> pl.DataFrame:
-    """Return the oldest and the newest time of each stream."""
-    chunks = pl.concat([pack.spans for pack in packs if pack.spans is not None])
-    return chunks.group_by("fingerprint").agg(pl.min("from"), pl.max("through"))
-
-
-def _overlap(some: pl.DataFrame, others: pl.DataFrame) -> bool:
-    if some.is_empty():
-        return False
-    return not (
-        some.join(others, on="fingerprint")
-        .filter(pl.col("from") <= pl.col("through_right"))
-        .filter(pl.col("from_right") <= pl.col("through"))
-        .is_empty()
-    )
 
 
 def _start_ns_of(day: str) -> int:

@@ -13,6 +13,7 @@ from fakes.lakes import LakeWorld, lines_of
 from loki_py.base.system.extras import require_extra
 from loki_py.chunks.pack.schema import metadata_id_of
 from loki_py.compaction.catalog import pack_keys_of
+from loki_py.compaction.verify import CheckedCatalog
 from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.lake import table as tables
 from loki_py.lake.iceberg import COMPLETE_PROPERTY
@@ -54,10 +55,14 @@ async def test_unmerged_pack_is_left_out_only_if_it_overlaps_another_in_a_stream
     assert world.table().properties[COMPLETE_PROPERTY] == "2023-11-15T15:00:00+00:00"
 
     flush(world.store, large[60:62], now_ns=NOON + DAY)
-    await world.run(closed=False)
-
+    catalog = CheckedCatalog.of(world.store, "t").catalog
+    world.compactor.tools.tables.update("t", catalog, may_remove=False)
     assert len(lines_of(world.table())) == 24_001
     assert world.table().properties[COMPLETE_PROPERTY] == "2023-11-15T12:01:00+00:00"
+
+    await world.run(closed=False)
+    assert len(lines_of(world.table())) == 24_001
+    assert world.table().properties[COMPLETE_PROPERTY] == "2023-11-15T15:00:00+00:00"
 
 
 async def test_filters_on_time_and_service_prune_data_files(world):
@@ -203,11 +208,49 @@ async def test_metadata_columns_get_distinct_names_that_match_in_iceberg_and_sql
     assert by_sql.column_names == world.table().schema().as_arrow().names
 
 
+async def test_sql_finds_all_values_of_a_name_wherever_packs_store_it(
+    world, monkeypatch
+):
+    """`user` is a column in two packs and in the map of one; `rare` gets no column."""
+    monkeypatch.setattr(tables, "METADATA_COLUMNS_MAX", 3)
+    stored = [
+        ({"user": "a", "rare": "r"}, {}),
+        ({"user": "b"}, {}),
+        ({}, {"user": "c"}),
+    ]
+    for n, (columns, rest) in enumerate(stored):
+        row = {"app": "a"}, NOON + n, "", columns, rest
+        flush(world.store, [row], now_ns=NOON)
+
+    with connect(world.store, live_table(world.space, "t"), "s3://bucket/") as database:
+        query = """SELECT "user", metadata['rare'] FROM logs ORDER BY nanos"""
+        found = database.sql(query).fetchall()
+
+    assert found == [("a", "r"), ("b", None), ("c", None)]
+
+
+def day_of(*names):
+    """Return a day with a pack for each of these metadata names."""
+    files = (tables.DataFile("", 0, 0, 1, 0, 0, None, n) for n in range(len(names)))
+    layouts = (tables.PackLayout({name: name}, has_rest=False) for name in names)
+    return tables.TableDay("", tuple(files), tuple(layouts))
+
+
+def test_name_in_more_packs_displaces_a_column_but_renames_none(monkeypatch):
+    monkeypatch.setattr(tables, "METADATA_COLUMNS_MAX", 4)
+    days = [day_of("a", "b", "z", "Z"), day_of("Z", "z"), day_of("Z")]
+
+    columns = tables.columns_of(days, {"a": "a", "z": "z"})
+
+    assert columns == {"Z": "Z_", "z": "z"} | {
+        n: n for n in ("detected_level", "level")
+    }
+
+
 def test_metadata_names_with_colliding_field_ids_get_no_column(monkeypatch):
     monkeypatch.setattr(tables, "metadata_id_of", lambda n: metadata_id_of(n.upper()))
-    layouts = tuple(tables.PackLayout({n: n}, has_rest=False) for n in ("a", "A", "b"))
 
-    columns = tables.columns_of([tables.TableDay("", layouts=layouts)], {"a": "a"})
+    columns = tables.columns_of([day_of("a", "A", "b")], {"a": "a"})
 
     assert [*columns] == ["b", "detected_level", "level"]
 
