@@ -8,6 +8,7 @@ from fakes.required import summary
 from suites import TESTS, is_left_out
 
 from launcher.member import Member
+from loki_py.base.runtime import reloading
 
 NIGHTLY_PROPERTY_S_MAX = 1_800
 """10,000 examples need more time than the usual timeout allows."""
@@ -35,6 +36,7 @@ def pytest_configure(config):
     nightly = config.getoption("--nightly")
     hypothesis.settings.load_profile("nightly" if nightly else "default")
     Member.prefix = "env", f"PYTHONPATH={TESTS}/fakes/without_pandas"
+    reloading.SETTLE_S = 0  # in this process, only `slow_writer` waits for files
 
 
 def pytest_ignore_collect(collection_path, config):

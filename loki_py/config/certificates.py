@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.reloading import Contents, read_settled, settling_s
 from loki_py.config.grpc_schema import GrpcClientConfig, ServerTlsConfig
 from loki_py.config.ring_schema import EtcdConfig
 from loki_py.config.units import NS_PER_S
@@ -29,17 +30,26 @@ ClientFiles: TypeAlias = tuple[bytes | None, ...]
 _log = logger_of("certificates")
 
 
-def read_client_files(tls: GrpcClientConfig | EtcdConfig) -> ClientFiles:
+def read_client_files(
+    tls: GrpcClientConfig | EtcdConfig, known: ClientFiles
+) -> ClientFiles:
     """Read a gRPC client's TLS files.
+
+    Args:
+        known: is returned while the files are changing; if it is empty, the call waits.
 
     Raises: OSError, also if key and certificate do not belong together, as while they
     are being replaced.
     """
+    names = tls.tls_ca_path, tls.tls_key_path, tls.tls_cert_path
+    paths = [Path(name) for name in names if name]
+    if known and settling_s(paths):
+        return known
+    contents = iter(read_settled(paths))
     if tls.tls_cert_path:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_cert_chain(tls.tls_cert_path, tls.tls_key_path)
-    paths = tls.tls_ca_path, tls.tls_key_path, tls.tls_cert_path
-    return tuple(Path(path).read_bytes() if path else None for path in paths)
+    return tuple(next(contents) if name else None for name in names)
 
 
 class ServerCertificates:
@@ -58,21 +68,22 @@ class ServerCertificates:
 
     def __init__(self, config: ServerTlsConfig, *, is_one_way: bool = False) -> None:
         self._config, self._is_one_way = config, is_one_way
-        self._files: tuple[bytes, ...] = ()
+        names = config.cert_file, config.key_file, config.client_ca_file
+        self._paths = [Path(name) for name in names if name]
+        self._files: Contents = ()
         self.on_new_authorities: list[Callable[[], object]] = []
         self.load()
         self.context = self._new_context()
         self.context.sni_callback = self._choose
 
     def load(self) -> None:
-        """Read the files, and use them if they changed.
+        """Read the files, and use them if they changed. Blocking.
 
         Raises: ConfigInvalid; the last valid files then stay in use.
         """
         config = self._config
-        paths = (config.cert_file, config.key_file, config.client_ca_file)
         try:
-            files = tuple(Path(path).read_bytes() for path in paths if path)
+            files = read_settled(self._paths)
             if files == self._files:
                 return
             newest = self._new_context()
@@ -88,8 +99,9 @@ class ServerCertificates:
         import grpc  # noqa: PLC0415  # slow to import, and only needed with gRPC
 
         def configured() -> Any:
-            with contextlib.suppress(ConfigInvalid):
-                self.load()
+            if not settling_s(self._paths):  # a handshake must not wait for a writer
+                with contextlib.suppress(ConfigInvalid):
+                    self.load()
             cert, key, *authority = self._files
             return grpc.ssl_server_certificate_configuration(
                 [(key, cert)], root_certificates=authority[0] if authority else None

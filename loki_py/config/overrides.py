@@ -14,8 +14,8 @@ from prometheus_client import CollectorRegistry
 from loki_py.base.encoding.text import text_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
-from loki_py.base.runtime.reloading import failure_text
-from loki_py.base.runtime.tasks import TaskService
+from loki_py.base.runtime.reloading import Contents, failure_text, read_settled
+from loki_py.base.runtime.tasks import TaskService, in_own_thread
 from loki_py.config.limits import Limits, parse_overrides, parse_push_error_switches
 from loki_py.errors import ConfigInvalid
 
@@ -52,7 +52,7 @@ class FileOverrides(TaskService):
         self._paths = tuple(paths)
         self._period_s = period_ns / 1e9
         self._check = check
-        self._texts: tuple[str, ...] = ()
+        self._contents: Contents = ()
         self.tenants: Mapping[str, Limits] = {}
         self.logs_push_errors: Mapping[str, bool] = {}
         self.error = ""
@@ -74,22 +74,12 @@ class FileOverrides(TaskService):
         return self.tenants.get(tenant, self.defaults)
 
     def load(self) -> None:
-        """Read the files and apply their limits; on any error, apply nothing.
+        """Read the files and apply their limits; on any error, apply nothing. Blocking.
 
         Raises: ConfigInvalid, naming the file. Any error sets the success metric to 0.
         """
-        try:
-            texts = tuple(_read(path) for path in self._paths)
-            if texts != self._texts:
-                self.tenants, self.logs_push_errors = self._parse(texts)
-                self._texts = texts
-                _log_remarks(self.tenants)
-        except Exception:
-            self._succeeded.set(0)
-            self._failures.inc()
-            raise
-        self._succeeded.set(1)
-        self._succeeded_at.set_to_current_time()
+        with self._counted():
+            self._apply(self._read())
 
     async def start(self) -> None:
         """Read the files once, then again every period.
@@ -107,26 +97,47 @@ class FileOverrides(TaskService):
         while self._paths:
             await asyncio.sleep(self._period_s)
             try:
-                self.load()
+                with self._counted():
+                    self._apply(await in_own_thread(self._read, name="reload"))
                 self.error = ""
             except Exception as error:  # noqa: BLE001  # the file may be fixed later
                 self.error = failure_text(error)
                 _log.error("overrides are not reloaded", error=self.error)
 
-    def _parse(
-        self, texts: Sequence[str]
-    ) -> tuple[Mapping[str, Limits], Mapping[str, bool]]:
+    @contextmanager
+    def _counted(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception:
+            self._succeeded.set(0)
+            self._failures.inc()
+            raise
+        self._succeeded.set(1)
+        self._succeeded_at.set_to_current_time()
+
+    def _read(self) -> Contents:
+        try:
+            return read_settled(self._paths, self._contents)
+        except OSError as error:
+            raise ConfigInvalid(f"{error.filename}: {error.strerror}") from None
+
+    def _apply(self, contents: Contents) -> None:
+        if contents == self._contents:
+            return
         tenants: dict[str, Limits] = {}
         switches: dict[str, bool] = {}
-        for path, text in zip(self._paths, texts, strict=True):
+        for path, data in zip(self._paths, contents, strict=True):
             with _errors_at(f"{path}: "):
+                text = text_of(data)
                 for tenant, limits in parse_overrides(text, self.defaults).items():
                     with _errors_at(f"overrides.{tenant}: "):
                         self._check(limits)
                     tenants[tenant] = limits
                 if "limited_log_push_errors" in text:  # parsing a long file is slow
                     switches |= parse_push_error_switches(text)
-        return tenants, switches
+        self.tenants, self.logs_push_errors = tenants, switches
+        self._contents = contents
+        _log_remarks(tenants)
 
 
 @contextmanager
@@ -134,13 +145,8 @@ def _errors_at(place: str) -> Iterator[None]:
     """Raise errors as ConfigInvalid, with `place` as a prefix of the message."""
     try:
         yield
-    except (OSError, ValueError, ConfigInvalid) as error:
-        raise ConfigInvalid(f"{place}{getattr(error, 'strerror', error)}") from None
-
-
-def _read(path: Path) -> str:
-    with _errors_at(f"{path}: "):
-        return text_of(path.read_bytes())
+    except (ValueError, ConfigInvalid) as error:
+        raise ConfigInvalid(f"{place}{error}") from None
 
 
 def _log_remarks(tenants: Mapping[str, Limits]) -> None:

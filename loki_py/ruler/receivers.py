@@ -12,6 +12,7 @@ from pydantic import SecretStr
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.reloading import read_settled
 from loki_py.base.runtime.tasks import in_own_thread
 from loki_py.client.connection import RequestFailed, Server, certificate_of
 from loki_py.config.ruler_schema import (
@@ -198,7 +199,9 @@ def _headers_of(kind: str, credentials: str) -> Mapping[str, str]:
 
 def _secret(given: SecretStr, path: str) -> str:
     """Return a secret from the settings, or else from its file; "" if there is none."""
-    return given.get_secret_value() or (Path(path).read_text().strip() if path else "")
+    if given.get_secret_value() or not path:
+        return given.get_secret_value()
+    return read_settled([Path(path)])[0].decode().strip()
 
 
 LOOKUP_S_MAX = 5.0

@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.reloading import mark_of, read_settled, settling_s
 from loki_py.errors import (
     RequestRejected,
     TenantInvalid,
@@ -58,17 +59,21 @@ class RuleFiles:
             return ()
         tenants = [path.name for path in _visible(self._folder) if _is_tenant(path)]
         for gone in self._read.keys() - set(tenants):
-            self._read.pop(gone, None)
+            if not settling_s([self._folder]):
+                self._read.pop(gone, None)
         return tenants
 
     def groups(self, tenant: str) -> Sequence[NamedGroup]:
         """Return the groups of a tenant in Loki's order."""
         if self._folder is None:
             return ()
-        known = self._read.get(tenant, {})
-        paths = [path for path in _visible(self._folder / tenant) if path.is_file()]
+        known, folder = self._read.get(tenant, {}), self._folder / tenant
+        paths = [path for path in _visible(folder) if path.is_file()]
         found = {path: _load_file(path, known.get(path)) for path in paths}
         read = {path: each for path, each in found.items() if each is not None}
+        # A file that has just vanished may be about to be written again.
+        if known.keys() - read.keys() and settling_s([folder, self._folder]):
+            read = known | read
         self._read[tenant] = read
         return in_order(chain.from_iterable(each.groups for each in read.values()))
 
@@ -83,11 +88,10 @@ def _load_file(path: Path, known: _CachedFile | None) -> _CachedFile | None:
     """
     mark = (0, 0, 0)  # matches no real file
     try:
-        found = path.stat()
-        mark = (found.st_mtime_ns, found.st_size, found.st_ino)
+        mark = mark_of(path)
         if known is not None and known.mark == mark:
             return known
-        groups = _groups_of(path, found.st_size)
+        groups = _groups_of(path)
     except FileNotFoundError:
         return None
     except (OSError, ValueError, ValidationFailed) as error:
@@ -96,10 +100,10 @@ def _load_file(path: Path, known: _CachedFile | None) -> _CachedFile | None:
     return _CachedFile(mark, groups)
 
 
-def _groups_of(path: Path, size: int) -> Sequence[NamedGroup]:
-    if size > FILE_BYTES_MAX:
+def _groups_of(path: Path) -> Sequence[NamedGroup]:
+    if (size := path.stat().st_size) > FILE_BYTES_MAX:
         raise ValidationFailed(f"file is {size} bytes; limit is {FILE_BYTES_MAX}")
-    groups = read_file(path.read_text("utf-8")).groups
+    groups = read_file(read_settled([path])[0].decode()).groups
     check_groups(groups)
     return [NamedGroup(path.name, group) for group in groups]
 

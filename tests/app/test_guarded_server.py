@@ -9,8 +9,10 @@ from typing import get_args
 
 import httpx
 import pytest
+from fakes.slow_writer import SlowWriter
 
 from loki_py.api.auth.gates import Access
+from loki_py.api.auth.tokens import TokenRegistry
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
@@ -279,6 +281,18 @@ async def test_tokens_file_is_reloaded_at_run_time(tmp_path):
     path.write_text("")
     await becomes(statuses, [200, 401, 401])
     await process.wired.lifecycle.stop()
+
+
+def test_half_written_tokens_file_does_not_lift_selectors(tmp_path, monkeypatch):
+    digest = sha256(b"shop").digest()
+    first = f"- name: shop\n  sha256: '{digest.hex()}'\n"
+    first += "  tenants: [a]\n  scopes: [read]\n"
+    writer, tokens = SlowWriter(monkeypatch), TokenRegistry((), f"{tmp_path}/tokens")
+
+    for _ in ("start", "reload"):
+        writer.write(tmp_path / "tokens", first, "  selectors: ['{a=`b`}']\n")
+        tokens.load()
+        assert tokens.find(digest).restrictions_on("read", "a")
 
 
 async def becomes(probe, expected):

@@ -6,12 +6,17 @@ import time
 
 import pytest
 from fakes.certificates import Authority
+from fakes.slow_writer import SlowWriter
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.config.certificates import ExpiryWatch, ServerCertificates
-from loki_py.config.grpc_schema import ServerTlsConfig
+from loki_py.config.certificates import (
+    ExpiryWatch,
+    ServerCertificates,
+    read_client_files,
+)
+from loki_py.config.grpc_schema import GrpcClientConfig, ServerTlsConfig
 from loki_py.errors import ConfigInvalid
 
 
@@ -129,6 +134,30 @@ def test_clients_of_a_removed_authority_are_rejected(tmp_path):
 
     with pytest.raises(ssl.SSLError):
         serial_seen(certificates.context, client)
+
+
+def test_half_written_list_of_authorities_locks_nobody_out(tmp_path, monkeypatch):
+    files = Files(tmp_path, mutual=True)
+    certificates = ServerCertificates(files.config)
+    client = files.client(certificate=files.authority.issue("client", host="client"))
+    authorities = Authority(tmp_path, "another"), files.authority
+    parts = [each.file.read_text() for each in authorities]
+    SlowWriter(monkeypatch).write(tmp_path / "clients.pem", *parts)
+
+    certificates.load()
+
+    assert serial_seen(certificates.context, client)
+
+
+def test_client_keeps_its_files_without_waiting_while_they_change(
+    tmp_path, monkeypatch
+):
+    writer, tls = SlowWriter(monkeypatch), GrpcClientConfig(tls_ca_path=f"{tmp_path}/a")
+    writer.write(tmp_path / "a", "half", " and half")
+    known = b"old", None, None
+
+    assert (read_client_files(tls, known), writer.waits_s) == (known, [])
+    assert read_client_files(tls, ()) == (b"half and half", None, None)
 
 
 def test_certificate_without_its_key_is_refused():

@@ -2,8 +2,10 @@
 
 import asyncio
 import time
+from pathlib import Path
 
 import pytest
+from fakes.slow_writer import SlowWriter
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
@@ -81,6 +83,16 @@ def test_bad_file_keeps_the_last_good_limits(path, text):
     assert time.time() - succeeded(timestamp_metric) < 60
 
 
+def test_half_written_file_does_not_take_effect(path, monkeypatch):
+    overrides, _ = overrides_of(path)
+    overrides.load()
+    SlowWriter(monkeypatch).write(path, "", GOOD)
+
+    overrides.load()
+
+    assert overrides.limits_of("t1").query_series_max == 7
+
+
 def test_missing_file_is_named_in_the_error(tmp_path):
     overrides, _ = overrides_of(tmp_path / "gone.yaml")
 
@@ -114,6 +126,9 @@ class FailingFile:
     """A file whose reads raise an unexpected error while `failure` is set."""
 
     failure = None
+
+    def stat(self):
+        return Path(__file__).stat()
 
     def read_bytes(self):
         if self.failure is not None:

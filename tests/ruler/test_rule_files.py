@@ -1,9 +1,11 @@
 """Rules loaded from files, in addition to those created through the API."""
 
 import os
+import shutil
 
 import pytest
 from fakes.memory_store import MemoryStore
+from fakes.slow_writer import SlowWriter
 
 from loki_py.errors import RequestRejected
 from loki_py.ruler.groups import RuleGroup
@@ -57,6 +59,29 @@ def test_invalid_rule_file_does_not_affect_other_files(tmp_path, rules):
     write(tmp_path, "t/a", ONE.replace("one", "other"))
     os.utime(tmp_path / "rules/t/a", ns=(1, 1))
     assert names(rules) == [("a", "other")]
+
+
+def test_half_written_rule_file_loses_no_group(tmp_path, rules, monkeypatch):
+    write(tmp_path, "t/a", "")
+    SlowWriter(monkeypatch).write(tmp_path / "rules/t/a", ONE, "  - name: two\n")
+
+    assert names(rules) == [("a", "one"), ("a", "two")]
+
+
+@pytest.mark.parametrize(("remove", "name"), [(os.remove, "t/a"), (shutil.rmtree, "t")])
+def test_groups_end_only_when_their_file_stays_away(
+    tmp_path, rules, monkeypatch, remove, name
+):
+    write(tmp_path, "t/a", ONE)
+    assert names(rules) == [("a", "one")]
+    SlowWriter(monkeypatch)
+
+    remove(tmp_path / "rules" / name)
+    rules.tenants_with_files()
+
+    assert names(rules) == [("a", "one")]
+    monkeypatch.undo()
+    assert names(rules) == []
 
 
 def test_api_refuses_to_change_namespaces_that_come_from_files(tmp_path, rules):

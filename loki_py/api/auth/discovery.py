@@ -21,7 +21,7 @@ from loki_py.api.auth.keys import Key, keys_of
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
-from loki_py.base.runtime.reloading import ReloadStatus
+from loki_py.base.runtime.reloading import ReloadStatus, read_settled
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
 from loki_py.config.security_schema import IssuerConfig, check_secure_url
 from loki_py.config.units import NS_PER_S
@@ -199,7 +199,7 @@ class Discovery(TaskService):
     def _get(self, opener: urllib.request.OpenerDirector, url: str) -> bytes:
         headers = {"Accept": "application/json", "User-Agent": "loki-py"}
         if path := self._config.bearer_token_file:
-            token = "".join(Path(path).read_text().split())
+            token = "".join(read_settled([Path(path)])[0].decode().split())
             headers["Authorization"] = f"Bearer {token}"
         request = urllib.request.Request(url, headers=headers)  # noqa: S310  # checked
         try:

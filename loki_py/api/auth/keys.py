@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from loki_py.base.encoding.text import text_of
+from loki_py.base.runtime.reloading import Contents, read_settled
 from loki_py.errors import ConfigInvalid
 
 ALGORITHMS = (
@@ -40,17 +41,18 @@ class KeyFile:
 
     path: str
     keys: Sequence[Key] = ()
-    _text: str = ""
+    _contents: Contents = ()
 
     def load(self) -> None:
-        """Read the file.
+        """Read the file. Blocking.
 
         Raises: ConfigInvalid, in which case the previous keys stay in use.
         """
         try:
-            text = text_of(Path(self.path).read_bytes())
-            if not self.keys or text != self._text:
-                self._text, self.keys = text, keys_of(json.loads(text))
+            contents = read_settled([Path(self.path)], self._contents)
+            if contents != self._contents:
+                self.keys = keys_of(json.loads(text_of(contents[0])))
+                self._contents = contents
         except (OSError, ValueError) as error:
             raise ConfigInvalid(f"{self.path}: {error}") from None
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from loki_py.api.auth.rights import Principal, grant_of
 from loki_py.base.encoding.text import text_of
+from loki_py.base.runtime.reloading import Contents, read_settled
 from loki_py.config.security_schema import (
     TokenConfig,
     check_unique_tokens,
@@ -23,7 +24,8 @@ class TokenRegistry:
 
     def __init__(self, fixed: Iterable[TokenConfig], path: str = "") -> None:
         self._fixed = tuple(fixed)
-        self._path, self._text = path, ""
+        self._path = path
+        self._contents: Contents = ()
         self._principals = principals_of(self._fixed)
 
     def find(self, digest: bytes) -> Principal | None:
@@ -31,16 +33,16 @@ class TokenRegistry:
         return self._principals.get(digest)
 
     def load(self) -> None:
-        """Read the file; tokens that are no longer in it are refused from now on.
+        """Read the file; tokens that are no longer in it are refused. Blocking.
 
         Raises: ConfigInvalid, in which case the previous tokens stay in use.
         """
         try:
-            text = text_of(Path(self._path).read_bytes())
-            if text != self._text:
-                tokens = self._fixed + parse_tokens(text)
+            contents = read_settled([Path(self._path)], self._contents)
+            if contents != self._contents:
+                tokens = self._fixed + parse_tokens(text_of(contents[0]))
                 check_unique_tokens(tokens)
-                self._principals, self._text = principals_of(tokens), text
+                self._principals, self._contents = principals_of(tokens), contents
         except (OSError, ValueError, ConfigInvalid) as error:
             raise ConfigInvalid(f"{self._path}: {error}") from None
 

@@ -95,7 +95,7 @@ class IngesterPool:
         Raises: OSError; the old certificates then stay in use.
         """
         self._next_check_ns = self._clock.monotonic_ns() + POLL_NS
-        files = read_client_files(self._config.grpc)
+        files = read_client_files(self._config.grpc, self._files)
         if files != self._files:
             self._credentials = grpc.ssl_channel_credentials(*files)
             self._files = files

@@ -251,10 +251,9 @@ class EtcdKv:
 
     def _has_new_certificates(self) -> bool:
         """Whether the files differ from those that the channel reconnects with."""
+        files = self._files
         try:
-            return (
-                bool(self._files) and read_client_files(self._settings) != self._files
-            )
+            return bool(files) and read_client_files(self._settings, files) != files
         except OSError:
             return False
 
@@ -268,7 +267,7 @@ class EtcdKv:
         if tls.tls_server_name:
             options.append(("grpc.ssl_target_name_override", tls.tls_server_name))
         try:
-            self._files = read_client_files(tls)
+            self._files = read_client_files(tls, self._files)
         except OSError as error:
             paths = filter(None, (tls.tls_ca_path, tls.tls_cert_path, tls.tls_key_path))
             raise self._unavailable(f"{', '.join(paths)}: {error}") from error

@@ -1,13 +1,15 @@
-"""Periodic reloading of files continues after any failure."""
+"""Files are read once they are whole, and reloading continues after any failure."""
 
 import asyncio
+import os
 import time
 
 import pytest
+from fakes.slow_writer import SlowWriter
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from loki_py.base.runtime.reloading import Reloader, ReloadStatus
+from loki_py.base.runtime.reloading import Reloader, ReloadStatus, read_settled
 from loki_py.errors import ConfigInvalid
 
 MILLISECOND_NS = 1_000_000
@@ -18,16 +20,17 @@ class FakeLoader:
 
     def __init__(self):
         self.failure = None
-        self.called = asyncio.Event()
+        self.called, self._loop = asyncio.Event(), asyncio.get_running_loop()
 
     def __call__(self):
-        self.called.set()
-        if self.failure is not None:
-            raise self.failure
+        failure = self.failure
+        self._loop.call_soon_threadsafe(self.called.set)
+        if failure is not None:
+            raise failure
 
     async def wait_for_reload(self):
-        """Wait for two more loads; by then, the first load's result is reported."""
-        for _ in range(2):
+        """Wait until a load that begins after this call has been reported."""
+        for _ in range(3):
             self.called.clear()
             async with asyncio.timeout(30):
                 await self.called.wait()
@@ -81,3 +84,31 @@ async def test_failure_of_the_first_load_fails_startup():
         await reloader.start()
 
     assert succeeded() == 0
+
+
+@pytest.mark.parametrize("known", [(), (b"old", b"other")], ids=["start", "reload"])
+def test_files_are_returned_only_when_all_are_whole(tmp_path, monkeypatch, known):
+    (other := tmp_path / "other").write_text("other")
+    SlowWriter(monkeypatch).write(path := tmp_path / "file", "", "half", " and half")
+
+    assert read_settled([path, other], known) == (b"half and half", b"other")
+
+
+def test_file_that_keeps_changing_is_an_error(tmp_path, monkeypatch):
+    SlowWriter(monkeypatch).write(path := tmp_path / "file", *"x" * 100)
+
+    with pytest.raises(OSError, match=r"keeps changing: .*file"):
+        read_settled([path])
+
+
+@pytest.mark.parametrize("modified_s", [0, 1 << 32], ids=["past", "future"])
+@pytest.mark.parametrize(("known", "waits"), [((), 0), ((b"a",), 0), ((b"b",), 1)])
+def test_only_changed_contents_are_watched_whatever_their_timestamp(
+    tmp_path, monkeypatch, modified_s, known, waits
+):
+    """The clock of a file server may be wrong."""
+    writer = SlowWriter(monkeypatch)
+    writer.write(path := tmp_path / "file", "a")
+    os.utime(path, (modified_s, modified_s))
+
+    assert (read_settled([path], known), len(writer.waits_s)) == ((b"a",), waits)
