@@ -2,7 +2,7 @@
 
 import ipaddress
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Literal, Self
 from urllib.parse import urlsplit
 
@@ -38,6 +38,8 @@ AUTHORIZATION_CHARS_MAX = 32 << 10
 COOKIE_SECRET_CHARS_MIN = 32
 
 _SHA256 = re.compile(r"[0-9a-f]{64}")
+
+_WORK_WITHOUT_ENABLED = {"reload_period", "audit_file", "audit_reads", "group_may_read"}
 
 ScopeName = Literal["read", "write", "metrics", "admin"]
 
@@ -254,11 +256,11 @@ class SecurityConfig(Section):
             raise ValueError(
                 "enabled, but neither tokens, tokens_file, issuers nor jwt are set"
             )
-        has_issuers = self.issuers or self.jwt.jwks_file or self.jwt.roles
-        if (has_tokens or has_issuers or self.login.is_on) and not self.enabled:
+        changed = () if self.enabled else _changed_keys(self)
+        if ignored := [key for key in changed if key not in _WORK_WITHOUT_ENABLED]:
             raise ValueError(
-                "tokens, tokens_file, issuers, jwt or login are set, but enabled is "
-                "not true"
+                f"enabled is not true, so {', '.join(ignored)} would have no effect, "
+                "and anyone would have access"
             )
         check_unique_tokens(self.tokens)
         login_issuer = self.login_issuer if self.login.is_on else None
@@ -305,6 +307,16 @@ class LbacConfig(Section):
     """`lbac`: whether the header `X-Prom-Label-Policy` restricts requests."""
 
     enabled: bool = False
+
+
+def _changed_keys(section: Section, prefix: str = "") -> Iterator[str]:
+    """Yield the keys whose values are not the defaults."""
+    for name, field in type(section).model_fields.items():
+        key, value = prefix + (field.alias or name), getattr(section, name)
+        if isinstance(value, Section):
+            yield from _changed_keys(value, f"{key}.")
+        elif value != field.default:
+            yield key
 
 
 def is_loopback_url(url: str) -> bool:
