@@ -25,12 +25,14 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         role_ids: see `Role.role_id`.
         tenants, scopes: those that the claims give directly.
+        subject: empty in the cookies of release 0.3.0.
     """
 
     name: str
     role_ids: tuple[bytes, ...]
     tenants: frozenset[str]
     scopes: frozenset[str]
+    subject: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +66,7 @@ class Role:
 
     Attributes:
         role_id: a digest of the required claims. A login stores it, so it gets the
-            role's current rights, and loses them if other claims become required.
+            role's current rights, and ends if the required claims change.
     """
 
     name: str
@@ -97,11 +99,15 @@ class Roles:
             for role in self._roles
             if all(each.is_in(values[each.claim]) for each in role.wanted)
         ]
-        name = min(values_of(claims, config.name_claim), default=str(claims["sub"]))
+        subject = _as_text(str(claims["sub"])[:NAME_CHARS_MAX])
+        name = min(values_of(claims, config.name_claim), default=subject)
         tenants = values_of(claims, config.tenants_claim)
         words = " ".join(values_of(claims, config.scopes_claim)).split()
         name, scopes = _as_text(name[:NAME_CHARS_MAX]), _SCOPES.intersection(words)
-        return Identity(name, tuple(role_ids), tenants, scopes)
+        return Identity(name, tuple(role_ids), tenants, scopes, subject)
+
+    def knows_roles_of(self, identity: Identity) -> bool:
+        return {role.role_id for role in self._roles}.issuperset(identity.role_ids)
 
     def principal_of(self, identity: Identity) -> Principal:
         role_ids: Collection[bytes] = set(identity.role_ids)
@@ -112,8 +118,8 @@ class Roles:
         has_own = identity.tenants or (identity.scopes and not self._roles)
         if has_own and self._config.tenants_claim:
             grants.append(Grant(identity.tenants, identity.scopes))
-        names = [role.name for role in roles]
-        return Principal(identity.name, grants, self._config.issuer, names)
+        names, issuer = [role.name for role in roles], self._config.issuer
+        return Principal(identity.name, grants, issuer, names, identity.subject)
 
 
 def values_of(claims: Claims, name: str) -> frozenset[str]:

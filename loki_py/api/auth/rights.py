@@ -73,12 +73,14 @@ class Principal:
     Attributes:
         issuer: the identity provider that vouches for it; "" for a static token.
         roles: the names of the roles that the grants come from.
+        subject: its `sub` at the issuer; unlike the name, that is unique.
     """
 
     name: str
     grants: Sequence[Grant] = ()
     issuer: str = ""
     roles: Sequence[str] = ()
+    subject: str = ""
     _known: dict[tuple[str, str], Restrictions | None] = field(
         default_factory=dict, compare=False, repr=False
     )

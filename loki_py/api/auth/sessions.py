@@ -85,6 +85,9 @@ class Sessions:
         if known is None or self.signer.clock.now_ns() >= known[1]:
             if (opened := self.signer.opened(token)) is None:
                 raise AccessDenied("the login has expired", status=401)
+            # The cookie lacks the claims, so only a new login can match changed roles.
+            if not self.roles.knows_roles_of(opened[0]):
+                raise AccessDenied("the roles have changed; log in again", status=401)
             known = self.roles.principal_of(opened[0]), opened[1]
             self._known.put(token, known)
         return known[0]
