@@ -7,19 +7,24 @@ from loki_py.api.auth.audit import AuditedCall, AuditedRead
 from loki_py.api.auth.cookies import authorization_of
 from loki_py.api.auth.gates import Access, Gate
 from loki_py.api.auth.rights import NOBODY
+from loki_py.api.auth.tenants import tenant_of_namespace
 from loki_py.api.context import REFUSED
 from loki_py.api.http.requests import LokiRequest
 from loki_py.config.units import print_time
+from loki_py.model.tenants import TENANT_BYTES_MAX
 
 _LOGQL = {"query", "match", "match[]", "regexp", "id"}
 """The parameters that say what is searched for."""
 
 
-def audit_request(request: LokiRequest, gate: Gate, *, status: int, size: int) -> None:
+def audit_request(
+    request: LokiRequest, gate: Gate, *, status: int, size: int, is_change: bool = False
+) -> None:
     """Log an admin call, a refused request, or a read if reads are audited.
 
     Args:
         size: the bytes of the response that were sent.
+        is_change: whether the request may have side effects.
     """
     context = request.context
     is_refused = context.guard is not None and status in REFUSED
@@ -27,7 +32,9 @@ def audit_request(request: LokiRequest, gate: Gate, *, status: int, size: int) -
     was_admitted = request.caller.principal is not NOBODY
     if context.audit.has_reads and gate.is_read and (was_admitted or not is_refused):
         context.audit.note_read(_read_of(request, gate, status, size))
-    if not (is_refused or gate.access is Access.ADMIN):
+    # Where nobody has asked for tokens or an audit, a look at the status is no event.
+    is_wanted = context.guard or context.audit.file or context.audit.has_reads
+    if not (is_refused or (gate.access is Access.ADMIN and (is_change or is_wanted))):
         return
     parameters = str(request.parameters) or request.url.query
     call = AuditedCall(status=status, **_fields_of(request, gate, parameters))
@@ -35,7 +42,7 @@ def audit_request(request: LokiRequest, gate: Gate, *, status: int, size: int) -
         context.note_refused(
             call,
             authorization=authorization_of(request.scope["headers"]),
-            org_id=request.headers.get("x-scope-orgid", ""),
+            org_id=_header_of(request, "x-scope-orgid"),
         )
     else:
         context.audit.note(call)
@@ -53,18 +60,26 @@ def _read_of(request: LokiRequest, gate: Gate, status: int, size: int) -> Audite
         end=end,
         bytes=size,
         restricted=bool(request.caller.policy),
-        unverified_grafana_user=request.headers.get("x-grafana-user", ""),
+        unverified_grafana_user=_header_of(request, "x-grafana-user"),
+        ended=request.ended,
     )
 
 
 def _fields_of(request: LokiRequest, gate: Gate, parameters: str) -> dict[str, Any]:
     principal = request.caller.principal
+    namespace = request.path_params.get("tenant", "")[:TENANT_BYTES_MAX]
     return {
         "who": principal.name,
         "issuer": principal.issuer,
+        "subject": principal.subject,
         "client": request.client.host if request.client else "",
         "method": request.scope["method"],
         "route": gate.name,
         "query": "&".join(filter(None, (urlencode(request.path_params), parameters))),
-        "tenant": request.caller.tenant,
+        "tenant": request.caller.tenant or tenant_of_namespace(namespace),
     }
+
+
+def _header_of(request: LokiRequest, name: str) -> str:
+    """Return a header as UTF-8; Starlette decodes it as Latin-1."""
+    return request.headers.get(name, "").encode("latin-1").decode(errors="replace")

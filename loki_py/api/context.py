@@ -24,7 +24,6 @@ from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor.refusal_log import Origin, RefusalLog
 from loki_py.errors import AccessDenied, NotReady, RequestRejected
-from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy
 from loki_py.model.tenants import TENANT_BYTES_MAX
 
 __all__ = ["ApiContext", "Tenancy"]
@@ -140,13 +139,14 @@ class ApiContext:
     def note_refused(
         self, call: AuditedCall, *, authorization: str, org_id: str
     ) -> None:
-        """Log a refused request with its caller's name and its tenant header."""
+        """Log a refused request; fill in its caller and tenant if they are missing."""
         if self.guard is None or call.status not in REFUSED:
             return
         if call.who == NOBODY.name:
-            owner = self.guard.owner_of(authorization)
-            call.who, call.issuer = owner.name, owner.issuer
-        call.tenant = org_id[:TENANT_BYTES_MAX]
+            call.set_caller(self.guard.owner_of(authorization))
+        if org_id and not self.tenancy.enabled:
+            org_id = self.tenancy.no_auth_tenant
+        call.tenant = call.tenant or org_id[:TENANT_BYTES_MAX]
         self.audit.note_refused(call)
 
     def check_running(self) -> None:
@@ -160,13 +160,13 @@ class TokenWatch:
     """Ends a long response when its caller's token expires, or loses rights.
 
     Attributes:
-        policy: the restrictions that the response was begun with.
+        caller: as the response was begun: its tenants, rights and restrictions.
     """
 
     headers: RawHeaders
     gate: Gate
     context: ApiContext
-    policy: LabelPolicy = field(default_factory=lambda: UNRESTRICTED)
+    caller: Caller = field(default_factory=Caller)
     _next_ns: int = 0
 
     def __post_init__(self) -> None:
@@ -179,9 +179,18 @@ class TokenWatch:
         """
         if self.context.guard is None or self._now_ns() < self._next_ns:
             return
-        policy = self.context.caller_of(self.headers, self.gate).policy
-        if policy and policy != self.policy:
+        headers = self.headers
+        if self.context.tenancy.enabled:
+            # Without the header, the tenant would follow the token's current rights.
+            headers = [each for each in headers if each[0] != b"x-scope-orgid"]
+            headers.append((b"x-scope-orgid", self.caller.tenant.encode()))
+        before, now = self.caller, self.context.caller_of(headers, self.gate)
+        if now.policy and now.policy != before.policy:
             raise AccessDenied("the selectors of the token have changed")
+        # These routes choose their tenants themselves, so any grant may have counted.
+        is_any_token = self.gate.access is Access.KNOWN
+        if is_any_token and not {*before.principal.grants} <= {*now.principal.grants}:
+            raise AccessDenied("the rights of the token have changed")
         self._next_ns = self._now_ns() + int(RECHECK_S * NS_PER_S)
 
     def _now_ns(self) -> int:

@@ -172,7 +172,7 @@ class LokiRoute(APIRoute):
     ) -> Response:
         """Check the caller's access, then return the route function's response."""
         request.caller = await context.admit(request.scope["headers"], self.gate)
-        request.right.policy = request.caller.policy
+        request.right.caller = request.caller
         # Read-only routes without a tenant are available during startup.
         if self.gate.has_tenant or not self.is_safe:
             context.check_running()
@@ -194,7 +194,10 @@ class LokiRoute(APIRoute):
         status: int,
         duration_ns: int,
     ) -> None:
-        audit_request(request, self.gate, status=status, size=sent.body_bytes)
+        is_change = not (self.is_safe and request.method in {"GET", "HEAD"})
+        audit_request(
+            request, self.gate, status=status, size=sent.body_bytes, is_change=is_change
+        )
         context.metrics.observe(
             method=request.method,
             route=self.gate.name,

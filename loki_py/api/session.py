@@ -145,6 +145,7 @@ async def finish_login(request: LokiRequest, state: _Text = "") -> Response:
         AuditedCall(
             who=done.principal.name,
             issuer=done.principal.issuer,
+            subject=done.principal.subject,
             client=request.client.host if request.client else "",
             method="GET",
             route="session_callback",

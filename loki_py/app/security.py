@@ -14,7 +14,7 @@ from loki_py.app.base import Base
 from loki_py.app.credentials import Credentials
 from loki_py.app.listeners import LISTENERS
 from loki_py.app.member_settings import is_clustered
-from loki_py.base.runtime.lifecycle import Service
+from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import RequestMetrics
 from loki_py.base.runtime.reloading import Reloader, ReloadStatus
@@ -96,6 +96,8 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
     credentials = Credentials(config, clock, status)
     loads |= credentials.loads
     services = dict(credentials.services)
+    if settings.enabled:
+        services["audit"] = Hooks(stop=audit.flush)
     if loads:
         reloader = Reloader(loads, period_ns=settings.reload_ns, status=status)
         services = {"security": reloader, **services}

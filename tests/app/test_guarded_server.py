@@ -9,7 +9,9 @@ from typing import get_args
 
 import httpx
 import pytest
+from fakes.identity_provider import running_store
 from fakes.slow_writer import SlowWriter
+from structlog.testing import capture_logs
 
 from loki_py.api.auth.gates import Access
 from loki_py.api.auth.tokens import TokenRegistry
@@ -199,6 +201,7 @@ async def test_audit_log_names_who_did_what(guarded):
         "event": "admin call",
         "who": "root",
         "issuer": "",
+        "subject": "",
         "client": "127.0.0.1",
         "method": "POST",
         "route": "log_level",
@@ -246,6 +249,32 @@ async def test_audit_log_records_repeated_denials_once(guarded):
 
     [call] = guarded.calls()
     assert (call["who"], call["status"]) == ("anonymous", 401)
+
+
+async def test_repeated_denials_are_logged_when_the_process_stops(tmp_path):
+    process = Guarded(tmp_path)
+    await process.wired.lifecycle.start()
+    for _ in range(3):
+        await process.request("POST", "/flush", "nobody")
+
+    await process.wired.lifecycle.stop()
+
+    assert [each["repeats"] for each in process.calls()] == [0, 2]
+
+
+@pytest.mark.parametrize(
+    ("security", "routes"),
+    [({}, ["flush"]), ({"audit_reads": True}, ["status", "refusals", "flush"])],
+)
+async def test_open_store_audits_only_changes_unless_an_audit_is_configured(
+    tmp_path, security, routes
+):
+    async with running_store(tmp_path, {"security": security}) as store:
+        with capture_logs() as events:
+            for path in ("/status", "/refusals", "/flush"):
+                await store.get(path)
+
+    assert [e["route"] for e in events if e["event"] == "admin call"] == routes
 
 
 def token_line(name, *, scopes="[read]"):
@@ -365,11 +394,24 @@ async def test_cross_site_flush_is_refused(tmp_path):
             "enabled is not true",
         ),
         ("security: {jwt: {jwks_file: x}}", "needs an audience"),
+        (
+            "security: {jwt: {issuer: 'https://a.test', audience: logs}}",
+            "enabled is not true, so jwt.issuer, jwt.audience would have no effect",
+        ),
+        ("security: {enabled: false, jwt: {audience: logs}}", "so jwt.audience would"),
+        ("security: {login: {client_secret: x}}", "so login.client_secret would"),
     ],
 )
 def test_incomplete_security_config_is_refused(text, why):
     with pytest.raises(ConfigInvalid, match=why):
         parse_config(text)
+
+
+def test_defaults_and_the_audit_need_no_enabled():
+    defaults = "tokens: [], jwt: {name_claim: sub}, login: {scopes: [profile, email]}"
+    others = "audit_file: a, audit_reads: true, reload_period: 1s, group_may_read: true"
+
+    assert not parse_config(f"security: {{{defaults}, {others}}}").security.enabled
 
 
 def test_every_access_level_is_a_scope_except_open_and_any_token():

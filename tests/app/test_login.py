@@ -32,10 +32,11 @@ def provider(monkeypatch):
         yield provider
 
 
-def store_of(folder, provider, roles=(ROLE,), **login):
+def store_of(folder, provider, roles=(ROLE,), name_claim="sub", **login):
+    issuer = {"issuer": provider.issuer, "roles": roles, "name_claim": name_claim}
     security = {
         "enabled": True,
-        "issuers": [{"issuer": provider.issuer, "roles": roles}],
+        "issuers": [issuer],
         "login": {"url": HOME, "client_id": "ui", "cookie_secret": "c" * 32} | login,
         "audit_file": str(folder / "audit"),
     }
@@ -113,6 +114,20 @@ async def test_user_without_a_role_is_named_in_the_audit_log(store, provider, tm
 
     line = json.loads((tmp_path / "audit").read_text())
     assert (line["event"], line["who"]) == ("access denied", "user")
+
+
+async def test_audit_tells_users_with_one_name_apart(provider, tmp_path):
+    async with store_of(tmp_path, provider, name_claim="name") as store:
+        for subject in ("first", "second"):
+            await log_in(store, provider, sub=subject, name="Sam")
+            await store.post("/flush")
+
+    lines = map(json.loads, (tmp_path / "audit").read_text().splitlines())
+    assert [(each["event"], each["who"], each["subject"]) for each in lines] == [
+        (event, "Sam", subject)
+        for subject in ("first", "second")
+        for event in ("login", "access denied")
+    ]
 
 
 async def test_id_token_with_a_wrong_signature_is_refused(store, provider):
@@ -256,7 +271,8 @@ async def test_changed_or_foreign_cookie_is_no_session(store, provider):
     [
         ({"name": "renamed"}, {}, 200),
         ({"scopes": ["write"]}, {}, 403),
-        ({"claims": {"groups": "b"}}, {}, 403),
+        ({"claims": {"groups": "b"}}, {}, 401),
+        ({"claims": {"groups": ["a", "b"]}}, {}, 401),
         ({}, {"cookie_secret": "d" * 32}, 401),
     ],
 )

@@ -10,7 +10,9 @@ import pytest
 from fakes.identity_provider import bearer, running_store
 
 from loki_py.api import context
-from loki_py.api.auth.gates import Access, PolicyUse
+from loki_py.api.auth.access import Caller
+from loki_py.api.auth.gates import Access, Gate, PolicyUse
+from loki_py.api.auth.rights import Grant, Principal
 from loki_py.errors import AccessDenied, ConfigInvalid
 
 POLICY = "X-Prom-Label-Policy"
@@ -169,7 +171,7 @@ async def test_long_response_ends_when_its_selectors_change(
     server = await store.wired.app.routes()
     api, headers = server._listener.context, [(b"authorization", b"Bearer ab")]
     gate = next(r.gate for r in server.routes if r.path == "/loki/api/v1/tail")
-    watch = context.TokenWatch(headers, gate, api, api.caller_of(headers, gate).policy)
+    watch = context.TokenWatch(headers, gate, api, api.caller_of(headers, gate))
     watch.check()
 
     (tmp_path / "tokens").write_text(json.dumps([token_of("ab", '{team="a"}')]))
@@ -181,10 +183,27 @@ async def test_long_response_ends_when_its_selectors_change(
         watch.check()
 
 
+async def test_response_of_a_route_for_any_token_ends_when_a_grant_is_lost(
+    store, monkeypatch
+):
+    """Iceberg's routes check the tenant themselves, and only once."""
+    monkeypatch.setattr(context, "RECHECK_S", 0)
+    api = (await store.wired.app.routes())._listener.context
+    headers = [(b"authorization", b"Bearer root")]
+    gate = Gate(Access.KNOWN, has_tenant=False)
+    watch = context.TokenWatch(headers, gate, api, api.caller_of(headers, gate))
+    watch.check()
+
+    watch.caller = Caller(Principal("root", [Grant(frozenset("a"), frozenset("b"))]))
+
+    with pytest.raises(AccessDenied, match="rights of the token have changed"):
+        watch.check()
+
+
 async def test_read_is_audited_with_its_whole_query_and_range(store, tmp_path):
     query = " " * 5_000 + '{team="a"}'
     form = {"query": query, "end": "7200", "limit": "5"}
-    headers = bearer("ab", **{"X-Grafana-User": "someone", "Accept-Encoding": ""})
+    headers = bearer("ab", **{"X-Grafana-User": "José".encode(), "Accept-Encoding": ""})
 
     response = await store.post("/loki/api/v1/query_range", data=form, headers=headers)
 
@@ -194,6 +213,7 @@ async def test_read_is_audited_with_its_whole_query_and_range(store, tmp_path):
         "event": "read",
         "who": "ab",
         "issuer": "",
+        "subject": "",
         "client": "127.0.0.1",
         "method": "POST",
         "route": "loki_api_v1_query_range",
@@ -205,7 +225,8 @@ async def test_read_is_audited_with_its_whole_query_and_range(store, tmp_path):
         "status": 200,
         "bytes": len(response.content),
         "restricted": True,
-        "unverified_grafana_user": "someone",
+        "unverified_grafana_user": "José",
+        "ended": "",
         "repeats": 0,
     }
 
@@ -226,6 +247,18 @@ async def test_audit_has_failed_and_refused_reads_but_no_probes(store, tmp_path)
         ("read", 200),
         ("access denied", 403),
     ]
+
+
+async def test_audit_names_the_tenant_that_a_request_was_for(store, tmp_path):
+    """Iceberg has it in the path; without tenancy, the header is ignored."""
+    for token, path in (
+        ("root", "/iceberg/v1/namespaces/fake/tables/logs"),
+        ("ab", "/iceberg/v1/namespaces/a%1Fb/tables"),
+        ("ab", "/loki/api/v1/usage"),
+    ):
+        await store.get(path, headers=bearer(token, **{"X-Scope-OrgID": "other"}))
+
+    assert [each["tenant"] for each in audited(tmp_path)] == ["fake", "a.b", "fake"]
 
 
 async def test_audit_of_reads_does_not_start_without_its_file(tmp_path):

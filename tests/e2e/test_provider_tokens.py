@@ -18,7 +18,7 @@ from websockets.sync.client import connect
 
 from bench.support.server import Server
 from launcher.ports import free_port
-from loki_py.client import FlightClient
+from loki_py.client import FlightClient, RequestFailed
 
 GROUPS = [str(uuid.uuid4()) for _ in range(200)]
 ROLE = {"claims": {"groups": GROUPS[-1]}, "scopes": ["read", "write"]}
@@ -89,6 +89,24 @@ def test_flight(server):
     assert (first["who"], first["logql"]) == ("user", '{team=~".+"}')
     assert (first["status"], first["restricted"], len(others)) == (200, True, 19)
     assert first["bytes"] > 0
+
+
+def test_failed_and_refused_flight_queries_are_audited(server):
+    url = f"grpc://127.0.0.1:{server.settings['lake.flight_listen_port']}"
+    for tenant in ("a", "other"):
+        with (
+            FlightClient(url, tenant=tenant, token=server.token) as client,
+            pytest.raises(RequestFailed),
+        ):
+            client.query("{team=")
+
+    lines = reads_of(server, "flight_get")[-2:]
+    assert [
+        (e["subject"], e["tenant"], e["status"], e.get("logql")) for e in lines
+    ] == [
+        ("user", "a", 400, "{team="),
+        ("user", "other", 403, None),
+    ]
 
 
 def test_tail_is_audited_when_it_starts_and_ends(server):

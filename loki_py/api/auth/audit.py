@@ -3,15 +3,16 @@
 import asyncio
 import os
 import re
-from collections import Counter
 from dataclasses import dataclass, field
 from functools import partial
-from typing import BinaryIO
+from typing import BinaryIO, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
+from loki_py.api.auth.rights import Principal
 from loki_py.base.runtime.clock import Clock, SystemClock
-from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.logs import AUDIT, logger_of
 from loki_py.config.units import print_time
 from loki_py.errors import ConfigInvalid
 
@@ -25,6 +26,9 @@ CALLERS_MAX = 100
 Further callers are counted together, under the name `others`.
 """
 
+REQUESTS_EACH_MAX = 20
+"""The maximum number of tenants and routes that are counted separately for a caller."""
+
 QUERY_CHARS_MAX = 2_048
 """The maximum length of the request parameters in one line of the audit log."""
 
@@ -32,10 +36,15 @@ USER_CHARS_MAX = 256
 
 _REFUSED = "access denied"
 _SECRET_NAMES = re.compile("(?i)token|password|secret|authorization|api_?key|^code$")
-_TOKENS = re.compile(r"lpy_[\w.-]+|eyJ[\w.-]+")
-"""Matches our own tokens and JWTs."""
+_WORD_START = r"(?:(?<![A-Za-z0-9])|(?<=%[0-9A-Fa-f]{2})|(?<=\\[nrt]))"
+_TOKENS = re.compile(
+    rf"{_WORD_START}(?:lpy_[\w.-]+|eyJ[\w.-]{{16,}})|lpy_[\w.-]{{43,}}", re.ASCII
+)
+"""Matches our tokens and JWTs at the start of a word, and our whole ones anywhere."""
 
-_log = logger_of("audit")
+_Key: TypeAlias = tuple[str, ...]
+
+_log = logger_of(AUDIT)
 _MODE = 0o640
 
 
@@ -44,7 +53,7 @@ class AuditedCall(msgspec.Struct, kw_only=True):
 
     Attributes:
         who: the name of a token or user, or `anonymous`.
-        issuer: the identity provider that knows the user by that name.
+        issuer, subject: the identity provider, and the user's unique id there.
         client: the address that the request came from.
         query: parameters of the path, the URL and a form, without secrets.
         repeats: how often the same request was refused since the last line.
@@ -52,6 +61,7 @@ class AuditedCall(msgspec.Struct, kw_only=True):
 
     who: str = ANONYMOUS
     issuer: str = ""
+    subject: str = ""
     client: str = ""
     method: str = ""
     route: str = ""
@@ -66,6 +76,10 @@ class AuditedCall(msgspec.Struct, kw_only=True):
         """Remove secrets and shorten long parameters."""
         self.query = without_secrets(self.query[:QUERY_CHARS_MAX])
 
+    def set_caller(self, principal: Principal) -> None:
+        self.who, self.issuer = principal.name, principal.issuer
+        self.subject = principal.subject
+
 
 class AuditedRead(AuditedCall, kw_only=True):
     """The line for a read; its `query` has the parameters other than `logql`.
@@ -76,6 +90,7 @@ class AuditedRead(AuditedCall, kw_only=True):
         bytes: the size of the response as it was sent.
         restricted: whether selectors hid streams from the caller.
         unverified_grafana_user: the header `X-Grafana-User`, which any client can set.
+        ended: why a tail has ended; "" in the line for its start, and for other reads.
     """
 
     logql: str = ""
@@ -84,15 +99,7 @@ class AuditedRead(AuditedCall, kw_only=True):
     bytes: int = 0
     restricted: bool = False
     unverified_grafana_user: str = ""
-
-    def __post_init__(self) -> None:
-        """Remove secrets and shorten long parameters."""
-        super().__post_init__()
-        # A query that has run stays whole, or padding could hide it. The limits on a
-        # request's size bound it.
-        logql = self.logql[:QUERY_CHARS_MAX] if self.status == 400 else self.logql
-        self.logql = _TOKENS.sub("<secret>", logql)
-        self.unverified_grafana_user = self.unverified_grafana_user[:USER_CHARS_MAX]
+    ended: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +108,7 @@ class AuditLog:
 
     Attributes:
         file: the file that JSON lines are appended to. If empty, calls are written to
-            the server's log, at level `warn` so that the log level rarely hides them.
+            the server's log, whatever its level.
         has_reads: whether callers report reads too.
     """
 
@@ -109,7 +116,7 @@ class AuditLog:
     clock: Clock = field(default_factory=SystemClock)
     repeats_s: float = REPEATS_S
     has_reads: bool = False
-    _repeats: Counter[tuple[str, ...]] = field(default_factory=Counter)
+    _repeats: dict[_Key, dict[_Key, AuditedCall]] = field(default_factory=dict)
 
     def check_file(self) -> None:
         """Raise ConfigInvalid if the file cannot be written."""
@@ -126,33 +133,58 @@ class AuditLog:
         self._note("login", call)
 
     def note_read(self, call: AuditedRead) -> None:
+        """Log a read without its secrets, and shorten long parameters."""
+        # A query that has run stays whole, or padding could hide it. The limits on a
+        # request's size bound it.
+        logql = call.logql[:QUERY_CHARS_MAX] if call.status == 400 else call.logql
+        call.logql = _TOKENS.sub("<secret>", logql)
+        call.unverified_grafana_user = call.unverified_grafana_user[:USER_CHARS_MAX]
         self._note("read", call)
 
     def note_refused(self, call: AuditedCall) -> None:
         """Log a refused request.
 
-        Repeated refusals of one caller are logged only as a periodic count, so that a
-        flood of requests does not drown out other log lines.
+        Repeated refusals of one caller, tenant and route are logged only as a periodic
+        count, so that a flood of requests does not drown out other log lines. A count
+        has only the fields that all its requests share.
         """
-        key = _key_of(call)
-        if key not in self._repeats and len(self._repeats) >= CALLERS_MAX:
+        if _caller_of(call) not in self._repeats and len(self._repeats) >= CALLERS_MAX:
             call = AuditedCall(who="others", status=call.status)
-            key = _key_of(call)
-        if key in self._repeats:
-            self._repeats[key] += 1
+        own = self._repeats.setdefault(_caller_of(call), {})
+        if _request_of(call) not in own and len(own) >= REQUESTS_EACH_MAX:
+            call = replace(call, method="", route="", query="", tenant="")
+        first = own.setdefault(_request_of(call), call)
+        if first is call:
+            self._note(_REFUSED, call)
+            self._count_repeats(call)
             return
-        self._log_refused(call)
+        is_same = not first.repeats or first.query == call.query
+        first.query = call.query if is_same else ""
+        first.repeats += 1
 
-    def _log_refused(self, call: AuditedCall) -> None:
-        self._repeats[_key_of(call)] = 0
-        self._note(_REFUSED, call)
-        loop = asyncio.get_running_loop()
-        loop.call_later(self.repeats_s, self._log_repeats, call)
+    async def flush(self) -> None:
+        """Log the counts of repeated refusals now, because the process stops."""
+        for own in self._repeats.values():
+            for call in own.values():
+                self._log_repeats(call)
+
+    def _count_repeats(self, call: AuditedCall) -> None:
+        asyncio.get_running_loop().call_later(self.repeats_s, self._end_period, call)
+
+    def _end_period(self, call: AuditedCall) -> None:
+        if call.repeats:
+            self._log_repeats(call)
+            self._count_repeats(call)
+            return
+        own = self._repeats[_caller_of(call)]
+        del own[_request_of(call)]
+        if not own:
+            del self._repeats[_caller_of(call)]
 
     def _log_repeats(self, call: AuditedCall) -> None:
-        call.repeats = self._repeats.pop(_key_of(call))
         if call.repeats:
-            self._log_refused(call)
+            self._note(_REFUSED, call)
+            call.repeats = 0
 
     def _note(self, event: str, call: AuditedCall) -> None:
         fields = msgspec.structs.asdict(call)
@@ -165,7 +197,8 @@ class AuditLog:
             with self._opened() as file:
                 file.write(msgspec.json.encode(call) + b"\n")
         except OSError as error:
-            _log.error("cannot write the audit file", error=str(error), **fields)
+            fields |= {"audit_event": event, "error": str(error)}
+            _log.error("cannot write the audit file", **fields)
 
     def _opened(self) -> BinaryIO:
         """Open the file for one line, so that it may be moved away at any time."""
@@ -182,5 +215,9 @@ def without_secrets(query: str) -> str:
     return _TOKENS.sub("<secret>", "&".join(pairs))
 
 
-def _key_of(call: AuditedCall) -> tuple[str, ...]:
-    return call.who, call.client, call.route, str(call.status)
+def _caller_of(call: AuditedCall) -> _Key:
+    return call.who, call.issuer, call.subject, call.client
+
+
+def _request_of(call: AuditedCall) -> _Key:
+    return call.method, call.route, call.tenant, str(call.status)

@@ -19,6 +19,13 @@ IGNORED_BYTES_MAX = 1_024
 SEPARATOR = "|"
 """Separates several tenants in a header."""
 
+NAMESPACE_SEPARATOR = "\x1f"
+"""Joins the levels of an Iceberg namespace. Engines take a dot for such a border."""
+
+
+def tenant_of_namespace(namespace: str) -> str:
+    return namespace.replace(NAMESPACE_SEPARATOR, ".")
+
 
 def only_value(headers: RawHeaders, name: bytes, encoding: str = "utf-8") -> str:
     """Return the value of a header, "" if the request has none.

@@ -81,6 +81,7 @@ class LokiRequest(Request):
         parameters: empty until `read` has returned.
         caller: the sender, set once the access check has passed.
         times_ns: the start and end that a read asks for, for the audit log.
+        ended: why a tail has ended, for the audit log.
         right: aborts the response when the caller loses access.
         holding: the memory reservation for its response.
         job: charges the request's work on threads to the request's tenant.
@@ -89,6 +90,7 @@ class LokiRequest(Request):
     parameters = Parameters()
     caller = Caller()
     times_ns: tuple[int, ...] = ()
+    ended = ""
     right: TokenWatch
     holding: BodyReservation
     job: Job

@@ -38,7 +38,7 @@ from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import ServerConfig
 from loki_py.config.units import NS_PER_S, print_time
 from loki_py.distributor.service import Distributor
-from loki_py.errors import ClientGone, NotReady, ValidationFailed
+from loki_py.errors import ClientGone, NotReady, RequestRejected, ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.exec.export_leaf import schema_of
 from loki_py.logql.parser import parse
@@ -159,67 +159,57 @@ class FlightService:
         self._is_stopping = True
         await asyncio.to_thread(self._server.stop(GRACE_S).wait)
 
-    def _admit(self, gate: Gate, rpc: Any) -> _AdmittedCall:
-        headers = _headers_of(rpc)
+    @contextlib.contextmanager
+    def _admitted(self, gate: Gate, rpc: Any) -> Iterator[_AdmittedCall]:
+        """Check the caller's access; audit a refusal, also one during the call."""
+        context, headers, caller = self.context, _headers_of(rpc), Caller()
         raw = [(name.encode(), value.encode()) for name, value in headers]
 
-        async def admitted() -> _AdmittedCall:
-            context = self.context
+        async def admit() -> Caller:
             context.check_running()
-            try:
-                caller = await context.admit(raw, gate)
-            except Exception as error:
-                status = failure_of(error).status
-                context.note_refused(
-                    AuditedCall(
-                        client=address_of(rpc.peer()),
-                        method="gRPC",
-                        route=gate.name,
-                        status=status,
-                    ),
-                    authorization=dict(headers).get("authorization", ""),
-                    org_id=dict(headers).get("x-scope-orgid", ""),
-                )
-                raise
-            return _AdmittedCall(caller, TokenWatch(raw, gate, context, caller.policy))
+            return await context.admit(raw, gate)
 
-        return self._on_loop(admitted())
+        async def note_refused(status: int) -> None:
+            context.note_refused(
+                _described(AuditedCall(status=status), caller, gate, rpc),
+                authorization=dict(headers).get("authorization", ""),
+                org_id=dict(headers).get("x-scope-orgid", ""),
+            )
+
+        try:
+            caller = self._on_loop(admit())
+            yield _AdmittedCall(caller, TokenWatch(raw, gate, context, caller))
+        except RequestRejected as error:
+            self._on_loop(note_refused(error.status))
+            raise
 
     def _get(self, request: bytes, rpc: Any) -> Iterator[bytes]:
-        with self._handling(_GET, rpc):
-            call = self._admit(_GET, rpc)
+        with (
+            self._handling(_GET, rpc),
+            self._admitted(_GET, rpc) as call,
+            self._audited(call.caller, rpc) as read,
+        ):
+            ticket = _decoded(ticket_of(request), _Ticket)
+            read.logql = ticket.query
+            read.start = print_time(ticket.start, fraction=True)
+            read.end = print_time(ticket.end, fraction=True)
             if self.querier is None:
                 raise ValidationFailed("this process runs no querier")
-            ticket = _decoded(ticket_of(request), _Ticket)
             is_metric = not isinstance(parse(ticket.query), ast.LogQuery)
             if ticket.end < ticket.start:
                 raise ValidationFailed("end is before start")
             if is_metric and (ticket.end - ticket.start) // ticket.step > POINTS_MAX:
                 raise ValidationFailed(f"over {POINTS_MAX} steps; choose a longer step")
             schema = schema_of(ticket.columns, is_metric=is_metric)
-            with self._audited(call.caller, ticket, rpc) as read:
-                yield encode_data(schema)
-                for message in self._exported(call, ticket, schema):
-                    read.bytes += len(message)
-                    yield message
+            yield encode_data(schema)
+            for message in self._exported(call, ticket, schema):
+                read.bytes += len(message)
+                yield message
 
     @contextlib.contextmanager
-    def _audited(
-        self, caller: Caller, ticket: _Ticket, rpc: Any
-    ) -> Iterator[AuditedRead]:
-        read = AuditedRead(
-            who=caller.principal.name,
-            issuer=caller.principal.issuer,
-            client=address_of(rpc.peer()),
-            method="gRPC",
-            route=_GET.name,
-            tenant=caller.tenant,
-            status=CLIENT_GONE_STATUS,
-            logql=ticket.query,
-            start=print_time(ticket.start, fraction=True),
-            end=print_time(ticket.end, fraction=True),
-            restricted=bool(caller.policy),
-        )
+    def _audited(self, caller: Caller, rpc: Any) -> Iterator[AuditedRead]:
+        read = AuditedRead(status=CLIENT_GONE_STATUS, restricted=bool(caller.policy))
+        _described(read, caller, _GET, rpc)
         try:
             yield read
             read.status = 200
@@ -231,8 +221,7 @@ class FlightService:
                 self.context.audit.note_read(read)
 
     def _put(self, messages: Iterator[bytes], rpc: Any) -> Iterator[bytes]:
-        with self._handling(_PUT, rpc):
-            call = self._admit(_PUT, rpc)
+        with self._handling(_PUT, rpc), self._admitted(_PUT, rpc) as call:
             if self.pushes is None:
                 raise ValidationFailed("this process runs no distributor")
             first = next(messages, b"")
@@ -350,6 +339,14 @@ class FlightService:
                 status=status,
                 duration_ns=context.clock.monotonic_ns() - started_ns,
             )
+
+
+def _described(call: AuditedCall, caller: Caller, gate: Gate, rpc: Any) -> AuditedCall:
+    """Fill in who has called what, and return the same line."""
+    call.set_caller(caller.principal)
+    call.client, call.tenant = address_of(rpc.peer()), caller.tenant
+    call.method, call.route = "gRPC", gate.name
+    return call
 
 
 def _headers_of(rpc: Any) -> list[tuple[str, str]]:

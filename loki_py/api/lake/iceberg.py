@@ -13,7 +13,12 @@ from typing import ParamSpec, TypeAlias
 import msgspec
 from fastapi import APIRouter
 
-from loki_py.api.auth.tenants import only_value, parse_tenants
+from loki_py.api.auth.tenants import (
+    NAMESPACE_SEPARATOR,
+    only_value,
+    parse_tenants,
+    tenant_of_namespace,
+)
 from loki_py.api.dependencies import Lake
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, json_response
@@ -31,9 +36,6 @@ refusals = APIRouter(prefix="/iceberg/v1", route_class=ActionRoute)
 
 P = ParamSpec("P")
 _Route: TypeAlias = Callable[P, Awaitable[EncodedResponse]]
-
-_SEPARATOR = "\x1f"
-"""Joins the levels of a namespace in a URL. Engines take a dot for such a border."""
 
 
 class _Metadata(msgspec.Struct):
@@ -79,7 +81,9 @@ async def namespace(request: LokiRequest, store: Lake, tenant: str) -> EncodedRe
     """A tenant's namespace."""
     if not await _find_tenant(request, store, tenant):
         return _no_namespace(tenant)
-    return json_response({"namespace": tenant.split(_SEPARATOR), "properties": {}})
+    return json_response(
+        {"namespace": tenant.split(NAMESPACE_SEPARATOR), "properties": {}}
+    )
 
 
 @router.get("/namespaces/{tenant}/tables")
@@ -89,7 +93,7 @@ async def tables(request: LokiRequest, store: Lake, tenant: str) -> EncodedRespo
     if not (found := await _find_tenant(request, store, tenant)):
         return _no_namespace(tenant)
     is_published = committed(await asyncio.to_thread(snapshots_of, store, found))
-    logs = {"namespace": tenant.split(_SEPARATOR), "name": TABLE}
+    logs = {"namespace": tenant.split(NAMESPACE_SEPARATOR), "name": TABLE}
     return json_response({"identifiers": [logs] if is_published else []})
 
 
@@ -103,7 +107,7 @@ async def table(
     if (own := _admitted(request, tenant)) and name == TABLE:
         found = await asyncio.to_thread(read_current, store, own, SnapshotPart.METADATA)
     if found is None:
-        shown = _tenant_of(tenant)
+        shown = tenant_of_namespace(tenant)
         message = (
             f"no table {shown}.{name}; a compaction publishes each tenant's {TABLE}"
         )
@@ -139,16 +143,12 @@ async def refuse(request: LokiRequest, path: str) -> EncodedResponse:
     return _error(403, "ForbiddenException", message)
 
 
-def _tenant_of(namespace: str) -> str:
-    return namespace.replace(_SEPARATOR, ".")
-
-
 def _admitted(request: LokiRequest, namespace: str) -> str | None:
     """Return the tenant of a namespace; None if this request can have no such tenant.
 
     Raises: AccessDenied if the token is not valid for it, whether it exists or not.
     """
-    tenant, principal = _tenant_of(namespace), request.caller.principal
+    tenant, principal = tenant_of_namespace(namespace), request.caller.principal
     is_readable = bool(_readable(request, [tenant]))
     try:
         check_tenant(tenant)
@@ -173,7 +173,7 @@ async def _find_tenant(
 
 def _no_namespace(namespace: str) -> EncodedResponse:
     return _error(
-        404, "NoSuchNamespaceException", f"no tenant {_tenant_of(namespace)!r}"
+        404, "NoSuchNamespaceException", f"no tenant {tenant_of_namespace(namespace)!r}"
     )
 
 

@@ -263,7 +263,7 @@ def _note_refused(
             status=status,
         ),
         authorization=headers.get(b"authorization", b"").decode("latin-1"),
-        org_id=headers.get(b"x-scope-orgid", b"").decode("latin-1"),
+        org_id=headers.get(b"x-scope-orgid", b"").decode(errors="replace"),
     )
 
 

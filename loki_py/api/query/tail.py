@@ -56,6 +56,7 @@ REASON_BYTES_MAX = 123
 """The size limit of the reason in a close frame."""
 
 INTERNAL_ERROR = 1011
+CLIENT_LEFT = "client closed the connection"
 SLOW_READER = f"slow reader: a frame waited {SEND_S_MAX:.0f} s"
 
 
@@ -130,51 +131,59 @@ async def tail(
         return Response("Bad Request\n", 400, dict(TEXT_HEADERS))
     # A tail can last for an hour, so its start gets a line too.
     audit_request(request, request.right.gate, status=101, size=0)
-    return Frames(tail, request.right)
+    return Frames(tail, request)
 
 
 class Frames(Response):
     """A response that sends a tail's websocket frames instead of an HTTP body."""
 
-    def __init__(self, tail: TailSession, token_watch: TokenWatch) -> None:
+    def __init__(self, tail: TailSession, request: LokiRequest) -> None:
         super().__init__()
         self.tail = tail
-        self.token_watch = token_watch
+        self.request = request
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        self.request.ended = CLIENT_LEFT
         with contextlib.suppress(OSError):  # the client has already disconnected
             await send({"type": "websocket.accept"})
-            await _serve(self.tail, scope["path"], self.token_watch, receive, send)
+            await _serve(self.tail, scope["path"], self.request, receive, send)
 
 
 async def _serve(
-    tail: TailSession, path: str, token_watch: TokenWatch, receive: Receive, send: Send
+    tail: TailSession, path: str, request: LokiRequest, receive: Receive, send: Send
 ) -> None:
-    """Send frames until the tail ends, the client disconnects or its token expires."""
+    """Send frames until the tail ends, the client disconnects or it loses access.
+
+    Raises: RequestRejected if it has lost access, once the socket is closed.
+    """
     sending = asyncio.create_task(_send_frames(tail, path, send))
-    access_lost = asyncio.create_task(_access_lost(token_watch))
+    access_lost = asyncio.create_task(_access_lost(request.right))
     disconnected = asyncio.create_task(_disconnected(receive))
     tasks = {sending, access_lost, disconnected}
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         if not disconnected.done():
-            ended = sending if sending.done() else access_lost
+            refusal = None if sending.done() else access_lost.result()
             sending.cancel()
-            await _close(ended.result(), send)
+            reason = str(refusal) if refusal else sending.result()
+            request.ended = reason or "no more entries"
+            await _close(reason, send)
+            if refusal:
+                raise refusal
     finally:
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
 
 
-async def _access_lost(token_watch: TokenWatch) -> str:
-    """Wait until the client's token is no longer valid; return the reason."""
+async def _access_lost(token_watch: TokenWatch) -> RequestRejected:
+    """Wait until the client has lost access; return the refusal."""
     while True:
         await asyncio.sleep(RECHECK_S)
         try:
             token_watch.check()
         except RequestRejected as error:
-            return str(error)
+            return error
 
 
 async def _send_frames(tail: TailSession, path: str, send: Send) -> str:
@@ -206,7 +215,7 @@ async def _send_text(text: str, send: Send) -> None:
         _log.info("tail dropped", reason=SLOW_READER)
         raise TailEnded(SLOW_READER) from None
     except OSError:
-        raise ClientGone("client closed the connection") from None
+        raise ClientGone(CLIENT_LEFT) from None
 
 
 async def _close(reason: str, send: Send) -> None:

@@ -1,6 +1,8 @@
 """The process's own logs: one event per line on standard error, as logfmt or JSON."""
 
+import json
 import logging
+import re
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -15,7 +17,11 @@ LEVELS = {
     "warn": logging.WARNING,
     "error": logging.ERROR,
 }
+AUDIT = "audit"
+"""The component whose events are written at every level."""
+
 _KEY_ORDER = ["ts", "level", "component", "msg"]
+_NEEDS_QUOTES = re.compile(r'[ ="]')
 _LEVEL_OF_METHOD = {
     "critical": "error",
     "exception": "error",
@@ -47,7 +53,7 @@ class LogLevel:
     def __call__(self, _logger: Any, method: str, event: EventDict) -> EventDict:
         """Add the level to an event, or drop the event (a structlog processor)."""
         level = event["level"] = _LEVEL_OF_METHOD.get(method, method)
-        if LEVELS[level] < LEVELS[self.name]:
+        if LEVELS[level] < LEVELS[self.name] and event.get("component") != AUDIT:
             raise structlog.DropEvent
         self.count(level)
         return event
@@ -63,9 +69,7 @@ def configure_logs(
     log_level = LogLevel()
     log_level.set(level)
     render: Processor = (
-        structlog.processors.JSONRenderer()
-        if log_format == "json"
-        else structlog.processors.LogfmtRenderer(key_order=_KEY_ORDER)
+        structlog.processors.JSONRenderer() if log_format == "json" else _as_logfmt
     )
     structlog.configure(
         processors=[
@@ -74,7 +78,6 @@ def configure_logs(
             structlog.processors.format_exc_info,
             structlog.processors.EventRenamer("msg"),
             render,
-            _on_one_row,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(logging.DEBUG),
         logger_factory=structlog.WriteLoggerFactory(file=sys.stderr),
@@ -126,9 +129,18 @@ class _LibraryEvents(logging.Handler):
         )
 
 
-def _on_one_row(_logger: Any, _method: str, line: Any) -> str:
+def _as_logfmt(_logger: Any, _method: str, event: EventDict) -> str:
+    """Print an event so that `| logfmt` returns its values; structlog's does not."""
+    ordered = {**dict.fromkeys(_KEY_ORDER), **event}
+    return " ".join(f"{key}={_logfmt_value(value)}" for key, value in ordered.items())
+
+
+def _logfmt_value(value: object) -> str:
     """Escape newlines and control characters: events may contain client input."""
-    return "".join(
-        char if char.isprintable() else char.encode("unicode_escape").decode()
-        for char in line
-    )
+    if isinstance(value, bool):
+        return json.dumps(value)
+    text = "" if value is None else str(value)
+    if text.isprintable() and not _NEEDS_QUOTES.search(text):
+        return text
+    quoted = json.dumps(text, ensure_ascii=False)
+    return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in quoted)

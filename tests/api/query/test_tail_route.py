@@ -9,7 +9,12 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.listener import new_server
+from structlog.testing import capture_logs
 
+from loki_py.api import context
+from loki_py.api.auth.access import Guard
+from loki_py.api.auth.audit import AuditLog
+from loki_py.api.auth.rights import Grant, Principal
 from loki_py.api.context import ApiContext, Tenancy
 from loki_py.api.query import tail as module
 from loki_py.api.query.tail import encode_frame, encode_legacy_frame
@@ -104,7 +109,7 @@ class Socket:
 
 
 class TailServer:
-    def __init__(self):
+    def __init__(self, **security):
         self.tails = FakeTails()
         registry = new_registry("1")
         self.context = ApiContext(
@@ -112,6 +117,7 @@ class TailServer:
             ManualClock(T),
             RequestMetrics(registry),
             lambda: True,
+            **security,
         )
         self.app = new_server(
             [module.router],
@@ -252,6 +258,41 @@ async def test_close_frame_gives_the_reason_the_tail_ended(server, end, reason):
     server.tails.end = end
 
     assert await server.socket().run() == [ACCEPT, closed(reason)]
+
+
+@pytest.mark.parametrize(
+    ("tenants", "status", "ended"),
+    [
+        ("b", 403, "p has no access to tenant 'a'"),
+        ("ab", 101, "client closed the connection"),
+    ],
+)
+async def test_tail_needs_the_tenant_that_it_began_with_and_its_end_is_audited(
+    monkeypatch, tenants, status, ended
+):
+    """Without a header, that tenant was the only one of its token."""
+    monkeypatch.setattr(module, "RECHECK_S", 0)
+    monkeypatch.setattr(context, "RECHECK_S", 0)
+    rights = iter(["a", "a", *[tenants] * 5])  # two checks precede the upgrade
+
+    def find(_digest):
+        if (given := next(rights, None)) is None:
+            socket.incoming.put_nowait({"type": "websocket.disconnect"})
+        return Principal("p", [Grant(frozenset(given or tenants), frozenset({"read"}))])
+
+    guard = Guard(Tenancy(enabled=True), find)
+    server = TailServer(guard=guard, audit=AuditLog(has_reads=True))
+    socket = Socket(server.app, authorization="Bearer p")
+
+    with capture_logs() as events:
+        await socket.run()
+
+    reads = [each for each in events if each["event"] == "read"]
+    assert [(each["tenant"], each["status"], each["ended"]) for each in reads] == [
+        ("a", 101, ""),
+        ("a", status, ended),
+    ]
+    assert (closed(ended) in socket.sent) == (status == 403)
 
 
 async def test_slow_reader_is_dropped_with_a_reason(server, monkeypatch):

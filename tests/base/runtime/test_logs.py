@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from loki_py.base.runtime.logs import Throttle, configure_logs, logger_of
+from loki_py.base.runtime.logs import AUDIT, Throttle, configure_logs, logger_of
 
 
 def test_event_is_one_logfmt_line(capsys):
@@ -40,6 +40,27 @@ def test_level_can_change_while_running(capsys):
 
     assert "dropped" not in (output := capsys.readouterr().err)
     assert "kept" in output
+
+
+def test_audit_is_written_at_every_level(capsys):
+    configure_logs("error")
+
+    logger_of(AUDIT).warning("read", restricted=True)
+
+    assert capsys.readouterr().err.endswith(
+        "component=audit msg=read restricted=true\n"
+    )
+
+
+@pytest.mark.parametrize(
+    "text", ["4\xa0200", "a\nb", "a\\n\t", '"ä" \\', "\x1b\x7f\u2028", "\U000e0001"]
+)
+def test_quoted_value_has_only_the_escapes_that_logfmt_shares_with_json(capsys, text):
+    configure_logs("info")
+
+    logger_of("x").info("event", value=text)
+
+    assert json.loads(capsys.readouterr().err.partition(" value=")[2]) == text
 
 
 def test_unknown_level_changes_nothing():
