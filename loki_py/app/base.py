@@ -1,7 +1,7 @@
 """The shared dependencies of components, and the type of a constructed component."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
 from prometheus_client import CollectorRegistry
@@ -25,6 +25,7 @@ class Base:
     Attributes:
         roles: the names of the components that the process runs.
         instance_id: the name of the process among the members of a cluster.
+        security_digests: `Credentials` keeps them current, for `SecurityProof`.
     """
 
     config: Config
@@ -36,6 +37,7 @@ class Base:
     store: WiredStore
     refusals: RefusalLog
     ignored_tenants: IgnoredTenants
+    security_digests: dict[str, bytes] = field(default_factory=dict)
 
     @property
     def clock(self) -> Clock:

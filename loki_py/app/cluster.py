@@ -31,6 +31,7 @@ from loki_py.base.runtime.lifecycle import Hooks, ReadinessCheck, Service
 from loki_py.cluster.loads.exchange import LoadExchange
 from loki_py.cluster.proofs.addresses import AddressProbes
 from loki_py.cluster.proofs.reporter import Reporter
+from loki_py.cluster.proofs.security import SecurityProof
 from loki_py.cluster.proofs.store import StoreProof
 from loki_py.cluster.replicas.copies import ReplicatedCopies
 from loki_py.cluster.replicas.remote_fragments import Peer
@@ -173,6 +174,7 @@ class Cluster:
             store=self.store_proof,
             probes=probes,
             ignored_tenants=base.ignored_tenants,
+            security=SecurityProof(store, base.security_digests, bool(self._ingester)),
         )
         self.state = RingsStatus(
             ingesters=self._ring,
@@ -275,6 +277,8 @@ class Cluster:
             "reporter": self._reporter,
             "store-admission": Hooks(self.store_proof.wait_while_refused),
         }
+        if self._config.security.enabled:
+            services["security-proof"] = self._reporter.security
         for name, watcher in self._watchers.items():
             if name not in roles:
                 services[f"{name}-ring"] = watcher

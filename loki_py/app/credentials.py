@@ -1,6 +1,7 @@
 """Construct what recognizes callers: static tokens, identity providers, the login."""
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from loki_py.api.auth.access import Guard
@@ -11,12 +12,16 @@ from loki_py.api.auth.keys import KeyFile
 from loki_py.api.auth.login import Login
 from loki_py.api.auth.tenants import Tenancy
 from loki_py.api.auth.tokens import TokenRegistry
-from loki_py.base.runtime.clock import Clock
+from loki_py.app.base import Base
+from loki_py.app.member_settings import is_clustered
 from loki_py.base.runtime.lifecycle import Service
 from loki_py.base.runtime.reloading import ReloadStatus
 from loki_py.base.system.extras import require_extra
-from loki_py.config.schema import Config
+from loki_py.cluster.proofs.security import digest_of
 from loki_py.config.security_schema import IssuerConfig
+
+_LOCAL_FIELDS = {"jwks_file", "ca_file", "bearer_token_file", "refresh_ns"}
+"""The settings of an issuer that may differ between members."""
 
 
 class Credentials:
@@ -27,8 +32,9 @@ class Credentials:
         services: fetch the keys of providers.
     """
 
-    def __init__(self, config: Config, clock: Clock, status: ReloadStatus) -> None:
-        settings = config.security
+    def __init__(self, base: Base, status: ReloadStatus) -> None:
+        config, settings, clock = base.config, base.config.security, base.clock
+        self._base = base
         self.loads: dict[str, Callable[[], None]] = {}
         self.services: dict[str, Service] = {}
         self._folder, self._status = Path(config.issuers_directory), status
@@ -36,7 +42,7 @@ class Credentials:
         self._discoveries: dict[str, Discovery] = {}
         self._tokens = TokenRegistry(settings.tokens, settings.tokens_file)
         if settings.tokens_file:
-            self.loads["tokens"] = self._tokens.load
+            self.loads["tokens"] = partial(self._reload, self._tokens)
         issuers = [
             Issuer(each, self._source_of(each), Roles(each))
             for each in (settings.all_issuers if settings.enabled else ())
@@ -47,18 +53,45 @@ class Credentials:
             require_extra("login", "authlib", "httpx2", needed_by="security.login")
             issuer = next(i for i in issuers if i.config is settings.login_issuer)
             self.login = Login(settings.login, issuer, clock)
+        self._update_digests()
 
     def guard_of(self, tenancy: Tenancy) -> Guard:
         verify = self._verifier.verify if self._verifier else None
         resume = self.login.sessions.principal_of if self.login else None
         return Guard(tenancy, self._tokens.find, verify, resume)
 
+    def _reload(self, source: TokenRegistry | KeyFile) -> None:
+        before = source.contents
+        source.load()
+        if source.contents != before:
+            self._update_digests()
+
+    def _update_digests(self) -> None:
+        """Describe what the members of a cluster must agree on."""
+        base, settings = self._base, self._base.config.security
+        if not (settings.enabled and is_clustered(base.config)):
+            return
+        issuers = [
+            each.model_dump(exclude=_LOCAL_FIELDS) for each in settings.all_issuers
+        ]
+        found: dict[str, object] = {
+            "security.tokens": [dict(each) for each in self._tokens.tokens],
+            "security.issuers": issuers,
+            "security.issuers.jwks_file": [f.document for f in self._files.values()],
+        }
+        if "querier" in base.roles:
+            login = settings.login
+            secret = login.cookie_secret.get_secret_value()
+            found["security.login"] = login.model_dump() | {"cookie_secret": secret}
+            found["security.audit_reads"] = settings.audit_reads
+        base.security_digests.update({k: digest_of(v) for k, v in found.items()})
+
     def _source_of(self, config: IssuerConfig) -> KeyFile | Discovery:
         if config.jwks_file:
             if (path := config.jwks_file) not in self._files:
                 name = f"jwks:{path}" if self._files else "jwks"
                 self._files[path] = KeyFile(path)
-                self.loads[name] = self._files[path].load
+                self.loads[name] = partial(self._reload, self._files[path])
             return self._files[path]
         if config.issuer not in self._discoveries:
             found = Discovery(config, self._folder, self._status)

@@ -74,6 +74,7 @@ def shared_settings(config: Config, roles: Collection[str]) -> dict[str, str]:
     found: dict[str, object] = {
         "common.replication_factor": config.common.replication_factor,
         "common.ring.zone_awareness_enabled": config.common.ring.zone_awareness_enabled,
+        "security.enabled": config.security.enabled,  # every process has admin routes
     }
     if "distributor" in roles or "querier" in roles:
         found["auth_enabled"] = config.auth_enabled

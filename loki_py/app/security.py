@@ -93,7 +93,7 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
     audit = AuditLog(settings.audit_file, clock, has_reads=settings.audit_reads)
     if audit.file and audit.has_reads:
         loads["audit"] = audit.check_file
-    credentials = Credentials(config, clock, status)
+    credentials = Credentials(base, status)
     loads |= credentials.loads
     services = dict(credentials.services)
     if settings.enabled:

@@ -103,6 +103,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
         store_refusal: why it does not use its object store; empty if it does.
         foreign_mark: the key of a mark that shows another cluster in its object store.
         ignored_tenants: tenants that its clients have named although tenancy is off.
+        security: keyed digests of its tokens, roles and keys, by setting.
     """
 
     settings: dict[str, str] = {}
@@ -111,6 +112,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     store_refusal: str = ""
     foreign_mark: str = ""
     ignored_tenants: tuple[str, ...] = ()
+    security: dict[str, str] = {}
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@
 releases have no report, and are left out.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -91,6 +91,20 @@ def misconfigurations(
     return (*of_members, *_settings(running))
 
 
+def security_differences(processes: Sequence[InstanceDesc]) -> list[Misconfiguration]:
+    """Return the differences in `Report.security`, also those of a running rollout."""
+    found = []
+    for key, by_value in _differing(reporting(processes), lambda each: each.security):
+        groups = " | ".join(sorted(map(listed, by_value.values())))
+        text = (
+            f"{key} differs between these groups of members: {groups}. What was "
+            "revoked on one may be valid on another. Give all the same settings "
+            "and files"
+        )
+        found.append(Misconfiguration("setting", key, text))
+    return found
+
+
 def warnings_of(found: Sequence[Misconfiguration]) -> tuple[str, ...]:
     """Return the warnings that responses must have."""
     warnings = []
@@ -162,15 +176,21 @@ def _settings_of(report: Report) -> Mapping[str, str]:
 
 
 def _settings(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
+    for key, by_value in _differing(running, _settings_of):
+        values = (f"{v} on {listed(own)}" for v, own in sorted(by_value.items()))
+        yield Misconfiguration(
+            "setting",
+            key,
+            f"{key} is {', but '.join(values)}. Restart them with the same value",
+        )
+
+
+def _differing(
+    running: Sequence[Reporting], values_of: Callable[[Report], Mapping[str, str]]
+) -> list[tuple[str, dict[str, list[str]]]]:
+    """Return each key that has several values, with the processes that have each."""
     names: dict[str, dict[str, list[str]]] = {}
     for name, _, report in running:
-        for key, value in _settings_of(report).items():
+        for key, value in values_of(report).items():
             names.setdefault(key, {}).setdefault(value, []).append(name)
-    for key, by_value in sorted(names.items()):
-        if len(by_value) > 1:
-            values = (f"{v} on {listed(own)}" for v, own in sorted(by_value.items()))
-            yield Misconfiguration(
-                "setting",
-                key,
-                f"{key} is {', but '.join(values)}. Restart them with the same value",
-            )
+    return [(key, own) for key, own in sorted(names.items()) if len(own) > 1]

@@ -37,11 +37,13 @@ class KeyFile:
 
     Attributes:
         keys: empty until `load` is called; replaced only if the file has changed.
+        contents, document: the file's bytes and JSON, when it was last valid.
     """
 
     path: str
     keys: Sequence[Key] = ()
-    _contents: Contents = ()
+    document: object = None
+    contents: Contents = ()
 
     def load(self) -> None:
         """Read the file. Blocking.
@@ -49,10 +51,11 @@ class KeyFile:
         Raises: ConfigInvalid, in which case the previous keys stay in use.
         """
         try:
-            contents = read_settled([Path(self.path)], self._contents)
-            if contents != self._contents:
-                self.keys = keys_of(json.loads(text_of(contents[0])))
-                self._contents = contents
+            contents = read_settled([Path(self.path)], self.contents)
+            if contents != self.contents:
+                document = json.loads(text_of(contents[0]))
+                self.keys, self.document = keys_of(document), document
+                self.contents = contents
         except (OSError, ValueError) as error:
             raise ConfigInvalid(f"{self.path}: {error}") from None
 

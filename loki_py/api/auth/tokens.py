@@ -20,12 +20,16 @@ class TokenRegistry:
     Args:
         fixed: the tokens in the settings.
         path: a file with more tokens, "" if there is none; `load` reads it.
+
+    Attributes:
+        tokens: all that are valid now.
+        contents: those of the file, when it was last valid.
     """
 
     def __init__(self, fixed: Iterable[TokenConfig], path: str = "") -> None:
-        self._fixed = tuple(fixed)
+        self.tokens = self._fixed = tuple(fixed)
         self._path = path
-        self._contents: Contents = ()
+        self.contents: Contents = ()
         self._principals = principals_of(self._fixed)
 
     def find(self, digest: bytes) -> Principal | None:
@@ -38,11 +42,12 @@ class TokenRegistry:
         Raises: ConfigInvalid, in which case the previous tokens stay in use.
         """
         try:
-            contents = read_settled([Path(self._path)], self._contents)
-            if contents != self._contents:
+            contents = read_settled([Path(self._path)], self.contents)
+            if contents != self.contents:
                 tokens = self._fixed + parse_tokens(text_of(contents[0]))
                 check_unique_tokens(tokens)
-                self._principals, self._contents = principals_of(tokens), contents
+                self._principals, self.contents = principals_of(tokens), contents
+                self.tokens = tokens
         except (OSError, ValueError, ConfigInvalid) as error:
             raise ConfigInvalid(f"{self._path}: {error}") from None
 

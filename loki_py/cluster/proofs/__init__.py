@@ -2,5 +2,6 @@
 
 `store` proves that this process has the cluster's object store, `addresses` that it
 reaches the ingesters, and `ignored_tenants` notices clients that expect tenancy in
-vain. `reporter` publishes the results with the process's settings.
+vain. `security` makes tokens comparable. `reporter` publishes the results with the
+process's settings.
 """

@@ -5,7 +5,7 @@ Owns one task, and the probes.
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import ip_address
 
 from loki_py.base.runtime.clock import Clock
@@ -13,8 +13,9 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService
 from loki_py.cluster.proofs.addresses import PROBE_S_MAX, AddressProbes
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
+from loki_py.cluster.proofs.security import SecurityProof
 from loki_py.cluster.proofs.store import StoreProof
-from loki_py.config.units import NS_PER_S
+from loki_py.config.units import MINUTE_NS, NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ring import reports
 from loki_py.ring.desc import InstanceState, Report
@@ -24,6 +25,9 @@ from loki_py.ring.reports import Misconfiguration
 from loki_py.ring.watcher import RingWatcher
 
 TICK_S = 1.0
+
+ROLLOUT_NS = 5 * MINUTE_NS
+"""How long tokens, roles and keys may differ; new ones reach the members one by one."""
 
 _log = logger_of("ring")
 
@@ -48,6 +52,9 @@ class Reporter(TaskService):
     store: StoreProof
     probes: AddressProbes | None
     ignored_tenants: IgnoredTenants
+    security: SecurityProof
+    _differing_since_ns: dict[str, int] = field(default_factory=dict)  # by setting
+    _overdue: tuple[Misconfiguration, ...] = ()
     _is_address_settled: bool = False
     _listening_ns: int | None = None  # since when our ingester can be called; monotonic
     _forgotten: frozenset[str] = frozenset()
@@ -63,7 +70,8 @@ class Reporter(TaskService):
 
     def misconfigurations(self) -> tuple[Misconfiguration, ...]:
         ingesters = self.ring.ring.instances
-        return reports.misconfigurations(self.processes.writable(), ingesters)
+        found = reports.misconfigurations(self.processes.writable(), ingesters)
+        return found + self._overdue
 
     def note_probe(self, address: str) -> None:
         """Record a probe; one to the address of our previous process proves nothing."""
@@ -105,6 +113,7 @@ class Reporter(TaskService):
         self.ignored_tenants.reported = frozenset(
             name for each in running for name in each.report.ignored_tenants
         )
+        self._compare_security(now_ns)
         found = self.misconfigurations()
         self.ring.warnings = reports.warnings_of(found)
         for each in found:
@@ -129,6 +138,17 @@ class Reporter(TaskService):
             await self.forget_corrected()
             await asyncio.sleep(TICK_S)
 
+    def _compare_security(self, now_ns: int) -> None:
+        found = reports.security_differences(self.processes.writable())
+        self.security.is_disputed = bool(found)
+        since_ns = self._differing_since_ns = {
+            each.subject: self._differing_since_ns.get(each.subject, now_ns)
+            for each in found
+        }
+        self._overdue = tuple(
+            each for each in found if now_ns - since_ns[each.subject] >= ROLLOUT_NS
+        )
+
     def _publish(self) -> None:
         report = Report(
             self.settings,
@@ -137,6 +157,7 @@ class Reporter(TaskService):
             store_refusal=self.store.reason_not_ready() or "",
             foreign_mark=self.store.foreign_mark,
             ignored_tenants=self.ignored_tenants.own,
+            security=self.security.published(),
         )
         self.own.publish(report)
 

@@ -5,11 +5,14 @@ from types import SimpleNamespace
 
 import pytest
 from fakes.memory_kv import MemoryKv
+from fakes.memory_store import MemoryStore
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.proofs import reporter
 from loki_py.cluster.proofs.addresses import AddressProbes
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.proofs.reporter import Reporter
+from loki_py.cluster.proofs.security import SecurityProof
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.ring.holders import DataRing
 from loki_py.ring.lifecycler import Lifecycler
@@ -47,6 +50,7 @@ class Process:
                 lambda each: world.processes[each.instance_id], period_ns=5 * SECOND_NS
             ),
             IgnoredTenants("fake"),
+            SecurityProof(world.bucket, {}, may_write=True),
         )
         world.processes[name] = self
 
@@ -56,6 +60,10 @@ class Process:
             raise InstanceLost(self.name, "refused")
         self.reporter.note_probe(self.entries[0].desc.address)
 
+    def use_tokens(self, digest):
+        self.reporter.security.digests = {"security.tokens": digest}
+        self.reporter.security.read_key()
+
     def messages(self):
         return [each.message for each in self.reporter.misconfigurations()]
 
@@ -64,6 +72,7 @@ class World:
     def __init__(self):
         self.clock, self.processes = ManualClock(), {}
         self.kv = MemoryKv(self.clock)
+        self.bucket = MemoryStore()
 
     async def run(self, seconds):
         for _ in range(seconds):
@@ -206,3 +215,24 @@ async def test_member_of_a_release_without_tenants_enabled_counts_as_false(
     await world.run(2)
 
     assert len(new.messages()) == len(new.reporter.ring.warnings) == count
+
+
+async def test_tokens_may_differ_only_for_the_time_of_a_rollout(world, monkeypatch):
+    """Each rollout has that time. The member `old` publishes no digests."""
+    monkeypatch.setattr(reporter, "ROLLOUT_NS", 5 * SECOND_NS)
+    a, b, c, _ = (Process(world, name) for name in ("a", "b", "c", "old"))
+
+    for digest in (b"first", b"second"):
+        a.use_tokens(digest)
+        b.use_tokens(digest)
+        c.use_tokens(b"outdated")
+        await world.run(5)
+        assert a.messages() == []
+        await world.run(3)
+        [message] = a.messages()
+        assert "security.tokens differs between these groups" in message
+        assert "a, b | c." in message
+        assert a.reporter.security.is_disputed
+        c.use_tokens(digest)
+        await world.run(3)
+        assert a.messages() == []
