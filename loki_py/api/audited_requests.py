@@ -3,7 +3,7 @@
 from typing import Any
 from urllib.parse import urlencode
 
-from loki_py.api.auth.audit import AuditedCall, AuditedRead
+from loki_py.api.auth.audit import QUERY_CHARS_MAX, AuditedCall, AuditedRead
 from loki_py.api.auth.cookies import authorization_of
 from loki_py.api.auth.gates import Access, Gate
 from loki_py.api.auth.rights import NOBODY
@@ -52,10 +52,13 @@ def _read_of(request: LokiRequest, gate: Gate, status: int, size: int) -> Audite
     pairs = request.parameters.multi_items()
     others = urlencode([pair for pair in pairs if pair[0] not in _LOGQL])
     start, end = [print_time(at, fraction=True) for at in request.times_ns] or ("", "")
+    logql = "\n".join(value for name, value in pairs if name in _LOGQL)
     return AuditedRead(
         **_fields_of(request, gate, others),
         status=status,
-        logql="\n".join(value for name, value in pairs if name in _LOGQL),
+        # A query that has run stays whole, or padding could hide it. The limits on a
+        # request's size bound it.
+        logql=logql[:QUERY_CHARS_MAX] if status == 400 else logql,
         start=start,
         end=end,
         bytes=size,

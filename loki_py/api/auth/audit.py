@@ -133,11 +133,8 @@ class AuditLog:
         self._note("login", call)
 
     def note_read(self, call: AuditedRead) -> None:
-        """Log a read without its secrets, and shorten long parameters."""
-        # A query that has run stays whole, or padding could hide it. The limits on a
-        # request's size bound it.
-        logql = call.logql[:QUERY_CHARS_MAX] if call.status == 400 else call.logql
-        call.logql = _TOKENS.sub("<secret>", logql)
+        """Log a read without its secrets."""
+        call.logql = _TOKENS.sub("<secret>", call.logql)
         call.unverified_grafana_user = call.unverified_grafana_user[:USER_CHARS_MAX]
         self._note("read", call)
 

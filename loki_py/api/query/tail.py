@@ -56,7 +56,6 @@ REASON_BYTES_MAX = 123
 """The size limit of the reason in a close frame."""
 
 INTERNAL_ERROR = 1011
-CLIENT_LEFT = "client closed the connection"
 SLOW_READER = f"slow reader: a frame waited {SEND_S_MAX:.0f} s"
 
 
@@ -143,7 +142,7 @@ class Frames(Response):
         self.request = request
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        self.request.ended = CLIENT_LEFT
+        self.request.ended = "connection closed"  # by the client, or for a stop
         with contextlib.suppress(OSError):  # the client has already disconnected
             await send({"type": "websocket.accept"})
             await _serve(self.tail, scope["path"], self.request, receive, send)
@@ -215,7 +214,7 @@ async def _send_text(text: str, send: Send) -> None:
         _log.info("tail dropped", reason=SLOW_READER)
         raise TailEnded(SLOW_READER) from None
     except OSError:
-        raise ClientGone(CLIENT_LEFT) from None
+        raise ClientGone("client closed the connection") from None
 
 
 async def _close(reason: str, send: Send) -> None:

@@ -264,7 +264,7 @@ async def test_close_frame_gives_the_reason_the_tail_ended(server, end, reason):
     ("tenants", "status", "ended"),
     [
         ("b", 403, "p has no access to tenant 'a'"),
-        ("ab", 101, "client closed the connection"),
+        ("ab", 101, "connection closed"),
     ],
 )
 async def test_tail_needs_the_tenant_that_it_began_with_and_its_end_is_audited(
