@@ -114,7 +114,7 @@ class Kind(Enum):
     LOCAL_DATA_MISSING = _Texts(
         "critical",
         "Entries are missing",
-        "For a damaged file, run `loki-py verify` on that machine.",
+        "For a damaged file or a missing volume, run `loki-py verify` on that machine.",
     )
     CACHE_FAILS = _Texts(
         "warning",

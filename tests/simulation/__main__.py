@@ -11,4 +11,9 @@ install()
 
 from simulation.command import main  # noqa: E402
 
+from loki_py.base.runtime import reloading  # noqa: E402
+
+# Files have real timestamps, which must not decide how long a virtual wait takes.
+reloading.SETTLE_S = 0
+
 sys.exit(main())

@@ -19,6 +19,10 @@ from loki_py.errors import ConfigInvalid
 SETTLE_S = 1.0
 """How long a file must stay unchanged before it is used."""
 
+EMPTIED_FACTOR = 5
+"""An emptied file must stay so for longer: `command > file` empties it at once, and
+fills it when the command has its result."""
+
 SETTLE_ATTEMPTS_MAX = 5
 
 Contents: TypeAlias = tuple[bytes, ...]
@@ -43,7 +47,9 @@ def read_settled(paths: Sequence[Path], known: Contents = ()) -> Contents:
         contents = tuple(path.read_bytes() for path in paths)
         if contents == known:
             return known
-        if wait_s := SETTLE_S if known else settling_s(paths):
+        is_emptied = contents.count(b"") > known.count(b"")
+        known_s = SETTLE_S * (EMPTIED_FACTOR if is_emptied else 1)
+        if wait_s := known_s if known else settling_s(paths):
             time.sleep(wait_s)
         changed = [
             p for p, mark in zip(paths, marks, strict=True) if mark_of(p) != mark

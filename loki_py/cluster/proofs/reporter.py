@@ -26,7 +26,7 @@ from loki_py.ring.watcher import RingWatcher
 
 TICK_S = 1.0
 
-ROLLOUT_NS = 5 * MINUTE_NS
+ROLLOUT_NS = 2 * MINUTE_NS
 """How long tokens, roles and keys may differ; new ones reach the members one by one."""
 
 _log = logger_of("ring")

@@ -112,3 +112,11 @@ def test_only_changed_contents_are_watched_whatever_their_timestamp(
     os.utime(path, (modified_s, modified_s))
 
     assert (read_settled([path], known), len(writer.waits_s)) == ((b"a",), waits)
+
+
+def test_emptied_file_is_watched_for_longer(tmp_path, monkeypatch):
+    writer = SlowWriter(monkeypatch)
+    writer.write(path := tmp_path / "file", "", "new")
+
+    assert read_settled([path], (b"old",)) == (b"new",)
+    assert writer.waits_s[0] == 5 * writer.waits_s[1]
