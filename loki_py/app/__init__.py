@@ -12,6 +12,6 @@ HTTP `routes` are added after startup.
 `stateful_set`, `shared_formats` and `ring_metrics`. `machine` and `memory` manage host
 resources, `http_protocol` and `websockets` limit connections, and `stop_deadline`
 limits shutdown time. `body_process` and `merge_process` are worker processes;
-`store_checks`, `local_checks` and `backups` (with `backup_update` and `backup_losses`)
-implement CLI commands.
+`store_checks`, `local_checks` and `backups` (with `backup_update`, `backup_losses` and
+`backup_checks`) implement CLI commands.
 """

@@ -3,30 +3,26 @@
 A file is lost if it is damaged, or if it is gone although the store did not remove it.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import msgspec
-
-from loki_py.analysis.patterns.store import decode_pattern_file
 from loki_py.app import volumes
-from loki_py.app.local_checks import check_segment
-from loki_py.base.system.mapped_file import MappedFile
-from loki_py.chunks.block.reader import BlockFile
+from loki_py.app.backup_checks import (
+    begins_with,
+    damage_of,
+    is_block_file,
+    is_segment,
+    segment_in,
+)
 from loki_py.compaction.catalog import Catalog, FileSummary, pack_keys_of
-from loki_py.deletion.requests import decode_request
-from loki_py.errors import CorruptData, TruncatedData, Undecodable, UnknownVersion
+from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.index.files import PackRef, decode_index_file
 from loki_py.ingester.blockstore import BLOCKS_SUFFIX, DAMAGED_SUFFIX
+from loki_py.ingester.unflushed import unflushed_parts
 from loki_py.ingester.wal.replay import QUARANTINE_FOLDER
-from loki_py.ingester.wal.segment import SEGMENT_HEADER_BYTES
-from loki_py.ingester.wal.segment_file import SEGMENT_SUFFIX
-from loki_py.model.object_keys import parts_of_key
-from loki_py.storage.backup import READ_BYTES, STAGED, Staging
-from loki_py.storage.filesystem import FilesystemStore
-from loki_py.storage.inventory import check_pack, read_entry
+from loki_py.storage.backup import STAGED, Staging
 from loki_py.storage.journal import Lasting, lasting_of
 
 _EDITED_KINDS = frozenset({"rules", "views", "patterns"})
@@ -50,31 +46,20 @@ class Comparison:
     stored: dict[tuple[str, str], Catalog] = field(default_factory=dict)
 
     def check(self) -> None:
-        """Read the index, and compare each staged file with its checksums."""
+        """Read the index, and check each staged file. Raises: UnknownVersion."""
         staging = self.staging
-        file: FileSummary | None
-        for place, found in _of_kind(staging.sizes, "index"):
-            try:
-                file = _summary_of(staging.path_of(place), found)
-            except UnknownVersion as error:
-                raise UnknownVersion(error.problem_of(place)) from error
-            except CorruptData as error:
-                self.damaged[place] = error.problem_of(place)
-                file = self.former_index(place)
-            self.stored.setdefault(found.owner, Catalog()).add([file] if file else [])
+        index = dict(_of_kind(staging.sizes, "index"))
+        for place, found in index.items():
+            if place in staging.staged:
+                self._check_staged(place, None)
+            catalog = self.stored.setdefault(found.owner, Catalog())
+            catalog.add(filter(None, [self._read_index(place, found)]))
         refs = self.indexed_packs()
-        for place in sorted(staging.staged):
-            staging.on_file(staging.copied)
-            try:
-                self._check_staged(place, refs.get(place))
-            except (UnknownVersion, Undecodable):
-                continue  # its bytes are as they were written
-            except (CorruptData, msgspec.DecodeError) as error:
-                self.damaged[place] = f"{place} is damaged: {error}"
+        for place in sorted(staging.staged - index.keys()):
+            self._check_staged(place, refs.get(place))
         for place, ref in refs.items():
             if (size := staging.sizes.get(place)) not in {None, ref.object_bytes}:
-                wrong = TruncatedData(f"it has {size} bytes, not {ref.object_bytes}")
-                self.damaged[place] = wrong.problem_of(place)
+                self._note_damage(place, f"it has {size} bytes, not {ref.object_bytes}")
 
     def indexed_packs(self) -> dict[str, PackRef]:
         return {
@@ -98,10 +83,10 @@ class Comparison:
         return None
 
     def losses(self, gone: Collection[str], folders: Collection[str]) -> dict[str, str]:
-        """Return a message for each loss, by place.
+        """Return a message for each loss, by place; those of whole folders first.
 
         Args:
-            gone: the lasting objects that the store had, and has not removed.
+            gone: the files that the store had, and has not removed.
             folders: the names of the store's folders.
         """
         has = self.staging.sizes
@@ -110,15 +95,56 @@ class Comparison:
             for (root, _), catalog in self.stored.items()
             for key in pack_keys_of(catalog.live())
         }
-        names = (Path(each) for each in (*self.former, *has))
-        records = (each.name for each in names if each.parent.name == volumes.RECORDS)
-        marks = filter(None, map(volumes.mark_of, records))
-        found = {each: f"{each} is missing" for each in {*gone, *live} - has.keys()}
-        for mark in {"/".join(each) for each in marks if each[0] in folders} - {*has}:
-            found[mark] = f"{mark} is missing, so its folder was emptied or unmounted"
+        marks = _recorded_marks([*self.former, *has]) - has.keys()
+        found = {
+            mark: f"{mark} is missing: its folder is empty, unmounted or another's"
+            for mark in sorted(marks)
+            if mark.partition("/")[0] in folders
+        }
+        missing = sorted({*gone, *(live - has.keys())})
+        found |= {place: f"{place} is missing" for place in missing}
         for place in filter(_is_quarantined, has):
             found[place] = f"{place} was quarantined as damaged"
         return found | self.damaged
+
+    def foreign_folders(self) -> set[str]:
+        """Return the folders that lack their mark, unless the store has used them."""
+        has = self.staging.sizes.keys()
+        missing = _recorded_marks([*self.former, *has]) - has
+        used = {mark.partition("/")[0] for mark in _recorded_marks(has) & has}
+        return {mark.partition("/")[0] for mark in missing} - used
+
+    def unflushed_block_files(self) -> set[str]:
+        """Return the backup's block files with entries that no pack of it has."""
+        parts = unflushed_parts(self.staging.target / "blocks")
+        return {f"blocks/{path.name}" for _, path in parts}
+
+    def lost_segments(self, removed: Iterable[str]) -> Iterator[str]:
+        """Yield the backup's segments whose records the store neither has nor cut.
+
+        Args:
+            removed: the keys in the WAL's journal, each a name and a size.
+        """
+        staging = self.staging
+        old = {
+            place: segment
+            for place in filter(is_segment, self.former)
+            if place in staging.staged or place not in staging.sizes
+            if (segment := segment_in(staging.target / place))
+        }
+        reached = dict.fromkeys((each.name for each in old.values()), 0)
+        for name, _, size in (key.partition("/") for key in removed):
+            if name in reached and size.isdecimal():
+                reached[name] = max(reached[name], int(size))
+        for place, (name, whole_bytes) in old.items():
+            new = (
+                segment_in(staging.path_of(place)) if place in staging.staged else None
+            )
+            if new is None or new.name != name:
+                if reached[name] < whole_bytes:
+                    yield place
+            elif new.whole_bytes < whole_bytes:
+                self._note_damage(place, "it is shorter than its copy in the backup")
 
     def merged(self, gone: Collection[str]) -> set[str]:
         """Return the objects of `gone` that the index shows to be replaced by a merge.
@@ -135,51 +161,42 @@ class Comparison:
                 found.update(index.root + each for each in keys)
         return found
 
+    def _read_index(self, place: str, found: Lasting) -> FileSummary | None:
+        if place not in self.damaged:
+            try:
+                return _summary_of(self.staging.path_of(place), found)
+            except UnknownVersion as error:
+                raise UnknownVersion(error.problem_of(place)) from error
+            except CorruptData as error:
+                self._note_damage(place, str(error))
+        return self.former_index(place)
+
     def _check_staged(self, place: str, ref: PackRef | None) -> None:
-        """Raises: CorruptData, msgspec.DecodeError."""
-        path, target = self.staging.path_of(place), self.staging.target
-        found, parts = lasting_of(place), None
-        if found and (parts := parts_of_key(found.key)) and parts.kind == "packs":
-            store = FilesystemStore(target / STAGED / found.root)
-            if ref:
-                check_pack(store, ref)
-            else:
-                read_entry(store, parts.tenant, found.key)
-        elif parts and parts.kind == "patterns":
-            decode_pattern_file(path.read_bytes())
-        elif found and path.suffix == ".request":
-            decode_request(path.read_bytes())
-        elif found and path.suffix == ".json":
-            msgspec.json.decode(path.read_bytes())
-        elif place.startswith("blocks/") and path.suffix == BLOCKS_SUFFIX:
-            if not BlockFile(MappedFile(path).buffer()).is_intact():
-                raise CorruptData("a block does not match its checksum")
-        elif is_segment(place):
-            _check_segment(path, target / place)
+        staging, target = self.staging, self.staging.target
+        staging.on_file(staging.copied)
+        if damage := damage_of(target / STAGED, place, ref):
+            self._note_damage(place, damage)
+        elif place in self.former and (lasting_of(place) or is_block_file(place)):
+            # These never change, so one of two versions is wrong, even if both decode.
+            new, old = staging.path_of(place), target / place
+            is_same = begins_with(new, old) and begins_with(old, new)
+            if not (is_same or damage_of(target, place, ref)):
+                self._note_damage(place, "it differs from its copy in the backup")
+
+    def _note_damage(self, place: str, damage: str) -> None:
+        self.damaged[place] = f"{place} is damaged: {damage}"
 
 
-def _check_segment(path: Path, former: Path) -> None:
-    if path.stat().st_size >= SEGMENT_HEADER_BYTES:
-        check_segment(MappedFile(path).buffer())
-    is_shorter = former.exists() and path.stat().st_size < former.stat().st_size
-    if is_shorter and begins_with(former, path):
-        raise TruncatedData("it is shorter than its copy in the backup")
-
-
-def is_segment(place: str) -> bool:
-    return place.rpartition("/")[0] == "wal" and place.endswith(SEGMENT_SUFFIX)
-
-
-def begins_with(path: Path, other: Path) -> bool:
-    """Return whether a file begins with all bytes of the other."""
-    with path.open("rb") as whole, other.open("rb") as start:
-        parts = iter(lambda: start.read(READ_BYTES), b"")
-        return all(whole.read(len(part)) == part for part in parts)
+def _recorded_marks(places: Iterable[str]) -> set[str]:
+    """Return the places of the marks that the records among `places` name."""
+    parts = (place.partition("/") for place in places)
+    names = (name for folder, _, name in parts if folder == volumes.RECORDS)
+    return {"/".join(mark) for mark in map(volumes.mark_of, names) if mark}
 
 
 def _is_quarantined(place: str) -> bool:
-    is_block_file = place.endswith(BLOCKS_SUFFIX + DAMAGED_SUFFIX)
-    return is_block_file or place.startswith(f"wal/{QUARANTINE_FOLDER}/")
+    has_blocks = place.endswith(BLOCKS_SUFFIX + DAMAGED_SUFFIX)
+    return has_blocks or place.startswith(f"wal/{QUARANTINE_FOLDER}/")
 
 
 def _may_replace(new: FileSummary, old: FileSummary) -> bool:

@@ -6,16 +6,16 @@ the store has lost something, files are only added (docs/formats/backup.md).
 """
 
 import os
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from enum import IntEnum, auto
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
-from loki_py.app.backup_losses import Comparison, begins_with, is_segment
+from loki_py.app.backup_checks import begins_with, is_block_file, is_segment
+from loki_py.app.backup_losses import Comparison
 from loki_py.compaction.catalog import FileSummary, pack_keys_of
-from loki_py.ingester.blockstore import BLOCKS_SUFFIX
 from loki_py.model.object_keys import FEEDER_FOLDER
 from loki_py.storage import journal
 from loki_py.storage.backup import (
@@ -29,17 +29,20 @@ from loki_py.storage.journal import lasting_of
 
 VERSION = 1
 
+Parts: TypeAlias = list[tuple[Path, str]]
+"""Folders of the store, each with its place."""
+
 
 class Manifest(msgspec.Struct, frozen=True):
     """What a backup remembers for the next one; part of the stored format.
 
     Attributes:
-        has_journal: whether the store has recorded its removals since this backup.
+        journals: the folders in which the store has recorded its removals since.
         accepted: the places of losses that the operator has accepted.
     """
 
     version: int = VERSION
-    has_journal: bool = False
+    journals: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
 
 
@@ -91,41 +94,32 @@ def update(
     """
     names = [name for name, source in sources.items() if source.exists()]
     former = {place for name in names for place in files_in(target / name, name)}
-    journals = _parts_named(sources, journal.FOLDER)
-    staging = Staging(target, on_file)
-    gone = _stage(staging, sources, journals, former if manifest else ())
-    comparison = Comparison(staging, former)
+    journals = _journals_of(sources)
+    comparison = Comparison(staging := Staging(target, on_file), former)
+    added = set[str]()
+    for key, is_added in _records(journals, OBJECTS):
+        (added.add if is_added else added.discard)(key)
+    _stage(staging, sources)
     comparison.check()
-    if manifest and not manifest.has_journal:
-        gone -= comparison.merged(gone)
+    gone = _gone(comparison, added, journals, manifest)
     losses = comparison.losses(gone, names)
     known = manifest.accepted if manifest else ()
     new = {place: text for place, text in losses.items() if place not in known}
     for name in names:
         if sources[name].is_dir():
             (target / name).mkdir(exist_ok=True)
-    has_journal = bool(journals)
+    recording = tuple(sorted({place.partition("/")[0] for _, place in journals}))
     if manifest and new and not accepts_losses:
         _apply(comparison, _harmless(comparison), ())
-        has_journal = manifest.has_journal
+        recording = manifest.journals
     else:
         _mirror(comparison)
     accepted = sorted(losses.keys() - (() if accepts_losses else new.keys()))
-    manifest = Manifest(VERSION, has_journal, tuple(accepted))
-    return Updated(staging.copied, sorted(new.values()), manifest)
+    manifest = Manifest(VERSION, recording, tuple(accepted))
+    return Updated(staging.copied, [*new.values()], manifest)
 
 
-def _stage(
-    staging: Staging,
-    sources: Mapping[str, Path],
-    journals: Iterable[tuple[Path, str]],
-    former: Iterable[str],
-) -> set[str]:
-    """Stage the store's files; return the objects that it lacks, but did not remove."""
-    had = set(filter(lasting_of, former)) if OBJECTS in sources else set()
-    added = set[str]()
-    for place, is_added in _records(journals):
-        (added.add if is_added else added.discard)(place)
+def _stage(staging: Staging, sources: Mapping[str, Path]) -> None:
     # A receipt says that entries are stored, so it must not be newer than the WAL.
     for folder, place in _parts_named(sources, FEEDER_FOLDER):
         staging.stage(folder, place)
@@ -135,22 +129,52 @@ def _stage(
     for folder, place in _parts_named(sources):
         if folder.name != FEEDER_FOLDER:
             staging.stage_objects(folder, place)
-    gone = (had | added) - staging.sizes.keys()
-    # The store records a removal first, so now the journal has all that we have seen.
-    gone.difference_update(p for p, is_added in _records(journals) if not is_added)
+
+
+def _gone(
+    comparison: Comparison, added: set[str], journals: Parts, manifest: Manifest | None
+) -> set[str]:
+    """Return the files that the store lacks, but did not remove.
+
+    The store records a removal first, so now its journals have all that we have seen.
+
+    Args:
+        added: the objects that it had before the files were staged, by its journal.
+    """
+
+    def removed(name: str) -> Iterator[str]:
+        return (place for place, is_added in _records(journals, name) if not is_added)
+
+    recorded = manifest.journals if manifest else ()
+    gone = added.union(filter(lasting_of, comparison.former if manifest else ()))
+    if "blocks" in recorded:
+        gone |= comparison.unflushed_block_files()
+    gone.difference_update(comparison.staging.sizes, *map(removed, (OBJECTS, "blocks")))
+    if manifest and OBJECTS not in recorded:
+        gone -= comparison.merged(gone)
+    if "wal" in recorded:
+        keys = (place.removeprefix("wal/") for place in removed("wal"))
+        gone.update(comparison.lost_segments(keys))
     return gone
 
 
-def _parts_named(sources: Mapping[str, Path], name: str = "") -> list[tuple[Path, str]]:
+def _journals_of(sources: Mapping[str, Path]) -> Parts:
+    local = ((sources[name] / journal.FOLDER, name) for name in ("wal", "blocks"))
+    found = [(path, f"{name}/{path.name}") for path, name in local if path.is_dir()]
+    return found + _parts_named(sources, journal.FOLDER)
+
+
+def _parts_named(sources: Mapping[str, Path], name: str = "") -> Parts:
     parts = parts_of_store(sources[OBJECTS], OBJECTS) if OBJECTS in sources else ()
     return [(path, place) for path, place in parts if name in {"", path.name}]
 
 
-def _records(journals: Iterable[tuple[Path, str]]) -> Iterable[tuple[str, bool]]:
+def _records(journals: Parts, name: str) -> Iterator[tuple[str, bool]]:
+    """Yield the records of one of the store's folders, with places for keys."""
     for folder, place in journals:
-        root = place.removesuffix(journal.FOLDER)
-        for key, is_added in journal.records_in(folder):
-            yield root + key, is_added
+        if place.startswith(f"{name}/"):
+            root = place.removesuffix(journal.FOLDER)
+            yield from ((root + key, flag) for key, flag in journal.records_in(folder))
 
 
 def _mirror(comparison: Comparison) -> None:
@@ -166,7 +190,9 @@ def _mirror(comparison: Comparison) -> None:
 def _harmless(comparison: Comparison) -> set[str]:
     """Return the staged files that add entries, and neither hide nor replace any."""
     staging, former = comparison.staging, comparison.former
-    intact = staging.staged - comparison.damaged.keys()
+    foreign = comparison.foreign_folders()
+    own = {place for place in staging.staged if place.partition("/")[0] not in foreign}
+    intact = own - comparison.damaged.keys()
 
     def is_whole(file: FileSummary | None, root: str) -> bool:
         packs = (root + key for key in pack_keys_of([file] if file else []))
@@ -177,7 +203,7 @@ def _harmless(comparison: Comparison) -> set[str]:
             old = staging.target / place
             return place not in former or begins_with(staging.path_of(place), old)
         if not (found := lasting_of(place)):
-            return place.startswith("blocks/") and place.endswith(BLOCKS_SUFFIX)
+            return is_block_file(place)
         if (file := comparison.stored_index(place)) is None:
             return True
         siblings = file.merge.siblings if file.merge else ()
@@ -201,7 +227,7 @@ def _apply(
 def _step_of(place: str, index_file: FileSummary | None) -> _Step:
     folder, found = place.partition("/")[0], lasting_of(place)
     if folder != OBJECTS:
-        if place.endswith(BLOCKS_SUFFIX):
+        if is_block_file(place):
             return _Step.BLOCK_FILES
         return _Step.LOCAL_FILES if folder in {"wal", "blocks"} else _Step.IDS
     if found is None:

@@ -114,7 +114,7 @@ def _manifest_in(target: Path) -> Manifest | None:
     except UnknownVersion as error:
         raise UnknownVersion(error.problem_of(str(path))) from error
     except CorruptData:
-        return Manifest(has_journal=True)  # this drops the least
+        return Manifest(journals=("wal", "blocks", OBJECTS))  # this drops the least
 
 
 def _check_sources(config: Config) -> None:
@@ -152,7 +152,7 @@ def _check_same_store(sources: dict[str, Path], target: Path) -> None:
     if any(old not in {"", new} for old, new in zip(former, own, strict=True)):
         raise ConfigInvalid(
             f"{target} is the backup of another store or member, or of a disk that "
-            "this one has lost; choose another directory"
+            "this one has lost; restore it, or choose another directory"
         )
 
 

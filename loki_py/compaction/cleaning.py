@@ -180,6 +180,8 @@ class Cleaner:
                 self._drop_from_copies(dropped)
                 self._undo(merge, problems[min(causes)], without=dropped)
         self._drop_from_copies(dropped)
+        for key in sorted(dropped - catalog.packs):
+            remove_object(self.store, key, Reason.REPLACED)  # so that it is no loss
 
     def _drop_from_copies(self, packs: Collection[str]) -> None:
         """Remove packs from the live files that undone merges have left."""

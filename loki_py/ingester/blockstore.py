@@ -6,6 +6,7 @@ Owns one folder:
     <ulid>.flushed             a tenant's entries of the files with these ids are in
                                these packs (docs/formats/flushed.md)
     *.damaged                  files that could not be read; see `damaged_files`
+    .journal/                  the block files that were deleted; see `storage.journal`
 
 A tenant's part of a file goes through three states: *unflushed*; *hot*, flushed but
 retained because reading it needs no decompression; *dropped*. Parts that were flushed
@@ -38,6 +39,7 @@ from loki_py.chunks.block.reader import BlockFile
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.flush_records import FlushRecord, decode_record, encode_record
 from loki_py.ingester.stream_table import Refs
+from loki_py.storage import journal
 
 BLOCKS_SUFFIX = ".blocks"
 FLUSHED_SUFFIX = ".flushed"
@@ -126,6 +128,7 @@ class BlockStore:
         Raises: UnknownVersion if a newer release wrote a file; that file is left as is.
         """
         make_folder(self._folder)
+        journal.begin(self._folder)
         for leftover in self._folder.glob(f"*{TEMPORARY_SUFFIX}"):
             leftover.unlink()
         last = 0
@@ -331,13 +334,14 @@ class BlockStore:
         next start, `settle_records` drops the remaining parts of that flush.
         """
         unused = list(self._unused.values())
-        for local in unused:
-            if _was_replaced(local):
-                log.warning(
-                    "file was replaced; restart to read it", path=str(local.path)
-                )
-            else:
-                local.path.unlink(missing_ok=True)
+        with journal.removing(self._folder, [local.path.name for local in unused]):
+            for local in unused:
+                if _was_replaced(local):
+                    log.warning(
+                        "file was replaced; restart to read it", path=str(local.path)
+                    )
+                else:
+                    local.path.unlink(missing_ok=True)
         sync_folder(self._folder)
         for local in unused:
             del self._unused[local.generation]

@@ -21,7 +21,7 @@ from loki_py.model.group_batch import GroupBatch
 
 def unflushed_tenants(wal: Path, blocks: Path) -> set[str]:
     """Return the tenants; the folders need not exist. Raises: OSError."""
-    tenants, parts = set[str](), set[tuple[str, str]]()
+    tenants = set[str]()
     # The files are read in the order in which entries pass through them.
     for path in wal.glob(f"*{SEGMENT_SUFFIX}"):
         with suppress(FileNotFoundError, CorruptData):
@@ -32,12 +32,19 @@ def unflushed_tenants(wal: Path, blocks: Path) -> set[str]:
                         tenants.update(found.tenants)
                     else:
                         tenants.add(found.tenant)
+    return tenants | {tenant for tenant, _ in unflushed_parts(blocks)}
+
+
+def unflushed_parts(blocks: Path) -> set[tuple[str, Path]]:
+    """Return the tenant and block file of each unflushed part. Raises: OSError."""
+    parts = dict[tuple[str, str], Path]()
     for path in blocks.glob(f"*{BLOCKS_SUFFIX}"):
         with suppress(FileNotFoundError, CorruptData):
             file = open_file(path).file
-            parts |= {(tenant, file.id) for tenant in file.tenants}
+            parts |= {(tenant, file.id): path for tenant in file.tenants}
     for path in blocks.glob(f"*{FLUSHED_SUFFIX}"):
         with suppress(FileNotFoundError, CorruptData):
             if record := decode_record(path.read_bytes()):
-                parts -= {(record.tenant, file_id) for file_id in record.files}
-    return tenants | {tenant for tenant, _ in parts}
+                for file_id in record.files:
+                    parts.pop((record.tenant, file_id), None)
+    return {(tenant, path) for (tenant, _), path in parts.items()}

@@ -5,7 +5,6 @@ and whose fsync is reliable. Several processes may share the directory.
 """
 
 import contextlib
-import errno
 import fcntl
 import os
 import secrets
@@ -41,7 +40,7 @@ class FilesystemStore:
 
     def __init__(self, root: Path, *, has_journal: bool = False) -> None:
         self._root = root
-        self._journal = root / journal.FOLDER if has_journal else None
+        self._has_journal = has_journal
         self._unfinished = root / UNFINISHED_FOLDER
         self._cached_reads = CACHED_READS_MIN
 
@@ -57,9 +56,8 @@ class FilesystemStore:
         """
         with _translating_os_errors(self._root):
             make_folder(self._unfinished)
-            if self._journal:
-                with contextlib.suppress(OSError):  # a full disk must not stop a start
-                    make_folder(self._journal)
+            if self._has_journal:
+                journal.begin(self._root)
             for leftover in self._unfinished.iterdir():
                 _remove_unless_in_use(leftover)
 
@@ -83,8 +81,8 @@ class FilesystemStore:
                 unfinished.unlink(missing_ok=True)
                 raise
             self._sync_folders(target.parent)
-        if self._journal:
-            journal.note_added(self._journal, key)
+        if self._is_recorded(key):
+            journal.note_added(self._root, key)
 
     def get(self, key: str) -> bytes:
         path = self._path_of(key)
@@ -120,12 +118,13 @@ class FilesystemStore:
     def delete(self, key: str) -> None:
         """Remove the file, durably; its folder stays."""
         path = self._path_of(key)
-        with contextlib.suppress(ObjectNotFound), _translating_not_found(key):
-            is_recorded = self._note_removed(key)
+        with (
+            journal.removing(self._root, [key] if self._is_recorded(key) else []),
+            contextlib.suppress(ObjectNotFound),
+            _translating_not_found(key),
+        ):
             path.unlink()
             sync_folder(path.parent)
-            if not is_recorded:
-                self._note_removed(key)
 
     def size(self, key: str) -> int:
         with _translating_not_found(key):
@@ -134,16 +133,8 @@ class FilesystemStore:
             raise ObjectNotFound(f"no object {key}")
         return found.st_size
 
-    def _note_removed(self, key: str) -> bool:
-        """Return False if the disk is full; that must not stop what frees it."""
-        try:
-            if self._journal:
-                journal.note_removed(self._journal, key)
-        except OSError as error:
-            if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
-                raise Unavailable(f"object store: {self._journal}: {error}") from error
-            return False
-        return True
+    def _is_recorded(self, key: str) -> bool:
+        return self._has_journal and journal.lasting_of(key) is not None
 
     def _path_of(self, key: str) -> Path:
         check_key(key)

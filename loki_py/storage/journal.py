@@ -1,7 +1,7 @@
-"""The journal of a directory store: which lasting objects it has added and removed.
+"""The journal of a folder: which files the store has added there, and removed.
 
-A backup reads it to tell a removal from a loss (docs/formats/backup.md). An object is
-*lasting* unless it is state that the store replaces all the time, or can derive again.
+A backup reads it to tell a removal from a loss (docs/formats/backup.md). Of objects, it
+has only the *lasting* ones: not what the store replaces often, or can derive again.
 
 Blocking; threads and processes may append at the same time.
 """
@@ -10,12 +10,13 @@ import fcntl
 import os
 import re
 import time
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from loki_py.base.encoding.ulid import ULID_PATTERN
+from loki_py.base.runtime.logs import logger_of
 from loki_py.base.system.folders import sync_folder
 from loki_py.base.system.linux import sync_data
 
@@ -37,6 +38,8 @@ _LASTING = re.compile(
 )
 _RECORD = re.compile(r"^([+-]) (\S+);$", re.MULTILINE)
 _NAME = re.compile(r"\d{10}\.log")
+
+log = logger_of("storage")
 
 
 class Lasting(NamedTuple):
@@ -61,17 +64,29 @@ def lasting_of(path: str) -> Lasting | None:
     return Lasting(match["root"], match["key"]) if match else None
 
 
-def note_added(folder: Path, key: str) -> None:
-    """Record a durable object. If that fails, only its loss can go unnoticed."""
-    if lasting_of(key):
-        with suppress(OSError):
-            _append(folder, f"+ {key}", is_durable=False)
+def begin(root: Path) -> None:
+    """Show backups that removals are recorded from now on, if the disk allows it."""
+    with suppress(OSError):
+        _make_folder(root / FOLDER)
 
 
-def note_removed(folder: Path, key: str) -> None:
-    """Record durably that the store removes an object. Raises: OSError."""
-    if lasting_of(key):
-        _append(folder, f"- {key}", is_durable=True)
+def note_added(root: Path, key: str) -> None:
+    """Record a durable file. If that fails, only its loss can go unnoticed."""
+    with suppress(OSError):
+        _append(root / FOLDER, "+", [key])
+
+
+@contextmanager
+def removing(root: Path, keys: Sequence[str]) -> Iterator[None]:
+    """Record durably that the block removes these files.
+
+    A full disk must not stop what frees it, so the record is then written afterwards.
+    If that fails too, a backup reports the files as lost.
+    """
+    error = _note_removed(root, keys)
+    yield
+    if error and (error := _note_removed(root, keys)):
+        log.warning("removal not recorded", path=str(root), reason=error)
 
 
 def records_in(folder: Path) -> Iterator[tuple[str, bool]]:
@@ -82,12 +97,23 @@ def records_in(folder: Path) -> Iterator[tuple[str, bool]]:
                 yield key, sign == "+"
 
 
-def _append(folder: Path, record: str, *, is_durable: bool) -> None:
+def _note_removed(root: Path, keys: Sequence[str]) -> str:
+    """Return why the record is not written; "" if it is."""
+    try:
+        if keys:
+            _append(root / FOLDER, "-", keys)
+    except OSError as error:
+        return str(error)
+    return ""
+
+
+def _append(folder: Path, sign: str, keys: Sequence[str]) -> None:
     # The first line break ends a record that a crash has cut short.
-    data = f"\n{record};\n".encode()
+    data = "".join(f"\n{sign} {key};\n" for key in keys).encode()
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
     descriptor = os.open(_newest_file(folder), flags, 0o666)
     try:
+        is_new = not os.fstat(descriptor).st_size
         for _ in range(ATTEMPTS_MAX):  # on NFS, appends need a lock
             with suppress(BlockingIOError):
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -97,8 +123,9 @@ def _append(folder: Path, record: str, *, is_durable: bool) -> None:
         if len(data) not in writes:
             raise OSError(f"{folder} takes no whole record")
         fcntl.flock(descriptor, fcntl.LOCK_UN)
-        if is_durable:
+        if sign == "-":
             sync_data(descriptor)
+        if is_new:
             sync_folder(folder)
     finally:
         os.close(descriptor)
@@ -106,15 +133,19 @@ def _append(folder: Path, record: str, *, is_durable: bool) -> None:
 
 def _newest_file(folder: Path) -> Path:
     """Return the file to append to; delete the oldest if that makes one too many."""
-    if not folder.is_dir():
-        folder.mkdir(exist_ok=True)
-        sync_folder(folder.parent)
+    _make_folder(folder)
     files = _files_in(folder)
     if files and files[-1].stat().st_size < FILE_BYTES:
         return files[-1]
     for old in files[: 1 - FILES_MAX]:
         old.unlink(missing_ok=True)
     return folder / f"{int(files[-1].stem) + 1 if files else 1:010d}.log"
+
+
+def _make_folder(folder: Path) -> None:
+    if not folder.is_dir():
+        folder.mkdir(exist_ok=True)
+        sync_folder(folder.parent)
 
 
 def _files_in(folder: Path) -> list[Path]:

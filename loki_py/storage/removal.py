@@ -47,6 +47,7 @@ def remove_object(
     try:
         size_bytes = store.size(key)
     except ObjectNotFound:
+        store.delete(key)  # a journal records that the object is no longer needed
         return 0
     store.delete(key)
     report = log.debug if quiet else log.info

@@ -10,6 +10,7 @@ from fakes.compactors import DELAY, World
 from fakes.flushes import rows_stored
 
 from loki_py.app.backups import back_up_store
+from loki_py.app.volumes import Volumes
 from loki_py.config.loader import parse_config
 from loki_py.storage import journal
 from loki_py.storage.documents import Documents, key_prefix
@@ -26,14 +27,14 @@ class BackedUp(World):
         store.start()
         for name in ("wal", "blocks"):
             (self.data / name).mkdir()
+        self.config = parse_config("", assignments=[f"common.path_prefix={self.data}"])
         super().__init__(folder, store)
         self.flush(0)
         self.flush(1)
         assert self.back_up() == []
 
     def back_up(self, **options):
-        config = parse_config("", assignments=[f"common.path_prefix={self.data}"])
-        return back_up_store(config, self.copy, lambda _: None, **options).losses
+        return back_up_store(self.config, self.copy, lambda _: None, **options).losses
 
     def in_backup(self):
         return list(FilesystemStore(self.copied).list("t/"))
@@ -78,8 +79,12 @@ async def test_objects_that_the_store_has_removed_are_dropped(tmp_path, reason, 
     assert old.isdisjoint(world.in_backup())
 
 
+def overwrite(path):
+    shutil.copy(max(path.parent.iterdir()), path)
+
+
 @pytest.mark.parametrize("kind", ["packs", "index"])
-@pytest.mark.parametrize("harm", [os.unlink, cut_short, change_a_byte])
+@pytest.mark.parametrize("harm", [os.unlink, cut_short, change_a_byte, overwrite])
 async def test_intact_copy_is_kept_and_new_lines_are_added(world, kind, harm):
     world.flush(2)
     rows, path = await world.rows(), world.paths(kind)[0]
@@ -119,7 +124,15 @@ async def test_sources_of_a_merge_are_kept_if_its_result_is_lost(world, kinds, h
     assert await world.restored() == rows
 
 
-@pytest.mark.parametrize("harm", [os.unlink, cut_short])
+@pytest.mark.parametrize(
+    "harm",
+    [
+        os.unlink,
+        cut_short,
+        lambda path: path.write_bytes(b'"\xff"'),
+        lambda path: path.write_bytes(b"{}"),
+    ],
+)
 def test_delete_requests_and_documents_are_kept_too(world, harm):
     documents = Documents(world.store, bytes)
     world.delete('{app="app0"}')
@@ -136,6 +149,30 @@ def test_delete_requests_and_documents_are_kept_too(world, harm):
     assert [
         (world.copy / p.relative_to(world.data)).read_bytes() for p in paths
     ] == before
+
+
+async def test_lost_pack_that_the_compactor_has_replaced_is_no_loss(world):
+    old = world.paths("packs")
+    await world.run()
+    set(world.paths("packs")).difference(old).pop().unlink()
+
+    await world.run()
+
+    assert world.back_up() == []
+
+
+async def test_nothing_is_taken_from_the_volume_of_another_store(world, tmp_path):
+    other = BackedUp(tmp_path / "other")
+    other.delete('{app="app0"}')
+    for number, each in enumerate((world, other)):
+        Volumes(each.config).open(f"{number:026}")
+    world.back_up()
+    before = world.in_backup()
+    shutil.rmtree(world.root)
+    other.root.rename(world.root)
+
+    assert "unmounted or another's" in world.back_up()[0]
+    assert world.in_backup() == before
 
 
 async def test_accepted_losses_are_dropped_and_not_reported_again(world):
@@ -213,15 +250,19 @@ def test_journal_is_bounded_and_survives_a_torn_record(tmp_path, monkeypatch):
     keys = [f"t/packs/2023-11-14/{number:026}-i.parquet" for number in range(6)]
     for key in keys[:5]:
         journal.note_added(tmp_path, key)
-    with max(tmp_path.iterdir()).open("a") as file:
+    with max(tmp_path.glob("*/*")).open("a") as file:
         file.write("\n+ t/packs/2023")
     monkeypatch.setattr(journal, "FILE_BYTES", 1_000)
 
-    journal.note_removed(tmp_path, keys[5])
-    journal.note_removed(tmp_path, "@compactor/state.json")
+    store = FilesystemStore(tmp_path, has_journal=True)
+    store.delete(keys[5])
+    store.delete("@compactor/state.json")
 
     added = [(key, True) for key in keys[2:5]]
-    assert list(journal.records_in(tmp_path)) == [*added, (keys[5], False)]
+    assert list(journal.records_in(tmp_path / journal.FOLDER)) == [
+        *added,
+        (keys[5], False),
+    ]
 
 
 def test_full_disk_does_not_stop_a_removal_which_is_recorded_afterwards(

@@ -113,18 +113,17 @@ def back_up_damaged(world, rng, *, how, harm, crash):
 
 
 def _harm(rng: random.Random, path: Path) -> None:
-    """Empty a folder or a day; cut a file short, change a byte, or delete an object."""
+    """Empty a folder or a day; delete a file, cut it short, or change a byte."""
     if path.is_dir():
         for each in (path, Path(str(path).replace("/packs/", "/index/"))):
             shutil.rmtree(each, ignore_errors=True)
         path.mkdir()
-    elif path.suffix == ".parquet" and rng.random() < 0.4:
+    elif rng.random() < 0.4:
         path.unlink()
     elif data := bytearray(path.read_bytes()):
         at = rng.randrange(len(data))
         data[at] ^= 0xFF
-        is_cut = path.suffix != ".wal" and rng.random() < 0.5
-        path.write_bytes(data[:at] if is_cut else data)
+        path.write_bytes(data[:at] if rng.random() < 0.5 else data)
 
 
 def _run(

@@ -34,7 +34,7 @@ def backup(
         bool, option("Drop from the backup what the store has lost.", "--accept-losses")
     ] = False,
 ) -> None:
-    """Copy a running store to a directory, on which a store can start."""
+    """Copy a store, also while it runs, to a directory that a store can start on."""
     from loki_py.app.backups import back_up_store  # noqa: PLC0415  # quick start
     from loki_py.app.machine import create_privately  # noqa: PLC0415
 
@@ -56,10 +56,15 @@ def backup(
         say(shown(loss))
     if (rest := len(done.losses) - LOSSES_SHOWN_MAX) > 0:
         say(f"and {rest} more")
-    if done.losses and not accept_losses:
+    if done.losses and accept_losses:
         say(
-            "the store has lost files, so nothing was dropped from the backup. Copy "
-            "them back; or, to give them up, run this once with --accept-losses"
+            "accepted; of these, the backup keeps only files that the store still needs"
+        )
+    elif done.losses:
+        say(
+            "the store has lost files, so nothing was dropped from the backup. Mount "
+            "their volume or copy them back; or, if they are no longer needed, run "
+            "this once with --accept-losses"
         )
         raise typer.Exit(1)
 

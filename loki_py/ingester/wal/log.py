@@ -46,6 +46,7 @@ from loki_py.ingester.wal.segment_file import (
     segment_path,
 )
 from loki_py.model.segment_refs import SegmentRef
+from loki_py.storage import journal
 
 Sync = Literal["always", "interval", "never"]
 
@@ -253,6 +254,7 @@ class Log:
         Raises: OSError if the folder cannot be made or read.
         """
         make_folder(self._folder)
+        journal.begin(self._folder)
         self._loop = asyncio.get_running_loop()
         numbers = segment_numbers(self._folder)
         self._bytes_by_segment = {

@@ -21,6 +21,7 @@ from loki_py.ingester.wal.segment import (
     encode_header,
 )
 from loki_py.model.segment_refs import SegmentRef
+from loki_py.storage import journal
 
 SEGMENT_SUFFIX = ".wal"
 
@@ -79,14 +80,21 @@ def is_covered(folder: Path, ref: SegmentRef) -> bool:
     return header.seed == ref.seed and size_bytes <= ref.size_bytes
 
 
+def journal_name_of(number: int, seed: int) -> str:
+    """Return a segment's name in the journal; its number alone can be used again."""
+    return f"{number}-{seed}"
+
+
 def delete_covered(folder: Path, refs: Iterable[SegmentRef]) -> None:
     """Durably delete the segments for which `is_covered` is true; other files stay.
 
     Raises: OSError.
     """
-    covered = [ref.number for ref in refs if is_covered(folder, ref)]
-    for number in covered:
-        segment_path(folder, number).unlink(missing_ok=True)
+    covered = [ref for ref in refs if is_covered(folder, ref)]
+    keys = [f"{journal_name_of(r.number, r.seed)}/{r.size_bytes}" for r in covered]
+    with journal.removing(folder, keys):
+        for ref in covered:
+            segment_path(folder, ref.number).unlink(missing_ok=True)
     if covered:
         sync_folder(folder)
 

@@ -268,4 +268,6 @@ def _errors_of_pack(ref: PackRef) -> Iterator[None]:
     except CorruptData as error:
         raise DataUnreadable(error.problem_of(f"pack {ref.key}")) from error
     except ObjectNotFound as error:
-        raise PackGone(f"pack {ref.key} is gone") from error
+        raise PackGone(
+            f"pack {ref.key} is gone; `loki-py verify` names the repair"
+        ) from error
