@@ -146,6 +146,12 @@ configs:
               proxy_connect_timeout 2s;
               proxy_read_timeout 5m;
               proxy_next_upstream error timeout http_503 non_idempotent;
+              proxy_next_upstream_tries 3;
+              location ~ ^/(loki/api/v1/push|api/prom/push|otlp/v1/logs|v1/logs)$$ {
+                  proxy_pass http://loki_py;
+                  proxy_send_timeout 15s;
+                  proxy_read_timeout 15s;
+              }
           }
       }
   grafana:

@@ -32,7 +32,9 @@ class Member(BaseHTTPRequestHandler):
 
     def do_POST(self):
         self.rfile.read(int(self.headers["Content-Length"]))
-        if self.server.state != "stopping":  # which closes the connection
+        if self.server.state == "hanging":
+            self.rfile.read(1)  # until nginx gives up
+        elif self.server.state != "stopping":  # which closes the connection
             is_refused = self.headers["X-Scope-OrgID"] == "overloaded"
             self.respond(503 if is_refused or self.server.state == "starting" else 204)
 
@@ -67,6 +69,8 @@ def balancer(name, folder, first_state):
             lambda found: f"127.0.0.1:{ports[int(found[1]) - 1]}",
             re.sub(r"(ssl_cert|resolver ).*| resolve\b", "", CONFIGS[name]),
         )
+        if first_state == "hanging":
+            text = text.replace("proxy_read_timeout 15s", "proxy_read_timeout 1s")
         text = re.sub(r"listen .*", f"listen 127.0.0.1:{port};", text)
         paths = "".join(f"{kind}_temp_path {folder}/{kind};" for kind in TEMPORARY)
         config = f"pid {folder}/pid; events {{}} http {{access_log off; {paths}{text}}}"
@@ -86,7 +90,16 @@ def test_pushes_pass_a_member_while_other_requests_fail(name, state, tmp_path):
     with balancer(name, tmp_path, state) as client:
         assert [pushed(client) for _ in range(ROUNDS)] == [204] * ROUNDS
         for _ in range(ROUNDS):
-            assert client.get("query_range").is_server_error
+            # If the last try finds the member that is down, nginx's own 502 remains.
+            failed = client.get("query_range").status_code
+            assert failed == 503 or (state, failed) == ("down", 502)
             assert pushed(client) == 204
             assert pushed(client, "overloaded") >= 500
             assert [pushed(client) for _ in range(3)] == [204] * 3
+
+
+@pytest.mark.parametrize("name", CONFIGS)
+def test_push_passes_a_member_that_hangs(name, tmp_path):
+    with balancer(name, tmp_path, "hanging") as client:
+        client.timeout = 60
+        assert [pushed(client) for _ in range(3)] == [204] * 3
