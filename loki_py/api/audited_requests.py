@@ -1,5 +1,6 @@
 """Decide which HTTP requests the audit log gets, and describe them."""
 
+from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
@@ -11,6 +12,7 @@ from loki_py.api.auth.tenants import tenant_of_namespace
 from loki_py.api.context import REFUSED
 from loki_py.api.http.requests import LokiRequest
 from loki_py.config.units import print_time
+from loki_py.errors import RequestRejected
 from loki_py.model.tenants import TENANT_BYTES_MAX
 
 _LOGQL = {"query", "match", "match[]", "regexp", "id"}
@@ -33,8 +35,8 @@ def audit_request(
     if context.audit.has_reads and gate.is_read and (was_admitted or not is_refused):
         context.audit.note_read(_read_of(request, gate, status, size))
     # Where nobody has asked for tokens or an audit, a look at the status is no event.
-    is_wanted = context.guard or context.audit.file or context.audit.has_reads
-    if not (is_refused or (gate.access is Access.ADMIN and (is_change or is_wanted))):
+    is_wanted = is_change or context.wants_audit
+    if not (is_refused or (gate.access is Access.ADMIN and is_wanted)):
         return
     parameters = str(request.parameters) or request.url.query
     call = AuditedCall(status=status, **_fields_of(request, gate, parameters))
@@ -69,7 +71,10 @@ def _read_of(request: LokiRequest, gate: Gate, status: int, size: int) -> Audite
 
 
 def _fields_of(request: LokiRequest, gate: Gate, parameters: str) -> dict[str, Any]:
-    principal = request.caller.principal
+    principal, guard = request.caller.principal, request.context.guard
+    if principal is NOBODY and guard:  # a header may have been refused before
+        with suppress(RequestRejected):
+            principal = guard.owner_of(authorization_of(request.scope["headers"]))
     namespace = request.path_params.get("tenant", "")[:TENANT_BYTES_MAX]
     return {
         "who": principal.name,

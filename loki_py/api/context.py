@@ -64,6 +64,11 @@ class ApiContext:
     login: Login | None = None
     honours_policy_header: bool = False
 
+    @property
+    def wants_audit(self) -> bool:
+        """Whether the settings ask for tokens, or for an audit."""
+        return bool(self.guard or self.audit.file or self.audit.has_reads)
+
     async def admit(self, headers: RawHeaders, gate: Gate) -> Caller:
         """Return the caller of a request, with its tenant and its restrictions.
 
@@ -148,6 +153,18 @@ class ApiContext:
             org_id = self.tenancy.no_auth_tenant
         call.tenant = call.tenant or org_id[:TENANT_BYTES_MAX]
         self.audit.note_refused(call)
+
+    def note_import(
+        self, call: AuditedCall, *, authorization: str, org_id: str
+    ) -> None:
+        """Log a call of the backfill, with its caller and the tenant that it is for."""
+        if self.guard is not None:
+            call.set_caller(principal := self.guard.owner_of(authorization))
+            org_id = org_id or self.guard.default_tenant_of(principal, "admin")
+        is_named = org_id and self.tenancy.enabled
+        tenant = org_id if is_named else self.tenancy.no_auth_tenant
+        call.tenant = tenant[:TENANT_BYTES_MAX]
+        self.audit.note(call)
 
     def check_running(self) -> None:
         """Raise NotReady while the process starts or stops."""

@@ -6,6 +6,7 @@ import json
 import time
 from hashlib import sha256
 from typing import get_args
+from urllib.parse import parse_qsl
 
 import httpx
 import pytest
@@ -419,3 +420,31 @@ def test_every_access_level_is_a_scope_except_open_and_any_token():
         "nothing",
         "any token",
     }
+
+
+async def test_import_and_long_deletion_are_audited_whole(guarded):
+    headers = {"Authorization": "Bearer root", "X-Scope-OrgID": "a"}
+    params = {"query": '{a="b"} |= "' + "ä" * 500 + '"', "start": "1700000000"}
+
+    await guarded.client.post("/loki/api/v1/delete", params=params, headers=headers)
+    await guarded.client.post(
+        "/loki/api/v1/backfill",
+        content=BODY % 10**18,
+        headers=headers | {"Content-Type": "application/json"},
+    )
+
+    deletion, backfill = guarded.calls()
+    assert (deletion["status"], dict(parse_qsl(deletion["query"]))) == (204, params)
+    shown = [backfill[key] for key in ("event", "who", "tenant", "status")]
+    assert shown == ["admin call", "root", "a", 200]
+
+
+async def test_wrong_tenant_header_hides_no_caller_and_shows_no_token(guarded):
+    for secret, tenant in (("root", "a b"), ("reader", "lpy_" + "x" * 43)):
+        headers = {"X-Scope-OrgID": tenant}
+        await guarded.request("GET", "/loki/api/v1/delete", secret, **headers)
+
+    assert [(each["who"], each["tenant"]) for each in guarded.calls()] == [
+        ("root", ""),
+        ("reader", "<secret>"),
+    ]

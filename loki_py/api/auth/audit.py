@@ -30,7 +30,7 @@ REQUESTS_EACH_MAX = 20
 """The maximum number of tenants and routes that are counted separately for a caller."""
 
 QUERY_CHARS_MAX = 2_048
-"""The maximum length of the request parameters in one line of the audit log."""
+"""The maximum length of the parameters of a failed request in the audit log."""
 
 USER_CHARS_MAX = 256
 
@@ -73,8 +73,10 @@ class AuditedCall(msgspec.Struct, kw_only=True):
     event: str = ""
 
     def __post_init__(self) -> None:
-        """Remove secrets and shorten long parameters."""
-        self.query = without_secrets(self.query[:QUERY_CHARS_MAX])
+        """Remove secrets, and shorten long parameters unless the call has worked."""
+        has_worked = 200 <= self.status < 400
+        query = self.query if has_worked else self.query[:QUERY_CHARS_MAX]
+        self.query = without_secrets(query)
 
     def set_caller(self, principal: Principal) -> None:
         self.who, self.issuer = principal.name, principal.issuer
@@ -184,6 +186,8 @@ class AuditLog:
             call.repeats = 0
 
     def _note(self, event: str, call: AuditedCall) -> None:
+        if call.status >= 400:  # a token may have been sent as the tenant
+            call = replace(call, tenant=_TOKENS.sub("<secret>", call.tenant))
         fields = msgspec.structs.asdict(call)
         del fields["time"], fields["event"]  # log events have their own
         if not self.file:

@@ -14,7 +14,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from loki_py.api.auth.audit import AuditedCall
-from loki_py.api.auth.gates import Gate
+from loki_py.api.auth.gates import Access, Gate
 from loki_py.api.context import REFUSED, WRITERS, ApiContext
 from loki_py.api.http.bodies import BodyReservation, read_body
 from loki_py.api.http.errors import Failure, failure_of
@@ -202,8 +202,7 @@ class PushRoute:
             note_failure(
                 failure, error, context, event=dialect.event, throttle=self.throttle
             )
-            if status in REFUSED:
-                _note_refused(scope, context, route=route, status=status)
+            _audit(scope, context, dialect, status)
             await _send_failure(failure, dialect.body_of(failure), send)
         else:
             if result is None:
@@ -211,6 +210,7 @@ class PushRoute:
                 await send(_EMPTY)
             else:
                 status = 200
+                _audit(scope, context, dialect, status)
                 await Response(result, media_type="application/json")(
                     scope, receive, send
                 )
@@ -250,18 +250,22 @@ def _address_of(scope: Scope) -> str:
     return str((scope.get("client") or ("",))[0])
 
 
-def _note_refused(
-    scope: Scope, context: ApiContext, *, route: str, status: int
-) -> None:
+def _audit(scope: Scope, context: ApiContext, dialect: Dialect, status: int) -> None:
+    """Log a refusal, or an import, which is an admin call."""
+    is_import = dialect.gate.access is Access.ADMIN and context.wants_audit
+    if not (is_import or status in REFUSED):
+        return
+    call = AuditedCall(
+        client=_address_of(scope),
+        method="POST",
+        route=dialect.routes[scope["path"]],
+        query=scope.get("query_string", b"").decode("latin-1"),
+        status=status,
+    )
     headers = dict(scope["headers"])
-    context.note_refused(
-        AuditedCall(
-            client=_address_of(scope),
-            method="POST",
-            route=route,
-            query=scope.get("query_string", b"").decode("latin-1"),
-            status=status,
-        ),
+    note = context.note_refused if status in REFUSED else context.note_import
+    note(
+        call,
         authorization=headers.get(b"authorization", b"").decode("latin-1"),
         org_id=headers.get(b"x-scope-orgid", b"").decode(errors="replace"),
     )

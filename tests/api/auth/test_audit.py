@@ -118,8 +118,8 @@ async def test_denials_beyond_the_caller_limit_are_counted_together():
         ("query=" + "x" * 5_000, "query=" + "x" * (QUERY_CHARS_MAX - 6)),
     ],
 )
-def test_query_string_is_redacted_and_truncated(query, kept):
-    assert AuditedCall(**{**CALL, "query": query}).query == kept
+def test_query_string_of_a_failed_call_is_redacted_and_truncated(query, kept):
+    assert AuditedCall(**{**CALL, "query": query, "status": 400}).query == kept
 
 
 def test_call_is_logged_with_an_error_if_the_audit_file_is_unwritable(tmp_path):
