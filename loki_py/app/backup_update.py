@@ -103,19 +103,20 @@ def update(
     comparison.check()
     gone = _gone(comparison, added, journals, manifest)
     losses = comparison.losses(gone, names)
-    known = manifest.accepted if manifest else ()
+    # A first backup does not repeat the losses that the index no longer shows.
+    known = {*manifest.accepted} if manifest else gone - {*comparison.indexed_packs()}
     new = {place: text for place, text in losses.items() if place not in known}
     for name in names:
         if sources[name].is_dir():
             (target / name).mkdir(exist_ok=True)
-    recording = tuple(sorted({place.partition("/")[0] for _, place in journals}))
+    recording = {*manifest.journals} if manifest else set()
     if manifest and new and not accepts_losses:
         _apply(comparison, _harmless(comparison), ())
-        recording = manifest.journals
     else:
         _mirror(comparison)
+        recording.update(place.partition("/")[0] for _, place in journals)
     accepted = sorted(losses.keys() - (() if accepts_losses else new.keys()))
-    manifest = Manifest(VERSION, recording, tuple(accepted))
+    manifest = Manifest(VERSION, tuple(sorted(recording)), tuple(accepted))
     return Updated(staging.copied, [*new.values()], manifest)
 
 

@@ -196,6 +196,14 @@ async def test_accepting_a_loss_keeps_a_pack_that_the_index_still_names(world, h
     assert (world.back_up(), await world.restored()) == ([], rows)
 
 
+def test_new_backup_does_not_report_losses_that_the_store_has_left_behind(world):
+    shutil.rmtree(world.copy)
+    for kind in ("packs", "index"):
+        world.paths(kind)[0].unlink()
+
+    assert [world.back_up(), world.back_up()] == [[], []]
+
+
 def test_first_backup_of_a_damaged_store_fails_and_so_does_the_next(world):
     shutil.rmtree(world.copy)
     change_a_byte(world.paths("packs")[0])
