@@ -188,7 +188,7 @@ def _setup_of(rng: random.Random, seed: int, theme: Theme) -> Setup:
         jitter_us=rng.choice((20, 200, 2_000)),
         settings=_some_of(rng, settings, rng.choice((0.1, 0.6, 0.8)))
         | _some_of(rng, theme.settings, 1),
-        thresholds=thresholds,
+        thresholds=thresholds | _some_of(rng, theme.thresholds, 0.8),
     )
 
 

@@ -20,6 +20,7 @@ class Theme:
         eager_share: the fraction of its seeds that flush and compact early. Most faults
             of disks and of the ring affect only unflushed lines.
         settings: the choices for settings that it always overrides.
+        thresholds: the choices for constants that most of its seeds change.
         turns: how many consecutive seeds have it; a single process runs quickly.
     """
 
@@ -28,6 +29,7 @@ class Theme:
     factors: Sequence[int] = (1, 1, 2, 3, 3, 3, 3, 5)
     eager_share: float = 0.15
     settings: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    thresholds: Mapping[str, Sequence[int]] = field(default_factory=dict)
     turns: int = 1
 
 
@@ -52,6 +54,11 @@ THEMES = {
         ),
         eager_share=0.5,
         settings={"compactor.delete_request_cancel_period": ("1s", "10s")},
+        # Merges keep even tiny packs, so that chains of merges share them.
+        thresholds={
+            "compaction.schedule.TINY_PACK_SHARE": (0,),
+            "compaction.schedule.SETTLED_RATIO": (0,),
+        },
     ),
     "scaling": Theme(
         nodes=(3, 3, 4),
