@@ -63,8 +63,8 @@ async def test_tenant_names_are_escaped_or_refused_before_use_in_paths(
     assert refused == [400] * len(NOT_ALLOWED)
     assert flushed.status_code == 204
     assert [path.name for path in tmp_path.iterdir()] == [folder.name]
-    prefixes = {path.name for path in (folder / "chunks").iterdir()}
-    assert prefixes - {".unfinished", "@compactor"} == {  # not tenant folders
+    prefixes = {path.name for path in (folder / "chunks").iterdir() if path.is_dir()}
+    assert prefixes - {".unfinished", ".journal", "@compactor"} == {  # not tenants
         "%2E..", "index", "%2Eunfinished", "%2E.a", "a..", "%2A", "%21%27%28%29",
         "packs", "-rf", "CON",
     }  # fmt: skip

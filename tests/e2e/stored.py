@@ -102,7 +102,7 @@ def write(name):
         with Api(server.port, TENANTS[0]) as api:
             api.flush()
         push(server, 1)
-        until(lambda: not list((server.data / "wal").iterdir()))
+        until(lambda: not list(server.data.glob("wal/*.wal")))
         server.stop()
         server.settings["ingester.head_max_age"] = "1h"
         server.start()

@@ -28,7 +28,7 @@ SETTINGS = {
 # The files to damage, as (key of SETTINGS, glob). The server that wrote them is stopped
 # cleanly, or killed if a clean stop would leave nothing to damage.
 KINDS = {
-    "wal segment": ("log", "wal/*"),
+    "wal segment": ("log", "wal/*.wal"),
     "block file": ("blocks", "blocks/*.blocks"),
     "pack": ("packs", "chunks/*/packs/*/*"),
     "index file": ("packs", "chunks/*/index/*/*"),
@@ -159,7 +159,7 @@ def test_wal_truncated_in_its_last_record_keeps_earlier_records(
 ):
     """A torn last record is normal after a crash, so it does not count as damage."""
     rng = random.Random(1)
-    segment = max((folders["log"] / "data/wal").glob("*"), key=last_written)
+    segment = max((folders["log"] / "data/wal").glob("*.wal"), key=last_written)
     size = segment.stat().st_size
     last = last_record_bytes()
     for number in range(50 if nightly else 2):

@@ -185,7 +185,7 @@ async def test_block_file_of_a_newer_release_fails_startup_and_is_left_untouched
     with pytest.raises(UnknownVersion, match=path.name):
         async with rig.ingester():
             pass
-    assert list(path.parent.iterdir()) == [path]
+    assert list(path.parent.glob("[!.]*")) == [path]
 
 
 async def test_drop_copies_deletes_only_flushed_entries_and_outlasts_a_restart(

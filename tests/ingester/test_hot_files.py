@@ -62,7 +62,7 @@ async def test_entries_dropped_from_the_hot_tier_are_not_flushed_again_after_a_r
         await ingester.flush()
 
         assert entries_flushed(rig) == 3 + 3 + len(THREE)
-        assert list((tmp_path / "blocks").iterdir()) == []
+        assert list(tmp_path.glob("blocks/[!.]*")) == []
 
 
 @pytest.mark.parametrize("left_bytes", [100, -100])

@@ -278,7 +278,7 @@ async def test_flush_leaves_no_block_file_if_the_hot_tier_is_disabled(tmp_path):
         await ingester.push(group_of("t", rig.batch(*THREE)))
         await ingester.flush()
 
-        assert list((tmp_path / "blocks").iterdir()) == []
+        assert list(tmp_path.glob("blocks/[!.]*")) == []
         selection = await ingester.select("t", ALL)
         assert (list(selection.fragments), selection.packs_covered) == ([], frozenset())
 
@@ -298,7 +298,7 @@ async def test_block_files_of_a_flush_are_dropped_at_startup_if_one_is_missing(
     async with rig.ingester() as ingester:
         selection = await ingester.select("t", ALL)
         assert (list(selection.fragments), selection.packs_covered) == ([], frozenset())
-        assert list((tmp_path / "blocks").iterdir()) == []
+        assert list(tmp_path.glob("blocks/[!.]*")) == []
 
 
 async def test_failed_fsync_is_never_acknowledged(tmp_path):

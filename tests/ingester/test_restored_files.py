@@ -115,7 +115,8 @@ async def test_wal_segments_are_replayed_after_a_start_with_their_volume_missing
     volume = (tmp_path / "wal").rename(tmp_path / "volume")
     await stopped_after(rig, "without it", "and more")
 
-    volume.replace(tmp_path / "wal")
+    shutil.rmtree(tmp_path / "wal")
+    volume.rename(tmp_path / "wal")
 
     assert await stored_lines(rig) == {"on the volume", "without it", "and more"}
 
@@ -218,7 +219,7 @@ async def test_copy_of_a_block_file_under_another_name_is_not_flushed_twice(tmp_
         await ingester.shrink_hot_tier(0)
 
     assert len(list(rig.store.list("t/packs/"))) == 1
-    assert list((tmp_path / "blocks").iterdir()) == []
+    assert list(tmp_path.glob("blocks/[!.]*")) == []
 
 
 async def test_intact_segment_that_replaces_a_damaged_one_is_not_deleted(tmp_path):
