@@ -190,11 +190,13 @@ class TokenWatch:
         self._next_ns = self._now_ns() + int(RECHECK_S * NS_PER_S)
 
     def check(self) -> None:
-        """Check the caller's token again if RECHECK_S have passed.
+        """Call `check_now` if RECHECK_S have passed since the last check."""
+        if self.context.guard is not None and self._now_ns() >= self._next_ns:
+            self.check_now()
 
-        Raises: AccessDenied, TenantInvalid.
-        """
-        if self.context.guard is None or self._now_ns() < self._next_ns:
+    def check_now(self) -> None:
+        """Check the caller's token again. Raises: AccessDenied, TenantInvalid."""
+        if self.context.guard is None:
             return
         headers = self.headers
         if self.context.tenancy.enabled:

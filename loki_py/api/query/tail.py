@@ -180,7 +180,7 @@ async def _access_lost(token_watch: TokenWatch) -> RequestRejected:
     while True:
         await asyncio.sleep(RECHECK_S)
         try:
-            token_watch.check()
+            token_watch.check_now()  # a timer may fire just before `check` is due
         except RequestRejected as error:
             return error
 

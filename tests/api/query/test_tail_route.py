@@ -272,8 +272,8 @@ async def test_tail_needs_the_tenant_that_it_began_with_and_its_end_is_audited(
 ):
     """Without a header, that tenant was the only one of its token."""
     monkeypatch.setattr(module, "RECHECK_S", 0)
-    monkeypatch.setattr(context, "RECHECK_S", 0)
-    rights = iter(["a", "a", *[tenants] * 5])  # two checks precede the upgrade
+    monkeypatch.setattr(context, "RECHECK_S", 3_600)  # a tail has its own timer
+    rights = iter(["a", *[tenants] * 5])
 
     def find(_digest):
         if (given := next(rights, None)) is None:
