@@ -42,7 +42,7 @@ def restriction_of(selectors: Iterable[Selector]) -> AnyOf:
     Selectors that differ only in the value of one label are joined, so that a user with
     the roles of 200 teams costs one look-up, as `{team=~"a|b|…"}` does.
     """
-    distinct = sorted(set(selectors), key=repr)  # their order makes no difference
+    distinct = list(dict.fromkeys(selectors))
     names = {m.name for each in distinct for m in each if m.type is MatchType.EQUAL}
     for name in sorted(names):
         distinct = _joined_on(name, distinct)
