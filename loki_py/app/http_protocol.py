@@ -15,6 +15,7 @@ import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
 from loki_py.base.runtime.logs import Throttle, logger_of
+from loki_py.base.system.listening import unmapped
 from loki_py.config.units import NS_PER_S
 
 HEADERS_BYTES_MAX = 64 << 10
@@ -81,6 +82,8 @@ class HttpProtocol(HttpToolsProtocol):
     def connection_made(self, transport: Any) -> None:
         """Wait for the first request."""
         super().connection_made(transport)
+        if self.client:
+            self.client = unmapped(self.client[0]), self.client[1]
         if certificate := transport.get_extra_info("peercert"):
             # Accept no more requests once the client's certificate has expired.
             left_s = ssl.cert_time_to_seconds(certificate["notAfter"]) - time.time()

@@ -57,11 +57,12 @@ def address_of(config: Config) -> str:
 def _own_address() -> str:
     name = socket.gethostname()
     try:
-        return socket.gethostbyname(name)
+        found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except OSError as error:
         raise ConfigInvalid(
             f"the host name {name} has no address ({error}); set common.instance_addr"
         ) from None
+    return str(min(found, key=lambda each: each[0] != socket.AF_INET)[4][0])
 
 
 def disk_folders_of(config: Config) -> tuple[Path, Path]:

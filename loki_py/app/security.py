@@ -135,7 +135,9 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
     keys += [each.address_key for each in LISTENERS if each.takes_tokens]
     if not (config.security.enabled or server.http_tls_config.is_mutual):
         for key in dict.fromkeys(keys):
-            if _is_remotely_reachable(str(find(settings, key))):
+            address = str(find(settings, key))
+            # Of the others, an empty address is that of HTTP, or no listener.
+            if (address or key == keys[0]) and _is_remotely_reachable(address):
                 yield key, "anyone who can reach this address has full access"
     if config.security.enabled and not config.has_tenancy:
         yield from _unusable_tokens(config)
@@ -174,7 +176,7 @@ def _is_remotely_reachable(address: str) -> bool:
     try:
         return not ipaddress.ip_address(address).is_loopback
     except ValueError:
-        return address not in {"", "localhost"}
+        return address != "localhost"
 
 
 def _certificate_files(

@@ -38,6 +38,7 @@ from loki_py.base.runtime.lifecycle import Lifecycle, ServiceState
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.scheduler import loop_threads_count
 from loki_py.base.runtime.tasks import end_task, supervise, unrecoverable
+from loki_py.base.system.listening import bound_socket
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
@@ -325,14 +326,7 @@ def _watch_client_cas(
 
 def _listen(address: str, port: int) -> socket.socket:
     """Return a listening socket."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    listening = socket.socket(family, socket.SOCK_STREAM)
     try:
-        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listening.bind((address, port))
-        listening.listen(BACKLOG)
+        return bound_socket(address, port, backlog=BACKLOG)
     except OSError as error:
-        listening.close()
         raise OSError(error.errno, f"{address}:{port}: {error.strerror}") from None
-    listening.setblocking(False)
-    return listening

@@ -6,6 +6,7 @@ from collections.abc import MutableMapping
 from typing import Any
 
 from loki_py.app.http_protocol import ADDRESS_BYTES_MAX, HEADERS_MAX
+from loki_py.base.system.listening import unmapped
 
 REQUEST_LINE_OVERHEAD_BYTES = len("GET  HTTP/1.1\r\n")
 
@@ -43,6 +44,12 @@ class WebSocketProtocol(WebSocketsSansIOProtocol):
 
     _sent_bytes = 0
     """Bytes from the client since our last ping."""
+
+    def connection_made(self, transport: Any) -> None:
+        """Know an IPv4 client by its own address."""
+        super().connection_made(transport)
+        if self.client:
+            self.client = unmapped(self.client[0]), self.client[1]
 
     def data_received(self, data: bytes) -> None:
         """Handle received bytes; 431 if the request exceeds the library's limits."""

@@ -142,7 +142,7 @@ class FlightService:
             ],
             maximum_concurrent_rpcs=self.settings.grpc_calls_max,
         )
-        address = host_port(self.settings.http_listen_address or "0.0.0.0", self.port)  # noqa: S104
+        address = host_port(self.settings.http_listen_address, self.port)
         try:
             if self.certificates is None:
                 server.add_insecure_port(address)

@@ -6,7 +6,6 @@ startup down.
 
 import asyncio
 import re
-import socket
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -15,6 +14,7 @@ from loki_py.api.listener import Listener, ListenerContext, Listening
 from loki_py.api.push.grpc_calls import PushMethod
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import supervise
+from loki_py.base.system.listening import bound_socket
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid, NotReady
@@ -132,11 +132,7 @@ def _check_free(address: str, port: int) -> None:
 
     Raises: OSError if it is in use or the address is not ours.
     """
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    with socket.socket(family) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        probe.bind((address, port))
-        probe.listen(1)
+    bound_socket(address, port, backlog=1).close()
 
 
 def otlp_port(config: Config, certificates: ServerCertificates | None) -> GrpcPort:

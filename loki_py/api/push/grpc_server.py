@@ -19,7 +19,7 @@ import grpc
 
 from loki_py.api.push.grpc_calls import OK, PushMethod
 from loki_py.base.runtime.scheduler import FairSemaphore, Quota
-from loki_py.cluster.transport.grpc_names import METADATA_OPTION
+from loki_py.cluster.transport.grpc_names import METADATA_OPTION, host_port
 from loki_py.config.certificates import ServerCertificates
 from loki_py.errors import ClientGone, NotReady, Overloaded, ValidationFailed
 
@@ -67,7 +67,7 @@ class PushServer:
 
         Raises: NotReady if the port is taken.
         """
-        endpoint = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+        endpoint = host_port(address, port)
         try:
             if certificates is None:
                 bound = self._server.add_insecure_port(endpoint)

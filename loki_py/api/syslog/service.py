@@ -12,6 +12,7 @@ from loki_py.api.syslog.udp import UdpPort
 from loki_py.api.syslog.writer import SyslogWriter
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, isolated
+from loki_py.base.system.listening import bound_socket
 from loki_py.errors import NotReady
 
 DRAIN_S_MAX, QUIET_S = 4.0, 0.1
@@ -106,20 +107,12 @@ class SyslogService(TaskService):
     def _bound(
         self, protocol: str, port: int, sockets: contextlib.ExitStack
     ) -> socket.socket:
-        family = socket.AF_INET6 if ":" in self._address else socket.AF_INET
-        is_tcp = protocol == "tcp"
-        kind = socket.SOCK_STREAM if is_tcp else socket.SOCK_DGRAM
+        backlog = BACKLOG if protocol == "tcp" else None
         try:
-            bound = sockets.enter_context(socket.socket(family, kind))
-            # With UDP, this option would let two processes share the port.
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, is_tcp)
-            bound.bind((self._address, port))
-            if is_tcp:
-                bound.listen(BACKLOG)
+            bound = bound_socket(self._address, port, backlog=backlog)
         except OSError as error:
             raise NotReady(
                 f"syslog cannot listen on {self._address}:{port}: {error.strerror}; "
                 f"see syslog.{protocol}_listen_port"
             ) from None
-        bound.setblocking(False)
-        return bound
+        return sockets.enter_context(bound)

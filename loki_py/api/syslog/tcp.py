@@ -13,6 +13,7 @@ from loki_py.api.syslog.connection import Connection
 from loki_py.api.syslog.inbox import Inbox
 from loki_py.api.syslog.metrics import SyslogMetrics
 from loki_py.base.runtime.tasks import Tasks, TaskService, end_task, report_failure
+from loki_py.base.system.listening import unmapped
 
 BACKLOG = 1_024
 
@@ -85,7 +86,7 @@ class TcpPort(TaskService):
 
     def _add(self, accepted: socket.socket, peer: tuple[str, int]) -> None:
         accepted.setblocking(False)
-        connection = Connection(accepted, peer[0], self._inbox, self._tls)
+        connection = Connection(accepted, unmapped(peer[0]), self._inbox, self._tls)
         self._connections.add(connection)
         self._tasks.start(self._serve(connection))
 

@@ -8,6 +8,7 @@ from loki_py.api.syslog.inbox import Inbox
 from loki_py.api.syslog.metrics import SyslogMetrics
 from loki_py.base.runtime.tasks import TaskService
 from loki_py.base.system.linux import dropped_datagrams
+from loki_py.base.system.listening import unmapped
 
 BUFFER_BYTES = 8 << 20
 """The socket buffer that is requested; Linux grants `net.core.rmem_max` at most."""
@@ -48,7 +49,7 @@ class UdpPort(TaskService):
         with contextlib.suppress(BlockingIOError):
             for _ in range(count_max):
                 data, peer = self._socket.recvfrom(_SIZE_MAX)
-                dropped += not self._inbox.add_datagram(data, peer[0])
+                dropped += not self._inbox.add_datagram(data, unmapped(peer[0]))
         self._metrics.dropped("queue_full", dropped)
 
     async def _run(self) -> None:

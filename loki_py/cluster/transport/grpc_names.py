@@ -62,8 +62,8 @@ def method_of(name: str, version: int = 1) -> str:
 
 
 def host_port(host: str, port: int) -> str:
-    """Return an address, with brackets around IPv6."""
-    bare = host.strip("[]")
+    """Return an address, with brackets around IPv6; an empty host is every address."""
+    bare = host.strip("[]") or "::"
     return f"[{bare}]:{port}" if ":" in bare else f"{bare}:{port}"
 
 
