@@ -1,15 +1,18 @@
 """Read the configuration from a file, the environment and the command line."""
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
+from loki_py.app.block_folder import with_block_folder
 from loki_py.app.retention_log import log_retention
 from loki_py.app.targets import roles_of
 from loki_py.base.runtime.logs import LogLevel, configure_logs, logger_of
 from loki_py.cli.terminal import read_text
+from loki_py.config.expansion import ESCAPE
 from loki_py.config.loader import parse_config
+from loki_py.config.runtime_files import errors_at
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
 
@@ -19,11 +22,14 @@ Notes: TypeAlias = Sequence[tuple[str, str]]
 LOKIS_DEFAULTS: Mapping[str, str] = {
     "auth_enabled": "true",
     "compactor.retention_enabled": "false",
-    "server.http_listen_address": "0.0.0.0",  # noqa: S104  # as Loki does
-    "server.grpc_listen_address": "0.0.0.0",  # noqa: S104
+    "server.http_listen_address": "",
+    "server.grpc_listen_address": "",
 }
 """Loki's defaults for access and retention; used when started with Loki's flags."""
 
+LINES_LISTED_MAX = 10
+
+_ESCAPES = r"$$, \\ and \/"
 _log = logger_of("settings")
 
 
@@ -52,16 +58,61 @@ def read_config(
     except OSError as error:
         raise ConfigInvalid(f"{file}: {error.strerror}") from None
     given = [(key, str(v)) for key, v in shortcuts.items() if v not in {"", None}]
-    notes: list[tuple[str, str]] = []
-    config = parse_config(
-        text,
-        switches=given + [each.partition("=")[::2] for each in switches],
-        assignments=assignments,
-        environment=os.environ if expand_env else None,
-        defaults=LOKIS_DEFAULTS if like_loki else {},
-        note=lambda key, instead: notes.append((key, instead)),
-    )
-    return config, notes
+    given += [each.partition("=")[::2] for each in switches]
+
+    def parse(*, has_escapes: bool) -> tuple[Config, Notes]:
+        notes: list[tuple[str, str]] = []
+
+        def note(key: str, instead: str) -> None:
+            notes.append((key, instead))
+
+        config = parse_config(
+            text,
+            switches=given,
+            assignments=assignments,
+            environment=os.environ if expand_env else None,
+            has_escapes=has_escapes,
+            defaults=LOKIS_DEFAULTS if like_loki else {},
+            note=note,
+        )
+        if expand_env and config.limits.retention_stream:
+            _check_retention(config)
+            config = config.model_copy(update={"limits": config.limits.as_reread()})
+        return with_block_folder(config, note), notes
+
+    numbered = enumerate(text.splitlines() if expand_env else (), start=1)
+    if lines := [str(number) for number, line in numbered if ESCAPE.search(line)]:
+        return _with_either_reading(parse, ", ".join(lines[:LINES_LISTED_MAX]))
+    return parse(has_escapes=True)
+
+
+def _with_either_reading(
+    parse: Callable[..., tuple[Config, Notes]], lines: str
+) -> tuple[Config, Notes]:
+    """Read escapes as Loki does, unless the file is valid only without them.
+
+    Raises: ConfigInvalid.
+    """
+    try:
+        config, notes = parse(has_escapes=True)
+        remark = "are one character each, as in Loki; release 0.3.0 kept both"
+    except ConfigInvalid as error:
+        try:
+            config, notes = parse(has_escapes=False)
+        except ConfigInvalid:
+            raise ConfigInvalid(
+                f"{error}; with --config.expand-env, {_ESCAPES} are one character each"
+            ) from None
+        remark = "are kept, unlike in Loki, because only then is the file valid"
+    remark = f"{_ESCAPES} (line {lines}) {remark}"
+    return config, [*notes, ("config.expand-env", remark)]
+
+
+def _check_retention(config: Config) -> None:
+    from loki_py.deletion.retention import check_retention  # noqa: PLC0415  loads LogQL
+
+    with errors_at("limits_config."):
+        check_retention(config.limits)
 
 
 def start_logs(config: Config, notes: Notes) -> LogLevel:
@@ -74,10 +125,9 @@ def start_logs(config: Config, notes: Notes) -> LogLevel:
 def verify(config: Config) -> None:
     """Check the settings as far as possible without opening files or ports."""
     from loki_py.api.auth.rights import grant_of  # noqa: PLC0415  loads LogQL
-    from loki_py.deletion.retention import check_retention  # noqa: PLC0415  loads LogQL
 
     roles_of(config)
-    check_retention(config.limits)
+    _check_retention(config)
     for each in config.security.all_rights:
         grant_of(each)
     log_retention(config, {})

@@ -3,15 +3,17 @@
 The alias of a field is Loki's name; the name of the field has the unit. 0 means
 unlimited or off, unless Loki says otherwise.
 
-Pure: reading and reloading files is the job of `config.overrides`.
+Pure.
 """
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Annotated, Any, ClassVar, Literal, Protocol
+from functools import cached_property
+from typing import Annotated, Any, ClassVar, Literal, Protocol, get_origin
 
+import re2
 from pydantic import (
     AfterValidator,
     BeforeValidator,
@@ -24,14 +26,13 @@ from pydantic import (
 from loki_py.config.loki_files import NO_EFFECT, is_loki_key
 from loki_py.config.loki_refusals import check_refused
 from loki_py.config.otlp import OtlpRules
-from loki_py.config.redaction import WrongValue, kind_of, unknown_key_message
+from loki_py.config.redaction import WrongValue, unknown_key_message
 from loki_py.config.ruler_schema import (
     AlertmanagerConfig,
     PrometheusSection,
     RemoteWriteClientConfig,
     with_overrides,
 )
-from loki_py.config.scalars import value_of
 from loki_py.config.sections import (
     ONLY_SET,
     NonNegativeInt,
@@ -50,9 +51,9 @@ from loki_py.config.units import (
     print_time,
 )
 from loki_py.config.validation_errors import error_messages
-from loki_py.config.yaml_text import parse_yaml
 
 ONLY_0 = "only 0 has an effect here"
+NO_REGEX = "its pattern is no regular expression, so it blocks nothing"
 _ONLY_0 = ("max_query_parallelism", "tsdb_max_query_parallelism")
 """The limits for which only the value 0 has an effect; other values log a warning."""
 
@@ -108,13 +109,33 @@ class PolicySelector(Section):
 
 
 class BlockedQuery(Section):
-    """A query that a tenant may not run."""
+    """A query that a tenant may not run.
+
+    Attributes:
+        tags: the same as `query_tags`, written as `name=value,name=value`.
+    """
 
     pattern: str = ""
     regex: bool = False
     hash: NonNegativeInt = 0
     types: StringList = ()
+    query_tags: Mapping[str, str] = Field(default_factory=dict)
     tags: str = ""
+
+    @property
+    def all_tags(self) -> list[tuple[str, str]]:
+        pairs = (pair.strip().partition("=") for pair in self.tags.split(",") if pair)
+        return [*self.query_tags.items(), *(pair[::2] for pair in pairs)]
+
+    @cached_property
+    def compiled(self) -> Any:
+        """The pattern as a regular expression; None if it is none."""
+        options = re2.Options()
+        options.log_errors = False
+        try:
+            return re2.compile(self.pattern, options)
+        except re2.error:
+            return None
 
 
 class StreamRetentionConfig(Section):
@@ -286,6 +307,8 @@ class Limits(Section):
     )
 
     _given: frozenset[str] = PrivateAttr(frozenset())
+    _is_reread: bool = PrivateAttr(default=False)
+    _parts: tuple["Limits", ...] = PrivateAttr(())
 
     def __eq__(self, other: object) -> bool:
         return self is other
@@ -297,14 +320,36 @@ class Limits(Section):
         """Loki's names of the limits that were set."""
         return self._given
 
+    @property
+    def is_reread(self) -> bool:
+        """Whether releases up to 0.3.0 may have read another retention in the files."""
+        return self._is_reread
+
+    def as_reread(self) -> "Limits":
+        limits = self.model_copy()
+        limits._is_reread = True  # noqa: SLF001  # same class
+        return limits
+
+    @property
+    def parts(self) -> Sequence["Limits"]:
+        """The limits of each tenant of a query."""
+        return self._parts or (self,)
+
+    @classmethod
+    def of_several(cls, each: Sequence["Limits"], fields: dict[str, Any]) -> "Limits":
+        """Return the limits of a query over several tenants, with these fields."""
+        limits = each[0].model_copy(update=fields)
+        limits._parts = tuple(each)  # noqa: SLF001  # same class
+        return limits
+
     @classmethod
     def from_mapping(
         cls, mapping: Mapping[str, Any], base: "Limits | None" = None
     ) -> "Limits":
         """Return `base` overridden by `mapping`, whose keys are Loki's limit names.
 
-        Lists and maps are replaced; only `shard_streams` is merged. An empty value
-        means Loki's default.
+        As in Loki, lists are replaced, and maps and `shard_streams` are merged. Without
+        a value, a list or a map is empty, and any other limit stays as it is.
 
         Raises: ValueError, naming the limit.
         """
@@ -312,32 +357,33 @@ class Limits(Section):
         for name in mapping:
             if name not in YAML_NAMES and not is_loki_key(f"limits_config.{name}"):
                 raise ValueError(unknown_key_message("limit", name, YAML_NAMES))
-        known = {name: value for name, value in mapping.items() if name in YAML_NAMES}
-        changes = {}
-        if known:
-            given = {name: value for name, value in known.items() if value is not None}
+        base = base or cls.model_construct()
+        given = {name: value for name, value in mapping.items() if value is not None}
+        changes = {
+            YAML_NAMES[name]: _EMPTY[name] for name in _EMPTY.keys() & mapping.keys()
+        }
+        if known := {name: given[name] for name in given if name in YAML_NAMES}:
             try:
-                read = cls.model_validate(given)
+                read = cls.model_validate(known)
             except ValidationError as error:
                 raise ValueError("; ".join(error_messages(error))) from None
-            changes = {YAML_NAMES[n]: getattr(read, YAML_NAMES[n]) for n in known}
-        base = base or cls.model_construct()
-        if known.get("shard_streams") is not None:
-            changes["shard_streams"] = with_overrides(
-                base.shard_streams, read.shard_streams
-            )
+            for name in map(YAML_NAMES.__getitem__, known):
+                changes[name] = _overridden(getattr(base, name), getattr(read, name))
         limits = base.model_copy(update=changes)
-        limits._given = frozenset(mapping)  # noqa: SLF001  # same class
+        limits._given = frozenset(given) | _EMPTY.keys() & mapping  # noqa: SLF001  # same class
         return limits
 
     def remarks(self) -> Mapping[str, str]:
-        """Return a note for each configured limit that has less effect than in Loki."""
-        others = dict.fromkeys(sorted(self.given - YAML_NAMES.keys()), NO_EFFECT)
-        return others | {
-            name: ONLY_0
-            for name in _ONLY_0
-            if name in self.given and getattr(self, YAML_NAMES[name])
-        }
+        """Return a note for each configured limit that has less effect than it says."""
+        found = dict.fromkeys(sorted(self.given - YAML_NAMES.keys()), NO_EFFECT)
+        for name in _ONLY_0:
+            if name in self.given and getattr(self, YAML_NAMES[name]):
+                found[name] = ONLY_0
+        rules = self.blocked_queries if "blocked_queries" in self.given else ()
+        for number, rule in enumerate(rules):
+            if rule.regex and rule.compiled is None:
+                found[f"blocked_queries.{number}"] = NO_REGEX
+        return found
 
     def to_mapping(self) -> dict[str, Any]:
         """Return every limit under Loki's name, as `from_mapping` reads it."""
@@ -348,6 +394,20 @@ YAML_NAMES: Mapping[str, str] = {
     field.alias or name: name for name, field in Limits.model_fields.items()
 }
 """Maps Loki's names to field names."""
+
+_EMPTY: Mapping[str, Any] = {
+    field.alias or name: () if get_origin(field.annotation) is tuple else {}
+    for name, field in Limits.model_fields.items()
+    if get_origin(field.annotation) in {tuple, Mapping}
+    and name != "discover_generic_fields"  # a section in files
+}
+"""The lists and maps, each with what it is without a value."""
+
+
+def _overridden(base: Any, own: Any) -> Any:
+    if isinstance(own, ShardStreams):
+        return with_overrides(base, own)
+    return {**base, **own} if isinstance(own, Mapping) else own
 
 
 RETENTION_LIMITS = frozenset(
@@ -377,55 +437,3 @@ class StaticOverrides:
 
     def limits_of(self, tenant: str) -> Limits:
         return self.tenants.get(tenant, self.defaults)
-
-
-_RUNTIME_SECTIONS = ("overrides", "configs")
-
-
-def parse_overrides(text: str, defaults: Limits) -> Mapping[str, Limits]:
-    """Return the limits of each tenant named in a runtime configuration file.
-
-    A tenant starts from `defaults`.
-
-    Raises: ValueError, naming section, tenant and limit.
-    """
-    found = {}
-    for tenant, given in _section_of(text, "overrides").items():
-        where = f"overrides.{tenant}"
-        try:
-            found[tenant] = Limits.from_mapping(_mapping_of(where, given), defaults)
-        except ValueError as error:
-            raise ValueError(f"{where}: {error}") from None
-    return found
-
-
-def parse_push_error_switches(text: str) -> Mapping[str, bool]:
-    """Return `limited_log_push_errors` by tenant, from the section `configs`.
-
-    Loki's other switches there have no effect, and neither has anything malformed.
-    """
-    return {
-        tenant: is_on
-        for tenant, own in _section_of(text, "configs").items()
-        if isinstance(switches := value_of(own), Mapping)
-        and isinstance(is_on := value_of(switches.get("limited_log_push_errors")), bool)
-    }
-
-
-def _section_of(text: str, name: str) -> Mapping[str, Any]:
-    try:
-        document = parse_yaml(text)
-    except ValueError as error:
-        raise ValueError(f"not YAML: {error}") from None
-    sections = _mapping_of("runtime configuration", document)
-    for section in sections:
-        if section not in _RUNTIME_SECTIONS:
-            raise ValueError(f"unknown section {section!r}")
-    return _mapping_of(name, sections.get(name))
-
-
-def _mapping_of(what: str, value: object) -> Mapping[str, Any]:
-    value = value_of(value)
-    if value is None or isinstance(value, Mapping):
-        return value or {}
-    raise ValueError(f"{what}: not a mapping: {kind_of(value)}")

@@ -11,6 +11,7 @@ import yaml
 from pydantic import BaseModel, ValidationError
 
 from loki_py.config import loki_files, loki_storage
+from loki_py.config.expansion import REFERENCE, Variables
 from loki_py.config.key_paths import Note, assign, find
 from loki_py.config.limits import YAML_NAMES, Limits
 from loki_py.config.redaction import kind_of, unknown_key_message, without_credentials
@@ -18,7 +19,7 @@ from loki_py.config.scalars import value_of
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.config.validation_errors import error_messages
-from loki_py.config.yaml_text import REFERENCE, parse_scalar, parse_yaml
+from loki_py.config.yaml_text import parse_scalar, parse_yaml
 from loki_py.errors import ConfigInvalid
 
 KeyTree: TypeAlias = Mapping[str, "KeyTree | None"]
@@ -36,6 +37,7 @@ def parse_config(
     switches: Sequence[tuple[str, str]] = (),
     assignments: Sequence[str] = (),
     environment: Mapping[str, str] | None = None,
+    has_escapes: bool = True,
     defaults: Mapping[str, str] = MappingProxyType({}),
     note: Note = _silent,
 ) -> Config:
@@ -46,21 +48,22 @@ def parse_config(
             defaults.
         switches: (key, value) pairs from command-line flags; they override `text`.
         assignments: `key.path=value` with YAML values; they override `text` and flags.
-        environment: values for `${NAME}` and `${NAME:default}` in the text; None leaves
-            such references unexpanded.
-        defaults: keys with values that replace our defaults.
+        environment: values for `${NAME}` in the text; None leaves the text as it is.
+        has_escapes: see `Variables`.
+        defaults: Loki's defaults in place of ours, by key.
         note: called for each Loki key that behaves differently here, with a message
             that says how.
 
     Raises: ConfigInvalid.
     """
+    variables = None if environment is None else Variables(environment, has_escapes)
     try:
-        raw = _parse_file(text, environment)
+        raw = _parse_file(text, variables)
         given = [(key, parse_scalar(value)) for key, value in switches]
         given += [_parts_of(each, n) for n, each in enumerate(assignments, start=1)]
         loki_storage.set_store_choice(raw, given)
         loki_files.move(raw, note)
-        if environment is None:
+        if variables is None:
             _report_references(raw, note)
         for key, value in defaults.items():
             if find(raw, key) is None:
@@ -69,14 +72,16 @@ def parse_config(
             assign(raw, loki_files.our_key(key), value)
         loki_files.adapt(raw, note)
         former = loki_storage.choose(raw, note)
+        is_lokis = bool(defaults) or "schema_config" in raw
         problem = "; ".join(_key_errors(raw, _KEYS, note))
         if not problem:
-            return _with_former(Config.model_validate(raw), former)
+            config = Config.model_validate(raw | {"is_lokis": is_lokis})
+            return _with_former(config, former)
     except ValidationError as error:
         problem = "; ".join(error_messages(error))
     except (ConfigInvalid, ValueError) as error:
         problem = str(error)
-    if environment is None and REFERENCE.search(text):
+    if variables is None and REFERENCE.search(text):
         problem = f"{problem}; {HINT_OF_REFERENCES}"
     raise ConfigInvalid(problem)
 
@@ -96,10 +101,10 @@ def _with_former(config: Config, former: dict[str, Any] | None) -> Config:
     return config.model_copy(update={"common": common})
 
 
-def _parse_file(text: str, environment: Mapping[str, str] | None) -> dict[str, Any]:
+def _parse_file(text: str, variables: Variables | None) -> dict[str, Any]:
     what = "configuration"
     try:
-        return _mapping_of(parse_yaml(text, environment), what, _KEYS)
+        return _mapping_of(parse_yaml(text, variables), what, _KEYS)
     except ValueError as error:
         raise ConfigInvalid(f"{what} is not YAML: {error}") from None
     except RecursionError:

@@ -14,6 +14,7 @@ from loki_py.config import loki_storage
 from loki_py.config.key_paths import Note, Values, find, put, rename, take
 from loki_py.config.loki_keys import tree
 from loki_py.config.loki_refusals import check_refused
+from loki_py.config.scalars import is_false
 
 NO_EFFECT = "it has no effect here"
 
@@ -137,19 +138,27 @@ def adapt(values: Values, note: Note) -> None:
         put(values, _RING_STORE, "inmemory")
         note(_RING_STORE, f"{store}: this process is alone; clusters need etcd")
     _adapt_memcached(values, note)
-    has_place = find(values, "common.path_prefix") or find(values, "ingester.block_dir")
-    if find(values, "ingester.wal.dir") and not has_place:
-        note(
-            "ingester.wal.dir",
-            "entries move from the WAL to ./data/blocks before they are flushed; set "
-            "common.path_prefix to a directory that is as durable",
-        )
+    if is_false(take(values, _WAL)):
+        put(values, "ingester.flush_on_shutdown", value=True)
+        note(_WAL, "a stop flushes all entries, and the WAL is written all the same")
+    _adapt_networks(values)
 
 
 _RING_STORE = "common.ring.kvstore.store"
+_WAL = "ingester.wal.enabled"
 _RULES = "ruler_storage.local.directory"
 _MEMCACHED = "chunk_store_config.chunk_cache_config.memcached_client.addresses"
 _SRV = re.compile(r"dnssrv(?:noa)?\+(?:_[^.,]+\.)*([^,:]+)(?::\d+)?")
+
+
+def _adapt_networks(values: Values) -> None:
+    """Let `tcp4` narrow "every address" to IPv4."""
+    for side in ("http", "grpc"):
+        key = f"server.{side}_listen_address"
+        network = find(values, f"server.{side}_listen_network")
+        if network == "tcp4" and find(values, key) == "":
+            take(values, f"server.{side}_listen_network")
+            put(values, key, "0.0.0.0")  # noqa: S104
 
 
 def _adapt_memcached(values: Values, note: Note) -> None:

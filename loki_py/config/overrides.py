@@ -5,6 +5,9 @@ valid limits stay in force, and a metric and the log report the failure.
 """
 
 import asyncio
+import gzip
+import io
+import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,10 +19,15 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.reloading import Contents, failure_text, read_settled
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
-from loki_py.config.limits import Limits, parse_overrides, parse_push_error_switches
+from loki_py.config.limits import Limits
+from loki_py.config.runtime_files import errors_at, parse_runtime_files
+from loki_py.config.units import MIB, print_bytes
 from loki_py.errors import ConfigInvalid
 
 LIMIT_DIFFERS = "limit has less effect than in Loki"
+UNZIPPED_BYTES_MAX = 64 * MIB
+
+_GZIP_MAGIC = b"\x1f\x8b"
 
 _log = logger_of("overrides")
 
@@ -27,8 +35,7 @@ _log = logger_of("overrides")
 class FileOverrides(TaskService):
     """The limits in force: defaults, and what the files say per tenant.
 
-    Where several files name a tenant, the last file wins. A tenant's `Limits`
-    stay the same object until a file's text changes.
+    A tenant's `Limits` stay the same object until a file's text changes.
 
     Args:
         paths: the override files; if empty, every tenant has the defaults.
@@ -86,7 +93,7 @@ class FileOverrides(TaskService):
 
         Raises: ConfigInvalid if the first reading fails or the defaults are bad.
         """
-        with _errors_at("limits_config."):
+        with errors_at("limits_config."):
             self._check(self.defaults)
         for name, remark in self.defaults.remarks().items():
             _log.warning(LIMIT_DIFFERS, key=f"limits_config.{name}", why=remark)
@@ -124,29 +131,31 @@ class FileOverrides(TaskService):
     def _apply(self, contents: Contents) -> None:
         if contents == self._contents:
             return
-        tenants: dict[str, Limits] = {}
-        switches: dict[str, bool] = {}
+        texts = {}
         for path, data in zip(self._paths, contents, strict=True):
-            with _errors_at(f"{path}: "):
-                text = text_of(data)
-                for tenant, limits in parse_overrides(text, self.defaults).items():
-                    with _errors_at(f"overrides.{tenant}: "):
-                        self._check(limits)
-                    tenants[tenant] = limits
-                if "limited_log_push_errors" in text:  # parsing a long file is slow
-                    switches |= parse_push_error_switches(text)
-        self.tenants, self.logs_push_errors = tenants, switches
+            with errors_at(f"{path}: "):
+                texts[str(path)] = text_of(_unzipped(data))
+        read = parse_runtime_files(texts, self.defaults, self._check)
+        self.tenants, self.logs_push_errors = read
         self._contents = contents
-        _log_remarks(tenants)
+        _log_remarks(self.tenants)
 
 
-@contextmanager
-def _errors_at(place: str) -> Iterator[None]:
-    """Raise errors as ConfigInvalid, with `place` as a prefix of the message."""
+def _unzipped(data: bytes) -> bytes:
+    """Return the content of a file that may be compressed with gzip.
+
+    Raises: ValueError.
+    """
+    if not data.startswith(_GZIP_MAGIC):
+        return data
     try:
-        yield
-    except (ValueError, ConfigInvalid) as error:
-        raise ConfigInvalid(f"{place}{error}") from None
+        with gzip.open(io.BytesIO(data)) as file:
+            data = file.read(UNZIPPED_BYTES_MAX + 1)
+    except (OSError, EOFError, zlib.error) as error:
+        raise ValueError(f"not valid gzip: {error}") from None
+    if len(data) > UNZIPPED_BYTES_MAX:
+        raise ValueError(f"it expands to more than {print_bytes(UNZIPPED_BYTES_MAX)}")
+    return data
 
 
 def _log_remarks(tenants: Mapping[str, Limits]) -> None:

@@ -36,3 +36,8 @@ def value_of(given: Any) -> Any:
 def text_of(given: Any) -> Any:
     """Return the scalar as it was written, for settings that are strings."""
     return str(given) if isinstance(given, Plain) else given
+
+
+def is_false(given: Any) -> bool:
+    """Return whether a boolean is false, in a file or by a flag or a variable."""
+    return value_of(given) is False or str(given).lower() in {"false", "no", "off"}

@@ -350,8 +350,13 @@ class RuntimeConfig(Section):
 
 
 class Config(Section):
-    """All sections of a configuration file."""
+    """All sections of a configuration file.
 
+    Attributes:
+        is_lokis: whether the file or the command line was written for Loki; not a key.
+    """
+
+    is_lokis: bool = Field(default=False, exclude=True)
     target: str = "all"
     auth_enabled: bool = False
     tenants_enabled: bool = False

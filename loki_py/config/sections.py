@@ -1,6 +1,8 @@
 """The base class of all sections of the configuration, and the types of values."""
 
+import re
 from collections.abc import Mapping
+from decimal import Decimal
 from functools import cache
 from typing import Annotated, Any, get_args, get_origin
 
@@ -22,6 +24,8 @@ from loki_py.config.units import (
     print_bytes,
     print_duration,
 )
+
+_FLOAT = re.compile(r"-?\d{1,20}(\.\d{1,20}|(\.\d{0,20})?[eE][-+]?\d{1,2})", re.ASCII)
 
 
 def _duration_of(value: object) -> int:
@@ -120,4 +124,15 @@ def _read_as(kind: Any, given: Any) -> Any:
     is_text = {str, SecretStr}.intersection((kind, *parts)) or any(
         isinstance(part, str) for part in parts
     )
-    return text_of(given) if is_text else value
+    if is_text:
+        return text_of(given)
+    is_whole = int in (kind, *parts) and isinstance(given, str)
+    return _whole_number_of(given, value) if is_whole else value
+
+
+def _whole_number_of(text: str, otherwise: Any) -> Any:
+    """Read `1e+06` and `5.0`, which is how Helm and jsonnet print whole numbers."""
+    if not _FLOAT.fullmatch(text):
+        return otherwise
+    number = Decimal(text)
+    return int(number) if number == number.to_integral_value() else otherwise

@@ -11,7 +11,9 @@ from typing import Any
 
 import yaml
 from yaml.constructor import ConstructorError
+from yaml.scanner import ScannerError
 
+from loki_py.config.expansion import Variables
 from loki_py.config.scalars import Plain
 
 # These PyYAML errors repeat part of the input, which may be an unquoted secret.
@@ -23,14 +25,13 @@ _QUOTING_ERRORS = (
     "found undefined tag handle",
 )
 
-REFERENCE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::?[-=]([^}]*)|:([^}]*))?\}")
-_REFERENCE_LINE = re.compile(rf"^([ \t]*)({REFERENCE.pattern})[ \t]*$", re.MULTILINE)
-
 _PRIVATE = range(0xE000, 0xF900)
 """Unicode's private-use characters; they have no special meaning in any YAML scalar."""
 
 _PLACEHOLDER = re.compile(f"([{chr(_PRIVATE[0])}-{chr(_PRIVATE[-1])}])[0-9]+\\1")
 """Matches the placeholder that stands in for a `${NAME}` while the YAML is parsed."""
+
+_PLACEHOLDER_LINE = re.compile(r"^([ \t]*)((\S)[0-9]+\3)[ \t]*$", re.MULTILINE)
 
 
 class _Expanded(str):
@@ -88,7 +89,7 @@ class _Loader(yaml.SafeLoader):
             ) from None
         if not isinstance(node, yaml.ScalarNode):
             return value
-        is_plain = node.style is None
+        is_plain = not node.style
         if isinstance(value, _Expanded):
             return _either_of(str(value)) if is_plain else str(value)
         if value is None or isinstance(value, str) or not is_plain:
@@ -96,26 +97,35 @@ class _Loader(yaml.SafeLoader):
         return Plain(str(node.value), value)
 
 
-def parse_yaml(text: str, environment: Mapping[str, str] | None = None) -> Any:
+class _TabLoader(_Loader):
+    """Takes its events from libyaml, for which a tab after a value is white space."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__("")
+        events = yaml.CSafeLoader(text)
+        for name in ("check_event", "peek_event", "get_event"):
+            setattr(self, name, getattr(events, name))
+
+
+def parse_yaml(text: str, variables: Variables | None = None) -> Any:
     """Return the value of a YAML text.
 
     Args:
-        environment: values for `${NAME}`, `${NAME:default}` and `${NAME:-default}`. A
-            name that is neither set nor has a default becomes empty, as in Loki;
-            `$${` stands for `${`. None leaves the text as it is.
+        variables: expands the text; None leaves it as it is.
 
     Raises: ValueError with the error and its place, but without parts of the text.
     """
     expansions: dict[str, str] = {}
-    if environment is not None:
-        text = _with_placeholders(text, environment, expansions)
+    if variables is not None:
+        text = _with_placeholders(text, variables, expansions)
     try:
-        loader = _Loader(text)
-        loader.expansions = expansions
         try:
-            return loader.get_single_data()
-        finally:
-            loader.dispose()
+            return _loaded(_Loader(text), expansions)
+        except ScannerError:
+            # libyaml is not the first choice, because it refuses some valid texts.
+            if "\t" not in text or not yaml.__with_libyaml__:
+                raise
+        return _loaded(_TabLoader(text), expansions)
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark
         where = f"line {mark.line + 1}, column {mark.column + 1}: " if mark else ""
@@ -128,38 +138,39 @@ def parse_yaml(text: str, environment: Mapping[str, str] | None = None) -> Any:
         raise ValueError("it is nested too deeply") from None
 
 
+def _loaded(loader: _Loader, expansions: Mapping[str, str]) -> Any:
+    loader.expansions = expansions
+    try:
+        return loader.get_single_data()
+    finally:
+        loader.dispose()
+
+
 def parse_scalar(text: str) -> Any:
     """Parse a command-line flag's value, treating YAML syntax in it as plain text."""
-    return parse_yaml("${it}", {"it": text})
+    return parse_yaml("${it}", Variables({"it": text})) or text
 
 
 def _with_placeholders(
-    text: str, environment: Mapping[str, str], expansions: dict[str, str]
+    text: str, variables: Variables, expansions: dict[str, str]
 ) -> str:
     """Return the text with a placeholder for each `${NAME}` reference.
 
-    If a reference is alone on its line and its value is a YAML mapping, the mapping is
-    inserted directly instead.
+    A reference that is alone on its line, and whose value is a YAML mapping, is
+    replaced by that mapping instead.
     """
-
-    def value_of(found: re.Match[str], first: int = 0) -> str:
-        if found[first + 1]:
-            return found[first + 1]
-        default = found[first + 3] or found[first + 4]
-        return environment.get(found[first + 2]) or default or ""
-
-    def part_of(found: re.Match[str]) -> str:
-        value = value_of(found, first=2)
-        return found[1] + value if isinstance(_parsed(value), dict) else found[0]
-
-    def mark_of(found: re.Match[str]) -> str:
-        mark = f"{unused}{len(expansions)}{unused}"
-        expansions[mark] = value_of(found)
-        return mark
-
     unused = next(chr(code) for code in _PRIVATE if chr(code) not in text)
 
-    return REFERENCE.sub(mark_of, _REFERENCE_LINE.sub(part_of, text))
+    def mark_of(value: str) -> str:
+        mark = f"{unused}{len(expansions)}{unused}"
+        expansions[mark] = value
+        return mark
+
+    def part_of(line: re.Match[str]) -> str:
+        value = expansions.get(line[2], "")
+        return line[1] + value if isinstance(_parsed(value), dict) else line[0]
+
+    return _PLACEHOLDER_LINE.sub(part_of, variables.expand(text, mark_of))
 
 
 def _either_of(text: str) -> str:

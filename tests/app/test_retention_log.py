@@ -1,10 +1,10 @@
 """The retention settings in effect are logged at startup."""
 
 import pytest
+from fakes.runtime_files import parse_overrides
 
 from loki_py.app import retention_log
 from loki_py.cli.settings import read_config
-from loki_py.config.limits import parse_overrides
 
 
 @pytest.fixture

@@ -126,7 +126,7 @@ def test_store_started_as_loki_uses_lokis_defaults(tmp_path):
     )  # fmt: skip
 
     assert "\nauth_enabled: true\n" in done.stderr
-    assert "http_listen_address: 0.0.0.0" in done.stderr
+    assert "http_listen_address: ''" in done.stderr
     assert "log_level: warn" in done.stderr
     assert "path_prefix: '/a #b'" in done.stderr
     assert "key=ruler.rule_path" in done.stderr

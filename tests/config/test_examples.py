@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 import yaml
+from fakes.runtime_files import parse_overrides
 
-from loki_py.config.limits import Limits, parse_overrides
+from loki_py.config.limits import Limits
 from loki_py.config.loader import known_keys, parse_config
 from loki_py.config.schema import Config
 

@@ -1,8 +1,8 @@
 """Loki's settings for late lines, busy streams and OTLP labels take effect."""
 
 import pytest
+from fakes.runtime_files import parse_overrides
 
-from loki_py.config.limits import parse_overrides
 from loki_py.config.loader import parse_config
 from loki_py.config.otlp import OtlpAction, OtlpRules
 from loki_py.config.units import HOUR_NS

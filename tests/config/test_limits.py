@@ -1,9 +1,11 @@
 """Limits use Loki's names and units, and are parsed strictly."""
 
 import pytest
+from fakes.runtime_files import parse_overrides
 
 from loki_py.config import units
-from loki_py.config.limits import Limits, StaticOverrides, parse_overrides
+from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.errors import ConfigInvalid
 
 HOUR_NS = 3_600_000_000_000
 
@@ -125,5 +127,5 @@ def test_an_empty_overrides_file_overrides_nothing():
     ],
 )
 def test_invalid_overrides_file_error_gives_the_location(text, message):
-    with pytest.raises(ValueError, match=message):
+    with pytest.raises(ConfigInvalid, match=message):
         parse_overrides(text, Limits())

@@ -1,8 +1,9 @@
 """loki-py accepts Loki's configuration files, and warns about differences."""
 
 import pytest
+from fakes.runtime_files import parse_overrides
 
-from loki_py.config.limits import Limits, parse_overrides
+from loki_py.config.limits import Limits
 from loki_py.config.loader import known_keys, parse_config
 from loki_py.config.loki_keys import switches
 from loki_py.errors import ConfigInvalid
@@ -166,7 +167,7 @@ def test_settings_that_are_unsafe_to_ignore_are_refused(text, message):
 
 
 def test_per_tenant_s3_encryption_key_is_refused():
-    with pytest.raises(ValueError, match=r"overrides\.a: .*s3_sse_kms_key_id"):
+    with pytest.raises(ConfigInvalid, match=r"overrides\.a: .*s3_sse_kms_key_id"):
         parse_overrides("overrides: {a: {s3_sse_kms_key_id: k}}", Limits())
 
 

@@ -1,6 +1,7 @@
 """Overrides are reloaded from files at run time, and kept if a file is invalid."""
 
 import asyncio
+import gzip
 import time
 from pathlib import Path
 
@@ -198,3 +199,23 @@ async def test_limits_that_have_less_effect_than_in_loki_log_a_warning(path):
         ("overrides.t1.cardinality_limit", "it has no effect here", 2),
     ]
     assert {e["log_level"] for e in events} == {"warning"}
+
+
+def test_file_may_be_compressed(path):
+    path.write_bytes(gzip.compress(GOOD.encode()))
+    overrides, _ = overrides_of(path)
+
+    overrides.load()
+
+    assert overrides.limits_of("t1").query_series_max == 7
+    path.write_bytes(gzip.compress(GOOD.encode())[:-9])
+    with pytest.raises(ConfigInvalid, match="not valid gzip"):
+        overrides.load()
+
+
+def test_error_names_the_files_of_the_tenant(path, tmp_path):
+    second = tmp_path / "second.yaml"
+    second.write_text("overrides: {t1: {max_line_size: wide}}")
+
+    with pytest.raises(ConfigInvalid, match=r"overrides\.yaml, .*second\.yaml: .*\.t1"):
+        overrides_of(path, second)[0].load()

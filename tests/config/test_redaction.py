@@ -1,9 +1,10 @@
 """Configuration errors never reveal a secret, wherever it was put."""
 
 import pytest
+from fakes.runtime_files import parse_overrides
 from pydantic import BaseModel, SecretStr
 
-from loki_py.config.limits import Limits, parse_overrides
+from loki_py.config.limits import Limits
 from loki_py.config.loader import parse_config
 from loki_py.config.redaction import SHOWN_CHARS_MAX, shown
 from loki_py.config.schema import Config
@@ -102,7 +103,7 @@ def test_error_for_an_invalid_tokens_file_does_not_reveal_the_secret(text):
 )
 def test_error_for_invalid_overrides_does_not_reveal_the_secret(text):
     """A file with secrets may be configured as the overrides file by mistake."""
-    with pytest.raises(ValueError, match=r"not a|should be") as caught:
+    with pytest.raises(ConfigInvalid, match=r"not a|should be") as caught:
         parse_overrides(text, Limits())
 
     assert SECRET not in str(caught.value)

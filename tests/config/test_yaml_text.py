@@ -1,8 +1,10 @@
 """YAML parsing never silently loses part of a file."""
 
 import pytest
+from fakes.runtime_files import parse_overrides
 
-from loki_py.config.limits import Limits, parse_overrides
+from loki_py.config.expansion import Variables
+from loki_py.config.limits import Limits
 from loki_py.config.loader import parse_config
 from loki_py.config.security_schema import parse_tokens
 from loki_py.config.yaml_text import parse_yaml
@@ -44,4 +46,34 @@ def test_placeholder_characters_in_the_input_are_preserved():
     marks = "\ue0000\ue000\ue0010\ue001"
 
     assert parse_yaml(f"a: {marks}") == {"a": marks}
-    assert parse_yaml(f"a: {marks}\nb: ${{B}}", {"B": "x"}) == {"a": marks, "b": "x"}
+    assert parse_yaml(f"a: {marks}\nb: ${{B}}", Variables({"B": "x"})) == {
+        "a": marks,
+        "b": "x",
+    }
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a: 1\t# comment\nb: x y",
+        "a:\t1\t\nb: x y\t",
+        "{a: 1,\tb:\t'x y'}",
+        "a: ${A}\t# comment\nb: x y",
+    ],
+)
+def test_a_tab_beside_a_value_is_white_space(text):
+    assert parse_yaml(text, Variables({"A": "1"})) == {"a": "1", "b": "x y"}
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("a:\n\tb: 1", "line 2, column 1"),
+        ("a: 1\t\na: 2", "duplicate key"),
+        ("a: 1\t\nb: " + "[" * 5000, "nest"),
+    ],
+    ids=["indentation", "duplicate", "deep"],
+)
+def test_a_text_with_tabs_is_checked_like_any_other(text, message):
+    with pytest.raises(ValueError, match=message):
+        parse_yaml(text)

@@ -11,10 +11,11 @@ from chart_cases import (
     of_kind,
     pods,
 )
+from fakes.runtime_files import parse_overrides
 from helm_program import rendered
 
 from loki_py.app.targets import TARGETS, roles_of
-from loki_py.config.limits import Limits, parse_overrides
+from loki_py.config.limits import Limits
 from loki_py.config.loader import parse_config
 
 

@@ -1,0 +1,80 @@
+"""Readings of a file that depend on the disk, or on what earlier releases accepted."""
+
+import pytest
+
+from loki_py.cli.settings import read_config
+from loki_py.errors import ConfigInvalid
+
+LOKIS = "schema_config: {configs: [{object_store: filesystem}]}\n"
+WAL = "ingester: {wal: {dir: volume}}\n"
+
+
+@pytest.fixture
+def read(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    def read(text, **how):
+        (tmp_path / "loki.yaml").write_text(text)
+        config, notes = read_config(tmp_path / "loki.yaml", {}, (), (), **how)
+        return config, dict(notes)
+
+    return read
+
+
+@pytest.mark.parametrize(
+    ("text", "existing", "folder"),
+    [
+        (LOKIS + WAL, [], "volume/loki-py-blocks"),
+        (LOKIS + WAL + "common: {path_prefix: cache}", [], "volume/loki-py-blocks"),
+        (LOKIS + WAL + "common: {path_prefix: .}", [], "./blocks"),
+        (LOKIS + WAL, ["data/blocks"], "./data/blocks"),
+        (LOKIS + "ingester: {wal: {dir: volume}, block_dir: own}", [], "own"),
+        (LOKIS, [], "./data/blocks"),
+        (WAL, [], "./data/blocks"),
+        (WAL, ["data/blocks", "volume/loki-py-blocks"], "volume/loki-py-blocks"),
+    ],
+)
+def test_block_files_follow_lokis_wal_unless_they_exist_elsewhere(
+    read, tmp_path, text, existing, folder
+):
+    for name in existing:
+        (tmp_path / name).mkdir(parents=True)
+
+    assert read(text)[0].block_directory == folder
+
+
+def test_lokis_command_line_alone_makes_block_files_follow_the_wal(read):
+    assert read(WAL, like_loki=True)[0].block_directory == "volume/loki-py-blocks"
+
+
+def test_block_files_outside_the_wals_volume_get_advice(read, tmp_path):
+    (tmp_path / "data" / "blocks").mkdir(parents=True)
+
+    assert "set ingester.block_dir" in read(LOKIS + WAL)[1]["ingester.wal.dir"]
+
+
+def retained(selector):
+    rules = f"  retention_stream:\n  - period: 9d\n    selector: {selector}"
+    return f"limits_config:\n{rules}"
+
+
+@pytest.mark.parametrize(
+    ("written", "remark"),
+    [
+        (r"""'{a=~"x\\\\.y"}'""", "as in Loki"),
+        (r"""'{a=~"x\\.y"}'""", "unlike in Loki"),
+        (r'''"{a=~\"x\\\\.y\"}"''', "unlike in Loki"),
+    ],
+)
+def test_escapes_are_kept_only_if_the_file_is_invalid_otherwise(read, written, remark):
+    config, notes = read(retained(written), expand_env=True)
+
+    assert config.limits.retention_stream[0].selector == r'{a=~"x\\.y"}'
+    assert config.limits.is_reread
+    assert "(line 4)" in notes["config.expand-env"]
+    assert remark in notes["config.expand-env"]
+
+
+def test_error_under_both_readings_mentions_the_escapes(read):
+    with pytest.raises(ConfigInvalid, match=r"selector.*one character each"):
+        read(retained(r"'{a=\\'"), expand_env=True)
