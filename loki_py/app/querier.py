@@ -16,6 +16,7 @@ from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.config.limits import Overrides
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
 from loki_py.querier.exec.shards import QueryShards
+from loki_py.querier.limits import oldest_ns_of
 from loki_py.querier.metadata.service import IndexQuerier
 from loki_py.querier.metrics import QueryMetrics
 from loki_py.querier.result_cache import ResultCache
@@ -55,6 +56,9 @@ class ReadPath:
             on_lost,
             deletion.tombstones,
             coordinate=self.executor.coordinate,
+            oldest_ns_of=lambda tenant: oldest_ns_of(
+                limits_of(tenant), now_ns=base.clock.now_ns()
+            ),
         )
         self.results = ResultCache(base.store.shared, clock=base.clock)
         self._metrics = QueryMetrics(

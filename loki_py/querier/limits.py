@@ -7,18 +7,14 @@ Pure: the caller supplies the clock and the limits.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-import re2
-
 from loki_py.base.encoding.sizes import size_text
-from loki_py.config.limits import BlockedQuery, Limits
-from loki_py.errors import LimitExceeded, QueryInvalid, RequestRejected
+from loki_py.config.limits import Limits
+from loki_py.errors import LimitExceeded, RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.exec.range_plan import all_ranges_of
 from loki_py.logql.literals import print_go_duration, print_prometheus_duration
 from loki_py.model.matchers import Matcher
-
-_FNV_OFFSET = 0x811C9DC5
-_FNV_PRIME = 0x01000193
+from loki_py.querier.blocking import is_blocked
 
 
 class QueryBlocked(RequestRejected):
@@ -43,7 +39,7 @@ def check_query(
     """Check the number of matchers, the ranges and `blocked_queries`."""
     if not limits.query_parallelism_max or not limits.tsdb_query_parallelism_max:
         raise LimitExceeded("querying is disabled, please contact your Loki operator")
-    if any(_blocks(blocked, text, expr, tags) for blocked in limits.blocked_queries):
+    if any(is_blocked(each.blocked_queries, text, expr, tags) for each in limits.parts):
         raise QueryBlocked("query blocked by policy")
     ranges = [each.range for each in all_ranges_of(expr)]
     groups = [expr.matchers] if isinstance(expr, ast.LogQuery) else []
@@ -66,6 +62,8 @@ def check_query(
             raise QueryLimitExceeded(
                 f"[interval] value exceeds limit: [{requested}] > [{limit}]"
             )
+        lookback_ns = limits.query_lookback_ns_max or each.range_ns
+        check_length(limits, min(each.range_ns, lookback_ns))
 
 
 def check_labels(limits: Limits, matchers: Sequence[Matcher]) -> None:
@@ -100,17 +98,22 @@ def clamped_span(
     limits: Limits, *, start_ns: int, end_ns: int, now_ns: int
 ) -> AllowedRange | None:
     """Return the time range that may be queried, None if all of it is too old."""
+    oldest_ns = oldest_ns_of(limits, now_ns=now_ns)
+    if oldest_ns is None:
+        return AllowedRange(start_ns, end_ns)
+    if end_ns < oldest_ns:
+        return None
+    return AllowedRange(max(start_ns, oldest_ns), end_ns)
+
+
+def oldest_ns_of(limits: Limits, *, now_ns: int) -> int | None:
+    """Return the oldest timestamp that queries may see; None if they see all."""
     lookback_ns = limits.query_lookback_ns_max
-    if lookback_ns:
-        oldest_ns = now_ns - lookback_ns
-        if end_ns < oldest_ns:
-            return None
-        start_ns = max(start_ns, oldest_ns)
-    return AllowedRange(start_ns, end_ns)
+    return now_ns - lookback_ns if lookback_ns else None
 
 
 def check_length(limits: Limits, length_ns: int) -> None:
-    """Check the time range that a query reads, including ranges and offsets."""
+    """Check the time between a query's start and end, or one `[range]` of it."""
     maximum_ns = limits.query_length_ns_max
     if maximum_ns and length_ns > maximum_ns:
         raise QueryLimitExceeded(
@@ -168,55 +171,3 @@ def check_chunks(limits: Limits, count: int) -> None:
             f"the query hit the max number of chunks limit (limit: {maximum} chunks,"
             f" matched: {count})"
         )
-
-
-def reach_ns_of(expr: ast.Expr) -> int:
-    """Return how far before its first point a query reads."""
-    ranges = [each.range for each in all_ranges_of(expr)]
-    return max((each.range_ns + each.offset_ns for each in ranges), default=0)
-
-
-def query_type_of(expr: ast.Expr) -> str:
-    """Return the type of the query for `blocked_queries`."""
-    if not isinstance(expr, ast.LogQuery):
-        return "metric"
-    return "filter" if expr.stages else "limited"
-
-
-def hash_of(text: str) -> int:
-    """Return the hash under which a query can be blocked, 32-bit FNV-1."""
-    value = _FNV_OFFSET
-    for byte in text.encode():
-        value = (value * _FNV_PRIME) & 0xFFFFFFFF ^ byte
-    return value
-
-
-def _blocks(
-    blocked: BlockedQuery, text: str, expr: ast.Expr, tags: Mapping[str, str]
-) -> bool:
-    """Return whether a `blocked_queries` rule matches a query's text, type and tags."""
-    if blocked.types and query_type_of(expr) not in blocked.types:
-        return False
-    if not _tags_match(blocked.tags, tags):
-        return False
-    if blocked.hash:
-        return blocked.hash == hash_of(text)
-    if not blocked.pattern or blocked.pattern.strip() == text.strip():
-        return True
-    if not blocked.regex:
-        return False
-    try:
-        return re2.search(blocked.pattern, text) is not None
-    except re2.error as error:
-        raise QueryInvalid(
-            f"blocked_queries: pattern {blocked.pattern!r}: {error}"
-        ) from error
-
-
-def _tags_match(wanted: str, tags: Mapping[str, str]) -> bool:
-    given = {name.lower(): value.lower() for name, value in tags.items()}
-    for pair in filter(None, wanted.split(",")):
-        name, _, value = pair.strip().lower().partition("=")
-        if given.get(name) != value:
-            return False
-    return True

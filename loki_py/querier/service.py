@@ -141,7 +141,7 @@ class Querier:
             now_ns=self._clock.now_ns(),
         )
         start_ns = span.start_ns if span else request.end_ns
-        rules.check_length(limits, request.end_ns - start_ns + rules.reach_ns_of(expr))
+        rules.check_length(limits, request.end_ns - start_ns)
         end_ns = request.end_ns
         if is_log and start_ns == end_ns:
             # A zero-length interval includes its start, as in Loki.
@@ -176,7 +176,6 @@ class Querier:
             forward=not request.newest_first,
             instant=True,
         )
-        rules.check_length(limits, rules.reach_ns_of(expr))
         span = rules.clamped_span(
             limits,
             start_ns=request.time_ns,
@@ -295,8 +294,8 @@ class Querier:
             chunks_count=selected.chunks_matched, line_bytes=selected.line_bytes
         )
         if leaf.spec and any(each.live_from_ns for each in selected.tenants):
-            # The retention cutoff can fall inside a fragment. Ingesters do not know the
-            # cutoff, so they must bypass their result caches.
+            # The cutoff of retention or lookback can fall inside a fragment. Ingesters
+            # do not know the cutoff, so they must bypass their result caches.
             afresh = replace(leaf.spec.query, afresh=True)
             leaf = replace(leaf, spec=replace(leaf.spec, query=afresh))
         run = LeafRun(leaf, context, self.executor.threads_of(context.tenant))

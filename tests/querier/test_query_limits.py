@@ -7,6 +7,8 @@ from loki_py.config.limits import Limits
 from loki_py.errors import RequestRejected
 from loki_py.logql.parser import parse
 from loki_py.querier import limits as rules
+from loki_py.querier.blocking import hash_of
+from loki_py.querier.sources.federation import strictest
 
 S = 1_000_000_000
 RATE = 'sum(rate({app="a"}[20m])) / sum(rate({env="b"}[5m] offset 1h))'
@@ -38,8 +40,22 @@ def test_time_range_error_gives_the_length_and_the_limit():
     )
 
 
-def test_the_length_of_a_metric_query_includes_range_and_offset():
-    assert rules.reach_ns_of(parse(RATE)) == 65 * 60 * S
+@pytest.mark.parametrize(
+    ("query", "limits"),
+    [
+        ('rate({app="a"}[30d])', {}),
+        ('rate({app="a"}[1h] offset 90d)', {}),
+        ('rate({app="a"}[90d])', {"max_query_lookback": "7d"}),
+    ],
+)
+def test_neither_an_offset_nor_hidden_time_counts_as_length(query, limits):
+    check(query, **limits)
+
+
+def test_a_range_may_not_be_longer_than_a_query():
+    message = rejection_message(check, 'rate({app="a"}[31d])')
+
+    assert message.endswith("(query length: 744h0m0s, limit: 30d1h)")
 
 
 def test_limit_above_max_entries_limit_per_query_is_refused():
@@ -105,9 +121,10 @@ def test_sizes_print_with_one_decimal_below_ten(size, text):
         {"pattern": ' {app="a"} '},
         {"pattern": ".*app.*", "regex": True},
         {"pattern": ""},
-        {"hash": rules.hash_of('{app="a"}')},
+        {"hash": hash_of('{app="a"}')},
         {"types": ["limited"]},
         {"tags": "Source=grafana"},
+        {"query_tags": {"Source": "grafana"}},
     ],
 )
 def test_a_blocked_query_is_refused(blocked):
@@ -126,14 +143,60 @@ def test_a_blocked_query_is_refused(blocked):
         {"hash": 1},
         {"types": ["metric", "filter"]},
         {"tags": "source=other"},
+        {"query_tags": {"source": "grafana", "panel": "7"}},
+        {"pattern": "*app*", "regex": True},
     ],
 )
 def test_a_query_that_matches_no_blocking_rule_is_accepted(blocked):
     check('{app="a"}', blocked_queries=[blocked], tags={"source": "grafana"})
 
 
+@pytest.mark.parametrize(
+    ("stages", "kind"),
+    [
+        ("| json", "limited"),
+        ('|= ""', "limited"),
+        ('!= ""', "filter"),
+        ('|~ "x"', "filter"),
+        ('| json | level="warn"', "filter"),
+    ],
+)
+def test_only_a_query_that_filters_has_the_type_filter(stages, kind):
+    other = {"limited": "filter", "filter": "limited"}[kind]
+    query = f'{{app="a"}} {stages}'
+
+    check(query, blocked_queries=[{"types": other}])
+    assert "blocked" in rejection_message(
+        check, query, blocked_queries=[{"types": kind}]
+    )
+
+
+EXCEPTION = {"pattern": '{app="a"}', "types": "metric"}
+
+
+def test_the_first_rule_that_matches_the_text_decides():
+    check('{app="a"}', blocked_queries=[EXCEPTION, {}])
+
+    assert "blocked" in rejection_message(
+        check, '{app="b"}', blocked_queries=[EXCEPTION, {}]
+    )
+
+
+def test_one_tenants_exception_does_not_lift_anothers_block():
+    each = [Limits.from_mapping({"blocked_queries": [r]}) for r in (EXCEPTION, {})]
+
+    with pytest.raises(rules.QueryBlocked):
+        rules.check_query(strictest(each), '{app="a"}', parse('{app="a"}'), tags={})
+
+
+def test_a_pattern_that_is_no_regular_expression_gets_a_remark():
+    limits = Limits.from_mapping({"blocked_queries": [{"pattern": "*", "regex": True}]})
+
+    assert "blocks nothing" in limits.remarks()["blocked_queries.0"]
+
+
 def test_the_hash_of_a_query_is_fnv_1():
-    assert rules.hash_of("a") == 0x050C5D7E
+    assert hash_of("a") == 0x050C5D7E
 
 
 def test_time_range_is_clamped_to_max_query_lookback():

@@ -23,8 +23,8 @@ class TenantFragments:
     Attributes:
         recent: the fragments of ingesters.
         tombstones: the delete requests and retention that concern the scan.
-        live_from_ns: the scan's start after clamping it to the retention period; None
-            if the start was not changed.
+        live_from_ns: the scan's start after clamping it to the retention period and
+            the lookback limit; None if the start was not changed.
         relabel: returns the label sets as a query over several tenants shows them.
         restrictions: the caller's; the fragments have only the streams that satisfy
             them.

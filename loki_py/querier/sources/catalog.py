@@ -77,6 +77,7 @@ class Sources:
             series or labels.
         coordinate: calls a function of a tenant on a thread that may wait for other
             processes, which a worker must not do.
+        oldest_ns_of: the oldest timestamp that a tenant may read now; None for any.
     """
 
     ingesters: Sequence[LabelledSource]
@@ -87,6 +88,7 @@ class Sources:
     coordinate: Callable[[str, Callable[[], StreamList]], Awaitable[StreamList]] = (
         lambda _, function: asyncio.to_thread(function)
     )
+    oldest_ns_of: Callable[[str], int | None] = lambda _: None
     _series_slots: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(SERIES_READ_MAX)
     )
@@ -116,6 +118,8 @@ class Sources:
         Raises: Unavailable.
         """
         live, scan = await self._live(tenant, scan)
+        if live.live_from_ns is not None and scan.start_ns >= scan.end_ns:
+            return Selected([live], 0, 0, 0)
         calls = [ingester.select(tenant, scan) for ingester in self.ingesters]
         selections = await self._prepared(tenant, scan.start_ns, _all_of(calls))
         covered = frozenset[str]().union(*(each.packs_covered for each in selections))
@@ -152,9 +156,8 @@ class Sources:
 
     async def _live(self, tenant: str, scan: Scan) -> tuple[TenantFragments, Scan]:
         """Return what hides entries, and the scan of only what may be visible."""
-        tombstones, start_ns = await self._tombstones_in(
-            tenant, scan.start_ns, scan.end_ns
-        )
+        start_ns = max(scan.start_ns, self.oldest_ns_of(tenant) or scan.start_ns)
+        tombstones, start_ns = await self._tombstones_in(tenant, start_ns, scan.end_ns)
         if restrictions := self.policy.get(tenant, ()):
             scan = replace(scan, matchers=(*scan.matchers, *restrictions))
         live = TenantFragments(tombstones=tombstones, restrictions=restrictions)

@@ -259,7 +259,6 @@ def strictest(each: Sequence[Limits]) -> Limits:
     changes |= {
         "label_matchers_min": max(one.label_matchers_min for one in each),
         "required_labels": tuple(dict.fromkeys(names)),
-        "blocked_queries": tuple(b for one in each for b in one.blocked_queries),
         "volume_enabled": all(one.volume_enabled for one in each),
     }
-    return each[0].model_copy(update=changes)
+    return Limits.of_several(each, changes)
