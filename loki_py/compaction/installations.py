@@ -8,7 +8,7 @@ Blocking; `update` and `confirm` are used by one thread at a time.
 """
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -19,10 +19,15 @@ from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.encoding.ulid import ULID_PATTERN, created_ns_of
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
-from loki_py.compaction.retention_rules import InstallationRules, RetentionRules
+from loki_py.compaction.retention_rules import (
+    ActiveRetentionRules,
+    InstallationRules,
+    RetentionRules,
+)
 from loki_py.config.units import DAY_NS, HOUR_NS, print_time
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import tenants_in
 from loki_py.storage.removal import Reason, remove_object
 
 PREFIX = "@compactor/installations/"
@@ -55,6 +60,8 @@ class InstallationRecord(msgspec.Struct, frozen=True):
         rules: the rules in force; for a tenant whose override has disappeared, the
             previous rules.
         dismissed: the keys of other records that an operator has overruled.
+        misread: the rules as a release up to 0.3.0 read them, while our reading of the
+            same files may be shorter, and otherwise None. Those releases leave it out.
     """
 
     instance: str
@@ -62,6 +69,7 @@ class InstallationRecord(msgspec.Struct, frozen=True):
     rules: InstallationRules
     dismissed: tuple[str, ...] = ()
     version: int = VERSION
+    misread: InstallationRules | msgspec.UnsetType | None = msgspec.UNSET
 
 
 class _StoredRecords(NamedTuple):
@@ -88,11 +96,12 @@ class Installations:
     """
 
     store: ObjectStore
-    rules: Callable[[], InstallationRules]
+    rules: ActiveRetentionRules
     instance: str
     own_id: str = ""
     _own: InstallationRecord | None = None
     _before: InstallationRules = field(default_factory=InstallationRules)
+    _misread: InstallationRules | None = None
     _others: Sequence[InstallationRecord] = ()  # no two have the same rules
     _cache: dict[str, InstallationRecord | None] = field(default_factory=dict)
 
@@ -115,12 +124,19 @@ class Installations:
                 f"the overrides no longer set {' and '.join(lost)} for '{tenant}', "
                 f"which shortens its retention; if that is right, run {CONFIRM_COMMAND}"
             )
+        is_reread = self._misread and self.rules.overrides.limits_of(tenant).is_reread
+        if is_reread and self._misread and rules.is_shorter_than(self._misread, tenant):
+            return (
+                f"this release may read a shorter retention for '{tenant}' in the same "
+                "files than the last one did (docs/operate/upgrade.md); if that is "
+                f"right, run {CONFIRM_COMMAND}"
+            )
         return ""
 
     @property
     def may_hold(self) -> bool:
         """Whether `reason` may suspend deletion for some tenant."""
-        return bool(self._others or self._held(self.rules()))
+        return bool(self._others or self._misread or self._held(self.rules()))
 
     def update(self, *, now_ns: int, write: bool = True) -> None:
         """Read the records, and renew our own.
@@ -138,6 +154,7 @@ class Installations:
         # With a new disk we have a new id, and the newest record was probably ours.
         before = self._own or found.newest
         self._before = before.rules if before else InstallationRules()
+        self._misread = self._misread_of(before)
         overruled = before.dismissed if before else ()
         self._others = _distinct(
             each for key, each in found.others.items() if key not in overruled
@@ -146,7 +163,9 @@ class Installations:
         rules = msgspec.structs.replace(rules, tenants=tenants)
         if write and not self._is_recorded(rules, now_ns):
             dismissed = tuple(key for key in overruled if key in found.others)
-            record = InstallationRecord(self._name, now_ns, rules, dismissed)
+            record = InstallationRecord(
+                self._name, now_ns, rules, dismissed, misread=self._misread
+            )
             self._write(record, found.outdated)
 
     def confirm(self, *, now_ns: int) -> None:
@@ -158,9 +177,11 @@ class Installations:
         Raises: Unavailable.
         """
         found = self._listed(now_ns)
-        record = InstallationRecord(self._name, now_ns, self.rules(), (*found.others,))
+        record = InstallationRecord(
+            self._name, now_ns, self.rules(), (*found.others,), misread=None
+        )
         self._write(record, found.outdated)
-        self._others = ()
+        self._others, self._misread = (), None
 
     @property
     def _name(self) -> str:
@@ -174,11 +195,25 @@ class Installations:
             if rules.lost_overrides(self._before, tenant)
         }
 
+    def _misread_of(
+        self, before: InstallationRecord | None
+    ) -> InstallationRules | None:
+        """Return the rules of an earlier release, if a corrected reading is shorter."""
+        tenants = self.rules.reread_tenants()
+        if not tenants:
+            return None
+        if before is None:  # the first releases wrote no records
+            then = InstallationRules() if any(tenants_in(self.store)) else None
+        else:
+            then = before.rules if before.misread is msgspec.UNSET else before.misread
+        if then and any(self.rules().is_shorter_than(then, each) for each in tenants):
+            return then
+        return None
+
     def _is_recorded(self, rules: InstallationRules, now_ns: int) -> bool:
         own = self._own
-        return bool(
-            own and own.rules == rules and abs(now_ns - own.now_ns) < RENEWAL_NS
-        )
+        is_same = own and own.rules == rules and own.misread == self._misread
+        return bool(own and is_same and abs(now_ns - own.now_ns) < RENEWAL_NS)
 
     def _listed(self, now_ns: int) -> _StoredRecords:
         """Read the records, retrying if one disappears. Raises: Unavailable."""

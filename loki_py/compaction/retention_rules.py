@@ -88,6 +88,11 @@ class ActiveRetentionRules:
             cached = self._cached = defaults, tenants, rules
         return cached[2]
 
+    def reread_tenants(self) -> list[str]:
+        """Return the tenants whose limits are `Limits.is_reread`; "" for all others."""
+        limits = {"": self.overrides.defaults, **self.overrides.tenants}
+        return [tenant for tenant, own in limits.items() if own.is_reread]
+
 
 def _rules_of(limits: Limits) -> RetentionRules:
     given = tuple(sorted(limits.given & RETENTION_LIMITS))

@@ -5,6 +5,7 @@ same object store has a longer retention.
 """
 
 import asyncio
+import json
 
 import pytest
 from fakes.compactors import DAY, World
@@ -15,6 +16,7 @@ from loki_py.app.installation import id_in_directory
 from loki_py.compaction import installations
 from loki_py.compaction.retention_rules import ActiveRetentionRules
 from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.config.runtime_files import parse_runtime_files
 from loki_py.ring.identity import id_in_cluster
 
 SHORT, LONG = {"retention_period": "48h"}, {"retention_period": "2400h"}
@@ -357,3 +359,66 @@ async def test_confirmation_outlasts_starts_with_empty_disks(world):
         await restarted.run()
 
         assert restarted.compactor.held() == []
+
+
+def upgrade(world, *files, has_records=True):
+    """Restart with these runtime files, in a store that release 0.3.0 has used."""
+    for key in records(world):
+        record = json.loads(world.store.get(key))
+        del record["misread"]
+        world.store.delete(key)
+        if has_records:
+            world.store.put(key, json.dumps(record).encode())
+    texts = {
+        str(number): json.dumps({"overrides": each})
+        for number, each in enumerate(files)
+    }
+    world.tenants = parse_runtime_files(texts, world.defaults).tenants
+    world.restart()
+
+
+TWO_FILES = {"t": SHORT, "u": SHORT}, {"t": {"ingestion_rate_mb": 9}}
+
+
+@pytest.mark.parametrize("has_records", [True, False])
+async def test_corrected_reading_that_shortens_retention_waits_for_an_operator(
+    world, has_records
+):
+    upgrade(world, *TWO_FILES, has_records=has_records)
+    for _ in range(3):
+        await world.run()
+        await world.run(after=4 * DAY)
+        world.restart()
+    await world.run()
+
+    assert len(world.lines_on_disk("t")) == ALL
+    assert len(await world.rows("u")) < ALL
+    [reason] = world.compactor.held()
+    assert "may read a shorter retention for 't'" in reason
+
+    world.compactor.tools.policy.holds.confirm()
+    world.restart()
+    await world.run()
+
+    assert world.compactor.held() == []
+    assert len(await world.rows("t")) < ALL
+
+
+async def test_override_without_a_value_that_now_inherits_a_period_is_held(world):
+    world.set_limits(**SHORT)
+
+    upgrade(world, {"t": {"retention_period": None}}, has_records=False)
+    await world.run()
+
+    assert (len(await world.rows("t")), len(await world.rows("u"))) == (ALL, RECENT)
+
+
+async def test_two_files_are_not_held_in_a_store_that_this_release_has_used(world):
+    texts = {
+        str(n): json.dumps({"overrides": each}) for n, each in enumerate(TWO_FILES)
+    }
+    world.tenants = parse_runtime_files(texts, world.defaults).tenants
+
+    await world.run()
+
+    assert len(await world.rows("t")) == RECENT
