@@ -25,6 +25,7 @@ server:
     key_file: ""
     client_auth_type: NoClientCert  # or RequireAndVerifyClientCert
     client_ca_file: ""
+  tls_min_version: VersionTLS12     # of HTTP
   admin_listen_address: ""          # metrics and admin calls are served here only
   admin_listen_port: 3101
   http_allowed_origins: []          # other origins that may send requests: https://logs.example.com

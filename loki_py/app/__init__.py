@@ -1,7 +1,8 @@
 """The assembly of a server process, and the only place that constructs services.
 
 Reading order: `serve` runs what `wiring` constructs for one of the `targets`, from an
-`environment`. Every process has a `base`, with `stores` (and `former_store`),
+`environment`. `data_folders` and `limit_checks` complete and check the settings.
+Every process has a `base`, with `stores` (and `former_store`),
 `security` (with `credentials`), `deletion` and `notifications`. The components are
 `ingester` (with `volumes`), `querier`, `distributor`, `compactor` (with `installation`
 and `retention_log`), `ruler`, `feeder` and the optional `lake`, with extra `listeners`.

@@ -30,7 +30,7 @@ def is_clustered(config: Config) -> bool:
     return config.common.ring.kvstore.store != "inmemory"
 
 
-def check_cluster(config: Config) -> None:
+def check_cluster(config: Config, roles: Collection[str]) -> None:
     """Check the settings that all members of a cluster need."""
     storage = config.common.storage
     if not storage.remote and not storage.filesystem.chunks_directory:
@@ -39,6 +39,12 @@ def check_cluster(config: Config) -> None:
             "common.storage.s3, .azure or .gcs, or "
             "common.storage.filesystem.chunks_directory to a "
             "directory that all of them have"
+        )
+    ring = config.common.ring
+    if ring.zone_awareness_enabled and not ring.zone and "ingester" in roles:
+        raise ConfigInvalid(
+            "common.ring: zone_awareness_enabled is set; instance_availability_zone is "
+            "empty"
         )
     if not config.server.grpc_listen_port:
         raise ConfigInvalid("a cluster needs a server.grpc_listen_port")

@@ -60,12 +60,14 @@ class RuleQueries:
         if shared is None:
             self._shared.put(key, shared := SharedRanges())
             asyncio.get_running_loop().call_later(SHARED_S, self._shared.drop, key)
-        request = InstantRequest(query, at_ns, limit=1, tags=_TAGS, shared=shared)
+        request = InstantRequest(
+            query, at_ns, limit=1, tags=_TAGS, shared=shared, is_rule=True
+        )
         response = await self._querier.query(tenant, request)
         return response.result.data
 
     async def lines(self, tenant: str, search: Search, limit: int) -> list[str]:
-        request = RangeRequest(*search, NS_PER_S, limit, tags=_TAGS)
+        request = RangeRequest(*search, NS_PER_S, limit, tags=_TAGS, is_rule=True)
         found = (await self._querier.query_range(tenant, request)).result.data
         assert isinstance(found, Streams)
         return list(found.line.take(found.timestamp_ns.argsort()).to_pylist())

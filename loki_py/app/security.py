@@ -122,8 +122,9 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
 
 def _certificates_of(config: Config) -> Certificates:
     http, syslog = config.server.http_tls_config, config.syslog.tls_config
+    needs_tls_1_3 = config.server.tls_min_version == "VersionTLS13"
     return Certificates(
-        ServerCertificates(http) if http.is_on else None,
+        ServerCertificates(http, needs_tls_1_3=needs_tls_1_3) if http.is_on else None,
         ServerCertificates(syslog, is_one_way=True) if syslog.is_on else None,
     )
 

@@ -55,7 +55,7 @@ def roles_of(config: Config) -> frozenset[str]:
         )
     roles = frozenset[str]().union(*(TARGETS[name] for name in names))
     if is_clustered(config):
-        check_cluster(config)
+        check_cluster(config, roles)
         if not roles:
             _log.warning("this target runs no component", target=config.target)
         return roles

@@ -31,6 +31,7 @@ from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import SYSTEM, Environment
 from loki_py.app.feeder import feeder_component
 from loki_py.app.ingester import Ingesters, Patterns, ingester_component, ingesters_of
+from loki_py.app.limit_checks import check_selectors
 from loki_py.app.listeners import listeners_of
 from loki_py.app.machine import DataLock, instance_id_of
 from loki_py.app.member_settings import clustered, is_clustered
@@ -52,7 +53,6 @@ from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
-from loki_py.deletion.retention import check_retention
 from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.ring.desc import InstanceDesc, RingDesc
 
@@ -214,7 +214,7 @@ def _base_of(
         config.limits,
         period_ns=config.runtime.period_ns,
         registry=registry,
-        check=check_retention,
+        check=check_selectors,
     )
     member_id = instance_id if is_clustered(config) else ""
     store = store_of(config, environment, registry, member_id=member_id)

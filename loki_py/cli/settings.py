@@ -1,11 +1,11 @@
 """Read the configuration from a file, the environment and the command line."""
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
-from loki_py.app.block_folder import with_block_folder
+from loki_py.app.data_folders import with_data_folders
 from loki_py.app.retention_log import log_retention
 from loki_py.app.targets import roles_of
 from loki_py.base.runtime.logs import LogLevel, configure_logs, logger_of
@@ -76,23 +76,33 @@ def read_config(
             note=note,
         )
         if expand_env and config.limits.retention_stream:
-            _check_retention(config)
-            config = config.model_copy(update={"limits": config.limits.as_reread()})
-        return with_block_folder(config, note), notes
+            _check_selectors(config)
+            config = config.as_reread()
+        return with_data_folders(config, note), [*notes, *_surprises(config, file)]
 
-    numbered = enumerate(text.splitlines() if expand_env else (), start=1)
-    if lines := [str(number) for number, line in numbered if ESCAPE.search(line)]:
-        return _with_either_reading(parse, ", ".join(lines[:LINES_LISTED_MAX]))
-    return parse(has_escapes=True)
+    return _in_either_reading(parse, text if expand_env else "")
 
 
-def _with_either_reading(
-    parse: Callable[..., tuple[Config, Notes]], lines: str
+def _surprises(config: Config, file: Path | None) -> Iterator[tuple[str, str]]:
+    """Yield notes on defaults that an operator of Loki would not expect."""
+    if config.is_lokis and file is None:
+        yield "config.file", "there is none, so only flags and defaults apply"
+    is_default = "replication_factor" not in config.common.model_fields_set
+    if config.is_lokis and is_default and config.common.ring.kvstore.store == "etcd":
+        yield "common.replication_factor", "it is 1 unless it is set; in Loki, 3"
+
+
+def _in_either_reading(
+    parse: Callable[..., tuple[Config, Notes]], text: str
 ) -> tuple[Config, Notes]:
     """Read escapes as Loki does, unless the file is valid only without them.
 
     Raises: ConfigInvalid.
     """
+    numbered = enumerate(text.splitlines(), start=1)
+    lines = [str(number) for number, line in numbered if ESCAPE.search(line)]
+    if not lines:
+        return parse(has_escapes=True)
     try:
         config, notes = parse(has_escapes=True)
         remark = "are one character each, as in Loki; release 0.3.0 kept both"
@@ -104,15 +114,15 @@ def _with_either_reading(
                 f"{error}; with --config.expand-env, {_ESCAPES} are one character each"
             ) from None
         remark = "are kept, unlike in Loki, because only then is the file valid"
-    remark = f"{_ESCAPES} (line {lines}) {remark}"
+    remark = f"{_ESCAPES} (line {', '.join(lines[:LINES_LISTED_MAX])}) {remark}"
     return config, [*notes, ("config.expand-env", remark)]
 
 
-def _check_retention(config: Config) -> None:
-    from loki_py.deletion.retention import check_retention  # noqa: PLC0415  loads LogQL
+def _check_selectors(config: Config) -> None:
+    from loki_py.app.limit_checks import check_selectors  # noqa: PLC0415  loads LogQL
 
     with errors_at("limits_config."):
-        check_retention(config.limits)
+        check_selectors(config.limits)
 
 
 def start_logs(config: Config, notes: Notes) -> LogLevel:
@@ -127,7 +137,7 @@ def verify(config: Config) -> None:
     from loki_py.api.auth.rights import grant_of  # noqa: PLC0415  loads LogQL
 
     roles_of(config)
-    _check_retention(config)
+    _check_selectors(config)
     for each in config.security.all_rights:
         grant_of(each)
     log_retention(config, {})

@@ -61,13 +61,22 @@ class ServerCertificates:
     Args:
         is_one_way: clients never read. They then get no session tickets, because a
             socket that is closed with unread bytes discards what it has not sent yet.
+        needs_tls_1_3: refuse TLS 1.2; gRPC has no such option.
 
     Attributes:
         on_new_authorities: called on any thread when the client CAs have changed.
     """
 
-    def __init__(self, config: ServerTlsConfig, *, is_one_way: bool = False) -> None:
+    def __init__(
+        self,
+        config: ServerTlsConfig,
+        *,
+        is_one_way: bool = False,
+        needs_tls_1_3: bool = False,
+    ) -> None:
         self._config, self._is_one_way = config, is_one_way
+        versions = ssl.TLSVersion
+        self._version_min = versions.TLSv1_3 if needs_tls_1_3 else versions.TLSv1_2
         names = config.cert_file, config.key_file, config.client_ca_file
         self._paths = [Path(name) for name in names if name]
         self._files: Contents = ()
@@ -114,7 +123,7 @@ class ServerCertificates:
     def _new_context(self) -> ssl.SSLContext:
         config = self._config
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.minimum_version = self._version_min
         context.set_alpn_protocols(["http/1.1"])
         context.load_cert_chain(config.cert_file, config.key_file)
         if config.is_mutual:

@@ -1,10 +1,10 @@
 """gRPC between the processes of a cluster: limits, deadlines, TLS."""
 
-from typing import Literal, Self
+from typing import ClassVar, Literal, Self
 
 from pydantic import Field, model_validator
 
-from loki_py.config.sections import PositiveNs, Section, SizeBytes
+from loki_py.config.sections import PositiveNs, Section, SizeBytes, ZeroMeans
 from loki_py.config.units import MIB, NS_PER_S
 
 
@@ -17,6 +17,8 @@ class ServerTlsConfig(Section):
         client_auth_type: whether a client needs a certificate signed by
             `client_ca_file` (mutual TLS).
     """
+
+    zero_means: ClassVar[ZeroMeans] = {"client_auth_type": None}
 
     cert_file: str = ""
     key_file: str = ""
@@ -73,6 +75,8 @@ class IngesterClientConfig(Section):
         inflight_bytes_max: the most bytes of unacknowledged pushes to one ingester;
             beyond it, pushes to this ingester fail at once.
     """
+
+    zero_means: ClassVar[ZeroMeans] = {"remote_timeout": None}
 
     call_ns_max: PositiveNs = Field(5 * NS_PER_S, alias="remote_timeout")
     inflight_bytes_max: SizeBytes = Field(128 * MIB, alias="max_inflight_size")

@@ -55,3 +55,10 @@ def _merged(old: Any, new: Any) -> Any:
     if isinstance(old, dict) and isinstance(new, dict):
         return old | {key: _merged(old.get(key), value) for key, value in new.items()}
     return new
+
+
+def without_nulls(value: Any) -> Any:
+    """Return a value without the keys that have no value, at any depth."""
+    if isinstance(value, dict):
+        return {key: without_nulls(v) for key, v in value.items() if v is not None}
+    return [*map(without_nulls, value)] if isinstance(value, list) else value

@@ -23,7 +23,8 @@ from pydantic import (
     ValidationError,
 )
 
-from loki_py.config.loki_files import NO_EFFECT, is_loki_key
+from loki_py.config.key_paths import without_nulls
+from loki_py.config.loki_files import instead_of, is_loki_key
 from loki_py.config.loki_refusals import check_refused
 from loki_py.config.otlp import OtlpRules
 from loki_py.config.redaction import WrongValue, unknown_key_message
@@ -39,6 +40,7 @@ from loki_py.config.sections import (
     Section,
     SizeBytes,
     StringList,
+    ZeroMeans,
 )
 from loki_py.config.units import (
     DAY_NS,
@@ -105,7 +107,7 @@ class PolicySelector(Section):
     """A stream selector that gives a stream an ingestion policy."""
 
     selector: str = ""
-    priority: NonNegativeInt = 0
+    priority: int = 0
 
 
 class BlockedQuery(Section):
@@ -142,7 +144,7 @@ class StreamRetentionConfig(Section):
     """How long the streams that match a selector are retained."""
 
     selector: str = ""
-    priority: NonNegativeInt = 0
+    priority: int = 0
     period: Annotated[Duration, AfterValidator(_check_period)]
 
 
@@ -201,6 +203,15 @@ class ShardStreams(PrometheusSection):
 class Limits(Section):
     """All limits of one tenant; compared by identity."""
 
+    zero_means: ClassVar[ZeroMeans] = dict.fromkeys(
+        (
+            "log_level_from_json_max_depth", "max_chunks_per_query",
+            "max_entries_limit_per_query", "minimum_labels_number",
+            "ruler_max_rule_groups_per_tenant", "ruler_max_rules_per_rule_group",
+        ),
+        0,
+    )  # fmt: skip
+
     # Pushing: rates.
     ingestion_rate_strategy: Literal["global", "local"] = "global"
     ingestion_rate_bytes: Mebibytes = Field(4 * MIB, alias="ingestion_rate_mb")
@@ -243,7 +254,9 @@ class Limits(Section):
     discover_service_name: StringList = _SERVICE_LABELS
     discover_log_levels: bool = True
     extended_level_detection: bool = True
-    log_level_fields: StringList = _LEVEL_FIELDS
+    log_level_fields: Annotated[
+        StringList, AfterValidator(lambda names: names or _LEVEL_FIELDS)
+    ] = _LEVEL_FIELDS
     log_level_json_depth_max: NonNegativeInt = Field(
         2, alias="log_level_from_json_max_depth"
     )
@@ -266,7 +279,7 @@ class Limits(Section):
     query_lookback_ns_max: Duration = Field(0, alias="max_query_lookback")
     query_chunks_max: NonNegativeInt = Field(2_000_000, alias="max_chunks_per_query")
     query_bytes_read_max: SizeBytes = Field(0, alias="max_query_bytes_read")
-    querier_bytes_read_max: SizeBytes = Field(150 << 30, alias="max_querier_bytes_read")
+    querier_bytes_read_max: SizeBytes = Field(0, alias="max_querier_bytes_read")
     query_timeout_ns: Duration = Field(MINUTE_NS, alias="query_timeout")
     query_matchers_max: NonNegativeInt = Field(
         1000, alias="max_streams_matchers_per_query"
@@ -348,7 +361,7 @@ class Limits(Section):
     ) -> "Limits":
         """Return `base` overridden by `mapping`, whose keys are Loki's limit names.
 
-        As in Loki, lists are replaced, and maps and `shard_streams` are merged. Without
+        As in Loki, lists are replaced, and maps and most sections are merged. Without
         a value, a list or a map is empty, and any other limit stays as it is.
 
         Raises: ValueError, naming the limit.
@@ -358,24 +371,26 @@ class Limits(Section):
             if name not in YAML_NAMES and not is_loki_key(f"limits_config.{name}"):
                 raise ValueError(unknown_key_message("limit", name, YAML_NAMES))
         base = base or cls.model_construct()
-        given = {name: value for name, value in mapping.items() if value is not None}
-        changes = {
-            YAML_NAMES[name]: _EMPTY[name] for name in _EMPTY.keys() & mapping.keys()
-        }
+        emptied = {n: _EMPTY[n] for n in _EMPTY.keys() & mapping if mapping[n] is None}
+        given, changes = without_nulls(dict(mapping)) | emptied, {}
         if known := {name: given[name] for name in given if name in YAML_NAMES}:
             try:
                 read = cls.model_validate(known)
             except ValidationError as error:
                 raise ValueError("; ".join(error_messages(error))) from None
-            for name in map(YAML_NAMES.__getitem__, known):
-                changes[name] = _overridden(getattr(base, name), getattr(read, name))
+            for name in known:
+                old, new = (getattr(each, YAML_NAMES[name]) for each in (base, read))
+                changes[YAML_NAMES[name]] = new if name in emptied else _over(old, new)
         limits = base.model_copy(update=changes)
-        limits._given = frozenset(given) | _EMPTY.keys() & mapping  # noqa: SLF001  # same class
+        limits._given = frozenset(given)  # noqa: SLF001  # same class
         return limits
 
     def remarks(self) -> Mapping[str, str]:
         """Return a note for each configured limit that has less effect than it says."""
-        found = dict.fromkeys(sorted(self.given - YAML_NAMES.keys()), NO_EFFECT)
+        found = {
+            name: instead_of(f"limits_config.{name}")
+            for name in sorted(self.given - YAML_NAMES.keys())
+        }
         for name in _ONLY_0:
             if name in self.given and getattr(self, YAML_NAMES[name]):
                 found[name] = ONLY_0
@@ -404,8 +419,8 @@ _EMPTY: Mapping[str, Any] = {
 """The lists and maps, each with what it is without a value."""
 
 
-def _overridden(base: Any, own: Any) -> Any:
-    if isinstance(own, ShardStreams):
+def _over(base: Any, own: Any) -> Any:
+    if isinstance(own, ShardStreams | AlertmanagerConfig):
         return with_overrides(base, own)
     return {**base, **own} if isinstance(own, Mapping) else own
 

@@ -70,13 +70,7 @@ def parse_config(
                 assign(raw, key, parse_scalar(value))
         for key, value in given:
             assign(raw, loki_files.our_key(key), value)
-        loki_files.adapt(raw, note)
-        former = loki_storage.choose(raw, note)
-        is_lokis = bool(defaults) or "schema_config" in raw
-        problem = "; ".join(_key_errors(raw, _KEYS, note))
-        if not problem:
-            config = Config.model_validate(raw | {"is_lokis": is_lokis})
-            return _with_former(config, former)
+        return _config_of(raw, note, has_lokis_flags=bool(defaults))
     except ValidationError as error:
         problem = "; ".join(error_messages(error))
     except (ConfigInvalid, ValueError) as error:
@@ -84,6 +78,18 @@ def parse_config(
     if variables is None and REFERENCE.search(text):
         problem = f"{problem}; {HINT_OF_REFERENCES}"
     raise ConfigInvalid(problem)
+
+
+def _config_of(raw: dict[str, Any], note: Note, *, has_lokis_flags: bool) -> Config:
+    """Adapt Loki's values and validate all. Raises: ValueError."""
+    is_reread = loki_files.names_two_runtime_files(raw)
+    is_lokis = has_lokis_flags or "schema_config" in raw
+    loki_files.adapt(raw, note)
+    former = loki_storage.choose(raw, note)
+    if problem := "; ".join(_key_errors(raw, _KEYS, note)):
+        raise ValueError(problem)
+    config = Config.model_validate(raw | {"is_lokis": is_lokis})
+    return _with_former(config.as_reread() if is_reread else config, former)
 
 
 def _with_former(config: Config, former: dict[str, Any] | None) -> Config:

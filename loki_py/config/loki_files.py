@@ -11,10 +11,18 @@ Pure.
 import re
 
 from loki_py.config import loki_storage
-from loki_py.config.key_paths import Note, Values, find, put, rename, take
+from loki_py.config.key_paths import (
+    Note,
+    Values,
+    find,
+    put,
+    rename,
+    take,
+    without_nulls,
+)
 from loki_py.config.loki_keys import tree
 from loki_py.config.loki_refusals import check_refused
-from loki_py.config.scalars import is_false
+from loki_py.config.scalars import is_false, value_of
 
 NO_EFFECT = "it has no effect here"
 
@@ -31,14 +39,20 @@ _MOVED = {
     ),
     "ingester.wal.flush_on_shutdown": "ingester.flush_on_shutdown",
     "ruler.remote_write.client": "ruler.remote_write.clients.default",
-    "ruler.storage.local.directory": "ruler_storage.local.directory",
-    "limits_config.per_tenant_override_config": "runtime_config.file",
-    "limits_config.per_tenant_override_period": "runtime_config.period",
     "query_scheduler.max_outstanding_requests_per_tenant": (
         "frontend.max_outstanding_per_tenant"
     ),
 }
 """Maps Loki's keys to our equivalents; if two set the same key, the later one wins."""
+
+_FALLBACKS = {
+    "ingester.wal.disk_full_threshold": "ingester.disk_ceiling_ratio",
+    "limits_config.per_tenant_override_config": "runtime_config.file",
+    "limits_config.per_tenant_override_period": "runtime_config.period",
+    "ruler.storage.local.directory": "ruler_storage.local.directory",
+    "common.storage.filesystem.rules_directory": "ruler_storage.local.directory",
+}
+"""Maps Loki's keys to those that they set unless these have a value."""
 
 _NO_COMPONENT = "this store has no such component, and needs none"
 _ONE_STORE = "rules set through the API are stored where common.storage says"
@@ -64,7 +78,10 @@ _INSTEAD = {
     "ingester": _OWN_FORMAT,
     "ingester.lifecycler": "common.ring says how instances are found",
     "ingester.wal": "the WAL is always written, and read back in bounded memory",
+    "internal_server": "/ready is served at server.http_listen_port only",
+    "limits_config.policy_override_limits": "all policies have the tenant's limits",
     "memberlist": "processes of a cluster find each other by common.ring.kvstore.etcd",
+    "querier.per_request_limits_enabled": "the header X-Loki-Query-Limits is ignored",
     "query_range": "results are always cached, by block and pack",
     "query_scheduler": "queriers serve queries directly",
     "ruler": "rules are evaluated as docs/query/rules.md says",
@@ -72,6 +89,8 @@ _INSTEAD = {
     "ruler.storage": _ONE_STORE,
     "ruler_storage": _ONE_STORE,
     "schema_config": _OWN_FORMAT,
+    "server.proxy_protocol_enabled": "connections with a PROXY header are refused",
+    "shutdown_delay": "the listeners close at once; wait before sending the signal",
     "storage_config": "objects and their index are stored as common.storage says",
     "table_manager": "it deletes nothing; see limits_config.retention_period",
     "tracing": "this store sends no traces",
@@ -121,10 +140,6 @@ def move(values: Values, note: Note) -> None:
     """Rename the keys that have another name in Loki."""
     loki_storage.move(values, note)
     rename(values, _MOVED, note)
-    rules = take(values, "common.storage.filesystem.rules_directory")
-    if rules is not None and find(values, _RULES) is None:
-        put(values, _RULES, rules)
-        note("common.storage.filesystem.rules_directory", f"it is read as {_RULES}")
 
 
 def adapt(values: Values, note: Note) -> None:
@@ -133,10 +148,16 @@ def adapt(values: Values, note: Note) -> None:
     Raises: ValueError if a setting has no safe equivalent.
     """
     check_refused(values)
+    _fall_back(values, note)
+    _add_default_policies(values, note)
+    for key in _WITH_NULLS:
+        if (value := take(values, key)) is not None:
+            put(values, key, without_nulls(value))
     store = find(values, _RING_STORE)
     if store in ("consul", "memberlist", "multi"):
         put(values, _RING_STORE, "inmemory")
         note(_RING_STORE, f"{store}: this process is alone; clusters need etcd")
+    _adapt_etcd(values)
     _adapt_memcached(values, note)
     if is_false(take(values, _WAL)):
         put(values, "ingester.flush_on_shutdown", value=True)
@@ -146,9 +167,59 @@ def adapt(values: Values, note: Note) -> None:
 
 _RING_STORE = "common.ring.kvstore.store"
 _WAL = "ingester.wal.enabled"
-_RULES = "ruler_storage.local.directory"
+_ETCD = "common.ring.kvstore.etcd"
+_WITH_NULLS = (
+    "ruler.alert_relabel_configs",
+    "ruler.external_labels",
+    "ruler.remote_write",
+)
 _MEMCACHED = "chunk_store_config.chunk_cache_config.memcached_client.addresses"
 _SRV = re.compile(r"dnssrv(?:noa)?\+(?:_[^.,]+\.)*([^,:]+)(?::\d+)?")
+
+
+def names_two_runtime_files(values: Values) -> bool:
+    """Return whether both keys are set; releases up to 0.3.0 preferred the older."""
+    older = find(values, "limits_config.per_tenant_override_config")
+    return older is not None and bool(find(values, "runtime_config.file"))
+
+
+def _fall_back(values: Values, note: Note) -> None:
+    uses_older_rules = is_false(find(values, "storage_config.use_thanos_objstore"))
+    for old, new in _FALLBACKS.items():
+        if (value := take(values, old)) in (None, ""):
+            continue
+        if find(values, new) in (None, "") or (
+            uses_older_rules and old[:6] == "ruler."
+        ):
+            put(values, new, value)
+            note(old, f"it is read as {new}")
+        else:
+            note(old, f"it has no effect: {new} is set")
+
+
+def _add_default_policies(values: Values, note: Note) -> None:
+    old = "distributor.default_policy_stream_mappings"
+    new = "limits_config.policy_stream_mapping"
+    added, own = value_of(take(values, old)), value_of(find(values, new)) or {}
+    if added and isinstance(added, dict) and isinstance(own, dict):
+        for policy, rules in added.items():
+            lists = own.get(policy) or [], rules or []
+            are_lists = all(isinstance(each, list) for each in lists)
+            own[policy] = (
+                [*lists[0], *lists[1]] if are_lists else own.get(policy, rules)
+            )
+        put(values, new, own)
+        note(old, f"it is added to {new}")
+
+
+def _adapt_etcd(values: Values) -> None:
+    """Read endpoints that are URLs."""
+    endpoints = value_of(find(values, f"{_ETCD}.endpoints"))
+    if isinstance(endpoints, list) and all(isinstance(e, str) for e in endpoints):
+        if any(each.startswith("https://") for each in endpoints):
+            put(values, f"{_ETCD}.tls_enabled", value=True)
+        bare = [re.sub(r"^https?://([^/@]*)/?$", r"\1", each) for each in endpoints]
+        put(values, f"{_ETCD}.endpoints", bare)
 
 
 def _adapt_networks(values: Values) -> None:

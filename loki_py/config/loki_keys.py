@@ -12,6 +12,8 @@ more than the key's section:
     @block pre       the keys of `@block`, inlined into the enclosing section; if not
                      indented, the line starts the definition of the block
 
+The section `only_flags` is not Loki's: it has switches that set no key.
+
 The file is read lazily; it is only needed when Loki's keys or switches are used.
 """
 

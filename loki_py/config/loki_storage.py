@@ -86,12 +86,13 @@ MOVED = {
 
 
 def set_store_choice(values: Values, given: Iterable[tuple[str, Any]]) -> None:
-    """Set the command-line keys that choose the storage client or the store.
+    """Set the command-line keys that choose the storage client, its URLs or the store.
 
     They must be set before `move`, which renames keys according to that choice.
     """
     for key, value in given:
-        if key.startswith((_THANOS, "schema_config")):
+        is_style = key.endswith((".object_store.s3.endpoint", ".bucket_lookup_type"))
+        if is_style or key.startswith((_THANOS, "schema_config")):
             assign(values, key, value)
 
 
@@ -121,6 +122,7 @@ def choose(values: Values, note: Note) -> dict[str, Any] | None:
 
     Raises: ValueError if the chosen store is not supported.
     """
+    _note_periods(values, note)
     _adapt_s3(values, note)
     _choose_cloud(values, note)
     former = deepcopy(find(values, "common.storage")) or {}
@@ -132,6 +134,16 @@ def choose(values: Values, note: Note) -> dict[str, Any] | None:
     has_prefix = _use_prefix(values, note)
     is_moved = has_own if is_named else has_prefix and not _clouds_in(values)
     return former if is_moved and isinstance(former, dict) else None
+
+
+def _note_periods(values: Values, note: Note) -> None:
+    periods, last = find(values, "schema_config.configs"), _store_of(values)
+    if last and any(find(each, "object_store") != last for each in periods):
+        note(
+            "schema_config.configs",
+            f"only the last period's store, {shown(last)}, is written and read, "
+            "whatever its date; objects in the others are not seen until moved there",
+        )
 
 
 def _clouds_in(values: Values) -> list[str]:
@@ -302,7 +314,7 @@ def _store_of(values: Values) -> Any:
 def _adapt_s3(values: Values, note: Note) -> None:
     url = take(values, f"{_S3}.s3")
     for name, value in _parts_of(url) if isinstance(url, str) and url else ():
-        if find(values, f"{_S3}.{name}") is None:
+        if not find(values, f"{_S3}.{name}"):
             put(values, f"{_S3}.{name}", value)
     key = f"{_S3}.http_config.response_header_timeout"
     if find(values, key) in ("0", "0s"):

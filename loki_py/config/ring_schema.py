@@ -1,10 +1,10 @@
 """`common.ring`: how processes find each other."""
 
-from typing import Literal, Self
+from typing import Annotated, ClassVar, Literal, Self
 
-from pydantic import Field, SecretStr, model_validator
+from pydantic import AfterValidator, Field, SecretStr, model_validator
 
-from loki_py.config.sections import DurationNs, PositiveNs, Secret, Section
+from loki_py.config.sections import DurationNs, PositiveNs, Secret, Section, ZeroMeans
 from loki_py.config.units import NS_PER_S
 
 
@@ -17,6 +17,8 @@ class EtcdConfig(Section):
         tls_server_name: the name in the server's certificate, if it is not the host of
             the endpoint.
     """
+
+    zero_means: ClassVar[ZeroMeans] = {"dial_timeout": None}
 
     endpoints: tuple[str, ...] = ()
     call_ns_max: PositiveNs = Field(5 * NS_PER_S, alias="dial_timeout")
@@ -41,6 +43,10 @@ class EtcdConfig(Section):
         return self
 
 
+def _with_slash(prefix: str) -> str:
+    return prefix if prefix.endswith("/") else f"{prefix}/"
+
+
 class KvStoreConfig(Section):
     """`common.ring.kvstore`: the store that all processes of a cluster share.
 
@@ -49,16 +55,16 @@ class KvStoreConfig(Section):
         prefix: the prefix of all our keys in the store.
     """
 
+    zero_means: ClassVar[ZeroMeans] = {"prefix": None}
+
     store: Literal["inmemory", "etcd"] = "inmemory"
-    prefix: str = Field("collectors/", min_length=1)
+    prefix: Annotated[str, AfterValidator(_with_slash)] = "collectors/"
     etcd: EtcdConfig = EtcdConfig.model_construct()
 
     @model_validator(mode="after")
     def _check_store(self) -> Self:
         if self.store == "etcd" and not self.etcd.endpoints:
             raise ValueError("kvstore.store is etcd; kvstore.etcd.endpoints is empty")
-        if not self.prefix.endswith("/"):
-            raise ValueError("kvstore.prefix does not end with /")
         return self
 
 
@@ -83,8 +89,4 @@ class RingConfig(Section):
     def _check_beats(self) -> Self:
         if 0 < self.heartbeat_timeout_ns <= self.heartbeat_period_ns:
             raise ValueError("heartbeat_timeout must be longer than heartbeat_period")
-        if self.zone_awareness_enabled and not self.zone:
-            raise ValueError(
-                "zone_awareness_enabled is set; instance_availability_zone is empty"
-            )
         return self

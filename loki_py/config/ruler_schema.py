@@ -13,6 +13,7 @@ from loki_py.config.sections import (
     Secret,
     Section,
     StringList,
+    ZeroMeans,
 )
 from loki_py.config.security_schema import ANY_TENANT
 from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S
@@ -82,6 +83,12 @@ class AlertmanagerConfig(Section):
         queue_max: the most alerts that wait for one Alertmanager.
         request_ns_max: the deadline of a request.
     """
+
+    zero_means: ClassVar[ZeroMeans] = {
+        "alertmanager_refresh_interval": None,
+        "notification_queue_capacity": None,
+        "notification_timeout": None,
+    }
 
     alertmanager_url: str = ""
     enable_alertmanager_discovery: bool = False
@@ -206,10 +213,12 @@ class RemoteWriteClientConfig(ProxyConfig):
 
     without_effect: ClassVar[frozenset[str]] = frozenset(
         {
-            "enable_http2", "metadata_config", "protobuf_message", "send_exemplars",
-            "send_native_histograms",
+            "enable_http2", "metadata_config", "protobuf_message", "round_robin_dns",
+            "send_exemplars", "send_native_histograms",
         }
     )  # fmt: skip
+
+    zero_means: ClassVar[ZeroMeans] = {"remote_timeout": None}
 
     url: str = ""
     name: str = ""
@@ -282,6 +291,8 @@ class RulerWalConfig(Section):
         age_ns_max: older samples are dropped.
     """
 
+    zero_means: ClassVar[ZeroMeans] = {"max_age": None}
+
     directory: str = Field("", alias="dir")
     age_ns_max: PositiveNs = Field(4 * HOUR_NS, alias="max_age")
 
@@ -302,6 +313,12 @@ class RulerConfig(AlertmanagerConfig):
         enabled_tenants, disabled_tenants: comma-separated; if empty, all tenants are
             enabled and none is disabled.
     """
+
+    zero_means: ClassVar[ZeroMeans] = {
+        **AlertmanagerConfig.zero_means,
+        "evaluation_interval": None,
+        "poll_interval": None,
+    }
 
     external_url: str = ""
     ui_url: Annotated[str, AfterValidator(_check_url)] = ""

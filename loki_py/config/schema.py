@@ -8,7 +8,7 @@ Loki's key. The name of the field includes the unit.
 
 import re
 from collections.abc import Mapping
-from typing import Annotated, Literal, Self
+from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import (
     AfterValidator,
@@ -35,6 +35,7 @@ from loki_py.config.sections import (
     Ratio,
     Section,
     SizeBytes,
+    ZeroMeans,
 )
 from loki_py.config.security_schema import LbacConfig, SecurityConfig
 from loki_py.config.storage_schema import StorageConfig
@@ -61,6 +62,12 @@ def _check_path(text: str) -> str:
     if not _PATH.fullmatch(path):
         raise ValueError("not a path such as /logs, of letters, digits and . _ ~ -")
     return path
+
+
+def _check_files(text: str) -> str:
+    if re.search(r"(^|,) *https?://", text):
+        raise ValueError("only files are read, not URLs")
+    return text
 
 
 Origin = Annotated[str, AfterValidator(str.lower), AfterValidator(_check_origin)]
@@ -94,10 +101,22 @@ class ServerConfig(Section):
             names also pass the check of the `Host` header against DNS rebinding.
     """
 
+    zero_means: ClassVar[ZeroMeans] = {
+        "grpc_server_max_concurrent_streams": None,
+        "http_server_idle_timeout": None,
+        "log_format": None,
+        "tls_min_version": None,
+        "http_server_read_timeout": "1d",
+        "http_server_write_timeout": "1d",
+    }
+
     http_listen_address: str = "127.0.0.1"
     http_listen_port: Port = 3100
     http_path_prefix: Annotated[str, AfterValidator(_check_path)] = ""
     http_tls_config: ServerTlsConfig = ServerTlsConfig.model_construct()
+    tls_min_version: Literal[
+        "VersionTLS10", "VersionTLS11", "VersionTLS12", "VersionTLS13"
+    ] = "VersionTLS12"
     admin_listen_address: str = ""
     admin_listen_port: Port = 3101
     http_allowed_origins: tuple[Origin, ...] = ()
@@ -154,6 +173,11 @@ class DistributorConfig(Section):
             further pushes get 503.
         group_wait_ns_max: how long a push may wait while the previous group is stored.
     """
+
+    zero_means: ClassVar[ZeroMeans] = {
+        "max_recv_msg_size": None,
+        "max_decompressed_size": None,
+    }
 
     body_bytes_max: SizeBytes = Field(100 * MIB, alias="max_recv_msg_size")
     decoded_bytes_max: SizeBytes = Field(256 * MIB, alias="max_decompressed_size")
@@ -239,6 +263,11 @@ class IngesterConfig(Section):
             are refused.
     """
 
+    zero_means: ClassVar[ZeroMeans] = {
+        "flush_check_period": None,
+        "disk_ceiling_ratio": 1,
+    }
+
     head_bytes_max: SizeBytes = Field(32 * MIB, alias="head_size")
     head_age_ns_max: DurationNs = Field(5 * MINUTE_NS, alias="head_max_age")
     block_bytes_target: SizeBytes = Field(4 * MIB, alias="block_size")
@@ -276,6 +305,11 @@ class QuerierConfig(Section):
         takes_several_tenants: whether a query may name several tenants, as `a|b`.
     """
 
+    zero_means: ClassVar[ZeroMeans] = {
+        "max_concurrent": None,
+        "tail_max_duration": None,
+    }
+
     concurrent_max: Count = Field(4, alias="max_concurrent")
     threads_count: int = Field(0, alias="worker_threads", ge=0)
     memory_bytes_max: SizeBytes = Field(0, alias="memory_ceiling")
@@ -299,6 +333,8 @@ class CompactorConfig(Section):
             request with a filter may have.
     """
 
+    zero_means: ClassVar[ZeroMeans] = {"delete_max_interval": "100y"}
+
     interval_ns: DurationNs = Field(10 * MINUTE_NS, alias="compaction_interval")
     closed_ns: DurationNs = Field(HOUR_NS, alias="compaction_delay")
     grace_ns: DurationNs = Field(2 * HOUR_NS, alias="retention_delete_delay")
@@ -319,6 +355,8 @@ class DiskConfig(Section):
 
 class FrontendConfig(Section):
     """`frontend`: the queue of queries, and the compression of responses."""
+
+    zero_means: ClassVar[ZeroMeans] = {"max_outstanding_per_tenant": None}
 
     outstanding_max: Count = Field(2_048, alias="max_outstanding_per_tenant")
     compress_responses: bool = True
@@ -345,7 +383,9 @@ class UiConfig(Section):
 class RuntimeConfig(Section):
     """`runtime_config`: files with tenants' limits, read again while running."""
 
-    file: str = ""
+    zero_means: ClassVar[ZeroMeans] = {"period": None}
+
+    file: Annotated[str, AfterValidator(_check_files)] = ""
     period_ns: PositiveNs = Field(10 * NS_PER_S, alias="period")
 
 
@@ -400,6 +440,10 @@ class Config(Section):
         self.feeder.check_tenants(only, is_required=self.auth_enabled)
         self.syslog.check_tenant(only, is_required=self.auth_enabled)
         return self
+
+    def as_reread(self) -> "Config":
+        """Return the settings with `Limits.is_reread` set for all tenants."""
+        return self.model_copy(update={"limits": self.limits.as_reread()})
 
     @property
     def has_tenancy(self) -> bool:

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from decimal import Decimal
 from functools import cache
-from typing import Annotated, Any, get_args, get_origin
+from typing import Annotated, Any, ClassVar, TypeAlias, get_args, get_origin
 
 from pydantic import (
     AfterValidator,
@@ -25,6 +25,7 @@ from loki_py.config.units import (
     print_duration,
 )
 
+_ZERO = re.compile(r"(?:0(?:\.0)?|-[\d.]+)[A-Za-z]{0,2}|")
 _FLOAT = re.compile(r"-?\d{1,20}(\.\d{1,20}|(\.\d{0,20})?[eE][-+]?\d{1,2})", re.ASCII)
 
 
@@ -74,8 +75,18 @@ ONLY_SET = PlainSerializer(
 """Prints only those keys of a section that were set."""
 
 
+ZeroMeans: TypeAlias = Mapping[str, object]
+
+
 class Section(BaseModel):
-    """A section of the configuration; unknown keys are errors."""
+    """A section of the configuration; unknown keys are errors.
+
+    Attributes:
+        zero_means: for keys of Loki that may be 0, negative or empty there, the value
+            that this stands for here; None for the default.
+    """
+
+    zero_means: ClassVar[ZeroMeans] = {}
 
     # Validators are built on first use, because building an outer section also builds
     # its inner ones. Defaults use `model_construct`, as a normal call would build each
@@ -95,7 +106,12 @@ class Section(BaseModel):
         if not isinstance(given, Mapping):
             return given
         kinds = _kinds_of(cls)
-        return {key: _read_as(kinds.get(key), value) for key, value in given.items()}
+        read = {key: _read_as(kinds.get(key), value) for key, value in given.items()}
+        for key, meaning in cls.zero_means.items():
+            if key in read and _ZERO.fullmatch(str(read[key])):
+                del read[key]
+                read |= {} if meaning is None else {key: meaning}
+        return read
 
 
 @cache

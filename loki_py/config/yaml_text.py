@@ -97,6 +97,9 @@ class _Loader(yaml.SafeLoader):
         return Plain(str(node.value), value)
 
 
+_Loader.add_constructor("tag:yaml.org,2002:value", lambda _, node: node.value)  # `=`
+
+
 class _TabLoader(_Loader):
     """Takes its events from libyaml, for which a tab after a value is white space."""
 
@@ -138,10 +141,16 @@ def parse_yaml(text: str, variables: Variables | None = None) -> Any:
         raise ValueError("it is nested too deeply") from None
 
 
-def _loaded(loader: _Loader, expansions: Mapping[str, str]) -> Any:
+def _loaded(loader: Any, expansions: Mapping[str, str]) -> Any:
+    """Return the first document; further ones must be empty."""
     loader.expansions = expansions
     try:
-        return loader.get_single_data()
+        first = loader.get_data() if loader.check_data() else None
+        while loader.check_data():
+            mark = loader.peek_event().start_mark
+            if loader.get_data() is not None:
+                raise ConstructorError(problem="a second document", problem_mark=mark)
+        return first
     finally:
         loader.dispose()
 

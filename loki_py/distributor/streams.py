@@ -161,15 +161,16 @@ class _Table:
 def under_policy(limits: Limits, policy: str) -> Limits:
     """Return limits that give all streams the policy that their push names.
 
-    A name that no limit mentions counts as no policy, so that clients cannot fill the
-    caches and metrics with names.
+    Names that no limit mentions count as no policy, or as one if that is blocked, so
+    that clients cannot fill the caches and metrics with names.
     """
     is_known = (
         policy in limits.policy_stream_mapping
         or policy in limits.policy_enforced_labels
         or policy in limits.block_ingestion_policy_until_ns
     )
-    return _with_only_policy(limits, policy if is_known else "")
+    other = "other" if EVERY_POLICY in limits.block_ingestion_policy_until_ns else ""
+    return _with_only_policy(limits, policy if is_known else other)
 
 
 @lru_cache(POLICY_LIMITS_MAX)

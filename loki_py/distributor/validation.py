@@ -133,7 +133,7 @@ class _Check:
             )
             return refusals.MISSING_ENFORCED_LABELS, message, 400
         blocked = self._limits.block_ingestion_policy_until_ns
-        until_ns = blocked.get(policy, blocked.get(EVERY_POLICY, 0))
+        until_ns = blocked.get(policy or EVERY_POLICY, 0)  # here, `*` is no policy
         if now_ns >= until_ns:
             return None
         status = self._limits.block_ingestion_status_code

@@ -34,9 +34,18 @@ class AllowedRange:
 
 
 def check_query(
-    limits: Limits, text: str, expr: ast.Expr, *, tags: Mapping[str, str]
+    limits: Limits,
+    text: str,
+    expr: ast.Expr,
+    *,
+    tags: Mapping[str, str],
+    is_rule: bool = False,
 ) -> None:
-    """Check the number of matchers, the ranges and `blocked_queries`."""
+    """Check the matchers, the ranges and `blocked_queries`.
+
+    Args:
+        is_rule: exempts it from the required labels, as in Loki.
+    """
     if not limits.query_parallelism_max or not limits.tsdb_query_parallelism_max:
         raise LimitExceeded("querying is disabled, please contact your Loki operator")
     if any(is_blocked(each.blocked_queries, text, expr, tags) for each in limits.parts):
@@ -44,15 +53,15 @@ def check_query(
     ranges = [each.range for each in all_ranges_of(expr)]
     groups = [expr.matchers] if isinstance(expr, ast.LogQuery) else []
     groups += [each.query.matchers for each in ranges]
-    count = sum(map(len, groups))
+    count = max(map(len, groups), default=0)
     maximum = limits.query_matchers_max
     if maximum and count > maximum:
         raise QueryLimitExceeded(
             "max streams matchers per query exceeded, matchers-count > limit"
             f" ({count} > {maximum})"
         )
-    for matchers in groups:
-        check_labels(limits, matchers)
+    for matchers in () if is_rule else groups:
+        _check_labels(limits, matchers)
     maximum_ns = limits.query_range_ns_max
     for each in ranges:
         if maximum_ns and each.range_ns > maximum_ns:
@@ -62,11 +71,9 @@ def check_query(
             raise QueryLimitExceeded(
                 f"[interval] value exceeds limit: [{requested}] > [{limit}]"
             )
-        lookback_ns = limits.query_lookback_ns_max or each.range_ns
-        check_length(limits, min(each.range_ns, lookback_ns))
 
 
-def check_labels(limits: Limits, matchers: Sequence[Matcher]) -> None:
+def _check_labels(limits: Limits, matchers: Sequence[Matcher]) -> None:
     """Check that a selector has the matchers that the tenant's limits require."""
     present = [matcher.name for matcher in matchers]
     missing = [name for name in limits.required_labels if name not in present]
@@ -110,6 +117,13 @@ def oldest_ns_of(limits: Limits, *, now_ns: int) -> int | None:
     """Return the oldest timestamp that queries may see; None if they see all."""
     lookback_ns = limits.query_lookback_ns_max
     return now_ns - lookback_ns if lookback_ns else None
+
+
+def check_windows(limits: Limits, expr: ast.Expr) -> None:
+    """Check the visible length of each `[range]` of a range query."""
+    for each in all_ranges_of(expr):
+        length_ns = each.range.range_ns
+        check_length(limits, min(length_ns, limits.query_lookback_ns_max or length_ns))
 
 
 def check_length(limits: Limits, length_ns: int) -> None:

@@ -28,6 +28,7 @@ class RangeRequest:
         tags: the caller's query tags, with lower-case names.
         afresh: bypass the result cache.
         explain: also return the physical plan.
+        is_rule: whether the ruler runs it.
     """
 
     query: str
@@ -41,6 +42,7 @@ class RangeRequest:
     tags: Mapping[str, str] = field(default_factory=dict)
     afresh: bool = False
     explain: bool = False
+    is_rule: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +53,7 @@ class InstantRequest:
         shared: results of range aggregations, shared with the tenant's other queries
             for the same evaluation time; None if there are no such queries.
         explain: also return the physical plan.
+        is_rule: whether the ruler runs it.
     """
 
     query: str
@@ -60,6 +63,7 @@ class InstantRequest:
     tags: Mapping[str, str] = field(default_factory=dict)
     shared: SharedRanges | None = None
     explain: bool = False
+    is_rule: bool = False
 
 
 @dataclass(frozen=True, slots=True)

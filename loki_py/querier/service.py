@@ -5,7 +5,8 @@ Owns nothing; the caller that created the executor and the sources closes them.
 
 import asyncio
 import copy
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
@@ -130,7 +131,9 @@ class Querier:
     def _range_query(self, tenant: str, request: RangeRequest) -> "_Query":
         limits = self._overrides.limits_of(tenant)
         expr = parse(request.query)
-        rules.check_query(limits, request.query, expr, tags=request.tags)
+        rules.check_query(
+            limits, request.query, expr, tags=request.tags, is_rule=request.is_rule
+        )
         is_log = isinstance(expr, ast.LogQuery)
         if is_log:
             rules.check_entries(limits, request.limit)
@@ -142,6 +145,7 @@ class Querier:
         )
         start_ns = span.start_ns if span else request.end_ns
         rules.check_length(limits, request.end_ns - start_ns)
+        rules.check_windows(limits, expr)
         end_ns = request.end_ns
         if is_log and start_ns == end_ns:
             # A zero-length interval includes its start, as in Loki.
@@ -166,7 +170,9 @@ class Querier:
         """
         limits = self._overrides.limits_of(tenant)
         expr = parse(request.query)
-        rules.check_query(limits, request.query, expr, tags=request.tags)
+        rules.check_query(
+            limits, request.query, expr, tags=request.tags, is_rule=request.is_rule
+        )
         spec = QuerySpec(
             request.query,
             request.time_ns,
@@ -205,10 +211,11 @@ class Querier:
         """
         span = self._metadata_span(tenant, request)
         times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
-        found = [
-            await self._sources.labels(tenant, matchers, name=name, **times)
-            for matchers in matcher_groups(request.selectors)
-        ]
+        async with self._deadline(tenant):
+            found = [
+                await self._sources.labels(tenant, matchers, name=name, **times)
+                for matchers in matcher_groups(request.selectors)
+            ]
         values = sorted(chain(*(each.value for each in found)))  # merges sorted runs
         warnings = warnings_of(found) + self._warnings()
         return WithWarnings(list(dict.fromkeys(values)), warnings)
@@ -223,7 +230,8 @@ class Querier:
         groups = matcher_groups(request.selectors)
         span = self._metadata_span(tenant, request)
         times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
-        found = [await self._sources.series(tenant, each, **times) for each in groups]
+        async with self._deadline(tenant):
+            found = [await self._sources.series(tenant, g, **times) for g in groups]
         lists = [each.value for each in found]
         series = await self.executor.call(
             partial(distinct_streams, lists), tenant=tenant
@@ -239,6 +247,18 @@ class Querier:
             end_ns=request.end_ns,
             now_ns=self._clock.now_ns(),
         )
+
+    @asynccontextmanager
+    async def _deadline(self, tenant: str) -> AsyncIterator[None]:
+        """Raise QueryTimeout once the tenant's `query_timeout` has passed."""
+        timeout_s = self._overrides.limits_of(tenant).query_timeout_ns / _NS_PER_S
+        try:
+            async with asyncio.timeout(timeout_s or None):
+                yield
+        except TimeoutError:
+            raise QueryTimeout(
+                f"query ran for more than {timeout_s} s, its limit"
+            ) from None
 
     async def run(
         self,
@@ -261,19 +281,13 @@ class Querier:
             with QueryContext(tenant, limits, memory, explain) as context:
                 return await attempt(context)
 
-        timeout_s = limits.query_timeout_ns / _NS_PER_S or None
         queued_ns = self._clock.monotonic_ns()
-        try:
-            async with asyncio.timeout(timeout_s), self.executor.admitted(tenant):
-                began_ns = self._clock.monotonic_ns()
-                self._metrics.queue_seconds.observe((began_ns - queued_ns) / _NS_PER_S)
-                value, outcomes = await self._sources.retrying(
-                    lambda: self._memory.run(tenant, once)
-                )
-        except TimeoutError:
-            raise QueryTimeout(
-                f"query ran for more than {timeout_s} s, its limit"
-            ) from None
+        async with self._deadline(tenant), self.executor.admitted(tenant):
+            began_ns = self._clock.monotonic_ns()
+            self._metrics.queue_seconds.observe((began_ns - queued_ns) / _NS_PER_S)
+            value, outcomes = await self._sources.retrying(
+                lambda: self._memory.run(tenant, once)
+            )
         cost = replace(
             _cost_of(outcomes),
             queue_ns=began_ns - queued_ns,

@@ -130,3 +130,11 @@ def test_replicas_have_staggered_head_sizes():
     assert all(
         configured * (1 - HEAD_STAGGER_MAX) <= size <= configured for size in sizes
     )
+
+
+def test_only_an_ingester_needs_a_zone():
+    zones = *CLUSTER, "common.ring.zone_awareness_enabled=true"
+
+    assert roles_of(config_of(*zones, target="distributor")) == {"distributor"}
+    with pytest.raises(ConfigInvalid, match="instance_availability_zone is empty"):
+        roles_of(config_of(*zones, target="write"))

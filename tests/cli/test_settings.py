@@ -1,5 +1,7 @@
 """Readings of a file that depend on the disk, or on what earlier releases accepted."""
 
+import os
+
 import pytest
 
 from loki_py.cli.settings import read_config
@@ -78,3 +80,18 @@ def test_escapes_are_kept_only_if_the_file_is_invalid_otherwise(read, written, r
 def test_error_under_both_readings_mentions_the_escapes(read):
     with pytest.raises(ConfigInvalid, match=r"selector.*one character each"):
         read(retained(r"'{a=\\'"), expand_env=True)
+
+
+def test_empty_path_prefix_is_the_default_unless_the_root_has_data(read, monkeypatch):
+    text = 'common: {path_prefix: ""}'
+    monkeypatch.setattr(os.path, "isdir", lambda _: False)
+    assert read(text)[0].wal_directory == "./data/wal"
+
+    monkeypatch.setattr(os.path, "isdir", lambda path: path == "/blocks")
+    assert read(text)[0].wal_directory == "/wal"
+
+
+def test_cluster_of_loki_without_a_replication_factor_gets_a_note(read):
+    ring = "common: {ring: {kvstore: {store: etcd, etcd: {endpoints: ['a:1']}}}}"
+
+    assert "in Loki, 3" in read(LOKIS + ring)[1]["common.replication_factor"]

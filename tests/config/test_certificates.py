@@ -208,3 +208,15 @@ def test_expiry_watch_ignores_missing_and_invalid_files(tmp_path):
         ExpiryWatch(files, ManualClock(), CollectorRegistry()).load()
 
     assert events == []
+
+
+def test_tls_1_2_can_be_refused(tmp_path):
+    files = Files(tmp_path)
+    client = files.client()
+    client.maximum_version = ssl.TLSVersion.TLSv1_2
+
+    assert serial_seen(ServerCertificates(files.config).context, client)
+    with pytest.raises(ssl.SSLError):
+        serial_seen(
+            ServerCertificates(files.config, needs_tls_1_3=True).context, client
+        )

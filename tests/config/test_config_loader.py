@@ -152,17 +152,10 @@ def test_hint_suggests_a_related_key_or_points_to_the_docs(text, hint):
         ),
         ("server: 5", "server: not a section with keys of its own: int"),
         ("limits_config: 5", "limits_config: not a section"),
-        (
-            "server: {http_server_read_timeout: 0}",
-            "server.http_server_read_timeout: must not be 0",
-        ),
-        ("runtime_config: {period: 0s}", "runtime_config.period: must not be 0"),
-        (
-            "server: {http_server_idle_timeout: 0}",
-            "server.http_server_idle_timeout: must not be 0",
-        ),
-        ("querier: {tail_max_duration: 0s}", "tail_max_duration: must not be 0"),
-        ("ingester: {flush_check_period: 0}", "flush_check_period: must not be 0"),
+        ("common: {ring: {heartbeat_period: 0}}", "heartbeat_period: must not be 0"),
+        ("runtime_config: {file: 'a,http://b/c'}", "only files are read, not URLs"),
+        ("server: {http_listen_port: 1.5e+00}", "server.http_listen_port"),
+        ("target: all\n---\ntarget: read", "line 2, column 1: a second document"),
     ],
 )
 def test_invalid_value_error_names_the_key_and_the_problem(text, message):

@@ -10,10 +10,10 @@ from fakes.slow_writer import SlowWriter
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
+from loki_py.app.limit_checks import check_selectors
 from loki_py.config.limits import Limits
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.yaml_text import parse_yaml
-from loki_py.deletion.retention import check_retention
 from loki_py.errors import ConfigInvalid
 
 GOOD = "overrides: {t1: {max_query_series: 7}}"
@@ -161,7 +161,7 @@ async def until(condition):
 async def test_unusable_limits_are_refused_at_startup_and_on_reload(path):
     bad = "{retention_stream: [{selector: '{a=', period: 24h}]}"
     text = r"retention_stream: selector '{a=': parse error"
-    overrides, succeeded = overrides_of(path, check=check_retention)
+    overrides, succeeded = overrides_of(path, check=check_selectors)
     overrides.load()
     path.write_text(f"overrides: {{t1: {bad}}}")
 
@@ -171,7 +171,7 @@ async def test_unusable_limits_are_refused_at_startup_and_on_reload(path):
     assert overrides.limits_of("t1").query_series_max == 7
     assert succeeded() == 0
     defaults = Limits.from_mapping(parse_yaml(bad))
-    overrides, _ = overrides_of(defaults=defaults, check=check_retention)
+    overrides, _ = overrides_of(defaults=defaults, check=check_selectors)
     with pytest.raises(ConfigInvalid, match=rf"limits_config\.{text}"):
         await overrides.start()
 
@@ -219,3 +219,10 @@ def test_error_names_the_files_of_the_tenant(path, tmp_path):
 
     with pytest.raises(ConfigInvalid, match=r"overrides\.yaml, .*second\.yaml: .*\.t1"):
         overrides_of(path, second)[0].load()
+
+
+def test_invalid_selector_of_a_policy_is_refused(path):
+    path.write_text("overrides: {t1: {policy_stream_mapping: {p: [{selector: '{a'}]}}}")
+
+    with pytest.raises(ConfigInvalid, match="t1: policy_stream_mapping: selector"):
+        overrides_of(path, check=check_selectors)[0].load()

@@ -57,7 +57,7 @@ CONFIGS = [
     ETCD % "{password: !topsecret x}",
     ETCD % "{password: !!int topsecret}",
     ETCD % "{password: !!float topsecret}",
-    "common: {ring: {kvstore: {prefix: topsecret}}}",
+    "common: {ring: {kvstore: {prefix: [topsecret]}}}",
     MEMCACHED % "{addresses: topsecret}",
     MEMCACHED % "{timeout: topsecret}",
     f"server: {URL}",

@@ -54,11 +54,8 @@ def test_password_is_never_printed():
         ({"kvstore": {"etcd": {"endpoints": ["a"]}}}, "is not host:port"),
         ({"kvstore": {"etcd": {"username": "u"}}}, "must be set together"),
         ({"kvstore": {"etcd": {"tls_key_path": "k"}}}, "must be set together"),
-        ({"kvstore": {"etcd": {"dial_timeout": 0}}}, "must not be 0"),
-        ({"kvstore": {"prefix": "x"}}, "does not end with /"),
         ({"heartbeat_period": 0}, "must not be 0"),
         ({"heartbeat_timeout": "5s"}, "longer than heartbeat_period"),
-        ({"zone_awareness_enabled": True}, "instance_availability_zone is empty"),
         ({"colour": 1}, "colour"),
     ],
 )

@@ -87,9 +87,9 @@ class Store:
             clock=self.clock,
         )
 
-    def push(self, *streams, tenant="t"):
+    def push(self, *streams, tenant="t", **how):
         """Push streams, each given as (labels, [(ns, line, metadata)])."""
-        asyncio.run(self.distributor.push(tenant, batch_of(*streams)))
+        asyncio.run(self.distributor.push(tenant, batch_of(*streams), **how))
 
     def refusal(self, *streams, tenant="t"):
         """Return (status, message) of a push that is rejected."""
@@ -379,6 +379,19 @@ def test_a_blocked_tenant_stores_nothing(status, is_reported):
         store.push(push)
     assert store.ingester.rows() == []
     assert store.discarded("blocked_ingestion") == 1
+
+
+@pytest.mark.parametrize("header", ["", "named-by-the-client"])
+def test_block_of_the_policy_star_is_only_for_streams_without_a_policy(header):
+    store = Store(
+        policy_stream_mapping={"ops": [{"selector": '{app="a"}'}]},
+        block_ingestion_policy_until={"*": "2040-01-01T00:00:00Z"},
+    )
+
+    status, _ = store.refusal(({"app": "b"}, [(NOW_NS, "x")]))
+    store.push(({"app": "b" if header else "a"}, [(NOW_NS, "x")]), policy=header)
+
+    assert (status, len(store.ingester.rows())) == (260, 1)
 
 
 def test_a_policy_enforces_its_labels_and_blocks_its_streams():

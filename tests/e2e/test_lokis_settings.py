@@ -86,6 +86,7 @@ def test_lengths_and_lookback_of_metric_queries(tmp_path):
                 step="1d",
             )
             assert [v for _, v in panel.data()["result"][0]["values"]] == ["1"]
+            assert api.total(f"sum(count_over_time({SELECT}[90d]))") == 1
         with Api(server.port, "recent") as api:
             push(api, 2400, 1500, 600, 1)
             for _ in ("in memory", "flushed", "cached"):

@@ -360,3 +360,28 @@ async def test_range_aggregation_shared_by_instant_queries_is_read_once(make):
         assert list(one.result.data.labels) == list(other.result.data.labels)
         assert one.result.data.values.tolist() == other.result.data.values.tolist()
     assert together[0].result.data.values.tolist() == [3]
+
+
+async def test_only_rules_are_exempt_from_required_labels(make):
+    querier = make(FakeIngester(BATCH), required_labels=["team"])
+    query = 'sum(count_over_time({app="api"}[1m]))'
+
+    response = await querier.query("t", InstantRequest(query, NOW, 1, is_rule=True))
+
+    assert list(response.result.data.values) == [3]
+    with pytest.raises(RequestRejected, match="missing required matchers"):
+        await querier.query(
+            "t", InstantRequest(query, NOW, 1, tags={"source": "ruler"})
+        )
+
+
+async def test_requests_for_labels_and_series_have_the_timeout_of_queries(make):
+    class Stuck(FakeIngester):
+        async def series(self, *_, **__):
+            await asyncio.Event().wait()
+
+    querier = make(Stuck(BATCH), query_timeout="1ms")
+
+    for call in (querier.labels, querier.series):
+        with pytest.raises(QueryTimeout):
+            await call("t", MetadataRequest(NOW - 60 * S, NOW))

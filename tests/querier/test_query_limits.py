@@ -49,11 +49,13 @@ def test_time_range_error_gives_the_length_and_the_limit():
     ],
 )
 def test_neither_an_offset_nor_hidden_time_counts_as_length(query, limits):
-    check(query, **limits)
+    rules.check_windows(Limits.from_mapping(limits), parse(query))
 
 
 def test_a_range_may_not_be_longer_than_a_query():
-    message = rejection_message(check, 'rate({app="a"}[31d])')
+    message = rejection_message(
+        rules.check_windows, Limits(), parse('rate({app="a"}[31d])')
+    )
 
     assert message.endswith("(query length: 744h0m0s, limit: 30d1h)")
 
@@ -91,8 +93,10 @@ def test_too_few_matchers_error_gives_the_count():
     )
 
 
-def test_too_many_matchers_error_gives_the_count():
-    assert rejection_message(check, RATE, max_streams_matchers_per_query=1) == (
+def test_too_many_matchers_error_gives_the_count_of_one_selector():
+    query = 'rate({a="1", b="2"}[1m]) / rate({a="1"}[1m])'
+
+    assert rejection_message(check, query, max_streams_matchers_per_query=1) == (
         "max streams matchers per query exceeded, matchers-count > limit (2 > 1)"
     )
 

@@ -223,7 +223,6 @@ class IndexQuerier:
         """Return the volumes of [start, end), what reading them cost, and warnings."""
         limits = self.overrides.limits_of(tenant)
         start_ns, end_ns = request.start_ns, request.end_ns
-        rules.check_labels(limits, matchers)
         span = rules.metadata_span(
             limits, start_ns=start_ns, end_ns=end_ns, now_ns=self.clock.now_ns()
         )

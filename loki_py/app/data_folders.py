@@ -1,24 +1,35 @@
-"""Choose the folder of block files for a configuration that was written for Loki.
+"""Choose the local folders for a configuration that was written for Loki.
 
-Loki keeps all unflushed entries in its WAL, so its files may name a durable volume only
-for that. Here they move on to block files, which must be on that volume too. Blocking.
+Entries that an earlier release stored elsewhere stay where they are. Blocking.
 """
 
 import os
 from pathlib import Path
 
 from loki_py.config.key_paths import Note
-from loki_py.config.schema import Config
+from loki_py.config.schema import CommonConfig, Config
 from loki_py.storage.backup import NESTED_BLOCKS
 
 _KEY = "ingester.wal.dir"
+_AT_THE_ROOT = ("/blocks", "/chunks")
 _MOVE = "entries move from the WAL to {} before they are flushed"
 
 
-def with_block_folder(config: Config, note: Note) -> Config:
-    """Return the settings with `ingester.block_dir` in the WAL's folder, if need be.
+def with_data_folders(config: Config, note: Note) -> Config:
+    """Return the settings with the data directory and block folder that are meant."""
+    # In Loki, an empty prefix is none. Releases up to 0.3.0 took it for `/`.
+    if not (config.common.path_prefix or any(map(os.path.isdir, _AT_THE_ROOT))):
+        common = config.common.model_copy(
+            update={"path_prefix": CommonConfig().path_prefix}
+        )
+        config = config.model_copy(update={"common": common})
+    return _with_block_folder(config, note)
 
-    Block files that exist stay where they are.
+
+def _with_block_folder(config: Config, note: Note) -> Config:
+    """Put the block files into the WAL's folder, if that may be the only durable one.
+
+    Loki keeps all unflushed entries in its WAL; here they move on to block files.
     """
     ingester = config.ingester
     if ingester.block_directory or not ingester.wal.directory:
