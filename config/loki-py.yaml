@@ -57,6 +57,7 @@ security:
   jwt:                              # an identity provider
     issuer: ""                      # its keys are found by OIDC discovery
     audience: ""
+    audience_claim: aud             # client_id for Cognito's access tokens
     jwks_file: ""                   # its keys, instead of discovery
     ca_file: ""
     bearer_token_file: ""           # sent with discovery
@@ -64,6 +65,7 @@ security:
     #   - {name: team-a, claims: {groups: team-a}, tenants: [prod], scopes: [read]}
     roles: []
     name_claim: sub
+    email_verified_claim: email_verified    # xms_edov for Entra ID
     tenants_claim: tenants          # these two give rights without a role
     scopes_claim: scope
     leeway: 30s

@@ -128,22 +128,26 @@ class IssuerConfig(Section):
             `jwks_file`; any issuer is then accepted.
         audience: the required `aud` of bearer tokens; without it, only the login uses
             this issuer.
+        audience_claim: the claim that has the audience in bearer tokens without `aud`.
         jwks_file: its public keys, read again while running; replaces discovery.
         ca_file, bearer_token_file: for requests to the provider.
         refresh_ns: how often the keys are fetched.
         name_claim: the claim that names the user in the audit log.
+        email_verified_claim: `email` counts only if this claim is true.
         tenants_claim, scopes_claim: claims that give rights without a role.
         leeway_ns: how far the provider's clock may differ from ours.
     """
 
     issuer: str = ""
     audience: str = ""
+    audience_claim: Literal["aud", "client_id"] = "aud"
     jwks_file: str = ""
     ca_file: str = ""
     bearer_token_file: str = ""
     refresh_ns: PositiveNs = Field(5 * MINUTE_NS, alias="refresh_period")
     roles: tuple[RoleConfig, ...] = ()
     name_claim: str = "sub"
+    email_verified_claim: str = Field("email_verified", min_length=1)
     tenants_claim: str = ""
     scopes_claim: str = "scope"
     leeway_ns: DurationNs = Field(30 * NS_PER_S, alias="leeway")

@@ -59,6 +59,33 @@ async def test_first_token_of_a_new_key_is_accepted(tmp_path, provider):
         assert await push(store, provider.token()) == 204
 
 
+async def test_keys_are_requested_also_by_their_own_media_type(tmp_path, provider):
+    async with store_of(tmp_path, provider) as store:
+        assert await push(store, provider.token()) == 204
+
+    accepted = dict(provider.requests)["/keys"]["Accept"].split(", ")
+    assert set(accepted) == {"application/json", "application/jwk-set+json"}
+
+
+@pytest.mark.parametrize(
+    ("claim", "claims", "status"),
+    [
+        ("client_id", {"aud": None, "client_id": "logs"}, 204),
+        ("client_id", {"aud": "logs"}, 204),
+        ("client_id", {"aud": None, "client_id": "shop"}, 401),
+        ("client_id", {"aud": None}, 401),
+        ("client_id", {"aud": "shop", "client_id": "logs"}, 401),
+        ("client_id", {"aud": [], "client_id": "logs"}, 401),
+        ("aud", {"aud": None, "client_id": "logs"}, 401),
+    ],
+)
+async def test_client_id_stands_for_a_missing_audience_only_if_that_is_set(
+    tmp_path, provider, claim, claims, status
+):
+    async with store_of(tmp_path, provider, audience_claim=claim) as store:
+        assert await push(store, provider.token(**claims)) == status
+
+
 async def test_removed_key_ends_a_verified_token_without_any_request(
     tmp_path, provider
 ):

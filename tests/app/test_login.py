@@ -3,12 +3,13 @@
 import copy
 import json
 import random
+import socket
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
-from fakes.identity_provider import IdentityProvider, bearer, running_store
+from fakes.identity_provider import DISCOVERY, IdentityProvider, bearer, running_store
 
-from loki_py.api.auth import cookies, discovery
+from loki_py.api.auth import cookies, discovery, userinfo
 from loki_py.app.environment import SYSTEM
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.units import HOUR_NS
@@ -114,6 +115,111 @@ async def test_user_without_a_role_is_named_in_the_audit_log(store, provider, tm
 
     line = json.loads((tmp_path / "audit").read_text())
     assert (line["event"], line["who"]) == ("access denied", "user")
+
+
+BY_EMAIL = ROLE | {"name": "by email", "claims": {"email": "*@x.test"}}
+OURS, THEIRS = {"email": "a@x.test"}, {"email": "a@y.test"}
+VERIFIED, UNVERIFIED = {"email_verified": True}, {"email_verified": False}
+
+
+async def roles_of(store):
+    return (await store.get("/session")).json().get("roles", [])
+
+
+@pytest.mark.parametrize(
+    ("in_token", "in_userinfo", "roles"),
+    [
+        ({}, {"groups": ["a"]}, ["a"]),
+        ({"groups": ["b"]}, {"groups": ["a"]}, []),
+        ({"groups": ["a"]}, {"groups": ["b"]} | OURS | VERIFIED, ["a", "by email"]),
+        ({}, {"groups": ["a"], "sub": "another"}, []),
+        ({}, {"groups": ["a"], "sub": None}, []),
+        (OURS, OURS | VERIFIED, ["by email"]),
+        (OURS | VERIFIED, OURS, ["by email"]),
+        (OURS, VERIFIED, []),
+        (VERIFIED, OURS, []),
+        (OURS | UNVERIFIED, THEIRS | VERIFIED, []),
+        (THEIRS | VERIFIED, OURS, []),
+    ],
+)
+async def test_userinfo_adds_what_the_id_token_lacks(
+    tmp_path, provider, in_token, in_userinfo, roles
+):
+    provider.userinfo = in_userinfo
+
+    async with store_of(tmp_path, provider, [ROLE, BY_EMAIL]) as store:
+        done = await log_in(store, provider, **{"groups": None} | in_token)
+
+        assert done.status_code == (303 if roles else 403)
+        assert await roles_of(store) == roles
+
+
+async def test_userinfo_is_not_asked_if_the_id_token_has_all_claims(store, provider):
+    assert (await log_in(store, provider)).status_code == 303
+
+    assert "/userinfo" not in dict(provider.requests)
+
+
+@pytest.mark.parametrize(
+    ("response", "text"),
+    [
+        ((401, {"sub": "user", "groups": "a"}), "status 401"),
+        ((302, b""), "status 302"),
+        ((200, b"eyJ.signed.claims"), "not a JSON object"),
+        ((200, b'{"sub": "\xff"}'), "UnicodeDecodeError"),
+        ((200, b" " * (discovery.DOCUMENT_BYTES_MAX + 1)), "more than 1048576 bytes"),
+        ((200, {"sub": "another"}), "sub is not that of the ID token"),
+    ],
+    ids=lambda each: each if isinstance(each, str) else "",
+)
+async def test_failing_userinfo_leaves_the_roles_of_the_id_token(
+    tmp_path, provider, response, text
+):
+    provider.broken["/userinfo"] = response
+
+    async with store_of(tmp_path, provider, [ROLE, BY_EMAIL]) as store:
+        await assert_refused(store, await log_in(store, provider, groups=None), text)
+        await log_in(store, provider)
+
+        assert await roles_of(store) == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("scheme", "text"), [("http", "Timeout"), ("ftp", "must begin with https://")]
+)
+async def test_silent_or_insecure_userinfo_is_given_up(
+    tmp_path, provider, monkeypatch, scheme, text
+):
+    monkeypatch.setattr(userinfo, "WAIT_S_MAX", 0.05)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"{scheme}://127.0.0.1:{silent.getsockname()[1]}"
+        document = provider.document() | {"userinfo_endpoint": url}
+        provider.broken[DISCOVERY] = 200, document
+
+        async with store_of(tmp_path, provider) as store:
+            done = await log_in(store, provider, groups=None)
+
+            await assert_refused(store, done, text)
+
+
+@pytest.mark.parametrize(
+    ("claims", "text"),
+    [
+        ({}, "email is missing or empty; groups is missing or empty<"),
+        (OURS, "email needs email_verified to be true; groups is missing or empty<"),
+        (
+            THEIRS | VERIFIED | {"groups": [*"bcdefgh"]},
+            "email is a@y.test; groups is b, c, d, e, f and 2 more<",
+        ),
+    ],
+)
+async def test_refusal_says_what_the_provider_has_sent(
+    tmp_path, provider, claims, text
+):
+    async with store_of(tmp_path, provider, [ROLE, BY_EMAIL]) as store:
+        done = await log_in(store, provider, **{"groups": None} | claims)
+
+        await assert_refused(store, done, f"user has no role in this store: {text}")
 
 
 async def test_audit_tells_users_with_one_name_apart(provider, tmp_path):

@@ -22,15 +22,17 @@ DISCOVERY = "/.well-known/openid-configuration"
 
 
 class IdentityProvider:
-    """A context manager that serves discovery, keys and the token endpoint.
+    """A context manager that serves discovery, keys, the token endpoint and UserInfo.
 
     Attributes:
         broken: a (status, body) that replaces the response to a path.
+        userinfo: the claims at UserInfo, besides `sub`.
         requests: the path and the headers of each request.
     """
 
     def __init__(self):
         self.keys, self.broken, self.requests, self._codes = {}, {}, [], {}
+        self.userinfo = {}
         self.add_key("first")
         provider = self
 
@@ -85,12 +87,15 @@ class IdentityProvider:
 
     def document(self):
         paths = {"authorization_endpoint": "/auth", "token_endpoint": "/token"}
+        paths["userinfo_endpoint"] = "/userinfo"
         urls = {name: self.issuer + path for name, path in paths.items()}
         return {"issuer": self.issuer, "jwks_uri": f"{self.issuer}/keys", **urls}
 
     def _response(self, path, form):
         if path == DISCOVERY:
             return 200, self.document()
+        if path == "/userinfo":
+            return 200, {"sub": "user"} | self.userinfo
         if path == "/keys":
             to_jwk = jwt.algorithms.ECAlgorithm.to_jwk
             keys = [

@@ -1,4 +1,5 @@
 // npm's oidc-provider on loopback. Arguments: port, redirect URI, the accounts' claims as JSON.
+// Its protocol settings are the defaults, so it gives these claims only at UserInfo.
 import { generateKeyPairSync } from "node:crypto";
 import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
@@ -11,9 +12,7 @@ const provider = new Provider(`http://localhost:${port}`, {
   clients: [{ client_id: "logs", client_secret: "the secret", redirect_uris: [redirectUri] }],
   jwks: { keys: [privateKey.export({ format: "jwk" })] },
   cookies: { keys: ["only for tests"] },
-  pkce: { required: () => true },
   claims: { profile: ["groups", "name"], email: ["email", "email_verified"] },
-  conformIdTokenClaims: false,
   // Its own pages load a font from the internet.
   features: { devInteractions: { enabled: false } },
   findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, ...accounts[sub] }) }),

@@ -178,6 +178,8 @@ def test_user_without_a_role_is_told_so_and_gets_no_session(reader):
     begin(page)
     finish(page, "no-role")
 
-    expect(page.get_by_role("alert")).to_have_text("no-role has no role in this store")
+    expect(page.get_by_role("alert")).to_have_text(
+        "no-role has no role in this store: groups is others; sub is no-role"
+    )
     page.get_by_role("link", name="Back to the web UI").click()
     expect(page.get_by_label("Token")).to_be_visible()

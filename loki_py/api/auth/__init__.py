@@ -2,5 +2,6 @@
 
 Who may do what: `tenants`, `rights`, `gates`, `access`, `policy_header`.
 Credentials: `tokens`; of identity providers: `keys`, `discovery`, `claims`, `issuers`.
-Browsers: `cookies`, `sessions`, `login`, `sites`. The record of it all: `audit`.
+Browsers: `cookies`, `sessions`, `login`, `userinfo`, `sites`.
+The record of it all: `audit`.
 """

@@ -10,6 +10,7 @@ import msgspec
 from loki_py.api.auth.rights import Grant, Principal, grant_of
 from loki_py.config.security_schema import IssuerConfig, RoleConfig, ScopeName
 from loki_py.model.matchers import Matcher, MatchType, literal_regex
+from loki_py.model.problems import listed
 
 Claims: TypeAlias = Mapping[str, Any]
 
@@ -91,20 +92,44 @@ class Roles:
         self._roles = [Role.of(each) for each in config.roles]
         self._claims = {each.claim for role in self._roles for each in role.wanted}
 
-    def identity_of(self, claims: Claims) -> Identity:
+    def identity_of(self, *sources: Claims) -> Identity:
+        """Match the claims of a token, and after them any others about its subject."""
         config = self._config
-        values = {name: values_of(claims, name) for name in self._claims}
+        values = {name: self._values_of(sources, name) for name in self._claims}
         role_ids = [
             role.role_id
             for role in self._roles
             if all(each.is_in(values[each.claim]) for each in role.wanted)
         ]
-        subject = _as_text(str(claims["sub"])[:NAME_CHARS_MAX])
-        name = min(values_of(claims, config.name_claim), default=subject)
-        tenants = values_of(claims, config.tenants_claim)
-        words = " ".join(values_of(claims, config.scopes_claim)).split()
+        subject = _as_text(str(sources[0]["sub"])[:NAME_CHARS_MAX])
+        name = min(self._values_of(sources, config.name_claim), default=subject)
+        tenants = self._values_of(sources, config.tenants_claim)
+        words = " ".join(self._values_of(sources, config.scopes_claim)).split()
         name, scopes = _as_text(name[:NAME_CHARS_MAX]), _SCOPES.intersection(words)
         return Identity(name, tuple(role_ids), tenants, scopes, subject)
+
+    def lacks_claims(self, claims: Claims) -> bool:
+        """Return whether another source could add to the identity."""
+        config = self._config
+        scopes_claim = config.scopes_claim if config.tenants_claim else ""
+        names = {*self._claims, config.name_claim, config.tenants_claim, scopes_claim}
+        return not all(self._values_of([claims], name) for name in names - {""})
+
+    def described(self, *sources: Claims) -> str:
+        """Return what a user has in the claims that give rights, but not what they ask.
+
+        The user reads this text, and may be anyone whom the provider knows.
+        """
+        config, texts = self._config, []
+        for name in sorted({*self._claims, config.tenants_claim} - {""}):
+            if values := self._values_of(sources, name):
+                shown = listed([each[:NAME_CHARS_MAX] for each in values])
+                texts.append(f"{name} is {shown}")
+            elif any(any(_values_at(each, name)) for each in sources):
+                texts.append(f"{name} needs {config.email_verified_claim} to be true")
+            else:
+                texts.append(f"{name} is missing or empty")
+        return "; ".join(texts)
 
     def knows_roles_of(self, identity: Identity) -> bool:
         return {role.role_id for role in self._roles}.issuperset(identity.role_ids)
@@ -121,21 +146,24 @@ class Roles:
         names, issuer = [role.name for role in roles], self._config.issuer
         return Principal(identity.name, grants, issuer, names, identity.subject)
 
+    def _values_of(self, sources: Sequence[Claims], name: str) -> frozenset[str]:
+        """Return the values of a claim in the first source that has any.
 
-def values_of(claims: Claims, name: str) -> frozenset[str]:
-    """Return the values of a claim as strings; dots in its name may be nesting.
-
-    Anyone can enter any email address at some providers, so `email` counts only if the
-    provider has verified it. It is returned in lower case.
-    """
-    values = frozenset(_values_at(claims, name) if name else ())
-    if name != "email":
-        return values
-    is_verified = "true" in _values_at(claims, "email_verified")
-    return frozenset(each.lower() for each in values if is_verified)
+        Anyone can enter any email address at some providers, so `email` counts only if
+        the same source says that it is verified. It is returned in lower case.
+        """
+        for claims in sources if name else ():
+            values = frozenset(_values_at(claims, name))
+            if name == "email":
+                verdicts = _values_at(claims, self._config.email_verified_claim)
+                values = frozenset(map(str.lower, values if "true" in verdicts else ()))
+            if values:
+                return values
+        return frozenset()
 
 
 def _values_at(claims: Claims, path: str) -> Iterator[str]:
+    """Yield the values of a claim as strings; dots in its name may be nesting."""
     for name, value in claims.items():
         if name == path:
             for each in value if isinstance(value, list) else [value]:

@@ -39,6 +39,9 @@ DOCUMENT_BYTES_MAX = 1 << 20
 MISSING_KEYS_MAX = 1_000
 """The maximum number of key ids that are remembered as unknown to the provider."""
 
+_ACCEPT = "application/json, application/jwk-set+json"
+"""Kubernetes serves its keys only as the second type, and otherwise responds 406."""
+
 _FAILURES = OSError, ValueError, HTTPException, msgspec.MsgspecError, ConfigInvalid
 
 _log = logger_of("discovery")
@@ -51,6 +54,7 @@ class Endpoints(msgspec.Struct, frozen=True):
     jwks_uri: str
     authorization_endpoint: str = ""
     token_endpoint: str = ""
+    userinfo_endpoint: str | None = None
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
 
 
@@ -197,7 +201,7 @@ class Discovery(TaskService):
         return _Fetched(found, jwks)
 
     def _get(self, opener: urllib.request.OpenerDirector, url: str) -> bytes:
-        headers = {"Accept": "application/json", "User-Agent": "loki-py"}
+        headers = {"Accept": _ACCEPT, "User-Agent": "loki-py"}
         if path := self._config.bearer_token_file:
             token = "".join(read_settled([Path(path)])[0].decode().split())
             headers["Authorization"] = f"Bearer {token}"

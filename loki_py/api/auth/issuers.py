@@ -42,14 +42,18 @@ class Issuer:
     source: KeyFile | Discovery
     roles: Roles
 
-    def claims_of(self, token: str, *, audience: str) -> Claims:
+    def claims_of(self, token: str, *, audience: str, claim: str = "aud") -> Claims:
         """Check a token's signature, issuer, audience and times; return its claims.
+
+        Args:
+            claim: has the audience if the token lacks `aud`. It never overrules `aud`.
 
         Raises: AccessDenied with status 401.
         """
         import jwt  # noqa: PLC0415  # slow to import, and needed only for JWTs
 
-        header, _ = _unverified(token)
+        header, claims = _unverified(token)
+        has_stand_in = "aud" not in claims and claims.get(claim) == audience
         if str(header.get("alg")) not in ALGORITHMS:
             raise _refused("it is not signed with a public key")
         reason: object = _UNKNOWN_KEY
@@ -60,7 +64,7 @@ class Issuer:
                     token,
                     key.public,
                     algorithms=sorted(key.algorithms),
-                    audience=audience,
+                    audience=None if has_stand_in else audience,
                     issuer=self.config.issuer or None,
                     leeway=self.config.leeway_ns / NS_PER_S,
                     options={"require": ["exp", "sub"]},
@@ -114,7 +118,9 @@ class JwtVerifier:
             if not config.audience or config.issuer not in ("", named):
                 continue
             try:
-                claims = issuer.claims_of(token, audience=config.audience)
+                claims = issuer.claims_of(
+                    token, audience=config.audience, claim=config.audience_claim
+                )
             except AccessDenied as error:
                 errors.append(error)
             else:

@@ -1,7 +1,8 @@
 """Log a user in at the identity provider: authorization code flow with PKCE.
 
 Authlib speaks the protocol. The ID token's signature is checked with the keys that
-bearer tokens use, and it is then discarded, as are the provider's other tokens.
+bearer tokens use, and UserInfo supplies the claims that it lacks. The provider's tokens
+are then discarded.
 """
 
 import asyncio
@@ -19,7 +20,9 @@ from loki_py.api.auth.discovery import FETCH_S_MAX, Discovery, Endpoints, tls_co
 from loki_py.api.auth.issuers import Issuer, KeyUnknown
 from loki_py.api.auth.rights import Principal
 from loki_py.api.auth.sessions import SESSION, Sessions, Signer
+from loki_py.api.auth.userinfo import UserInfo
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
 from loki_py.config.security_schema import LoginConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import AccessDenied, ValidationFailed
@@ -36,7 +39,9 @@ EXCHANGES_MAX = 16
 SHOWN_CHARS_MAX = 300
 """The maximum length of a provider's error text in our own."""
 
-_OVERAGE = "; the provider has left out the groups, because there are too many"
+_OVERAGE = "the provider has left out the groups, because there are too many"
+
+_log = logger_of("login")
 
 
 class Attempt(msgspec.Struct, frozen=True, array_like=True):
@@ -86,6 +91,7 @@ class Login:
         signer = Signer(SESSION, Identity, key, config.session_ns, clock)
         self.sessions = Sessions(signer, issuer.roles)
         self._exchanges = asyncio.Semaphore(EXCHANGES_MAX)
+        self._userinfo = UserInfo()
         self._tls: Any = None
 
     async def begin(self, return_to: str) -> Begun:
@@ -126,11 +132,14 @@ class Login:
             raise AccessDenied("the response comes from another issuer")
         tokens = await self._exchanged(response.get("code", ""), opened[0])
         claims = await self._claims_of(tokens, opened[0])
-        identity = issuer.roles.identity_of(claims)
+        more, failure = await self._more_claims(claims, tokens)
+        identity = issuer.roles.identity_of(claims, more)
         principal = issuer.roles.principal_of(identity)
         if not principal.grants:
-            hint = _OVERAGE if "_claim_names" in claims else ""
-            raise UserRefused(principal, f"has no role in this store{hint}")
+            overage = _OVERAGE if "_claim_names" in claims else ""
+            reasons = issuer.roles.described(claims, more), overage, failure
+            why = "; ".join(filter(None, reasons))
+            raise UserRefused(principal, f"has no role in this store: {why}")
         if not fits_cookie(token := self.sessions.signer.signed(identity)):
             raise UserRefused(principal, "has too many roles for a cookie")
         return Finished(principal, token, opened[0].link)
@@ -215,6 +224,24 @@ class Login:
         except JoseError as error:
             raise AccessDenied(f"token refused: {error.description}") from None
         return claims
+
+    async def _more_claims(
+        self, claims: Claims, tokens: Mapping[str, Any]
+    ) -> tuple[Claims, str]:
+        """Return the claims of UserInfo if they are needed, and why that failed.
+
+        Claims only ever add rights, so after a failure the login goes on without them.
+        """
+        url = (await self._discovery.endpoints()).userinfo_endpoint
+        subject, token = claims["sub"], tokens.get("access_token")
+        if not (url and token and self._issuer.roles.lacks_claims(claims)):
+            return {}, ""
+        try:
+            return await self._userinfo.claims_of(subject, url, token, self._tls), ""
+        except ValueError as error:
+            text = f"the provider's UserInfo endpoint fails: {error}"
+            _log.warning("only the ID token gives roles", subject=subject, error=text)
+            return {}, text
 
 
 def _refusal(*texts: object) -> AccessDenied:

@@ -177,3 +177,19 @@ GOOD = role_with("claims: {a: b}")
 def test_setting_that_could_give_too_much_or_cannot_work_is_refused(security, text):
     with pytest.raises(ConfigInvalid, match=text):
         verify(config_of(security))
+
+
+@pytest.mark.parametrize(
+    ("claim", "claims", "roles"),
+    [
+        ("xms_edov", {"xms_edov": True}, ["r"]),
+        ("xms_edov", {"xms_edov": False, "email_verified": True}, []),
+        ("xms_edov", {}, []),
+        ("email_verified", {"xms_edov": True}, []),
+    ],
+)
+def test_only_the_configured_claim_verifies_an_address(claim, claims, roles):
+    role = f"{{{RIGHTS}, claims: {{email: '*@x.test'}}}}"
+    keys = f"email_verified_claim: {claim}, roles: [{role}]"
+
+    assert list(principal_of(keys, {"email": "a@x.test"} | claims).roles) == roles
