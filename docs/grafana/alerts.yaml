@@ -293,6 +293,13 @@ groups:
         annotations:
           summary: "Tokens, keys, certificates or the audit file cannot be used on {{ $labels.instance }}."
 
+      - alert: LokiPyRulesNotLoaded
+        expr: loki_py_problems{kind="rules_not_loaded"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Rules cannot be read on {{ $labels.instance }}."
+
       - alert: LokiPyTenantsMixed
         expr: max by (job) (loki_py_problems{kind="tenants_mixed"}) > 0
         for: 10m

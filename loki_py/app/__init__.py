@@ -5,8 +5,8 @@ Reading order: `serve` runs what `wiring` constructs for one of the `targets`, f
 `security` (with `credentials`), `deletion` and `notifications`. The components are
 `ingester` (with `volumes`), `querier`, `distributor`, `compactor` (with `installation`
 and `retention_log`), `ruler`, `feeder` and the optional `lake`, with extra `listeners`.
-`status` reports what the `self_check` and its `probes` (with `etcd_servers`) find. The
-HTTP `routes` are added after startup.
+`status` reports what the `self_check` and its `probes` (with `etcd_servers` and
+`file_checks`) find. The HTTP `routes` are added after startup.
 
 `cluster` makes the process a cluster member, with `member_settings`, `membership`,
 `stateful_set`, `shared_formats` and `ring_metrics`. `machine` and `memory` manage host

@@ -3,7 +3,7 @@
 import ipaddress
 import socket
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from loki_py.api.auth.audit import AuditLog
 from loki_py.api.auth.sites import Sites
@@ -12,6 +12,7 @@ from loki_py.api.context import ApiContext
 from loki_py.api.http.errors import Headers
 from loki_py.app.base import Base
 from loki_py.app.credentials import Credentials
+from loki_py.app.file_checks import files_in
 from loki_py.app.listeners import LISTENERS
 from loki_py.app.member_settings import is_clustered
 from loki_py.base.runtime.lifecycle import Hooks, Service
@@ -85,7 +86,7 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
         _log.warning(why, setting=key)
     status = ReloadStatus(registry)
     loads: dict[str, Callable[[], None]] = {}
-    if files := dict(_certificate_files(config.model_dump(by_alias=True))):
+    if files := dict(files_in(config.model_dump(by_alias=True), _CERTIFICATES)):
         loads["expiry"] = ExpiryWatch(files, clock, registry).load
     certificates = _certificates_of(config)
     names = "certificates", "syslog_certificates"
@@ -175,14 +176,3 @@ def _is_remotely_reachable(address: str) -> bool:
         return not ipaddress.ip_address(address).is_loopback
     except ValueError:
         return address not in {"", "localhost"}
-
-
-def _certificate_files(
-    settings: Mapping[str, Any], prefix: str = ""
-) -> Iterator[tuple[str, str]]:
-    """Yield the key and path of every certificate file in the settings."""
-    for name, value in settings.items():
-        if isinstance(value, Mapping):
-            yield from _certificate_files(value, f"{prefix}{name}.")
-        elif name.endswith(_CERTIFICATES) and value:
-            yield f"{prefix}{name}", value

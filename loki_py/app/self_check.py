@@ -10,6 +10,7 @@ from typing import TypeAlias
 
 from loki_py.app.base import Base
 from loki_py.app.etcd_servers import EtcdProbe
+from loki_py.app.file_checks import file_checks_of, run_checks
 from loki_py.app.member_settings import disk_folders_of
 from loki_py.app.probes import Probe
 from loki_py.base.runtime.lifecycle import ReadinessCheck
@@ -21,6 +22,7 @@ from loki_py.ingester.service import Ingester
 from loki_py.model.problems import Kind
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
 from loki_py.ring.status import ClusterStatus
+from loki_py.ruler.store import RuleStore
 from loki_py.storage.filesystem import UNFINISHED_FOLDER
 from loki_py.storage.identity import FOLDER, CheckedStore
 
@@ -54,6 +56,7 @@ class SelfCheck:
     key: str
     ingester: Ingester | None
     compactor: Compactor | None
+    rules: RuleStore | None
     reason_not_ready: ReadinessCheck
     reload_errors: Mapping[str, str]
     cluster_status: Callable[[], ClusterStatus]
@@ -65,6 +68,8 @@ class SelfCheck:
         checks = {"bucket-probe": self._read_bucket, "disk-probe": self._measure_disks}
         if base.store.shared is not None and base.roles & {"querier", "ruler"}:
             checks["cache-probe"] = base.store.shared.check
+        if files := list(file_checks_of(base)):
+            checks["files-probe"] = partial(run_checks, files)
         self.probes = {
             name: Probe(partial(in_own_thread, check, name=name), base.clock)
             for name, check in checks.items()
@@ -91,7 +96,8 @@ class SelfCheck:
 
     def problems(self) -> dict[str, str]:
         """Return the cause of each problem by its kind."""
-        found = *self._of_process(), *self._of_ingester(), *self._of_compactor()
+        found = [*self._of_process(), *self._of_files()]
+        found += [*self._of_ingester(), *self._of_compactor()]
         return {kind.key: text[:TEXT_CHARS_MAX] for kind, text in found if text}
 
     def release_streams(self, tenant: str, *, idle_ns: int) -> int:
@@ -117,9 +123,16 @@ class SelfCheck:
         texts = (f"{each.path} is {each.used_ratio:.0%} full" for each in full)
         if not (self.ingester and self.ingester.disk_error):
             yield Kind.DISK_NEARLY_FULL, ", ".join(texts)
-        yield Kind.OVERRIDES_NOT_RELOADED, self.base.overrides.error
-        yield Kind.FILES_NOT_RELOADED, "; ".join(self.reload_errors.values())
         yield Kind.TENANTS_MIXED, self.base.ignored_tenants.problem()
+
+    def _of_files(self) -> Findings:
+        yield Kind.OVERRIDES_NOT_RELOADED, self.base.overrides.error
+        probe = self.probes.get("files-probe")
+        errors = [*self.reload_errors.values(), probe.error if probe else ""]
+        yield Kind.FILES_NOT_RELOADED, "; ".join(filter(None, errors))
+        if self.rules and (errors := self.rules.errors(self.base.config.ruler.serves)):
+            count = f"{len(errors)} errors, such as " if len(errors) > 1 else ""
+            yield Kind.RULES_NOT_LOADED, count + " ".join(errors[0].split())
 
     def _of_ingester(self) -> Findings:
         if (ingester := self.ingester) is None or not ingester.is_running:

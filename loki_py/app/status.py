@@ -18,6 +18,7 @@ from loki_py.compaction.service import Compactor
 from loki_py.model.problems import Kind
 from loki_py.ring.desc import InstanceDesc, InstanceState
 from loki_py.ring.status import ClusterStatus
+from loki_py.ruler.store import RuleStore
 
 _WHOLE_RING = (0,)
 """The ring token of a single process, which owns every stream."""
@@ -40,6 +41,7 @@ def status_component(
     base: Base,
     ingesters: Ingesters,
     compactor: Compactor | None,
+    rules: RuleStore | None,
     reason_not_ready: ReadinessCheck,
     reload_errors: Mapping[str, str],
 ) -> Component[StatusService]:
@@ -47,7 +49,14 @@ def status_component(
     key = cluster.process_key if cluster and ingester is None else name
     of_cluster = cluster.status if cluster else ClusterStatus
     own = SelfCheck(
-        base, key, ingester, compactor, reason_not_ready, reload_errors, of_cluster
+        base,
+        key,
+        ingester,
+        compactor,
+        rules,
+        reason_not_ready,
+        reload_errors,
+        of_cluster,
     )
     text = "Problems of this process, and those of the cluster that it sees."
     labels = "kind", "severity"

@@ -141,8 +141,7 @@ def wire(
 
     Raises: ConfigInvalid if the target is unknown or a setting does not fit it.
     """
-    version = version_of("loki-py")
-    base = _base_of(config, environment, new_registry(version))
+    base = _base_of(config, environment, new_registry(version := version_of("loki-py")))
     config, registry = base.config, base.registry
     log_level.count = log_events_counter(registry)
     api, certificates, loaders, errors = security_of(base, lambda: lifecycle.is_running)
@@ -151,11 +150,12 @@ def wire(
     components = _components_of(base, ingesters, patterns, api)
     querier = _backend_of(components.querier)
     pushes = _backend_of(components.distributor)
-    compacting = _backend_of(components.compactor)
+    compacting, ruler = _backend_of(components.compactor), _backend_of(components.ruler)
     status = status_component(
         base,
         ingesters,
         compacting.compactor if compacting else None,
+        ruler.rules.groups if ruler else None,
         lambda: lifecycle.short_reason(),  # noqa: PLW0108  # it is constructed below
         errors,
     )
@@ -176,7 +176,7 @@ def wire(
         ingester=_backend_of(components.ingester),
         querier=querier,
         compactor=compacting,
-        ruler=_backend_of(components.ruler),
+        ruler=ruler,
         feeder=_backend_of(components.feeder),
     )
     app, admin = _fronts_of(base, backends, api, pushes.routes if pushes else {})

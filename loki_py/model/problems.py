@@ -158,6 +158,12 @@ class Kind(Enum):
         "Tokens, keys, certificates or the audit file cannot be used",
         "Check the file or the identity provider. The last valid ones are in force.",
     )
+    RULES_NOT_LOADED = _Texts(
+        "warning",
+        "Rules cannot be read",
+        "Correct the rule file, or store the group again. Until then only the rules "
+        "that were read from it since the start are evaluated.",
+    )
     TENANTS_MIXED = _Texts(
         "warning",
         "Tenants are mixed",

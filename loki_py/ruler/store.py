@@ -5,7 +5,8 @@
 Blocking; called on worker threads.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -30,34 +31,40 @@ from loki_py.storage.inventory import tenants_in
 
 FILE_BYTES_MAX = 16 << 20
 
+_NO_MARK = (0, 0, 0)  # matches no real file
+
 _log = logger_of("rules")
 
 
 @dataclass(frozen=True, slots=True)
 class _CachedFile:
-    """The groups of a file; `mark` changes when the file does."""
+    """The last valid groups of a file; `mark` changes when the file does."""
 
     mark: tuple[int, int, int]
     groups: Sequence[NamedGroup]
-    is_valid: bool = True
+    error: str = ""
 
 
 class RuleFiles:
     """Reads Prometheus-format rule files at `<directory>/<tenant>/<namespace>`.
 
     The directory need not exist. If a file cannot be read, the groups that were last
-    read from it stay in force.
+    read from it stay in force. If a folder cannot be listed, OSError is raised.
     """
 
     def __init__(self, folder: Path | None) -> None:
         self._folder = folder
         self._read: dict[str, dict[Path, _CachedFile]] = {}  # by tenant
+        self._unlisted: dict[str, str] = {}  # errors by tenant; "" is the directory
 
     def tenants(self) -> Sequence[str]:
         """Return the tenants that have a folder."""
         if self._folder is None:
             return ()
-        tenants = [path.name for path in _visible(self._folder) if _is_tenant(path)]
+        with self._listing(""):
+            tenants = [path.name for path in _visible(self._folder) if _is_tenant(path)]
+        for gone in self._unlisted.keys() - set(tenants):
+            self._unlisted.pop(gone, None)
         for gone in self._read.keys() - set(tenants):
             if not settling_s([self._folder]):
                 self._read.pop(gone, None)
@@ -68,7 +75,8 @@ class RuleFiles:
         if self._folder is None:
             return ()
         known, folder = self._read.get(tenant, {}), self._folder / tenant
-        paths = [path for path in _visible(folder) if path.is_file()]
+        with self._listing(tenant):
+            paths = [path for path in _visible(folder) if path.is_file()]
         found = {path: _load_file(path, known.get(path)) for path in paths}
         read = {path: each for path, each in found.items() if each is not None}
         # A file that has just vanished may be about to be written again.
@@ -78,7 +86,24 @@ class RuleFiles:
         return in_order(chain.from_iterable(each.groups for each in read.values()))
 
     def are_valid(self, tenant: str) -> bool:
-        return all(each.is_valid for each in self._read.get(tenant, {}).values())
+        return not any(each.error for each in self._read.get(tenant, {}).values())
+
+    def errors(self) -> Iterator[tuple[str, str]]:
+        """Yield the tenant, if any, and the error of each failed file or folder."""
+        yield from self._unlisted.copy().items()
+        for tenant, read in self._read.copy().items():
+            yield from (
+                (tenant, f"{at}: {f.error}") for at, f in read.items() if f.error
+            )
+
+    @contextmanager
+    def _listing(self, tenant: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            self._unlisted[tenant] = str(error)
+            raise
+        self._unlisted.pop(tenant, None)
 
 
 def _load_file(path: Path, known: _CachedFile | None) -> _CachedFile | None:
@@ -86,7 +111,7 @@ def _load_file(path: Path, known: _CachedFile | None) -> _CachedFile | None:
 
     If the file is invalid, the groups that were last read from it are returned.
     """
-    mark = (0, 0, 0)  # matches no real file
+    mark = _NO_MARK
     try:
         mark = mark_of(path)
         if known is not None and known.mark == mark:
@@ -95,8 +120,11 @@ def _load_file(path: Path, known: _CachedFile | None) -> _CachedFile | None:
     except FileNotFoundError:
         return None
     except (OSError, ValueError, ValidationFailed) as error:
-        _log.error("rules cannot be read", file=str(path), error=str(error))
-        return _CachedFile(mark, known.groups if known else (), is_valid=False)
+        if known is None or known.error != str(error):
+            _log.error("rules cannot be read", file=str(path), error=str(error))
+        if isinstance(error, OSError):  # try again: new permissions keep the mark
+            mark = _NO_MARK
+        return _CachedFile(mark, known.groups if known else (), str(error))
     return _CachedFile(mark, groups)
 
 
@@ -162,7 +190,13 @@ class RuleStore:
 
     def tenants_with_files(self) -> Sequence[str]:
         """Return the tenants that have groups in files; lists no objects."""
-        return [each for each in self._files.tenants() if self._files.groups(each)]
+        return [each for each in self._files.tenants() if self._may_have_files(each)]
+
+    def _may_have_files(self, tenant: str) -> bool:
+        try:
+            return bool(self._files.groups(tenant))
+        except OSError:  # `groups` raises it again, for this tenant alone
+            return True
 
     def groups(self, tenant: str) -> Sequence[NamedGroup]:
         """Return the groups of a tenant in Loki's order, without damaged ones."""
@@ -175,6 +209,14 @@ class RuleStore:
         """Return whether the last call of `groups` could read all files and objects."""
         stored = self._read.get(tenant, {})
         return self._files.are_valid(tenant) and all(stored.values())
+
+    def errors(self, is_served: Callable[[str], bool]) -> list[str]:
+        """Return what could not be read at the last attempt. Does not block."""
+        found = list(self._files.errors())
+        for tenant, read in self._read.copy().items():
+            damaged = (key for key, group in read.items() if group is None)
+            found += [(tenant, f"the object {key} is damaged") for key in damaged]
+        return sorted(text for tenant, text in found if not tenant or is_served(tenant))
 
     def _stored(self, tenant: str) -> Iterable[NamedGroup | None]:
         read = self._documents.all(rules_prefix(tenant), self._read.get(tenant, {}))

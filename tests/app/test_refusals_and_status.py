@@ -271,6 +271,40 @@ async def test_invalid_overrides_are_reported_until_they_are_corrected(tmp_path)
         await kinds_become(client)
 
 
+async def test_invalid_rule_file_is_reported_until_it_is_corrected(tmp_path):
+    (folder := tmp_path / "rules/fake").mkdir(parents=True)
+    rules = "groups: [{name: g, rules: [{record: a, expr: %s}]}]"
+    (folder / "shop.yaml").write_text(rules % "vector(")
+    directory = f"ruler_storage.local.directory={folder.parent}"
+    async with running(tmp_path, directory, "ruler.poll_interval=20ms") as client:
+        [problem] = (await kinds_become(client, "rules_not_loaded"))["problems"]
+        assert "fake/shop.yaml: " in problem["message"]
+
+        (folder / "shop.yaml").write_text(rules % "vector(1)")
+
+        await kinds_become(client)
+
+
+@pytest.mark.usefixtures("quick_probes")
+@pytest.mark.parametrize(
+    ("key", "more"),
+    [
+        ("security.audit_file", ()),
+        ("ruler.alertmanager_client.credentials_file", ["ruler.alertmanager_url=URL"]),
+    ],
+)
+async def test_unusable_file_is_reported_before_it_is_needed(tmp_path, key, more):
+    more = [each.replace("URL", "http://127.0.0.1:1") for each in more]
+    async with running(tmp_path, f"{key}={tmp_path}/mount/file", *more) as client:
+        [problem] = (await kinds_become(client, "files_not_reloaded"))["problems"]
+        assert f": {key}: [Errno 2]" in problem["message"]
+
+        (tmp_path / "mount").mkdir()
+        (tmp_path / "mount/file").touch()
+
+        await kinds_become(client)
+
+
 @pytest.mark.parametrize(
     ("used", "kind"), [(91, "disk_nearly_full"), (96, "disk_fails")]
 )

@@ -30,6 +30,20 @@ def problems_of(member):
     return {each["kind"]: each for each in status_of(member)["problems"]}
 
 
+@pytest.mark.nightly
+def test_any_member_names_the_ruler_with_an_invalid_rule_file(tmp_path):
+    (folder := tmp_path / "rules/fake").mkdir(parents=True)
+    (folder / "shop.yaml").write_text("groups: [")
+    with Cluster(tmp_path, **{"common.replication_factor": "1"}) as cluster:
+        settings = {"ruler_storage.local.directory": str(folder.parent)}
+        cluster.spawn("ruler", target="ruler", **settings)
+        [other] = cluster.add("other")
+
+        problem = until(lambda: problems_of(other).get("rules_not_loaded"))
+
+    assert (problem["members"], "shop.yaml" in problem["message"]) == (["ruler"], True)
+
+
 def test_reader_reports_the_problems_and_refusals_of_processes_without_a_port(tmp_path):
     overrides = tmp_path / "overrides.yaml"
     overrides.touch()

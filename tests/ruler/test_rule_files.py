@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from pathlib import Path
 
 import pytest
 from fakes.memory_store import MemoryStore
@@ -9,7 +10,7 @@ from fakes.slow_writer import SlowWriter
 
 from loki_py.errors import RequestRejected
 from loki_py.ruler.groups import RuleGroup
-from loki_py.ruler.store import RuleStore
+from loki_py.ruler.store import RuleStore, rules_prefix
 
 ONE = "groups:\n  - name: one\n    rules:\n      - {record: a, expr: vector(1)}\n"
 
@@ -59,6 +60,61 @@ def test_invalid_rule_file_does_not_affect_other_files(tmp_path, rules):
     write(tmp_path, "t/a", ONE.replace("one", "other"))
     os.utime(tmp_path / "rules/t/a", ns=(1, 1))
     assert names(rules) == [("a", "other")]
+
+
+def errors_of(rules, is_served=bool):
+    for tenant in rules.tenants_with_files():
+        rules.groups(tenant)
+    return rules.errors(is_served)
+
+
+def test_error_of_a_served_tenant_lasts_as_long_as_its_file(tmp_path, rules):
+    write(tmp_path, "t/a", "{")
+    write(tmp_path, "unserved/a", "{")
+    [error] = errors_of(rules, lambda tenant: tenant == "t")
+    assert error.startswith(f"{tmp_path}/rules/t/a: ")
+
+    shutil.rmtree(tmp_path / "rules")
+
+    assert errors_of(rules) == []
+
+
+@pytest.mark.parametrize(
+    ("method", "name"), [("read_bytes", "t/a"), ("iterdir", "t"), ("iterdir", "")]
+)
+def test_forbidden_file_or_folder_is_an_error_until_it_is_allowed(
+    tmp_path, rules, monkeypatch, method, name
+):
+    write(tmp_path, "t/a", ONE)
+    write(tmp_path, "u/a", ONE)
+    forbidden, real = tmp_path / "rules" / name, getattr(Path, method)
+
+    def guarded(path):  # root may read whatever the mode says
+        if path == forbidden:
+            raise PermissionError(13, "Permission denied", str(path))
+        return real(path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, method, guarded)
+        if name:
+            assert "u" in rules.tenants_with_files()
+        else:
+            with pytest.raises(PermissionError):
+                rules.tenants_with_files()
+        [error] = rules.errors(bool)
+
+    assert f"Permission denied: '{forbidden}'" in error
+    assert (errors_of(rules), names(rules)) == ([], [("a", "one")])
+
+
+def test_damaged_group_is_an_error_until_it_is_stored_again():
+    rules = RuleStore(store := MemoryStore())
+    store.put(key := f"{rules_prefix('t', 'n', 'g')}{'0' * 26}.json", b"{")
+    assert (names(rules), rules.errors(bool)) == ([], [f"the object {key} is damaged"])
+
+    rules.put("t", "n", RuleGroup("g"), now_ns=0)
+
+    assert (names(rules), rules.errors(bool)) == ([("n", "g")], [])
 
 
 def test_half_written_rule_file_loses_no_group(tmp_path, rules, monkeypatch):
