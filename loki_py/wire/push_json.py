@@ -6,6 +6,9 @@
 
 Bodies of exactly the documented form are decoded directly to columns (`push_columns`).
 Other bodies are decoded again by a more tolerant decoder that gives Loki's errors.
+
+Strings may have raw control characters. Loki takes them after a string's first escape,
+and wherever its read buffer happens to end; we take them everywhere.
 """
 
 import re
@@ -41,7 +44,7 @@ from loki_py.wire.push_advice import (
     with_advice,
 )
 from loki_py.wire.push_columns import columns_of
-from loki_py.wire.text import decode_json
+from loki_py.wire.text import decode_json, valid_json_of, with_escaped_controls
 from loki_py.wire.timestamps import NotTimestamp, parse_timestamps
 
 BRACKETS_MAX = 2_000_000
@@ -63,6 +66,12 @@ _NOT_ARRAY = "Value is array, but can't find closing ']' symbol"
 _EXPECTED = {"`str": _NOT_TEXT, "`object": _NOT_OBJECT, "`array": _NOT_ARRAY}
 
 _ROW = re.compile(r"\$\[(\d+)\]")
+_TRAILING = re.compile(r"trailing characters \(byte (\d+)\)")
+_MORE_JSON = re.compile(rb'[\[{"]')
+_FIRST_KEY = re.compile(rb'\s*\{\s*"(?!streams)(?i:streams)"')
+_LEGACY_KEYS = re.compile(rb'"(?![a-z]+")(?i:streams|labels|entries|ts|line)"\s*:')
+"""The keys that Loki takes in any case, where they are not in lower case."""
+
 _NOTHING = msgspec.Raw(b"")
 
 
@@ -114,7 +123,7 @@ class JsonDecoder:
 
         Raises: ValidationFailed, BodyTooLarge.
         """
-        return _guarded(partial(self._decode, reserve), body)
+        return _guarded(self._decode, body, reserve)
 
     def decode_all(
         self, bodies: Sequence[bytes], reserve: Reserve = unreserved
@@ -136,7 +145,7 @@ class JsonDecoder:
 
         Raises: ValidationFailed, BodyTooLarge.
         """
-        return _guarded(partial(self._decode_legacy, reserve), body)
+        return _guarded(self._decode_legacy, body, reserve)
 
     def _by_kernel(
         self, bodies: Sequence[bytes], reserve: Reserve
@@ -155,6 +164,8 @@ class JsonDecoder:
         if (pushes := self._by_kernel([body], reserve)) is not None:
             return pushes.batch
         reserve(_parsed_bytes(body))
+        if found := _FIRST_KEY.match(body):
+            body = found[0].lower() + body[found.end() :]
         given = self._tolerant.decode(body).streams or []
         streams = list(filter(None, given))
         values = [list(filter(None, stream.values or ())) for stream in streams]
@@ -211,6 +222,7 @@ class JsonDecoder:
 
     def _parsed_labels(self, key: bytes) -> LabelSet:
         check_labels_bytes(len(key))
+        key = with_escaped_controls(key)
         try:
             labels = self._labels.decode(key or b"{}") or {}
         except msgspec.ValidationError:
@@ -221,6 +233,7 @@ class JsonDecoder:
 
     def _decode_legacy(self, reserve: Reserve, body: bytes) -> EntryBatch:
         reserve(_parsed_bytes(body))
+        body = _LEGACY_KEYS.sub(lambda found: found[0].lower(), body)
         streams = self._legacy.decode(body).streams
         values = [stream.entries for stream in streams]
         entries = list(chain.from_iterable(values))
@@ -259,16 +272,29 @@ def _check_brackets(body: bytes) -> None:
         check_count(count, what=what, count_max=BRACKETS_MAX)
 
 
-def _guarded(decode: Callable[[bytes], EntryBatch], body: bytes) -> EntryBatch:
+def _guarded(
+    decode: Callable[[Reserve, bytes], EntryBatch], body: bytes, reserve: Reserve
+) -> EntryBatch:
     """Run `decode`, and convert every decoding error into a rejection."""
     _check_brackets(body)
     try:
-        return decode_json(body, decode)
+        return decode_json(body, partial(decode, reserve))
     except RecursionError:
         raise ValidationFailed(PREFIX + "exceeded max depth") from None
     except msgspec.DecodeError as error:
-        advice = advice_on_syntax(str(error), body)
-        raise with_advice(_refusal(str(error)), advice) from None
+        message = str(error)
+    if (repaired := _repaired(body, message, reserve)) is not body:
+        return _guarded(decode, repaired, reserve)  # each repair applies only once
+    raise with_advice(_refusal(message), advice_on_syntax(message, body))
+
+
+def _repaired(body: bytes, message: str, reserve: Reserve) -> bytes:
+    """Return a refused body without a mistake that Loki overlooks, or unchanged."""
+    if (found := _TRAILING.search(message)) is None:
+        return with_escaped_controls(body, reserve)
+    # Loki ignores all that follows the object. We refuse it if it may hold entries.
+    valid, end = valid_json_of(body), int(found[1]) - 1
+    return body if _MORE_JSON.search(valid, end) else valid[:end]
 
 
 def _refusal(message: str, within: str = "") -> ValidationFailed:

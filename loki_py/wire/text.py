@@ -1,4 +1,4 @@
-"""Repair bytes that are not UTF-8, and JSON with unpaired surrogates.
+"""Repair bytes that are not UTF-8, and JSON with lone surrogates or raw controls.
 
 One invalid character must not fail a client's batch, so U+FFFD replaces it.
 """
@@ -11,6 +11,7 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
+from loki_py.base.encoding.expansion import Reserve, unreserved
 from loki_py.model.batch import Rows
 
 T = TypeVar("T")
@@ -24,6 +25,10 @@ _HALVES[list(b"cdefCDEF")] = _SECOND_HALF
 _IS_HEX = np.isin(np.arange(256), list(b"0123456789abcdefABCDEF"))
 _ESCAPE_BYTES = len(r"\ud83d")
 _REPLACEMENT = np.frombuffer(rb"\ufffd", np.uint8)
+_CONTROL = re.compile(rb"[\x00-\x1f]")
+_ESCAPED_CONTROL = re.compile(rb"\\[\x00-\x1f]")
+_OBJECT = re.compile(rb"\s*\{")
+_SPACE = ord(" ")
 
 
 def valid_utf8_of(data: bytes) -> bytes:
@@ -57,6 +62,30 @@ def valid_json_of(body: bytes) -> bytes:
     for offset, byte in enumerate(_REPLACEMENT):
         valid[at + offset] = byte
     return valid.tobytes()
+
+
+def with_escaped_controls(body: bytes, reserve: Reserve = unreserved) -> bytes:
+    """Escape the raw control characters, such as tabs, in the strings of a JSON object.
+
+    The body comes back unchanged if it has none, or if that cannot make it valid.
+    """
+    if not (_OBJECT.match(body) and _CONTROL.search(body)):
+        return body
+    # Once escapes are blanked, each quote begins or ends a string.
+    blanked = body.replace(b"\\\\", b"  ").replace(b'\\"', b"  ")
+    codes = np.frombuffer(blanked, np.uint8)
+    is_raw = np.logical_xor.accumulate(codes == ord('"'))
+    is_raw &= codes < _SPACE
+    if not is_raw.any() or _ESCAPED_CONTROL.search(blanked):
+        return body
+    reserve(2 * (len(body) + _ESCAPE_BYTES * int(np.count_nonzero(codes < _SPACE))))
+    spaced = np.frombuffer(body, np.uint8).copy()
+    for code in b"\t\n\r":  # between strings, these are white space
+        spaced[(codes == code) & ~is_raw] = _SPACE
+    escaped = spaced.tobytes()
+    for code in range(_SPACE):
+        escaped = escaped.replace(bytes([code]), b"\\u%04x" % code)
+    return escaped
 
 
 def decode_json(body: bytes, decode: Callable[[bytes], T]) -> T:

@@ -69,7 +69,7 @@ def test_wrong_entry_is_named_by_its_place_among_streams_and_nulls(entry, advice
         (b"", "the body is empty"),
         (b"body.json", "the body is the name of a file"),
         (b"--x\r\nContent-Disposition: form-data\r\n\r\n" + PUSH, "the body is a form"),
-        (PUSH.replace(b'"x"', b'"x\ny"'), '"x<U+000A>y"]]}]}`'),
+        (PUSH.replace(b'"x"', b'"x"\ny'), '"x"<U+000A>y]]}]}`'),
         (PUSH.replace(b"values", b"value"), "the key value at byte 36 is unknown"),
         ({"streams": [{"labels": "{}", "entries": [{}]}]}, "to /api/prom/push"),
         ({"streams": [{"stream": {"values": [["1", "x"]]}}]}, "the key values at byte"),

@@ -1,6 +1,7 @@
 """The JSON kernel decodes a push like the Python fallback, or declines the body."""
 
 import json
+import re
 
 import pytest
 from hypothesis import example, given, settings
@@ -64,6 +65,71 @@ def test_json_escapes_are_decoded():
     body = b'{"streams":[{"stream":{},"values":[["-7","%s"]]}]}' % line.encode()
 
     assert columns_of([body], "json").line.to_pylist() == ['"\\/\b\f\n\r\té€😀']
+
+
+CONTROLS = "".join(map(chr, range(32)))
+
+
+def with_raw_controls(value, indent=None):
+    """Return JSON in which only quotes and backslashes are escaped."""
+    text = json.dumps(value, ensure_ascii=False, indent=indent)
+    return re.sub(
+        r'\\(?:["\\]|(u....|.))',
+        lambda found: json.loads(f'"{found[0]}"') if found[1] else found[0],
+        text,
+    ).encode()
+
+
+@settings(max_examples=100, deadline=None)
+@given(streams, st.sampled_from([None, "\t"]))
+@example([{"stream": {"a": CONTROLS}, "values": [("1", CONTROLS, {"b": CONTROLS})]}], 1)
+def test_raw_control_characters_mean_the_same_as_their_escapes(found, indent):
+    body = with_raw_controls({"streams": found}, indent)
+
+    assert by_columns(body) == by_objects(body) == decoded(body_of(found))
+
+
+def test_raw_tabs_do_not_leave_the_kernel(monkeypatch):
+    stream = {"stream": {"a": "\t"}, "values": [("1", "\tat", {"b": "\t"})]}
+    bodies = [body_of(PLAIN), with_raw_controls({"streams": [stream]})]
+    monkeypatch.delattr(JsonDecoder, "decode")
+
+    assert DECODER.decode_all(bodies).batch.line.to_pylist()[-1] == "\tat"
+
+
+def test_legacy_body_may_have_raw_control_characters():
+    entry = {"ts": "2026-01-01T00:00:00Z", "line": CONTROLS}
+    body = with_raw_controls({"streams": [{"labels": '{a="b"}', "entries": [entry]}]})
+
+    assert DECODER.decode_legacy(body).line.to_pylist() == [CONTROLS]
+
+
+@pytest.mark.parametrize("end", [b"\0", b"}", b" \xff\n"])
+@pytest.mark.parametrize("line", [b"x", b"\xff\t"])
+def test_stray_bytes_after_the_object_are_ignored(line, end):
+    body = b'{"streams":[{"stream":{},"values":[["1","%s"]]}]}' % line
+
+    assert decoded(body + end) == by_columns(body)
+
+
+def test_second_object_is_refused_instead_of_lost():
+    assert "trailing characters" in decoded(body_of(PLAIN) + b"\n" + body_of(PLAIN))
+
+
+def test_keys_may_have_capitals_where_loki_allows_that():
+    entry = {"TS": "2026-01-01T00:00:00Z", "Line": '{"Line": 1}'}
+    legacy = json.dumps({"Streams": [{"Labels": '{a="b"}', "Entries": [entry]}]})
+    body = body_of(PLAIN)
+
+    assert decoded(body.replace(b"streams", b"Streams")) == decoded(body)
+    assert DECODER.decode_legacy(legacy.encode()).line.to_pylist() == [entry["Line"]]
+
+
+@pytest.mark.parametrize("entry", [b'["1","\t\\\t"]', b'["1",\x01"\t"]', b'["1","\t]'])
+def test_raw_control_character_does_not_hide_a_mistake(entry):
+    body = b'{"streams":[{"stream":{},"values":[%s]}]}' % entry
+
+    assert decoded(body).startswith(push_json.PREFIX)
 
 
 @settings(max_examples=100, deadline=None)

@@ -281,7 +281,7 @@ def test_an_invalid_legacy_timestamp_is_rejected(time):
         "[]",
         "1",
         '{"streams":[{"stream":{"a":"b"},"values":[["1","x"]]}',
-        '{"streams":[{"stream":{"a":"b"},"values":[["1","x"]]}]} trailing',
+        '{"streams":[{"stream":{"a":"b"},"values":[["1","x"]]}]} {"trailing": 1}',
         '{"streams":' + "[" * 100_000,
         '{"x":' * 100_000,
         # Since Python 3.14, only the size of the stack limits the depth.

@@ -120,10 +120,14 @@ static inline const u8 *copy_escape(const u8 *at, u8 **to) {
     return at + 2;
 }
 
-/* Return a bitmask of the quotes, backslashes and control characters in the next STEP bytes. */
+/* Return a bitmask of the quotes, backslashes and control characters in the next STEP bytes.
+ * A file that defines RAW_CONTROLS takes control characters in strings as text. */
 static inline u32 string_stops(const u8 *at) {
-    v128_t control = wasm_u8x16_lt(wasm_v128_load(at), all(' '));
-    return wasm_i8x16_bitmask(equal(at, all('"')) | equal(at, all('\\')) | control);
+    v128_t stops = equal(at, all('"')) | equal(at, all('\\'));
+#ifndef RAW_CONTROLS
+    stops |= wasm_u8x16_lt(wasm_v128_load(at), all(' '));
+#endif
+    return wasm_i8x16_bitmask(stops);
 }
 
 /* Copy a string without its quotes and escapes. */

@@ -4,6 +4,7 @@
  *
  * An entry may have a third element, an object of strings with its structured metadata. A body of
  * any other form, valid or not, is reported as MALFORMED and left to the caller to decode. */
+#define RAW_CONTROLS
 #include "json.h"
 #include "push.h"
 
