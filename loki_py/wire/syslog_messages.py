@@ -1,10 +1,11 @@
 """Parse syslog messages into columns, with `syslog_messages.c`. Pure.
 
-    message := ["<" priority ">"] (rfc5424 | rfc3164)
+    message := ["<" priority ">"] (rfc5424 | rfc3164 | coded)
     rfc5424 := "1" time host program procid msgid ("-" | element+) [line]
     element := "[" id["@" number] (name '="' value '"')* "]"
     rfc3164 := [[cisco | "1"] time [":" | [time] host [host]]] [tag] line
-    cisco   := [number ":"] [host ":"] [number ":"]
+    coded   := [time] cisco [uptime ":"] "%" facility "-" digit "-" text
+    cisco   := [number ":"] [host ":"] [number ":"] [card ":"]
     tag     := program ["[" procid "]"] ":"
     time    := date clock [zone]
 

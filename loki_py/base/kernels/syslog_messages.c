@@ -191,9 +191,15 @@ static void find_later_tag(struct span in, struct message *m) {
         m->field[PROGRAM] = found.field[PROGRAM], m->field[PROCID] = procid;
 }
 
-/* A timestamp, perhaps after Cisco's mark for a clock that is not synchronized. */
+static bool begins_with(struct span in, const char *text) { return take(&in, text); }
+
+/* A timestamp, perhaps after Cisco's name of a card, such as `RP/0/RP0/CPU0:`, or its mark for a
+ * clock that is not synchronized. */
 static bool take_marked_stamp(struct span *in, struct calendar calendar, struct message *m) {
-    struct span rest = *in;
+    struct span rest = *in, card;
+    if (!(take_word(&rest, ":", NAME_BYTES_MAX, &card) && take(&rest, ":") &&
+          card.end - card.at > 5 && begins_with((struct span){card.end - 5, card.end}, "/CPU")))
+        rest = *in;
     take_any(&rest, "*.");
     if (!take_stamp(&rest, calendar, m))
         return false;
@@ -211,7 +217,49 @@ static bool take_sequence(struct span *in) {
     return true;
 }
 
-static bool begins_with(struct span in, const char *text) { return take(&in, text); }
+/* Cisco's time since the start: `00:01:02: `, `1d02h: `, `3w4d: ` or `1y3w: `. */
+static bool take_uptime(struct span *in) {
+    struct span rest = *in, clock = *in;
+    struct stamp unused = {0};
+    int number;
+    if (take_clock(&clock, &unused))
+        rest = clock;
+    else if (!(take_number(&rest, 1, 2, &number) && take_any(&rest, "ywd") &&
+               take_number(&rest, 1, 2, &number) && take_any(&rest, "wdh")))
+        return false;
+    if (!take(&rest, ": "))
+        return false;
+    *in = rest;
+    return true;
+}
+
+/* Cisco's code of a message, which has a severity between hyphens: `%LINK-3-UPDOWN`. */
+static bool begins_with_code(struct span in) {
+    struct span part;
+    if (!take(&in, "%"))
+        return false;
+    while (take_word(&in, "-:", NAME_BYTES_MAX, &part) && take(&in, "-"))
+        if (part.end - part.at == 1 && is_digit(*part.at))
+            return true;
+    return false;
+}
+
+/* What Cisco writes before a code, apart from a date. Nothing else tells `host: ` from a tag. */
+static bool take_until_code(struct span *in, struct message *m) {
+    struct span rest = *in;
+    struct message found = *m;
+    take_sequence(&rest);
+    take_sequence(&rest);
+    if (!take_uptime(&rest) && take_host(&rest, &found)) {
+        take(&rest, ": ");
+        take_sequence(&rest);
+        take_uptime(&rest);
+    }
+    if (!begins_with_code(rest))
+        return false;
+    *in = rest, *m = found;
+    return true;
+}
 
 /* Everything up to the end of the timestamp; the caller must restore the span and the message. */
 static bool take_until_stamp(struct span *in, struct calendar calendar, struct message *m) {
@@ -244,7 +292,7 @@ static bool take_after_stamp(struct span *in, struct calendar calendar, struct m
     if (m->instant.form == BSD && is_digit(*rest.at) && take_stamp(&rest, calendar, &exact) &&
         exact.instant.form == ISO && take(&rest, " "))
         *in = rest, *m = exact, m->instant.form = BSD;
-    if (take_tag(in, m))
+    if ((may_have_host && take_until_code(in, m)) || take_tag(in, m))
         return true;
     if (may_have_host && !begins_with(*in, "last message repeated") && take_host(in, m)) {
         take_again(in, m->field[HOST]);
@@ -266,7 +314,7 @@ static void read_3164(struct span in, struct calendar calendar, struct message *
         (take_after_stamp(&rest, calendar, &found) || found.instant.form == BSD ||
          (found.instant.form == ISO && has_priority)))
         in = rest, *m = found;
-    else if (has_priority)
+    else if (has_priority && !take_until_code(&in, m))
         take_tag(&in, m);
     m->field[LINE] = in;
 }

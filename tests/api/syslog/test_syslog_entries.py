@@ -172,6 +172,47 @@ def test_header_gives_the_stream_and_the_time(message, host, program, time_ns, l
 
 
 @pytest.mark.parametrize(
+    ("header", "host", "program", "time_ns"),
+    [
+        ("7: sw1: 000012: 2y10w:", "sw1", "syslog", NOW_NS),
+        ("7: sw1: 3w4d:", "sw1", "syslog", NOW_NS),
+        ("7: 10.0.0.9: 1d02h:", "10.0.0.9", "syslog", NOW_NS),
+        ("sw1: 00:01:02.250:", "sw1", "syslog", NOW_NS),
+        ("7: sw1: 000012:", "sw1", "syslog", NOW_NS),
+        ("7: sw1:", "sw1", "syslog", NOW_NS),
+        ("7: 000012: 2y10w:", SENDER, "syslog", NOW_NS),
+        ("7: 00:01:02:", SENDER, "syslog", NOW_NS),
+        ("3w4d:", SENDER, "syslog", NOW_NS),
+        ("7:", SENDER, "syslog", NOW_NS),
+        ("fw1:", "fw1", "syslog", NOW_NS),
+        ("fw1 :", "fw1", "syslog", NOW_NS),
+        ("fw1", "fw1", "syslog", NOW_NS),
+        ("Mar 01 2024 10:00:00 fw1:", "fw1", "syslog", TEN_NS),
+        ("Mar 01 2024 10:00:00 10.0.0.9:", "10.0.0.9", "syslog", TEN_NS),
+        (f"{TIME} fw1:", "fw1", "syslog", TEN_NS),
+        ("7: r1 RP/0/RP0/CPU0:Mar  1 10:00:00 UTC: ifmgr[3]:", "r1", "ifmgr", TEN_NS),
+        ("7: LC/0/1/CPU0:Mar  1 10:00:00 UTC: ifmgr[3]:", SENDER, "ifmgr", TEN_NS),
+        ("Mar  1 10:00:00 sw1 Ebra:", "sw1", "Ebra", TEN_NS),
+        ("Mar  1 10:00:00 agent[3]:", SENDER, "agent", TEN_NS),
+        ("7: sw1: Mar  1 10:00:00: agent:", "sw1", "agent", TEN_NS),
+    ],
+)
+@pytest.mark.parametrize("line", ["%LINK-3-UPDOWN: up", "%ASA-session-6-302013: up"])
+def test_header_before_ciscos_code_gives_the_host(header, host, program, time_ns, line):
+    labels = f'{{host="{host}", service_name="{program}"}}'
+
+    assert rows(f"<189>{header} {line}")[0][:3] == (labels, time_ns, line)
+
+
+@pytest.mark.parametrize("line", ["%CPU is 90", "%s-%d: lost", "%used-10-20", "%a-1"])
+@pytest.mark.parametrize("stamp", ["", "Mar  1 10:00:00 "])
+def test_program_before_another_percent_sign_is_no_host(stamp, line):
+    [(labels, _, found, _)] = rows(f"<14>{stamp}top: {line}")
+
+    assert (labels, found) == (f'{{host="{SENDER}", service_name="top"}}', line)
+
+
+@pytest.mark.parametrize(
     "stamp",
     [
         "2024-03-01T05:00:00 -0500",
