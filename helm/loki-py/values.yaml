@@ -20,7 +20,7 @@ image:
   # sha256:…; takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
-  # Names of secrets: [{name: registry}]
+  # Names of secrets, for all pods of the chart: [{name: registry}]
   pullSecrets: []
 
 # Settings for loki-py. Its configuration keys are listed in config/loki-py.yaml.
