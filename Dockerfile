@@ -5,10 +5,12 @@
 #   docker build --tag loki-py .
 #   docker run --publish 3100:3100 --volume logs:/var/loki-py loki-py
 #
-# Every package from the package index is pinned with its hash in requirements.lock.
+# It has the extras azure, gcs, login and redis. Add others with --build-arg EXTRAS=lake,mcp.
+#
+# Every package from the package index is pinned with its hash in the two lock files.
 # Packages are downloaded and verified first, and then installed without the index.
 
-ARG PYTHON_IMAGE=python:3.11.11-slim-bookworm
+ARG PYTHON_IMAGE=python:3.11.17-slim-trixie
 
 FROM ${PYTHON_IMAGE} AS build
 
@@ -19,9 +21,11 @@ ENV PIP_DISABLE_PIP_VERSION_CHECK=1 \
 WORKDIR /build
 
 # Download dependencies first, so that this layer stays cached when only the code changes.
-COPY requirements.lock ./
+ARG EXTRAS=""
+COPY requirements.lock requirements-extras.lock ./
 RUN pip download --quiet --require-hashes --no-deps --only-binary :all: \
-        --requirement requirements.lock --dest wheels
+        --requirement requirements.lock ${EXTRAS:+--requirement requirements-extras.lock} \
+        --dest wheels
 
 COPY pyproject.toml README.md LICENSE ./
 COPY loki_py/ loki_py/
@@ -30,7 +34,7 @@ RUN python -m venv tools \
     && tools/bin/python -m hatchling build --target wheel --directory wheels \
     && python -m venv --without-pip /opt/loki-py \
     && pip --python /opt/loki-py/bin/python install --quiet \
-        --no-index --find-links wheels "loki-py[azure,gcs,login,redis]" \
+        --no-index --find-links wheels "loki-py[azure,gcs,login,redis${EXTRAS:+,$EXTRAS}]" \
     && /opt/loki-py/bin/loki-py version
 
 FROM ${PYTHON_IMAGE}

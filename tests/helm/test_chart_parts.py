@@ -299,3 +299,21 @@ def test_release_notes_name_only_services_that_exist(name):
     assert services
     for service in services:
         named(name, "Service", service)
+
+
+def test_release_notes_say_which_image_the_lake_needs():
+    lake = {"loki": {"config": {"lake": {"enabled": True}}}}
+
+    assert "--build-arg EXTRAS=lake" in notes(lake)
+    assert "EXTRAS" not in notes({})
+
+
+@each_set
+def test_every_pod_gets_the_pull_secrets(name):
+    secrets = [{"name": "mirror"}]
+
+    objects = rendered(merged(VALUE_SETS[name], {"image": {"pullSecrets": secrets}}))
+
+    specs = [i["spec"]["template"]["spec"] for i in objects if i["kind"] in WORKLOADS]
+    assert specs
+    assert [spec.get("imagePullSecrets") for spec in specs] == [secrets] * len(specs)

@@ -1,10 +1,15 @@
 """The Dockerfile: pinned base image, hash-locked packages, non-root user.
 
-No container runtime is available, so these tests check the file's text.
+No container runtime is available, so these tests check the file's text. A nightly one
+runs the commands of the build stage in a folder.
 """
 
 import json
+import os
 import re
+import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -74,6 +79,37 @@ def test_packages_come_from_the_lock_file_with_their_hashes():
     assert len(pins) == len(re.findall(r"^[^\s#]", lock, re.MULTILINE))
 
 
+def test_image_gets_the_extras_in_the_versions_that_the_tests_use():
+    def pins_in(*suffixes):
+        text = "".join((ROOT / f"requirements{s}.lock").read_text() for s in suffixes)
+        return set(re.findall(r"^\S+==\S+", text, re.MULTILINE))
+
+    assert set() < pins_in("-extras") <= pins_in("-test", "-dev")
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("extras", ["", "lake,mcp"])
+def test_build_stage_installs_the_extras_that_are_asked_for(extras, tmp_path):
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    environment = os.environ | {"PATH": path, "EXTRAS": extras, "PYTHONPATH": ""}
+    for word, rest in BUILD:
+        for name in rest.split()[:-1] if word == "COPY" else ():
+            copy = shutil.copytree if name.endswith("/") else shutil.copy
+            copy(ROOT / name, tmp_path / name)
+        if word == "RUN":
+            command = ["sh", "-c", rest.replace("/opt/loki-py", f"{tmp_path}/opt")]
+            subprocess.run(command, cwd=tmp_path, env=environment, check=True)
+
+    def has(module):
+        command = [tmp_path / "opt/bin/python", "-I", "-c", f"import {module}"]
+        return subprocess.run(command, capture_output=True).returncode == 0
+
+    assert all(map(has, ["obstore", "google.auth", "authlib", "redis"]))
+    modules = ["pyiceberg.manifest", "duckdb", "fsspec", "clickhouse_connect", "mcp"]
+    assert list(map(has, modules)) == [bool(extras)] * len(modules)
+
+
 def test_pip_install_never_uses_the_package_index():
     for run in (rest for word, rest in ALL if word == "RUN"):
         for command in run.split("&&"):
@@ -86,7 +122,7 @@ def test_pip_install_never_uses_the_package_index():
 def test_lock_file_is_copied_before_the_source_code():
     copies = [rest for word, rest in BUILD if word == "COPY"]
 
-    assert copies[0] == "requirements.lock ./"
+    assert copies[0] == "requirements.lock requirements-extras.lock ./"
     assert copies[-1].startswith("loki_py/")
 
 
