@@ -1,4 +1,4 @@
-# The cluster of docs/operate/cluster-setup.md in containers, with MinIO and Grafana:
+# The cluster of docs/operate/cluster-setup.md in containers, with SeaweedFS and Grafana:
 #
 #   docker compose up --build
 #
@@ -10,13 +10,12 @@
 #   lpy_demo_team_b     team-b   read, write
 #   lpy_demo_operator   all      read, write, admin
 #
-# This file is checked with `docker compose config`, and its settings with loki-py. It has
-# not been run in Docker.
+# It has not been run in Docker; docs/reference/tested-recipes.md says what the tests run.
 name: loki-py
 
 x-environment: &environment
   ADDRESS: 0.0.0.0  # a member then advertises the address of its container
-  S3_ENDPOINT: http://minio:9000
+  S3_ENDPOINT: http://seaweedfs:8333
   S3_REGION: us-east-1
   S3_BUCKET: logs
   S3_ACCESS_KEY: loki-py-demo
@@ -35,7 +34,10 @@ x-member: &member
     - {source: loki-py, target: /etc/loki-py/loki-py.yaml}
     - {source: overrides, target: /etc/loki-py/overrides.yaml}
     - {source: tokens, target: /etc/loki-py/tokens.yaml}
-  depends_on: [etcd, minio, memcached]
+  depends_on:
+    etcd: {condition: service_started}
+    memcached: {condition: service_started}
+    seaweedfs: {condition: service_healthy}
   restart: unless-stopped
   stop_grace_period: 60s
 
@@ -67,14 +69,31 @@ services:
     volumes: ["etcd:/data"]
     restart: unless-stopped
 
-  minio:
-    image: minio/minio:RELEASE.2025-01-20T14-49-07Z
-    # A folder in MinIO's data directory is a bucket.
-    entrypoint: [sh, -c, "mkdir -p /data/logs && exec minio server /data"]
+  seaweedfs:
+    image: chrislusf/seaweedfs:4.18
+    command:
+      - server
+      - -dir=/data
+      - -ip=127.0.0.1  # only S3 checks keys, so the other parts stay in the container
+      - -s3
+      - -s3.ip.bind=0.0.0.0
+      - -s3.port=8333
+      - -s3.port.iceberg=0
+      - -master.telemetry=false
+      - -master.volumeSizeLimitMB=64
+      - -volume.max=0  # as many volumes as fit on the disk
     environment:
-      MINIO_ROOT_USER: loki-py-demo
-      MINIO_ROOT_PASSWORD: loki-py-demo-secret
-    volumes: ["minio:/data"]
+      AWS_ACCESS_KEY_ID: loki-py-demo
+      AWS_SECRET_ACCESS_KEY: loki-py-demo-secret
+    healthcheck:
+      # Create the bucket if it is missing; members do not start without it.
+      test: >-
+        bucket() { curl --fail --silent --aws-sigv4 aws:amz:us-east-1:s3
+        --user "$$AWS_ACCESS_KEY_ID:$$AWS_SECRET_ACCESS_KEY" "$$@" http://127.0.0.1:8333/logs; };
+        bucket --head || bucket --request PUT
+      interval: 5s
+      start_period: 2m
+    volumes: ["seaweedfs:/data"]
     restart: unless-stopped
 
   memcached:
@@ -91,7 +110,7 @@ services:
     restart: unless-stopped
 
   grafana:
-    image: grafana/grafana
+    image: grafana/grafana:13.3.1
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_ANONYMOUS_ORG_ROLE: Editor
@@ -100,7 +119,7 @@ services:
     ports: ["127.0.0.1:3000:3000"]
     restart: unless-stopped
 
-volumes: {logs-1: {}, logs-2: {}, logs-3: {}, etcd: {}, minio: {}}
+volumes: {logs-1: {}, logs-2: {}, logs-3: {}, etcd: {}, seaweedfs: {}}
 
 configs:
   loki-py: {file: deploy/loki-py.yaml}
@@ -131,10 +150,18 @@ configs:
           server logs-1:3100 resolve backup max_fails=0;
           server logs-2:3100 resolve backup max_fails=0;
           server logs-3:3100 resolve backup max_fails=0;
+          keepalive 64;
+      }
+      map $$http_upgrade $$loki_py_connection {
+          default upgrade;
+          "" "";
       }
       server {
           listen 3100;
           client_max_body_size 100m;
+          large_client_header_buffers 4 32k;
+          proxy_buffer_size 16k;
+          proxy_buffers 4 16k;
           location ~ ^/(ingester/|flush|metrics|log_level) { return 404; }
           location / {
               proxy_pass http://loki_py;
@@ -142,7 +169,7 @@ configs:
               proxy_set_header Host $$http_host;
               proxy_set_header X-Forwarded-For $$remote_addr;
               proxy_set_header Upgrade $$http_upgrade;
-              proxy_set_header Connection $$http_connection;
+              proxy_set_header Connection $$loki_py_connection;
               proxy_connect_timeout 2s;
               proxy_read_timeout 5m;
               proxy_next_upstream error timeout http_503 non_idempotent;

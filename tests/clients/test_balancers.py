@@ -103,3 +103,21 @@ def test_push_passes_a_member_that_hangs(name, tmp_path):
     with balancer(name, tmp_path, "hanging") as client:
         client.timeout = 60
         assert [pushed(client) for _ in range(3)] == [204] * 3
+
+
+@pytest.mark.parametrize("name", CONFIGS)
+def test_query_for_hundreds_of_pods_reaches_a_member(name, tmp_path):
+    pods = "|".join(f"checkout-7d9f8b6c5d-{number:05}" for number in range(800))
+
+    with balancer(name, tmp_path, "ready") as client:
+        response = client.get("query_range", params={"query": f'{{pod=~"{pods}"}}'})
+
+    assert response.status_code == 503
+
+
+def test_configurations_differ_only_in_addresses_and_tls():
+    def directives(text):
+        own = r"#.*|(resolver|zone|listen|server_name|ssl_cert\w+) .*| resolve\b"
+        return re.sub(own, "", text.replace("10.0.0.", "logs-")).split()
+
+    assert directives(CONFIGS["compose"]) == directives(CONFIGS["deploy"])

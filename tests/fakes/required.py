@@ -30,6 +30,7 @@ CONDA_FORGE = {
     "kube-controller-manager": "kubernetes-server",
     "nginx": "nginx",
     "trino-server": "trino-server",
+    "weed": "seaweedfs",
 }
 NPM = {"azurite-blob": "azurite"}
 _MISSING = " is not installed"
