@@ -24,6 +24,7 @@ DEBIAN = {
     "etcd": "etcd-server",
     "memcached": "memcached",
     "openssl": "openssl",
+    "rsyslogd": "rsyslog-gnutls",  # for tests; installing it would remove syslog-ng
 }
 CONDA_FORGE = {
     "curl": "curl",
@@ -122,7 +123,8 @@ def _from_debian(name: str, scratch: Path) -> None:
     _run(*apt, "install", "--download-only", "--reinstall", DEBIAN[name])
     for package in archives.glob("*.deb"):
         _run("dpkg-deb", "--extract", str(package), str(root))
-    _run("test", "-x", str(program := root / "usr" / "bin" / name))
+    program = next(root.glob(f"usr/sbin/{name}"), root / "usr" / "bin" / name)
+    _run("test", "-x", program)
     libraries = ":".join(map(str, root.glob("**/lib/*-linux-*")))
     wrapper = FOLDER / "bin" / name
     wrapper.write_text(
