@@ -41,11 +41,11 @@ scrape_configs:
       - targets: [localhost]
         labels: {app: web, __path__: /var/log/*.log}`,
     OpenTelemetry: `exporters:
-  otlphttp:
+  otlp_http:
     endpoint: ${address}/otlp${tenant && `\n    headers: {X-Scope-OrgID: ${quoted}}`}
 service:
   pipelines:
-    logs: {receivers: [otlp], exporters: [otlphttp]}`,
+    logs: {receivers: [otlp], exporters: [otlp_http]}`,
     "Python logging": `import logging
 from loki_py.client import LokiHandler
 
