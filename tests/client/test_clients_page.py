@@ -24,10 +24,12 @@ def test_documented_client_versions_match_the_pinned_versions():
     lock = "".join(path.read_text() for path in ROOT.glob("requirements*.lock"))
     pinned = dict(re.findall(r"(?m)^([\w-]+)==(\S+)", lock))
     pinned |= json.loads((FOLDER / "node" / "package.json").read_text())["dependencies"]
+    table = (ROOT / "docs/reference/tested-recipes.md").read_text()
 
-    documented = re.findall(r"(?m)^\| \[([\w-]+)[^|]*\| (\d[\d.]+) \|", PAGE)
+    row = r"(?m)^\| \[([\w-]+)\]\(\S*logging-libraries[^|]*\| (\d[\d.]+) \|"
+    documented = re.findall(row, table)
 
-    assert len(documented) == 6
+    assert len(documented) == 5
     assert documented == [(name, pinned[name]) for name, _ in documented]
 
 
