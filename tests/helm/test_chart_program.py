@@ -97,6 +97,16 @@ def test_security_values_reach_the_process_with_secrets_from_the_environment():
     assert login.cookie_secret.get_secret_value() == "LOGIN_COOKIE_SECRET" * 2
 
 
+def test_values_keep_their_backslashes_and_dollar_signs():
+    labels = {"a": r"ca$$h \\.tmp \/ \d", "b": "${POD} $${POD}", "c": "\t\\"}
+    objects = rendered({"loki": {"config": {"ruler": {"external_labels": labels}}}})
+    [text] = (o["data"]["loki-py.yaml"] for o in objects if o["kind"] == "ConfigMap")
+
+    config = parse_config(text, environment={"POD": "p"})
+
+    assert config.ruler.external_labels == labels | {"b": "p ${POD}"}
+
+
 def test_default_install_is_one_process_without_s3_or_etcd():
     [(config, ring)] = started("defaults", "single-binary")
 

@@ -6,6 +6,8 @@ environment (--config.expand-env) or from --set. It contains no secrets.
 {{- define "loki-py.config" -}}
 {{- $written := include "loki-py.configWritten" . | fromYaml -}}
 {{- $text := toYaml (mergeOverwrite $written .Values.loki.config) -}}
+{{- /* The expansion halves these pairs, and the values must keep them. */ -}}
+{{- $text = $text | replace "\\" "\\\\" | replace "$$" "$$$$" | replace "$$$${" "$${" -}}
 {{- /* Quoted, so that YAML does not parse an address or a password as a number. */ -}}
 {{- range $name := list "POD_NAME" "POD_IP" "ZONE" "ETCD_PASSWORD" "LOGIN_CLIENT_SECRET" "LOGIN_COOKIE_SECRET" -}}
 {{- $text = replace (printf "FROM_ENV_%s" $name) (printf "'${%s}'" $name) $text -}}

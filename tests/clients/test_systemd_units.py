@@ -9,7 +9,7 @@ from fakes.required import require
 
 from launcher.member import PROGRAM
 
-DOCS = Path(__file__).parents[1] / "docs"
+DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {path.name: path.read_text() for path in DOCS.rglob("*.md")}
 UNITS = {
     name: block
