@@ -177,8 +177,7 @@ def _metadata_of(
         "last-partition-id": 999,
         "default-sort-order-id": 0,
         "sort-orders": [{"order-id": 0, "fields": []}],
-        # `gc.enabled` = false keeps engines from expiring snapshots or removing files.
-        "properties": {COMPLETE_PROPERTY: complete.isoformat(), "gc.enabled": "false"},
+        "properties": {COMPLETE_PROPERTY: complete.isoformat(), **state.properties},
         "current-snapshot-id": snapshot_id,
         "refs": {"main": {"snapshot-id": snapshot_id, "type": "branch"}},
         "snapshots": [snapshot],

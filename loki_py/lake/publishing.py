@@ -26,7 +26,13 @@ from loki_py.lake.snapshots import (
     snapshots_of,
     written_ns_of,
 )
-from loki_py.lake.table import LakeTable, SnapshotPart, SnapshotState, digest_of
+from loki_py.lake.table import (
+    PROPERTIES,
+    LakeTable,
+    SnapshotPart,
+    SnapshotState,
+    digest_of,
+)
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 
@@ -64,7 +70,7 @@ def write_snapshot(
     table = table_of(store, catalog, before.table)
     complete_ns = flushed_ns if table.missing_ns is None else table.missing_ns
     state = SnapshotState(
-        table, location, before.sequence, min(complete_ns, flushed_ns)
+        table, location, before.sequence, min(complete_ns, flushed_ns), PROPERTIES
     )
     if state != before:
         from loki_py.lake.iceberg import files_of  # noqa: PLC0415  # slow to import

@@ -14,8 +14,23 @@ TABLE = "logs"
 
 FIXED_COLUMNS = ("timestamp", "nanos", SERVICE, "labels", "line", REST)
 
+RESERVED_COLUMNS = (
+    "_file", "_pos", "_deleted", "_spec_id", "_partition",
+    "_row_id", "_last_updated_sequence_number",
+    "_change_type", "_change_ordinal", "_commit_snapshot_id",
+)  # fmt: skip
+"""The columns that Iceberg adds to scans; Spark fails on a table that has one too."""
+
 METADATA_COLUMNS_MAX = 1_000
 """Maximum number of structured metadata names that get their own table column."""
+
+PROPERTIES = {
+    # Keeps engines from expiring snapshots or removing files.
+    "gc.enabled": "false",
+    # Spark's vectorized reader in Iceberg 1.9 refuses the delta encoding of timestamps.
+    "read.parquet.vectorization.enabled": "false",
+}
+"""The properties that every table has."""
 
 
 class DataFile(Struct, frozen=True):
@@ -107,12 +122,15 @@ class SnapshotState(Struct, frozen=True):
     Attributes:
         location: the object store's base URL, to which object keys are appended.
         complete_ns: entries before this time are in the table.
+        properties: `PROPERTIES` when it was written, so that a release that changes
+            them also replaces the snapshots of idle tenants.
     """
 
     table: LakeTable
     location: str
     sequence: int
     complete_ns: int
+    properties: dict[str, str] = {}
 
 
 def digest_of(texts: Iterable[str]) -> str:
@@ -125,8 +143,9 @@ def columns_of(days: Iterable[TableDay], before: Mapping[str, str]) -> dict[str,
 
     If there are too many names, those that are columns in the most packs are chosen.
     A column keeps its name as long as it exists. A new column's name gets `_` appended
-    until it is unique; case is ignored, because some engines ignore it. Metadata names
-    that share a field id get no column, as readers could not tell their values apart.
+    until it is unique and not reserved; case is ignored, because some engines ignore
+    it. Metadata names that share a field id get no column, as readers could not tell
+    their values apart.
     """
     packs = Counter[str]()
     for day in days:
@@ -140,7 +159,9 @@ def columns_of(days: Iterable[TableDay], before: Mapping[str, str]) -> dict[str,
     )
     ranked = sorted(wanted, key=lambda name: (name not in ROLLUP_NAMES, -packs[name]))
     chosen = set(ranked[:METADATA_COLUMNS_MAX])
-    taken = {"", *FIXED_COLUMNS}
+    # Reserved names, which earlier releases published, must not displace other columns.
+    wanted.sort(key=lambda name: before.get(name, name).lower() in RESERVED_COLUMNS)
+    taken = {"", *FIXED_COLUMNS, *RESERVED_COLUMNS}
     columns = {}
     for name in filter(chosen.__contains__, wanted):
         column = before.get(name, name)

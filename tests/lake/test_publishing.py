@@ -1,6 +1,7 @@
 """The Iceberg table follows the index: no duplicates, no deleted or expired entries."""
 
 import contextlib
+import json
 from itertools import count
 from pathlib import Path
 
@@ -15,9 +16,10 @@ from loki_py.chunks.pack.schema import metadata_id_of
 from loki_py.compaction.catalog import pack_keys_of
 from loki_py.compaction.verify import CheckedCatalog
 from loki_py.errors import ConfigInvalid, Unavailable
+from loki_py.lake import publishing
 from loki_py.lake import table as tables
 from loki_py.lake.iceberg import COMPLETE_PROPERTY
-from loki_py.lake.snapshots import committed, current_state
+from loki_py.lake.snapshots import committed, current_state, key_of
 from loki_py.lake.sql import connect, live_table
 from loki_py.lake.table import SnapshotPart
 
@@ -206,6 +208,66 @@ async def test_metadata_columns_get_distinct_names_that_match_in_iceberg_and_sql
         assert ordered.select(list(wanted[0])).to_pylist() == wanted
         assert dict(ordered["metadata"][2].as_py())["name104"] == "104"
     assert by_sql.column_names == world.table().schema().as_arrow().names
+
+
+async def test_reserved_names_get_other_columns_with_their_own_values(world):
+    columns = {
+        "_file": "_file__",
+        "_file_": "_file_",
+        "_pos": "_pos_",
+        "_Deleted": "_Deleted_",
+        "_spec_id": "_spec_id_",
+        "_partition": "_partition_",
+        "_row_id": "_row_id_",
+        "_last_updated_sequence_number": "_last_updated_sequence_number_",
+        "_change_type": "_change_type_",
+        "_change_ordinal": "_change_ordinal_",
+        "_commit_snapshot_id": "_commit_snapshot_id_",
+        "file_path": "file_path",
+    }
+    flush(world.store, [({"app": "a"}, NOON, "", {n: n for n in columns})], now_ns=NOON)
+    await world.run()
+
+    with connect(world.store, live_table(world.space, "t"), "s3://bucket/") as database:
+        by_sql = database.sql("FROM logs").to_arrow_table()
+
+    for found in (world.table().scan().to_arrow(), by_sql):
+        [row] = found.to_pylist()
+        assert {row[column]: column for column in columns.values()} == columns
+
+
+@pytest.mark.parametrize(
+    "columns", [{"user": "user"}, {"_file": "_file__", "_file_": "_file_"}], ids=str
+)
+async def test_idle_table_of_an_earlier_release_is_corrected_once(
+    world, monkeypatch, columns
+):
+    flush(world.store, [({"app": "a"}, NOON, "", {n: n for n in columns})], now_ns=NOON)
+    with monkeypatch.context() as earlier:
+        earlier.setattr(tables, "RESERVED_COLUMNS", ())
+        earlier.setattr(publishing, "PROPERTIES", {})
+        await world.run(after=DAY)
+    old, packs = world.table(), world.objects("packs")
+    key = key_of("t", committed(world.snapshots())[-1], SnapshotPart.STATE)
+    state = json.loads(world.store.get(key))
+    del state["properties"]
+    world.store.delete(key)
+    world.store.put(key, json.dumps(state).encode())
+
+    for _ in range(2):
+        world.restart()
+        await world.run()
+
+    new = world.table()
+    assert world.objects("packs") == packs
+    assert new.last_sequence_number == old.last_sequence_number + 1
+    assert new.properties["read.parquet.vectorization.enabled"] == "false"
+    for name, column in columns.items():
+        assert (
+            new.schema().find_column_name(old.schema().find_field(name).field_id)
+            == column
+        )
+        assert new.scan().to_arrow()[column].to_pylist() == [name]
 
 
 async def test_sql_finds_all_values_of_a_name_wherever_packs_store_it(
