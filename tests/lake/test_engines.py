@@ -194,12 +194,18 @@ def test_iceberg_catalog_is_read_only(server):
         catalog.create_namespace("new")
 
 
+def test_catalog_tells_a_reader_not_to_report_its_scans(server):
+    assert catalog_of(server).properties["rest-metrics-reporting-enabled"] == "false"
+
+
 def test_examples_in_the_docs_run(server):
     commands = re.findall(r'^loki-py sql ((?:[^"\n]|"[^"]*")+)', PAGE, re.MULTILINE)
     printed = [sql_of(server, *shlex.split(each)).stdout for each in commands]
     port = server.settings["lake.flight_listen_port"]
     names = {"TOKEN": secret_of("shop")}
-    for code in re.findall(r"```python\n(.+?)```", PAGE, re.DOTALL):
+    # `test_spark_and_daft.py` runs the examples of the subsections.
+    page = re.sub(r"^### .+?(?=^## )", "", PAGE, flags=re.DOTALL | re.MULTILINE)
+    for code in re.findall(r"```python\n(.+?)```", page, re.DOTALL):
         local = code.replace("localhost:3100", f"127.0.0.1:{server.port}")
         exec(local.replace("localhost:8815", f"127.0.0.1:{port}"), names)
 

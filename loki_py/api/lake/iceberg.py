@@ -57,8 +57,9 @@ def _with_json_refusals(route: _Route[P]) -> _Route[P]:
 
 @router.get("/config")
 async def config() -> EncodedResponse:
-    """The catalog has no settings for its clients."""
-    return json_response({"defaults": {}, "overrides": {}})
+    """Tell clients not to report their scans, as the catalog refuses every POST."""
+    overrides = {"rest-metrics-reporting-enabled": "false"}
+    return json_response({"defaults": {}, "overrides": overrides})
 
 
 @router.get("/namespaces")
