@@ -100,7 +100,7 @@ def test_security_values_reach_the_process_with_secrets_from_the_environment():
 def test_values_keep_their_backslashes_and_dollar_signs():
     labels = {"a": r"ca$$h \\.tmp \/ \d", "b": "${POD} $${POD}", "c": "\t\\"}
     objects = rendered({"loki": {"config": {"ruler": {"external_labels": labels}}}})
-    [text] = (o["data"]["loki-py.yaml"] for o in objects if o["kind"] == "ConfigMap")
+    [text] = filter(None, (o.get("data", {}).get("loki-py.yaml") for o in objects))
 
     config = parse_config(text, environment={"POD": "p"})
 
