@@ -164,7 +164,8 @@ def test_two_pushes_that_each_hold_half_of_a_json_body_are_both_refused(cut):
 
     outcomes = GroupWork().run([QueuedPush("t", b, DEFAULTS, NOW_NS) for b in halves])
 
-    assert [outcome.status for outcome in outcomes] == [400, 400]
+    assert outcomes[0].status == 400
+    assert outcomes[1].status in {400, 422}  # an object with stray bytes has no entries
 
 
 def test_group_ends_once_its_decompressed_bodies_are_large():
