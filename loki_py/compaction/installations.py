@@ -127,9 +127,8 @@ class Installations:
         is_reread = self._misread and self.rules.overrides.limits_of(tenant).is_reread
         if is_reread and self._misread and rules.is_shorter_than(self._misread, tenant):
             return (
-                f"this release may read a shorter retention for '{tenant}' in the same "
-                "files than the last one did (docs/operate/upgrade.md); if that is "
-                f"right, run {CONFIRM_COMMAND}"
+                f"this release may read a shorter retention for '{tenant}' than the "
+                f"last; if that is right, run {CONFIRM_COMMAND}"
             )
         return ""
 

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from loki_py.config.limits import BlockedQuery
 from loki_py.logql import ast
+from loki_py.logql.printer import print_expr
 
 _FNV_OFFSET = 0x811C9DC5
 _FNV_PRIME = 0x01000193
@@ -16,9 +17,10 @@ def is_blocked(
     """Return whether a query is blocked.
 
     As in Loki, the first rule that matches the text decides, also if its types or tags
-    let the query pass.
+    let the query pass. The text counts as it was sent and in its printed form.
     """
-    rule = next((each for each in rules if _matches(each, text)), None)
+    texts = {text, print_expr(expr)} if rules else ()
+    rule = next((r for r in rules if any(_matches(r, each) for each in texts)), None)
     if rule is None or (rule.types and _type_of(expr) not in rule.types):
         return False
     given = {name.lower(): value.lower() for name, value in tags.items()}

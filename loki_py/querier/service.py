@@ -23,6 +23,7 @@ from loki_py.logql.parser import parse
 from loki_py.logql.plan import Leaf, LogPlan, MetricPlan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.label_policy import LabelPolicy
+from loki_py.model.matchers import Conditions
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
 from loki_py.model.stream_list import StreamList
 from loki_py.querier import limits as rules
@@ -209,12 +210,11 @@ class Querier:
 
         Raises: RequestRejected, Unavailable.
         """
-        span = self._metadata_span(tenant, request)
-        times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
+        groups, times = self._selection(tenant, request)
         async with self._deadline(tenant):
             found = [
                 await self._sources.labels(tenant, matchers, name=name, **times)
-                for matchers in matcher_groups(request.selectors)
+                for matchers in groups
             ]
         values = sorted(chain(*(each.value for each in found)))  # merges sorted runs
         warnings = warnings_of(found) + self._warnings()
@@ -227,9 +227,7 @@ class Querier:
 
         Raises: RequestRejected, Unavailable.
         """
-        groups = matcher_groups(request.selectors)
-        span = self._metadata_span(tenant, request)
-        times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
+        groups, times = self._selection(tenant, request)
         async with self._deadline(tenant):
             found = [await self._sources.series(tenant, g, **times) for g in groups]
         lists = [each.value for each in found]
@@ -238,15 +236,19 @@ class Querier:
         )
         return WithWarnings(series, warnings_of(found) + self._warnings())
 
-    def _metadata_span(
+    def _selection(
         self, tenant: str, request: MetadataRequest
-    ) -> rules.AllowedRange:
-        return rules.metadata_span(
+    ) -> tuple[Sequence[Conditions], dict[str, int]]:
+        """Return the selectors, none if the time is too old, and the allowed times."""
+        groups = matcher_groups(request.selectors)
+        span = rules.metadata_span(
             self._overrides.limits_of(tenant),
             start_ns=request.start_ns,
             end_ns=request.end_ns,
             now_ns=self._clock.now_ns(),
         )
+        times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
+        return groups if span.start_ns <= span.end_ns else (), times
 
     @asynccontextmanager
     async def _deadline(self, tenant: str) -> AsyncIterator[None]:

@@ -24,8 +24,8 @@ from loki_py.model.object_keys import ObjectKind
 from loki_py.storage import journal
 from loki_py.storage.filesystem import UNFINISHED_FOLDER
 
-NESTED_BLOCKS = "loki-py-blocks"
-"""The folder of the block files, if it is in that of the WAL."""
+IN_THE_WAL = "loki-py"
+"""The data directory, or the parent of the block files, inside the WAL's folder."""
 
 OBJECTS = "chunks"
 """The name of the object store's folder in a backup."""
@@ -191,8 +191,8 @@ def files_in(path: Path, place: str) -> list[str]:
 
 def _walked(folder: Path, place: str) -> Iterator[str]:
     for entry in _entries_of(folder):
-        if entry.name == NESTED_BLOCKS:
-            continue  # it has a place of its own
+        if (place, entry.name) == ("wal", IN_THE_WAL):
+            continue  # its folders have places of their own
         if entry.is_dir():
             yield from _walked(Path(entry), f"{place}/{entry.name}")
         elif entry.is_file():

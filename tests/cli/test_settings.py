@@ -26,14 +26,16 @@ def read(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("text", "existing", "folder"),
     [
-        (LOKIS + WAL, [], "volume/loki-py-blocks"),
-        (LOKIS + WAL + "common: {path_prefix: cache}", [], "volume/loki-py-blocks"),
+        (LOKIS + WAL, [], "volume/loki-py/blocks"),
+        (LOKIS + WAL + "common: {path_prefix: cache}", [], "volume/loki-py/blocks"),
         (LOKIS + WAL + "common: {path_prefix: .}", [], "./blocks"),
         (LOKIS + WAL, ["data/blocks"], "./data/blocks"),
         (LOKIS + "ingester: {wal: {dir: volume}, block_dir: own}", [], "own"),
+        (LOKIS + WAL, ["data/blocks", "data/is-backup"], "volume/loki-py/blocks"),
+        (LOKIS + WAL + "target: querier", [], "./data/blocks"),
         (LOKIS, [], "./data/blocks"),
         (WAL, [], "./data/blocks"),
-        (WAL, ["data/blocks", "volume/loki-py-blocks"], "volume/loki-py-blocks"),
+        (WAL, ["data/blocks", "volume/loki-py/blocks"], "volume/loki-py/blocks"),
     ],
 )
 def test_block_files_follow_lokis_wal_unless_they_exist_elsewhere(
@@ -45,8 +47,40 @@ def test_block_files_follow_lokis_wal_unless_they_exist_elsewhere(
     assert read(text)[0].block_directory == folder
 
 
+@pytest.mark.parametrize(
+    ("text", "existing", "folder"),
+    [
+        (LOKIS + WAL, [], "volume/loki-py"),
+        (LOKIS + WAL + "common: {path_prefix: cache}", [], "cache"),
+        (LOKIS + WAL, ["data/installation"], "./data"),
+        (LOKIS + WAL, ["data/blocks", "volume/loki-py/installation"], "volume/loki-py"),
+        (LOKIS + WAL, ["data/is-backup", "volume/loki-py/installation"], "./data"),
+    ],
+)
+def test_data_directory_follows_lokis_wal_unless_one_is_named_or_used(
+    read, tmp_path, text, existing, folder
+):
+    for name in existing:
+        (tmp_path / name).mkdir(parents=True)
+
+    assert read(text)[0].common.path_prefix == folder
+
+
+@pytest.mark.parametrize("common", ["", "common: {path_prefix: data}"])
+def test_block_files_are_not_left_behind_in_silence(read, tmp_path, common):
+    for name in (
+        "data/blocks/1-a.blocks",
+        "volume/loki-py/blocks",
+        "volume/loki-py/installation",
+    ):
+        (tmp_path / name).mkdir(parents=True)
+
+    with pytest.raises(ConfigInvalid, match="data/blocks has block files"):
+        read(LOKIS + WAL + common)
+
+
 def test_lokis_command_line_alone_makes_block_files_follow_the_wal(read):
-    assert read(WAL, like_loki=True)[0].block_directory == "volume/loki-py-blocks"
+    assert read(WAL, like_loki=True)[0].block_directory == "volume/loki-py/blocks"
 
 
 def test_block_files_outside_the_wals_volume_get_advice(read, tmp_path):
@@ -84,10 +118,10 @@ def test_error_under_both_readings_mentions_the_escapes(read):
 
 def test_empty_path_prefix_is_the_default_unless_the_root_has_data(read, monkeypatch):
     text = 'common: {path_prefix: ""}'
-    monkeypatch.setattr(os.path, "isdir", lambda _: False)
+    monkeypatch.setattr(os.path, "exists", lambda _: False)
     assert read(text)[0].wal_directory == "./data/wal"
 
-    monkeypatch.setattr(os.path, "isdir", lambda path: path == "/blocks")
+    monkeypatch.setattr(os.path, "exists", lambda path: path == "/blocks")
     assert read(text)[0].wal_directory == "/wal"
 
 

@@ -385,3 +385,11 @@ async def test_requests_for_labels_and_series_have_the_timeout_of_queries(make):
     for call in (querier.labels, querier.series):
         with pytest.raises(QueryTimeout):
             await call("t", MetadataRequest(NOW - 60 * S, NOW))
+
+
+async def test_time_beyond_the_lookback_has_no_labels_and_no_series(make):
+    querier = make(FakeIngester(BATCH), max_query_lookback="15s")
+    request = MetadataRequest(NOW - 60 * S, NOW - 25 * S)
+
+    for call in (querier.labels, querier.series):
+        assert len((await call("t", request)).value) == 0

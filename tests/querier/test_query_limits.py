@@ -175,6 +175,16 @@ def test_only_a_query_that_filters_has_the_type_filter(stages, kind):
     )
 
 
+@pytest.mark.parametrize(
+    "query", ['{app="a",env="p"}|=`x`', '{app = "a", env="p"} |= "x"']
+)
+def test_a_rule_also_matches_other_spellings_of_its_query(query):
+    printed = '{app="a", env="p"} |= "x"'
+
+    for rule in ({"pattern": printed}, {"hash": hash_of(printed)}):
+        assert "blocked" in rejection_message(check, query, blocked_queries=[rule])
+
+
 EXCEPTION = {"pattern": '{app="a"}', "types": "metric"}
 
 
