@@ -19,6 +19,7 @@ from loki_py.storage.backup import IN_THE_WAL
 
 _KEY = "ingester.wal.dir"
 _AT_THE_ROOT = ("/blocks", "/chunks")
+_SIGNS_OF_USE = ("blocks", "chunks", installation.NAME)
 
 
 def with_data_folders(config: Config, note: Note) -> Config:
@@ -41,7 +42,7 @@ def with_data_folders(config: Config, note: Note) -> Config:
             return config
         if not config.is_lokis:
             return config if is_given else _with_advice(config, note)
-    is_used = any(_exists(data / name) for name in ("blocks", installation.NAME))
+    is_used = any(_exists(data / name) for name in _SIGNS_OF_USE)
     is_restored = _exists(data / backups.MARK)
     if is_given or is_restored or (is_used and not _exists(own / installation.NAME)):
         return _with_blocks_in(own / "blocks", config, note, is_restored=is_restored)

@@ -64,7 +64,7 @@ async def test_registered_store_is_used_and_counts_as_remote(tmp_path, monkeypat
     assert wired.store.store is bucket
     assert wired.store.location() == "trial://b/logs/"
     assert not (tmp_path / "chunks").exists()
-    check_cluster(config)
+    check_cluster(config, {"ingester"})
 
 
 def test_configuring_two_object_stores_is_refused():

@@ -53,6 +53,7 @@ def test_block_files_follow_lokis_wal_unless_they_exist_elsewhere(
         (LOKIS + WAL, [], "volume/loki-py"),
         (LOKIS + WAL + "common: {path_prefix: cache}", [], "cache"),
         (LOKIS + WAL, ["data/installation"], "./data"),
+        (LOKIS + WAL, ["data/chunks"], "./data"),
         (LOKIS + WAL, ["data/blocks", "volume/loki-py/installation"], "volume/loki-py"),
         (LOKIS + WAL, ["data/is-backup", "volume/loki-py/installation"], "./data"),
     ],
