@@ -9,10 +9,11 @@ and `retention_log`), `ruler`, `feeder` and the optional `lake`, with extra `lis
 `status` reports what the `self_check` and its `probes` (with `etcd_servers` and
 `file_checks`) find. The HTTP `routes` are added after startup.
 
-`cluster` makes the process a cluster member, with `member_settings`, `membership`,
-`stateful_set`, `shared_formats` and `ring_metrics`. `machine` and `memory` manage host
-resources, `http_protocol` and `websockets` limit connections, and `stop_deadline`
-limits shutdown time. `body_process` and `merge_process` are worker processes;
-`store_checks`, `local_checks` and `backups` (with `backup_update`, `backup_losses` and
-`backup_checks`) implement CLI commands.
+`cluster` makes the process a member, from its `rings`, `routing`, `proofs` and
+`ring_ingester`; `serving` lets others call it. They use `member_settings`,
+`membership`, `stateful_set`, `shared_formats` and `ring_metrics`. `machine` and
+`memory` manage host resources, `http_protocol` and `websockets` limit connections, and
+`stop_deadline` limits shutdown time. `body_process` and `merge_process` are worker
+processes; `store_checks`, `local_checks` and `backups` (with `backup_update`,
+`backup_losses` and `backup_checks`) implement CLI commands.
 """

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 from prometheus_client import CollectorRegistry
 
@@ -14,6 +14,9 @@ from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
 from loki_py.distributor.refusal_log import RefusalLog
+
+if TYPE_CHECKING:
+    from loki_py.cluster.transport.dispatch import Calls
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -53,8 +56,10 @@ class Component(Generic[T_co]):
         services: started in this order, and stopped in reverse. A service shared by
             several components starts with the first of those components.
         checks: each returns a reason if the component is not ready.
+        calls: what it serves to the other members of a cluster.
     """
 
     backend: T_co
     services: Mapping[str, Service]
     checks: Sequence[ReadinessCheck] = ()
+    calls: "Sequence[Calls]" = ()

@@ -38,7 +38,7 @@ def compactor_component(
     Raises: ConfigInvalid if `disk_share_max` is set in a cluster or with a bucket.
     """
     own, cluster = base.config.compactor, ingesters.cluster
-    ring = cluster.compactors if cluster else None
+    ring = cluster.rings.compactors if cluster else None
     jobs = base.environment.job_runner_of(base.config, base.instance_id)
     metrics = CompactorMetrics(base.registry)
     tables = None
@@ -95,7 +95,7 @@ def _policy_of(base: Base) -> CompactionPolicy:
 
 async def _installation_id(base: Base, ingesters: Ingesters) -> str:
     if ingesters.cluster is not None:
-        return await ingesters.cluster.identity.stored_cluster_id()
+        return await ingesters.cluster.rings.identity.stored_cluster_id()
     common, new_id = base.config.common, new_ulid(base.clock.now_ns())
     return await asyncio.to_thread(id_in_directory, Path(common.path_prefix), new_id)
 

@@ -25,6 +25,7 @@ from loki_py.base.runtime.lifecycle import Service
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
+from loki_py.distributor.rate_limits import RateLimiter
 from loki_py.distributor.service import Distributor
 from loki_py.distributor.writes import StoreGroup, undivided
 from loki_py.model.backfill import BACKFILL_PATH
@@ -37,11 +38,11 @@ def distributor_component(
     api: ApiContext,
 ) -> Component[DistributorBackend]:
     own = with_bounded_pushes(base.config.distributor, base.environment.memory_bytes())
-    metrics, cluster = (
-        DistributorMetrics(base.registry, base.refusals),
-        ingesters.cluster,
+    metrics = DistributorMetrics(base.registry, base.refusals)
+    cluster = ingesters.cluster
+    store: StoreGroup = (
+        cluster.replicas.sink.push if cluster else undivided(ingesters.sink)
     )
-    store: StoreGroup = cluster.sink.push if cluster else undivided(ingesters.sink)
     services: dict[str, Service] = {**deletion.services}
     if deletion.tombstones is not None:
         hidden = HiddenEntries(store, deletion.tombstones, metrics, base.clock)
@@ -51,7 +52,7 @@ def distributor_component(
         overrides=base.overrides,
         clock=base.clock,
         metrics=metrics,
-        shares=cluster.loads if cluster else None,
+        rate_limiter=cluster.routing.rate_limiter if cluster else RateLimiter(),
         group_wait_ns_max=own.group_wait_ns_max,
     )
     in_flight = BytesInFlight(own.inflight_bytes_max)
@@ -60,8 +61,11 @@ def distributor_component(
     pushes = loki_acceptor(distributor, api, caps)
     methods = PushMethod(OTLP_ROUTE, exports), PushMethod(GRPC_PATH, pushes)
     if cluster is not None:
-        services |= cluster.distributor_services()
-        cluster.serve_pushes(methods)
+        services |= {
+            "replication": cluster.replicas.sink,
+            "distributor-ring": cluster.rings.distributors,
+            "loads": cluster.loads,
+        }
     backfill = backfill_of(base, ingesters, deletion, metrics, distributor)
     routes: dict[str, ASGIApp] = {
         **dict.fromkeys(PUSH_ROUTES, PushRoute(pushes, LOKI)),

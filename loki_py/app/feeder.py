@@ -54,8 +54,8 @@ def feeder_component(
     services: dict[str, Service] = {**deletion.services}
     lister = Lister(feeder, base.clock, own.list_interval_ns)
     if cluster is not None:
-        ring = cluster.member_of("feeder")
-        services |= {"replication": cluster.sink, "feeder-ring": ring}
+        ring = cluster.rings.feeders
+        services |= {"replication": cluster.replicas.sink, "feeder-ring": ring}
         lister = Lister(feeder, base.clock, own.list_interval_ns, ring.has)
     services |= {"feeder": feeder, "feeder-listing": lister}
     queue = None

@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -25,11 +26,11 @@ from loki_py.cluster.protocols import (
     LocalCopies,
     PatternSources,
 )
+from loki_py.ingester.admission import OwnershipOf, owns_everything
 from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.exec.served import ServedLeaves
 from loki_py.querier.memory import QueryMemory
 from loki_py.storage.filesystem import FilesystemStore
 from loki_py.storage.identity import MountedStore
@@ -98,7 +99,6 @@ class Ingesters:
 
 
 def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
-    own = _ingester_of(base, patterns) if "ingester" in base.roles else None
     querier = base.config.querier
     executor = QueryExecutor(
         threads_count=querier.threads_count,
@@ -109,21 +109,30 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         querier.memory_bytes_max or base.environment.memory_bytes() // 2
     )
     if not is_clustered(base.config):
-        assert own is not None  # `roles_of` requires an ingester outside a cluster
-        sources = own, OneInstance(own, lambda: own.missing), own, own
-        return Ingesters(own, None, own, *sources, executor, memory)
+        own = _ingester_of(base, patterns, ownership=owns_everything)
+        return Ingesters(
+            own=own,
+            cluster=None,
+            sink=own,
+            source=own,
+            patterns=OneInstance(own, lambda: own.missing),
+            feed=own,
+            copies=own,
+            executor=executor,
+            memory=memory,
+        )
     # Only a cluster needs gRPC, and startup is faster without importing it.
-    from loki_py.app.cluster import Cluster  # noqa: PLC0415
+    from loki_py.app.cluster import cluster_of  # noqa: PLC0415
 
-    cluster = Cluster(base, own, ServedLeaves(executor, memory))
+    cluster = cluster_of(base, partial(_ingester_of, base, patterns))
     return Ingesters(
-        own,
-        cluster,
-        sink=cluster.sink,
-        source=cluster.source,
-        patterns=cluster.source,
-        feed=cluster.feed,
-        copies=cluster.copies,
+        own=cluster.own.ingester if cluster.own else None,
+        cluster=cluster,
+        sink=cluster.replicas.sink,
+        source=cluster.replicas.source,
+        patterns=cluster.replicas.source,
+        feed=cluster.replicas.feed,
+        copies=cluster.replicas.copies,
         executor=executor,
         memory=memory,
     )
@@ -132,14 +141,10 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
 def ingester_component(
     base: Base, ingester: Ingester, cluster: "Cluster | None"
 ) -> Component[Shutdown]:
-    services: dict[str, Service]
-    if cluster is None:
-        services = {"ingester": _alone(base, ingester)}
-    else:
-        services = {"ingester": ingester, **cluster.ingester_services()}
+    service = ingester if cluster else _alone(base, ingester)
     membership = cluster.membership if cluster else None
     shutdown = Shutdown(membership, ingester, base.environment.terminate)
-    return Component(shutdown, services, [ingester.reason_not_ready])
+    return Component(shutdown, {"ingester": service}, [ingester.reason_not_ready])
 
 
 def _alone(base: Base, ingester: Ingester) -> Service:
@@ -167,7 +172,9 @@ def _alone(base: Base, ingester: Ingester) -> Service:
     return Hooks(start, stop)
 
 
-def _ingester_of(base: Base, patterns: Patterns | None) -> Ingester:
+def _ingester_of(
+    base: Base, patterns: Patterns | None, *, ownership: OwnershipOf
+) -> Ingester:
     config = base.config
     settings = IngesterSettings(
         instance_id=base.instance_id,
@@ -185,4 +192,5 @@ def _ingester_of(base: Base, patterns: Patterns | None) -> Ingester:
         clock=base.clock,
         metrics=IngesterMetrics(base.registry),
         patterns=patterns.counter if patterns else None,
+        ownership=ownership,
     )

@@ -131,7 +131,7 @@ class IngesterMembership:
         """Whether the entries of our lost disk still depend on other replicas."""
         return any(
             marker.instance_id == self.lifecycler.desc.instance_id
-            and not (marker.repair and marker.repair.lost_with)
+            and not marker.repair.lost_with
             for marker in running_in(self.ring.keys).values()
         )
 
@@ -145,9 +145,9 @@ class IngesterMembership:
                 failures += 1
                 if failures == 1:
                     _log.warning("holder key not written", error=str(error))
-            if self.holder.is_claimed:
+            if self.holder.is_registered:
                 self.lifecycler.join()
-            is_healthy = self.holder.is_claimed and not failures
+            is_healthy = self.holder.is_registered and not failures
             await asyncio.sleep(POLL_S if is_healthy else backoff_s(failures))
 
 

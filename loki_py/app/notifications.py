@@ -28,6 +28,6 @@ def notifications_of(
         return {}, notify_this_process
     key = f"{base.config.common.ring.kvstore.prefix}{topic}s"
     notifications = Notifications(
-        cluster.kv, key, changed=changed, all_changed=all_changed
+        cluster.rings.kv, key, changed=changed, all_changed=all_changed
     )
     return {f"{topic}-news": notifications}, notifications.notify

@@ -47,7 +47,9 @@ class ReadPath:
         if ingesters.own is not None:
             ingesters.own.on_flushed(self.reader.index.index_added)
         kind = FederatedSources if own.takes_several_tenants else Sources
-        on_lost = ingesters.cluster.source.suspect if ingesters.cluster else None
+        on_lost = (
+            ingesters.cluster.replicas.source.suspect if ingesters.cluster else None
+        )
         self.executor, self._memory = ingesters.executor, ingesters.memory
         self._is_serving = bool(ingesters.cluster and ingesters.own)
         self.sources = kind(
@@ -104,7 +106,7 @@ def querier_component(
     own, overrides, clock = base.config.querier, base.overrides, base.clock
     cluster, executor = ingesters.cluster, reads.executor
     limits = FederatedOverrides(overrides) if own.takes_several_tenants else overrides
-    shards = cluster.query_shards() if cluster else None
+    shards, clients = cluster.query_shards() if cluster else (None, None)
     querier = reads.new_querier(limits, results=reads.results, shards=shards)
     tails = TailQuerier(
         ingesters.feed,
@@ -132,9 +134,8 @@ def querier_component(
         views=SavedViews(base.store.store, clock),
         usage=StorageUsage(base.store.store, reads.reader.index),
     )
-    services = dict(reads.services)
-    if cluster is not None:
-        leaves = ServedLeaves(executor, ingesters.memory, reads.results)
-        calls = ShardCalls(reads.sources, leaves)
-        services |= cluster.querier_services(calls)
-    return Component(backend, services)
+    if clients is None:
+        return Component(backend, reads.services)
+    leaves = ServedLeaves(executor, ingesters.memory, reads.results)
+    services = {**reads.services, "querier-clients": clients}
+    return Component(backend, services, calls=[ShardCalls(reads.sources, leaves)])

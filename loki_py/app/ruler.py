@@ -96,7 +96,7 @@ def ruler_component(
 ) -> Component[RulerBackend]:
     """Construct the ruler; raise ConfigInvalid if a relabelling step is invalid."""
     own, store, clock = base.config.ruler, base.store.store, base.clock
-    ring = cluster.rulers if cluster else None
+    ring = cluster.rings.rulers if cluster else None
     queries = RuleQueries(reads.new_querier(base.overrides, results=reads.results))
     folder = base.config.ruler_storage.local.directory
     groups = RuleStore(store, Path(folder) if folder else None)

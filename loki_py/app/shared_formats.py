@@ -15,7 +15,7 @@ from loki_py.cluster.protocols import CALLS
 from loki_py.cluster.transport import grpc_names
 from loki_py.deletion import requests
 from loki_py.index import files
-from loki_py.ring import desc
+from loki_py.ring import encoding
 from loki_py.ruler import alert_store
 from loki_py.ruler import store as rule_store
 from loki_py.storage import identity
@@ -29,7 +29,7 @@ READS: Mapping[str, int] = {
     "messages": messages.VERSION,
     "packs": pack_format.FORMAT_VERSION,
     "patterns": pattern_store.FORMAT_VERSION,
-    "ring": desc.VERSION,
+    "ring": encoding.VERSION,
     "rules": rule_store.VERSION,
     "store-marks": identity.VERSION,
 }

@@ -2,9 +2,11 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from importlib.metadata import version as version_of
 
 from prometheus_client import Gauge, Metric
+from prometheus_client.registry import Collector
 
 from loki_py.app.base import Base, Component
 from loki_py.app.ingester import Ingesters
@@ -46,7 +48,7 @@ def status_component(
     reload_errors: Mapping[str, str],
 ) -> Component[StatusService]:
     cluster, ingester, name = ingesters.cluster, ingesters.own, base.instance_id
-    key = cluster.process_key if cluster and ingester is None else name
+    key = cluster.rings.processes.own_id if cluster and ingester is None else name
     of_cluster = cluster.status if cluster else ClusterStatus
     own = SelfCheck(
         base,
@@ -58,9 +60,13 @@ def status_component(
         reload_errors,
         of_cluster,
     )
-    text = "Problems of this process, and those of the cluster that it sees."
-    labels = "kind", "severity"
-    _ProblemsGauge("loki_py_problems", text, labels, registry=base.registry).own = own
+    problems = Gauge(
+        "loki_py_problems",
+        "Problems of this process, and those of the cluster that it sees.",
+        ("kind", "severity"),
+        registry=None,
+    )
+    base.registry.register(_ProblemsCollector(own, problems))
     calls = StatusCalls(own, base.clock)
     services: dict[str, Service] = {**own.probes}
     member = ListedMember(
@@ -68,22 +74,34 @@ def status_component(
     )
     if cluster is None:
         return Component(StatusService(own, calls, member), services)
-    if ingester is None:
-        services["status-relay"] = StatusRelay(own, cluster.ingesters, cluster.ask)
-    else:
-        cluster.serve(calls)
-    shared = cluster.state.members, cluster.status, cluster.ask
-    return Component(StatusService(own, calls, member, *shared), services)
+    status = StatusService(
+        own,
+        calls,
+        member,
+        listed_members=cluster.proofs.status.members,
+        cluster_status=cluster.status,
+        ask=cluster.ask,
+    )
+    if ingester is not None:
+        return Component(status, services, calls=[calls])
+    writable = cluster.rings.ingesters.writable
+    services["status-relay"] = StatusRelay(own, writable, cluster.ask)
+    return Component(status, services)
 
 
-class _ProblemsGauge(Gauge):
+@dataclass(frozen=True, eq=False)
+class _ProblemsCollector(Collector):
     """The problems that this process knows without calls, counted at each scrape."""
 
     own: SelfCheck
+    gauge: Gauge
+
+    def describe(self) -> Iterable[Metric]:
+        return self.gauge.describe()
 
     def collect(self) -> Iterable[Metric]:
         counts = Counter(each.kind for each in self.own.cluster_status().problems())
         counts.update(self.own.problems().keys())
         for kind in Kind:
-            self.labels(kind.key, kind.severity).set(counts[kind.key])
-        return super().collect()
+            self.gauge.labels(kind.key, kind.severity).set(counts[kind.key])
+        return self.gauge.collect()

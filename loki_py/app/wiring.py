@@ -4,8 +4,8 @@ To add a component, add an item to `targets.COMPONENTS` and to `routes.ROUTERS`,
 function that returns a `Component`, and a field to `_Components` and to `Backends`.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, fields
 from importlib.metadata import version as version_of
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 from prometheus_client import CollectorRegistry
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from loki_py.api.admin.ring_pages import NoCluster, Rings
+from loki_py.api.admin.ring_pages import NoCluster, Rings, RingView
 from loki_py.api.backends import (
     Backends,
     CompactorBackend,
@@ -47,13 +47,14 @@ from loki_py.app.targets import roles_of
 from loki_py.base.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.loop_lag import LoopLag
-from loki_py.base.runtime.metrics import log_events_counter, new_registry
+from loki_py.base.runtime.metrics import LogEvents, new_registry
 from loki_py.base.runtime.supervisor import Supervisor
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
 from loki_py.distributor.refusal_log import RefusalLog
+from loki_py.querier.exec.served import ServedLeaves
 from loki_py.ring.desc import InstanceDesc, RingDesc
 
 if TYPE_CHECKING:
@@ -118,7 +119,7 @@ class Wired:
 
 @dataclass(frozen=True, slots=True)
 class _Components:
-    """The components of a process; None for each one that it does not run."""
+    """The components of a process in start order; None if it does not run one."""
 
     ingester: Component[Shutdown] | None
     querier: Component[QuerierBackend] | None
@@ -127,11 +128,10 @@ class _Components:
     ruler: Component[RulerBackend] | None
     feeder: "Component[FeederParts] | None"
 
-    def in_order(self) -> list[Component[object]]:
+    def by_name(self) -> dict[str, Component[object]]:
         """Return the components that run, in start order."""
-        serving = self.ingester, self.querier, self.distributor
-        every = *serving, self.compactor, self.ruler, self.feeder
-        return [each for each in every if each is not None]
+        every = {field.name: getattr(self, field.name) for field in fields(self)}
+        return {name: each for name, each in every.items() if each is not None}
 
 
 def wire(
@@ -143,7 +143,7 @@ def wire(
     """
     base = _base_of(config, environment, new_registry(version := version_of("loki-py")))
     config, registry = base.config, base.registry
-    log_level.count = log_events_counter(registry)
+    registry.register(LogEvents(log_level))
     api, certificates, loaders, errors = security_of(base, lambda: lifecycle.is_running)
     patterns = Patterns(base) if config.pattern_ingester.enabled else None
     ingesters = ingesters_of(base, patterns)
@@ -160,9 +160,11 @@ def wire(
         errors,
     )
     services = {**loaders, **_shared_services(base, ingesters, patterns)}
+    running = {**components.by_name(), "status": status}
+    serving = _serving_of(base, ingesters, running.values(), pushes)
     checks: list[ReadinessCheck] = []
-    for each in (*components.in_order(), status):
-        services |= each.services
+    for name, each in running.items():
+        services |= {**each.services, **serving.get(name, {})}
         checks += each.checks
     for name, listening in listeners_of(base, api, certificates, querier, pushes):
         services[name] = listening.service
@@ -180,9 +182,35 @@ def wire(
         feeder=_backend_of(components.feeder),
     )
     app, admin = _fronts_of(base, backends, api, pushes.routes if pushes else {})
-    has_web_ui, lag = "page" in _routers_of(base), LoopLag(registry)
     return Wired(
-        app, lifecycle, certificates.http, admin, has_web_ui, base.store, ingesters, lag
+        app=app,
+        lifecycle=lifecycle,
+        certificates=certificates.http,
+        admin_app=admin,
+        has_web_ui="page" in _routers_of(base),
+        store=base.store,
+        ingesters=ingesters,
+        loop_lag=LoopLag(registry),
+    )
+
+
+def _serving_of(
+    base: Base,
+    ingesters: Ingesters,
+    components: Iterable[Component[object]],
+    pushes: DistributorBackend | None,
+) -> Mapping[str, Mapping[str, Service]]:
+    """Return the services that expose each component to a cluster, by its name."""
+    if ingesters.cluster is None:
+        return {}
+    from loki_py.app.serving import serving_of  # noqa: PLC0415  # it imports gRPC
+
+    return serving_of(
+        base,
+        ingesters.cluster,
+        leaves=ServedLeaves(ingesters.executor, ingesters.memory),
+        calls=[calls for each in components for calls in each.calls],
+        pushes=pushes.grpc_methods if pushes else (),
     )
 
 
@@ -195,11 +223,13 @@ def _lifecycle_of(
     def fail(reason: str) -> None:
         lifecycle.fail(f"{reason}; see the log")
 
-    supervised = {"supervisor": Supervisor(base.registry, fail), **services}
-    lifecycle = Lifecycle(supervised, checks, base.environment.terminate)
-    if ingesters.cluster is not None:
-        lifecycle.checks = [*checks, *ingesters.cluster.checks]
-        lifecycle.first_check = ingesters.cluster.store_proof.reason_not_ready
+    cluster = ingesters.cluster
+    lifecycle = Lifecycle(
+        services={"supervisor": Supervisor(base.registry, fail), **services},
+        checks=[*checks, *(cluster.checks() if cluster else ())],
+        terminate=base.environment.terminate,
+        first_check=cluster.proofs.store.reason_not_ready if cluster else lambda: None,
+    )
     return lifecycle
 
 
@@ -222,17 +252,16 @@ def _base_of(
     refusals = RefusalLog(
         environment.clock, lambda name: overrides.logs_push_errors.get(name, is_logged)
     )
-    ignored = IgnoredTenants(config.no_auth_tenant)
     return Base(
-        config,
-        roles,
-        environment,
-        instance_id,
-        registry,
-        overrides,
-        store,
-        refusals,
-        ignored,
+        config=config,
+        roles=roles,
+        environment=environment,
+        instance_id=instance_id,
+        registry=registry,
+        overrides=overrides,
+        store=store,
+        refusals=refusals,
+        ignored_tenants=IgnoredTenants(config.no_auth_tenant),
     )
 
 
@@ -347,14 +376,18 @@ def _shared_services(
     if patterns is not None:
         services["patterns"] = patterns
     if ingesters.cluster is not None:
-        services |= ingesters.cluster.services(base.roles)
+        services |= ingesters.cluster.services()
     return services
 
 
 def _rings_of(base: Base, ingesters: Ingesters) -> Rings:
     config, cluster, own = base.config, ingesters.cluster, own_entry_of(base)
     names = "ingester", "distributor", "compactor", "ruler"
-    views = cluster.rings if cluster else dict.fromkeys(names, SingleProcessRing(own))
+    views: Mapping[str, RingView] = (
+        cluster.rings.shown()
+        if cluster
+        else dict.fromkeys(names, SingleProcessRing(own))
+    )
     heartbeat_ns = config.common.ring.heartbeat_timeout_ns
     rings = Rings(views, heartbeat_ns, cluster or NoCluster())
     register_ring_metrics(base.registry, rings)

@@ -8,7 +8,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
-from loki_py.config.limits import Limits
 from loki_py.errors import LokiError, Unavailable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch
@@ -158,14 +157,7 @@ class RateShare(NamedTuple):
 
 
 class RateShares(Protocol):
-    """The other distributors, as a rate limiter sees them.
-
-    Attributes:
-        before_change: called with a tenant, its limits and the monotonic time before
-            its share changes, so that the old share counts for the time until then.
-    """
-
-    before_change: Callable[[str, Limits, int], object]
+    """The other distributors, as a rate limiter sees them."""
 
     def note_accepted(
         self, tenant: str, size_bytes: int, streams_count: int

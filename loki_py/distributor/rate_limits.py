@@ -74,8 +74,6 @@ class RateLimiter:
     def __init__(self, shares: RateShares | None = None) -> None:
         self._buckets = Lru[_TokenBucket](TENANTS_MAX)
         self._shares = shares
-        if shares is not None:
-            shares.before_change = self._filled
 
     def take(
         self,
@@ -123,8 +121,12 @@ class RateLimiter:
         bucket = self._filled(tenant, limits, now_ns, known.size_bytes)
         self._check(tenant, limits, bucket, known.entries_count, known.size_bytes)
 
+    def refill(self, tenant: str, limits: Limits, now_ns: int) -> None:
+        """Fill the tenant's bucket at the current share, before that changes."""
+        self._filled(tenant, limits, now_ns, math.inf)
+
     def _filled(
-        self, tenant: str, limits: Limits, now_ns: int, size_bytes: float = math.inf
+        self, tenant: str, limits: Limits, now_ns: int, size_bytes: float
     ) -> _TokenBucket:
         """Return the tenant's bucket, refilled for a push of this size."""
         burst_bytes, share = limits.ingestion_burst_bytes, _EVERYTHING

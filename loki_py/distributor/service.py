@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.scheduler import FairThreadPool
-from loki_py.cluster.protocols import TOO_FAR_BEHIND, Discard, PushResult, RateShares
+from loki_py.cluster.protocols import TOO_FAR_BEHIND, Discard, PushResult
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.schema import GROUP_WAIT_NS_MAX
 from loki_py.config.units import NS_PER_S
@@ -58,7 +58,7 @@ class Distributor:
         overrides: Overrides,
         metrics: DistributorMetrics,
         clock: Clock,
-        shares: RateShares | None = None,
+        rate_limiter: RateLimiter | None = None,
         group_wait_ns_max: int = GROUP_WAIT_NS_MAX,
     ) -> None:
         self._overrides = overrides
@@ -70,7 +70,7 @@ class Distributor:
         )
         self._large = FairThreadPool(LARGE_THREADS, each_max=1, name="large-pushes")
         self._writes = GroupedWrites(store_group)
-        self._rate_limiter = RateLimiter(shares)
+        self._rate_limiter = rate_limiter or RateLimiter()
         self.pushes_count = 0
 
     async def push(

@@ -43,6 +43,13 @@ ALLOWANCE_RATIO_MAX = 0.1
 
 Tokens = npt.NDArray[np.float64]
 
+OwnershipOf = Callable[[str, int], Ownership]
+
+
+def owns_everything(_tenant: str, _shard_size: int) -> Ownership:
+    """Implement `OwnershipOf` for an ingester outside a cluster."""
+    return EVERYTHING
+
 
 @dataclass(slots=True)
 class AdmissionRules:
@@ -61,7 +68,7 @@ class AdmissionRules:
     overrides: Overrides
     window_ns: int
     stream_idle_ns: int
-    ownership: Callable[[str, int], Ownership] = lambda *_: EVERYTHING
+    ownership: OwnershipOf = owns_everything
 
 
 class Admitted(NamedTuple):

@@ -11,7 +11,7 @@ from loki_py.errors import CorruptData
 from loki_py.ingester import disk_id
 from loki_py.ingester.blockstore import write_durably
 from loki_py.ring.history import History, decode_history, encode_history
-from loki_py.ring.repairs import holders_in
+from loki_py.ring.holder_desc import holders_in
 
 NAME = "cluster.json"
 

@@ -1,7 +1,7 @@
 """Maintain the etcd key that marks this ingester as a holder; see `ring.holders`.
 
 A placement is the replication factor and zone awareness with which entries were
-written. Invariant: a push is accepted only after the key names this disk, and claims no
+written. Invariant: a push is accepted only after the key names this disk, and states no
 stronger placement than the push has. Used on the event loop.
 """
 
@@ -18,8 +18,10 @@ from loki_py.errors import NotReady
 from loki_py.ingester.disk_id import DiskId
 from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ring import repairs
-from loki_py.ring.desc import Holding, InstanceDesc, Placement
+from loki_py.ring.desc import Placement
 from loki_py.ring.history import History
+from loki_py.ring.holder_desc import Holder, Holding
+from loki_py.ring.holder_keys import Decide
 from loki_py.ring.holders import DataRing
 from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import Lifecycler
@@ -52,12 +54,12 @@ class OwnHolder:
     """Writes, refreshes and deletes the holder key of this process.
 
     Attributes:
-        was_member: whether the disk has been in a ring before; set before `update`.
-        history: the disk's history; read before `update`.
-        store_mark: returns the key of our object store's mark, for the history.
+        history: the disk's history, once `open_disk` has read it.
 
     Args:
         unflushed_since_ns: see `Ingester.unflushed_since_ns`.
+        store_mark: returns the key of our object store's mark, for the history.
+        rollbacks: counts the rollbacks of etcd that this process has noticed.
     """
 
     def __init__(
@@ -65,17 +67,21 @@ class OwnHolder:
         ring: DataRing,
         lifecycler: Lifecycler,
         disk: DiskId,
+        *,
         unflushed_since_ns: Callable[[], int | None],
+        store_mark: Callable[[], str],
+        rollbacks: Callable[[], int],
         clock: Clock,
     ) -> None:
-        self.was_member = False
         self.history = HistoryFiles(disk.folders)
-        self.store_mark: Callable[[], str] = str
         self._ring = ring
         self._lifecycler = lifecycler
         self._disk = disk
         self._unflushed_since_ns = unflushed_since_ns
+        self._store_mark = store_mark
+        self._rollbacks = rollbacks
         self._clock = clock
+        self._was_member = False  # whether the disk has been in a ring before
         self._configured = ring.settings.placement
         self._holding: Holding | None = None
         self._doubts = self._doubts_flushed = 0
@@ -85,7 +91,7 @@ class OwnHolder:
         self._writing = asyncio.Lock()
 
     @property
-    def is_claimed(self) -> bool:
+    def is_registered(self) -> bool:
         return self._holding is not None
 
     @property
@@ -96,7 +102,7 @@ class OwnHolder:
         because an earlier release sent it. The other is a rollback of the key-value
         store, which may have lost a repair marker.
         """
-        return self._doubts + self._ring.all_rollbacks
+        return self._doubts + self._rollbacks()
 
     @property
     def needs_flush(self) -> bool:
@@ -113,10 +119,16 @@ class OwnHolder:
         return (
             seen is not None
             and seen.started_ns == self._lifecycler.desc.started_ns
-            and seen.holding is not None
             and self._holding is not None
-            and seen.holding.placement == self._holding.placement
+            and seen.placement == self._holding.placement
         )
+
+    async def open_disk(self) -> None:
+        """Read the disk's id and history; call it before any ring entry is written."""
+        await asyncio.to_thread(self._disk.open, new_ulid(self._clock.now_ns()))
+        self._lifecycler.set_disk_id(self._disk.id)
+        self._was_member = bool(self._lifecycler.desc.tokens) and self._disk.had_folders
+        await asyncio.to_thread(self.history.read)
 
     async def update(self) -> None:
         """Write the key at startup, when it is wrong, and when a refresh is due.
@@ -131,7 +143,7 @@ class OwnHolder:
             return  # the key of our previous disk may still reappear in etcd
         async with self._writing:
             if self._holding is None:
-                await self._claim()
+                await self._register()
             elif not self._is_seen:
                 await self._write(partial(self._next_key, self._holding))
             await self._store_history()
@@ -205,9 +217,9 @@ class OwnHolder:
     async def _release(self) -> None:
         async with self._writing:
             if self._holding is None and self._lifecycler.is_registered:
-                # The stored key may belong to a previous disk. Claim it first, so that
+                # The stored key may belong to a previous disk. Register first, so that
                 # the loss of that disk is recorded for repair.
-                await self._claim()
+                await self._register()
             self._is_released = True
             await self._ring.writes.release(self._lifecycler.desc)
             try:
@@ -215,7 +227,7 @@ class OwnHolder:
             except OSError as error:
                 log.warning("history not deleted", reason=str(error))
 
-    async def _claim(self) -> None:
+    async def _register(self) -> None:
         """Write the first key, unless our disk's former process may still run."""
         own, ring, history = self._lifecycler.desc, self._ring, self.history.stored
         keys = ring.keys
@@ -262,8 +274,13 @@ class OwnHolder:
 
     async def _store_history(self) -> None:
         own, ring, stored = self._lifecycler.desc, self._ring, self.history.stored
-        ids = own.cluster_id, self.store_mark(), own.instance_id
-        history = History(*ids, ring.keys_revision, keys=ring.keys)
+        history = History(
+            cluster_id=own.cluster_id,
+            store_mark=self._store_mark(),
+            instance_id=own.instance_id,
+            revision=ring.keys_revision,
+            keys=ring.keys,
+        )
         is_new = history.facts() != stored.facts() or history.revision < stored.revision
         now_ns = self._clock.monotonic_ns()
         if is_new and self._is_seen and now_ns >= self._history_ns:
@@ -275,23 +292,23 @@ class OwnHolder:
 
     async def _write(
         self,
-        decide: Callable[[InstanceDesc | None], tuple[InstanceDesc, str | None]],
+        decide: Decide,
         *,
         former_name: str = "",
         pause_s: float = 0,
     ) -> None:
         if self._is_released:
             raise NotReady("Ingester is shutting down")
-        written = await self._ring.writes.claim(
+        written = await self._ring.writes.register(
             self._lifecycler.desc, decide, former_name=former_name
         )
         await asyncio.sleep(pause_s)
         self._holding = written.holding
 
     def _first_key(
-        self, former: InstanceDesc | None, *, is_unknown: bool
-    ) -> tuple[InstanceDesc, str | None]:
-        """Build the holder key to write at startup; implements `holder_keys.Claim`.
+        self, former: Holder | None, *, is_unknown: bool
+    ) -> tuple[Holder, str | None]:
+        """Build the holder key to write at startup; implements `holder_keys.Decide`.
 
         Args:
             is_unknown: whether the disk may have entries that no key describes.
@@ -300,13 +317,17 @@ class OwnHolder:
         holding = Holding(self._configured, self._clock.now_ns(), serial)
         own = self._key_of(holding)
         if former is not None:
-            cause = repairs.cause_of(former, own, was_member=self.was_member)
+            cause = repairs.cause_of(former, own, was_member=self._was_member)
         if former is not None and cause is None:
             self._doubts += former.holding is None
-            before = former.holding or Holding(self._configured, former.registered_ns)
+            before = former.holding or Holding(
+                self._configured, former.entry.registered_ns
+            )
             # If our zone has changed, we may now share it with another replica, so the
             # stored entries no longer count as spread across zones.
-            is_in_zone = self._configured.zone_aware and former.zone == own.zone
+            is_in_zone = (
+                self._configured.zone_aware and former.entry.zone == own.entry.zone
+            )
             now = Placement(self._configured.replication_factor, is_in_zone)
             holding = Holding(before.placement.weakest(now), before.since_ns, serial)
         elif self._unflushed_since_ns() is not None:
@@ -316,9 +337,9 @@ class OwnHolder:
         return self._key_of(holding), cause
 
     def _next_key(
-        self, holding: Holding, stored: InstanceDesc | None
-    ) -> tuple[InstanceDesc, str | None]:
-        """Build the holder key for a later update; implements `holder_keys.Claim`."""
+        self, holding: Holding, stored: Holder | None
+    ) -> tuple[Holder, str | None]:
+        """Build the holder key for a later update; implements `holder_keys.Decide`."""
         own = self._key_of(holding)
         # A stored key with an earlier start time comes from a restored etcd snapshot. A
         # later start time means that another process accepted entries under our id.
@@ -326,9 +347,9 @@ class OwnHolder:
             return own, repairs.NEW_DISK
         return own, None
 
-    def _key_of(self, holding: Holding) -> InstanceDesc:
+    def _key_of(self, holding: Holding) -> Holder:
         own, now_ns = self._lifecycler.desc, self._clock.now_ns()
-        return replace(own, tokens=(), heartbeat_ns=now_ns, holding=holding)
+        return Holder(replace(own, tokens=(), heartbeat_ns=now_ns), holding)
 
     def _log_if_weak(self) -> None:
         if self._holding is not None and self._is_weak:

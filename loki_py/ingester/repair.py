@@ -18,6 +18,7 @@ from loki_py.errors import LokiError
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.holder_desc import markers_in
 from loki_py.ring.holders import DataRing
 
 CHECK_S = 1.0
@@ -60,9 +61,9 @@ class Repairer(TaskService):
         Raises: Unavailable, CorruptData.
         """
         keys, holder = self.ring.keys, self.holder
-        if holder is not None and not holder.is_claimed:
+        if holder is not None and not holder.is_registered:
             return
-        markers = {name: each for name, each in keys.items() if each.repair}
+        markers = markers_in(keys)
         if any(repairs.signed(each, (), keys) != each for each in markers.values()):
             # A marker waits for a holder that has left. Signing with no signers updates
             # the marker, so that it stops waiting for that holder.

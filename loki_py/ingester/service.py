@@ -29,7 +29,7 @@ from loki_py.cluster.protocols import (
 )
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
-from loki_py.ingester.admission import AdmissionRules
+from loki_py.ingester.admission import AdmissionRules, OwnershipOf, owns_everything
 from loki_py.ingester.block_fragments import fragment_size_of, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cutter import Cutter, register
@@ -96,6 +96,7 @@ class Ingester:
         disk: the WAL's system calls; tests pass ones that fail.
         patterns: counts the patterns of stored lines; None if pattern detection is
             turned off.
+        ownership: see `AdmissionRules`.
     """
 
     def __init__(
@@ -108,6 +109,7 @@ class Ingester:
         metrics: IngesterMetrics,
         disk: Disk | None = None,
         patterns: PatternCounter | None = None,
+        ownership: OwnershipOf = owns_everything,
     ) -> None:
         self._patterns = patterns
         self._settings = settings
@@ -118,8 +120,9 @@ class Ingester:
         self._tails = Tails()
         self._blocks = BlockStore(settings.block_folder)
         self._digests = DigestCache()
-        sync = config.wal.sync, config.wal.sync_interval_ns
-        wal = LogSettings(settings.instance_id, *sync)
+        wal = LogSettings(
+            settings.instance_id, config.wal.sync, config.wal.sync_interval_ns
+        )
         self._wal = Log(settings.wal_folder, wal, disk=disk)
         metrics.wal_records.set_function(lambda: self._wal.stats.records)
         metrics.wal_fsyncs.set_function(lambda: self._wal.stats.syncs)
@@ -134,7 +137,10 @@ class Ingester:
         self._flusher = Flusher(store, settings.instance_id, settings.flush_folder)
         self._listeners: list[OnFlushed] = []
         self._connect_flushes()
-        self._connect_pushes(overrides)
+        self.rules = AdmissionRules(
+            overrides, config.unordered_window_ns, config.chunk_idle_ns, ownership
+        )
+        self._connect_pushes()
         self._wal_missing: tuple[str, ...] = ()
         self.missing_elsewhere: tuple[str, ...] = ()
         self._ticks: asyncio.Task[None] | None = None
@@ -169,10 +175,9 @@ class Ingester:
             self._cutter, blocks, self._flushes, hot_tier, self._damaged, self._patterns
         )
 
-    def _connect_pushes(self, overrides: Overrides) -> None:
+    def _connect_pushes(self) -> None:
         """Construct the write path."""
         config, idle_ns = self._config, self._config.chunk_idle_ns
-        self.rules = AdmissionRules(overrides, config.unordered_window_ns, idle_ns)
         self._intake = Intake(
             state=self._state,
             rules=self.rules,

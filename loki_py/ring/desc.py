@@ -1,8 +1,4 @@
-"""The instances of a ring, and their form in the key-value store.
-
-Format (version 1): one key per instance, `<ring>/instances/<instance id>`, its value
-JSON with the fields of `_Wire`. A reader ignores fields that it does not know and
-rejects versions that it does not know.
+"""The members of a ring, and the heartbeats of their processes.
 
 Invariants:
 - Two processes that hold the same entries build the same ring from them.
@@ -17,9 +13,6 @@ from typing import Annotated
 
 import msgspec
 
-from loki_py.errors import CorruptData, UnknownVersion
-
-VERSION = 1
 TOKENS_MAX = 4_096
 TOKEN_END = 1 << 32
 
@@ -55,37 +48,6 @@ class Placement(msgspec.Struct, frozen=True):
         return self.weakest(other) == other
 
 
-class Holding(msgspec.Struct, frozen=True):
-    """A holder key's description of the unflushed entries on an instance's disk.
-
-    Attributes:
-        placement: the weakest placement of any of the entries.
-        since_ns: all of the entries were pushed at or after this time.
-        serial: a counter that is also stored on the disk. A disk with a lower value is
-            an outdated copy.
-    """
-
-    placement: Placement
-    since_ns: int = 0
-    serial: int = 0
-
-
-class Repair(msgspec.Struct, frozen=True):
-    """The details of a repair marker, which records that a holder's entries are lost.
-
-    Attributes:
-        cause: why the entries are lost; a key of `repairs.CAUSES`, used in messages.
-        waiting: the holders that have yet to flush what they had at `began_ns`.
-        lost_with: the lost holders that together may have had all copies of an
-            acknowledged entry; empty if there is no such risk.
-    """
-
-    cause: str
-    began_ns: int
-    waiting: tuple[str, ...]
-    lost_with: tuple[str, ...] = ()
-
-
 class FailedProbe(msgspec.Struct, frozen=True):
     """An ingester's process that sends heartbeats, but cannot be called."""
 
@@ -117,7 +79,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
 
 @dataclass(frozen=True, slots=True)
 class InstanceDesc:
-    """One process in a ring.
+    """A member: one process in a ring.
 
     Attributes:
         address: `host:port` where other instances reach it.
@@ -128,7 +90,6 @@ class InstanceDesc:
         cluster_id, disk_id: see `identity`; empty if the writer ran release 0.1.0.
         release: the version of loki_py that it runs; also empty for those old writers.
         reads: the newest version of each shared format that it can read, by name.
-        holding, repair: set only in holder keys and repair markers; see `holders`.
         report: set only in the ring of all processes.
         process_id: names its heartbeat key (`heartbeats`). If empty, each write of the
             entry is a heartbeat, as in 0.2.0 and earlier.
@@ -147,8 +108,6 @@ class InstanceDesc:
     disk_id: str = ""
     release: str = ""
     reads: Mapping[str, int] = field(default_factory=dict, hash=False)
-    holding: Holding | None = None
-    repair: Repair | None = None
     report: Report | None = field(default=None, hash=False)
     process_id: str = ""
     seen_ns: int = field(default=0, compare=False)
@@ -161,6 +120,14 @@ class InstanceDesc:
 
 def identity_of(cluster_id: str, instance_id: str, disk_id: str) -> str:
     return f"{cluster_id}/{instance_id}/{disk_id}"
+
+
+@dataclass(frozen=True, slots=True)
+class Heartbeat:
+    """The latest heartbeat of a process, by its own clock; see `heartbeats`."""
+
+    process_id: str
+    heartbeat_ns: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,68 +175,3 @@ class RingDesc:
             if self.is_healthy(name, heartbeat_ns_max=forget_ns)
         }
         return RingDesc(remaining, self.as_of_ns)
-
-
-class _Wire(msgspec.Struct, omit_defaults=True):
-    """An instance as JSON; the field names are part of the stored format."""
-
-    version: int
-    instance_id: str = msgspec.field(name="id")
-    address: str
-    state: InstanceState
-    tokens: tuple[int, ...]
-    zone: str = ""
-    registered_ns: int = 0
-    started_ns: int = 0
-    heartbeat_ns: int = 0
-    cluster_id: str = msgspec.field(default="", name="cluster")
-    disk_id: str = msgspec.field(default="", name="disk")
-    release: str = ""
-    reads: dict[str, int] = {}
-    holding: Holding | None = None
-    repair: Repair | None = None
-    report: Report | None = None
-    process_id: str = msgspec.field(default="", name="process")
-
-
-class _WireVersion(msgspec.Struct):
-    version: int
-
-
-_FIELDS = _Wire.__struct_fields__[1:]
-_WIRE = msgspec.json.Decoder(_Wire)
-_WIRE_VERSION = msgspec.json.Decoder(_WireVersion)
-
-
-def encode_instance(instance: InstanceDesc) -> bytes:
-    fields = {name: getattr(instance, name) for name in _FIELDS}
-    return msgspec.json.encode(_Wire(VERSION, **fields))
-
-
-def decode_instance(value: bytes) -> InstanceDesc:
-    """Return the instance that a value describes.
-
-    Raises: UnknownVersion if a newer program wrote it; CorruptData if it is not of
-    this format.
-    """
-    try:
-        version = _WIRE_VERSION.decode(value).version
-        if version != VERSION:
-            raise UnknownVersion(
-                f"ring entry has version {version}; supported is {VERSION}"
-            )
-        wire = _WIRE.decode(value)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise CorruptData(f"ring entry does not parse: {error}") from error
-    _check_tokens(wire.tokens)
-    return InstanceDesc(**{name: getattr(wire, name) for name in _FIELDS})
-
-
-def _check_tokens(tokens: tuple[int, ...]) -> None:
-    if len(tokens) > TOKENS_MAX:
-        raise CorruptData(f"ring entry has {len(tokens)} tokens; limit is {TOKENS_MAX}")
-    previous = -1
-    for token in tokens:
-        if not previous < token < TOKEN_END:
-            raise CorruptData(f"ring entry has token {token} after {previous}")
-        previous = token

@@ -18,11 +18,13 @@ from loki_py.base.runtime.tasks import TaskService, backoff_s
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ring.clocks import ClockOffsets
-from loki_py.ring.desc import InstanceDesc, InstanceState, encode_instance
+from loki_py.ring.desc import Heartbeat
+from loki_py.ring.encoding import encode
+from loki_py.ring.key_mirror import HeartbeatMirror
 from loki_py.ring.kv.abc import KvStore, KvUnavailable, LeaseGone, RevisionConflict
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import RingSettings
-from loki_py.ring.watcher import RingWatcher
+from loki_py.ring.watcher import KeyWatcher, RingWatcher
 
 _log = logger_of("ring")
 
@@ -32,7 +34,8 @@ class Heartbeats(TaskService):
 
     Attributes:
         process_id: unique and short, because the store keeps every heartbeat.
-        watcher: has the heartbeats, as a ring whose instances are the processes.
+        watcher: has the heartbeats of all processes. Only these keys change often
+            enough to reveal every rollback of the store.
         clocks: compares the clocks of the processes.
         store_error: why the store rejected the last heartbeat; empty if it did not.
     """
@@ -43,8 +46,8 @@ class Heartbeats(TaskService):
         self.process_id, self.store_error = process_id, ""
         self._kv, self._settings, self._clock = kv, settings.of_heartbeats, clock
         self._key = self._settings.instance_key(process_id)
-        self.watcher = RingWatcher(kv, self._settings, clock=clock)
-        self.watcher.on_change = self._pass_on
+        self.watcher = KeyWatcher(kv, HeartbeatMirror(settings, clock), clock)
+        self.watcher.subscribe(self._pass_on)
         self.clocks = ClockOffsets()
         self._watchers: list[RingWatcher] = []
         self._lifecyclers: list[Lifecycler] = []
@@ -80,10 +83,9 @@ class Heartbeats(TaskService):
         checked = () if self._had_conflict else self._lifecyclers
         try:
             await self._renew_lease()
-            now_ns, state = self._clock.now_ns(), InstanceState.ACTIVE
-            desc = InstanceDesc(self.process_id, "", state, heartbeat_ns=now_ns)
+            heartbeat = Heartbeat(self.process_id, self._clock.now_ns())
             await self._kv.write(
-                {self._key: encode_instance(desc)},
+                {self._key: encode(heartbeat)},
                 lease=self._lease,
                 expected={each.key: each.revision for each in checked if each.revision},
             )
@@ -114,7 +116,7 @@ class Heartbeats(TaskService):
             lifecycler.rewrite()
 
     def _pass_on(self) -> None:
-        processes = self.watcher.ring.instances
+        processes = self.watcher.values
         heartbeats = {name: each.heartbeat_ns for name, each in processes.items()}
         self.clocks.note(heartbeats, now_ns=self._clock.now_ns())
         for watcher in self._watchers:

@@ -10,8 +10,9 @@ import msgspec
 
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import CorruptData, UnknownVersion
-from loki_py.ring.desc import InstanceDesc, decode_instance, encode_instance
-from loki_py.ring.repairs import Keys, holders_in
+from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.encoding import decode_key, encode
+from loki_py.ring.holder_desc import Key, Keys, holders_in, markers_in
 
 VERSION = 1
 
@@ -54,19 +55,17 @@ class History:
 
     def facts(self) -> object:
         """Return the fields whose change requires rewriting the file."""
-        keys = {
-            name: (
-                key.disk_id,
-                key.zone,
-                key.repair,
-                key.holding and key.holding.placement,
-            )
-            for name, key in self.keys.items()
-        }
-        return self.cluster_id, self.store_mark, self.instance_id, self.ran_alone, keys
+        return (
+            self.cluster_id,
+            self.store_mark,
+            self.instance_id,
+            self.ran_alone,
+            {n: (k.disk_id, k.entry.zone, k.placement) for n, k in self.keys.items()},
+            {name: marker.repair for name, marker in markers_in(self.keys).items()},
+        )
 
 
-def _serial_of(key: InstanceDesc | None) -> int:
+def _serial_of(key: Key | None) -> int:
     return key.holding.serial if key and key.holding else 0
 
 
@@ -83,9 +82,15 @@ class _Wire(msgspec.Struct):
 
 
 def encode_history(history: History) -> bytes:
-    ids = history.cluster_id, history.store_mark, history.instance_id
-    keys = {name: msgspec.Raw(encode_instance(k)) for name, k in history.keys.items()}
-    wire = _Wire(VERSION, *ids, history.revision, history.ran_alone, keys)
+    wire = _Wire(
+        VERSION,
+        cluster=history.cluster_id,
+        store=history.store_mark,
+        id=history.instance_id,
+        revision=history.revision,
+        ran_alone=history.ran_alone,
+        keys={name: msgspec.Raw(encode(key)) for name, key in history.keys.items()},
+    )
     return msgspec.json.encode(wire)
 
 
@@ -97,7 +102,7 @@ def decode_history(data: bytes) -> History:
         raise CorruptData(f"history does not parse: {error}") from error
     if wire.version != VERSION:
         raise UnknownVersion(f"history has version {wire.version}, not {VERSION}")
-    keys = {name: decode_instance(bytes(raw)) for name, raw in wire.keys.items()}
+    keys = {name: decode_key(bytes(raw)) for name, raw in wire.keys.items()}
     return History(
         wire.cluster, wire.store, wire.id, wire.revision, wire.ran_alone, keys
     )

@@ -15,19 +15,27 @@ from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import ValidationFailed
 from loki_py.ring import repairs
-from loki_py.ring.desc import InstanceDesc, decode_instance, encode_instance
+from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.encoding import decode_instance, decode_key, encode
+from loki_py.ring.holder_desc import (
+    Holder,
+    Key,
+    Keys,
+    RepairMarker,
+    holders_in,
+    markers_in,
+)
 from loki_py.ring.kv.abc import KvListing, KvStore, KvUnavailable, RevisionConflict
 from loki_py.ring.lifecycler import InstanceSuperseded
-from loki_py.ring.repairs import Keys
 from loki_py.ring.settings import RingSettings
 
 ATTEMPTS_MAX = 1_000
 """Maximum attempts per change; an attempt is retried only after a write conflict."""
 
-Changes: TypeAlias = Mapping[str, InstanceDesc | None]
+Changes: TypeAlias = Mapping[str, Key | None]
 """The new value of each changed key, by name; None deletes the key."""
 
-Claim: TypeAlias = Callable[[InstanceDesc | None], tuple[InstanceDesc, str | None]]
+Decide: TypeAlias = Callable[[Holder | None], tuple[Holder, str | None]]
 """A callback that receives the holder key that ours will replace, if any. It
 returns our new key and, if the stored key's entries are lost, the repair's cause."""
 
@@ -46,9 +54,9 @@ class HolderKeys:
     async def read(self) -> Keys:
         return self._keys_in(await self._kv.read(self._holders.keys_prefix))
 
-    async def claim(
-        self, own: InstanceDesc, decide: Claim, *, former_name: str = ""
-    ) -> InstanceDesc:
+    async def register(
+        self, own: InstanceDesc, decide: Decide, *, former_name: str = ""
+    ) -> Holder:
         """Write and return this process's holder key; `own` is its ring entry.
 
         Args:
@@ -59,29 +67,29 @@ class HolderKeys:
         name = own.instance_id
 
         def changes_of(keys: Keys) -> Changes:
+            holders = holders_in(keys)
             is_renamed = (
-                former_name in keys and keys[former_name].disk_id == own.disk_id
+                former_name in holders and holders[former_name].disk_id == own.disk_id
             )
             source = former_name if is_renamed else name
-            key, cause = decide(keys.get(source))
-            markers = self._marker(keys[source], cause, keys) if cause else {}
+            key, cause = decide(holders.get(source))
+            markers = self._marker(holders[source], cause, keys) if cause else {}
             if not is_renamed:
                 return {name: key, **markers}
-            if name in keys:
+            if name in holders:
                 markers |= self._marker(
-                    keys[name], repairs.NEW_DISK, {**keys, **markers}
+                    holders[name], repairs.NEW_DISK, {**keys, **markers}
                 )
-            markers |= {
+            markers = {
                 n: repairs.renamed(each, old=source, new=name)
-                for n, each in {**keys, **markers}.items()
-                if each.repair
+                for n, each in (markers_in(keys) | markers).items()
             }
             return {source: None, name: key, **markers}
 
         if former_name:
             await self._delete_entry(former_name, disk_id=own.disk_id)
         written = (await self._change(changes_of, owner=own))[name]
-        assert written is not None
+        assert isinstance(written, Holder)
         return written
 
     async def restore(self, remembered: Keys) -> None:
@@ -92,7 +100,7 @@ class HolderKeys:
 
         def changes_of(name: str, keys: Keys, *, marks: bool) -> Changes:
             key = remembered[name]
-            if key.repair or not key.disk_id:
+            if isinstance(key, RepairMarker) or not key.disk_id:
                 return {} if name in keys else {name: key}
             # Earlier releases let copies of a disk share its id; each needs its key.
             copies = _names_of(key.disk_id, remembered) - {name}
@@ -104,7 +112,7 @@ class HolderKeys:
 
         # Holders come first, because markers wait only for those that have a key. Each
         # key has its own transaction, because etcd limits their size.
-        holders = sorted(repairs.holders_in(remembered))
+        holders = sorted(holders_in(remembered))
         for name in holders:
             await self._change(partial(changes_of, name, marks=False))
         for name in (*sorted(remembered.keys() - holders), *holders):
@@ -127,9 +135,9 @@ class HolderKeys:
         """Declare the data of an instance lost, and begin the repair."""
 
         def changes_of(keys: Keys) -> Changes:
-            if instance_id not in repairs.holders_in(keys):
+            if (holder := holders_in(keys).get(instance_id)) is None:
                 return {}
-            marker = self._marker(keys[instance_id], repairs.FORGOTTEN, keys)
+            marker = self._marker(holder, repairs.FORGOTTEN, keys)
             return {instance_id: None, **marker}
 
         await self._change(changes_of)
@@ -139,12 +147,14 @@ class HolderKeys:
 
         def changes_of(keys: Keys) -> Changes:
             new = {
-                n: repairs.signed(keys[n], signers, keys) for n in markers if n in keys
+                name: repairs.signed(each, signers, keys)
+                for name, each in markers_in(keys).items()
+                if name in markers
             }
             return {name: each for name, each in new.items() if each != keys[name]}
 
         for name, marker in (await self._change(changes_of)).items():
-            if marker is None or not (marker.repair and marker.repair.waiting):
+            if not (isinstance(marker, RepairMarker) and marker.repair.waiting):
                 _log.info("repair ended", marker=name)
 
     async def accept(self, name: str) -> None:
@@ -154,16 +164,14 @@ class HolderKeys:
         """
 
         def changes_of(keys: Keys) -> Changes:
-            if name not in repairs.losses_in(keys):
+            if (marker := repairs.losses_in(keys).get(name)) is None:
                 raise ValidationFailed(f"no possible loss {name!r} in the ring")
-            return {name: repairs.signed(repairs.accepted(keys[name]), (), keys)}
+            return {name: repairs.signed(repairs.accepted(marker), (), keys)}
 
         await self._change(changes_of)
         _log.warning("possible loss accepted", marker=name)
 
-    def _marker(
-        self, lost: InstanceDesc, cause: str, keys: Keys
-    ) -> dict[str, InstanceDesc]:
+    def _marker(self, lost: Holder, cause: str, keys: Keys) -> dict[str, RepairMarker]:
         now_ns, placement = self._clock.now_ns(), self._ring.placement
         marker = repairs.marker_of(lost, cause, keys, placement, now_ns=now_ns)
         return {f"{lost.instance_id}~{new_ulid(now_ns)}": marker}
@@ -189,10 +197,14 @@ class HolderKeys:
             keys = self._keys_in(listing)
             changes = changes_of(keys)
             puts = {
-                prefix + name: encode_instance(each) if each else None
+                prefix + name: encode(each) if each else None
                 for name, each in changes.items()
             }
-            new = {n: m for n, m in changes.items() if m and m.repair and n not in keys}
+            new = {
+                n: m
+                for n, m in changes.items()
+                if isinstance(m, RepairMarker) and n not in keys
+            }
             is_renaming = owner is not None and None in changes.values()
             if new or is_renaming:
                 puts[self._holders.epoch_key] = min(new or changes).encode()
@@ -210,7 +222,7 @@ class HolderKeys:
     def _keys_in(self, listing: KvListing) -> Keys:
         prefix = self._holders.instances_prefix
         return {
-            key.removeprefix(prefix): decode_instance(entry.value)
+            key.removeprefix(prefix): decode_key(entry.value)
             for key, entry in listing.entries.items()
             if key.startswith(prefix)
         }
@@ -232,7 +244,7 @@ def _names_of(disk_id: str, keys: Keys) -> set[str]:
     return {name for name, each in keys.items() if each.disk_id == disk_id}
 
 
-def _log_marker(name: str, marker: InstanceDesc) -> None:
+def _log_marker(name: str, marker: RepairMarker) -> None:
     _log.warning("repair began", marker=name, reason=repairs.event_of(marker))
-    if marker.repair and marker.repair.lost_with:
+    if marker.repair.lost_with:
         _log.error("possible loss", marker=name, reason=repairs.warning_of(marker))

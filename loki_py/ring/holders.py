@@ -11,7 +11,7 @@ instance that has been down for hours would silently be left out of query result
 Owns two watchers. Start it before the components that use it, and stop it after them.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 import mmh3
@@ -20,12 +20,14 @@ import msgspec
 from loki_py.base.runtime.clock import Clock
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
+from loki_py.ring.holder_desc import Holder, Keys, holders_in
 from loki_py.ring.holder_keys import HolderKeys
+from loki_py.ring.key_mirror import HolderMirror
 from loki_py.ring.kv.abc import KvStore
 from loki_py.ring.replication import ReadSet, read_set
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.views import Views
-from loki_py.ring.watcher import RingWatcher
+from loki_py.ring.watcher import KeyWatcher, RingWatcher
 
 _SETTLING = "etcd has just come back, and may not know all ingesters yet"
 
@@ -36,18 +38,16 @@ class DataRing(RingWatcher):
     Attributes:
         writes: changes the holder keys.
         warnings: further warnings for all responses, besides those of possible losses.
-        other_rollbacks: counts the rollbacks that the heartbeat watcher has found.
-            Only its keys change often enough to reveal every rollback.
     """
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
         super().__init__(kv, replace(settings, announces_leaving=True), clock=clock)
-        self._holders = RingWatcher(kv, settings.of_holders, clock=clock)
+        self._holders = KeyWatcher(kv, HolderMirror(settings, clock), clock)
         self._views = Views()
-        self.on_change, self._holders.on_change = self._drop_forgotten, self._note_keys
+        self.subscribe(self._drop_forgotten)
+        self._holders.subscribe(self._note_keys)
         self.writes = HolderKeys(kv, settings, clock)
         self.warnings: tuple[str, ...] = ()
-        self.other_rollbacks: Callable[[], int] = int
 
     async def start(self) -> None:
         await super().start()
@@ -58,14 +58,14 @@ class DataRing(RingWatcher):
         await super().stop()
 
     @property
-    def keys(self) -> repairs.Keys:
+    def keys(self) -> Keys:
         """The holder keys and the repair markers, by name."""
-        return self._holders.ring.instances
+        return self._holders.values
 
     @property
-    def holders(self) -> Mapping[str, InstanceDesc]:
+    def holders(self) -> Mapping[str, Holder]:
         """The instances that may hold data, by id."""
-        return repairs.holders_in(self.keys)
+        return holders_in(self.keys)
 
     @property
     def keys_revision(self) -> int:
@@ -78,8 +78,8 @@ class DataRing(RingWatcher):
 
     @property
     def all_rollbacks(self) -> int:
-        """How often any watcher has found that the store was rolled back."""
-        return self.rollbacks + self._holders.rollbacks + self.other_rollbacks()
+        """How often either watcher has found that the store was rolled back."""
+        return self.rollbacks + self._holders.rollbacks
 
     def stamp(self) -> str:
         """Return the version of the holder keys that a read relies on; see `views`."""
@@ -93,7 +93,7 @@ class DataRing(RingWatcher):
     def _note_keys(self) -> None:
         self._drop_forgotten()
         facts = [
-            (name, each.disk_id, each.holding and each.holding.placement)
+            (name, each.disk_id, each.placement)
             for name, each in sorted(self.keys.items())
         ]
         digest = f"{mmh3.hash128(msgspec.json.encode(facts)):x}"
@@ -106,7 +106,7 @@ class DataRing(RingWatcher):
 
     def _gone(self, known: Iterable[str]) -> list[InstanceDesc]:
         holders = self.holders
-        return [holders[name] for name in sorted(holders.keys() - set(known))]
+        return [holders[name].entry for name in sorted(holders.keys() - set(known))]
 
     @property
     def shown(self) -> RingDesc:
@@ -130,7 +130,7 @@ class DataRing(RingWatcher):
         if self.is_settling:
             return ReadSet((), (), why_empty=_SETTLING)
         keys, timeout_ns = self.keys, self.settings.heartbeat_timeout_ns
-        holders = repairs.holders_in(keys)
+        holders = holders_in(keys)
         found = read_set(self.ring, holders, heartbeat_ns_max=timeout_ns)
         if len(holders) == len(keys) and not self.warnings:
             return found

@@ -32,7 +32,7 @@ class KvCompaction(TaskService):
         while True:
             revision, rollbacks = watcher.revision, watcher.rollbacks
             await asyncio.sleep(RETAINED_S)
-            first = [each.instance_id for each in watcher.writable()[:1]]
-            if first == [self.heartbeats.process_id] and rollbacks == watcher.rollbacks:
+            is_first = min(watcher.values, default="") == self.heartbeats.process_id
+            if is_first and rollbacks == watcher.rollbacks:
                 with suppress(KvUnavailable):  # the heartbeat reports an outage
                     await self.kv.compact_if_only(watcher.settings.prefix, revision)

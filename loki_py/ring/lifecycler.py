@@ -27,9 +27,8 @@ from loki_py.ring.desc import (
     InstanceDesc,
     InstanceState,
     Report,
-    decode_instance,
-    encode_instance,
 )
+from loki_py.ring.encoding import decode_instance, encode
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.kv.abc import (
     KvListing,
@@ -263,7 +262,7 @@ class Lifecycler(TaskService):
         desc = replace(self._current(), state=state)
         try:
             self.revision = await self._kv.write(
-                {self.key: encode_instance(desc)},
+                {self.key: encode(desc)},
                 lease=self._lease,
                 expected={self.key: self.revision},
             )
@@ -285,7 +284,7 @@ class Lifecycler(TaskService):
             found = others.pop(self._own.instance_id, None)
             self._check_not_superseded(found)
             desc = self._desc_among(others, found, joins=joins)
-            puts = {self.key: encode_instance(desc)}
+            puts = {self.key: encode(desc)}
             if found is None or found.tokens != desc.tokens:
                 puts[self.settings.epoch_key] = desc.instance_id.encode()
             expected = {key: listing.revision_of(key) for key in puts}

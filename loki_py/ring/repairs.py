@@ -10,17 +10,24 @@ accepts the loss.
 `keys` are the holder keys and markers of one ring, by name.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import replace
-from typing import TypeAlias
 
 from msgspec import structs
 
 from loki_py.config.units import print_time
-from loki_py.ring.desc import Holding, InstanceDesc, InstanceState, Placement, Repair
+from loki_py.ring.desc import InstanceState, Placement
+from loki_py.ring.holder_desc import (
+    Holder,
+    Holding,
+    Key,
+    Keys,
+    Repair,
+    RepairMarker,
+    holders_in,
+    markers_in,
+)
 from loki_py.ring.replication import may_be_quorum, placement_of
-
-Keys: TypeAlias = Mapping[str, InstanceDesc]
 
 NEW_DISK = "new_disk"
 OLD_COPY = "old_copy"
@@ -32,36 +39,25 @@ CAUSES = {
 }
 
 
-def holders_in(keys: Keys) -> dict[str, InstanceDesc]:
-    return {name: each for name, each in keys.items() if each.repair is None}
-
-
-def waiting_for(marker: InstanceDesc, holders: Collection[str]) -> tuple[str, ...]:
+def waiting_for(marker: RepairMarker, holders: Collection[str]) -> tuple[str, ...]:
     """Return the holders that have yet to flush and sign the marker.
 
     Those not in `holders` are left out: they have no key, so they have flushed.
     """
-    assert marker.repair is not None
     return tuple(name for name in marker.repair.waiting if name in holders)
 
 
-def running_in(keys: Keys) -> dict[str, InstanceDesc]:
+def running_in(keys: Keys) -> dict[str, RepairMarker]:
     """Return the markers of repairs that still wait for a holder to flush."""
-    return {
-        n: each for n, each in keys.items() if each.repair and waiting_for(each, keys)
-    }
+    return {n: each for n, each in markers_in(keys).items() if waiting_for(each, keys)}
 
 
-def losses_in(keys: Keys) -> dict[str, InstanceDesc]:
+def losses_in(keys: Keys) -> dict[str, RepairMarker]:
     """Return the markers for entries that may have lost all their copies."""
-    return {
-        n: each for n, each in keys.items() if each.repair and each.repair.lost_with
-    }
+    return {n: each for n, each in markers_in(keys).items() if each.repair.lost_with}
 
 
-def cause_of(
-    former: InstanceDesc, own: InstanceDesc, *, was_member: bool
-) -> str | None:
+def cause_of(former: Holder, own: Holder, *, was_member: bool) -> str | None:
     """Return why a restarted holder has lost its entries; None if it still has them.
 
     Args:
@@ -78,62 +74,55 @@ def cause_of(
 
 
 def marker_of(
-    lost: InstanceDesc, cause: str, keys: Keys, configured: Placement, *, now_ns: int
-) -> InstanceDesc:
+    lost: Holder, cause: str, keys: Keys, configured: Placement, *, now_ns: int
+) -> RepairMarker:
     """Return the marker that takes the place of a holder's key."""
     name = lost.instance_id
     # Combine this loss with earlier ones whose repairs still wait for this holder to
     # flush: it may have had the remaining copies of their entries.
-    earlier = [m for m in keys.values() if m.repair and name in m.repair.waiting]
-    together = [lost, *earlier]
+    earlier = [m for m in markers_in(keys).values() if name in m.repair.waiting]
+    together: list[Key] = [lost, *earlier]
     lost_with: tuple[str, ...] = ()
     if may_be_quorum(together, configured):
         lost_with = tuple(sorted({each.instance_id for each in together}))
     since_ns = min(_since_ns_of(each) for each in together)
     waiting = tuple(sorted(holders_in(keys).keys() - {name}))
-    return replace(
-        lost,
-        state=InstanceState.LEAVING,
-        heartbeat_ns=now_ns,
+    return RepairMarker(
+        replace(lost.entry, state=InstanceState.LEAVING, heartbeat_ns=now_ns),
         holding=Holding(placement_of([lost], configured), since_ns),
         repair=Repair(cause, now_ns, waiting, lost_with),
     )
 
 
 def signed(
-    marker: InstanceDesc, signers: Collection[str], keys: Keys
-) -> InstanceDesc | None:
+    marker: RepairMarker, signers: Collection[str], keys: Keys
+) -> RepairMarker | None:
     """Return the marker signed by `signers`; None if the marker is no longer needed."""
-    assert marker.repair is not None
     waiting = tuple(name for name in waiting_for(marker, keys) if name not in signers)
     if not (waiting or marker.repair.lost_with):
         return None
     return replace(marker, repair=structs.replace(marker.repair, waiting=waiting))
 
 
-def renamed(marker: InstanceDesc, *, old: str, new: str) -> InstanceDesc:
+def renamed(marker: RepairMarker, *, old: str, new: str) -> RepairMarker:
     """Return the marker, waiting for a holder under its new name."""
-    assert marker.repair is not None
     waiting = sorted({new if name == old else name for name in marker.repair.waiting})
     return replace(marker, repair=structs.replace(marker.repair, waiting=(*waiting,)))
 
 
-def accepted(marker: InstanceDesc) -> InstanceDesc:
+def accepted(marker: RepairMarker) -> RepairMarker:
     """Return the marker with its warning about a possible loss cleared."""
-    assert marker.repair is not None
     return replace(marker, repair=structs.replace(marker.repair, lost_with=()))
 
 
-def event_of(marker: InstanceDesc) -> str:
+def event_of(marker: RepairMarker) -> str:
     """Return what happened, such as `ingester b was forgotten`."""
-    assert marker.repair is not None
     cause = marker.repair.cause
     return f"ingester {marker.instance_id} {CAUSES.get(cause, cause)}"
 
 
-def warning_of(marker: InstanceDesc) -> str:
+def warning_of(marker: RepairMarker) -> str:
     """Return the warning that responses include about a possible loss."""
-    assert marker.repair is not None
     since_ns, until = _since_ns_of(marker), print_time(marker.repair.began_ns)
     when = f"between {print_time(since_ns)} and" if since_ns else "before"
     return (
@@ -143,5 +132,5 @@ def warning_of(marker: InstanceDesc) -> str:
     )
 
 
-def _since_ns_of(holder: InstanceDesc) -> int:
-    return holder.holding.since_ns if holder.holding else holder.registered_ns
+def _since_ns_of(holder: Key) -> int:
+    return holder.holding.since_ns if holder.holding else holder.entry.registered_ns

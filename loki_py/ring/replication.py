@@ -13,6 +13,7 @@ from enum import Enum
 from functools import reduce
 
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement, RingDesc
+from loki_py.ring.holder_desc import Holder, Key, RepairMarker
 
 
 def quorum_of(replica_count: int) -> int:
@@ -30,21 +31,21 @@ def lost_domains_max(replication_factor: int) -> int:
     return quorum_of(replication_factor) - 1
 
 
-def placement_of(holders: Iterable[InstanceDesc], configured: Placement) -> Placement:
+def placement_of(holders: Iterable[Key], configured: Placement) -> Placement:
     """Return the weakest placement among the holders, which must not be empty.
 
     The configured placement is used for a holder that records none.
     """
-    placements = (h.holding.placement if h.holding else configured for h in holders)
+    placements = (h.placement or configured for h in holders)
     return reduce(Placement.weakest, placements)
 
 
-def may_be_quorum(holders: Sequence[InstanceDesc], configured: Placement) -> bool:
+def may_be_quorum(holders: Sequence[Key], configured: Placement) -> bool:
     """Whether an acknowledged entry may have been stored by these holders alone."""
     if not holders:
         return False
     placement = placement_of(holders, configured)
-    domains = {h.zone if placement.zone_aware else h.instance_id for h in holders}
+    domains = {h.entry.zone if placement.zone_aware else h.instance_id for h in holders}
     return len(domains) > lost_domains_max(placement.replication_factor)
 
 
@@ -71,14 +72,14 @@ class ReadSet:
 
     queried: tuple[InstanceDesc, ...]
     missing: tuple[InstanceDesc, ...]
-    lost: tuple[InstanceDesc, ...] = ()
-    holders: Mapping[str, InstanceDesc] = field(default_factory=dict)
+    lost: tuple[RepairMarker, ...] = ()
+    holders: Mapping[str, Holder] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
     why_empty: str = "empty ring"
 
 
 def read_set(
-    ring: RingDesc, holders: Mapping[str, InstanceDesc], *, heartbeat_ns_max: int
+    ring: RingDesc, holders: Mapping[str, Holder], *, heartbeat_ns_max: int
 ) -> ReadSet:
     """Return the instances that a query must call.
 
@@ -90,7 +91,7 @@ def read_set(
     for name in sorted({*ring.instances, *holders}):
         instance, holder = ring.instances.get(name), holders.get(name)
         if instance is None:
-            missing.append(holders[name])
+            missing.append(holders[name].entry)
         elif holder or (instance.tokens and not _is_renamed(instance, holders)):
             is_healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
             can_serve = is_healthy and _serves_entries_of(instance, holder)
@@ -98,12 +99,12 @@ def read_set(
     return ReadSet(tuple(queried), tuple(missing), holders=holders)
 
 
-def _is_renamed(instance: InstanceDesc, holders: Mapping[str, InstanceDesc]) -> bool:
+def _is_renamed(instance: InstanceDesc, holders: Mapping[str, Holder]) -> bool:
     disks = (each.disk_id for each in holders.values() if each.disk_id)
     return instance.state is InstanceState.PENDING and instance.disk_id in disks
 
 
-def _serves_entries_of(instance: InstanceDesc, holder: InstanceDesc | None) -> bool:
+def _serves_entries_of(instance: InstanceDesc, holder: Holder | None) -> bool:
     """Whether a process serves the entries that its holder key represents."""
     if holder is not None and (holder.disk_id or instance.disk_id):
         # A process rewrites the holder key after checking its disk, and before joining.
@@ -176,8 +177,9 @@ class ReadTracker:
     def _configured(self) -> Placement:
         return Placement(self.replication_factor, self.zone_aware)
 
-    def _holders_of(self, instances: Iterable[InstanceDesc]) -> list[InstanceDesc]:
-        return [self.instances.holders.get(i.instance_id, i) for i in instances]
+    def _holders_of(self, instances: Iterable[InstanceDesc]) -> list[Holder]:
+        known = self.instances.holders
+        return [known.get(i.instance_id) or Holder(i, None) for i in instances]
 
     def _may_hide(self, silent: Iterable[InstanceDesc]) -> bool:
         """Whether `silent` and missing instances may hold all copies of an entry."""

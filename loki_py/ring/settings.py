@@ -57,14 +57,14 @@ class RingSettings:
 
     @property
     def of_holders(self) -> "RingSettings":
-        """The settings of the holder keys: a second ring, without heartbeats."""
+        """The settings of the holder keys, which are stored like a ring."""
         name = f"{self.name}-holders"
-        return replace(self, name=name, heartbeat_timeout_ns=0, is_leased=False)
+        return replace(self, name=name, is_leased=False)
 
     @property
     def of_heartbeats(self) -> "RingSettings":
-        """The settings of the heartbeat keys: a ring of processes, without tokens."""
-        return replace(self, name="heartbeat", announces_leaving=False)
+        """The settings of the heartbeat keys, which are stored like a ring."""
+        return replace(self, name="heartbeat")
 
     @property
     def keys_prefix(self) -> str:

@@ -8,6 +8,7 @@ from loki_py.config.units import NS_PER_S, print_duration, print_time
 from loki_py.model.problems import Kind, Problem, listed
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, Placement
+from loki_py.ring.holder_desc import Keys, holders_in
 from loki_py.ring.replication import lost_domains_max, quorum_of
 from loki_py.ring.reports import Misconfiguration
 
@@ -126,7 +127,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
             yield Problem.of(Kind.MIXED_VERSIONS, "; ".join(texts))
 
 
-def repairs_in(keys: repairs.Keys, configured: Placement) -> tuple[RunningRepair, ...]:
+def repairs_in(keys: Keys, configured: Placement) -> tuple[RunningRepair, ...]:
     """Return the running repairs: for lost disks, and for under-replicated entries."""
     found = [
         RunningRepair(
@@ -134,11 +135,10 @@ def repairs_in(keys: repairs.Keys, configured: Placement) -> tuple[RunningRepair
             repairs.waiting_for(marker, keys),
         )
         for marker in repairs.running_in(keys).values()
-        if marker.repair
     ]
     weak = tuple(
         name
-        for name, each in sorted(repairs.holders_in(keys).items())
+        for name, each in sorted(holders_in(keys).items())
         if each.holding and not each.holding.placement.covers(configured)
     )
     if weak:
@@ -147,7 +147,7 @@ def repairs_in(keys: repairs.Keys, configured: Placement) -> tuple[RunningRepair
     return tuple(found)
 
 
-def losses_in(keys: repairs.Keys) -> tuple[PossibleLoss, ...]:
+def losses_in(keys: Keys) -> tuple[PossibleLoss, ...]:
     found = sorted(repairs.losses_in(keys).items())
     return tuple(PossibleLoss(name, repairs.warning_of(each)) for name, each in found)
 

@@ -1,4 +1,4 @@
-"""Keep a snapshot of a ring: watch its keys, and read all of them now and then.
+"""Keep a mirror up to date: watch its keys, and read all of them now and then.
 
 Owns one task. Start it before the components that use it, and stop it after them. While
 the store cannot be reached, the last snapshot stays in use; if the store was rolled
@@ -9,13 +9,16 @@ ready.
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping
+from typing import Generic, TypeVar
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, backoff_s
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
-from loki_py.ring.desc import InstanceDesc, RingDesc, encode_instance
+from loki_py.ring.desc import InstanceDesc, RingDesc
+from loki_py.ring.encoding import Stored, encode
+from loki_py.ring.key_mirror import KeyMirror
 from loki_py.ring.kv.abc import (
     KvStore,
     KvUnavailable,
@@ -25,6 +28,8 @@ from loki_py.ring.kv.abc import (
 from loki_py.ring.lookup import ReplicaTable, TableCache
 from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings
+
+T = TypeVar("T", bound=Stored)
 
 SETTLE_NS = 5 * NS_PER_S
 """How long a process that started during a store outage waits before it trusts the
@@ -37,31 +42,29 @@ such correction. A later correction would bring back keys that were deleted sinc
 _log = logger_of("ring")
 
 
-class RingWatcher(TaskService):
-    """One ring as this process sees it. Used on one event loop.
+class KeyWatcher(TaskService, Generic[T]):
+    """The keys below one prefix, as this process sees them. Used on one event loop.
 
     Attributes:
         rollbacks: how often the store was rolled back.
-        on_change: called after each change of the ring's keys.
     """
 
     is_essential = False  # the last snapshot stays in use, and `/ring` says so
 
-    def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
-        self.settings = settings
-        self.on_change: Callable[[], None] = lambda: None
-        self._settled_ns: int | None = None  # monotonic
+    def __init__(self, kv: KvStore, mirror: KeyMirror[T], clock: Clock) -> None:
+        self.settings = mirror.settings
         self.rollbacks = 0
         self._kv = kv
+        self._mirror = mirror
         self._clock = clock
-        self._mirror = RingMirror(settings, clock)
-        self._tables = TableCache(
-            replication_factor=settings.replication_factor,
-            zone_aware=settings.zone_aware,
-        )
-        self._writable: tuple[RingDesc, tuple[InstanceDesc, ...]] = RingDesc(), ()
+        self._listeners: list[Callable[[], None]] = []
+        self._settled_ns: int | None = None  # monotonic
         self._tried = asyncio.Event()
         self._trouble = "not read yet"
+
+    def subscribe(self, listener: Callable[[], None]) -> None:
+        """Call the listener after each change of the keys."""
+        self._listeners.append(listener)
 
     async def start(self) -> None:
         """Begin to watch; returns after the first try, even if it fails."""
@@ -69,13 +72,9 @@ class RingWatcher(TaskService):
         await self._tried.wait()
 
     @property
-    def ring(self) -> RingDesc:
-        return self._mirror.ring()
-
-    @property
-    def shown(self) -> RingDesc:
-        """The ring as pages and metrics show it."""
-        return self.ring
+    def values(self) -> Mapping[str, T]:
+        """A snapshot of the values, by name."""
+        return self._mirror.values()
 
     @property
     def is_unreachable(self) -> bool:
@@ -95,26 +94,6 @@ class RingWatcher(TaskService):
     def store_error(self) -> str:
         """Why the store cannot be read; empty if it can."""
         return self._trouble
-
-    async def forget(self, instance_id: str) -> None:
-        """Remove an instance; if it is still running, it will register again."""
-        await self._kv.delete(self.settings.instance_key(instance_id))
-
-    def note_heartbeats(self, heartbeats: Mapping[str, int]) -> None:
-        """Take the time of each process's latest heartbeat; see `heartbeats`."""
-        self._mirror.note_heartbeats(heartbeats)
-
-    def writable(self) -> tuple[InstanceDesc, ...]:
-        ring, timeout_ns = self.ring, self.settings.heartbeat_timeout_ns
-        if ring is not self._writable[0]:
-            self._writable = ring, ring.writable(heartbeat_ns_max=timeout_ns)
-        return self._writable[1]
-
-    def unhealthy(self) -> tuple[InstanceDesc, ...]:
-        return self.ring.unhealthy(heartbeat_ns_max=self.settings.heartbeat_timeout_ns)
-
-    def write_table(self) -> ReplicaTable:
-        return self._tables.table_of(self.writable())
 
     def reason_not_ready(self) -> str | None:
         """Return why the ring cannot be used yet, None if it can.
@@ -146,7 +125,7 @@ class RingWatcher(TaskService):
             self.rollbacks += 1
             _log.warning("etcd's revision has gone backwards", ring=self.settings.name)
         self._mirror.load(listing, is_corrected=is_corrected)
-        self.on_change()
+        self._notify()
         await self._correct()
         return listing.revision
 
@@ -167,7 +146,7 @@ class RingWatcher(TaskService):
     async def _correct(self) -> None:
         """Write back the keys that the store lost; the next full read retries."""
         for each in self._mirror.corrections():
-            value = encode_instance(each.instance) if each.instance else None
+            value = encode(each.value) if each.value else None
             try:
                 await self._kv.write(
                     {each.key: value}, expected={each.key: each.revision}
@@ -211,7 +190,11 @@ class RingWatcher(TaskService):
         ):
             async for changes in batches:
                 self._mirror.apply(changes)
-                self.on_change()
+                self._notify()
+
+    def _notify(self) -> None:
+        for listener in self._listeners:
+            listener()
 
     def _note_away(self, why: str) -> None:
         if not self._mirror.is_unreachable or self._trouble == "not read yet":
@@ -219,3 +202,46 @@ class RingWatcher(TaskService):
         self._trouble = why
         self._mirror.away()
         self._tried.set()
+
+
+class RingWatcher(KeyWatcher[InstanceDesc]):
+    """The members of one ring, as this process sees them."""
+
+    _mirror: RingMirror
+
+    def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
+        super().__init__(kv, RingMirror(settings, clock), clock)
+        self._tables = TableCache(
+            replication_factor=settings.replication_factor,
+            zone_aware=settings.zone_aware,
+        )
+        self._writable: tuple[RingDesc, tuple[InstanceDesc, ...]] = RingDesc(), ()
+
+    @property
+    def ring(self) -> RingDesc:
+        return self._mirror.ring()
+
+    @property
+    def shown(self) -> RingDesc:
+        """The ring as pages and metrics show it."""
+        return self.ring
+
+    async def forget(self, instance_id: str) -> None:
+        """Remove an instance; if it is still running, it will register again."""
+        await self._kv.delete(self.settings.instance_key(instance_id))
+
+    def note_heartbeats(self, heartbeats: Mapping[str, int]) -> None:
+        """Take the time of each process's latest heartbeat; see `heartbeats`."""
+        self._mirror.note_heartbeats(heartbeats)
+
+    def writable(self) -> tuple[InstanceDesc, ...]:
+        ring, timeout_ns = self.ring, self.settings.heartbeat_timeout_ns
+        if ring is not self._writable[0]:
+            self._writable = ring, ring.writable(heartbeat_ns_max=timeout_ns)
+        return self._writable[1]
+
+    def unhealthy(self) -> tuple[InstanceDesc, ...]:
+        return self.ring.unhealthy(heartbeat_ns_max=self.settings.heartbeat_timeout_ns)
+
+    def write_table(self) -> ReplicaTable:
+        return self._tables.table_of(self.writable())

@@ -140,7 +140,7 @@ async def test_key_of_a_killed_member_is_renamed_once_its_heartbeats_have_ended(
     x = Process(world, "x", disk="b")
 
     await beat_for(world, 10, x)
-    assert not x.holder.is_claimed
+    assert not x.holder.is_registered
     await beat_for(world, 10, x)
 
     assert set((await a.reload()).shown.instances) == set(a.ring.keys) == {"a", "x"}

@@ -246,7 +246,7 @@ async def test_upgraded_ingester_starts_a_repair_only_if_its_disk_is_new_to_the_
     for name in "ab":
         await world.add_earlier_release(name)
     a = Process(world, "a")
-    a.holder.was_member = was_member
+    a.holder._was_member = was_member
 
     await a.join()
 
@@ -376,7 +376,7 @@ async def test_entries_of_unknown_replication_are_flushed_once(world, event):
     if event == "upgrade":
         await world.add_earlier_release("a")
     a = Process(world, "a")
-    a.holder.was_member = True
+    a.holder._was_member = True
     await a.join()
     if event == "setback":
         await a.reload()

@@ -11,7 +11,7 @@ from loki_py.ingester.disk_id import DiskId
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.repair import Repairer
 from loki_py.ring import repairs
-from loki_py.ring.desc import encode_instance
+from loki_py.ring.encoding import encode
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
@@ -57,8 +57,15 @@ class Process:
             kv, settings, own, clock=clock, identity=self.identity
         )
         self.ring = DataRing(kv, settings, clock=clock)
-        unflushed = self.ingester.unflushed_since_ns
-        self.holder = OwnHolder(self.ring, self.lifecycler, self.disk, unflushed, clock)
+        self.holder = OwnHolder(
+            self.ring,
+            self.lifecycler,
+            self.disk,
+            unflushed_since_ns=self.ingester.unflushed_since_ns,
+            store_mark=str,
+            rollbacks=lambda: self.ring.all_rollbacks,
+            clock=clock,
+        )
         self.holder.history.read()
         self.repairer = Repairer(self.ring, self.holder, name, self._flush, 0, 0)
         self.member = IngesterMembership(
@@ -120,6 +127,6 @@ class World:
         return [await Process(self, name, **options).join() for name in names]
 
     async def add_earlier_release(self, name):
-        entry = encode_instance(instance(name, tokens=[7]))
+        entry = encode(instance(name, tokens=[7]))
         rings = "ingester", "ingester-holders"
         await self.kv.write({f"p/{ring}/instances/{name}": entry for ring in rings})

@@ -71,7 +71,7 @@ async def served(
     address = f"127.0.0.1:{server.port}"
     try:
         yield (
-            pool.client_of(InstanceDesc(name, address, InstanceState.ACTIVE, **entry)),
+            pool.peer_of(InstanceDesc(name, address, InstanceState.ACTIVE, **entry)),
             server,
         )
     finally:

@@ -7,7 +7,8 @@ from fakes.memory_kv import MemoryKv
 from fakes.rings import instance
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.ring.desc import InstanceState, encode_instance
+from loki_py.ring.desc import InstanceState
+from loki_py.ring.encoding import encode
 from loki_py.ring.holders import DataRing
 from loki_py.ring.settings import RingSettings
 
@@ -34,15 +35,11 @@ async def until(condition):
 
 
 async def register(kv, *instances):
-    await kv.write(
-        {SETTINGS.instance_key(i.instance_id): encode_instance(i) for i in instances}
-    )
+    await kv.write({SETTINGS.instance_key(i.instance_id): encode(i) for i in instances})
 
 
 async def claim(kv, name):
-    await kv.write(
-        {SETTINGS.of_holders.instance_key(name): encode_instance(instance(name))}
-    )
+    await kv.write({SETTINGS.of_holders.instance_key(name): encode(instance(name))})
 
 
 def ids(instances):

@@ -9,12 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from loki_py.errors import CorruptData, UnknownVersion
-from loki_py.ring.desc import (
-    InstanceDesc,
-    InstanceState,
-    decode_instance,
-    encode_instance,
-)
+from loki_py.ring.desc import InstanceDesc, InstanceState
+from loki_py.ring.encoding import decode_instance, decode_key, encode
 
 ONE = InstanceDesc(
     "ingester-0",
@@ -29,7 +25,7 @@ ONE = InstanceDesc(
 
 
 def changed(**fields):
-    return json.dumps({**json.loads(encode_instance(ONE)), **fields}).encode()
+    return json.dumps({**json.loads(encode(ONE)), **fields}).encode()
 
 
 @given(
@@ -44,7 +40,7 @@ def changed(**fields):
     )
 )
 def test_entry_comes_back_as_it_was_written(desc):
-    assert decode_instance(encode_instance(desc)) == desc
+    assert decode_instance(encode(desc)) == desc
 
 
 def test_encoded_entry_matches_the_documented_example():
@@ -52,7 +48,7 @@ def test_encoded_entry_matches_the_documented_example():
     page = (FORMATS / "ring.md").read_text()
     example = page.partition("```json ring-entry\n")[2].partition("\n```")[0]
 
-    assert encode_instance(ONE) == example.encode()
+    assert encode(ONE) == example.encode()
     assert decode_instance(example.encode()) == ONE
 
 
@@ -60,10 +56,10 @@ def test_ring_marker_example_in_the_docs_decodes_and_encodes_to_the_same_bytes()
     page = (FORMATS / "ring.md").read_text()
     example = page.partition("```json ring-marker\n")[2].partition("\n```")[0].encode()
 
-    marker = decode_instance(example)
+    marker = decode_key(example)
 
-    assert (marker.identity, marker.repair.waiting) == ("C/b/D", ("a", "c"))
-    assert encode_instance(marker) == example
+    assert (marker.entry.identity, marker.repair.waiting) == ("C/b/D", ("a", "c"))
+    assert encode(marker) == example
 
 
 def test_unknown_fields_are_ignored():
@@ -93,10 +89,10 @@ def test_damaged_entry_is_refused(fields):
         decode_instance(changed(**fields))
 
 
-@pytest.mark.parametrize("cut", range(len(encode_instance(ONE))))
+@pytest.mark.parametrize("cut", range(len(encode(ONE))))
 def test_truncated_entry_is_rejected(cut):
     with pytest.raises(CorruptData):
-        decode_instance(encode_instance(ONE)[:cut])
+        decode_instance(encode(ONE)[:cut])
 
 
 def test_only_active_and_healthy_instances_are_writable():

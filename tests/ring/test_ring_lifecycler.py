@@ -8,7 +8,8 @@ from fakes.memory_kv import MemoryKv
 from fakes.rings import NS_PER_S
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.ring.desc import InstanceState, decode_instance, encode_instance
+from loki_py.ring.desc import InstanceState
+from loki_py.ring.encoding import decode_instance, encode
 from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import InstanceSuperseded, Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
@@ -229,7 +230,7 @@ async def test_live_instance_registers_again_after_it_was_forgotten(spawn, kv):
 async def test_instance_recognises_its_own_write_after_the_response_was_lost(spawn, kv):
     lifecycler = await joined(spawn())
     key = SETTINGS.instance_key("ingester-0")
-    await kv.write({key: encode_instance(lifecycler.desc)}, lease=lifecycler._lease)
+    await kv.write({key: encode(lifecycler.desc)}, lease=lifecycler._lease)
 
     await lifecycler.beat()
 
@@ -311,7 +312,7 @@ async def test_tokens_are_not_chosen_while_a_ring_entry_has_a_newer_version(spaw
     await joined(spawn("ingester-9"))
     key = SETTINGS.instance_key("ingester-9")
     desc = await written(kv, "ingester-9")
-    newer = encode_instance(desc).replace(b":1,", b":7,", 1)
+    newer = encode(desc).replace(b":1,", b":7,", 1)
     await kv.write({key: newer})
     lifecycler = spawn()
     await lifecycler.start()

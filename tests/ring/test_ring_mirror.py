@@ -6,7 +6,10 @@ import pytest
 from fakes.rings import NS_PER_S, instance
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.ring.desc import InstanceState, Repair, encode_instance
+from loki_py.ring.desc import InstanceState
+from loki_py.ring.encoding import encode
+from loki_py.ring.holder_desc import Repair, RepairMarker
+from loki_py.ring.key_mirror import HolderMirror
 from loki_py.ring.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings
@@ -17,17 +20,20 @@ SETTINGS = RingSettings("ingester", heartbeat_timeout_ns=60 * NS_PER_S)
 class Mirrored:
     """A store that the test writes directly, and its mirror."""
 
-    def __init__(self, *names, settings=SETTINGS):
-        self.settings, self.clock = settings, ManualClock()
-        self.mirror = RingMirror(settings, self.clock)
+    def __init__(self, *names, kind=RingMirror, settings=SETTINGS):
+        self.clock = ManualClock()
+        self.mirror = kind(settings, self.clock)
+        self.settings = self.mirror.settings
         self.revision, self.entries = 1, {}
         for name in names:
             self.put(name)
         self.load()
 
-    def put(self, name, **fields):
+    def put(self, name, repair=None, **fields):
         desc = replace(instance(name), heartbeat_ns=self.clock.now_ns(), **fields)
-        return self.put_bytes(name, encode_instance(desc))
+        return self.put_bytes(
+            name, encode(RepairMarker(desc, None, repair) if repair else desc)
+        )
 
     def put_bytes(self, name, value):
         self.revision += 1
@@ -62,7 +68,7 @@ class Mirrored:
 
     def corrections(self):
         return [
-            (each.key.rpartition("/")[2], each.instance and each.instance.address)
+            (each.key.rpartition("/")[2], each.value and each.value.entry.address)
             for each in self.mirror.corrections()
         ]
 
@@ -184,22 +190,22 @@ def test_instance_that_was_leaving_before_an_outage_is_gone_after_it():
 
 
 def test_holder_that_was_released_during_an_outage_is_gone_after_it():
-    ring = Mirrored("a", "b", settings=SETTINGS.of_holders)
+    ring = Mirrored("a", "b", kind=HolderMirror)
     ring.mirror.away()
 
     ring.delete("b")
     ring.load(after_s=10)
 
-    assert (ring.names(), ring.corrections()) == (["a"], [])
+    assert (sorted(ring.mirror.values()), ring.corrections()) == (["a"], [])
 
 
-def restored(settings, *, bump=0):
+def restored(kind, *, bump=0):
     """Return a mirror whose store was restored from an older snapshot.
 
     Between the snapshot and the restore, instance `moved` changed its address, `left`
     left the ring, and `new` joined it.
     """
-    ring = Mirrored("same", "moved", "left", settings=settings)
+    ring = Mirrored("same", "moved", "left", kind=kind)
     snapshot = ring.revision + bump, dict(ring.entries)
     ring.clock.advance(NS_PER_S)
     changes = ring.put("moved", address="x:1"), ring.delete("left"), ring.put("new")
@@ -213,7 +219,7 @@ def restored(settings, *, bump=0):
 
 @pytest.mark.parametrize("bump", [0, 1_000_000])
 def test_entries_of_a_restored_store_do_not_replace_newer_mirrored_entries(bump):
-    ring = restored(SETTINGS, bump=bump)
+    ring = restored(RingMirror, bump=bump)
 
     assert not ring.load(after_s=30)
     assert ring.writable() == ["joined", "moved", "new", "same"]
@@ -222,7 +228,7 @@ def test_entries_of_a_restored_store_do_not_replace_newer_mirrored_entries(bump)
 
 
 def test_writes_that_fix_rolled_back_holder_keys_are_listed_until_they_are_made():
-    ring = restored(SETTINGS.of_holders)
+    ring = restored(HolderMirror)
 
     ring.load(after_s=30)
     assert ring.corrections() == [("left", None), ("moved", "x:1"), ("new", "new:9095")]
@@ -231,7 +237,7 @@ def test_writes_that_fix_rolled_back_holder_keys_are_listed_until_they_are_made(
 
 
 def test_deleted_repair_marker_is_kept_if_restoring_the_store_brings_it_back():
-    ring = Mirrored("a", settings=SETTINGS.of_holders)
+    ring = Mirrored("a", kind=HolderMirror)
     ring.mirror.apply([ring.put("b~1", repair=Repair("forgotten", 0, ("a",)))])
     snapshot = ring.revision, dict(ring.entries)
     ring.mirror.apply([ring.delete("b~1")])
@@ -240,7 +246,7 @@ def test_deleted_repair_marker_is_kept_if_restoring_the_store_brings_it_back():
     ring.revision, ring.entries = snapshot
 
     assert ring.load(after_s=10)
-    assert (ring.names(), ring.corrections()) == (["a", "b~1"], [])
+    assert (sorted(ring.mirror.values()), ring.corrections()) == (["a", "b~1"], [])
 
 
 def test_ring_entry_in_an_unknown_format_is_reported_and_the_old_value_kept():

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 from fakes.rings import NS_PER_S, instance, ring_of
 
-from loki_py.ring.desc import Holding, InstanceState, Placement
+from loki_py.ring.desc import InstanceState, Placement
+from loki_py.ring.holder_desc import Holder, Holding, Repair, RepairMarker
 from loki_py.ring.replication import (
     ReadOutcome,
     ReadSet,
@@ -137,7 +138,7 @@ def test_holder_is_queried_once_it_has_loaded_its_own_disk(state, holder, is_ask
 
 
 def holding(each, *placement):
-    return replace(each, holding=Holding(Placement(*placement)))
+    return Holder(each, Holding(Placement(*placement)))
 
 
 def test_read_fails_without_an_instance_that_holds_unreplicated_entries():
@@ -176,9 +177,8 @@ def test_read_fails_without_a_zone_if_writes_were_not_zone_aware():
 )
 def test_lost_disk_counts_as_a_missing_instance(rf, zones, down, outcome):
     queried = five(zones or ("",))
-    tracker = ReadTracker(
-        ReadSet(tuple(queried), (), lost=(queried[0],)), rf, bool(zones)
-    )
+    marker = RepairMarker(queried[0], None, Repair("new_disk", 0, ("i1",)))
+    tracker = ReadTracker(ReadSet(tuple(queried), (), lost=(marker,)), rf, bool(zones))
 
     for name in (each.instance_id for each in queried):
         tracker.fail(name, OSError()) if name in down else tracker.succeed(name)

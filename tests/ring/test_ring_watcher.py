@@ -8,7 +8,7 @@ from fakes.rings import NS_PER_S, instance
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.base.runtime.tasks import BACKOFF_S_MAX, backoff_s
-from loki_py.ring.desc import encode_instance
+from loki_py.ring.encoding import encode
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
 
@@ -32,7 +32,7 @@ def watcher(kv, clock):
 
 async def register(kv, *names):
     puts = {
-        SETTINGS.instance_key(name): encode_instance(instance(name, tokens=[number]))
+        SETTINGS.instance_key(name): encode(instance(name, tokens=[number]))
         for number, name in enumerate(names)
     }
     await kv.write(puts)
@@ -96,7 +96,7 @@ async def test_start_during_a_store_outage_is_reported_in_readiness(kv, watcher)
 
 async def test_other_rings_are_not_seen(kv, watcher):
     other = RingSettings("compactor")
-    await kv.write({other.instance_key("x"): encode_instance(instance("x"))})
+    await kv.write({other.instance_key("x"): encode(instance("x"))})
     await watcher.load()
 
     assert names_in(watcher) == []

@@ -67,7 +67,7 @@ DEFECTS: dict[str, dict[str, object]] = {
     },
     # A process serves calls that are meant for the previous owner of its address.
     "reused-address": {
-        "app.cluster._ThisCallee.identity": property(lambda _: _Anybody())
+        "app.serving._ThisCallee.identity": property(lambda _: _Anybody())
     },
     "no-wal-fsync": {"ingester.wal.log.SegmentWriter._sync_now": lambda *_: None},
     "one-replica": {"distributor.quorum.quorum_of": lambda _: 1},

@@ -105,7 +105,7 @@ MOVE_THRESHOLDS = {
     "cluster.loads.balance.BUSY_RATE_BYTES": 100,
     "cluster.loads.balance.ROUND_NS": 2 * 10**9,
     "cluster.loads.balance.REST_NS": 10**10,
-    "cluster.loads.exchange.ACCEPTED_HALF_LIFE_S": 2,
+    "cluster.loads.state.ACCEPTED_HALF_LIFE_S": 2,
     "cluster.loads.exchange.ACCEPTED_BYTES_MIN": 10,
 }
 """With these, shards move within seconds."""

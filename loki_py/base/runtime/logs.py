@@ -4,8 +4,7 @@ import json
 import logging
 import re
 import sys
-from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
 import structlog
@@ -35,11 +34,11 @@ class LogLevel:
     """The level below which events are dropped; may be changed while running.
 
     Attributes:
-        count: called with the level of each event that is not dropped.
+        counts: the events that were not dropped, by level.
     """
 
     name: str = "info"
-    count: Callable[[str], None] = lambda _level: None
+    counts: dict[str, int] = field(default_factory=lambda: dict.fromkeys(LEVELS, 0))
 
     def set(self, name: str) -> None:
         """Drop events below `name` from now on.
@@ -55,7 +54,7 @@ class LogLevel:
         level = event["level"] = _LEVEL_OF_METHOD.get(method, method)
         if LEVELS[level] < LEVELS[self.name] and event.get("component") != AUDIT:
             raise structlog.DropEvent
-        self.count(level)
+        self.counts[level] += 1
         return event
 
 

@@ -1,7 +1,7 @@
 """The process's metrics: the registry, and the metrics common to all servers."""
 
 import platform
-from collections.abc import Callable
+from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cache
@@ -13,11 +13,14 @@ from prometheus_client import (
     GCCollector,
     Histogram,
     Info,
+    Metric,
     PlatformCollector,
     ProcessCollector,
 )
+from prometheus_client.core import CounterMetricFamily
+from prometheus_client.registry import Collector
 
-from loki_py.base.runtime.logs import LEVELS
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.lru import Lru
 
 TENANTS_MAX = 10_000
@@ -89,13 +92,21 @@ def new_registry(version: str) -> CollectorRegistry:
     return registry
 
 
-def log_events_counter(registry: CollectorRegistry) -> Callable[[str], None]:
-    """Return a function that counts an event in the process's own log, by level."""
-    events = Metrics(registry, "loki_").counter(
-        "internal_log_messages", "Lines of this process's own log.", "level"
-    )
-    children = {level: events.labels(level) for level in LEVELS}
-    return lambda level: children[level].inc()
+@dataclass(frozen=True, eq=False)
+class LogEvents(Collector):
+    """The metric of the events in the process's own log."""
+
+    log_level: LogLevel
+
+    def collect(self) -> Iterable[Metric]:
+        events = CounterMetricFamily(
+            "loki_internal_log_messages",
+            "Lines of this process's own log.",
+            labels=["level"],
+        )
+        for level, count in self.log_level.counts.items():
+            events.add_metric([level], count)
+        return [events]
 
 
 class RequestMetrics:

@@ -56,9 +56,6 @@ class Balancer:
         shard_of: returns a tenant's current shard in a ring.
         may_move: whether a tenant with one replica set may be moved.
         half_life_s: that of the moving averages that `rebalance` gets.
-
-    Attributes:
-        tokens: by tenant; all others use the hash of their name.
     """
 
     def __init__(
@@ -67,7 +64,6 @@ class Balancer:
         may_move: Callable[[str], bool],
         half_life_s: float,
     ) -> None:
-        self.tokens: dict[str, int] = {}
         self._moved_ns: dict[str, int] = {}
         self._shard_of, self._may_move = shard_of, may_move
         self._half_life_ns = half_life_s * NS_PER_S
@@ -75,9 +71,18 @@ class Balancer:
         self._round_ns: int | None = None
 
     def rebalance(
-        self, ring: ReplicaTable, averages: Mapping[str, int], *, now_ns: int
+        self,
+        ring: ReplicaTable,
+        averages: Mapping[str, int],
+        tokens: dict[str, int],
+        *,
+        now_ns: int,
     ) -> list[str]:
-        """Move a few tenants if a round is due and that helps; return them."""
+        """Move a few tenants if a round is due and that helps; return them.
+
+        Args:
+            tokens: see `AutomaticShards.tokens`; changed in place.
+        """
         if self._round_ns is not None and now_ns - self._round_ns < ROUND_NS:
             return []
         rates = self._steady(averages, now_ns)
@@ -97,12 +102,12 @@ class Balancer:
                 movable[tenant] = owners
         moved: list[str] = []
         while len(moved) < MOVES_MAX and (move := _best(ring, loads, movable, rates)):
-            loads, self.tokens[move.tenant] = move.loads, move.token
+            loads, tokens[move.tenant] = move.loads, move.token
             self._moved_ns[move.tenant] = now_ns
             del movable[move.tenant]
             moved.append(move.tenant)
-        while len(self.tokens) > TOKENS_MAX:
-            del self.tokens[min(self.tokens, key=lambda tenant: rates.get(tenant, 0))]
+        while len(tokens) > TOKENS_MAX:
+            del tokens[min(tokens, key=lambda tenant: rates.get(tenant, 0))]
         return moved
 
     def _steady(self, averages: Mapping[str, int], now_ns: int) -> dict[str, int]:

@@ -24,24 +24,19 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import TaskService
-from loki_py.cluster.loads import board
 from loki_py.cluster.loads.balance import Balancer
-from loki_py.cluster.loads.meter import RateMeter
+from loki_py.cluster.loads.state import AutomaticShards, OwnLoad
 from loki_py.cluster.protocols import RateShare, supports_groups
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.lookup import ReplicaTable
-from loki_py.ring.shards import token_of_tenant
 from loki_py.wire.messages import LoadReport, LoadTotals, encode_message
 
 TICK_S = 1.0
 UNCHANGED_NS = 5 * NS_PER_S
 """A report is sent every TICK_S, but the same report again only after this long."""
-
-DEMAND_HALF_LIFE_S, ACCEPTED_HALF_LIFE_S = 1.5, 10.0
-"""Shares follow demand quickly, but a single large push should not grow a shard."""
 
 CALL_S_MAX = 2.0
 CANDIDATES_MAX = 2
@@ -69,11 +64,13 @@ _log = logger_of("ring")
 
 @dataclass(kw_only=True)
 class LoadExchange(TaskService):
-    """A `RateShares` and `TenantShards`, and a `dispatch.Calls` for other processes.
+    """Updates `load` and `shards`; a `dispatch.Calls` for other processes.
 
     Attributes:
         process: identifies this process.
         ingester_id: the id of its ingester; empty without one.
+        refill: called with a tenant, its limits and the monotonic time before its share
+            changes, so that the old share counts for the time until then.
         ring: returns the ingesters that accept pushes.
         shard_of: returns a tenant's current shard in that ring.
         call: sends a report to an ingester, with a deadline in seconds.
@@ -86,9 +83,11 @@ class LoadExchange(TaskService):
     ingester_id: str
     is_distributor: bool
     replication_factor: int
+    load: OwnLoad
+    shards: AutomaticShards
+    refill: Callable[[str, Limits, int], object]
     ring: Callable[[], ReplicaTable]
     shard_of: Callable[[ReplicaTable, str], ReplicaTable]
-    distributors_count: Callable[[], int]
     call: Callable[[InstanceDesc, LoadReport, float], Awaitable[LoadTotals]]
     active_streams: Callable[[int], Mapping[str, int]]
     overrides: Overrides
@@ -96,15 +95,11 @@ class LoadExchange(TaskService):
     registry: CollectorRegistry
 
     def __post_init__(self) -> None:
-        self.before_change: Callable[[str, Limits, int], object] = lambda *_: None
-        now_ns = self.clock.monotonic_ns()
-        self._demand = RateMeter(DEMAND_HALF_LIFE_S, now_ns)
-        self._accepted = RateMeter(ACCEPTED_HALF_LIFE_S, now_ns)
-        self._call_costs = RateMeter(ACCEPTED_HALF_LIFE_S, now_ns)
-        self._board = board.LoadBoard(self.replication_factor)
-        self._balancer = Balancer(self.shard_of, self._may_move, ACCEPTED_HALF_LIFE_S)
+        self._board = self.shards.board
+        self._balancer = Balancer(
+            self.shard_of, self._may_move, self.load.accepted.half_life_s
+        )
         self._coordinator_id = ""  # empty while none responds
-        self._shares: dict[str, RateShare] = {}
         self._sent: LoadReport | None = None
         self._sent_ns = 0
         gauge = Metrics(self.registry, "loki_py_").gauge
@@ -118,25 +113,6 @@ class LoadExchange(TaskService):
         )
         coordinates = gauge("coordinator", "1 if this process is the coordinator.")
         coordinates.set_function(lambda: self._is_coordinator)
-
-    def note_accepted(self, tenant: str, size_bytes: int, streams_count: int) -> None:
-        self._demand.bytes[tenant] += size_bytes
-        self._accepted.bytes[tenant] += size_bytes
-        if streams_count > 1:
-            self._call_costs.bytes[tenant] += board.CALL_BYTES
-
-    def note_refused(self, tenant: str, size_bytes: int) -> None:
-        self._demand.bytes[tenant] += size_bytes
-
-    def share_of(self, tenant: str) -> RateShare:
-        return self._shares.get(tenant) or RateShare(self._equal_share())
-
-    def replica_sets_of(self, tenant: str) -> int:
-        return self._board.replica_sets.get(tenant, 1)
-
-    def token_of(self, tenant: str) -> int:
-        token = self._balancer.tokens.get(tenant)
-        return token_of_tenant(tenant) if token is None else token
 
     def methods(self) -> Mapping[str, Callable[..., Awaitable[bytes]]]:
         return {"Loads": self._serve}
@@ -154,15 +130,15 @@ class LoadExchange(TaskService):
             return
         self._sent, self._sent_ns = report, now_ns
         totals = await self._totals_for(report)
-        divided = min(totals.distributors_count * self._equal_share(), 1)
+        divided = min(totals.distributors_count * self.load.equal_share(), 1)
         now_ns, limits_of = self.clock.monotonic_ns(), self.overrides.limits_of
-        for tenant in {**self._shares, **totals.demand}:
-            self.before_change(tenant, limits_of(tenant), now_ns)
-        self._shares = {}
+        for tenant in {**self.load.shares, **totals.demand}:
+            self.refill(tenant, limits_of(tenant), now_ns)
+        self.load.shares = {}
         for tenant, total in totals.demand.items():
             share = report.demand[tenant] / total
             limit = limits_of(tenant).ingestion_rate_bytes * divided
-            self._shares[tenant] = RateShare(
+            self.load.shares[tenant] = RateShare(
                 share * divided, share if total > limit else 1
             )
         self._coordinated.set(totals.distributors_count)
@@ -191,7 +167,9 @@ class LoadExchange(TaskService):
         reporting = self._board.processes_since(now_ns - SILENT_NS)
         if any(each.process_id not in reporting for each in ring.instances):
             return
-        for tenant in self._balancer.rebalance(ring, rates, now_ns=now_ns):
+        for tenant in self._balancer.rebalance(
+            ring, rates, self.shards.tokens, now_ns=now_ns
+        ):
             names = (each.instance_id for each in self.shard_of(ring, tenant).instances)
             _log.info("shard moves", tenant=tenant, ingesters=",".join(names))
 
@@ -201,12 +179,12 @@ class LoadExchange(TaskService):
     def _own_totals_for(self, report: LoadReport) -> LoadTotals:
         before = dict(self._board.replica_sets)
         totals = self._board.exchange(report, now_ns=self.clock.monotonic_ns())
-        self._balancer.tokens = report.tokens | self._balancer.tokens
+        self.shards.tokens = report.tokens | self.shards.tokens
         for tenant in dict(before.items() ^ totals.replica_sets.items()):
-            count = self.replica_sets_of(tenant)
+            count = self.shards.replica_sets_of(tenant)
             event = "shard grows" if count > before.get(tenant, 1) else "shard shrinks"
             _log.info(event, tenant=tenant, replica_sets=count)
-        totals.tokens = self._balancer.tokens
+        totals.tokens = self.shards.tokens
         return totals
 
     async def _totals_for(self, report: LoadReport) -> LoadTotals:
@@ -230,11 +208,11 @@ class LoadExchange(TaskService):
             report = msgspec.structs.replace(
                 report,
                 replica_sets=self._board.replica_sets,
-                tokens=self._balancer.tokens,
+                tokens=self.shards.tokens,
             )
         totals = await self.call(instance, report, CALL_S_MAX)
         self._board.adopt(totals, now_ns=self.clock.monotonic_ns())
-        self._balancer.tokens = totals.tokens
+        self.shards.tokens = totals.tokens
         return totals
 
     def _note_coordinator(self, instance_id: str) -> None:
@@ -242,19 +220,17 @@ class LoadExchange(TaskService):
             self._coordinator_id = instance_id
             _log.info("coordinator changes", coordinator=instance_id or "none")
 
-    def _equal_share(self) -> float:
-        return 1 / max(self.distributors_count(), 1)
-
     def _report(self, now_ns: int) -> LoadReport:
-        demand, accepted = self._demand.advance(now_ns), self._accepted.advance(now_ns)
+        demand = self.load.demand.advance(now_ns)
+        accepted = self.load.accepted.advance(now_ns)
         of_limit = {
             tenant: rate / max(self.overrides.limits_of(tenant).ingestion_rate_bytes, 1)
             for tenant, rate in demand.items()
         }
-        demanding = _largest(of_limit, DEMAND_SHARE_MIN * self._equal_share())
+        demanding = _largest(of_limit, DEMAND_SHARE_MIN * self.load.equal_share())
         streams = self.active_streams(STREAMS_MIN)
         largest = _largest(accepted, ACCEPTED_BYTES_MIN)
-        costs = self._call_costs.advance(now_ns)
+        costs = self.load.call_costs.advance(now_ns)
         return LoadReport(
             self.process,
             self.is_distributor,

@@ -16,7 +16,7 @@ class RateMeter:
     """
 
     def __init__(self, half_life_s: float, now_ns: int) -> None:
-        self._half_life_s = half_life_s
+        self.half_life_s = half_life_s
         self.bytes: Counter[str] = Counter()
         self._rates: dict[str, float] = {}
         self._advanced_ns = now_ns
@@ -24,7 +24,7 @@ class RateMeter:
     def advance(self, now_ns: int) -> dict[str, float]:
         """Return the rates, including the bytes since the last call."""
         seconds = max(now_ns - self._advanced_ns, 1) / NS_PER_S
-        old_share = 0.5 ** (seconds / self._half_life_s)
+        old_share = 0.5 ** (seconds / self.half_life_s)
         rates = {
             tenant: rate * old_share
             for tenant, rate in self._rates.items()

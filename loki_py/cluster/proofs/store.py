@@ -96,7 +96,7 @@ class StoreProof(TaskService):
         self._may_be_copy = True
         self._unrecorded: Mark | None = None  # written to the store, but not to etcd
         self._logged = ""
-        processes.on_change = self._note_processes
+        processes.subscribe(self._note_processes)
 
     @property
     def mark_key(self) -> str:

@@ -43,7 +43,7 @@ class RingsStatus:
     def __post_init__(self) -> None:
         self._compactor_expected_ns = self.clock.monotonic_ns() + COMPACTOR_EXPECTED_NS
         self._last_compactors: tuple[str, ...] = ()
-        self.compactors.on_change = self._note_compactors
+        self.compactors.subscribe(self._note_compactors)
 
     def status(self) -> ClusterStatus:
         ring, keys, settings = (

@@ -5,7 +5,7 @@ stop it before them, because `stop` gives running calls some time to finish.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import grpc
@@ -34,13 +34,10 @@ class GrpcServer:
     Args:
         reason_not_ready: returns why the process does not serve, or None if it does;
             used by the health service.
-        calls: the calls that the process's components serve; more may be added until
-            the server starts.
+        calls: the calls that the process's components serve.
         callee: decides which calls are served; None to serve all of them.
-
-    Attributes:
         other_handlers: gRPC's handlers of further services, which `callee` does not
-            check; more may be added until the server starts.
+            check.
     """
 
     def __init__(
@@ -51,6 +48,7 @@ class GrpcServer:
         network: Network,
         registry: CollectorRegistry,
         callee: Callee | None = None,
+        other_handlers: Sequence[Any] = (),
         grace_s: float = 5.0,
     ) -> None:
         self._network = network
@@ -59,8 +57,8 @@ class GrpcServer:
             "grpc_calls_total", "Calls received from other members.", "method"
         )
         self.port = settings.grpc_listen_port
-        self.calls = list(calls)
-        self.other_handlers: list[Any] = []
+        self._calls = calls
+        self._other_handlers = other_handlers
         self._settings = settings
         self._reason_not_ready = reason_not_ready
         self._grace_s = grace_s
@@ -77,7 +75,7 @@ class GrpcServer:
             calls_max=settings.grpc_calls_max + STREAMS_MAX,
         )
         self._dispatcher = Dispatcher(
-            self.calls, self._callee, settings, self._received
+            self._calls, self._callee, settings, self._received
         )
         server.add_generic_rpc_handlers(self._handlers(self._dispatcher.handlers()))
         where = names.host_port(settings.grpc_listen_address, self.port)
@@ -100,7 +98,7 @@ class GrpcServer:
         """Refuse new calls, wait for the running ones, and close."""
         self._dispatcher.end_streams()
         await self._server.stop(self._grace_s)
-        for calls in self.calls:
+        for calls in self._calls:
             await asyncio.to_thread(calls.close)
 
     async def health(self, _data: bytes, _call: Any) -> bytes:
@@ -115,5 +113,5 @@ class GrpcServer:
                 for version in range(1, names.CALLS_VERSION + 1)
             ),
             grpc.method_handlers_generic_handler(names.HEALTH_SERVICE, health),
-            *self.other_handlers,
+            *self._other_handlers,
         )

@@ -8,7 +8,6 @@ clients are closed.
 
 import asyncio
 import contextlib
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,7 +15,6 @@ import grpc
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.tasks import Tasks
-from loki_py.cluster.protocols import ServedIngester
 from loki_py.cluster.transport.grpc_client import (
     CallerIdentity,
     GrpcIngester,
@@ -57,12 +55,7 @@ class _InstanceClient:
 
 
 class IngesterPool:
-    """A service that keeps one client per instance. Used on one event loop.
-
-    Args:
-        local: given a ring entry, returns this process's ingester if the entry refers
-            to it, or else None. The local ingester is called without gRPC.
-    """
+    """A service that keeps one client per instance. Used on one event loop."""
 
     def __init__(
         self,
@@ -71,12 +64,10 @@ class IngesterPool:
         network: Network,
         clock: Clock,
         caller: CallerIdentity,
-        local: Callable[[InstanceDesc], ServedIngester | None] = lambda _: None,
     ) -> None:
         self._config = config
         self._network = network
         self._clock = clock
-        self._local = local
         self._caller = caller
         self._clients: dict[str, _InstanceClient] = {}
         self._labels = LabelCache()
@@ -105,9 +96,6 @@ class IngesterPool:
         clients, self._clients = self._clients, {}
         for client in clients.values():
             await client.ingester.channel.close()
-
-    def client_of(self, instance: InstanceDesc) -> ServedIngester:
-        return self._local(instance) or self.peer_of(instance)
 
     def peer_of(self, instance: InstanceDesc) -> GrpcIngester:
         """Return the client for an instance in another process."""

@@ -21,11 +21,12 @@ class Ring:
             for n, each in enumerate(joined(count, tokens_count=32))
         ]
         self.table = build_table(instances, replication_factor=3, zone_aware=zones > 0)
+        self.tokens = {}
         self.balancer = Balancer(self.shard_of, lambda _: True, 10)
         self.now_ns, self._shards, self._large = 0, ShardCache(), large
 
     def shard_of(self, ring, tenant):
-        token = self.balancer.tokens.get(tenant, token_of_tenant(tenant))
+        token = self.tokens.get(tenant, token_of_tenant(tenant))
         return self._shards.shard_at(ring, token, 6 if tenant in self._large else 3)
 
     def run(self, rates, rounds, *, step_ns=ROUND_NS):
@@ -33,7 +34,9 @@ class Ring:
         moved = []
         for _ in range(rounds):
             self.now_ns += step_ns
-            now = self.balancer.rebalance(self.table, rates, now_ns=self.now_ns)
+            now = self.balancer.rebalance(
+                self.table, rates, self.tokens, now_ns=self.now_ns
+            )
             assert len(now) <= MOVES_MAX
             moved += now
         return moved
@@ -134,5 +137,5 @@ def test_tokens_of_departed_tenants_make_room(monkeypatch):
 
     moved = [ring.run(zipf(prefix), 2) for prefix in "abcdef"]
 
-    assert len(ring.balancer.tokens) == 10
-    assert {*moved[-1]} <= {*ring.balancer.tokens}
+    assert len(ring.tokens) == 10
+    assert {*moved[-1]} <= {*ring.tokens}

@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.loads.board import SET_STREAMS, SHRINK_NS
 from loki_py.cluster.loads.exchange import TENANTS_MAX, LoadExchange
+from loki_py.cluster.loads.state import AutomaticShards, OwnLoad
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.units import MIB, NS_PER_S
@@ -34,12 +35,8 @@ class Members:
     def __init__(self, **limits):
         self.clock, self.limits = ManualClock(), Limits.from_mapping(limits)
         self.cut_off, self.streams, self.reports = set(), {}, []
+        self.limiters, self.routers = [], []
         self.exchanges = [*map(self._exchange, ALL)]
-        self.limiters = [*map(RateLimiter, self.exchanges)]
-        self.routers = [
-            Router(each.overrides, each, self.clock.monotonic_ns)
-            for each in self.exchanges
-        ]
         self._rng = random.Random(1)
 
     def _exchange(self, number):
@@ -50,20 +47,25 @@ class Members:
             serve = self.exchanges[instance.started_ns].methods()["Loads"]
             return decode_message(await serve(report, b""), LoadTotals)[0]
 
-        def shard_of(ring, tenant):
-            return self.routers[number].shard_of(ring, tenant)
-
+        overrides, shards = StaticOverrides(self.limits), AutomaticShards(3)
+        load = OwnLoad(lambda: COUNT, now_ns=self.clock.monotonic_ns())
+        self.limiters.append(limiter := RateLimiter(load))
+        self.routers.append(
+            router := Router(overrides, shards, self.clock.monotonic_ns)
+        )
         return LoadExchange(
             process=str(number),
             ingester_id=RING[number].instance_id,
             is_distributor=True,
             replication_factor=3,
             ring=lambda: TABLE,
-            shard_of=shard_of,
-            distributors_count=lambda: COUNT,
+            shard_of=router.shard_of,
+            load=load,
+            shards=shards,
+            refill=limiter.refill,
             call=call,
             active_streams=lambda _: self.streams if number < 3 else {},
-            overrides=StaticOverrides(self.limits),
+            overrides=overrides,
             clock=self.clock,
             registry=CollectorRegistry(),
         )
@@ -94,7 +96,7 @@ class Members:
             self.clock.advance(NS_PER_S)
             for exchange in self.exchanges:
                 for tenant, size_bytes in [*sizes.items()] * per_s:
-                    exchange.note_accepted(tenant, size_bytes, streams_count)
+                    exchange.load.note_accepted(tenant, size_bytes, streams_count)
                 await exchange.update()
 
     def shards(self, tenant):
@@ -103,7 +105,7 @@ class Members:
         return {frozenset(each.started_ns for each in s.instances) for s in shards}
 
     def replica_sets(self):
-        return {exchange.replica_sets_of("t") for exchange in self.exchanges}
+        return {exchange.shards.replica_sets_of("t") for exchange in self.exchanges}
 
 
 @pytest.mark.parametrize("through", [[3], ALL, [1, 1, 1, 1, 2]])
@@ -260,7 +262,7 @@ async def test_report_has_a_bounded_number_of_tenants_and_an_idle_member_sends_f
     assert len(members.reports) == 4 * (COUNT - 1)
 
     for number in range(2 * TENANTS_MAX):
-        members.exchanges[-1].note_accepted(str(number), MIB + number, 1)
+        members.exchanges[-1].load.note_accepted(str(number), MIB + number, 1)
     await members.run(1, per_s=1)
 
     assert min(map(int, members.reports[-1].demand)) == TENANTS_MAX

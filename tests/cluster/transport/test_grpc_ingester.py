@@ -138,7 +138,7 @@ async def test_ingester_with_a_slow_handshake_is_reached():
             caller=CallerIdentity(Placement(3)),
         )
         address = f"127.0.0.1:{wire.port}"
-        client = pool.client_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))
+        client = pool.peer_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))
         push = asyncio.create_task(client.push(group_of("t", batch_of([(A, 1, "a")]))))
         done, _ = await asyncio.wait([push], timeout=3 * RECONNECT_MS_MIN / 1000)
         await asyncio.to_thread(wire.heal)
@@ -333,7 +333,7 @@ async def test_call_to_an_unreachable_ingester_raises_instance_lost():
     await pool.start()
     gone = InstanceDesc("i-9", "127.0.0.1:1", InstanceState.ACTIVE)
     with pytest.raises(InstanceLost, match="ingester i-9: unreachable"):
-        await pool.client_of(gone).series("t", (), start_ns=0, end_ns=1)
+        await pool.peer_of(gone).series("t", (), start_ns=0, end_ns=1)
     await pool.stop()
 
 
@@ -352,12 +352,12 @@ async def test_full_pool_closes_the_least_recently_used_client(monkeypatch):
         for n in (1, 2, 3)
     ]
 
-    first, second = pool.client_of(members[0]), pool.client_of(members[1])
-    assert pool.client_of(members[0]) is first
-    pool.client_of(members[2])
+    first, second = pool.peer_of(members[0]), pool.peer_of(members[1])
+    assert pool.peer_of(members[0]) is first
+    pool.peer_of(members[2])
 
-    assert pool.client_of(members[0]) is first
-    assert pool.client_of(members[1]) is not second
+    assert pool.peer_of(members[0]) is first
+    assert pool.peer_of(members[1]) is not second
     await pool.stop()
 
 
@@ -525,20 +525,20 @@ async def test_rotated_certificates_are_picked_up_by_both_sides(tls_files):
         await pool.start()
         address = f"127.0.0.1:{server.port}"
         instance = InstanceDesc("i-1", address, InstanceState.ACTIVE)
-        first = pool.client_of(instance)
+        first = pool.peer_of(instance)
         await first.push(group_of("t", batch_of([(A, 1, "a")])))
 
         shutil.copy(untrusted["tls_cert_path"], trusted["tls_cert_path"])
         clock.advance(POLL_NS)
-        assert pool.client_of(instance) is first
+        assert pool.peer_of(instance) is first
         shutil.copy(untrusted["tls_key_path"], trusted["tls_key_path"])
         clock.advance(POLL_NS)
         with pytest.raises(InstanceLost):
-            await pool.client_of(instance).push(group_of("t", batch_of([(A, 2, "b")])))
+            await pool.peer_of(instance).push(group_of("t", batch_of([(A, 2, "b")])))
 
         trust_too(Path(server_tls.client_ca_file), "theirs.pem")
         clock.advance(POLL_NS)
-        await pool.client_of(instance).push(group_of("t", batch_of([(A, 3, "c")])))
+        await pool.peer_of(instance).push(group_of("t", batch_of([(A, 3, "c")])))
         await pool.stop()
 
     assert len(ingester.held("t")) == 2
@@ -555,7 +555,7 @@ async def replaced(ingester):
             caller=CallerIdentity(Placement(3)),
         )
         address = f"127.0.0.1:{server.port}"
-        client = pool.client_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))
+        client = pool.peer_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))
         yield client, pool.stop
 
 
