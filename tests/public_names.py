@@ -88,7 +88,8 @@ def metrics_of(folder):
             each._documentation,
         )
         for registry in registries
-        for each in registry._collector_to_names
+        for collector in registry._collector_to_names
+        for each in [getattr(collector, "metric", collector)]
         if hasattr(each, "_labelnames")
     }
 

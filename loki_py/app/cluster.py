@@ -21,6 +21,8 @@ from loki_py.app.rings import ProcessRings, rings_of
 from loki_py.app.routing import Routing, load_exchange_of, routing_of
 from loki_py.app.stateful_set import is_scaled_away
 from loki_py.base.runtime.lifecycle import Hooks, ReadinessCheck, Service
+from loki_py.cluster.claims.cleaner import ClaimWithdrawal
+from loki_py.cluster.claims.reader import ClaimReader
 from loki_py.cluster.loads.exchange import LoadExchange
 from loki_py.cluster.protocols import ServedIngester
 from loki_py.cluster.replicas.copies import ReplicatedCopies
@@ -66,6 +68,8 @@ class Cluster:
     routing: Routing
     loads: LoadExchange
     proofs: Proofs
+    claims: ClaimReader
+    claim_withdrawal: ClaimWithdrawal
     replicas: Replicas
     repairer: Repairer
     own: RingIngester | None
@@ -110,6 +114,8 @@ class Cluster:
             "heartbeats": rings.heartbeats,
             "kv-compaction": KvCompaction(rings.kv, rings.heartbeats),
             "ring": rings.ingesters,
+            "claim-withdrawal": self.claim_withdrawal,
+            "claim-lookups": Hooks(stop=self.claims.close),
             "member-ring": rings.processes,
             "ingester-clients": self.pool,
             "store-proof": proofs.store,
@@ -170,6 +176,13 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
     def client_of(instance: InstanceDesc) -> ServedIngester:
         return own.ingester if own and own.serves(instance) else pool.peer_of(instance)
 
+    withdrawal = ClaimWithdrawal(rings.claim_keys, rings.rollbacks)
+    claims = ClaimReader(
+        rings.claim_keys,
+        base.store.store,
+        heartbeats=rings.heartbeats.watcher,
+        withdrawal=withdrawal,
+    )
     replicas = Replicas(
         sink=ReplicatedSink(
             ring, routing.router, client_of, config.ingester_client, base.registry
@@ -178,6 +191,7 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
             ring,
             client_of,
             base.clock,
+            claims=claims,
             replication_factor=placement.replication_factor,
             zone_aware=placement.zone_aware,
             own_id=base.instance_id if own else "",
@@ -185,6 +199,7 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
         feed=ReplicatedFeed(
             ring,
             client_of,
+            claims=claims,
             replication_factor=placement.replication_factor,
             zone_aware=placement.zone_aware,
         ),
@@ -206,6 +221,8 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
         routing=routing,
         loads=load_exchange_of(base, routing, pool, own.ingester if own else None),
         proofs=proofs,
+        claims=claims,
+        claim_withdrawal=withdrawal,
         replicas=replicas,
         repairer=repairer,
         own=own,

@@ -19,6 +19,7 @@ from loki_py.app.membership import Shutdown
 from loki_py.app.volumes import Volumes
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Hooks, Service
+from loki_py.base.runtime.logs import logger_of
 from loki_py.cluster.protocols import (
     EntryFeed,
     EntrySink,
@@ -26,17 +27,24 @@ from loki_py.cluster.protocols import (
     LocalCopies,
     PatternSources,
 )
+from loki_py.errors import LokiError
 from loki_py.ingester.admission import OwnershipOf, owns_everything
 from loki_py.ingester.history_files import HistoryFiles
+from loki_py.ingester.intake import Claimant
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.memory import QueryMemory
+from loki_py.ring.history import History
+from loki_py.storage.abc import ObjectStore
 from loki_py.storage.filesystem import FilesystemStore
 from loki_py.storage.identity import MountedStore
+from loki_py.storage.vouchers import remove_vouchers
 
 if TYPE_CHECKING:
     from loki_py.app.cluster import Cluster
+
+_log = logger_of("ingester")
 
 
 class Patterns:
@@ -109,7 +117,7 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         querier.memory_bytes_max or base.environment.memory_bytes() // 2
     )
     if not is_clustered(base.config):
-        own = _ingester_of(base, patterns, ownership=owns_everything)
+        own = _ingester_of(base, patterns, ownership=owns_everything, claims=None)
         return Ingesters(
             own=own,
             cluster=None,
@@ -158,7 +166,9 @@ def _alone(base: Base, ingester: Ingester) -> Service:
             store.mark = volumes.store_mark()
         id_in_directory(Path(base.config.common.path_prefix), new_id)  # for backups
         history = HistoryFiles(disk_folders_of(base.config))
-        return warnings + history.note_running_alone()
+        warnings += history.note_running_alone()
+        _withdraw_claims(store, history.stored)
+        return warnings
 
     async def start() -> None:
         ingester.missing_elsewhere = await asyncio.to_thread(check_disk)
@@ -172,8 +182,22 @@ def _alone(base: Base, ingester: Ingester) -> Service:
     return Hooks(start, stop)
 
 
+def _withdraw_claims(store: ObjectStore, history: History) -> None:
+    """Have a member's disk claim everything, since a single process makes no claims."""
+    holder = history.keys.get(history.instance_id)
+    try:
+        if holder is not None and holder.disk_id:
+            remove_vouchers(store, holder.disk_id)
+    except LokiError as error:
+        _log.warning("the claims of this disk are not withdrawn", reason=str(error))
+
+
 def _ingester_of(
-    base: Base, patterns: Patterns | None, *, ownership: OwnershipOf
+    base: Base,
+    patterns: Patterns | None,
+    *,
+    ownership: OwnershipOf,
+    claims: Claimant | None,
 ) -> Ingester:
     config = base.config
     settings = IngesterSettings(
@@ -193,4 +217,5 @@ def _ingester_of(
         metrics=IngesterMetrics(base.registry),
         patterns=patterns.counter if patterns else None,
         ownership=ownership,
+        claims=claims,
     )

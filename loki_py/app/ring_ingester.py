@@ -1,4 +1,4 @@
-"""Construct the ingester of a cluster's member, with its entry and its holder key."""
+"""Construct the ingester of a cluster's member, with its entry, key and claims."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,21 +9,26 @@ from loki_py.app.member_settings import disk_folders_of, index_lag_ns
 from loki_py.app.membership import IngesterMembership
 from loki_py.app.rings import ProcessRings
 from loki_py.app.routing import Routing
+from loki_py.cluster.claims.cleaner import ClaimSweeper
 from loki_py.cluster.proofs.store import StoreProof
 from loki_py.cluster.protocols import EntrySink
 from loki_py.config.units import NS_PER_S
 from loki_py.ingester.admission import OwnershipOf
+from loki_py.ingester.claim_keeper import ClaimKeeper
 from loki_py.ingester.disk_id import DiskId
 from loki_py.ingester.handover import Successors
+from loki_py.ingester.intake import Claimant
 from loki_py.ingester.metrics import TransferCounters
+from loki_py.ingester.own_claims import OwnClaims
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.service import Ingester
 from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.holder_desc import Tenure
 from loki_py.ring.lifecycler import Lifecycler
 
 
 class NewIngester(Protocol):
-    def __call__(self, *, ownership: OwnershipOf) -> Ingester: ...
+    def __call__(self, *, ownership: OwnershipOf, claims: Claimant) -> Ingester: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,6 +38,8 @@ class RingIngester:
     ingester: Ingester
     lifecycler: Lifecycler
     holder: OwnHolder
+    claim_keeper: ClaimKeeper
+    claim_sweeper: ClaimSweeper
 
     def serves(self, instance: InstanceDesc) -> bool:
         """Return whether a ring entry stands for this ingester, and it may be used."""
@@ -57,17 +64,32 @@ def ring_ingester_of(
         identity=rings.identity,
     )
     rings.heartbeats.add_entry(lifecycler)
-    ingester = new_ingester(ownership=routing.ownership)
+    disk = DiskId(disk_folders_of(base.config))
+    claims = OwnClaims(
+        rings.claim_keys,
+        base.store.store,
+        tenure=lambda: Tenure(disk.id, lifecycler.desc.started_ns),
+        index_lag_ns=index_lag_ns(base.config),
+        clock=base.clock,
+        registry=base.registry,
+    )
+    ingester = new_ingester(ownership=routing.ownership, claims=claims)
     holder = OwnHolder(
         rings.ingesters,
         lifecycler,
-        DiskId(disk_folders_of(base.config)),
+        disk,
         unflushed_since_ns=ingester.unflushed_since_ns,
         store_mark=lambda: store_proof.mark_key,
         rollbacks=rings.rollbacks,
         clock=base.clock,
     )
-    return RingIngester(ingester=ingester, lifecycler=lifecycler, holder=holder)
+    return RingIngester(
+        ingester=ingester,
+        lifecycler=lifecycler,
+        holder=holder,
+        claim_keeper=ClaimKeeper(claims, holder, ingester),
+        claim_sweeper=ClaimSweeper(rings.claim_keys, base.store.store),
+    )
 
 
 def membership_of(

@@ -11,6 +11,7 @@ from loki_py.app.membership import CompactorRing, Member, RulerRing
 from loki_py.app.shared_formats import READS
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Service
+from loki_py.ring.claim_keys import ClaimKeys
 from loki_py.ring.heartbeats import Heartbeats
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
@@ -38,6 +39,7 @@ class ProcessRings:
     identity: OwnIdentity
     heartbeats: Heartbeats
     ingesters: DataRing
+    claim_keys: ClaimKeys
     processes: Member
     distributors: Member
     queriers: Member
@@ -101,6 +103,7 @@ def rings_of(base: Base) -> ProcessRings:
         identity=identity,
         heartbeats=heartbeats,
         ingesters=ingesters,
+        claim_keys=ClaimKeys(kv, settings),
         processes=member(Member, "member", process),
         distributors=member(Member, "distributor", listed),
         queriers=member(Member, "querier", own),

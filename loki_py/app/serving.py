@@ -55,10 +55,12 @@ def serving_of(
         ),
         other_handlers=PushHandlers(pushes, calls_max=pushes_max).handlers,
     )
-    if cluster.membership is not None:
+    if own is not None and cluster.membership is not None:
         return {
             "ingester": {
                 "loads": cluster.loads,
+                "claims": own.claim_keeper,
+                "claim-sweeper": own.claim_sweeper,
                 "grpc": server,
                 "ring-membership": cluster.membership,
                 "ring-repair": cluster.repairer,

@@ -1,21 +1,21 @@
 """Construct the status of a process, its exchange with others, and its metric."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping
 from importlib.metadata import version as version_of
 
-from prometheus_client import Gauge, Metric
-from prometheus_client.registry import Collector
+from prometheus_client import Gauge
 
 from loki_py.app.base import Base, Component
 from loki_py.app.ingester import Ingesters
 from loki_py.app.self_check import SelfCheck
 from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
+from loki_py.base.runtime.metrics import Refreshed
 from loki_py.cluster.status.calls import StatusCalls
 from loki_py.cluster.status.members import ListedMember
 from loki_py.cluster.status.relay import StatusRelay
 from loki_py.cluster.status.service import StatusService
+from loki_py.cluster.status.tenants import TenantsStatus
 from loki_py.compaction.service import Compactor
 from loki_py.model.problems import Kind
 from loki_py.ring.desc import InstanceDesc, InstanceState
@@ -60,13 +60,7 @@ def status_component(
         reload_errors,
         of_cluster,
     )
-    problems = Gauge(
-        "loki_py_problems",
-        "Problems of this process, and those of the cluster that it sees.",
-        ("kind", "severity"),
-        registry=None,
-    )
-    base.registry.register(_ProblemsCollector(own, problems))
+    base.registry.register(_problems_metric_of(own))
     calls = StatusCalls(own, base.clock)
     services: dict[str, Service] = {**own.probes}
     member = ListedMember(
@@ -74,6 +68,7 @@ def status_component(
     )
     if cluster is None:
         return Component(StatusService(own, calls, member), services)
+    knows_shards = not base.roles.isdisjoint({"distributor", "ingester"})
     status = StatusService(
         own,
         calls,
@@ -81,6 +76,11 @@ def status_component(
         listed_members=cluster.proofs.status.members,
         cluster_status=cluster.status,
         ask=cluster.ask,
+        of_tenants=TenantsStatus(
+            cluster.rings.ingesters,
+            cluster.claims,
+            shard_of=cluster.routing.router.shard_of if knows_shards else None,
+        ),
     )
     if ingester is not None:
         return Component(status, services, calls=[calls])
@@ -89,19 +89,15 @@ def status_component(
     return Component(status, services)
 
 
-@dataclass(frozen=True, eq=False)
-class _ProblemsCollector(Collector):
-    """The problems that this process knows without calls, counted at each scrape."""
+def _problems_metric_of(own: SelfCheck) -> Refreshed:
+    """Return the metric of the problems that this process knows without calls."""
+    text = "Problems of this process, and those of the cluster that it sees."
+    gauge = Gauge("loki_py_problems", text, ["kind", "severity"], registry=None)
 
-    own: SelfCheck
-    gauge: Gauge
-
-    def describe(self) -> Iterable[Metric]:
-        return self.gauge.describe()
-
-    def collect(self) -> Iterable[Metric]:
-        counts = Counter(each.kind for each in self.own.cluster_status().problems())
-        counts.update(self.own.problems().keys())
+    def refresh() -> None:
+        counts = Counter(each.kind for each in own.cluster_status().problems())
+        counts.update(own.problems().keys())
         for kind in Kind:
-            self.gauge.labels(kind.key, kind.severity).set(counts[kind.key])
-        return self.gauge.collect()
+            gauge.labels(kind.key, kind.severity).set(counts[kind.key])
+
+    return Refreshed(gauge, refresh)

@@ -47,7 +47,7 @@ from loki_py.app.targets import roles_of
 from loki_py.base.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.loop_lag import LoopLag
-from loki_py.base.runtime.metrics import LogEvents, new_registry
+from loki_py.base.runtime.metrics import log_events_of, new_registry
 from loki_py.base.runtime.supervisor import Supervisor
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.certificates import ServerCertificates
@@ -143,7 +143,7 @@ def wire(
     """
     base = _base_of(config, environment, new_registry(version := version_of("loki-py")))
     config, registry = base.config, base.registry
-    registry.register(LogEvents(log_level))
+    registry.register(log_events_of(log_level))
     api, certificates, loaders, errors = security_of(base, lambda: lifecycle.is_running)
     patterns = Patterns(base) if config.pattern_ingester.enabled else None
     ingesters = ingesters_of(base, patterns)

@@ -6,6 +6,6 @@ Reading order: the logic is in `stream_slots`, `stream_table`, `head_rows`, `hea
 `flusher`, `hot_tier`, `flush_scheduler`, `handover`, `damaged_files`, `eviction`,
 `idle_streams`, `recovery`, `metrics` and `service`. In a cluster, `disk_id`,
 `history_files`, `own_holder` and `repair` keep the ring informed about which disk holds
-this ingester's unflushed entries. `unflushed` reads an ingester's files from another
-process.
+this ingester's unflushed entries, and `claim_ledger`, `own_claims` and `claim_keeper`
+about whose they are. `unflushed` reads an ingester's files from another process.
 """

@@ -6,6 +6,7 @@ WAL segment; once its block file is durable, its WAL segments are deleted. Chang
 the event loop only. Pure.
 """
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
@@ -47,6 +48,7 @@ class Generation:
             but are not listed in the block file.
         created_ns: wall clock at its first append; 0 while it is empty.
         heads: the head of each tenant.
+        oldest_ns: the oldest timestamp in each of the heads.
         bytes: the total size of the heads.
         file_id: the id of its block file, chosen at the first cut. A repeated cut thus
             overwrites any file that a failed one has left.
@@ -57,6 +59,7 @@ class Generation:
     partial_segments: list[SegmentRef] = field(default_factory=list)
     created_ns: int = 0
     heads: dict[str, Head] = field(default_factory=dict)
+    oldest_ns: dict[str, int] = field(default_factory=dict)
     bytes: int = 0
     file_id: str = ""
 
@@ -93,11 +96,15 @@ class IngesterState:
             table = self.tables[tenant] = TenantStreams(self.slots)
         return table
 
-    def append(self, group: GroupBatch, refs: Refs, *, now_ns: int) -> None:
-        """Add a group to the open generation, given the ref of each row's stream."""
+    def append(self, group: GroupBatch, refs: Refs, *, now_ns: int) -> dict[str, int]:
+        """Add a group to the open generation, given the ref of each row's stream.
+
+        Returns the oldest timestamp of each tenant in the group.
+        """
         generation, size_bytes = self.open, _size_of(group)
         generation.bytes += size_bytes
         generation.created_ns = generation.created_ns or now_ns
+        oldest_ns = group.oldest_ns()
         for tenant, start, end in group.row_spans():
             if start == end:
                 continue
@@ -107,6 +114,9 @@ class IngesterState:
             own_bytes = size_bytes * (end - start) // len(refs)
             head.append((group.rows, start, end), refs[start:end], own_bytes)
             self.appended_ns[tenant] = now_ns
+            if oldest_ns[tenant] < generation.oldest_ns.get(tenant, math.inf):
+                generation.oldest_ns[tenant] = oldest_ns[tenant]
+        return oldest_ns
 
     def indexed_table_of(self, tenant: str) -> TenantStreams | None:
         """Return the tenant's streams, after indexing the arrivals of its heads."""

@@ -83,6 +83,11 @@ class HotTier:
         """Record the time at which a flush enters the hot tier."""
         self._seen_ns[record.ulid] = self._clock.monotonic_ns()
 
+    def is_visible(self, flush: str) -> bool:
+        """Return whether every querier can see the flush with this ULID."""
+        now_ns = self._clock.monotonic_ns()
+        return now_ns - self._seen_ns.setdefault(flush, now_ns) >= self._index_lag_ns
+
     async def trim(self, bytes_max: int | None = None) -> None:
         """Drop flushes that are replaced, evicted, damaged or too old.
 

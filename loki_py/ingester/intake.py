@@ -3,14 +3,16 @@
 Used on the event loop; nothing to start or stop.
 """
 
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
+from typing import Protocol
 
 import numpy as np
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.cluster.protocols import PatternCounter, PushResult
 from loki_py.config.schema import IngesterConfig
-from loki_py.errors import NotReady, Overloaded
+from loki_py.errors import NotReady, Overloaded, Unavailable
 from loki_py.ingester.admission import AdmissionRules, admit
 from loki_py.ingester.cutter import Cutter
 from loki_py.ingester.generation import IngesterState
@@ -21,6 +23,22 @@ from loki_py.ingester.wal.log import Log
 from loki_py.ingester.wal.records import record_of
 from loki_py.model.group_batch import GroupBatch, PushKind
 
+UNCLAIMED = "neither etcd nor the object store responds, so no new claim can be made"
+
+
+class Claimant(Protocol):
+    """Tells queriers whose entries this ingester may hold; see `ring.claims`."""
+
+    async def cover(self, oldest_ns: Mapping[str, int]) -> Collection[str]:
+        """Claim stored entries, given each tenant's oldest timestamp.
+
+        Returns the tenants for which that failed. Their entries must not be
+        acknowledged.
+        """
+        ...
+
+    def note_flush(self, tenant: str) -> None: ...
+
 
 @dataclass(slots=True, kw_only=True)
 class Intake:
@@ -28,6 +46,7 @@ class Intake:
 
     Attributes:
         patterns: None if pattern detection is turned off.
+        claims: None outside a cluster.
         is_open: whether pushes are accepted.
         disk_error: why the disk has no room for pushes; empty if it has.
     """
@@ -38,6 +57,7 @@ class Intake:
     cutter: Cutter
     tails: Tails
     patterns: PatternCounter | None
+    claims: Claimant | None
     config: IngesterConfig
     metrics: IngesterMetrics
     clock: Clock
@@ -55,11 +75,13 @@ class Intake:
         admitted = admit(group, self.state, self.rules, now_ns=now_ns)
         for tenant, count in admitted.created.items():
             self.metrics.streams_created.labels(tenant).inc(count)
-        if len(admitted.refs):
-            await self._store(admitted.group, admitted.refs, now_ns)
-            if group.kind is PushKind.LIVE:
-                self._publish(admitted.group, admitted.refs)
-        return admitted.result
+        if not len(admitted.refs):
+            return admitted.result
+        oldest_ns = await self._store(admitted.group, admitted.refs, now_ns)
+        unclaimed = await self.claims.cover(oldest_ns) if self.claims else ()
+        if group.kind is PushKind.LIVE:
+            self._publish(admitted.group, admitted.refs)
+        return _failing(unclaimed, group, admitted.result)
 
     def seal_if_due(self, now_ns: int) -> None:
         if self.state.open.is_due(
@@ -69,17 +91,22 @@ class Intake:
         ):
             self.cutter.seal()
 
-    async def _store(self, group: GroupBatch, refs: Refs, now_ns: int) -> None:
+    async def _store(
+        self, group: GroupBatch, refs: Refs, now_ns: int
+    ) -> Mapping[str, int]:
         """Append to the WAL and the heads in one step, and wait for the disk.
 
         Both appends happen before the first await, so that a generation holds exactly
         the entries of its WAL segments. If the disk fails, the entries stay in memory
         unacknowledged; a retry by the client creates duplicates, which are dropped.
+
+        Returns the oldest timestamp of each tenant.
         """
         durable = self.wal.append(record_of(group))
-        self.state.append(group, refs, now_ns=now_ns)
+        oldest_ns = self.state.append(group, refs, now_ns=now_ns)
         self.seal_if_due(now_ns)
         await durable
+        return oldest_ns
 
     def _publish(self, group: GroupBatch, refs: Refs) -> None:
         """Offer durable entries to tails and to pattern detection."""
@@ -92,3 +119,19 @@ class Intake:
             )
         if self.patterns is not None:
             self.patterns.offer(group)
+
+
+def _failing(
+    unclaimed: Collection[str], group: GroupBatch, result: PushResult
+) -> PushResult:
+    """Return the result with a failure for all streams of the unclaimed tenants."""
+    if not unclaimed:
+        return result
+    failed = [
+        stream
+        for tenant, start, end in group.stream_spans()
+        if tenant in unclaimed
+        for stream in range(start, end)
+    ]
+    errors = dict.fromkeys(failed, Unavailable(UNCLAIMED))
+    return replace(result, rejected={**result.rejected, **errors})

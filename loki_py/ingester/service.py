@@ -44,7 +44,7 @@ from loki_py.ingester.generation import Generation, IngesterState
 from loki_py.ingester.handover import Successors
 from loki_py.ingester.hot_tier import HotTier
 from loki_py.ingester.idle_streams import IdleStreams
-from loki_py.ingester.intake import Intake
+from loki_py.ingester.intake import Claimant, Intake
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.range_digests import DigestCache, Snapshot
 from loki_py.ingester.recovery import Replay, delete_cut_segments
@@ -97,6 +97,7 @@ class Ingester:
         patterns: counts the patterns of stored lines; None if pattern detection is
             turned off.
         ownership: see `AdmissionRules`.
+        claims: None outside a cluster.
     """
 
     def __init__(
@@ -110,7 +111,9 @@ class Ingester:
         disk: Disk | None = None,
         patterns: PatternCounter | None = None,
         ownership: OwnershipOf = owns_everything,
+        claims: Claimant | None = None,
     ) -> None:
+        self._claims = claims
         self._patterns = patterns
         self._settings = settings
         self._config = config = settings.config
@@ -185,6 +188,7 @@ class Ingester:
             cutter=self._cutter,
             tails=self._tails,
             patterns=self._patterns,
+            claims=self._claims,
             config=config,
             metrics=self._metrics,
             clock=self._clock,
@@ -237,6 +241,17 @@ class Ingester:
             created_ns_of(local.file.header.file_id)
             for local in self._blocks.files.values()
             if not all(part.flushed for part in local.parts.values())
+        ]
+        return min(found, default=None)
+
+    def held_from_ns(self, tenant: str) -> int | None:
+        """Return the oldest timestamp that a querier may find only here, if any."""
+        generations = (*self._state.sealed, self._state.open)
+        found = [g.oldest_ns[tenant] for g in generations if tenant in g.oldest_ns]
+        found += [
+            part.min_ns
+            for _, part in self._blocks.parts_of(tenant)
+            if not (part.flushed and self._hot_tier.is_visible(part.flushed))
         ]
         return min(found, default=None)
 
@@ -445,6 +460,8 @@ class Ingester:
             metrics.streams.labels(tenant).set(len(table))
 
     def _notify_flushed(self, tenant: str, key: str, data: bytes) -> None:
+        if self._claims is not None:
+            self._claims.note_flush(tenant)
         for listener in self._listeners:
             listener(tenant, key, data)
 

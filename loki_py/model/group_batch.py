@@ -89,6 +89,13 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
         """Yield each tenant with the start and the end of its label sets."""
         return zip(self.tenants, self.stream_edges, self.stream_edges[1:], strict=False)
 
+    def oldest_ns(self) -> dict[str, int]:
+        """Return the oldest timestamp of each tenant that has rows."""
+        has_rows = [*map(lt, self.row_edges, self.row_edges[1:])]
+        starts = [*compress(self.row_edges, has_rows)]
+        oldest_ns = np.minimum.reduceat(self.rows.timestamp_ns, starts).tolist()
+        return dict(zip(compress(self.tenants, has_rows), oldest_ns, strict=True))
+
     def batch_of(self, part: int) -> EntryBatch:
         """Return the entries of one part, without bytes or names of the others."""
         start, end = self.row_edges[part : part + 2]

@@ -11,6 +11,7 @@
     @compactor/…                                     see `compaction.holds`
     @feeder/…                                        see `importing.feeder.ledger`
     @store/…                                         see `storage.identity`
+    @store/claims/…                                  see `storage.vouchers`
     @store/keys/…                                    see `cluster.proofs.security`
 
 Tenant and writer are percent-encoded, so that neither can add or hide a path segment.

@@ -215,7 +215,8 @@ def in_order(problems: Iterable[Problem]) -> list[Problem]:
     return sorted(problems, key=lambda each: _RANKS[each.kind])
 
 
-def listed(names: Sequence[str]) -> str:
-    """Return a bounded list of names for a message."""
-    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+def listed(names: Sequence[str], *, count: int = 0) -> str:
+    """Return a bounded list of names for a message; they may be some of `count`."""
+    more_count = max(count, len(names)) - NAMES_MAX
+    more = f" and {more_count} more" if more_count > 0 else ""
     return ", ".join(sorted(names)[:NAMES_MAX]) + more

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
@@ -40,6 +40,13 @@ class Repair(msgspec.Struct, frozen=True):
     lost_with: tuple[str, ...] = ()
 
 
+class Tenure(NamedTuple):
+    """The use of a disk by one process; claims are valid for no longer than that."""
+
+    disk_id: str
+    started_ns: int
+
+
 @dataclass(frozen=True, slots=True)
 class _Disk:
     """A disk, as the last process that used it has described it.
@@ -63,6 +70,10 @@ class _Disk:
     @property
     def started_ns(self) -> int:
         return self.entry.started_ns
+
+    @property
+    def tenure(self) -> Tenure:
+        return Tenure(self.disk_id, self.started_ns)
 
     @property
     def heartbeat_ns(self) -> int:

@@ -52,7 +52,7 @@ class HolderKeys:
         self._clock = clock
 
     async def read(self) -> Keys:
-        return self._keys_in(await self._kv.read(self._holders.keys_prefix))
+        return keys_in(await self._kv.read(self._holders.keys_prefix), self._holders)
 
     async def register(
         self, own: InstanceDesc, decide: Decide, *, former_name: str = ""
@@ -194,7 +194,7 @@ class HolderKeys:
         for _ in range(ATTEMPTS_MAX):
             expected = await self._entry_of(owner) if owner else {}
             listing = await self._kv.read(self._holders.keys_prefix)
-            keys = self._keys_in(listing)
+            keys = keys_in(listing, self._holders)
             changes = changes_of(keys)
             puts = {
                 prefix + name: encode(each) if each else None
@@ -219,14 +219,6 @@ class HolderKeys:
             return changes
         raise KvUnavailable(f"{ATTEMPTS_MAX} attempts to change a holder conflicted")
 
-    def _keys_in(self, listing: KvListing) -> Keys:
-        prefix = self._holders.instances_prefix
-        return {
-            key.removeprefix(prefix): decode_key(entry.value)
-            for key, entry in listing.entries.items()
-            if key.startswith(prefix)
-        }
-
     async def _entry_of(self, owner: InstanceDesc) -> dict[str, int]:
         """Return `{key: revision}` for the owner's ring entry."""
         key = self._ring.instance_key(owner.instance_id)
@@ -238,6 +230,16 @@ class HolderKeys:
                 f"the ring entry of {owner.instance_id} is not that of this process"
             )
         return {key: entry.revision}
+
+
+def keys_in(listing: KvListing, holders: RingSettings) -> Keys:
+    """Return the holders and markers in a listing. Raises: CorruptData."""
+    prefix = holders.instances_prefix
+    return {
+        key.removeprefix(prefix): decode_key(entry.value)
+        for key, entry in listing.entries.items()
+        if key.startswith(prefix)
+    }
 
 
 def _names_of(disk_id: str, keys: Keys) -> set[str]:

@@ -4,7 +4,8 @@ A read is complete if the instances that have not responded cannot be the whole 
 quorum of any acknowledged entry. In a zone-aware ring, zones are counted instead of
 instances, because two replicas of an entry are never in the same zone. The check uses
 the placement (replication factor and zone awareness) with which the entries were
-written, not the placement that is configured now.
+written, not the placement that is configured now. Holders whose claims do not reach the
+read do not count.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -12,8 +13,9 @@ from dataclasses import dataclass, field
 from enum import Enum
 from functools import reduce
 
+from loki_py.ring.claims import Claims, reaches
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement, RingDesc
-from loki_py.ring.holder_desc import Holder, Key, RepairMarker
+from loki_py.ring.holder_desc import Holder, Key, RepairMarker, Tenure
 
 
 def quorum_of(replica_count: int) -> int:
@@ -117,8 +119,10 @@ def _serves_entries_of(instance: InstanceDesc, holder: Holder | None) -> bool:
 class ReadTracker:
     """Decides from the responses so far whether a read is complete, lost or pending.
 
-    `outcome` leaves PENDING at most once: a complete read stays complete, and a lost
-    read stays lost.
+    A complete read stays complete. A lost read stays lost, unless claims clear it.
+
+    Attributes:
+        cleared: the holders and markers that have nothing that the read needs.
     """
 
     instances: ReadSet
@@ -126,6 +130,32 @@ class ReadTracker:
     zone_aware: bool
     responded: set[str] = field(default_factory=set)
     failed: dict[str, Exception] = field(default_factory=dict)
+    cleared: set[Tenure] = field(default_factory=set)
+
+    def clear(
+        self, claims: Mapping[Tenure, Claims], tenant: str, end_ns: float
+    ) -> ReadOutcome:
+        """Take into account claims that were read after this read began."""
+        self.cleared.update(
+            tenure for tenure, own in claims.items() if not reaches(own, tenant, end_ns)
+        )
+        return self.outcome
+
+    def pending(self) -> list[InstanceDesc]:
+        """Return the instances that have neither responded nor failed."""
+        return [each for each in self._silent() if each.instance_id not in self.failed]
+
+    def absent(self, *, with_silent: bool) -> list[Key]:
+        """Return the uncleared holders that are missing or have failed, and markers.
+
+        Args:
+            with_silent: whether to include those that have yet to respond.
+        """
+        failed_or_silent = self._silent() if with_silent else self._failed()
+        return self._uncleared(
+            *self._holders_of((*self.instances.missing, *failed_or_silent)),
+            *self.instances.lost,
+        )
 
     def succeed(self, instance_id: str) -> ReadOutcome:
         assert instance_id not in self.failed
@@ -139,12 +169,12 @@ class ReadTracker:
 
     @property
     def outcome(self) -> ReadOutcome:
-        queried = self.instances.queried
-        failed = [i for i in queried if i.instance_id in self.failed]
-        silent = [i for i in queried if i.instance_id not in self.responded]
-        if len(failed) == len(queried) or self._may_hide(failed):
+        if self.cleared and self._all and not self.absent(with_silent=True):
+            return ReadOutcome.COMPLETE  # even if nobody has responded
+        failed = self._failed()
+        if len(failed) == len(self.instances.queried) or self._may_hide(failed):
             return ReadOutcome.LOST
-        if self.responded and not self._may_hide(silent):
+        if self.responded and not self._may_hide(self._silent()):
             return ReadOutcome.COMPLETE
         return ReadOutcome.PENDING
 
@@ -177,16 +207,27 @@ class ReadTracker:
     def _configured(self) -> Placement:
         return Placement(self.replication_factor, self.zone_aware)
 
+    def _failed(self) -> list[InstanceDesc]:
+        return [i for i in self.instances.queried if i.instance_id in self.failed]
+
+    def _silent(self) -> list[InstanceDesc]:
+        return [
+            i for i in self.instances.queried if i.instance_id not in self.responded
+        ]
+
+    def _uncleared(self, *keys: Key) -> list[Key]:
+        cleared = self.cleared
+        return [key for key in keys if not cleared or key.tenure not in cleared]
+
     def _holders_of(self, instances: Iterable[InstanceDesc]) -> list[Holder]:
         known = self.instances.holders
         return [known.get(i.instance_id) or Holder(i, None) for i in instances]
 
     def _may_hide(self, silent: Iterable[InstanceDesc]) -> bool:
         """Whether `silent` and missing instances may hold all copies of an entry."""
-        absent = self._holders_of((*self.instances.missing, *silent))
-        return bool(absent) and may_be_quorum(
-            [*absent, *self.instances.lost], self._configured
-        )
+        absent = self._uncleared(*self._holders_of((*self.instances.missing, *silent)))
+        lost = self._uncleared(*self.instances.lost)
+        return bool(absent) and may_be_quorum([*absent, *lost], self._configured)
 
     def _tolerance(self, gone: Sequence[InstanceDesc]) -> str:
         lost, configured = self.instances.lost, self._configured

@@ -88,6 +88,14 @@ class RingSettings:
         """The key that records when a rolled-back store was first corrected."""
         return f"{self.keys_prefix}corrected"
 
+    @property
+    def headers_prefix(self) -> str:
+        """The headers of claims; beside the holder keys, so that one read has both."""
+        return f"{self.of_holders.keys_prefix}claims/"
+
+    def claims_prefix(self, disk_id: str) -> str:
+        return f"{self.prefix}{self.name}-claims/{disk_id}/"
+
     def instance_key(self, instance_id: str) -> str:
         return f"{self.instances_prefix}{instance_id}"
 

@@ -81,7 +81,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
         """Return a further sentence if the replicas cannot make up for these."""
         count = len({self.domains.get(name, name) for name in ingesters})
         if count > lost_domains_max(self.replication_factor):
-            return ". Too few replicas are left, so queries fail, and pushes may"
+            return ". Too few replicas are left, so pushes may fail"
         return ""
 
     def _of_data(self) -> Iterator[Problem]:

@@ -5,8 +5,9 @@ Reading order: `abc`, `filesystem`; `buckets` lists the remote stores, which sha
 `aws_credentials`; `cloud` (Azure and GCS) with `cloud_client`, `cloud_errors`,
 `upload_watch`, `azure_account` and `gcs_account`. Caches: `cache`, `caching`,
 `cache_remote`, `cache_memcached`, `cache_redis`. On top of any store: `deferred`,
-`identity`, `fetch`, `packs`, `inventory`, `removal`, `documents`. `backup` copies the
-directories of a running store, whose `journal` says what was removed on purpose.
+`identity`, `vouchers`, `fetch`, `packs`, `inventory`, `removal`, `documents`. `backup`
+copies the directories of a running store, whose `journal` says what was removed on
+purpose.
 
 The libraries of a store or a cache are imported only if the settings need them.
 """

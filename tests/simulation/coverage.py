@@ -58,6 +58,10 @@ EXPECTED = {
     "missing volume reported",
     "kept pack lost",
     "tailed lines required",
+    "tenant spared",
+    "only old lines served",
+    "partial response compared",
+    "etcd restored",
     "bucket: write applied late",
     "nodes: host without power",
 }

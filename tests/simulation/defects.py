@@ -3,11 +3,13 @@
 They show that random histories find real bugs: no history is written to trigger them.
 """
 
+import asyncio
 from pathlib import Path
 from unittest.mock import patch
 
 from loki_py.chunks.block.reader import BlockFile
 from loki_py.compaction.cleaning import Cleaner
+from loki_py.ingester.own_claims import OwnClaims
 from loki_py.ingester.repair import Repairer
 from loki_py.ingester.selection import HeadFragment
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
@@ -33,6 +35,15 @@ def _undo_alone(cleaner: Cleaner) -> None:
         if bad := cleaner._bad_packs(merge, checks_all=True):
             without = cleaner.catalog.replaceable(bad)
             cleaner._undo(merge, min(bad.values()), without=without)
+
+
+_cover, _claiming = OwnClaims.cover, set()
+
+
+async def _claim_later(claims: OwnClaims, oldest_ns) -> tuple:
+    _claiming.add(task := asyncio.create_task(_cover(claims, oldest_ns)))
+    task.add_done_callback(_claiming.discard)
+    return ()
 
 
 class _Anybody(str):
@@ -82,6 +93,17 @@ DEFECTS: dict[str, dict[str, object]] = {
             lambda fragment: _key_of_head(fragment).partition("/")[2]
         )
     },
+    # A push is acknowledged while its claim is still being written.
+    "late-claim": {"ingester.own_claims.OwnClaims.cover": _claim_later},
+    # A claim is narrowed as soon as the flush has ended.
+    "early-dropped-claim": {
+        "app.ring_ingester.OwnClaims": lambda *a, **options: OwnClaims(
+            *a, **options | {"index_lag_ns": 0}
+        ),
+        "ingester.hot_tier.HotTier.is_visible": lambda *_: True,
+    },
+    # Claims count without their voucher, so also those of a snapshot of etcd.
+    "unvouched-claims": {"cluster.claims.reader.has_voucher": lambda *_: True},
     "unchecked-store": {"storage.identity.CheckedStore._difference": lambda *_: ""},
     # An ingester trusts etcd, even if that was emptied or the disk was used alone.
     "no-disk-history": {"ingester.history_files.HistoryFiles.read": lambda _: None},

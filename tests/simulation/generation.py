@@ -9,6 +9,7 @@ import random
 # ruff: disable[F401]  # importing these modules registers their steps
 from simulation import (
     administration,
+    availability,
     backups,
     deletions,
     faults,
@@ -178,6 +179,8 @@ def _setup_of(rng: random.Random, seed: int, theme: Theme) -> Setup:
     thresholds = _some_of(rng, THRESHOLDS, rng.choice((0, 0.5, 0.8)))
     if nodes > 1 and (draw := rng.random()) < 0.85:
         thresholds |= MOVE_THRESHOLDS | (SIZE_THRESHOLDS if draw < 0.45 else {})
+    if nodes > 1 and rng.random() < 0.7:
+        thresholds[availability.NARROWING] = 20 * 10**9
     return Setup(
         seed,
         nodes,

@@ -1,6 +1,7 @@
 """A machine with its disk and clock, and the supervisor that keeps a server running."""
 
 import contextlib
+import math
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -33,6 +34,8 @@ class Node:
         backup: a `backups.Backup`, if one was completed.
         backup_disk: the disk that holds it.
         factor: the replication factor that its server was started with.
+        received_ns: by tenant, the oldest timestamp that it was sent since all were
+            known to be flushed; None if its disk may have any entry.
     """
 
     def __init__(
@@ -52,6 +55,7 @@ class Node:
         self.is_member = self.is_reserved = False
         self.skew_ns = self.factor = 0
         self.backup = None
+        self.received_ns: dict[str, int] | None = {}
         self.backup_disk = Disk(folder / f"{self.name}-backup", around.network.reached)
         self.server: Server | None = None
         self._around, self._config_of = around, config_of
@@ -111,7 +115,7 @@ class Node:
         self.factor = config.common.replication_factor
         if self.server is not None:
             self._children += [each for each in self.server.children if each.is_alive]
-        self.server = Server(config, process, self._around)
+        self.server = Server(config, process, self._around, self._on_push)
 
     def run_until_ready(self) -> None:
         """Start the server of a reserved node, as often as it takes to become ready."""
@@ -153,6 +157,12 @@ class Node:
             if how != "kill" or SCHEDULER.rng.random() < 0.5:
                 for process in (*self._children, *self.server.children):
                     SCHEDULER.kill(process)
+
+    def _on_push(self, group) -> None:
+        if (received_ns := self.received_ns) is not None:
+            for tenant, start, end in group.row_spans():
+                times = group.rows.timestamp_ns[start:end].tolist()
+                received_ns[tenant] = min(*times, received_ns.get(tenant, math.inf))
 
     def _on_io(self, what: str) -> None:
         if self.failing_writes and self.is_ready:

@@ -35,6 +35,7 @@ from simulation.world import World
 
 PUSH, BACKFILL = "/loki/api/v1/push", "/loki/api/v1/backfill"
 QUERY_RANGE, SERIES = "/loki/api/v1/query_range", "/loki/api/v1/series"
+PARTIAL = "allow_partial_response"
 
 LINES_MAX = {"large": 4_000, "small": 400, "tiny": 20}
 """Each tenant's line budget in a history; beyond it, its pushes have a single line."""
@@ -291,11 +292,19 @@ def check_query(world: World, node: Node, tenant: TenantModel, chosen: Query) ->
 
 
 def _check_response(
-    world: World, node: Node, tenant: TenantModel, chosen: Query, selectors=()
+    world: World,
+    node: Node,
+    tenant: TenantModel,
+    chosen: Query,
+    selectors=(),
+    *,
+    allows_partial: bool = False,
 ) -> None:
     is_series = isinstance(chosen, SeriesQuery)
     path = SERIES if is_series else QUERY_RANGE
     params, may_warn = chosen.params(), world.lost_s is not None
+    if allows_partial:
+        params[PARTIAL] = "true"
     if selectors:
         params["selectors"] = [each.text for each in selectors]
     with tenant.observed() as bounds:
@@ -306,12 +315,18 @@ def _check_response(
         world.reach("query failed")
         if response.is_refused:
             raise Violation(f"a valid query is refused: {what}: {response}")
+        if PARTIAL.encode() in response.body and not (allows_partial or selectors):
+            _check_response(world, node, tenant, chosen, allows_partial=True)
         return
     body = response.json()
     result = body["data"] if is_series else body["data"]["result"]
     size = sum(len(each.get("values", "1")) for each in result)
     world.note(f"  query of {what}: {size} of {len(bounds.must)}..{len(bounds.may)}")
-    if warnings := body.get("warnings"):
+    warnings = body.get("warnings", [])
+    if allows_partial and warnings and warnings[0].startswith("partial response: "):
+        world.reach("partial response compared")
+        bounds.must.clear()
+    elif warnings:
         if not may_warn and world.lost_s is None:
             raise Violation(f"a response warns without cause: {what}: {warnings}")
         world.reach("response with a warning")

@@ -77,6 +77,7 @@ EVENTS = {
     "ingester runs, but cannot be called": "unreachable ingester reported",
     "this disk has a new instance id": "holder renamed",
     "etcd has lost its holders; writing back those of this disk": "holders restored",
+    "claims withdrawn, because etcd did not take a new one in time": "claims withdrawn",
     "repair ended": "ring repaired",
     "day is over a size limit, and hidden until it is removed": "day over a size limit",
     "pack had no index file, and was indexed again": "pack indexed again",

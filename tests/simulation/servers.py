@@ -95,11 +95,17 @@ class Server:
         children: its merge processes.
         changed: notified when a response grows and when the process ends.
         has_stopped_cleanly: whether it has exited with status 0.
+
+    Args:
+        on_push: called with each group that its ingester is sent.
     """
 
     clock = SystemClock()
 
-    def __init__(self, config: Config, process: Process, around: Surroundings) -> None:
+    def __init__(
+        self, config: Config, process: Process, around: Surroundings, on_push: Callable
+    ) -> None:
+        self._on_push = on_push
         self.process = process
         self.children: list[Process] = []
         self.changed = Signal()
@@ -269,6 +275,8 @@ class Server:
         except (LokiError, OSError) as error:  # a real process would exit too
             self._start_error = error
             self._exit()
+        if wired.ingesters.own is not None:
+            self._observe_pushes(wired.ingesters.own)
         starting = asyncio.create_task(wired.lifecycle.start())
         stopping = asyncio.create_task(self._stopping.wait())
         await asyncio.wait({starting, stopping}, return_when=asyncio.FIRST_COMPLETED)
@@ -284,6 +292,15 @@ class Server:
         is_clean = await wired.stop(self._start_deadline)
         self.has_stopped_cleanly = is_clean and has_started
         self._exit()
+
+    def _observe_pushes(self, ingester) -> None:
+        push = ingester.push
+
+        def observed(group):
+            self._on_push(group)
+            return push(group)
+
+        ingester.push = observed
 
     async def _drain(self) -> None:
         for gone in filter(None, self._requests.values()):

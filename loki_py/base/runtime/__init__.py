@@ -1,5 +1,6 @@
 """What every running process has: a clock, logs, metrics and a life cycle.
 
 Reading order: `clock`, `logs`, `metrics`, `loop_lag`, `lru`, `generations`, `tasks`,
-`supervisor`, `reloading`, `lifecycle`, `checkpoints`, `scheduler`, `lanes`.
+`shared_calls`, `supervisor`, `reloading`, `lifecycle`, `checkpoints`, `scheduler`,
+`lanes`.
 """

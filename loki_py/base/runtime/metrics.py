@@ -1,7 +1,7 @@
 """The process's metrics: the registry, and the metrics common to all servers."""
 
 import platform
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cache
@@ -17,7 +17,6 @@ from prometheus_client import (
     PlatformCollector,
     ProcessCollector,
 )
-from prometheus_client.core import CounterMetricFamily
 from prometheus_client.registry import Collector
 
 from loki_py.base.runtime.logs import LogLevel
@@ -93,20 +92,32 @@ def new_registry(version: str) -> CollectorRegistry:
 
 
 @dataclass(frozen=True, eq=False)
-class LogEvents(Collector):
-    """The metric of the events in the process's own log."""
+class Refreshed(Collector):
+    """A metric that is not registered itself, and is updated at each scrape."""
 
-    log_level: LogLevel
+    metric: Counter | Gauge
+    refresh: Callable[[], None]
+
+    def describe(self) -> Iterable[Metric]:
+        return self.metric.describe()
 
     def collect(self) -> Iterable[Metric]:
-        events = CounterMetricFamily(
-            "loki_internal_log_messages",
-            "Lines of this process's own log.",
-            labels=["level"],
-        )
-        for level, count in self.log_level.counts.items():
-            events.add_metric([level], count)
-        return [events]
+        self.refresh()
+        return self.metric.collect()
+
+
+def log_events_of(log_level: LogLevel) -> Refreshed:
+    """Return the metric of the events in the process's own log."""
+    text = "Lines of this process's own log."
+    events = Counter("loki_internal_log_messages", text, ["level"], registry=None)
+    shown = dict.fromkeys(log_level.counts, 0)
+
+    def refresh() -> None:
+        for level, count in log_level.counts.items():
+            before, shown[level] = shown[level], count
+            events.labels(level).inc(max(count - before, 0))
+
+    return Refreshed(events, refresh)
 
 
 class RequestMetrics:

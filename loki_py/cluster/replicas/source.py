@@ -3,19 +3,21 @@
 An `EntrySource` over the ring. It first calls only as many ingesters as a complete
 result needs, and calls the rest if a call fails or is slow. It stops waiting once every
 acknowledged entry must be on an ingester that has responded. If too few ingesters
-respond, the query fails with an error that names the missing ingesters. An incomplete
-result is never presented as complete.
+respond, it looks up the claims of the others. If the read may still lack an entry, it
+fails with an error that names them. An incomplete result is never presented as
+complete.
 
 An instance that was lost during a query is left out for a while, if reads are complete
 without it, so that a repeated query does not fail again.
 """
 
 import asyncio
-from asyncio import FIRST_COMPLETED
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+import copy
+import itertools
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
@@ -27,7 +29,8 @@ from loki_py.cluster.protocols import (
     WithWarnings,
 )
 from loki_py.cluster.replicas.assignment import are_few, assigned_fragments
-from loki_py.errors import LokiError, QuorumNotReached, RequestRejected
+from loki_py.cluster.replicas.collection import ClaimSource, Collector
+from loki_py.errors import IngestersAbsent
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
 from loki_py.ring.desc import InstanceDesc
@@ -59,8 +62,15 @@ class Suspects:
 
 T = TypeVar("T")
 
-SPARE_S = 0.05
-"""How long to wait before calling the ingesters that were not needed at first."""
+PATTERNS_WARNING = "patterns may lack the latest counts of absent ingesters"
+"""Counts are stored on a schedule of their own, so claims do not cover them."""
+
+
+class _Responses(NamedTuple, Generic[T]):
+    """The responses by instance, and the final state of their read."""
+
+    found: dict[str, T]
+    tracker: ReadTracker
 
 
 class ReadRing(Protocol):
@@ -83,6 +93,7 @@ class ReplicatedSource:
         client_of: Callable[[InstanceDesc], ReadSource],
         clock: Clock,
         *,
+        claims: ClaimSource,
         replication_factor: int,
         zone_aware: bool,
         own_id: str = "",
@@ -91,11 +102,19 @@ class ReplicatedSource:
         self._ring = ring
         self._client_of = client_of
         self._clock = clock
+        self._claims = claims
         self._replication_factor = replication_factor
         self._zone_aware = zone_aware
         self._suspects = Suspects()
         self._flushed = Lru[bool](TENANTS_MAX)
-        self._rotation = 0
+        self._rotation = itertools.count(1)
+        self._allows_partial = False
+
+    def allowing_partial(self) -> "ReplicatedSource":
+        """Return a view that warns of absent ingesters, where this source fails."""
+        view = copy.copy(self)
+        view._allows_partial = True  # noqa: SLF001
+        return view
 
     def suspect(self, instance_id: str) -> None:
         """Leave an instance out for a while, if reads are complete without it."""
@@ -104,11 +123,14 @@ class ReplicatedSource:
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return the ingesters' matching fragments; each replica has its own origins.
 
-        Raises: QuorumNotReached.
+        Raises: IngestersAbsent.
         """
         wait_for_all = bool(self._flushed.get(tenant))
-        responses = await self._responses(
-            lambda one: one.select(tenant, scan), wait_for_all=wait_for_all
+        responses, tracker = await self._responses(
+            lambda one: one.select(tenant, scan),
+            tenant,
+            scan.end_ns,
+            wait_for_all=wait_for_all,
         )
         own = responses.get(self._own_id)
         names = sorted(responses, key=lambda name: (name != self._own_id, name))
@@ -137,7 +159,7 @@ class ReplicatedSource:
 
         def per_replica(count: int) -> int:
             """Convert a count summed over all replicas into the count for one copy."""
-            return -(-count // min(self._replication_factor, len(found)))
+            return -(-count // min(self._replication_factor, len(found) or 1))
 
         total = Skipped.total_of(each.skipped for each in found)
         skipped = total.outside_time, total.other_streams, total.held_locally
@@ -145,7 +167,9 @@ class ReplicatedSource:
             fragments,
             covered,
             per_replica(sum(each.chunks_matched for each in found)),
-            self._warnings({name: each.missing for name, each in responses.items()}),
+            self._warnings(
+                tracker, {name: each.missing for name, each in responses.items()}
+            ),
             ingesters_count=len(found),
             skipped=Skipped(*[*map(per_replica, skipped), left_out]),
         )
@@ -154,12 +178,16 @@ class ReplicatedSource:
         self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[LabelSet]]:
         """Return the label sets that any ingester has."""
-        found = await self._responses(
-            lambda one: one.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
+        found, tracker = await self._responses(
+            lambda one: one.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns),
+            tenant,
+            end_ns,
         )
         return WithWarnings(
             tuple({labels for each in found.values() for labels in each.value}),
-            self._warnings({name: each.warnings for name, each in found.items()}),
+            self._warnings(
+                tracker, {name: each.warnings for name, each in found.items()}
+            ),
         )
 
     async def labels(
@@ -185,28 +213,42 @@ class ReplicatedSource:
         self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[PatternsInMemory]]:
         """Return the ingesters' counts; see `PatternSources.patterns`."""
-        found = await self._responses(
+        found, tracker = await self._responses(
             lambda one: one.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             ),
+            tenant,
+            end_ns,
             wait_for_all=True,  # each ingester counts only part of a busy stream
         )
-        return WithWarnings(tuple(found.values()), self._warnings({}))
+        warnings = self._warnings(tracker, {})
+        if replace(tracker, cleared=set()).outcome is not ReadOutcome.COMPLETE:
+            warnings += (PATTERNS_WARNING,)
+        return WithWarnings(tuple(found.values()), warnings)
 
-    def _warnings(self, of_ingesters: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
-        """Return warnings about data that ingesters or the ring may have lost."""
-        own = (f"ingester {n}: {t}" for n, found in of_ingesters.items() for t in found)
+    def _warnings(
+        self, tracker: ReadTracker, of_ingesters: Mapping[str, Sequence[str]]
+    ) -> tuple[str, ...]:
+        """Return warnings about absent ingesters, and about data that may be lost."""
+        own = [f"ingester {n}: {t}" for n, found in of_ingesters.items() for t in found]
+        if self._allows_partial and tracker.outcome is not ReadOutcome.COMPLETE:
+            own.insert(0, _partial_warning(tracker))
         return (*own, *self._ring.read_set().warnings)
 
     async def _responses(
-        self, call: Callable[[ReadSource], Awaitable[T]], *, wait_for_all: bool = False
-    ) -> dict[str, T]:
-        """Return the responses of a complete read, by instance.
+        self,
+        call: Callable[[ReadSource], Awaitable[T]],
+        tenant: str,
+        end_ns: int,
+        *,
+        wait_for_all: bool = False,
+    ) -> _Responses[T]:
+        """Return the responses of a read of a tenant's entries before `end_ns`.
 
         Args:
             wait_for_all: whether to wait briefly for the remaining responses too.
 
-        Raises: QuorumNotReached; RequestRejected if an instance refuses the request.
+        Raises: IngestersAbsent; RequestRejected if an instance refuses the request.
         """
         read_set = self._ring.read_set()
         suspects = {instance.instance_id for instance in read_set.queried}
@@ -215,86 +257,44 @@ class ReplicatedSource:
             tracker = ReadTracker(read_set, self._replication_factor, self._zone_aware)
             for name in left_out:
                 tracker.fail(name, InstanceLost(name, "was lost recently"))
-            if tracker.outcome is ReadOutcome.PENDING:
-                found = await self._collect(tracker, call, wait_for_all=wait_for_all)
-                if found is not None:
-                    return found
-        raise QuorumNotReached(tracker.reason_lost())
+            if left_out and tracker.outcome is ReadOutcome.LOST:
+                continue
+            collector = Collector(
+                tracker,
+                lambda instance: call(self._client_of(instance)),
+                claims=self._claims,
+                tenant=tenant,
+                end_ns=end_ns,
+                accepts_loss=self._allows_partial and not left_out,
+            )
+            spare = [] if wait_for_all else self._spare_of(tracker)
+            found = await collector.collect(spare, wait_for_all=wait_for_all)
+            if collector.accepts_loss or tracker.outcome is ReadOutcome.COMPLETE:
+                return _Responses(found, tracker)
+        raise IngestersAbsent(tracker.reason_lost())
 
-    async def _collect(
-        self,
-        tracker: ReadTracker,
-        call: Callable[[ReadSource], Awaitable[T]],
-        *,
-        wait_for_all: bool,
-    ) -> dict[str, T] | None:
-        """Collect responses until the read is complete; None if it cannot be."""
-        running: dict[asyncio.Future[T], str] = {}
-        found: dict[str, T] = {}
-
-        def begin(instances: Iterable[InstanceDesc]) -> None:
-            for one in instances:
-                running[asyncio.ensure_future(call(self._client_of(one)))] = (
-                    one.instance_id
-                )
-
-        queried = [
-            i for i in tracker.instances.queried if i.instance_id not in tracker.failed
-        ]
-        spare = [] if wait_for_all else self._spare_of(queried, tracker)
-        try:
-            begin(instance for instance in queried if instance not in spare)
-            while running and tracker.outcome is ReadOutcome.PENDING:
-                done, _ = await asyncio.wait(
-                    running,
-                    timeout=SPARE_S if spare else None,
-                    return_when=FIRST_COMPLETED,
-                )
-                if not done or any(task.exception() for task in done):
-                    begin(spare)
-                    spare = []
-                for task in done:
-                    _record_outcome(task, running.pop(task), tracker, found)
-            if tracker.outcome is not ReadOutcome.COMPLETE:
-                return None
-            if wait_for_all and running:
-                done, _ = await asyncio.wait(running, timeout=SPARE_S)
-                found |= {running[t]: t.result() for t in done if not t.exception()}
-            return found
-        finally:
-            for task in running:
-                task.cancel()
-            await asyncio.gather(*running, return_exceptions=True)
-
-    def _spare_of(
-        self, queried: Sequence[InstanceDesc], tracker: ReadTracker
-    ) -> list[InstanceDesc]:
+    def _spare_of(self, tracker: ReadTracker) -> list[InstanceDesc]:
         """Return the instances to call only if others fail or are slow.
 
         One instance or one zone is held back, in rotation. The local ingester and its
         zone are never held back.
         """
+        queried = tracker.pending()
         own = {tracker.domain_of(i) for i in queried if i.instance_id == self._own_id}
         domains = sorted(set(map(tracker.domain_of, queried)) - own)
         if not domains:
             return []
-        self._rotation += 1
-        spared = domains[self._rotation % len(domains)]
+        spared = domains[next(self._rotation) % len(domains)]
         others = {i.instance_id for i in queried if tracker.domain_of(i) != spared}
         if replace(tracker, responded=others).outcome is not ReadOutcome.COMPLETE:
             return []
         return [instance for instance in queried if instance.instance_id not in others]
 
 
-def _record_outcome(
-    task: "asyncio.Future[T]", name: str, tracker: ReadTracker, found: dict[str, T]
-) -> None:
-    """Record the outcome of a call to one instance."""
-    try:
-        found[name] = task.result()
-    except RequestRejected:
-        raise
-    except LokiError as error:
-        tracker.fail(name, error)
-    else:
-        tracker.succeed(name)
+def _partial_warning(tracker: ReadTracker) -> str:
+    names = sorted({key.instance_id for key in tracker.absent(with_silent=True)})
+    why = f"these ingesters are absent: {', '.join(names)}"
+    return (
+        "partial response: entries may be missing, because "
+        f"{why if names else tracker.reason_lost()}"
+    )

@@ -9,6 +9,7 @@ from loki_py.cluster.status.members import ListedMember
 from loki_py.config.units import NS_PER_S, print_duration
 from loki_py.model.problems import KINDS, Kind, Problem, in_order, listed
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
+from loki_py.ring.affected import Affected
 from loki_py.ring.replication import quorum_of
 from loki_py.ring.status import UNKNOWN_RELEASE, ClusterStatus
 
@@ -55,17 +56,21 @@ class Part(msgspec.Struct, frozen=True):
 
 
 class Overview(msgspec.Struct, frozen=True):
-    """The response of `/status`."""
+    """The response of `/status`; `affected` is None if no query fails."""
 
     healthy: bool
     problems: list[Problem]
     members: list[Member]
     parts: list[Part]
     cluster: ClusterStatus
+    affected: Affected | None
 
 
 def overview_of(
-    cluster: ClusterStatus, members: Sequence[ListedMember], answers: Answers
+    cluster: ClusterStatus,
+    members: Sequence[ListedMember],
+    answers: Answers,
+    affected: Affected | None,
 ) -> Overview:
     shown = [_member_of(each, answers) for each in members]
     statuses = [(m.name, s) for m in members if (s := answers.statuses.get(m.key))]
@@ -77,7 +82,18 @@ def overview_of(
     problems += _reported(statuses, cluster)
     kinds = {each.kind for each in problems}
     parts = _parts_of(cluster, shown, [status for _, status in statuses], kinds)
-    return Overview(not problems, in_order(problems), shown, parts, cluster)
+    problems = in_order(_with_effect(problems, affected))
+    return Overview(not problems, problems, shown, parts, cluster, affected)
+
+
+def _with_effect(problems: list[Problem], affected: Affected | None) -> list[Problem]:
+    """Say whose queries fail, in the last problem about absent ingesters."""
+    missing = [each for each in problems if each.kind == Kind.INGESTERS_MISSING.key]
+    if not missing:
+        return problems
+    message = f"{missing[-1].message} {affected or 'Queries are complete.'}"
+    last = msgspec.structs.replace(missing[-1], message=message)
+    return [last if each is missing[-1] else each for each in problems]
 
 
 def _member_of(member: ListedMember, answers: Answers) -> Member:

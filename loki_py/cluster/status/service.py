@@ -14,6 +14,7 @@ from loki_py.cluster.protocols import WithWarnings, supports_groups
 from loki_py.cluster.status.calls import OwnProcess, StatusCalls
 from loki_py.cluster.status.members import ListedMember
 from loki_py.cluster.status.overview import Answers, Overview, overview_of
+from loki_py.cluster.status.tenants import TenantIngester, TenantsStatus
 from loki_py.errors import LokiError
 from loki_py.model.problems import listed
 from loki_py.model.refusals import Refusal, summed
@@ -43,7 +44,7 @@ class StatusService:
     Attributes:
         calls: has the statuses that were relayed to this process.
         own_member: stands for this process while the rings do not list it.
-        ask: None in a single process.
+        ask, of_tenants: None in a single process.
     """
 
     own: OwnProcess
@@ -52,11 +53,22 @@ class StatusService:
     listed_members: Callable[[], Sequence[ListedMember]] = tuple
     cluster_status: Callable[[], ClusterStatus] = ClusterStatus
     ask: Ask | None = None
+    of_tenants: TenantsStatus | None = None
 
     async def overview(self) -> Overview:
         members = self._members()
         answers = await self._answers(members, wire.StatusRequest())
-        return overview_of(self.cluster_status(), members, answers)
+        affected = None
+        if self.of_tenants is not None:
+            affected = await self.of_tenants.affected(answers.errors)
+        return overview_of(self.cluster_status(), members, answers, affected)
+
+    async def ingesters_of(self, tenant: str) -> list[TenantIngester]:
+        """Return a tenant's current ingesters; none in a single process."""
+        if self.of_tenants is None:
+            return []
+        answers = await self._answers(self._members(), wire.StatusRequest())
+        return await self.of_tenants.ingesters_of(tenant, answers.errors)
 
     async def refusals(self, tenant: str | None) -> WithWarnings[list[Refusal]]:
         """Return the sums of a tenant's recent refusals; with None, of all tenants."""

@@ -2,12 +2,14 @@
 
 An `EntryFeed` over the ring. Follows every ingester that may accept pushes, including
 those that join later. A tail ends with an error if an acknowledged entry could exist
-only on ingesters that the tail does not follow.
+only on ingesters that the tail does not follow. While it lacks too many of them, their
+claims must show that they have nothing of its tenant.
 
 Owns a task for each instance, and a supervisor task; `close` cancels them all.
 """
 
 import asyncio
+import math
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
@@ -17,16 +19,21 @@ import numpy.typing as npt
 
 from loki_py.base.runtime.tasks import report_failure, supervise
 from loki_py.cluster.protocols import Arrivals, EntryFeed, InstanceLost, Subscription
+from loki_py.cluster.replicas.collection import ClaimSource
 from loki_py.cluster.replicas.source import ReadRing
 from loki_py.errors import LokiError, QuorumNotReached
 from loki_py.model.batch import EntryBatch
 from loki_py.model.matchers import Conditions
 from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.holder_desc import Tenure
 from loki_py.ring.replication import ReadOutcome, ReadTracker
 from loki_py.scan.digests import keys_of
 
 POLL_S = 0.5
 """How often the ring is checked for ingesters that joined or left."""
+
+CLAIMS_S = 5.0
+"""How often a tail reads the claims that it relies on; each lasts longer than this."""
 
 BEGIN_S_MAX = 5.0
 """How long a tail waits for its subscriptions to ingesters to start."""
@@ -47,6 +54,7 @@ class ReplicatedFeed:
 
     ring: ReadRing
     feed_of: Callable[[InstanceDesc], EntryFeed]
+    claims: ClaimSource
     replication_factor: int
     zone_aware: bool
 
@@ -91,6 +99,12 @@ class _ReplicatedSubscription:
         self._recent = _RecentEntries()
         self._live: set[str] = set()
         self._failed: dict[str, LokiError] = {}
+        # While claims are needed: the ingesters that were not followed at some time
+        # since the claims were read, and those of them that had nothing.
+        self._unfollowed: set[str] = set()
+        self._cleared: set[Tenure] = set()
+        self._claims_due_s = 0.0
+        self._checking = asyncio.Lock()
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._batches: list[EntryBatch] = []
         self._bytes = 0
@@ -105,13 +119,22 @@ class _ReplicatedSubscription:
         self._task = supervise(self._watch_ring, "tail", is_essential=False)
 
     async def begun(self) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(BEGIN_S_MAX):
-                while self._tracker().outcome is ReadOutcome.PENDING:
-                    self._changed.clear()
-                    await self._changed.wait()
-        if self._tracker().outcome is not ReadOutcome.COMPLETE:
-            raise QuorumNotReached(self._tracker().reason_lost())
+        deadline_s = asyncio.get_running_loop().time() + BEGIN_S_MAX
+        while True:  # each further round has cleared another holder
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline_s):
+                    while self._tracker().outcome is ReadOutcome.PENDING:
+                        self._changed.clear()
+                        await self._changed.wait()
+            outcome, before = self._tracker().outcome, self._cleared
+            if outcome is ReadOutcome.COMPLETE:
+                return
+            is_overdue = outcome is ReadOutcome.PENDING
+            tracker = await self._check_claims(with_silent=is_overdue)
+            if tracker.outcome is ReadOutcome.COMPLETE:
+                return
+            if tracker.cleared <= before:
+                raise QuorumNotReached(tracker.reason_lost())
 
     async def arrivals(self) -> Arrivals:
         await self._has_arrivals.wait()
@@ -135,6 +158,8 @@ class _ReplicatedSubscription:
             await asyncio.sleep(POLL_S)
             self._follow_new_instances()
             tracker = self._tracker()
+            if tracker.outcome is ReadOutcome.LOST or self._are_claims_due():
+                tracker = await self._check_claims()
             if tracker.outcome is ReadOutcome.LOST:
                 self._error = QuorumNotReached(tracker.reason_lost())
                 self._has_arrivals.set()
@@ -146,14 +171,42 @@ class _ReplicatedSubscription:
             if one.instance_id not in self._tasks:
                 self._tasks[one.instance_id] = asyncio.create_task(self._follow(one))
 
+    def _are_claims_due(self) -> bool:
+        is_old = asyncio.get_running_loop().time() >= self._claims_due_s
+        has_returned = not self._unfollowed.isdisjoint(self._live)
+        return bool(self._unfollowed) and (is_old or has_returned)
+
+    async def _check_claims(self, *, with_silent: bool = False) -> ReadTracker:
+        """Return the tracker, cleared of the unfollowed holders that have nothing."""
+        async with self._checking:
+            live, known = set(self._live), self._feed.ring.read_set()
+            tracker = replace(self._tracker(), cleared=set())
+            absent = tracker.absent(with_silent=with_silent)
+            self._unfollowed.update(key.instance_id for key in absent)
+            claims = await self._feed.claims.claims_of(known, absent)
+            tracker.clear(claims, self._tenant, math.inf)
+            self._cleared = tracker.cleared
+            self._claims_due_s = asyncio.get_running_loop().time() + CLAIMS_S
+            if tracker.outcome is not ReadOutcome.LOST:
+                self._unfollowed -= live
+                strict = replace(self._tracker(), cleared=set())
+                if strict.outcome is not ReadOutcome.LOST:
+                    self._unfollowed, self._cleared = set(), set()
+            return tracker
+
     def _tracker(self) -> ReadTracker:
         feed = self._feed
         # Ignore ingesters whose data was lost: they receive no new entries.
         instances = replace(feed.ring.read_set(), lost=())
-        tracker = ReadTracker(instances, feed.replication_factor, feed.zone_aware)
-        for instance in tracker.instances.queried:
+        tracker = ReadTracker(
+            instances, feed.replication_factor, feed.zone_aware, cleared=self._cleared
+        )
+        for instance in instances.queried:
             name = instance.instance_id
-            if name in self._live:
+            if name in self._unfollowed:
+                gap = InstanceLost(name, "the tail has not followed it")
+                tracker.fail(name, self._failed.get(name, gap))
+            elif name in self._live:
                 tracker.succeed(name)
             elif name in self._failed:
                 tracker.fail(name, self._failed[name])

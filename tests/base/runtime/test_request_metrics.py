@@ -6,8 +6,8 @@ import pytest
 
 from loki_py.base.runtime.logs import configure_logs, logger_of
 from loki_py.base.runtime.metrics import (
-    LogEvents,
     RequestMetrics,
+    log_events_of,
     new_registry,
 )
 
@@ -33,7 +33,7 @@ def test_requests_are_in_flight_until_they_succeed_or_fail():
 def test_log_events_are_counted_by_level_unless_below_the_log_level():
     registry = new_registry("0")
     level = configure_logs("info")
-    registry.register(LogEvents(level))
+    registry.register(log_events_of(level))
     log = logger_of("x")
 
     log.debug("dropped")

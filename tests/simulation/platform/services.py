@@ -25,6 +25,7 @@ from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.storage.ranges import RangeInput
 
 ETCD = "etcd:2379"
+RESTORE_S = 1.0
 EXPIRY_S = 0.5
 """The interval at which etcd checks for expired leases."""
 
@@ -61,6 +62,13 @@ class Etcd:
 
     def wipe(self) -> None:
         self._loop.call_soon_threadsafe(self.kv.restore)
+
+    def restore(self, snapshot: object) -> None:
+        """Go back to a snapshot; like any restart of etcd, that ends all watches."""
+        self.set_state(is_reachable=False)
+        SCHEDULER.sleep(RESTORE_S)
+        self._loop.call_soon_threadsafe(self.kv.restore, snapshot)
+        self.set_state()
 
     def holds(self, instance_id: str) -> bool:
         """Return whether etcd lists this ingester as a holder."""
