@@ -13,6 +13,7 @@
     │   └── AccessDenied               no valid token, or no permission    -> 401, 403
     ├── Unavailable                server error or busy; safe to retry     -> HTTP 5xx
     │   ├── QuorumNotReached           too few replicas responded          -> 500
+    │   │   └── IngestersAbsent            a read could only be partial        -> 500
     │   ├── NotReady                   starting, leaving, ring not loaded  -> 503
     │   ├── Overloaded                 one of our limits is reached        -> 503
     │   ├── DurabilityFailed           writing to disk failed              -> 500
@@ -134,6 +135,10 @@ class QuorumNotReached(Unavailable):
     """Too few replicas of a stream responded."""
 
     status = 500
+
+
+class IngestersAbsent(QuorumNotReached):
+    """A read fails because absent ingesters may hold entries that it must return."""
 
 
 class NotReady(Unavailable):

@@ -1,6 +1,6 @@
 """The services behind the routes; `dependencies` passes them to route functions."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Protocol
 
@@ -14,6 +14,7 @@ from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.context import Process
 from loki_py.api.push.bodies import PushCaps
 from loki_py.api.push.grpc_calls import PushMethod
+from loki_py.cluster.protocols import LabelledSource, PatternSources
 from loki_py.cluster.status.service import StatusService
 from loki_py.compaction.service import Compactor
 from loki_py.config.limits import Overrides
@@ -62,6 +63,10 @@ class DistributorBackend:
     routes: Mapping[str, ASGIApp]
 
 
+class PartialSource(LabelledSource, PatternSources, Protocol):
+    """Reads a ring, and warns of absent ingesters instead of failing."""
+
+
 @dataclass(frozen=True, slots=True)
 class QuerierBackend:
     """The services that handle queries.
@@ -69,6 +74,7 @@ class QuerierBackend:
     Attributes:
         patterns, deletions: None if the settings turn the feature off.
         lake: the object store with the Iceberg snapshots.
+        partial_source: returns that view of the ring; None in a single process.
     """
 
     queries: Querier
@@ -80,6 +86,7 @@ class QuerierBackend:
     lake: ObjectStore
     views: SavedViews
     usage: StorageUsage
+    partial_source: Callable[[], PartialSource] | None
 
     def restricted_to(self, policy: LabelPolicy) -> "QuerierBackend":
         """Return the services as a caller with this policy may use them.
@@ -87,14 +94,28 @@ class QuerierBackend:
         Those that are not replaced here cannot hide streams. `api.auth.gates` keeps
         restricted callers off their routes.
         """
-        queries = self.queries.restricted_to(policy)
+        return replace(
+            self._with_queries(self.queries.restricted_to(policy)),
+            tails=self.tails.restricted_to(policy),
+            patterns=self.patterns and replace(self.patterns, policy=policy),
+        )
+
+    def allowing_partial(self) -> "QuerierBackend":
+        """Return services that warn of absent ingesters; tails still fail."""
+        if self.partial_source is None:
+            return self
+        source = self.partial_source()
+        return replace(
+            self._with_queries(self.queries.reading(source)),
+            patterns=self.patterns and replace(self.patterns, sources=source),
+        )
+
+    def _with_queries(self, queries: Querier) -> "QuerierBackend":
         return replace(
             self,
             queries=queries,
             index=replace(self.index, querier=queries),
             insights=replace(self.insights, querier=queries),
-            tails=self.tails.restricted_to(policy),
-            patterns=self.patterns and replace(self.patterns, policy=policy),
         )
 
 

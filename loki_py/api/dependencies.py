@@ -22,6 +22,7 @@ from loki_py.api.backends import (
     RulerBackend,
 )
 from loki_py.api.context import Process
+from loki_py.api.http.partial import allows_partial
 from loki_py.api.http.requests import LokiRequest
 from loki_py.cluster.status.service import StatusService
 from loki_py.compaction.service import Compactor
@@ -60,6 +61,12 @@ def querier_of(request: LokiRequest) -> QuerierBackend:
     return backend.restricted_to(policy) if policy else backend
 
 
+def _reader_of(request: LokiRequest) -> QuerierBackend:
+    """Like `querier_of`, but results may be partial if the request allows it."""
+    backend = querier_of(request)
+    return backend.allowing_partial() if allows_partial(request) else backend
+
+
 def _ruler_of(request: LokiRequest) -> RulerBackend:
     return _present(request.backends.ruler)
 
@@ -85,15 +92,15 @@ async def _ingester(request: LokiRequest) -> IngesterBackend:
 
 
 async def _queries(request: LokiRequest) -> Querier:
-    return querier_of(request).queries
+    return _reader_of(request).queries
 
 
 async def _index(request: LokiRequest) -> IndexQuerier:
-    return querier_of(request).index
+    return _reader_of(request).index
 
 
 async def _insights(request: LokiRequest) -> InsightQuerier:
-    return querier_of(request).insights
+    return _reader_of(request).insights
 
 
 async def _tails(request: LokiRequest) -> TailQuerier:
@@ -101,7 +108,7 @@ async def _tails(request: LokiRequest) -> TailQuerier:
 
 
 async def _patterns(request: LokiRequest) -> PatternQuerier:
-    return _present(querier_of(request).patterns)
+    return _present(_reader_of(request).patterns)
 
 
 async def _deletions(request: LokiRequest) -> Deletions:
@@ -135,6 +142,9 @@ async def _trials(request: LokiRequest) -> RuleTrials:
 async def _webhooks(request: LokiRequest) -> Webhooks:
     return _ruler_of(request).webhooks
 
+
+PARTIAL_READERS = frozenset({_queries, _index, _insights, _patterns})
+"""A route that takes one of these must put the warnings into its response."""
 
 Tenant = Annotated[str, Depends(one_tenant)]
 Tenants = Annotated[str, Depends(several_tenants)]

@@ -13,6 +13,7 @@ from loki_py.api.push.lines import LINES_ROUTES
 from loki_py.api.push.lines_parameters import LinesParameters
 from loki_py.api.push.otlp import OTLP_ROUTES
 from loki_py.api.route import REFUSALS, LokiRoute
+from loki_py.model.partial_responses import PARAMETER
 
 
 class LokiApi(FastAPI):
@@ -43,6 +44,8 @@ def _completed(document: dict[str, Any], api: LokiApi) -> dict[str, Any]:
             operation["operationId"] = f"{method.lower()}_{route.gate.name}"
             if route.gate.access is not Access.OPEN:
                 operation["security"] = _security_of(route.gate.access)
+            if route.may_be_partial:
+                operation.setdefault("parameters", []).append(_PARTIAL)
             if route.gate.has_tenant:
                 operation.setdefault("parameters", []).append(_TENANT)
     in_order = [method.lower() for method in METHODS]
@@ -141,6 +144,13 @@ _TENANT = {
     "in": "header",
     "description": "The tenant; ignored unless tenancy is on.",
     "schema": {"type": "string", "pattern": r"^[a-zA-Z0-9!_*'()-]{1,150}$"},
+}
+_PARTIAL = {
+    "name": PARAMETER,
+    "in": "query",
+    "description": "`true`: if too many ingesters are absent, return what the others"
+    " and the bucket have, with a warning. Default: the tenant's limit of this name.",
+    "schema": {"type": "boolean"},
 }
 _SCHEMES = {
     "token": {"type": "http", "scheme": "bearer"},

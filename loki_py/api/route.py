@@ -7,6 +7,7 @@ returns its response.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from dataclasses import replace
 from typing import Any, ClassVar
 
 from fastapi.dependencies.models import Dependant
@@ -19,9 +20,10 @@ from starlette.types import Receive, Scope, Send
 from loki_py.api.audited_requests import audit_request
 from loki_py.api.auth.gates import Gate, access_of, policy_use_of
 from loki_py.api.context import ApiContext, TokenWatch
-from loki_py.api.dependencies import one_tenant, several_tenants
+from loki_py.api.dependencies import PARTIAL_READERS, one_tenant, several_tenants
 from loki_py.api.http.bodies import BodyReservation
-from loki_py.api.http.errors import CLIENT_GONE_STATUS, failure_of
+from loki_py.api.http.errors import CLIENT_GONE_STATUS, Failure, failure_of
+from loki_py.api.http.partial import ADVICE, needs_advice
 from loki_py.api.http.requests import RESPONSES_BYTES_MAX, LokiRequest
 from loki_py.api.http.responses import (
     EncodedResponse,
@@ -34,7 +36,12 @@ from loki_py.api.http.sending import ABORTED_STATUS, Sent, in_slices
 from loki_py.api.http.sockets import is_socket
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import Job
-from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
+from loki_py.errors import (
+    ClientGone,
+    IngestersAbsent,
+    RequestRejected,
+    ValidationFailed,
+)
 from loki_py.wire.push_advice import ROUTES
 
 GET_POST = ["GET", "POST"]
@@ -73,6 +80,7 @@ class LokiRoute(APIRoute):
         is_safe: whether its GET has no side effects. If so, other sites may link to
             it, and HEAD is handled like GET.
         accepts_websockets: whether it accepts websocket upgrades.
+        may_be_partial: whether it takes the parameter `allow_partial_response`.
     """
 
     methods: set[str]
@@ -95,6 +103,7 @@ class LokiRoute(APIRoute):
             name=path.strip("/").translate(_PATH_TO_NAME),
             policy_use=policy_use_of(path),
         )
+        self.may_be_partial = not dependencies.isdisjoint(PARTIAL_READERS)
         self.tags = self.tags or ["logs" if has_tenant else "process"]
 
     async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -146,7 +155,7 @@ class LokiRoute(APIRoute):
                 )
                 request.right.check()
             except Exception as error:  # noqa: BLE001  # every failure has a response
-                failure = failure_of(error)
+                failure = self._failure_of(request, error)
                 context.metrics.panics.inc(failure.is_unexpected)
                 if failure.is_server_error:
                     _log.exception("request failed", route=self.gate.name)
@@ -163,6 +172,13 @@ class LokiRoute(APIRoute):
             return in_slices(response, request.right)
 
         return handler
+
+    def _failure_of(self, request: LokiRequest, error: Exception) -> Failure:
+        failure = failure_of(error)
+        is_avoidable = self.may_be_partial and isinstance(error, IngestersAbsent)
+        if is_avoidable and needs_advice(request):
+            return replace(failure, text=f"{failure.text.rstrip('.')}. {ADVICE}")
+        return failure
 
     async def _respond(
         self,

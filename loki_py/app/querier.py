@@ -131,6 +131,7 @@ def querier_component(
         lake=base.store.store,
         views=SavedViews(base.store.store, clock),
         usage=StorageUsage(base.store.store, reads.reader.index),
+        partial_source=cluster.source.allowing_partial if cluster else None,
     )
     services = dict(reads.services)
     if cluster is not None:

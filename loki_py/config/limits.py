@@ -288,6 +288,7 @@ class Limits(Section):
     required_labels: StringList = ()
     label_matchers_min: NonNegativeInt = Field(0, alias="minimum_labels_number")
     blocked_queries: tuple[BlockedQuery, ...] = ()
+    allow_partial_response: bool = False
     volume_enabled: bool = True
     volume_series_max: NonNegativeInt = Field(1000, alias="volume_max_series")
     # Querying: splitting, parallelism, caches.

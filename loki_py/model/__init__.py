@@ -2,7 +2,8 @@
 
 Entries: `tenants`, `labels`, `matchers`, `value_matching`, `label_policy`,
 `stream_list`, `batch`, `joined_batch`, `arrow_batch`, `group_batch`, `runs`,
-`label_maps`, `levels`. Outcomes: `results`, `backfill`, `ui_links`. Stored data:
-`object_keys`, `chunk_refs`, `segment_refs`, `rollups`, `pattern_rows`, `tombstones`.
+`label_maps`, `levels`. Outcomes: `results`, `backfill`, `ui_links`,
+`partial_responses`. Stored data: `object_keys`, `chunk_refs`, `segment_refs`,
+`rollups`, `pattern_rows`, `tombstones`.
 For operators: `problems`, `process_status`, `refusals`.
 """

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.cluster.protocols import WithWarnings, warnings_of
+from loki_py.cluster.protocols import LabelledSource, WithWarnings, warnings_of
 from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
@@ -111,6 +111,12 @@ class Querier:
         """Return a view that sees only some streams; it shares queues and caches."""
         view = copy.copy(self)
         view._sources = replace(self._sources, policy=policy)  # noqa: SLF001
+        return view
+
+    def reading(self, ingesters: LabelledSource) -> "Querier":
+        """Return a view that reads the ingesters through another source."""
+        view = copy.copy(self)
+        view._sources = replace(self._sources, ingesters=[ingesters])  # noqa: SLF001
         return view
 
     async def query_range(self, tenant: str, request: RangeRequest) -> QueryResponse:

@@ -86,6 +86,7 @@ async def test_every_route_that_does_not_declare_its_use_of_the_policy_gives_403
         "/loki/api/v1/views",
         "/loki/api/v1/delete",
         "/loki/api/v1/refusals",
+        "/loki/api/v1/ingesters",
         "/loki/api/v1/test_rules",
         "/prometheus/api/v1/alerts",
         "/iceberg/v1/namespaces/{tenant}/tables/{name}",

@@ -145,6 +145,7 @@ class InsightQuerier:
         results, warnings = [], list[str]()
         async with self._timeout(tenant):
             fields = await self.compute(tenant, analysis, request)
+            warnings += fields.warnings
             for text in trace_queries(query, trace_id, fields.items):
                 search = replace(search, query=text)
                 response = await self.querier.query_range(tenant, search)

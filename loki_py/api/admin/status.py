@@ -42,6 +42,12 @@ async def all_refusals(request: LokiRequest, service: TheStatus) -> EncodedRespo
     return _refusals_response(request, await service.refusals(None))
 
 
+@router.get("/loki/api/v1/ingesters")
+async def tenant_ingesters(tenant: Tenant, service: TheStatus) -> EncodedResponse:
+    """The ingesters that get the tenant's pushes, or may hold its unflushed lines."""
+    return json_response({"ingesters": await service.ingesters_of(tenant)})
+
+
 @actions.post("/loki/api/v1/release_streams")
 async def release_streams(
     tenant: Tenant,

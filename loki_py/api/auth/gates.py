@@ -72,6 +72,7 @@ _ACCESS_OF_PATH = {
     "/feeder/events": Access.WRITE,
     "/loki/api/v1/backfill": Access.ADMIN,
     "/loki/api/v1/release_streams": Access.ADMIN,
+    "/loki/api/v1/ingesters": Access.ADMIN,
 }
 
 _RULES = ("/loki/api/v1/rules/{", "/api/prom/rules/{")

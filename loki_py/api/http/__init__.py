@@ -1,5 +1,5 @@
 """Requests and responses, independent of any route.
 
-Requests: `path_prefix`, `sockets`, `requests`, `parameters`, `bodies`. Responses:
-`responses`, `errors`, `pages`, `sending`.
+Requests: `path_prefix`, `sockets`, `requests`, `parameters`, `partial`, `bodies`.
+Responses: `responses`, `errors`, `pages`, `sending`.
 """

@@ -1,9 +1,9 @@
 """Responses of the legacy API at `/api/prom`: labels as strings, times as RFC 3339."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from loki_py.api.query.encode import encode_json
+from loki_py.api.query.encode import encode_json, with_warnings
 from loki_py.config.units import print_time
 from loki_py.errors import RequestRejected
 from loki_py.logql.exec.tail_leaf import TailEntries
@@ -17,7 +17,9 @@ def query_with_regexp(query: str, regexp: str) -> str:
     return f"{query}\n|~ {quote(regexp)}" if regexp else query
 
 
-def encode_legacy_result(data: Data, stats: Mapping[str, Any]) -> bytes:
+def encode_legacy_result(
+    data: Data, stats: Mapping[str, Any], warnings: Sequence[str] = ()
+) -> bytes:
     """Return the response to a query.
 
     Raises: RequestRejected if the result has samples instead of entries.
@@ -29,7 +31,8 @@ def encode_legacy_result(data: Data, stats: Mapping[str, Any]) -> bytes:
         )
     edges = data.offsets.tolist()
     streams = legacy_streams(data, zip(data.labels, edges[:-1], edges[1:], strict=True))
-    return encode_json({"streams": streams, "stats": stats}) + b"\n"
+    response = with_warnings({"streams": streams, "stats": stats}, warnings)
+    return encode_json(response) + b"\n"
 
 
 def legacy_streams(

@@ -158,7 +158,7 @@ async def legacy_query(
     params = replace(params, query=query, categorized=False)
     found = await queries.query_range(tenant, params)
     return EncodedResponse(
-        encode_legacy_result(found.result.data, stats_of(found.cost))
+        encode_legacy_result(found.result.data, stats_of(found.cost), found.warnings)
     )
 
 
