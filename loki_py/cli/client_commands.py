@@ -18,7 +18,12 @@ from loki_py.base.encoding.sizes import decimal_size_text
 from loki_py.cli.admin.backup_command import backup
 from loki_py.cli.admin.index_commands import verify
 from loki_py.cli.admin.sql_commands import sql
-from loki_py.cli.admin.status_commands import refusals, release_streams, status
+from loki_py.cli.admin.status_commands import (
+    ingesters,
+    refusals,
+    release_streams,
+    status,
+)
 from loki_py.cli.connection import Connection
 from loki_py.cli.ingest.push import push
 from loki_py.cli.mcp.command import mcp
@@ -294,6 +299,7 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "patterns": patterns,
     "top-values": top_values,
     "status": status,
+    "ingesters": ingesters,
     "refusals": refusals,
     "release-streams": release_streams,
     "compact": compact,

@@ -64,6 +64,11 @@ _MAX_BACKOFF = _option(
     "Longest retry delay in seconds.",
     min=0.0,
 )
+_PARTIAL = _option(
+    "--allow-partial-response",
+    None,
+    "If too many ingesters are absent, query what is there, with a warning.",
+)
 _STDIN = _option("--stdin", None, "Query standard input instead of a server.")
 
 
@@ -88,6 +93,7 @@ class Connection:
     retries: Annotated[int, _RETRIES] = -1
     backoff_s_min: Annotated[float, _MIN_BACKOFF] = BACKOFF_S_MIN
     backoff_s_max: Annotated[float, _MAX_BACKOFF] = BACKOFF_S_MAX
+    allow_partial: Annotated[bool, _PARTIAL] = False
     stdin: Annotated[bool, _STDIN] = False
 
     def client(self, *, retries_max: int = 0) -> Connections:
@@ -126,4 +132,5 @@ class Connection:
                 backoff=Backoff(
                     self.backoff_s_min, max(self.backoff_s_min, self.backoff_s_max)
                 ),
+                allow_partial_response=self.allow_partial or None,
             )

@@ -23,7 +23,7 @@ from loki_py.base.system.resources import size_library_pools
 from loki_py.cli.cpu import supported_cpu
 from loki_py.cli.health import health
 from loki_py.cli.loki_switches import VERSION, translated_arguments
-from loki_py.cli.terminal import HINTS, say
+from loki_py.cli.terminal import hint_for, say
 from loki_py.errors import ConfigInvalid, LokiError
 
 ConfigFile = Annotated[
@@ -289,7 +289,7 @@ def main() -> None:
         sys.exit(1)
     except LokiError as error:
         say(f"loki-py: {error}")
-        if hint := HINTS.get(getattr(error, "status", -1)):
+        if hint := hint_for(error):
             say(hint)
         sys.exit(1)
     except KeyboardInterrupt:

@@ -9,6 +9,7 @@ from typing import TextIO
 
 from loki_py.base.encoding.text import text_of
 from loki_py.errors import ConfigInvalid
+from loki_py.model.partial_responses import OFFER
 
 _UNCHANGED = {0x09, 0x0A}  # tab and line feed
 _PICTURES = 0x2400
@@ -34,6 +35,14 @@ HINTS = {
     " or LOKI_BEARER_TOKEN.",
 }
 """The hint that is printed after a failed request, by HTTP status (0: no response)."""
+
+
+def hint_for(error: Exception) -> str:
+    """Return what to do about a failed request; empty if there is no advice."""
+    status = getattr(error, "status", -1)
+    if status >= 500 and OFFER in str(error):
+        return "With --allow-partial-response, loki-py shows what is there."
+    return HINTS.get(status, "")
 
 
 def inert(text: str) -> str:

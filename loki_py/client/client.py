@@ -1,5 +1,6 @@
 """Push to a store and query it from Python."""
 
+import json
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
@@ -70,6 +71,7 @@ class Client:
         proxy: str | None = None,
         cert_file: str | None = None,
         key_file: str | None = None,
+        allow_partial_response: bool | None = None,
     ) -> None:
         """Create a client; connections are opened only when they are needed.
 
@@ -81,6 +83,9 @@ class Client:
             proxy: an HTTP proxy, `http://[user:password@]host:port`.
             cert_file: a client certificate, if the store requires one.
             key_file: the certificate's private key, if it is not in `cert_file`.
+            allow_partial_response: whether queries return what is there, with a
+                warning, while too many ingesters are absent. By default the tenant's
+                limit of this name decides.
         """
         server = Server(
             url=url,
@@ -92,6 +97,7 @@ class Client:
             certificate=certificate_of(cert_file, key_file),
             timeout_s=timeout_s,
             proxy=proxy,
+            allow_partial_response=allow_partial_response,
         )
         self._use(Connections(server, retries_max))
 
@@ -325,6 +331,10 @@ class Client:
         params = [*_range_params(start, end, selector=query), ("limit", str(limit))]
         body = self._get(f"{API}/insights/trace", [*params, ("id", trace_id)])
         return Entries(decode_rows(body, forward=True))
+
+    def ingesters(self) -> list[dict[str, Any]]:
+        """Return the tenant's ingesters; see docs/operate/status.md. Needs `admin`."""
+        return list(json.loads(self._get(f"{API}/ingesters"))["ingesters"])
 
     def tail(
         self,

@@ -86,6 +86,7 @@ class Server:
         proxy: an HTTP proxy, `http://[user:password@]host:port`.
         backoff: the pauses before retries.
         name: what errors call the server, if its URL is a secret.
+        allow_partial_response: sent with each GET, unless it is None.
     """
 
     url: str
@@ -102,6 +103,7 @@ class Server:
     proxy: str | None = field(default=None, repr=False)
     backoff: Backoff = DEFAULT_BACKOFF
     name: str = ""
+    allow_partial_response: bool | None = None
 
     def __post_init__(self) -> None:
         """Validate the settings; error messages never include a secret.
@@ -238,7 +240,7 @@ class Connections:
     def get(
         self, path: str, params: Params = (), headers: Mapping[str, str] | None = None
     ) -> bytes:
-        path = path_of(path, params)
+        path = self._path_to_get(path, params)
         return self.request("GET", path, headers=headers, retries_max=self._retries_max)
 
     def post(self, path: str, body: bytes, headers: Mapping[str, str]) -> bytes:
@@ -247,7 +249,12 @@ class Connections:
         )
 
     def url_of(self, path: str, params: Params = ()) -> str:
-        return self.server.url.rstrip("/") + path_of(path, params)
+        return self.server.url.rstrip("/") + self._path_to_get(path, params)
+
+    def _path_to_get(self, path: str, params: Params) -> str:
+        if (is_allowed := self.server.allow_partial_response) is not None:
+            params = [*params, ("allow_partial_response", str(is_allowed).lower())]
+        return path_of(path, params)
 
     def request(
         self,

@@ -241,7 +241,8 @@ class Tail:
 
         Raises: RequestFailed.
         """
-        connections = Connections(self._server)
+        # A partial response would leave a gap that nothing reports.
+        connections = Connections(replace(self._server, allow_partial_response=False))
 
         fetch = partial(fetch_page, connections, self._query)
         end_ns = time.time_ns() + AHEAD_NS

@@ -5,7 +5,7 @@ from urllib.parse import quote
 
 import pytest
 
-from loki_py.cli import main
+from loki_py.cli.terminal import HINTS
 from loki_py.client.connection import RequestFailed
 
 T = 1_767_225_600_000_000_000
@@ -322,7 +322,7 @@ def test_unreachable_server_error_has_the_address_and_a_hint(server, run):
     status, _, err = run("labels", "-q")
 
     assert status == 1
-    assert err == f"loki-py: no response from http://h\n{main.HINTS[0]}\n"
+    assert err == f"loki-py: no response from http://h\n{HINTS[0]}\n"
 
 
 @pytest.mark.parametrize(

@@ -363,3 +363,23 @@ def test_samples_are_built_from_a_response_or_its_fields():
     for samples in (Samples(answer), Samples(answer=answer), Samples(*answer)):
         assert list(samples) == [({"a": "b"}, [(1_500_000_000, 2.0)])]
         assert samples.warnings == ["partial"]
+
+
+@pytest.mark.parametrize(
+    ("choice", "sent"), [(None, None), (True, "true"), (False, "false")]
+)
+def test_the_choice_of_partial_responses_is_sent(store, choice, sent):
+    warnings = ["partial response: ingesters n4 and n5 are absent"]
+    store.responses = [streams_response() | {"warnings": warnings}]
+    client = Client("http://store.invalid", allow_partial_response=choice)
+
+    assert client.query('{app="shop"}').warnings == warnings
+    [(_, _, params, _)] = store.requests
+    assert params.get("allow_partial_response") == sent
+
+
+def test_a_tenants_ingesters_are_listed(store, client):
+    store.responses = [{"ingesters": [{"name": "n1"}]}]
+
+    assert client.ingesters() == [{"name": "n1"}]
+    assert store.requests[0][1] == "/loki/api/v1/ingesters"

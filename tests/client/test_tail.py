@@ -71,6 +71,7 @@ def stored(monkeypatch):
 
     def respond(_, _method, path, *__):
         params = parse_qs(urlsplit(path).query)
+        assert params["allow_partial_response"] == ["false"]
         start_ns, limit = int(params["start"][0]), int(params["limit"][0])
         found = [(ns, line, {}) for ns, line in entries if ns >= start_ns][:limit]
         return json.dumps(streams_response(({"app": "a"}, found))).encode()

@@ -1,4 +1,4 @@
-"""The commands `status`, `refusals` and `release-streams`."""
+"""The commands `status`, `ingesters`, `refusals` and `release-streams`."""
 
 import json
 import textwrap
@@ -19,6 +19,9 @@ WIDTH = 100
 SUMMARY_MAX = 5
 """How many refusals a summary names."""
 
+AFFECTED_MAX = 20
+"""How many of the tenants whose queries fail are listed."""
+
 Json: TypeAlias = Mapping[str, Any]
 Output = Annotated[str, option("default or json.", "--output", "-o")]
 
@@ -34,6 +37,20 @@ def status(*, output: Output = "default", connection: Connection) -> None:
         print("\n".join(map(inert_row, _status_lines(found))))
     if not found["healthy"]:
         raise typer.Exit(1)
+
+
+def ingesters(*, output: Output = "default", connection: Connection) -> None:
+    """List the ingesters that get a tenant's pushes or may hold its unflushed lines."""
+    from loki_py.cli.admin.inspect_commands import aligned_lines  # noqa: PLC0415  # slow
+
+    is_json = _is_json(output)
+    found = json.loads(connection.client().get("/loki/api/v1/ingesters"))["ingesters"]
+    if is_json:
+        print(shown_json(json.dumps(found, ensure_ascii=False)))
+    elif not found:
+        print("No ingester of a ring gets or holds lines of this tenant.")
+    else:
+        print("\n".join(map(inert_row, aligned_lines(map(_ingester_row, found)))))
 
 
 def refusals(
@@ -79,7 +96,7 @@ def release_streams(
 
 def refusals_note(client: Connections, *, since_ns: int) -> str:
     """Return a note about the refusals since a time, for an empty result."""
-    since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(since_ns // 10**9))
+    since = _time_of(since_ns)
     try:
         found = json.loads(client.request("GET", REFUSALS))["data"]
         recent = _summary([each for each in found if each["last"] >= since], _amount_of)
@@ -125,8 +142,39 @@ def _status_lines(found: Json) -> Iterator[str]:
         yield ""
         yield from _wrapped(f"{each['severity'].upper()}: {each['message']}", "")
         yield from _wrapped(f"Remedy: {each['remedy']}", "  ")
+    if affected := found.get("affected"):
+        yield from ("", *_affected_lines(affected))
     if found["healthy"]:
         yield from ("", "No problems.")
+
+
+def _affected_lines(affected: Json) -> Iterator[str]:
+    if affected["is_everyone"]:
+        yield "The queries of all tenants fail."
+        return
+    yield "Queries of these tenants fail if their range reaches this time:"
+    listed = affected["tenants"][:AFFECTED_MAX]
+    for each in listed:
+        yield f"  {_time_of(int(each['from_ns']))}  {each['tenant']}"
+    if more := affected["tenants_count"] - len(listed):
+        yield f"  and {more:,} more; see --output json"
+
+
+def _ingester_row(ingester: Json) -> dict[str, str]:
+    from_ns = ingester["unflushed_from_ns"] or "-"
+    return {
+        "ingester": ingester["name"],
+        "zone": ingester["zone"] or "-",
+        "state": "absent" if ingester["is_absent"] else "present",
+        "pushes": {True: "yes", False: "no", None: "unknown"}[ingester["gets_pushes"]],
+        "unflushed from": from_ns
+        if from_ns in {"-", "unknown"}
+        else _time_of(int(from_ns)),
+    }
+
+
+def _time_of(time_ns: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ns // 10**9))
 
 
 def _member_row(member: Json) -> dict[str, str]:

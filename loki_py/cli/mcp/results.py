@@ -12,6 +12,7 @@ import msgspec
 
 from loki_py.cli.mcp.selection import Selection
 from loki_py.config.units import print_time
+from loki_py.model.partial_responses import WARNING_PREFIX
 
 RESULT_BYTES_MAX = 7_500
 """The size of a result within the protocol's message, where it is escaped again."""
@@ -51,7 +52,9 @@ class Result:
             "link": link if len(link) <= LINK_CHARS_MAX else link.partition("?")[0],
         }
         if self.warnings:
-            body["warnings"] = [*map(shortened, self.warnings[:WARNINGS_MAX])]
+            texts = [*dict.fromkeys(self.warnings)]
+            texts.sort(key=lambda text: not text.startswith(WARNING_PREFIX))
+            body["warnings"] = [*map(shortened, texts[:WARNINGS_MAX])]
         room = RESULT_BYTES_MAX - _size_of(body)
         for item in self.items:
             if (room := room - _size_of(item)) < 0:

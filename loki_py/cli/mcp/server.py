@@ -12,7 +12,7 @@ from mcp.types import ToolAnnotations
 from loki_py.cli.mcp.results import Result, shortened
 from loki_py.cli.mcp.selection import selection_of
 from loki_py.cli.mcp.tools import TOOLS
-from loki_py.cli.terminal import HINTS
+from loki_py.cli.terminal import hint_for
 from loki_py.client import Client
 from loki_py.client.connection import Connections
 from loki_py.errors import LokiError
@@ -72,7 +72,7 @@ def _bound(
             chosen = selection_of(**{name: arguments.pop(name) for name in shared})
             result = tool(client, chosen, **arguments)
         except LokiError as error:
-            hint = HINTS.get(getattr(error, "status", -1), "")
+            hint = hint_for(error)
             raise ToolError(f"{shortened(str(error))}\n{hint}".strip()) from None
         state = {"tenant": tenant, "query": chosen.query, **result.view}
         link = ui_link(ui_url, chosen.start_ns, chosen.end_ns, **state)

@@ -125,7 +125,7 @@ def query(
     """Run a LogQL query over a time range."""
     spec = RangeQuery(logql, *span.bounds(), limit, batch, forward, step, interval)
     look = replace(shown.look(span.timezone), has_common_labels=common)
-    parts.part_ns()  # validates --parallel-duration even if it is not used
+    parts.check(allows_partial=connection.allow_partial)
     if any(around.counts):
         others = explains, follow, connection.stdin, parts.workers > 1, parts.prefix
         if any((*others, interval, stats)):

@@ -8,7 +8,6 @@ import msgspec
 
 from loki_py.cli.query.runner import QueryRunner, RangeQuery, print_lines
 from loki_py.cli.terminal import shown
-from loki_py.client.answers import ANSWER
 from loki_py.client.connection import QUERY_RANGE, RequestFailed
 from loki_py.client.paging import Page
 
@@ -23,7 +22,7 @@ def explain(runner: QueryRunner, query: RangeQuery) -> None:
     more = [("step", query.step), ("interval", query.interval), ("explain", "true")]
     params = page.params(query.query) + [pair for pair in more if pair[1]]
     body = runner.get(QUERY_RANGE, params)
-    stats = msgspec.json.decode(ANSWER.decode(body).data.stats)
+    stats = msgspec.json.decode(runner.decoded(body).data.stats)
     if "plan" not in stats:
         raise RequestFailed("this server does not explain queries")
     lines = list(plan_lines(stats["plan"]))

@@ -56,6 +56,14 @@ class PartOptions:
         bool, _part_option("Keep the files after --merge-parts.", "--keep-parts")
     ] = False
 
+    def check(self, *, allows_partial: bool) -> None:
+        self.part_ns()  # validates --parallel-duration even if it is not used
+        if allows_partial and self.prefix:
+            raise typer.BadParameter(
+                "--allow-partial-response cannot be used with --part-path-prefix,"
+                " because later runs take the files for complete"
+            )
+
     def part_ns(self) -> int:
         with usage_errors("--parallel-duration: {}; write 15m or 1h"):
             duration_ns = parse_duration_ns(self.parallel_duration)
@@ -131,7 +139,7 @@ class Parts:
         temporary = path.with_name(f"{path.name}.tmp")
         try:
             with temporary.open("w", encoding="utf-8", newline="") as out:
-                self._write(request, out)
+                self._write(replace(request, is_strict=True), out)
             temporary.replace(path)
         finally:
             temporary.unlink(missing_ok=True)

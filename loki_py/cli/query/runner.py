@@ -22,6 +22,7 @@ from loki_py.cli.terminal import say
 from loki_py.client.answers import ANSWER, Answer, Rows, decode_rows
 from loki_py.client.connection import QUERY_RANGE, Connections, Params
 from loki_py.client.paging import Page, pages
+from loki_py.model.partial_responses import PARAMETER
 
 if TYPE_CHECKING:
     from loki_py.cli.query.stdin_client import StdinClient
@@ -34,6 +35,7 @@ class RangeQuery:
     Attributes:
         limit: the maximum number of entries to print; 0 means all.
         batch: entries per request.
+        is_strict: refuse a partial response, even if the tenant's limit allows it.
     """
 
     query: str
@@ -44,6 +46,7 @@ class RangeQuery:
     forward: bool
     step: str = ""
     interval: str = ""
+    is_strict: bool = False
 
 
 class IsMetric(Exception):  # not an error
@@ -105,8 +108,10 @@ class QueryRunner:
         def fetch(page: Page) -> Rows:
             more = [("step", request.step), ("interval", request.interval)]
             params = page.params(request.query) + [pair for pair in more if pair[1]]
+            if request.is_strict:
+                params.append((PARAMETER, "false"))
             body = self.get(QUERY_RANGE, params)
-            data = self._decoded(body).data
+            data = self.decoded(body).data
             if data.kind != "streams":
                 raise IsMetric(msgspec.json.decode(data.result))
             return decode_rows(body, forward=request.forward)
@@ -116,14 +121,14 @@ class QueryRunner:
 
     def samples(self, path: str, params: Params) -> None:
         """Print the result of a route that responds like a metric query."""
-        result = self._decoded(self.get(path, params)).data.result
+        result = self.decoded(self.get(path, params)).data.result
         print(print_samples(msgspec.json.decode(result)))
 
     def get(self, path: str, params: Params) -> bytes:
         self.note(self.client.url_of(path, params))
         return self.client.get(path, params)
 
-    def _decoded(self, body: bytes) -> Answer:
+    def decoded(self, body: bytes) -> Answer:
         """Return the decoded response, after printing its warnings and statistics."""
         response = ANSWER.decode(body)
         for warning in response.warnings:

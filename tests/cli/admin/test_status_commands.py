@@ -90,3 +90,39 @@ def test_empty_result_mentions_later_refusals(run, server, start, response, is_n
 
     assert (status, out) == (0, "")
     assert ("refused 9,504 lines (stream_limit)" in err) == is_noted
+
+
+def test_status_lists_the_first_affected_tenants(run, server):
+    tenants = [{"tenant": f"t{n}", "from_ns": "1767225600000000000"} for n in range(25)]
+    affected = {"is_everyone": False, "tenants_count": 1_500, "tenants": tenants}
+    found = {"healthy": False, "problems": [PROBLEM], "members": [MEMBER], "parts": []}
+    server.responses = {"/status": found, "/refusals": {"data": []}}
+
+    found["affected"] = affected
+    _, some, _ = run("status")
+    found["affected"] = {"is_everyone": True, "tenants_count": 0, "tenants": []}
+    _, everyone, _ = run("status")
+
+    assert some.endswith(
+        "  2026-01-01T00:00:00Z  t19\n  and 1,480 more; see --output json\n"
+    )
+    assert everyone.endswith("The queries of all tenants fail.\n")
+
+
+def test_ingesters_are_listed_with_what_is_unknown(run, server):
+    keys = "name", "zone", "is_absent", "gets_pushes", "unflushed_from_ns"
+    rows = [
+        ("n1", "a", False, True, "1767225600000000000"),
+        ("n2", "", True, False, "unknown"),
+        ("n3", "", False, None, None),
+    ]
+    found = [dict(zip(keys, row, strict=True)) for row in rows]
+    server.responses = {"/loki/api/v1/ingesters": {"ingesters": found}}
+
+    _, out, _ = run("ingesters")
+
+    assert [" ".join(line.split()) for line in out.splitlines()[1:]] == [
+        "n1 a present yes 2026-01-01T00:00:00Z",
+        "n2 - absent no unknown",
+        "n3 - present unknown -",
+    ]
