@@ -150,7 +150,7 @@ async function drawTrial(host, query, options, signal) {
     range.fromMs = Math.max(range.fromMs, range.toMs - TRIAL_MS_MAX);
     const [tried, { series }] = await Promise.all([
       tryGroup(groupOf(query, { ...options, name: "trial", webhook: "" }), range, signal),
-      pointsOf(measureOf(query, options), range, signal),
+      pointsOf(measureOf(query, options), { ...range, isStrict: true }, signal),
     ]);
     const verdict = tried.fired ? `have fired ${counted(tried.fired, "time")}` : "not have fired";
     host.replaceChildren(

@@ -3,6 +3,7 @@
 import { warn } from "./dom.js";
 import { levelOf } from "./levels.js";
 import { partsOf } from "./logql.js";
+import { chosenParams, mark, STRICT, saysPartial } from "./partial.js";
 import { state } from "./state.js";
 import { durationOf, nsOf } from "./time.js";
 
@@ -42,14 +43,22 @@ export async function request(path, params = {}, options = {}) {
   return type.startsWith("application/json") ? response.json() : response.text();
 }
 
-/** Request a route under `loki/api/v1/`; return the response's `data` field, or else its body.
+/** Request a route under `loki/api/v1/`; return its data, and whether that is partial.
  *
  * Warnings are shown here, so that no view can forget them. */
-export async function requestLoki(path, params, init) {
-  const body = await request(`loki/api/v1/${path}`, params, init);
-  if (body.warnings?.length) warn(`Warning: ${body.warnings.join("; ")}`);
-  return body.data ?? body;
+async function responseOf(path, params, init) {
+  const body = await request(`loki/api/v1/${path}`, { ...chosenParams(), ...params }, init);
+  const { warnings = [] } = body;
+  const partial = warnings.find(saysPartial);
+  const others = warnings.filter((each) => !saysPartial(each));
+  if (partial) mark(partial);
+  if (others.length) warn(`Warning: ${others.join("; ")}`);
+  return { data: body.data ?? body, isPartial: Boolean(partial) };
 }
+
+/** Request a route under `loki/api/v1/`; return the response's `data` field, or else its body. */
+export const requestLoki = async (path, params, init) =>
+  (await responseOf(path, params, init)).data;
 
 /** Return whether an error comes from an aborted request. */
 export const isAborted = (error) => error?.name === "AbortError";
@@ -77,11 +86,12 @@ export function entriesOf(streams, isNewestFirst) {
  * @param {Page} page
  * @param {AbortSignal} [signal]
  */
-export async function linesOf(query, { start, end, limit, isNewestFirst }, signal) {
+export async function linesOf(query, { start, end, limit, isNewestFirst, isStrict }, signal) {
   const direction = isNewestFirst ? "backward" : "forward";
-  const params = { query, start, end, limit, direction };
-  const found = await requestLoki("query_range", params, { headers: CATEGORIZE_HEADERS, signal });
-  return { entries: entriesOf(found.result, isNewestFirst), stats: found.stats };
+  const params = { query, start, end, limit, direction, ...(isStrict && STRICT) };
+  const init = { headers: CATEGORIZE_HEADERS, signal };
+  const { data, isPartial } = await responseOf("query_range", params, init);
+  return { entries: entriesOf(data.result, isNewestFirst), stats: data.stats, isPartial };
 }
 
 /** Return a key that identifies an entry. */
@@ -104,8 +114,9 @@ export async function linesAfter(known, query, range, signal) {
  * @param {TimeRange} range
  * @returns {Promise<{series: Series[], stats: object}>}
  */
-export async function pointsOf(query, { fromMs, toMs, stepMs }, signal) {
-  const params = { query, start: nsOf(fromMs), end: nsOf(toMs), step: durationOf(stepMs) };
+export async function pointsOf(query, { fromMs, toMs, stepMs, isStrict }, signal) {
+  const times = { start: nsOf(fromMs), end: nsOf(toMs), step: durationOf(stepMs) };
+  const params = { query, ...times, ...(isStrict && STRICT) };
   const { result, stats, resultType } = await requestLoki("query_range", params, { signal });
   const series = resultType === "scalar" ? [{ metric: {}, values: [result] }] : result;
   const read = ({ metric, values, value }) => ({
@@ -141,9 +152,9 @@ export async function countsOf(query, range, signal) {
   return bars;
 }
 
-/** Return the exact number of lines that match a query in a range. */
+/** Return the exact number of lines that match a query in a range; it is never partial. */
 export async function totalOf(query, { fromMs, toMs }) {
   const counting = countingQuery(query, ["detected_level"], toMs - fromMs);
-  const { result } = await requestLoki("query", { query: counting, time: nsOf(toMs) });
+  const { result } = await requestLoki("query", { query: counting, time: nsOf(toMs), ...STRICT });
   return result.reduce((sum, { value }) => sum + Number(value[1]), 0);
 }

@@ -7,6 +7,7 @@ import { detailOf } from "./detail.js";
 import { byId, el, link, showToast } from "./dom.js";
 import { listenToEditor, showQuery, typedQuery } from "./editor.js";
 import { ALL, errorSpanOf, isMetric } from "./logql.js";
+import { forgetChoice, isMarked, offerFor, unmark } from "./partial.js";
 import { item, openMenu } from "./popup.js";
 import { showRange } from "./range.js";
 import {
@@ -95,6 +96,8 @@ function currentView() {
 /** Render the state. `isFresh` repeats all requests; `preloaded` is a request already in flight. */
 async function show({ isFresh = false, preloaded = null } = {}) {
   if (!preloaded) controller.abort();
+  const wasPartial = !preloaded && isMarked();
+  if (wasPartial) clearResults(); // nothing partial is kept
   controller = preloaded?.controller ?? new AbortController();
   const { signal } = controller;
   const [query, name] = [currentQuery(), currentView()];
@@ -107,7 +110,8 @@ async function show({ isFresh = false, preloaded = null } = {}) {
   view.dataset.name = name;
   setBusy(true);
   try {
-    if (!VIEWS_OF_A_LINE.includes(name) && !isFresh && restorePosition(signal)) return;
+    const mayRestore = !VIEWS_OF_A_LINE.includes(name) && !isFresh && !wasPartial;
+    if (mayRestore && restorePosition(signal)) return;
     const range = preloaded?.range ?? rangeOf(state);
     const key = JSON.stringify([
       state.tenant,
@@ -131,7 +135,8 @@ async function show({ isFresh = false, preloaded = null } = {}) {
     else byId("cost").replaceChildren();
     await panels;
     if (needsPanels && !signal.aborted) panelsKey = key;
-    if (stats && isList(name) && !list.entries.length)
+    if (needsPanels && !signal.aborted && !isMarked()) forgetChoice();
+    if (stats && isList(name) && !list.entries.length && !isMarked())
       await explainEmptyResult(query, range, signal);
   } catch (error) {
     if (!signal.aborted && !isAborted(error)) await fail(error);
@@ -143,7 +148,7 @@ async function show({ isFresh = false, preloaded = null } = {}) {
 /** Draw the histogram, the services and the sidebar. A panel that fails shows its error. */
 async function drawPanels(query, range, signal, needsPanels) {
   const report = (host) => (error) => {
-    if (!signal.aborted) host.replaceChildren(el("span.refused", error.message));
+    if (!signal.aborted) host.replaceChildren(el("span.refused", error.message), offerFor(error));
   };
   if (needsPanels) await drawCounts(query, range, signal).catch(report(byId("counts")));
   const fields = async () => (await import("./fields.js")).showFields(query, range, signal);
@@ -190,7 +195,8 @@ function clearResults() {
   panelsKey = "";
   list.show([]);
   clearHistogram();
-  for (const host of [view, overview, byId("fields")]) host.replaceChildren();
+  for (const host of [view, overview, byId("fields"), byId("timeline")]) host.replaceChildren();
+  unmark();
 }
 
 async function fail(error) {
@@ -198,7 +204,7 @@ async function fail(error) {
   const { hintFor } = await import("./hints.js");
   clearResults();
   if (!state.search) showQuery(state.query, errorSpanOf(error.message, state.query));
-  warn(error.message, el("span.note", ` ${hintFor(error.message)}`));
+  warn(error.message, offerFor(error) || el("span.note", ` ${hintFor(error.message)}`));
 }
 
 function warn(...message) {
@@ -293,8 +299,9 @@ onChange((before) => {
     changed.length && changed.every((name) => ["wrap", "raw", "columns", "search"].includes(name));
   if (VIEWS_OF_A_LINE.includes(state.view) && VIEWS_WITH_PANELS.includes(before.view)) {
     viewBeforeContext = before.view;
-    if (isList(before.view)) rememberPosition(before);
+    if (isList(before.view) && !isMarked()) rememberPosition(before);
   }
+  if (changed.includes("tenant")) forgetChoice();
   if (changed.includes("tenant")) logIn().then(() => show());
   else if (!isDisplayOnly) show();
   else {
@@ -303,6 +310,8 @@ onChange((before) => {
   }
 });
 addEventListener("logged-out", () => fail({ status: 401 }));
+// A search is translated again, because its fields were unknown while queries failed.
+addEventListener("partial-chosen", () => (state.search ? runQuery() : refresh()));
 addEventListener("warning", ({ detail }) => warn(detail));
 listenToEditor(runQuery, focusResults);
 byId("skip").addEventListener("click", focusResults);

@@ -70,6 +70,7 @@ async function save(query, { fromMs, toMs }, { end, print }) {
   try {
     const range = { start: nsOf(fromMs), end: nsOf(toMs), limit: await pageLines(PAGE) };
     let [count, page] = [0, await linesOf(query, range, controller.signal)];
+    let { isPartial } = page;
     while (page.entries.length) {
       count += page.entries.length;
       progress.textContent = `${countOf(count)} lines`;
@@ -77,12 +78,14 @@ async function save(query, { fromMs, toMs }, { end, print }) {
       parts.push(new Blob(print(page.entries, saved)));
       if (page.isLast || page.entries.length < range.limit / 2) break;
       page = await linesAfter(page.entries, query, range, controller.signal);
+      isPartial ||= page.isPartial;
     }
     const blobUrl = URL.createObjectURL(new Blob(parts));
     el("a", {
       href: blobUrl,
-      download: `logs-${new Date(fromMs).toISOString().slice(0, 16)}.${end}`,
+      download: `logs-${new Date(fromMs).toISOString().slice(0, 16)}${isPartial ? "-partial" : ""}.${end}`,
     }).click();
+    if (isPartial) showToast("The file is partial: lines of absent ingesters may be missing");
     setTimeout(() => URL.revokeObjectURL(blobUrl), 6e4);
   } catch (error) {
     showToast(isAborted(error) ? "Stopped" : error.message);

@@ -6,11 +6,12 @@ import { selectorOf } from "./detail.js";
 import { el, link, showToast, tableOf } from "./dom.js";
 import { percentOf } from "./insights.js";
 import { ALL, withMatcher } from "./logql.js";
+import { offerFor } from "./partial.js";
 import { confirmed, openDialog } from "./popup.js";
 import { refusalsOf } from "./refusals.js";
 import { NAMESPACE, removeGroup } from "./rules.js";
 import { go, state } from "./state.js";
-import { statusOf } from "./status.js";
+import { ingestersOf, statusOf } from "./status.js";
 import { clockOf, countOf, dayOf, durationOf, nsOf, sizeOf } from "./time.js";
 
 const STREAMS_MAX = 15;
@@ -24,6 +25,7 @@ const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : not
 const PARTS = {
   Status: statusOf,
   "Refused lines": refusalsOf,
+  "Ingesters of this tenant": ingestersOf,
   "Storage by service": serviceUsage,
   "Storage by tenant": tenantUsage,
   "Largest streams": volumes,
@@ -43,7 +45,7 @@ export function drawAdminView(host, range, signal) {
       draw(range, signal, redraw).then(
         (content) => body.replaceChildren(...[content].flat()),
         (error) => {
-          body.replaceChildren(note(errorMessageOf(error)));
+          body.replaceChildren(note(errorMessageOf(error)), offerFor(error));
           body.parentElement.hidden = error.status === 404;
         },
       );

@@ -3,25 +3,60 @@
 import { request } from "./api.js";
 import { el, svg, tableOf, withCode } from "./dom.js";
 import { percentOf } from "./insights.js";
-import { counted, spanOf } from "./time.js";
+import { clockOf, counted, dayOf, msOf, spanOf } from "./time.js";
 
 const HUES = [0, 2, 4, 5, 1, 6, 7]; // without red, which marks an absent member
+const AFFECTED_MAX = 30;
 const RADIUS = 70;
 /** The gap between two arcs, as a share of the circle. */
 const GAP = 0.006;
 
 const isReady = ({ state }) => state === "ready";
 const isAway = ({ state }) => state !== "ready" && state !== "unknown";
+const timeOf = (ns) => `${dayOf(msOf(ns))} ${clockOf(msOf(ns))}`;
 const classOf = (member, at) => (isAway(member) ? "away" : `hue-${HUES[at % HUES.length]}`);
 
 /** Return the content of the status section. */
 export async function statusOf(_, signal) {
-  const { problems, members, parts } = await request("status", {}, { signal });
+  const { problems, members, parts, affected } = await request("status", {}, { signal });
   const summary = problems.length
     ? el("p.verdict.problem", counted(problems.length, "problem"))
     : el("p.verdict.fine", "No problems");
   const tables = el("div.members", membersTable(members), partsList(parts));
-  return [summary, ...problems.map(problemOf), el("div.cluster", ringOf(members), tables)];
+  const cluster = el("div.cluster", ringOf(members), tables);
+  return [summary, ...problems.map(problemOf), affected ? affectedOf(affected) : "", cluster];
+}
+
+function affectedOf({ is_everyone: isEveryone, tenants_count: count, tenants }) {
+  if (isEveryone) return el("p.problem", "The queries of all tenants fail.");
+  const rows = tenants.slice(0, AFFECTED_MAX).map((each) => [each.tenant, timeOf(each.from_ns)]);
+  return el(
+    "div.affected",
+    tableOf(["affected tenant", "queries fail if they reach"], rows),
+    count > rows.length && el("p.note", `and ${counted(count - rows.length, "more tenant")}`),
+  );
+}
+
+/** Return the ingesters that get the tenant's pushes or may hold its unflushed lines. */
+export async function ingestersOf(_, signal) {
+  const { ingesters } = await request("loki/api/v1/ingesters", {}, { signal });
+  if (!ingesters.length) return el("p.note", "No ingester of a ring gets or holds its lines.");
+  const rows = ingesters.map((each) => {
+    const {
+      name,
+      zone,
+      is_absent: isAbsent,
+      gets_pushes: getsPushes,
+      unflushed_from_ns: ns,
+    } = each;
+    return [
+      zone ? `${name} (${zone})` : name,
+      isAbsent ? el("b.problem", "absent") : "present",
+      { true: "yes", false: "no" }[getsPushes] ?? "unknown",
+      ns && ns !== "unknown" ? timeOf(ns) : ns,
+    ];
+  });
+  return tableOf(["ingester", "state", "gets pushes", "unflushed from"], rows);
 }
 
 function problemOf({ severity, message, remedy }) {

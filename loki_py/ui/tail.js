@@ -20,7 +20,11 @@ const REFUSED =
 export async function follow(list, bar, query, signal) {
   // A failed WebSocket handshake gives no reason, so probe with a normal query.
   const probe = () =>
-    linesOf(query, { start: nsOf(Date.now()), end: nsOf(Date.now() + 1), limit: 1 }, signal);
+    linesOf(
+      query,
+      { start: nsOf(Date.now()), end: nsOf(Date.now() + 1), limit: 1, isStrict: true },
+      signal,
+    );
   await probe();
   let refusals = 0;
   let [isPaused, wanted, waiting, known, last] = [false, "", [], null, null];
@@ -78,7 +82,7 @@ export async function follow(list, bar, query, signal) {
 
   /** Fetch the lines missed while disconnected; the caller buffers live lines meanwhile. */
   const catchUp = async (start) => {
-    const range = { start, end: nsOf(Date.now() + 6e4), limit: PAGE };
+    const range = { start, end: nsOf(Date.now() + 6e4), limit: PAGE, isStrict: true };
     let page = await linesOf(query, range, signal);
     while (page.entries.length) {
       receive(page.entries);

@@ -18,6 +18,8 @@ interface TimeRange {
   fromMs: number;
   toMs: number;
   stepMs?: number;
+  /** Fail rather than return a partial response. */
+  isStrict?: boolean;
 }
 
 /** One page of a log query, between two times in nanoseconds. */
@@ -26,6 +28,7 @@ interface Page {
   end: string;
   limit: number;
   isNewestFirst?: boolean;
+  isStrict?: boolean;
 }
 
 interface Series {
