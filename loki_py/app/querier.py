@@ -133,7 +133,7 @@ def querier_component(
         lake=base.store.store,
         views=SavedViews(base.store.store, clock),
         usage=StorageUsage(base.store.store, reads.reader.index),
-        partial_source=cluster.source.allowing_partial if cluster else None,
+        partial_source=cluster.replicas.source.allowing_partial if cluster else None,
     )
     if clients is None:
         return Component(backend, reads.services)

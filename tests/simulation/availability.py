@@ -62,27 +62,23 @@ def lose_replicas(world, rng, *, how, count, settled=0, etcd="up"):
     if not (absent := rng.sample(others, min(count, len(others)))):
         raise NotPossible
     snapshot = world.etcd.kv.snapshot()
-    for tenant in world.tenants.values():  # the querier caches its listing of the index
-        check_query(world, querier, tenant, all_of(world))
-    if etcd == "cut":
-        for node in absent:
-            cut = partial(faults.partition, node=node.number, of="etcd", seconds=150)
-            world.in_background(partial(cut, world, rng))
+    _query_all(world, querier)  # it caches its listings of the index
+    for node in absent if etcd == "cut" else ():
+        cut = partial(faults.partition, node=node.number, of="etcd", seconds=150)
+        world.in_background(partial(cut, world, rng))
     _use(world, rng)
     if etcd == "restored_early":
         _restore(world, snapshot)
         _use(world, rng)
         SCHEDULER.sleep(rng.choice((0, VOUCHED_S)))
-    elif etcd == "restored_cold":
-        SCHEDULER.sleep(NEW_VOUCHER_S)
+    SCHEDULER.sleep(NEW_VOUCHER_S if etcd == "restored_cold" else 0)
     with _away(world, absent, how):
         if etcd == "restored":
             _restore(world, snapshot)
         elif etcd == "restored_cold":
             _restore_while_down(world, snapshot)
         for _ in range(2):
-            for tenant in world.tenants.values():
-                check_query(world, querier, tenant, all_of(world))
+            _query_all(world, querier)
             SCHEDULER.sleep(rng.choice((1, SPARED_S / 2)))
         if etcd == "up":
             SCHEDULER.sleep(rng.choice((SPARED_S, 70)))
@@ -112,6 +108,11 @@ def claim_in_outage(world, rng, *, down):
         )
     world.is_calm = False
     end_steps(world)
+
+
+def _query_all(world: World, querier: Node) -> None:
+    for tenant in world.tenants.values():
+        check_query(world, querier, tenant, all_of(world))
 
 
 def _settle(world: World) -> None:

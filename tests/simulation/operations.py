@@ -284,8 +284,13 @@ def _refusals_in(response: Response, path: str) -> str:
 
 
 def check_query(world: World, node: Node, tenant: TenantModel, chosen: Query) -> None:
-    """Check a query; repeat some as a restricted reader, who finds the caches warm."""
-    _check_response(world, node, tenant, chosen)
+    """Check a query; repeat some as a restricted reader, who finds the caches warm.
+
+    A query whose error offers a partial response is repeated as one.
+    """
+    response = _check_response(world, node, tenant, chosen)
+    if not response.is_ok and PARTIAL.encode() in response.body:
+        _check_response(world, node, tenant, chosen, allows_partial=True)
     world.queries_count += 1
     if world.queries_count % RESTRICTED_EVERY == 0 and node.is_running:
         _check_response(world, node, tenant, chosen, RESTRICTION)
@@ -299,12 +304,11 @@ def _check_response(
     selectors=(),
     *,
     allows_partial: bool = False,
-) -> None:
+) -> Response:
     is_series = isinstance(chosen, SeriesQuery)
     path = SERIES if is_series else QUERY_RANGE
     params, may_warn = chosen.params(), world.lost_s is not None
-    if allows_partial:
-        params[PARTIAL] = "true"
+    params |= {PARTIAL: "true"} if allows_partial else {}
     if selectors:
         params["selectors"] = [each.text for each in selectors]
     with tenant.observed() as bounds:
@@ -315,9 +319,7 @@ def _check_response(
         world.reach("query failed")
         if response.is_refused:
             raise Violation(f"a valid query is refused: {what}: {response}")
-        if PARTIAL.encode() in response.body and not (allows_partial or selectors):
-            _check_response(world, node, tenant, chosen, allows_partial=True)
-        return
+        return response
     body = response.json()
     result = body["data"] if is_series else body["data"]["result"]
     size = sum(len(each.get("values", "1")) for each in result)
@@ -342,6 +344,7 @@ def _check_response(
         world.reach("restricted responses compared")
     if not is_series:
         _note_optimizations(world, body["data"]["stats"])
+    return response
 
 
 def _new_entries(

@@ -33,6 +33,7 @@ from loki_py.cluster.replicas.collection import ClaimSource, Collector
 from loki_py.errors import IngestersAbsent
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
+from loki_py.model.partial_responses import WARNING_PREFIX
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 from loki_py.scan.spec import Scan, Skipped
@@ -294,7 +295,5 @@ class ReplicatedSource:
 def _partial_warning(tracker: ReadTracker) -> str:
     names = sorted({key.instance_id for key in tracker.absent(with_silent=True)})
     why = f"these ingesters are absent: {', '.join(names)}"
-    return (
-        "partial response: entries may be missing, because "
-        f"{why if names else tracker.reason_lost()}"
-    )
+    why = why if names else tracker.reason_lost()
+    return f"{WARNING_PREFIX}entries may be missing, because {why}"
