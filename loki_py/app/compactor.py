@@ -10,6 +10,7 @@ from loki_py.api.backends import CompactorBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.ingester import Ingesters
 from loki_py.app.installation import id_in_directory
+from loki_py.app.membership import CompactorRing
 from loki_py.app.merge_process import scratch_of
 from loki_py.app.querier import ReadPath
 from loki_py.base.runtime.clock import new_ulid
@@ -64,7 +65,7 @@ def compactor_component(
         metrics,
         partial(_installation_id, base, ingesters),
         own.interval_ns,
-        owns=(lambda _: True) if ring is None else ring.owns,
+        owns=(lambda _: True) if ring is None else partial(_owns, ring),
         disk=_disk_of(base, ingesters),
         scratch=scratch_of(base.config, base.instance_id),
     )
@@ -72,6 +73,11 @@ def compactor_component(
     services |= {f"clickhouse-{number}": sink for number, sink in enumerate(sinks)}
     services["compactor"] = compactor
     return Component(CompactorBackend(compactor, sinks), services)
+
+
+def _owns(ring: CompactorRing, tenant: str) -> bool | None:
+    """Return whether we own the tenant; None if no healthy compactor is known."""
+    return ring.owns(tenant) if ring.watcher.writable() else None
 
 
 def _policy_of(base: Base) -> CompactionPolicy:

@@ -16,7 +16,7 @@ are checked again.
 Blocking; used by one thread at a time for each tenant.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
 from loki_py.compaction.catalog import Catalog, FileSummary, pack_keys_of
@@ -60,8 +60,10 @@ class Cleaner:
     suspect: Collection[str] = ()
     at_step: AtStep = lambda _: None
 
-    def clean(self, ripe: Collection[str], *, checks_all: bool) -> None:
+    def clean(self, ripe: Collection[str], *, checks_all: bool) -> Iterator[None]:
         """Undo merges that are no longer justified; finish merges whose delay is over.
+
+        Yields before it turns to a merge; the caller may stop there.
 
         Args:
             ripe: the merges whose delay is over, as keys of their last index files.
@@ -73,15 +75,18 @@ class Cleaner:
         # First, because a merge that is undone for another reason keeps its packs.
         merges = catalog.open_merges()
         if any(self._bad_packs(each, checks_all=checks_all) for each in merges):
+            yield
             self._bring_back_sources()
         for merge in reversed(catalog.open_merges()):
             if self.objects_to_delete(merge) and (objection := self.undo_reason(merge)):
+                yield
                 self._undo(merge, objection)
         waiting = catalog.open_merges()
         # Verifying a merge needs its new packs, even if they have been merged again. So
         # a merge must end before the later merge that replaced its packs.
         while first := _next_of(waiting, catalog):
             waiting.remove(first)
+            yield
             self._end(first, is_ripe=first.key in ripe, is_checked=checks_all)
 
     def objects_to_delete(self, merge: FileSummary) -> list[str]:

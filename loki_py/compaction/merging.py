@@ -31,7 +31,7 @@ from loki_py.compaction.plan import (
 )
 from loki_py.compaction.rewrite import Rewriter
 from loki_py.compaction.schedule import Group
-from loki_py.compaction.workspace import Superseded, Workspace
+from loki_py.compaction.workspace import Overtaken, Superseded, Workspace
 from loki_py.deletion.due import Due
 from loki_py.errors import CorruptData, LokiError, ObjectNotFound
 from loki_py.index.files import MergeRecord, PackEntry
@@ -237,7 +237,7 @@ def _check_current(
     replaced = {key for file in new for key in file.replaces}
     for file in job.files:
         if file.key in replaced or file.key not in listed:
-            raise Superseded(f"another compactor has replaced {file.key}")
+            raise Overtaken(f"another compactor has replaced {file.key}")
     for entry in entries:
         try:
             space.store.size(entry.key)

@@ -87,11 +87,19 @@ class Report:
 
     Attributes:
         days: a report for each day; the key "" holds tenant-wide events.
+        is_interrupted: whether the rest of the tenant's round is left out, because the
+            tenant has moved between compactors.
     """
 
     tenant: str
     metrics: CompactorMetrics
     days: dict[str, DayReport] = field(default_factory=dict)
+    is_interrupted: bool = False
+
+    @property
+    def is_on_course(self) -> bool:
+        """Whether the round may rely on what it has read of the tenant."""
+        return not self.is_interrupted and "" not in self.days
 
     def merged(self, day: str, outcome: PublishedMerge, seconds: float) -> None:
         work, metrics = self._work(day), self.metrics
@@ -121,6 +129,10 @@ class Report:
 
     def postponed(self, day: str) -> None:
         log.info("merges are left for the next round", tenant=self.tenant, day=day)
+
+    def interrupted(self, why: str) -> None:
+        self.is_interrupted = True
+        log.info("round ends early", tenant=self.tenant, reason=why)
 
     def dropped(self, day: str, limit: str, *, packs: int, size_bytes: int) -> None:
         self._work(day).packs_replaced += packs

@@ -27,7 +27,13 @@ from loki_py.compaction.policy import disk_cutoff_of
 from loki_py.compaction.preview import PlannedAction, preview_of
 from loki_py.compaction.reports import CompactorMetrics, DayReport, Report
 from loki_py.compaction.size_limits import Cutoff
-from loki_py.compaction.tenant import CompactorContext, Round, TenantCompactor
+from loki_py.compaction.tenant import (
+    CompactorContext,
+    Round,
+    TenantCompactor,
+    TenantLost,
+)
+from loki_py.compaction.workspace import Overtaken
 from loki_py.config.units import DAY_NS, MINUTE_NS
 from loki_py.errors import LokiError, NotReady
 from loki_py.storage.inventory import tenants_in
@@ -91,7 +97,9 @@ class Compactor:
     Attributes:
         identify: returns the id of this installation, which all its compactors share.
         interval_ns: time between rounds; with 0, rounds run only on request.
-        owns: returns whether this compactor is responsible for a tenant.
+        owns: returns whether this compactor is responsible for a tenant, or None if the
+            ring does not say. Then a running round goes on, but no new one begins for
+            the tenant. Called only on the event loop.
         disk: in single-process mode, the disk limit and the hot tier. The hot tier is
             shrunk before any day is dropped.
         scratch: the `Workspace.folder` of its jobs.
@@ -101,7 +109,7 @@ class Compactor:
     metrics: CompactorMetrics
     identify: Callable[[], Awaitable[str]]
     interval_ns: int
-    owns: Callable[[str], bool] = lambda _: True
+    owns: Callable[[str], bool | None] = lambda _: True
     disk: tuple[DiskShare, HotCopies] | None = None
     scratch: Path | None = None
     progress: CompactorProgress = field(default_factory=CompactorProgress)
@@ -169,9 +177,13 @@ class Compactor:
         """
         kind = Round(True, closed)
         await self._identify()
-        return await self._run_exclusively(
-            lambda: asyncio.to_thread(self._preview, kind)
-        )
+
+        async def work() -> tuple[list[PlannedAction], list[DayReport]]:
+            await asyncio.to_thread(self.tools.policy.holds.update, write=False)
+            await self._find_tenants()
+            return await asyncio.to_thread(self._preview, kind)
+
+        return await self._run_exclusively(work)
 
     async def confirm(self) -> None:
         """Accept the current clock and retention settings.
@@ -247,7 +259,7 @@ class Compactor:
         else:
             await self._update_holds()
             if self.tools.policy.holds.installations.may_hold:
-                await asyncio.to_thread(self._find_tenants)
+                await self._find_tenants()
             self._report_holds()
 
     async def _identify(self) -> None:
@@ -274,7 +286,7 @@ class Compactor:
         with self.metrics.running.track_inprogress():
             await asyncio.to_thread(self._empty_scratch)
             await self._update_holds()
-            await asyncio.to_thread(self._find_tenants)
+            await self._find_tenants()
             self._report_holds()
             reports = {name: Report(name, self.metrics) for name in self._tenants}
             due = [name for name in self._tenants if self._is_due(name, kind)]
@@ -284,9 +296,8 @@ class Compactor:
             if any(report.days for report in reports.values()):
                 await self._update_installations()  # merging may have taken hours
             disk = await self._make_room()
-            # Skip failed tenants: their rules and objects are unknown.
             chosen = self._tenants if disk.limit else due
-            known = [name for name in chosen if "" not in reports[name].days]
+            known = [name for name in chosen if reports[name].is_on_course]
             await self._for_each(
                 known, reports, lambda own, report: own.finish(kind, disk, report)
             )
@@ -294,7 +305,7 @@ class Compactor:
             is_busy = self._tenants[name].is_busy or reports[name].days
             self._rounds_to_skip[name] = 0 if is_busy else IDLE_ROUNDS - 1
         for name in known:
-            if "" not in reports[name].days:
+            if reports[name].is_on_course:
                 sizes = (file.size_bytes for file in self._tenants[name].catalog.live())
                 self.metrics.stored_bytes.labels(name).set(sum(sizes))
         done = [work for report in reports.values() for work in report.days.values()]
@@ -321,12 +332,13 @@ class Compactor:
                 if is_ours and path.stat().st_mtime_ns < oldest_ns:
                     path.unlink()
 
-    def _find_tenants(self) -> None:
-        """Keep a `TenantCompactor` for each tenant that we now own. Blocking."""
+    async def _find_tenants(self) -> None:
+        """Keep a `TenantCompactor` for each tenant that we now own."""
+        stored = await asyncio.to_thread(tenants_in, self.tools.store)
         before = self._tenants
         self._tenants = {
-            name: before.get(name) or TenantCompactor(name, self.tools)
-            for name in filter(self.owns, tenants_in(self.tools.store))
+            name: before.get(name) or TenantCompactor(name, self.tools, self.owns)
+            for name in filter(self.owns, stored)
         }
         for name in before.keys() - self._tenants.keys():
             with contextlib.suppress(KeyError):
@@ -349,8 +361,13 @@ class Compactor:
         """Do a part of the round for these tenants concurrently; report failures."""
 
         async def of_one(name: str) -> None:
-            with self._working_on(reports[name]):
-                await work(self._tenants[name], reports[name])
+            own, report = self._tenants[name], reports[name]
+            with self._working_on(report):
+                try:
+                    await work(own, report)
+                except (TenantLost, Overtaken) as why:
+                    report.interrupted(str(why))
+                    own.has_backlog = True  # the next round forgets or resumes it
 
         await asyncio.gather(*map(of_one, tenants))
 
@@ -389,8 +406,6 @@ class Compactor:
         return disk_cutoff_of(catalogs, self._room_bytes())
 
     def _preview(self, kind: Round) -> tuple[list[PlannedAction], list[DayReport]]:
-        self.tools.policy.holds.update(write=False)
-        self._find_tenants()
         reports = {name: Report(name, self.metrics) for name in self._tenants}
         for name, own in self._tenants.items():
             with self._working_on(reports[name]):

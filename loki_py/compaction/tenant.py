@@ -3,10 +3,14 @@
 A round has two parts, because the disk's limit concerns all tenants together: `merge`
 is called for all tenants first, then `finish`. The blocking steps of a tenant run one
 at a time, in the lanes that it shares with the others.
+
+No step begins once the tenant has moved to another compactor. A running step is
+completed: a tenant that moves often would otherwise never get a long merge. If the new
+owner does the same merge, the slower of the two discards its result.
 """
 
 import contextlib
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date
 from typing import ParamSpec, Protocol, TypeVar
@@ -31,7 +35,7 @@ from loki_py.compaction.reports import Report
 from loki_py.compaction.rewrite import PackDamaged
 from loki_py.compaction.schedule import Files, Group, groups_of
 from loki_py.compaction.size_limits import Cutoff, days_over
-from loki_py.compaction.workspace import AtStep
+from loki_py.compaction.workspace import AtStep, Overtaken
 from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.deletion.due import Due
 from loki_py.deletion.requests import DeleteRequest
@@ -60,6 +64,10 @@ indexes the pack itself. The wait is capped at the deletion delay."""
 
 BUSY_NS = HOUR_NS
 """A tenant is idle if no work is left and its index has not grown for this long."""
+
+
+class TenantLost(Exception):
+    """The tenant has moved to another compactor, which does the rest of the work."""
 
 
 class PatternFiles(Protocol):
@@ -137,17 +145,23 @@ class Round:
 class TenantCompactor:
     """Remembers the index of a tenant between rounds, so each file is read once.
 
+    Args:
+        owns: see `Compactor.owns`.
+
     Attributes:
         bad_packs: the error of each unreadable pack, by key; these are not merged.
-        has_backlog: whether the last round ended before all due merges were done.
+        has_backlog: whether the last round ended before all due work was done.
     """
 
-    def __init__(self, tenant: str, tools: CompactorContext) -> None:
+    def __init__(
+        self, tenant: str, tools: CompactorContext, owns: Callable[[str], bool | None]
+    ) -> None:
         self.tenant = tenant
         self.catalog = Catalog()
         self.bad_packs: dict[str, str] = {}
         self.has_backlog = False
         self._tools = tools
+        self._owns = owns
         self._due = Due()
         # Delete requests whose entries the ingesters no longer hold, each with the
         # unindexed packs that may contain those entries.
@@ -183,7 +197,7 @@ class TenantCompactor:
     async def merge(self, kind: Round, report: Report) -> None:
         """Index the unindexed packs, and run the merges that are due.
 
-        Raises: LokiError, OSError.
+        Raises: TenantLost, LokiError, OSError.
         """
         self.has_backlog = False
         if kind.is_manual:
@@ -201,27 +215,28 @@ class TenantCompactor:
         # hold only later pushes.
         strays = set(self.catalog.unindexed())
         self._evicted = {r: strays & self._evicted.get(r, strays) for r in evicted}
-        await self._call(self._index_strays, report)
+        await self._call_steps(self._index_strays(report))
         await self._merge_all(kind, report)
         # Update the lake table before any pack is deleted. A failure must not block
         # deletion; `finish` retries and reports it.
         with contextlib.suppress(Exception):
             await self._update_table()
+        self._check_owned()
         if self._outdated:
             await self._merge_all(kind, report)
 
     async def finish(self, kind: Round, disk: Cutoff, report: Report) -> None:
         """Apply size limits, end merges, and mark delete requests as processed.
 
-        Raises: LokiError, OSError.
+        Raises: TenantLost, Overtaken, LokiError, OSError.
         """
         tools, catalog = self._tools, self.catalog
         cutoff = tools.policy.cutoff_of(self.tenant, catalog, disk)
-        await self._call(self._drop_days, cutoff, report)
+        await self._call_steps(self._drop_days(cutoff, report))
         if hidden := [file.day for file in catalog.open_merges() if file.size_limit]:
             await tools.copies.drop_copies(self.tenant, end_ns=_end_ns_of(max(hidden)))
         if catalog.open_merges():
-            await self._call(self._clean, kind, cutoff, report)
+            await self._clean(kind, cutoff, report)
         if any(work.merges_undone for work in report.days.values()):
             await self._merge_all(kind, report)
         await self._call(self._mark_processed, kind)
@@ -333,6 +348,7 @@ class TenantCompactor:
             )
 
     async def _evict(self, request: DeleteRequest) -> bool:
+        self._check_owned()
         return await self._tools.copies.evict(
             self.tenant,
             start_ns=request.start_ns,
@@ -340,7 +356,7 @@ class TenantCompactor:
             token=request.id,
         )
 
-    def _index_strays(self, report: Report) -> None:
+    def _index_strays(self, report: Report) -> Iterator[None]:
         """Index the packs that have been without an index file for a while.
 
         If their writer is only slow, two index files list them, which is harmless.
@@ -369,13 +385,25 @@ class TenantCompactor:
             else:
                 tools.on_changed(self.tenant)
                 report.reindexed(key)
+            yield
+
+    def _check_owned(self) -> None:
+        if self._owns(self.tenant) is False:
+            raise TenantLost("another compactor owns the tenant now")
 
     async def _call(
         self, step: Callable[P, T], *args: P.args, **options: P.kwargs
     ) -> T:
         """Do a blocking step that needs little memory."""
         async with self._tools.lanes.admitted(self.tenant):
+            self._check_owned()
             return await self._tools.lanes.call(step, *args, **options)
+
+    async def _call_steps(self, steps: Iterator[None]) -> None:
+        """Run a blocking generator, which yields between its steps."""
+        is_done = False
+        while not is_done:
+            is_done = bool(await self._call(lambda: next(steps, True)))
 
     async def _merge_all(self, kind: Round, report: Report) -> None:
         failed: list[set[str]] = []
@@ -390,8 +418,12 @@ class TenantCompactor:
                         report.postponed(job.day)
                         return
                     until_ns = kind.until_ns
-                if not await self._try_merge(job, report):
-                    failed.append(job.keys)
+                try:
+                    if not await self._try_merge(job, report):
+                        failed.append(job.keys)
+                except Overtaken:
+                    await self._call(self.refresh)
+                    break  # the remaining jobs were planned from the old listing
                 if len(failed) >= FAILURES_MAX:
                     return
             if not jobs:
@@ -402,13 +434,14 @@ class TenantCompactor:
         lanes = self._tools.lanes
         try:
             async with lanes.admitted(self.tenant, job.line_bytes):
+                self._check_owned()
                 replaced = await lanes.call(self._merge, job, report)
-        except NotReady:
+        except (NotReady, Overtaken, TenantLost):
             raise
         except Exception as error:  # noqa: BLE001  # continue with other days
             report.failed(job.day, error)
             return False
-        if replaced:
+        if replaced:  # even if the tenant has moved, as its new owner will not do it
             await self._tools.copies.drop_replaced(self.tenant, replaced)
         return True
 
@@ -437,7 +470,7 @@ class TenantCompactor:
         report.merged(job.day, outcome, (tools.clock.monotonic_ns() - started_ns) / 1e9)
         return outcome.record.packs
 
-    def _drop_days(self, cutoff: Cutoff, report: Report) -> None:
+    def _drop_days(self, cutoff: Cutoff, report: Report) -> Iterator[None]:
         tools = self._tools
         for day, files in days_over(self.catalog.live(), cutoff).items():
             job = MergeJob(self.tenant, Group(tuple(files)), Due(), self.catalog.keys())
@@ -445,12 +478,21 @@ class TenantCompactor:
             tools.on_changed(self.tenant)
             packs, size = len(pack_keys_of(files)), sum(f.size_bytes for f in files)
             report.dropped(day, cutoff.limit, packs=packs, size_bytes=size)
+            yield
 
-    def _clean(self, kind: Round, cutoff: Cutoff, report: Report) -> None:
+    async def _clean(self, kind: Round, cutoff: Cutoff, report: Report) -> None:
         # Merging may have taken hours, so requests and limits are read again.
-        self.update_due()
+        await self._call(self.update_due)
         if self._tools.policy.holds.reason_of(self.tenant):
             return
+        try:
+            await self._call_steps(self._end_merges(kind, cutoff, report))
+        finally:
+            self._tools.on_changed(self.tenant)
+
+    def _end_merges(
+        self, kind: Round, cutoff: Cutoff, report: Report
+    ) -> Iterator[None]:
         ripe = {key for key, left_ns in self.delays_left_ns().items() if not left_ns}
         cleaner = self.cleaner(cutoff, report)
         dropped = [
@@ -459,13 +501,10 @@ class TenantCompactor:
             if merge.key in ripe and merge.size_limit
             if not cleaner.undo_reason(merge)
         ]
-        try:
-            if dropped:
-                end_ns = _end_ns_of(max(dropped))
-                self._tools.patterns.scrub(self.tenant, Tombstones(), before_ns=end_ns)
-            cleaner.clean(ripe, checks_all=kind.is_manual)
-        finally:
-            self._tools.on_changed(self.tenant)
+        if dropped:
+            end_ns = _end_ns_of(max(dropped))
+            self._tools.patterns.scrub(self.tenant, Tombstones(), before_ns=end_ns)
+        yield from cleaner.clean(ripe, checks_all=kind.is_manual)
 
     def _mark_processed(self, kind: Round) -> None:
         """Scrub the patterns, then mark requests whose entries are in no live file."""

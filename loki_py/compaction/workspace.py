@@ -29,6 +29,10 @@ class Superseded(Unavailable):
     """The index has changed since it was listed; the next round starts over."""
 
 
+class Overtaken(Superseded):
+    """Another compactor has merged a job's files first, as when a tenant moves."""
+
+
 @dataclass(frozen=True, slots=True)
 class Workspace:
     """The object store, and a local folder; several jobs may use them at once.
