@@ -15,7 +15,7 @@ from loki_py.cluster.protocols import CALLS
 from loki_py.cluster.transport import grpc_names
 from loki_py.deletion import requests
 from loki_py.index import files
-from loki_py.ring import encoding
+from loki_py.ring import claims, encoding
 from loki_py.ruler import alert_store
 from loki_py.ruler import store as rule_store
 from loki_py.storage import identity
@@ -24,6 +24,7 @@ from loki_py.wire import messages
 READS: Mapping[str, int] = {
     CALLS: grpc_names.CALLS_VERSION,
     "alerts": alert_store.VERSION,
+    "claims": claims.VERSION,
     "deletes": requests.VERSION,
     "index": files.FORMAT_VERSION,
     "messages": messages.VERSION,

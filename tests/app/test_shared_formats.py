@@ -24,7 +24,7 @@ READ_BY_F25F94C5 = {
 NEGOTIATED = {"calls"}
 """Formats whose writers check `InstanceDesc.reads` before they choose a version."""
 
-IGNORED_BY_EARLIER_RELEASES = {"store-marks": 1}
+IGNORED_BY_EARLIER_RELEASES = {"claims": 1, "store-marks": 1}
 
 
 def test_writers_negotiate_each_format_that_the_oldest_release_cannot_read():

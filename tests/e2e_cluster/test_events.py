@@ -491,6 +491,7 @@ def test_rolling_upgrade_in_any_order_fails_no_request(new_cluster, released, or
                 assert run.status == 200, run
             load.wait_for_progress(8)
         whole_s = seconds_until_healthy(nodes[3], time.monotonic())
+    until(lambda: all(node.metric("loki_py_claims_vouched") for node in nodes[:3]))
 
     report(f"upgrade in the order {order}", load, whole_s)
     assert_no_request_failed(load)

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from fakes.claims import FixedClaims
 from fakes.ingesters import FakeIngester, batch_of, rows_of
 from fakes.rings import joined
 
@@ -22,6 +23,7 @@ class Cluster:
         self.feed = ReplicatedFeed(
             self,
             lambda i: self.ingesters[self.instances.index(i)],
+            claims=FixedClaims(),
             replication_factor=3,
             zone_aware=False,
         )

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 
 import pytest
+from fakes.claims import FixedClaims
 from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
 from fakes.scans import run_leaf
@@ -76,6 +77,7 @@ async def cluster(*replica_rows):
             Ring(),
             lambda one: clients[one.instance_id],
             SystemClock(),
+            claims=FixedClaims(),
             replication_factor=3,
             zone_aware=False,
         )

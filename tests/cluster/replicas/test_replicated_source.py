@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from fakes.claims import FixedClaims
 from fakes.ingesters import FakeIngester, batch_of, group_of
 from fakes.rings import joined
 from fakes.scans import batches_of
@@ -33,6 +34,7 @@ class Cluster:
             self,
             lambda i: self.ingesters[self.instances.index(i)],
             SystemClock(),
+            claims=FixedClaims(),
             replication_factor=3,
             zone_aware=False,
         )

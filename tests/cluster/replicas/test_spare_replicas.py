@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from fakes.claims import FixedClaims
 from fakes.ingesters import FakeIngester, batch_of, group_of
 from fakes.rings import joined
 
@@ -26,7 +27,9 @@ class RecordingRing:
         self.queried = []
         self.own_id = "" if own is None else self._instances[own].instance_id
         options = {"replication_factor": 3, "zone_aware": False, "own_id": self.own_id}
-        self.source = ReplicatedSource(self, self._client_of, SystemClock(), **options)
+        self.source = ReplicatedSource(
+            self, self._client_of, SystemClock(), claims=FixedClaims(), **options
+        )
 
     def read_set(self):
         reachable = len(self._instances) - self._missing

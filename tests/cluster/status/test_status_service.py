@@ -125,7 +125,9 @@ async def test_ingesters_that_do_not_respond_are_named_with_the_effect(world):
     world.down = {"b", "c"}
     [(_, two)] = await world.problems()
 
-    assert one == [("ingesters_missing", "No response from b: timed out.")]
+    assert one == [
+        ("ingesters_missing", "No response from b: timed out. Queries are complete.")
+    ]
     assert two.startswith("No response from b, c: timed out. Too few replicas")
     assert (await world.states())["b"] == "no response"
 
