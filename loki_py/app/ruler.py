@@ -67,7 +67,15 @@ class RuleQueries:
         return response.result.data
 
     async def lines(self, tenant: str, search: Search, limit: int) -> list[str]:
-        request = RangeRequest(*search, NS_PER_S, limit, tags=_TAGS, is_rule=True)
+        request = RangeRequest(
+            search.query,
+            start_ns=search.start_ns,
+            end_ns=search.end_ns,
+            step_ns=NS_PER_S,
+            limit=limit,
+            tags=_TAGS,
+            is_rule=True,
+        )
         found = (await self._querier.query_range(tenant, request)).result.data
         assert isinstance(found, Streams)
         return list(found.line.take(found.timestamp_ns.argsort()).to_pylist())

@@ -162,8 +162,10 @@ class Distributor:
             if accepted_bytes > limits.ingestion_burst_bytes:  # all will be refused
                 parts.append(Prepared.unchecked(part))
                 continue
-            arguments = JoinedBatch.of(part), [tenant], limits, self._clock.now_ns()
-            parts += await asyncio.wrap_future(thread.submit(prepare, *arguments))
+            preparing = thread.submit(
+                prepare, JoinedBatch.of(part), [tenant], limits, self._clock.now_ns()
+            )
+            parts += await asyncio.wrap_future(preparing)
             accepted_bytes += parts[-1].size_bytes
         return parts
 
@@ -226,8 +228,12 @@ class Distributor:
     def _count_limited(
         self, sender: Sender, error: IngestionRateExceeded, example: str = ""
     ) -> None:
-        sizes = error.entries_count, error.size_bytes
-        limited = Discard(refusals.RATE_LIMITED, *sizes, example=example)
+        limited = Discard(
+            refusals.RATE_LIMITED,
+            entries_count=error.entries_count,
+            bytes=error.size_bytes,
+            example=example,
+        )
         self._metrics.discarded(sender, [(limited, "")])
 
     def _count_rejected(

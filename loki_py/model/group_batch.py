@@ -58,8 +58,14 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
     def of_tenant(
         cls, tenant: str, batch: EntryBatch, kind: PushKind = PushKind.LIVE
     ) -> "GroupBatch":
-        edges = (0, len(batch)), (0, len(batch.streams))
-        return cls(ArrowBatch.of(batch), *edges, (tenant,), (WHOLE_RING,), kind)
+        return cls(
+            ArrowBatch.of(batch),
+            row_edges=(0, len(batch)),
+            stream_edges=(0, len(batch.streams)),
+            tenants=(tenant,),
+            shard_sizes=(WHOLE_RING,),
+            kind=kind,
+        )
 
     @classmethod
     def of_pushes(cls, pushes: JoinedBatch, tenants: Sequence[str]) -> "GroupBatch":
@@ -75,8 +81,9 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
         )
 
     def with_shard_sizes(self, sizes: Sequence[int]) -> "GroupBatch":
-        edges = self.row_edges, self.stream_edges
-        return GroupBatch(self.rows, *edges, self.tenants, sizes, self.kind)
+        return GroupBatch(
+            self.rows, self.row_edges, self.stream_edges, self.tenants, sizes, self.kind
+        )
 
     def tenant_of(self, stream: int) -> str:
         return self.tenants[bisect(self.stream_edges, stream) - 1]

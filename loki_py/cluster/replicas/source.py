@@ -146,10 +146,8 @@ class ReplicatedSource:
             self._flushed.put(tenant, True)
             return await self.select(tenant, scan)
         holding = [each for each in found if each.fragments]
-        fragments, left_out = (
-            [fragment for each in holding for fragment in each.fragments],
-            0,
-        )
+        fragments = [fragment for each in holding for fragment in each.fragments]
+        left_out = 0
         if len(holding) > 1 and all(each.range_digests for each in holding):
             assign = partial(
                 assigned_fragments, holding, prefers_first=holding[0] is own
@@ -163,7 +161,6 @@ class ReplicatedSource:
             return -(-count // min(self._replication_factor, len(found) or 1))
 
         total = Skipped.total_of(each.skipped for each in found)
-        skipped = total.outside_time, total.other_streams, total.held_locally
         return Selection(
             fragments,
             covered,
@@ -172,7 +169,12 @@ class ReplicatedSource:
                 tracker, {name: each.missing for name, each in responses.items()}
             ),
             ingesters_count=len(found),
-            skipped=Skipped(*[*map(per_replica, skipped), left_out]),
+            skipped=Skipped(
+                outside_time=per_replica(total.outside_time),
+                other_streams=per_replica(total.other_streams),
+                held_locally=per_replica(total.held_locally),
+                other_replicas=left_out,
+            ),
         )
 
     async def series(

@@ -46,11 +46,8 @@ class RingsStatus:
         self.compactors.subscribe(self._note_compactors)
 
     def status(self) -> ClusterStatus:
-        ring, keys, settings = (
-            self.ingesters,
-            self.ingesters.keys,
-            self.ingesters.settings,
-        )
+        ring = self.ingesters
+        keys, settings = ring.keys, ring.settings
         watchers = ring, self.processes, self.compactors, *self.others
         known = ring.shown.instances.items()
         processes = current([*self.processes.ring.instances.values()])
