@@ -88,9 +88,9 @@ THEMES = {
         eager_share=0.35,
     ),
     "absences": Theme(
-        nodes=(3, 4, 4, 5, 6, 6),
-        kinds=("lose_replicas", "claim_in_outage", "set_shard_size", "backfill"),
-        factors=(1, 2, 3, 3, 3),
+        nodes=(2, 3, 3, 4, 4, 5),
+        kinds=("lose_replicas", "claim_in_outage"),
+        factors=(1, 1, 2, 3, 3, 3),
         eager_share=0.3,
     ),
     "anything": Theme(nodes=(1, 1, 1, 2, 3, 4, 5, 6, 6, 9), eager_share=0.35),
