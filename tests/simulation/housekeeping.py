@@ -23,13 +23,6 @@ ROUND_HOURS, ROUND_S, ROUNDS_MAX = 13, 6.0, 40
 Each round skips `ROUND_HOURS` hours, then lets the servers run for `ROUND_S` seconds.
 """
 
-HURRIED_ROUNDS, COMPACTION_S_MAX = 10, 300
-"""Later rounds also wait for running compactors, for at most `COMPACTION_S_MAX`.
-
-A skip can move a tenant to another compactor, which repeats the running merges. So work
-that takes much longer than `ROUND_S` may need more than `ROUNDS_MAX` rounds.
-"""
-
 
 def finish(world: World) -> None:
     """Let time pass until all pending flushes, merges and deletions are done."""
@@ -49,29 +42,18 @@ def finish(world: World) -> None:
             world.request(node, "POST", "/compactor/confirm")
     wait_for_index(world)
     expired_ns = SCHEDULER.true_ns()
-    for number in range(ROUNDS_MAX):
+    for _ in range(ROUNDS_MAX):
         left = [_leftovers(world, each, expired_ns) for each in world.tenants.values()]
         left += [f"a temporary file: {path}" for path in _temporary_files(world)]
         if not any(left):
             break
         world.skip(ROUND_HOURS)
         SCHEDULER.sleep(ROUND_S)
-        end_s = SCHEDULER.now_s + (COMPACTION_S_MAX if number >= HURRIED_ROUNDS else 0)
-        while SCHEDULER.now_s < end_s and is_compacting(world):
-            SCHEDULER.sleep(ROUND_S)
     else:
         raise Violation(f"the housekeeping does not finish: {[*filter(None, left)]}")
     recover(world, rng)
     if gone := world.foreign.difference(world.objects.list("")):
         raise Violation(f"a foreign object was deleted: {min(gone)}")
-
-
-def is_compacting(world: World) -> bool:
-    responses = (n.server.request("GET", "/status") for n in world.members("compactor"))
-    members = (m for each in responses if each.is_ok for m in each.json()["members"])
-    return any(
-        each["compactor"] and each["compactor"]["is_running"] for each in members
-    )
 
 
 def _temporary_files(world: World) -> list[Path]:

@@ -5,7 +5,6 @@ Backup, restore and repair follow the documented procedures.
 
 from simulation.buckets import BucketReader
 from simulation.deletions import cancel_request
-from simulation.housekeeping import is_compacting
 from simulation.model import Absence, DeleteRequest, Retention, SizeLimit
 from simulation.platform.scheduler import SCHEDULER
 from simulation.recovery import heal, recover, run_compactors, wait_for_index
@@ -116,7 +115,7 @@ def lose_merged_pack(world, rng, *, tenant):
     if not _merged_packs(world, tenant):
         raise NotPossible
     recover(world, rng)
-    if is_compacting(world) or not (packs := _merged_packs(world, tenant)):
+    if _is_compacting(world) or not (packs := _merged_packs(world, tenant)):
         raise NotPossible  # a running round may have verified the pack already
     index = world.reader.contents(tenant).index.values()
     kept = [key for key in packs if sum(key in file.packs for file in index) > 1]
@@ -130,6 +129,14 @@ def lose_merged_pack(world, rng, *, tenant):
         raise Violation(f"a lost pack is not replaced by its sources: {lost}")
     wait_for_index(world)
     recover(world, rng)
+
+
+def _is_compacting(world: World) -> bool:
+    responses = (n.server.request("GET", "/status") for n in world.members("compactor"))
+    members = (m for each in responses if each.is_ok for m in each.json()["members"])
+    return any(
+        each["compactor"] and each["compactor"]["is_running"] for each in members
+    )
 
 
 def _merged_packs(world: World, tenant: str) -> list[str]:
