@@ -205,8 +205,6 @@ def _check_spared(
     world: World, rng: random.Random, querier: Node, absent: list[Node]
 ) -> None:
     """Require each tenant's queries to succeed as far as the absent cannot matter."""
-    if any(node.received_ns is None for node in absent):
-        return
     affected = querier.server.request("GET", "/status").json()["affected"]
     named = {each["tenant"] for each in affected["tenants"]} if affected else set()
     for name, tenant in world.tenants.items():

@@ -35,7 +35,7 @@ class Node:
         backup_disk: the disk that holds it.
         factor: the replication factor that its server was started with.
         received_ns: by tenant, the oldest timestamp that it was sent since all were
-            known to be flushed; None if its disk may have any entry.
+            known to be flushed. A new process cannot know that, and counts all again.
     """
 
     def __init__(
@@ -55,7 +55,8 @@ class Node:
         self.is_member = self.is_reserved = False
         self.skew_ns = self.factor = 0
         self.backup = None
-        self.received_ns: dict[str, int] | None = {}
+        self.received_ns: dict[str, int] = {}
+        self._ever_received_ns: dict[str, int] = {}
         self.backup_disk = Disk(folder / f"{self.name}-backup", around.network.reached)
         self.server: Server | None = None
         self._around, self._config_of = around, config_of
@@ -115,6 +116,7 @@ class Node:
         self.factor = config.common.replication_factor
         if self.server is not None:
             self._children += [each for each in self.server.children if each.is_alive]
+        self.received_ns = dict(self._ever_received_ns)
         self.server = Server(config, process, self._around, self._on_push)
 
     def run_until_ready(self) -> None:
@@ -159,10 +161,10 @@ class Node:
                     SCHEDULER.kill(process)
 
     def _on_push(self, group) -> None:
-        if (received_ns := self.received_ns) is not None:
-            for tenant, start, end in group.row_spans():
-                times = group.rows.timestamp_ns[start:end].tolist()
-                received_ns[tenant] = min(*times, received_ns.get(tenant, math.inf))
+        for tenant, start, end in group.row_spans():
+            times = group.rows.timestamp_ns[start:end].tolist()
+            for known in (self.received_ns, self._ever_received_ns):
+                known[tenant] = min([*times, known.get(tenant, math.inf)])
 
     def _on_io(self, what: str) -> None:
         if self.failing_writes and self.is_ready:

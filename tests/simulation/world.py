@@ -297,8 +297,6 @@ class World:
 
     def note_old_files(self) -> None:
         """Note that restored files may contain lines of processed delete requests."""
-        for node in self.nodes:
-            node.received_ns = None
         for tenant in self.tenants.values():
             for request in tenant.rules_of(DeleteRequest):
                 request.earlier.clear()
