@@ -10,7 +10,6 @@ from loki_py.api.backends import CompactorBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.ingester import Ingesters
 from loki_py.app.installation import id_in_directory
-from loki_py.app.membership import CompactorRing
 from loki_py.app.merge_process import scratch_of
 from loki_py.app.querier import ReadPath
 from loki_py.base.runtime.clock import new_ulid
@@ -40,6 +39,7 @@ def compactor_component(
     """
     own, cluster = base.config.compactor, ingesters.cluster
     ring = cluster.rings.compactors if cluster else None
+    owns = ring.owns if ring else lambda _: True
     jobs = base.environment.job_runner_of(base.config, base.instance_id)
     metrics = CompactorMetrics(base.registry)
     tables = None
@@ -47,7 +47,7 @@ def compactor_component(
     if base.config.lake.enabled:
         from loki_py.app.lake import tables_of  # noqa: PLC0415  # rarely needed
 
-        tables, sinks = tables_of(base, jobs, metrics.failures)
+        tables, sinks = tables_of(base, jobs, metrics.failures, owns)
     context = CompactorContext(
         base.store.store,
         jobs,
@@ -65,7 +65,7 @@ def compactor_component(
         metrics,
         partial(_installation_id, base, ingesters),
         own.interval_ns,
-        owns=(lambda _: True) if ring is None else partial(_owns, ring),
+        owns=owns,
         disk=_disk_of(base, ingesters),
         scratch=scratch_of(base.config, base.instance_id),
     )
@@ -73,11 +73,6 @@ def compactor_component(
     services |= {f"clickhouse-{number}": sink for number, sink in enumerate(sinks)}
     services["compactor"] = compactor
     return Component(CompactorBackend(compactor, sinks), services)
-
-
-def _owns(ring: CompactorRing, tenant: str) -> bool | None:
-    """Return whether we own the tenant; None if no healthy compactor is known."""
-    return ring.owns(tenant) if ring.watcher.writable() else None
 
 
 def _policy_of(base: Base) -> CompactionPolicy:

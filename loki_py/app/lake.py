@@ -1,5 +1,6 @@
 """Construct the Iceberg and ClickHouse exports; imported only with `lake.enabled`."""
 
+from collections.abc import Callable
 from functools import partial
 
 from prometheus_client import Counter
@@ -12,7 +13,7 @@ from loki_py.lake.sink import Sink
 
 
 def tables_of(
-    base: Base, jobs: JobRunner, failures: Counter
+    base: Base, jobs: JobRunner, failures: Counter, owns: Callable[[str], bool | None]
 ) -> tuple[Publisher, list[Sink]]:
     """Return the publisher of Iceberg tables, and a sink for each ClickHouse database.
 
@@ -24,7 +25,7 @@ def tables_of(
         require_extra("lake", "clickhouse_connect", needed_by="lake.clickhouse")
     new_runner = partial(base.environment.job_runner_of, config, base.instance_id)
     sinks = [
-        Sink(dsn.get_secret_value(), new_runner(), failures)
+        Sink(dsn.get_secret_value(), new_runner(), failures, owns)
         for dsn in config.lake.clickhouse
     ]
 

@@ -200,8 +200,9 @@ class Member:
 class CompactorRing(Member):
     """Our membership in the compactor ring, which assigns each tenant a compactor."""
 
-    def owns(self, tenant: str) -> bool:
-        return self.has(tenant)
+    def owns(self, tenant: str) -> bool | None:
+        """Return whether we own the tenant; None if no healthy compactor is known."""
+        return self.has(tenant) if self.watcher.writable() else None
 
 
 class RulerRing(Member):

@@ -4,6 +4,7 @@ Owns a task, and a child process while it works.
 """
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
@@ -24,11 +25,13 @@ class Sink:
 
     Attributes:
         failures: counts failed copies.
+        owns: see `Compactor.owns`; a tenant that has moved is left to its new owner.
     """
 
     dsn: str = field(repr=False)
     jobs: JobRunner
     failures: Counter
+    owns: Callable[[str], bool | None] = lambda _: True
     _wanted: dict[str, str] = field(default_factory=dict)
     _copied: dict[str, str] = field(default_factory=dict)
     _problems: dict[str, str] = field(default_factory=dict)
@@ -64,6 +67,7 @@ class Sink:
                 "problem": self._problems.get(tenant, ""),
             }
             for tenant, name in sorted(self._wanted.items())
+            if self.owns(tenant) is not False
         ]
 
     def _note(self, tenant: str, name: str) -> None:
@@ -75,7 +79,8 @@ class Sink:
         while await self._has_work.wait():
             while self._due:
                 del self._due[tenant := next(iter(self._due))]
-                if self._copied.get(tenant) != self._wanted[tenant]:
+                is_current = self._copied.get(tenant) == self._wanted[tenant]
+                if not is_current and self.owns(tenant) is not False:
                     await self._copy(tenant, self._wanted[tenant])
             self._has_work.clear()
             await asyncio.to_thread(self.jobs.stop)

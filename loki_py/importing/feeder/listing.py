@@ -77,7 +77,7 @@ class Lister(TaskService):
 
     Args:
         owns: returns whether this process, rather than another feeder of the cluster,
-            lists a prefix.
+            lists a prefix. A listing ends with the page in which that has changed.
     """
 
     is_essential = False
@@ -101,7 +101,8 @@ class Lister(TaskService):
                     listing, pause_ns = await self.run_once(prefix), self._interval_ns
                     if listing.error or listing.outcomes[ObjectOutcome.FAILED]:
                         pause_ns = min(pause_ns, RETRY_NS)
-                    due_ns[prefix] = self._clock.monotonic_ns() + pause_ns
+                    if self._owns(str(prefix)):  # otherwise it may be unfinished
+                        due_ns[prefix] = self._clock.monotonic_ns() + pause_ns
             await asyncio.sleep(TICK_S)
 
     async def run_once(self, prefix: Prefix) -> PrefixListing:
@@ -137,6 +138,9 @@ class Lister(TaskService):
 
         while (refs := await in_own_thread(new_objects, name=name)) is not None:
             listing.outcomes += await feeder.feed(refs)
+            if not self._owns(str(prefix)):
+                _log.info("listing is left to another feeder", prefix=str(prefix))
+                return
         if gone := listing.outcomes[ObjectOutcome.GONE]:
             _log.warning(
                 "listed objects were not found: they were deleted meanwhile, or on "
