@@ -114,6 +114,7 @@ class Cluster:
             "heartbeats": rings.heartbeats,
             "kv-compaction": KvCompaction(rings.kv, rings.heartbeats),
             "ring": rings.ingesters,
+            "claim-headers": rings.claim_headers,
             "claim-withdrawal": self.claim_withdrawal,
             "claim-lookups": Hooks(stop=self.claims.close),
             "member-ring": rings.processes,
@@ -180,7 +181,7 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
     claims = ClaimReader(
         rings.claim_keys,
         base.store.store,
-        heartbeats=rings.heartbeats.watcher,
+        headers=rings.claim_headers,
         withdrawal=withdrawal,
     )
     replicas = Replicas(

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from importlib.metadata import version as version_of
-from typing import TypeVar
+from typing import Never, TypeVar
 
 from loki_py.app.base import Base
 from loki_py.app.member_settings import address_of
@@ -15,9 +15,10 @@ from loki_py.ring.claim_keys import ClaimKeys
 from loki_py.ring.heartbeats import Heartbeats
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
+from loki_py.ring.key_mirror import HeaderMirror
 from loki_py.ring.kv.abc import KvStore
 from loki_py.ring.settings import OwnInstance, RingSettings
-from loki_py.ring.watcher import RingWatcher
+from loki_py.ring.watcher import KeyWatcher, RingWatcher
 
 M = TypeVar("M", bound=Member)
 
@@ -40,6 +41,7 @@ class ProcessRings:
     heartbeats: Heartbeats
     ingesters: DataRing
     claim_keys: ClaimKeys
+    claim_headers: KeyWatcher[Never]
     processes: Member
     distributors: Member
     queriers: Member
@@ -49,7 +51,8 @@ class ProcessRings:
 
     def rollbacks(self) -> int:
         """Count the rollbacks of etcd that this process has noticed."""
-        return self.ingesters.all_rollbacks + self.heartbeats.watcher.rollbacks
+        others = self.heartbeats.watcher.rollbacks + self.claim_headers.rollbacks
+        return self.ingesters.all_rollbacks + others
 
     def shown(self) -> Mapping[str, RingWatcher]:
         """Return the rings that have a page, by the name of their component."""
@@ -104,6 +107,7 @@ def rings_of(base: Base) -> ProcessRings:
         heartbeats=heartbeats,
         ingesters=ingesters,
         claim_keys=ClaimKeys(kv, settings),
+        claim_headers=KeyWatcher(kv, HeaderMirror(settings, clock), clock),
         processes=member(Member, "member", process),
         distributors=member(Member, "distributor", listed),
         queriers=member(Member, "querier", own),

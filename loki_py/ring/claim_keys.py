@@ -43,7 +43,8 @@ class ClaimKeys:
         self._settings = settings
 
     async def read_holders(self) -> HoldersListing:
-        prefix, holders = self._settings.headers_prefix, self._settings.of_holders
+        prefix = self._settings.of_headers.instances_prefix
+        holders = self._settings.of_holders
         listing = await self._kv.read(holders.keys_prefix)
         headers = {
             key.removeprefix(prefix): StoredHeader(decode_header(e.value), e.revision)
@@ -110,4 +111,4 @@ class ClaimKeys:
             await self._kv.write({key: None}, expected={key: revision})
 
     def _header_key(self, disk_id: str) -> str:
-        return self._settings.headers_prefix + disk_id
+        return self._settings.of_headers.instance_key(disk_id)

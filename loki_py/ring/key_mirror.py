@@ -5,7 +5,7 @@ and `corrections` returns the writes that bring the store up to date.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, NamedTuple, Never, TypeVar
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.errors import CorruptData
@@ -34,6 +34,8 @@ class Correction(NamedTuple):
 class KeyMirror(Generic[T]):
     """A local copy, built from the store's listings and watch events.
 
+    If `decode` returns None, only the revision of the key is kept.
+
     Attributes:
         refused: the names whose values this program cannot read, and why.
         revision: the store revision up to which we have seen all writes.
@@ -41,7 +43,7 @@ class KeyMirror(Generic[T]):
     """
 
     def __init__(
-        self, settings: RingSettings, clock: Clock, decode: Callable[[bytes], T]
+        self, settings: RingSettings, clock: Clock, decode: Callable[[bytes], T | None]
     ) -> None:
         self.settings = settings
         self._clock = clock
@@ -233,3 +235,10 @@ class HeartbeatMirror(KeyMirror[Heartbeat]):
         for name in self._values.keys() - self._revisions.keys():  # lost in a rollback
             del self._values[name]
         super()._end_change()
+
+
+class HeaderMirror(KeyMirror[Never]):
+    """Only the revisions of the claims' headers, which reveal every lost claim."""
+
+    def __init__(self, ring: RingSettings, clock: Clock) -> None:
+        super().__init__(ring.of_headers, clock, lambda _: None)

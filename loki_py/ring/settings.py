@@ -62,6 +62,11 @@ class RingSettings:
         return replace(self, name=name, is_leased=False)
 
     @property
+    def of_headers(self) -> "RingSettings":
+        """The settings of the claims' headers; one read has them and the holders."""
+        return replace(self, name=f"{self.of_holders.name}/claims")
+
+    @property
     def of_heartbeats(self) -> "RingSettings":
         """The settings of the heartbeat keys, which are stored like a ring."""
         return replace(self, name="heartbeat")
@@ -87,11 +92,6 @@ class RingSettings:
     def corrected_key(self) -> str:
         """The key that records when a rolled-back store was first corrected."""
         return f"{self.keys_prefix}corrected"
-
-    @property
-    def headers_prefix(self) -> str:
-        """The headers of claims; beside the holder keys, so that one read has both."""
-        return f"{self.of_holders.keys_prefix}claims/"
 
     def claims_prefix(self, disk_id: str) -> str:
         return f"{self.prefix}{self.name}-claims/{disk_id}/"

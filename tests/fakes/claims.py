@@ -18,7 +18,7 @@ from loki_py.ring.claim_keys import ClaimKeys
 from loki_py.ring.desc import Placement
 from loki_py.ring.encoding import encode
 from loki_py.ring.holder_desc import Holder, Holding
-from loki_py.ring.key_mirror import HeartbeatMirror
+from loki_py.ring.key_mirror import HeaderMirror
 from loki_py.ring.replication import ReadSet
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import KeyWatcher
@@ -125,13 +125,17 @@ class ClaimWorld:
         await process.update()
         return process
 
-    async def new_reader(self, rollbacks=int):
-        """Return a reader, as a process that has just started has it."""
-        mirror = HeartbeatMirror(SETTINGS, self.clock)
-        await (watcher := KeyWatcher(self.kv, mirror, self.clock)).load()
-        withdrawal = ClaimWithdrawal(self.keys, rollbacks)
+    async def new_watcher(self):
+        watcher = KeyWatcher(self.kv, HeaderMirror(SETTINGS, self.clock), self.clock)
+        await watcher.load()
+        return watcher
+
+    async def new_reader(self, watcher=None):
+        """Return a reader; by default that of a process which has just started."""
+        watcher = watcher or await self.new_watcher()
+        withdrawal = ClaimWithdrawal(self.keys, lambda: watcher.rollbacks)
         return ClaimReader(
-            self.keys, self.store, heartbeats=watcher, withdrawal=withdrawal
+            self.keys, self.store, headers=watcher, withdrawal=withdrawal
         )
 
     async def claims_of(self, name, reader=None):

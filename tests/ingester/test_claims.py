@@ -212,13 +212,15 @@ async def test_snapshot_of_etcd_that_lacks_a_claim_has_no_voucher(world, a):
     assert [*await world.claims_of("a")] == ["t"]
 
 
-async def test_process_that_notices_a_rollback_withdraws_all_claims(world, a):
-    snapshot, rollbacks = world.kv.snapshot(), [0]
-    reader = await world.new_reader(lambda: rollbacks[0])
+async def test_process_that_saw_a_claim_notices_its_loss_and_withdraws_all(world, a):
+    snapshot = world.kv.snapshot()
     await a.push("t")  # and it is killed at once
+    reader = await world.new_reader(watcher := await world.new_watcher())
 
     world.kv.restore(snapshot)
-    rollbacks[0] += 1
+    for _ in range(9):  # so the revision of the store reveals nothing
+        await world.kv.write({"other": b""})
+    await watcher.load()
 
     assert await world.claims_of("a", reader) is None
     await ClaimWithdrawal(world.keys, lambda: 1).withdraw()

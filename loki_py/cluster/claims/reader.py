@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, Never
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.shared_calls import SharedCall
@@ -20,7 +20,6 @@ from loki_py.cluster.claims.cleaner import ClaimWithdrawal
 from loki_py.errors import LokiError
 from loki_py.ring.claim_keys import ClaimKeys, StoredHeader
 from loki_py.ring.claims import Claims
-from loki_py.ring.desc import Heartbeat
 from loki_py.ring.holder_desc import Key, Keys, Tenure, holders_in
 from loki_py.ring.repairs import running_in
 from loki_py.ring.replication import ReadSet
@@ -43,7 +42,7 @@ class ClaimReader:
     """A `collection.ClaimSource`.
 
     Args:
-        heartbeats: the watcher that notices every rollback of etcd.
+        headers: watches the headers, so it notices a snapshot that lacks a claim.
     """
 
     def __init__(
@@ -51,12 +50,12 @@ class ClaimReader:
         keys: ClaimKeys,
         store: ObjectStore,
         *,
-        heartbeats: KeyWatcher[Heartbeat],
+        headers: KeyWatcher[Never],
         withdrawal: ClaimWithdrawal,
     ) -> None:
         self._keys = keys
         self._store = store
-        self._heartbeats = heartbeats
+        self._headers = headers
         self._withdrawal = withdrawal
         self._wanted: set[Tenure] = set()
         self._lookups = SharedCall(self._look_up, "claim-lookup")
@@ -83,7 +82,7 @@ class ClaimReader:
 
     @property
     def _may_be_rolled_back(self) -> bool:
-        return self._heartbeats.is_unreachable or self._withdrawal.is_due
+        return self._headers.is_unreachable or self._withdrawal.is_due
 
     async def _look_up(self) -> _Lookup:
         wanted, self._wanted = self._wanted, set()
@@ -97,7 +96,7 @@ class ClaimReader:
     async def _read(self, wanted: set[Tenure]) -> _Lookup:
         if self._may_be_rolled_back:
             return _Lookup({}, {})
-        seen_revision = self._heartbeats.revision
+        seen_revision = self._headers.revision
         revision, keys, headers = await self._keys.read_holders()
         self._cached = {
             disk_id: cached
