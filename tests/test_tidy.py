@@ -250,10 +250,10 @@ def test_only_the_storage_package_deletes_objects():
 def test_tasks_that_nobody_awaits_are_supervised():
     """Other modules use `supervise` or `Tasks`, so that no failure goes unnoticed."""
     await_their_tasks = {
-        "api.query.tail", "api.route", "app.serve", "base.runtime.tasks",
-        "cluster.replicas.outbox", "cluster.replicas.source", "compaction.service",
-        "importing.feeder.service", "querier.service", "querier.tail.replicated_feed",
-        "storage.upload_watch",
+        "api.query.tail", "api.route", "app.serve", "base.runtime.shared_calls",
+        "base.runtime.tasks", "cluster.replicas.collection", "cluster.replicas.outbox",
+        "compaction.service", "importing.feeder.service", "querier.service",
+        "querier.tail.replicated_feed", "storage.upload_watch",
     }  # fmt: skip
     found = {
         name

@@ -37,6 +37,7 @@ async def test_every_tenant_belongs_to_one_compactor():
         for n in range(2)
     ]
     tenants = [f"team-{number}" for number in range(28)]
+    assert rings[0].owns(tenants[0]) is None  # the ring is not known yet
     for ring in rings:
         await ring.start()
 

@@ -429,3 +429,21 @@ async def test_sqs_message_is_deleted_only_after_the_objects_lines_are_durable(
 
         assert await store.lines() == {("a b.log", " line"): 1}
         assert len(pushes) == 2
+
+
+async def test_listing_ends_when_its_prefix_moves_to_another_feeder(
+    tmp_path, bucket, monkeypatch
+):
+    for name in "abc":
+        bucket.put(f"{name}.log", text_of(f" {name}"))
+    async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
+        lister = store.services["feeder-listing"]
+        source = lister._feeder.buckets[bucket.name]
+        await store.notify(bucket, "c.log")
+        [page] = source.pages_of("")
+        monkeypatch.setattr(type(source), "pages_of", lambda *_: ([o] for o in page))
+
+        lister._owns = lambda _: False
+        assert (await store.list(bucket)).total() == 1
+        lister._owns = lambda _: True
+        assert (await store.list(bucket)).total() == 1  # `c.log` has kept its receipt
