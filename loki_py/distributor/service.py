@@ -165,7 +165,8 @@ class Distributor:
             preparing = thread.submit(
                 prepare, JoinedBatch.of(part), [tenant], limits, self._clock.now_ns()
             )
-            parts += await asyncio.wrap_future(preparing)
+            prepared = await asyncio.wrap_future(preparing)
+            parts += prepared
             accepted_bytes += parts[-1].size_bytes
         return parts
 
