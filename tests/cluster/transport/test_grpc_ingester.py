@@ -254,11 +254,11 @@ async def test_session_ends_when_its_fragments_are_garbage_collected():
     await ingester.push(group_of("t", batch_of([(A, 1, "a")])))
     async with served(ingester) as (client, server):
         found = await client.select("t", scan_of())
-        assert server.calls[0].sessions.size == 1
+        assert server._calls[0].sessions.size == 1
         del found
         gc.collect()
         async with asyncio.timeout(30):
-            while server.calls[0].sessions.size:  # noqa: ASYNC110  # no event for it
+            while server._calls[0].sessions.size:  # noqa: ASYNC110  # no event for it
                 await asyncio.sleep(0.001)
 
 
@@ -271,7 +271,7 @@ async def test_idle_sessions_end_without_another_query(monkeypatch):
     async with served(ingester) as (client, server), asyncio.timeout(30):
         for _ in range(2):
             found = await client.select("t", scan_of())
-            while server.calls[0].sessions.size:  # noqa: ASYNC110  # no event for it
+            while server._calls[0].sessions.size:  # noqa: ASYNC110  # no event for it
                 await asyncio.sleep(0.001)
             session = found.fragments[0].selection.header.session
             with pytest.raises(Unavailable, match="select again"):
