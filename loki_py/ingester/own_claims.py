@@ -90,6 +90,7 @@ class OwnClaims:
         self._withdrawals = SharedCall(self._withdraw, "claim-withdrawal")
         self._is_stuck = False  # whether neither store has responded to a push
         self._has_old_vouchers = False
+        self._withdrawals_count = 0  # that have ended, in any way
         self._vouched_ns = self._renewal_ns = self._check_ns = 0  # monotonic
         new = Metrics(registry, "loki_py_")
         self._writes = new.counter(
@@ -174,7 +175,6 @@ class OwnClaims:
         """Claim everything, without etcd."""
         if not (vouchers := set(self._offered)):
             return
-        self._renewal_ns = 0  # a deletion that seems to fail may still happen
         try:
             await self._remove_vouchers()
         except LokiError as error:
@@ -183,6 +183,9 @@ class OwnClaims:
             log.warning("claims withdrawn, because etcd did not take a new one in time")
             self._offered -= vouchers
             self._is_stuck = False
+        # It may have deleted a voucher although it failed, or one written meanwhile.
+        self._withdrawals_count += 1
+        self._renewal_ns = 0
 
     async def _reset(self) -> None:
         """Claim everything, and find out which claims etcd has; under the lock."""
@@ -204,6 +207,7 @@ class OwnClaims:
         write = partial(
             write_voucher, self._store, disk_id, now_ns=self._clock.now_ns()
         )
+        withdrawals_count = self._withdrawals_count
         voucher = await in_own_thread(write, name="claims")
         self._has_old_vouchers = True
         async with self._writing:
@@ -212,7 +216,8 @@ class OwnClaims:
             if not was_vouched:
                 await self._write_wider(_held_by(holdings))
             self._vouched_ns = self._clock.monotonic_ns()
-            self._renewal_ns = self._vouched_ns + VOUCHER_NS_MAX
+            if self._withdrawals_count == withdrawals_count:
+                self._renewal_ns = self._vouched_ns + VOUCHER_NS_MAX
             await self._write({}, ClaimsHeader(VERSION, started_ns, voucher))
             self._offered &= {voucher}
 

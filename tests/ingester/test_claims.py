@@ -160,6 +160,41 @@ async def test_without_both_stores_only_new_claims_fail(world, a):
     assert await a.push("u") == []
 
 
+@pytest.mark.parametrize("is_named", [False, True])
+async def test_voucher_that_a_slow_withdrawal_deletes_is_replaced(
+    world, a, monkeypatch, is_named
+):
+    go_on, remove = asyncio.Event(), a.claims._remove_vouchers
+
+    async def slow(*, but=""):
+        if not but:
+            await go_on.wait()
+        await remove(but=but)
+
+    async def end_withdrawal(*_):
+        go_on.set()
+        await withdrawal
+
+    async def write_voucher(write, **_):
+        monkeypatch.undo()
+        voucher = write()
+        await end_withdrawal()
+        return voucher
+
+    monkeypatch.setattr(a.claims, "_remove_vouchers", slow)
+    withdrawal = a.claims._withdrawals.next()
+    await asyncio.sleep(0)
+    if not is_named:
+        monkeypatch.setattr(own_claims, "in_own_thread", write_voucher)
+    await a.update(after_s=3_600)
+    await end_withdrawal()
+    assert await world.claims_of("a") is None
+
+    await a.update(after_s=1)
+
+    assert await world.claims_of("a") == {}
+
+
 async def test_claims_end_with_their_process(world, a):
     await a.push("t")
     await world.register("a")  # an earlier release, which makes no claims
