@@ -17,6 +17,9 @@ from loki_py.ring.desc import FailedProbe, InstanceDesc
 
 PROBE_S_MAX = 3.0
 
+SILENT_PERIODS_MAX = 2
+"""After this many periods without a heartbeat, an ingester is not said to run."""
+
 REPORTED_MAX = 10
 """How many ingesters one process reports; its ring entry must stay small."""
 
@@ -37,12 +40,14 @@ class _Target:
     """One process of an ingester.
 
     Attributes:
+        heard_ns: when we first saw its last heartbeat.
         reached_ns: when its last probe began, if that succeeded.
         failed_heartbeat_ns: its last heartbeat when its probes began to fail.
         error: set if a probe failed after a further heartbeat showed it to be alive.
     """
 
     desc: InstanceDesc
+    heard_ns: int
     is_being_probed: bool = False
     reached_ns: int | None = None
     failed_heartbeat_ns: int | None = None
@@ -73,7 +78,11 @@ class AddressProbes:
         known, self._targets = self._targets, {}
         for desc in ingesters:
             key = desc.instance_id, desc.started_ns
-            target = self._targets[key] = known.get(key) or _Target(desc)
+            target = self._targets[key] = known.get(key) or _Target(desc, now_ns)
+            if desc.heartbeat_ns != target.desc.heartbeat_ns:
+                target.heard_ns = now_ns
+            elif now_ns - target.heard_ns > SILENT_PERIODS_MAX * self._period_ns:
+                target.failed_heartbeat_ns, target.error = None, ""
             target.desc = desc
             if target.reached_ns is None or not self._client_of(desc).is_connected:
                 self._start(target, now_ns)

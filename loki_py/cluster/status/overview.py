@@ -89,6 +89,8 @@ def overview_of(
 def _with_effect(problems: list[Problem], affected: Affected | None) -> list[Problem]:
     """Say whose queries fail, in the last problem about absent ingesters."""
     missing = [each for each in problems if each.kind == Kind.INGESTERS_MISSING.key]
+    if affected and not missing:  # their absence has a known cause
+        missing = [p for p in problems if not {*p.members}.isdisjoint(affected.absent)]
     if not missing:
         return problems
     message = f"{missing[-1].message} {affected or 'Queries are complete.'}"

@@ -132,6 +132,18 @@ async def test_killed_process_is_not_blamed_and_delays_a_start_only_briefly(worl
     assert (b.messages(), b.reporter.reason_not_ready()) == ([], None)
 
 
+async def test_unreachable_process_is_no_longer_blamed_once_it_has_died(world):
+    a, b = Process(world, "a"), Process(world, "b")
+    b.is_connected = False
+    await world.run(20)
+    assert len(a.messages()) == 1
+
+    b.is_alive = False
+    await world.run(13)
+
+    assert a.messages() == []
+
+
 async def test_idle_process_makes_one_probe_per_heartbeat_period(world):
     processes = [Process(world, f"{number}") for number in range(12)]
     await world.run(3)

@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from fakes.rings import NS_PER_S, instance, ring_of
@@ -15,6 +16,7 @@ from loki_py.cluster.status.service import StatusService
 from loki_py.cluster.transport.dispatch import checked_request
 from loki_py.model.process_status import ProcessStatus
 from loki_py.model.refusals import Refusal, RefusedSender
+from loki_py.ring.affected import Affected
 from loki_py.ring.desc import InstanceState, Report
 from loki_py.ring.reports import Misconfiguration, misconfigurations
 from loki_py.ring.status import ClusterStatus
@@ -146,6 +148,21 @@ async def test_absence_with_a_known_cause_is_one_problem(world, known, kind):
     world.down, world.cluster = {"b"}, known
 
     assert [each for each, _ in await world.problems()] == [kind]
+
+
+async def test_known_cause_of_an_absence_says_whose_queries_fail(world):
+    async def affected(_silent):
+        return Affected(("b",), is_everyone=True)
+
+    world.down = {"b"}
+    world.cluster = {"misconfigurations": (Misconfiguration("address", "b", "x"),)}
+    world.service = replace(
+        world.service, of_tenants=SimpleNamespace(affected=affected)
+    )
+
+    [(_, message)] = await world.problems()
+
+    assert "x. All queries fail" in message
 
 
 async def test_reader_is_silent_once_its_relayed_status_has_expired(world):
