@@ -15,6 +15,11 @@ from loki_py.ring.replication import ReadOutcome, ReadTracker
 TENANTS_MAX = 1_000
 """How many tenants the status lists."""
 
+WHY_UNKNOWN = (
+    "it is unknown whose entries they hold: etcd or the bucket cannot be read, or has "
+    "no valid claims of theirs"
+)
+
 
 class AffectedTenant(msgspec.Struct, frozen=True):
     """Its queries fail if their range reaches `from_ns`, a decimal timestamp."""
@@ -38,14 +43,19 @@ class Affected(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         if self.is_everyone:
-            return "All queries fail, because it is unknown whose entries they hold."
+            return f"All queries fail, because {WHY_UNKNOWN}."
         names = [each.tenant for each in self.tenants]
         count = f"{self.tenants_count} tenant{'s' * (self.tenants_count > 1)}"
-        since = print_time(max(int(self.tenants[0].from_ns), 0))
         return (
-            f"Queries of {count} fail if they reach {since} or later: "
-            f"{listed(names, count=self.tenants_count)}. All others are complete."
+            f"Queries of {count} fail if they reach unflushed entries, from "
+            f"{self.since} at the earliest: {listed(names, count=self.tenants_count)}. "
+            "All others are complete."
         )
+
+    @property
+    def since(self) -> str:
+        """When the first tenant begins to be affected; not with `is_everyone`."""
+        return print_time(max(int(self.tenants[0].from_ns), 0))
 
 
 def affected_by(

@@ -216,7 +216,8 @@ Start = Annotated[
         " Default: an hour before `end`."
     ),
 ]
-End = Annotated[str, Query(description="End of the range, exclusive. Default: now.")]
+_END = "End of the range, exclusive; inclusive for labels and series. Default: now."
+End = Annotated[str, Query(description=_END)]
 Since = Annotated[
     str, Query(description="A duration such as `1h30m`, instead of `start`.")
 ]

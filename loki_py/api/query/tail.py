@@ -218,7 +218,9 @@ async def _send_text(text: str, send: Send) -> None:
 
 
 async def _close(reason: str, send: Send) -> None:
-    text = reason.encode()[:REASON_BYTES_MAX].decode("utf-8", "ignore")
+    text = reason
+    if len(encoded := reason.encode()) > REASON_BYTES_MAX:
+        text = encoded[: REASON_BYTES_MAX - 3].decode("utf-8", "ignore") + "..."
     with contextlib.suppress(OSError):  # disconnected, or the close timed out too
         async with asyncio.timeout(CLOSE_S_MAX):
             await send(

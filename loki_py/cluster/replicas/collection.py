@@ -6,10 +6,11 @@ claims of the holders that it lacks, while the calls go on. Used on one event lo
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, Generic, Protocol, TypeVar
 
 from loki_py.errors import LokiError, RequestRejected
+from loki_py.ring.affected import Affected, affected_by
 from loki_py.ring.claims import Claims
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.holder_desc import Key, Tenure
@@ -61,6 +62,7 @@ class Collector(Generic[T]):
     _found: dict[str, T] = field(default_factory=dict)
     _lookup: "asyncio.Future[Mapping[Tenure, Claims]] | None" = None
     _looked_up: set[Tenure] = field(default_factory=set)
+    _known: dict[Tenure, Claims] = field(default_factory=dict)
 
     async def collect(
         self, spare: Sequence[InstanceDesc], *, wait_for_all: bool
@@ -87,6 +89,19 @@ class Collector(Generic[T]):
             for task in unfinished:
                 task.cancel()
             await asyncio.gather(*unfinished, return_exceptions=True)
+
+    def affected(self) -> Affected | None:
+        """Return from when on the failures so far affect the tenant, if they do."""
+        tracker, tenant = self.tracker, self.tenant
+        pending = {each.instance_id for each in tracker.pending()}
+        own = {
+            tenure: {tenant: claims[tenant]} if tenant in claims else {}
+            for tenure, claims in self._known.items()
+        }
+        found = affected_by(
+            replace(tracker, responded=tracker.responded | pending), own
+        )
+        return found if found and found.absent else None
 
     async def _wait(self, spare: Sequence[InstanceDesc]) -> None:
         """Each round ends a call or a lookup, or is one of two that time out."""
@@ -132,6 +147,7 @@ class Collector(Generic[T]):
     def _record(self, task: "asyncio.Future[Any]") -> None:
         if task is self._lookup:
             self._lookup = None
+            self._known |= task.result()
             self.tracker.clear(task.result(), self.tenant, self.end_ns)
             return
         name = self._running.pop(task)

@@ -34,6 +34,7 @@ from loki_py.errors import IngestersAbsent
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
 from loki_py.model.partial_responses import WARNING_PREFIX
+from loki_py.ring.affected import WHY_UNKNOWN
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 from loki_py.scan.spec import Scan, Skipped
@@ -71,7 +72,7 @@ class _Responses(NamedTuple, Generic[T]):
     """The responses by instance, and the final state of their read."""
 
     found: dict[str, T]
-    tracker: ReadTracker
+    read: Collector[T]
 
 
 class ReadRing(Protocol):
@@ -127,7 +128,7 @@ class ReplicatedSource:
         Raises: IngestersAbsent.
         """
         wait_for_all = bool(self._flushed.get(tenant))
-        responses, tracker = await self._responses(
+        responses, read = await self._responses(
             lambda one: one.select(tenant, scan),
             tenant,
             scan.end_ns,
@@ -166,7 +167,7 @@ class ReplicatedSource:
             covered,
             per_replica(sum(each.chunks_matched for each in found)),
             self._warnings(
-                tracker, {name: each.missing for name, each in responses.items()}
+                read, {name: each.missing for name, each in responses.items()}
             ),
             ingesters_count=len(found),
             skipped=Skipped(
@@ -181,16 +182,14 @@ class ReplicatedSource:
         self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[LabelSet]]:
         """Return the label sets that any ingester has."""
-        found, tracker = await self._responses(
+        found, read = await self._responses(
             lambda one: one.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns),
             tenant,
             end_ns,
         )
         return WithWarnings(
             tuple({labels for each in found.values() for labels in each.value}),
-            self._warnings(
-                tracker, {name: each.warnings for name, each in found.items()}
-            ),
+            self._warnings(read, {name: each.warnings for name, each in found.items()}),
         )
 
     async def labels(
@@ -216,7 +215,7 @@ class ReplicatedSource:
         self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[PatternsInMemory]]:
         """Return the ingesters' counts; see `PatternSources.patterns`."""
-        found, tracker = await self._responses(
+        found, read = await self._responses(
             lambda one: one.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             ),
@@ -224,18 +223,18 @@ class ReplicatedSource:
             end_ns,
             wait_for_all=True,  # each ingester counts only part of a busy stream
         )
-        warnings = self._warnings(tracker, {})
-        if replace(tracker, cleared=set()).outcome is not ReadOutcome.COMPLETE:
+        warnings = self._warnings(read, {})
+        if replace(read.tracker, cleared=set()).outcome is not ReadOutcome.COMPLETE:
             warnings += (PATTERNS_WARNING,)
         return WithWarnings(tuple(found.values()), warnings)
 
     def _warnings(
-        self, tracker: ReadTracker, of_ingesters: Mapping[str, Sequence[str]]
+        self, read: Collector[T], of_ingesters: Mapping[str, Sequence[str]]
     ) -> tuple[str, ...]:
         """Return warnings about absent ingesters, and about data that may be lost."""
         own = [f"ingester {n}: {t}" for n, found in of_ingesters.items() for t in found]
-        if self._allows_partial and tracker.outcome is not ReadOutcome.COMPLETE:
-            own.insert(0, _partial_warning(tracker))
+        if self._allows_partial and read.tracker.outcome is not ReadOutcome.COMPLETE:
+            own.insert(0, _partial_warning(read))
         return (*own, *self._ring.read_set().warnings)
 
     async def _responses(
@@ -273,8 +272,8 @@ class ReplicatedSource:
             spare = [] if wait_for_all else self._spare_of(tracker)
             found = await collector.collect(spare, wait_for_all=wait_for_all)
             if collector.accepts_loss or tracker.outcome is ReadOutcome.COMPLETE:
-                return _Responses(found, tracker)
-        raise IngestersAbsent(tracker.reason_lost())
+                return _Responses(found, collector)
+        raise IngestersAbsent(_reason_lost(collector))
 
     def _spare_of(self, tracker: ReadTracker) -> list[InstanceDesc]:
         """Return the instances to call only if others fail or are slow.
@@ -294,8 +293,20 @@ class ReplicatedSource:
         return [instance for instance in queried if instance.instance_id not in others]
 
 
-def _partial_warning(tracker: ReadTracker) -> str:
-    names = sorted({key.instance_id for key in tracker.absent(with_silent=True)})
-    why = f"these ingesters are absent: {', '.join(names)}"
-    why = why if names else tracker.reason_lost()
-    return f"{WARNING_PREFIX}entries may be missing, because {why}"
+def _reason_lost(read: Collector[T]) -> str:
+    reason, affected = read.tracker.reason_lost(), read.affected()
+    if affected is None:
+        return reason
+    if affected.is_everyone:
+        return f"{reason}; {WHY_UNKNOWN}"
+    return f"{reason}; they may hold entries of this tenant from {affected.since} on"
+
+
+def _partial_warning(read: Collector[T]) -> str:
+    if (affected := read.affected()) is None:
+        return f"{WARNING_PREFIX}entries may be missing: {read.tracker.reason_lost()}"
+    since = "" if affected.is_everyone else f" from {affected.since} on"
+    return (
+        f"{WARNING_PREFIX}entries may be missing{since}, because these ingesters are "
+        f"absent: {', '.join(affected.absent)}"
+    )

@@ -5,7 +5,6 @@ loop.
 """
 
 import asyncio
-import re
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
@@ -22,9 +21,6 @@ from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.status import ClusterStatus
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import Header
-
-_ADDRESS_LIST = re.compile("failed to connect to all addresses; .*: ")
-"""The part of gRPC's message that precedes the cause."""
 
 _NOT_RELAYED = "it has not reported to any ingester that responds"
 
@@ -139,8 +135,8 @@ class StatusService:
             try:
                 response = await self.ask(member.desc, method, request, kind)
             except LokiError as error:
-                text = str(error).removeprefix(f"ingester {member.name}: ")
-                errors[member.key] = _ADDRESS_LIST.sub("", text)
+                prefix = f"ingester {member.name}: "
+                errors[member.key] = str(error).removeprefix(prefix)
             else:
                 responses[member.key] = response
 

@@ -7,6 +7,7 @@ An error class that only a newer peer knows becomes `RequestRejected` if its sta
 """
 
 import asyncio
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -34,6 +35,11 @@ _STATUS_MESSAGES = {
     grpc.StatusCode.DEADLINE_EXCEEDED: "timed out",
     grpc.StatusCode.UNAVAILABLE: "unreachable",
 }
+_PREAMBLE = re.compile(
+    r"failed to connect to all addresses; last error: \w+: \S+ "
+    "(Failed to connect to remote host: )?"
+)
+"""The part of gRPC's message that precedes the cause."""
 
 _ERROR_CLASSES = {
     name: kind
@@ -69,7 +75,7 @@ def error_of_call(instance_id: str, error: "grpc.aio.AioRpcError") -> LokiError:
                 return error_of(_REJECTIONS.decode(value))
             except msgspec.DecodeError:
                 break
-    code, details = error.code(), error.details() or ""
+    code, details = error.code(), _PREAMBLE.sub("", error.details() or "")
     summary = _STATUS_MESSAGES.get(code, code.name.lower())
     return InstanceLost(instance_id, f"{summary}: {details[:200]}")
 

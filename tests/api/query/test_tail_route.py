@@ -249,7 +249,7 @@ async def test_frames_are_sent_until_the_client_disconnects(server):
             "reached tail max duration limit",
         ),
         (TailEnded("only log selector is supported"), "only log selector is supported"),
-        (DataUnreadable("ü" * 100), "ü" * 61),
+        (DataUnreadable("ü" * 100), "ü" * 60 + "..."),
         (KeyError("secret"), "internal error; see the server's log"),
     ],
 )

@@ -104,6 +104,17 @@ async def test_only_a_quorum_of_claims_that_reach_the_range_fails_it(
     assert [await ring.works("u"), await ring.works("new")] == [True, True]
 
 
+async def test_error_says_from_when_the_tenant_is_affected_or_why_not(ring):
+    ring.missing, scan = "ab", Scan((), 0, 10**12)
+    ring.claims.by_name |= {"a": {"t": 10**9, "u": 0}, "b": {"t": 5 * 10**9, "u": 0}}
+    with pytest.raises(IngestersAbsent, match=r"tenant from 1970-01-01T00:00:05Z on$"):
+        await ring.source.select("t", scan)
+
+    ring.claims.by_name = {}
+    with pytest.raises(IngestersAbsent, match="etcd or the bucket cannot be read"):
+        await ring.source.select("t", scan)
+
+
 async def test_unknown_claims_include_everything(ring):
     ring.missing, ring.claims.by_name = "ab", {"b": {"t": 0}}
     assert [await ring.works("t"), await ring.works("u")] == [False, True]
@@ -164,8 +175,10 @@ async def test_partial_read_has_what_is_there_and_names_the_absent(ring, missing
 
     assert len(found.fragments) == (missing == "a")
     (warning,) = found.missing
-    assert warning.startswith("partial response: ")
-    assert warning.endswith("these ingesters are absent: a, b")
+    assert warning == (
+        "partial response: entries may be missing from 1970-01-01T00:00:00Z on, "
+        "because these ingesters are absent: a, b"
+    )
     assert (spared.missing, await ring.works("t")) == ((), False)
 
 
@@ -242,8 +255,8 @@ async def test_status_names_the_affected_tenants_and_from_when(ring, monkeypatch
     assert (found.absent, found.tenants_count) == (("a", "b"), 8)
     assert [(t.tenant, int(t.from_ns)) for t in found.tenants] == [*both.items()][1:7]
     assert str(found).startswith(
-        "Queries of 8 tenants fail if they reach 1970-01-01T00:00:01Z or later: "
-        "t1, t2, t3, t4, t5 and 3 more."
+        "Queries of 8 tenants fail if they reach unflushed entries, from "
+        "1970-01-01T00:00:01Z at the earliest: t1, t2, t3, t4, t5 and 3 more."
     )
     ring.claims.by_name = {}
     assert (await status.affected(["b"])).is_everyone
