@@ -63,9 +63,8 @@ def lose_replicas(world, rng, *, how, count, settled=0, etcd="up"):
         raise NotPossible
     snapshot = world.etcd.kv.snapshot()
     _query_all(world, querier)  # it caches its listings of the index
-    for node in absent if etcd == "cut" else ():
-        cut = partial(faults.partition, node=node.number, of="etcd", seconds=150)
-        world.in_background(partial(cut, world, rng))
+    if etcd == "cut":
+        _cut_from_etcd(world, rng, absent)
     _use(world, rng)
     if etcd == "restored_early":
         _restore(world, snapshot)
@@ -83,6 +82,40 @@ def lose_replicas(world, rng, *, how, count, settled=0, etcd="up"):
         if etcd == "up":
             SCHEDULER.sleep(rng.choice((SPARED_S, 70)))
             _check_spared(world, rng, querier, absent)
+    end_steps(world)
+
+
+@step(
+    0.3,
+    fits=in_cluster,
+    is_exclusive=True,
+    how=("kill", "pause", "partition"),
+    after=("push", "flush"),
+)
+def lose_at_once(world, rng, *, how, after):
+    """Take all other ingesters away from a querier just when their claims change.
+
+    That is after a first push that they could not tell etcd, or soon after a flush.
+    """
+    heal(world)
+    _settle(world)
+    if after == "flush" and NARROWING not in world.setup.thresholds:
+        world.skip(2)  # the claims have just been narrowed
+        heal(world)
+    SCHEDULER.sleep(VOUCHED_S)
+    querier = rng.choice(world.members("querier"))
+    absent = [node for node in world.members("ingester") if node is not querier]
+    if after == "push":
+        _cut_from_etcd(world, rng, absent)
+    node = rng.choice(world.members("distributor")).number
+    operations.push(world, rng, node=node, tenant=rng.choice(TENANTS), lines=40)
+    if after == "flush":
+        _query_all(world, querier)  # it caches its listings of the index
+        for each in absent:
+            world.request(each, "POST", "/flush")
+        SCHEDULER.sleep(rng.choice((12, 12, 20, 45)))
+    with _away(world, absent, how):
+        _query_all(world, querier)
     end_steps(world)
 
 
@@ -113,6 +146,13 @@ def claim_in_outage(world, rng, *, down):
 def _query_all(world: World, querier: Node) -> None:
     for tenant in world.tenants.values():
         check_query(world, querier, tenant, all_of(world))
+
+
+def _cut_from_etcd(world: World, rng: random.Random, nodes: list[Node]) -> None:
+    for node in nodes:
+        cut = partial(faults.partition, node=node.number, of="etcd", seconds=150)
+        world.in_background(partial(cut, world, rng))
+    SCHEDULER.sleep(0.1)
 
 
 def _settle(world: World) -> None:

@@ -89,7 +89,7 @@ THEMES = {
     ),
     "absences": Theme(
         nodes=(2, 3, 3, 4, 4, 5),
-        kinds=("lose_replicas", "claim_in_outage"),
+        kinds=("lose_replicas", "lose_at_once", "claim_in_outage"),
         factors=(1, 1, 2, 3, 3, 3),
         eager_share=0.3,
     ),
