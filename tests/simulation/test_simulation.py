@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 import time
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
@@ -31,11 +32,14 @@ def simulate(*arguments):
 
 def test_fixed_seeds_find_no_failure(nightly):
     """A new step changes what seeds draw; if coverage is lost, choose other seeds."""
-    status, text, summary = simulate("--seeds", "40-69" if nightly else "55-56")
+    reached = Counter()
+    for seeds in ["40-69"] if nightly else [0, 347]:
+        status, text, summary = simulate("--seeds", seeds)
+        assert (status, summary["failures"], text) == (0, 0, "")
+        reached += summary["reached"]
 
-    assert (status, summary["failures"], text) == (0, 0, "")
-    assert summary["reached"]["responses compared"] > 100
-    assert summary["reached"].keys() >= {
+    assert reached["responses compared"] > 100
+    assert reached.keys() >= {
         "replicas: 1",
         "replicas: 3",
         "disk lost within the tolerance",
