@@ -74,7 +74,7 @@ class FakeRing:
 
 class NoProblems:
     async def overview(self):
-        return overview_of(ClusterStatus(), (), Answers({}, {}))
+        return overview_of(ClusterStatus(), (), Answers({}, {}), affected=None)
 
 
 class FakeShutdown:

@@ -20,7 +20,7 @@ RING = ring_of(
 
 
 def overview(**status):
-    return overview_of(ClusterStatus(**status), (), Answers({}, {}))
+    return overview_of(ClusterStatus(**status), (), Answers({}, {}), affected=None)
 
 
 HEALTHY = overview()
