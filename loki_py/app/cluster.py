@@ -4,7 +4,7 @@ Each part gets all that it needs as arguments, from parts that were constructed 
 """
 
 import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from loki_py.app.base import Base
@@ -184,28 +184,7 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
         headers=rings.claim_headers,
         withdrawal=withdrawal,
     )
-    replicas = Replicas(
-        sink=ReplicatedSink(
-            ring, routing.router, client_of, config.ingester_client, base.registry
-        ),
-        source=ReplicatedSource(
-            ring,
-            client_of,
-            base.clock,
-            claims=claims,
-            replication_factor=placement.replication_factor,
-            zone_aware=placement.zone_aware,
-            own_id=base.instance_id if own else "",
-        ),
-        feed=ReplicatedFeed(
-            ring,
-            client_of,
-            claims=claims,
-            replication_factor=placement.replication_factor,
-            zone_aware=placement.zone_aware,
-        ),
-        copies=ReplicatedCopies(ring, client_of),
-    )
+    replicas = _replicas_of(base, rings, routing, client_of, claims)
     repairer = Repairer(
         ring,
         own.holder if own else None,
@@ -228,4 +207,36 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
         repairer=repairer,
         own=own,
         membership=membership_of(base, rings, own, replicas.sink) if own else None,
+    )
+
+
+def _replicas_of(
+    base: Base,
+    rings: ProcessRings,
+    routing: Routing,
+    client_of: Callable[[InstanceDesc], ServedIngester],
+    claims: ClaimReader,
+) -> Replicas:
+    ring, placement = rings.ingesters, rings.ingesters.settings.placement
+    return Replicas(
+        sink=ReplicatedSink(
+            ring, routing.router, client_of, base.config.ingester_client, base.registry
+        ),
+        source=ReplicatedSource(
+            ring,
+            client_of,
+            base.clock,
+            claims=claims,
+            replication_factor=placement.replication_factor,
+            zone_aware=placement.zone_aware,
+            own_id=base.instance_id if "ingester" in base.roles else "",
+        ),
+        feed=ReplicatedFeed(
+            ring,
+            client_of,
+            claims=claims,
+            replication_factor=placement.replication_factor,
+            zone_aware=placement.zone_aware,
+        ),
+        copies=ReplicatedCopies(ring, client_of),
     )
