@@ -205,7 +205,7 @@ def tail(world, _rng, *, node, tenant, seconds):
     shown = Counter(ID.search(line.encode())[0].decode() for line in lines)
     world.note(f"  tail of {tenant}: {shown.total()} lines")
     # If the client repeats a push, a tail may show its lines again.
-    allowed = Counter({e.id: model.sendings[e] for e in model.sent.values()})
+    allowed = Counter(entry.id for entry in model.sendings.elements())
     if extra := shown - allowed:
         raise Violation(f"a tail has lines too often: {tenant}: {some_of(extra)}")
     if not is_complete:
