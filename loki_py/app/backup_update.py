@@ -97,8 +97,9 @@ def update(
     journals = _journals_of(sources)
     comparison = Comparison(staging := Staging(target, on_file), former)
     added = set[str]()
-    for key, is_added in _records(journals, OBJECTS):
-        (added.add if is_added else added.discard)(key)
+    for name in (OBJECTS, "blocks"):
+        for key, is_added in _records(journals, name):
+            (added.add if is_added else added.discard)(key)
     _stage(staging, sources)
     comparison.check()
     gone = _gone(comparison, added, journals, manifest)
@@ -140,7 +141,8 @@ def _gone(
     The store records a removal first, so now its journals have all that we have seen.
 
     Args:
-        added: the objects that it had before the files were staged, by its journal.
+        added: the objects and block files that it had before the files were staged, by
+            its journals.
     """
 
     def removed(name: str) -> Iterator[str]:

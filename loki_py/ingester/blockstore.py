@@ -6,7 +6,7 @@ Owns one folder:
     <ulid>.flushed             a tenant's entries of the files with these ids are in
                                these packs (docs/formats/flushed.md)
     *.damaged                  files that could not be read; see `damaged_files`
-    .journal/                  the block files that were deleted; see `storage.journal`
+    .journal/                  which block files came and went; see `storage.journal`
 
 A tenant's part of a file goes through three states: *unflushed*; *hot*, flushed but
 retained because reading it needs no decompression; *dropped*. Parts that were flushed
@@ -238,6 +238,7 @@ class BlockStore:
         name = f"{header.generation:0{_GENERATION_DIGITS}d}-{header.file_id}"
         path = self._folder / f"{name}{BLOCKS_SUFFIX}"
         write_durably(path, buffers)
+        journal.note_added(self._folder, path.name)
         return open_file(path)
 
     def write_record(self, record: FlushRecord) -> None:

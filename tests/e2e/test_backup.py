@@ -92,3 +92,23 @@ def test_lost_local_files_are_named_and_their_lines_stay_in_the_backup(tmp_path)
         with Api(restored.port) as api:
             found = api.lines('{app="a"}', start_ns=start_ns, end_ns=start_ns + 3)
     assert found == pairs
+
+
+def test_segment_stays_in_the_backup_if_its_new_block_file_is_lost(tmp_path):
+    with Server({}) as server:
+        command = command_of(server, tmp_path / "data")
+        server.start()
+        with Api(server.port) as api:
+            api.push([({"app": "a"}, [(time.time_ns(), "line")])])
+        subprocess.run(command, check=True, capture_output=True)
+        segments = {path: path.read_bytes() for path in tmp_path.glob("data/wal/*.wal")}
+        server.stop()
+        [block_file] = server.data.glob("blocks/*.blocks")
+        block_file.unlink()
+
+        done = subprocess.run(command, capture_output=True, text=True)
+
+    assert done.returncode == 1
+    assert f"blocks/{block_file.name} is missing" in done.stderr
+    assert segments
+    assert {path: path.read_bytes() for path in segments} == segments
