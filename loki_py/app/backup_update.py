@@ -106,6 +106,8 @@ def update(
     losses = comparison.losses(gone, names)
     # A first backup does not repeat the losses that the index no longer shows.
     known = {*manifest.accepted} if manifest else gone - {*comparison.indexed_packs()}
+    if copies := set(filter(is_block_file, gone & former)):
+        known |= copies - comparison.unflushed_block_files()  # packs have their entries
     new = {place: text for place, text in losses.items() if place not in known}
     for name in names:
         if sources[name].is_dir():
