@@ -210,16 +210,21 @@ class Cutter:
         """Cut sealed generations until stopped; a cut in progress is completed."""
         while True:
             self._sealed.clear()
-            while self._state.sealed and await self._try_cut():
+            while (self._state.sealed or self.last_error) and await self._try_cut():
                 pass
             if self._stopping:
                 return
             await self._sealed.wait()
 
     async def _try_cut(self) -> bool:
-        """Cut the oldest sealed generation; return whether to continue at once."""
+        """Cut the oldest sealed generation, if any, and delete what the WAL can spare.
+
+        Returns whether to continue at once.
+        """
         try:
-            await self._cut(self._state.sealed[0])
+            if self._state.sealed:
+                await self._cut(self._state.sealed[0])
+            await self.delete_cut_segments()
         except Exception as error:
             self._metrics.cut_failures.inc()
             if not isinstance(error, OSError):
@@ -250,7 +255,6 @@ class Cutter:
             self._complete_cut(generation, local, result)
         self._freed.set()
         self._freed = asyncio.Event()
-        await self.delete_cut_segments()
 
     def open_replayed(self, generation: Generation) -> None:
         """Make the last generation of the WAL replay the open generation.

@@ -20,8 +20,10 @@ from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
 from loki_py.errors import DataUnreadable, DurabilityFailed, NotReady
 from loki_py.index.files import decode_index_file
+from loki_py.ingester import cutter
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
+from loki_py.ingester.wal import log
 from loki_py.ingester.wal.segment_file import Disk
 from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch
 from loki_py.model.labels import LabelSet
@@ -213,6 +215,27 @@ async def test_generations_are_cut_by_size_and_wal_segments_deleted(tmp_path):
         assert await rows_of(ingester) == expected(rig, *rows)
         while len(list((tmp_path / "wal").glob("*.wal"))) > 1:  # noqa: ASYNC110 - no event for it
             await asyncio.sleep(0.01)
+
+
+async def test_segment_that_cannot_be_deleted_is_retried_without_a_further_cut(
+    tmp_path, monkeypatch
+):
+    errors, delete = [OSError("I/O error")], log.delete_covered
+
+    def fail_once(*arguments):
+        if errors:
+            raise errors.pop()
+        delete(*arguments)
+
+    monkeypatch.setattr(cutter, "RETRY_SECONDS", 0)
+    rig = IngesterRig(tmp_path, head_bytes_max=1)
+    async with rig.ingester() as ingester, asyncio.timeout(10):
+        monkeypatch.setattr(log, "delete_covered", fail_once)
+        await ingester.push(group_of("t", rig.batch((0, 1, "line"))))
+        while errors or ingester.disk_error or any(tmp_path.glob("wal/*.wal")):  # noqa: ASYNC110 - no event for it
+            await asyncio.sleep(0.01)
+
+        assert await rows_of(ingester) == expected(rig, (0, 1, "line"))
 
 
 async def test_duplicates_are_stored_once(tmp_path):
