@@ -4,7 +4,10 @@
             --members 12             a ring with etcd; replication factor --replicas (3)
             --agents 40 --lines 5 --tenants 50 --format otlp
             --agents 1000 --period 10 --tenants 100 --unequal
-            --seconds 300            duration of `idle`, `agents`, `panels` and `merge`
+            --readers 2              further members that only serve the queries
+            --tails 50 --dashboards 2 --refresh 1 --range 900
+            --seconds 300            duration of the phases that are no bursts
+            --calls                  count Python calls instead of measuring time
             --phases agents,panels   only some of the phases
             --program PATH           the `loki-py` of another version
             --loki URL PID           an empty Loki; give it once for each member
@@ -16,6 +19,7 @@ describes the method.
 
 import argparse
 import asyncio
+import collections
 import contextlib
 import itertools
 import json
@@ -24,27 +28,43 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import numpy as np
 import uvloop
 
 from bench.support.connections import Connection, Request
-from bench.support.live_costs import counters_of, etcd_costs, push_costs, resources
+from bench.support.live_costs import (
+    counters_of,
+    counting_calls,
+    etcd_costs,
+    push_costs,
+    resources,
+)
 from bench.support.live_pushes import Pusher, connections_to, summary_of
+from bench.support.live_tails import tailing
 from bench.support.live_targets import targets_of
 from bench.support.options import add_server_options, some_of
 from bench.support.server import Server, settled_cpu_s_of
 from bench.support.stores import Loki, Store
-from bench.workloads.agents import DASHBOARD_S, PANELS, Agents, count_query, tenants_of
+from bench.workloads.agents import (
+    DASHBOARD_S,
+    PANELS,
+    PIPELINES,
+    Agent,
+    Agents,
+    count_query,
+    tenants_of,
+)
 from bench.workloads.bodies import FORMATS
 from bench.workloads.mixed_logs import NS_PER_S
 from launcher.etcd import Etcd
 
 PHASES = (
-    "idle", "agents", "panels", "most_panels", "most_pushes", "half_load", "merge",
-    "overload",
+    "idle", "agents", "tails", "dashboards", "panels", "most_panels", "scans",
+    "most_pushes", "half_load", "merge", "overload",
 )  # fmt: skip
 CLIENTS, OVERLOAD_CLIENTS = 48, 192
 """The number of concurrent connections in the phases `most_pushes` and `overload`."""
@@ -57,19 +77,29 @@ IDLE_S_MIN = 30
 """The shortest `idle` phase; it must span several heartbeats."""
 BURST_S = 8
 """The duration of `most_panels`, `most_pushes`, `half_load` and `overload`."""
+SCANS = 5
+"""How often the phase `scans` requests each panel."""
 BURST_PUSHES_MAX, BURST_LINES_MAX = 25_000, 1_000_000
 """The most pushes and lines prebuilt for a burst; it ends when they run out."""
+COUNTED_ROUNDS = 10
+"""How often `--calls` repeats an operation; it reports the median."""
+QUIET_S = 0.3
+"""How long `--calls` waits for the work that follows an operation."""
 STARTING_MAX = 4
 """How many members start at the same time."""
+TAILS_LIMIT = "limits_config.max_concurrent_tail_requests"
 HOUSEKEEPING = ("cuts", "flushes", "merges")
 REPORTED_OPTIONS = (
-    "members", "replicas", "agents", "period", "lines", "tenants", "unequal", "format",
-    "seed",
+    "members", "replicas", "readers", "agents", "period", "lines", "tenants", "unequal",
+    "format", "seed",
 )  # fmt: skip
 
 
 class Run:
-    """Runs the benchmark phases against one store, whose processes are `nodes`."""
+    """Runs the benchmark phases against one store, whose processes are `nodes`.
+
+    The last `args.readers` of them get the queries and tails, the others the pushes.
+    """
 
     def __init__(
         self, args: argparse.Namespace, nodes: Sequence[Store], etcd: Etcd | None
@@ -86,13 +116,15 @@ class Run:
             form=args.format,
             start_ns=self._start_ns,
         )
-        self._pusher = Pusher(nodes)
+        self._pusher = Pusher(nodes[: args.members])
+        self._readers = nodes[args.members :] or nodes
         self._most_pushes_per_s = 0.0
         self.records: list[dict] = []
 
     async def run(self) -> None:
         for phase in PHASES:
-            if phase in self._args.phases:
+            is_ours = self._nodes[0].name == Store.name
+            if phase in self._args.phases and (is_ours or phase != "scans"):
                 self._report(phase, **await getattr(self, f"_{phase}_phase")())
             if phase == "idle":  # only this phase has an empty store
                 await self._history()
@@ -161,7 +193,20 @@ class Run:
             figures.update(await self._push_live())
         return figures
 
-    async def _refresh(self, connections: Sequence[Connection]) -> dict[str, float]:
+    async def _tails_phase(self) -> dict[str, object]:
+        queries = self._agents.tails(self._args.tails)
+        async with tailing(self._readers, queries) as tailed:
+            with resources(self._nodes) as figures:
+                figures.update(await self._push_live())
+        return figures | tailed
+
+    def _panels(self, number: int = 0) -> dict[str, Request]:
+        now_ns = time.time_ns()
+        return self._agents.dashboard(now_ns, number=number, range_s=self._args.range)
+
+    async def _refresh(
+        self, connections: Sequence[Connection], number: int = 0
+    ) -> dict[str, float]:
         """Request all panels concurrently; return each panel's latency in ms."""
         begin_s = time.monotonic()
 
@@ -170,23 +215,34 @@ class Run:
                 raise RuntimeError(f"empty result: {query.data[:300]}")
             return (time.monotonic() - begin_s) * 1e3
 
-        panels = self._agents.dashboard(time.time_ns())
+        panels = self._panels(number)
         times_ms = await asyncio.gather(*map(panel, connections, panels.values()))
         return dict(zip(panels, times_ms, strict=True))
 
     async def _panels_phase(self) -> dict[str, object]:
-        async def refreshes() -> list[dict[str, float]]:
-            times, begin_s = [], time.monotonic()
-            for due_s in range(1, self._args.seconds, REFRESH_S):
+        return await self._watched(1, REFRESH_S)
+
+    async def _dashboards_phase(self) -> dict[str, object]:
+        return await self._watched(self._args.dashboards, self._args.refresh)
+
+    async def _watched(self, count: int, refresh_s: float) -> dict[str, object]:
+        """Push while dashboards refresh; they are spread evenly over the interval."""
+        times: list[dict[str, float]] = []
+
+        async def refresh_all(number: int, connections: Sequence[Connection]) -> None:
+            begin_s = time.monotonic() + refresh_s * number / count
+            for due_s in np.arange(1, self._args.seconds, refresh_s):
                 if (wait_s := begin_s + due_s - time.monotonic()) > 0:
                     await asyncio.sleep(wait_s)
-                    times.append(await self._refresh(connections))
-            return times
+                    times.append(await self._refresh(connections, number))
 
-        with connections_to(self._nodes, PANELS) as connections:
-            first = await self._refresh(connections)
+        with connections_to(self._readers, count * PANELS) as every:
+            own = [every[n * PANELS :][:PANELS] for n in range(count)]
+            first, *_ = [await self._refresh(each, n) for n, each in enumerate(own)]
             with resources(self._nodes) as figures:
-                latencies, times = await asyncio.gather(self._push_live(), refreshes())
+                refreshes = itertools.starmap(refresh_all, enumerate(own))
+                latencies, *_ = await asyncio.gather(self._push_live(), *refreshes)
+        figures["panels_per_s"] = len(times) * PANELS / figures["seconds"]
         by_panel = {n: round(statistics.median(t[n] for t in times), 1) for n in first}
         return figures | latencies | {
             "panel_ms": statistics.median(ms for each in times for ms in each.values()),
@@ -196,7 +252,7 @@ class Run:
 
     async def _most_panels_phase(self) -> dict[str, float]:
         count = 0
-        with connections_to(self._nodes, PANELS) as connections:
+        with connections_to(self._readers, PANELS) as connections:
             await self._refresh(connections)
             end_s = time.monotonic() + BURST_S
             with resources(self._nodes) as figures:
@@ -205,6 +261,48 @@ class Run:
         per_s = count / figures["seconds"]
         cpu_ms = figures["cores"] / per_s * 1e3
         return figures | {"panels_per_s": per_s, "cpu_ms_per_panel": cpu_ms}
+
+    async def _scans_phase(self) -> dict[str, float]:
+        """Request the panels one after the other, and let no cache serve them."""
+        with (
+            connections_to(self._readers, 1) as [connection],
+            resources(self._nodes) as figures,
+        ):
+            for query in [*self._panels().values()] * SCANS:
+                await connection.send(query.uncached())
+        cpu_s = figures["cores"] * figures["seconds"]
+        return figures | {"cpu_ms_per_scan": cpu_s / PANELS / SCANS * 1e3}
+
+    async def count_calls(self, calls: Callable[[], int]) -> None:
+        """Report the Python calls of single operations, less those of an idle store."""
+        agents, counts = self._agents, collections.defaultdict(list)
+
+        async def count(name: str, work: Awaitable[object]) -> None:
+            before = calls()
+            await work
+            await asyncio.sleep(QUIET_S)
+            counts[name].append(calls() - before)
+
+        def push(some: Sequence[Agent]) -> Awaitable[object]:
+            return self._pusher.push_all(
+                [agents.push(a, time.time_ns()) for a in some], 1
+            )
+
+        await self._history()
+        tails = agents.tails(len(PIPELINES))
+        async with tailing(self._readers, tails):
+            for agent in agents.all[: len(tails)] * COUNTED_ROUNDS:
+                await count("tailed_push", push([agent]))
+        with connections_to(self._readers, 1) as [connection]:
+            for _ in range(COUNTED_ROUNDS):
+                await count("idle", asyncio.sleep(0))
+                await push(agents.all)
+                await count("push", push(agents.all[:1]))
+                for name, query in self._panels().items():
+                    await count(name, connection.send(query))
+        idle = min(counts.pop("idle"))
+        medians = {n: round(statistics.median(of)) - idle for n, of in counts.items()}
+        self._report("calls", **medians)
 
     async def _burst(self, clients: int, *, may_refuse: bool) -> dict[str, object]:
         most = min(BURST_PUSHES_MAX, BURST_LINES_MAX // self._args.lines)
@@ -243,7 +341,7 @@ class Run:
     async def _wrong_counts(self) -> str:
         """Describe the first mismatch of stored and acknowledged line counts."""
         times = {"start_ns": self._start_ns, "end_ns": time.time_ns()}
-        with connections_to(self._nodes, 1) as [connection]:
+        with connections_to(self._readers, 1) as [connection]:
             for tenant, sent in self._pusher.sent.items():
                 body = await connection.send(count_query(tenant, **times))
                 result = json.loads(body)["data"]["result"]
@@ -256,14 +354,19 @@ class Run:
 
 
 @contextlib.contextmanager
-def started(args: argparse.Namespace) -> Iterator[tuple[list[Store], Etcd | None]]:
+def started(
+    args: argparse.Namespace, readers: int = 0
+) -> Iterator[tuple[list[Store], Etcd | None]]:
     """Start this store as one process, or as a ring whose members share a directory."""
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="live-")))
-        etcd = stack.enter_context(Etcd(folder / "etcd")) if args.members > 1 else None
+        count = args.members + readers
+        etcd = stack.enter_context(Etcd(folder / "etcd")) if count > 1 else None
         servers = []
-        for number in range(args.members):
-            settings = {"auth_enabled": "true"}
+        for number in range(count):
+            settings = {"auth_enabled": "true", TAILS_LIMIT: "0"}
+            if readers:
+                settings["target"] = "write" if number < args.members else "read"
             if etcd is not None:
                 name, chunks = f"node-{number}", folder / "chunks"
                 settings |= etcd.member_settings(name, args.replicas)
@@ -279,6 +382,12 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--members", type=int, help="default: --replicas, or 1")
     parser.add_argument("--replicas", type=int, help="default: --members, at most 3")
+    parser.add_argument("--readers", type=int, default=0, help="beside the members")
+    parser.add_argument("--tails", type=int, default=50)
+    parser.add_argument("--dashboards", type=int, default=2)
+    parser.add_argument("--refresh", type=int, default=1, metavar="SECONDS")
+    parser.add_argument("--range", type=int, default=DASHBOARD_S, metavar="SECONDS")
+    parser.add_argument("--calls", action="store_true", help="count Python calls")
     parser.add_argument("--agents", type=int, default=100)
     parser.add_argument("--lines", type=int, default=20, help="lines per push")
     parser.add_argument("--period", type=int, default=1, help="seconds between pushes")
@@ -292,10 +401,17 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--phases", **some_of(*PHASES))
     add_server_options(parser)
     parser.add_argument("--loki", nargs=2, action="append", metavar=("URL", "PID"))
-    args = parser.parse_args()
-    for name in ("members", "replicas", "agents", "lines", "period", "tenants"):
-        if (value := getattr(args, name)) is not None and value < 1:
-            parser.error(f"--{name} is {value}; minimum is 1")
+    return _checked(parser, parser.parse_args())
+
+
+def _checked(
+    parser: argparse.ArgumentParser, args: argparse.Namespace
+) -> argparse.Namespace:
+    counts = "members", "replicas", "agents", "lines", "tenants", "tails", "dashboards"
+    for name in (*counts, "period", "refresh", "range", "readers"):
+        least = 0 if name == "readers" else 1
+        if (value := getattr(args, name)) is not None and value < least:
+            parser.error(f"--{name} is {value}; minimum is {least}")
     args.members = args.members or args.replicas or 1
     args.replicas = args.replicas or min(args.members, 3)
     if args.replicas > args.members:
@@ -310,8 +426,8 @@ def arguments() -> argparse.Namespace:
         parser.error(f"--seconds is {args.seconds}; a refresh needs at least 2")
     if "half_load" in args.phases and "most_pushes" not in args.phases:
         parser.error("half_load needs most_pushes")
-    if args.loki and len(args.loki) != args.members:
-        parser.error("give --loki once for each member")
+    if args.loki and len(args.loki) != args.members + args.readers:
+        parser.error("give --loki once for each member, and then for each reader")
     return args
 
 
@@ -327,7 +443,11 @@ def main() -> int:
     args = arguments()
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # one per agent
-    with started(args) as (nodes, etcd):
+    if args.calls:
+        with counting_calls() as calls, started(args, args.readers) as (nodes, etcd):
+            uvloop.run(Run(args, nodes, etcd).count_calls(calls))
+        return 0
+    with started(args, args.readers) as (nodes, etcd):
         records = measured(args, nodes, etcd)
     has_problem = any(record.get("problem") for record in records)
     if args.loki:

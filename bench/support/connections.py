@@ -36,6 +36,12 @@ class Request(NamedTuple):
         head += f"Content-Type: {content_type}\r\nContent-Length: {len(body)}\r\n\r\n"
         return cls(head.encode() + body, tenant, lines)
 
+    def uncached(self) -> Self:
+        head, _, rest = self.data.partition(b"\r\n")
+        return self._replace(
+            data=b"\r\n".join([head, b"Cache-Control: no-cache", rest])
+        )
+
 
 def _head(method: str, target: str, tenant: str) -> str:
     return (

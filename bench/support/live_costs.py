@@ -1,9 +1,14 @@
 """Measure what a phase of `live.py` costs the members of a store."""
 
 import contextlib
+import os
 import re
+import sys
+import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from unittest import mock
 
 import numpy as np
 
@@ -105,3 +110,17 @@ def etcd_costs(endpoint: str, members: int) -> Iterator[dict]:
     seconds, writes, grown_bytes = counters() - before
     figures["etcd_writes_per_member_s"] = writes / members / seconds
     figures["etcd_mb_per_member_day"] = grown_bytes / 1e6 / members / seconds * 86_400
+
+
+@contextlib.contextmanager
+def counting_calls() -> Iterator[Callable[[], int]]:
+    """Count the Python calls of all servers that start in this block."""
+    counter = Path(__file__).with_name("call_counter")
+    with (
+        tempfile.TemporaryDirectory(prefix="calls-") as folder,
+        mock.patch.dict(os.environ, PYTHONPATH=str(counter), LIVE_CALLS=folder),
+    ):
+        yield lambda: sum(
+            int.from_bytes(path.read_bytes(), sys.byteorder)
+            for path in Path(folder).iterdir()
+        )

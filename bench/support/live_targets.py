@@ -9,7 +9,7 @@ class Target(NamedTuple):
 
     Attributes:
         ratio: how the figure is compared with Loki's: "of Loki's", "times as fast as
-            Loki". Or "of most_pushes", our own figure there; "" for an absolute target.
+            Loki". Or "of" a phase, our own figure there; "" for an absolute target.
         must, aim: the required value and the goal. Higher is better if `aim` is above
             `must`.
     """
@@ -22,10 +22,15 @@ class Target(NamedTuple):
 
 
 OF_LOKIS, AS_FAST = "of Loki's", "times as fast as Loki"
-OF_MOST = "of most_pushes"
+OF_MOST, OF_AGENTS = "of most_pushes", "of agents"
 TARGETS = (
     Target("idle", "etcd_mb_per_member_day", "", 5, 0),
-    Target("agents", "cores", OF_LOKIS, 1.5, 0.75),
+    Target("agents", "cores", OF_LOKIS, 1.25, 0.75),
+    Target("tails", "cores", OF_LOKIS, 1.5, 1),
+    Target("tails", "push_ms", OF_AGENTS, 2, 1.2),
+    Target("dashboards", "cores", OF_LOKIS, 0.75, 0.4),
+    Target("dashboards", "panel_ms", OF_LOKIS, 1, 0.3),
+    Target("dashboards", "push_ms", OF_AGENTS, 2, 1.2),
     Target("agents", "push_ms", "", 10, 5),
     Target("most_pushes", "pushes_per_s", OF_LOKIS, 1, 2),
     Target("most_pushes", "event_loop_share", "", 0.5, 0.25),
@@ -37,18 +42,22 @@ TARGETS = (
     Target("half_load", "push_p99_ms", "", 50, 0),
     Target("half_load", "memory_mib", "", 500e6 / 2**20, 0),
 )
+MUST_IN_A_RING = {("tails", "cores"): 2, ("dashboards", "panel_ms"): 0.5}
 
 
 def targets_of(records: Sequence[dict]) -> Iterator[dict]:
     """Yield a record for each target that was measured."""
     found = {(record["store"], record["measured"]): record for record in records}
     for phase, figure, ratio, must, aim in TARGETS:
-        compared = ("this", "most_pushes") if ratio == OF_MOST else ("loki", phase)
+        is_own = ratio in {OF_MOST, OF_AGENTS}
+        compared = ("this", ratio.removeprefix("of ")) if is_own else ("loki", phase)
         ours, other = found.get(("this", phase), {}), found.get(compared, {})
         if figure not in ours or (ratio and not other.get(figure)):
             continue
         if figure == "event_loop_share" and ours["members"] > 1:
             continue
+        if ours["members"] > 1:
+            must = MUST_IN_A_RING.get((phase, figure), must)  # noqa: PLW2901
         value = ours[figure] / other[figure] if ratio else ours[figure]
         value = 1 / value if ratio == AS_FAST else value
         yield {

@@ -22,7 +22,9 @@ POOL_MEGABYTES = 30
 
 PANELS = 6
 DASHBOARD_S = 15 * 60
-STEP_S = 10
+POINTS = 90
+PIPELINES = "", ' |~ "(?i)error|[0-4]ms|[0-4]\\\\b"', " | json"
+"""The tails take turns with these."""
 PUSH_PATHS = {"otlp": "/otlp/v1/logs"}
 
 
@@ -152,11 +154,37 @@ class Agents:
         is_otlp = self._form == "otlp"
         return RESOURCE_ATTRIBUTES[name].replace(".", "_") if is_otlp else name
 
-    def dashboard(self, now_ns: int, tenant: str = "") -> dict[str, Request]:
-        """Return the requests of the panels; by default for the first tenant."""
-        tenant, namespace = tenant or self.tenants[0], self._watched.labels["namespace"]
+    def tails(self, count: int) -> list[tuple[str, str]]:
+        """Return the tenant and query of tails that each follow one agent's pods."""
+        agents, pipelines = itertools.cycle(self.all), itertools.cycle(PIPELINES)
+        found = []
+        for agent, pipeline in itertools.islice(
+            zip(agents, pipelines, strict=True), count
+        ):
+            pods = "|".join(pod.labels["pod"] for pod in agent.pods)
+            found.append(
+                (agent.tenant, f'{{{self._label("pod")}=~"{pods}"}}{pipeline}')
+            )
+        return found
+
+    def dashboard(
+        self,
+        now_ns: int,
+        tenant: str = "",
+        *,
+        number: int = 0,
+        range_s: int = DASHBOARD_S,
+    ) -> dict[str, Request]:
+        """Return the requests of the panels; by default for the first tenant.
+
+        Dashboards with different numbers show different namespaces.
+        """
+        tenant = tenant or self.tenants[0]
+        first = LIVE_NAMESPACES.index(self._watched.labels["namespace"])
+        namespace = LIVE_NAMESPACES[(first + number) % len(LIVE_NAMESPACES)]
+        step_s = max(range_s // POINTS, 1)
         selector = f'{{{self._label("namespace")}="{namespace}"}}'
-        field, step = self._workload.schemas["nested"].label, f"[{STEP_S}s]"
+        field, step = self._workload.schemas["nested"].label, f"[{step_s}s]"
         queries = {
             "volume": "sum by (level, detected_level) "
             f"(count_over_time({selector} | drop __error__ {step}))",
@@ -169,9 +197,9 @@ class Agents:
             "quantile": f"quantile_over_time(0.99, {selector} | json | unwrap "
             f'{field("duration")} | __error__="" [1m]) by (service_name)',
         }
-        times = {"start": now_ns - DASHBOARD_S * NS_PER_S, "end": now_ns}
+        times = {"start": now_ns - range_s * NS_PER_S, "end": now_ns}
         return {
-            name: _get(tenant, "query_range", query=q, step=STEP_S, limit=1000, **times)
+            name: _get(tenant, "query_range", query=q, step=step_s, limit=1000, **times)
             for name, q in queries.items()
         }
 
