@@ -24,8 +24,8 @@ from loki_py.distributor.metrics import (
     Sender,
 )
 from loki_py.distributor.preparation import Preparation, Received, parts_of
-from loki_py.distributor.refusal_log import NO_ORIGIN, Origin
 from loki_py.distributor.refusals import Refusals
+from loki_py.distributor.sender import NO_ORIGIN, Origin
 from loki_py.errors import RequestRejected
 from loki_py.model.backfill import RETENTION, BackfillResult
 from loki_py.model.batch import EntryBatch

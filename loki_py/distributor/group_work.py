@@ -8,7 +8,7 @@ Pure.
 """
 
 from collections.abc import Hashable, Sequence
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeAlias
 
 from loki_py.config.limits import Limits
 from loki_py.distributor.preparation import (
@@ -19,6 +19,7 @@ from loki_py.distributor.preparation import (
     rules_of,
 )
 from loki_py.distributor.rate_limits import BodyKey
+from loki_py.distributor.sender import Sender
 from loki_py.model.batch import EntryBatch
 from loki_py.model.joined_batch import JoinedBatch, NotJoinable, check_distinct_names
 from loki_py.wire.bodies import Decoder, PlainBody
@@ -83,10 +84,14 @@ class RawBody(Protocol):
 class QueuedPush(NamedTuple):
     """A push, with its tenant's limits and its arrival time."""
 
-    tenant: str
+    sender: Sender
     source: RawBody | EntryBatch
     limits: Limits
     now_ns: int
+
+
+Outcome: TypeAlias = tuple[Sequence[int], Sequence[Prepared] | Exception]
+"""The positions of some pushes, and their error or their parts of one joined batch."""
 
 
 class _Opened(NamedTuple):
@@ -101,9 +106,9 @@ class GroupWork:
     def __init__(self) -> None:
         self._preparation = Preparation()
 
-    def run(self, pushes: Sequence[QueuedPush]) -> list[Prepared | Exception]:
-        """Process pushes in order, up to PART_BYTES_MAX; return their outcomes."""
-        outcomes: dict[int, Prepared | Exception] = {}
+    def run(self, pushes: Sequence[QueuedPush]) -> list[Outcome]:
+        """Process the first pushes, up to PART_BYTES_MAX; return their outcomes."""
+        outcomes: list[Outcome] = []
         joinable: dict[Hashable, list[_Opened]] = {}
         total_bytes = 0
         for position, push in enumerate(pushes):
@@ -117,7 +122,7 @@ class GroupWork:
             try:
                 plain = source.plain()
             except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
-                outcomes[position] = error
+                outcomes.append(([position], error))
                 if isinstance(error, TooLargeForGroup):
                     break  # trying to decompress it was enough work for one group
                 total_bytes += PART_BYTES_MAX // FAILED_BODIES_MAX
@@ -127,19 +132,19 @@ class GroupWork:
             joinable.setdefault(key, []).append(_Opened(position, push, plain))
             total_bytes += len(plain.data)
         for opened in joinable.values():
-            opened.sort(key=lambda each: each.push.tenant)
-            for each, result in zip(opened, self._results_of(opened), strict=True):
-                outcomes[each.position] = result
-        return [outcomes.pop(position) for position in range(len(outcomes))]
+            opened.sort(key=lambda each: each.push.sender.tenant)
+            outcomes += self._outcomes_of(opened)
+        return outcomes
 
-    def _results_of(self, opened: Sequence[_Opened]) -> Sequence[Prepared | Exception]:
+    def _outcomes_of(self, opened: Sequence[_Opened]) -> list[Outcome]:
+        positions = [each.position for each in opened]
         try:
-            return self._joined_results(opened)
+            return [(positions, self._joined_results(opened))]
         except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
             if len(opened) == 1:
-                return [error]
+                return [(positions, error)]
         half = len(opened) // 2
-        return [*self._results_of(opened[:half]), *self._results_of(opened[half:])]
+        return self._outcomes_of(opened[:half]) + self._outcomes_of(opened[half:])
 
     def _joined_results(self, opened: Sequence[_Opened]) -> Sequence[Prepared]:
         first, contents = opened[0].push, [each.content for each in opened]
@@ -156,7 +161,7 @@ class GroupWork:
             check_distinct_names(joined.batch.metadata)
         elif has_too_many_rows:
             raise TooLargeForGroup(joined.batch)
-        tenants = [each.push.tenant for each in opened]
+        tenants = [each.push.sender.tenant for each in opened]
         now_ns = max(each.push.now_ns for each in opened)
         return self._preparation.prepare(
             joined, tenants, rules_of(first.limits), now_ns

@@ -1,4 +1,4 @@
-"""Collect the pushes of all tenants into groups, and prepare one group at a time.
+"""Collect the pushes of all tenants into groups; prepare and store them together.
 
 The cost of a small push is mostly per-call overhead, which a group pays only once. A
 group has the pushes that arrived while the previous group was prepared and stored. So
@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import chain, islice, zip_longest
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 from loki_py.base.runtime.tasks import settle
 
@@ -33,36 +33,44 @@ That takes about as long as handing it to the thread and back.
 """
 
 Push = TypeVar("Push")
+Part = TypeVar("Part")
 Result = TypeVar("Result")
+_Outcome: TypeAlias = tuple[Sequence[int], Sequence[Part] | Exception]
+_Storing: TypeAlias = "asyncio.Future[Any] | None"
 
 
-class _Waiting(NamedTuple, Generic[Push, Result]):
+class Waiting(NamedTuple, Generic[Push, Result]):
+    """A queued push, and the future of its outcome."""
+
     tenant: str
     push: Push
     size_bytes: int
     done: "asyncio.Future[Result]"
 
 
-class PushGroups(Generic[Push, Result]):
+class PushGroups(Generic[Push, Part, Result]):
     """Queues pushes by tenant, and hands them to `prepare` in round-robin order.
 
     The queues are bounded by the bytes in flight, which callers reserve.
 
     Args:
         prepare: processes one or more pushes from the start of a group, and returns
-            their outcomes. The remaining pushes stay queued.
+            their outcomes; see `group_work.Outcome`. The remaining pushes stay queued.
+        store: gets pushes with their parts of one batch, and settles their futures. The
+            next group fills until the future that it returns is done.
         wait_s_max: how long a group that is being stored may hold up the next one.
     """
 
     def __init__(
         self,
-        prepare: Callable[[Sequence[Push]], Sequence[Result | Exception]],
+        prepare: Callable[[Sequence[Push]], Sequence[_Outcome[Part]]],
+        store: "Callable[[Sequence[Waiting[Push, Result]], Sequence[Part]], _Storing]",
         *,
         wait_s_max: float,
     ) -> None:
-        self._prepare, self._wait_s_max = prepare, wait_s_max
+        self._prepare, self._store, self._wait_s_max = prepare, store, wait_s_max
         self._thread = ThreadPoolExecutor(1, "pushes")
-        self._queues: dict[str, deque[_Waiting[Push, Result]]] = {}
+        self._queues: dict[str, deque[Waiting[Push, Result]]] = {}
         self._queued_bytes = 0
         self._is_busy = False  # whether a call of `_advance` will follow anyway
         self._storing: set[asyncio.Future[Any]] = set()  # of the latest group
@@ -72,18 +80,13 @@ class PushGroups(Generic[Push, Result]):
     def submit(
         self, tenant: str, push: Push, size_bytes: int
     ) -> "asyncio.Future[Result]":
-        """Queue a push; the future gets its outcome from `prepare`."""
+        """Queue a push; the future gets its error, or its result from `store`."""
         done: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._queue(_Waiting(tenant, push, size_bytes, done))
+        self._queue(Waiting(tenant, push, size_bytes, done))
         self._advance_soon()
         return done
 
-    def note_storing(self, stored: "asyncio.Future[Any]") -> None:
-        """Let the next group fill until a push of the latest group is stored."""
-        self._storing.add(stored)
-        stored.add_done_callback(self._note_stored)
-
-    def _queue(self, waiting: _Waiting[Push, Result]) -> None:
+    def _queue(self, waiting: Waiting[Push, Result]) -> None:
         self._queues.setdefault(waiting.tenant, deque()).append(waiting)
         self._queued_bytes += waiting.size_bytes
 
@@ -129,7 +132,7 @@ class PushGroups(Generic[Push, Result]):
             work.set_exception(error)
         work.add_done_callback(lambda done: self._finish(group, done.result))
 
-    def _next_group(self) -> list[_Waiting[Push, Result]]:
+    def _next_group(self) -> list[Waiting[Push, Result]]:
         """Return the first pushes, after dropping any that were cancelled."""
         rounds = zip_longest(*islice(self._queues.values(), GROUP_PUSHES_MAX))
         group = [*islice(filter(None, chain.from_iterable(rounds)), GROUP_PUSHES_MAX)]
@@ -144,20 +147,27 @@ class PushGroups(Generic[Push, Result]):
 
     def _finish(
         self,
-        group: Sequence[_Waiting[Push, Result]],
-        get_outcomes: Callable[[], Sequence[Result | Exception]],
+        group: Sequence[Waiting[Push, Result]],
+        get_outcomes: Callable[[], Sequence[_Outcome[Part]]],
     ) -> None:
         try:
             outcomes = get_outcomes()
         except Exception as error:  # noqa: BLE001  # re-raised by the waiting pushes
-            outcomes = [error] * len(group)
-        for waiting, outcome in zip(group, outcomes, strict=False):
+            outcomes = [(range(len(group)), error)]
+        for waiting in group[: sum(len(positions) for positions, _ in outcomes)]:
             # The tenant moves to the end of the line.
             queue = self._queues.pop(waiting.tenant)
             self._queued_bytes -= queue.popleft().size_bytes
             if queue:
                 self._queues[waiting.tenant] = queue
-            settle(waiting.done, outcome)
+        for positions, outcome in outcomes:
+            pushes = [*map(group.__getitem__, positions)]
+            if isinstance(outcome, Exception):
+                for waiting in pushes:
+                    settle(waiting.done, outcome)
+            elif (stored := self._store(pushes, outcome)) is not None:
+                self._storing.add(stored)
+                stored.add_done_callback(self._note_stored)
         self._storing_until_s = asyncio.get_running_loop().time() + self._wait_s_max
         self._is_busy = False
         self._advance_soon()

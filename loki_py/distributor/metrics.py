@@ -2,33 +2,18 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import NamedTuple
 
 from prometheus_client import CollectorRegistry, Counter
 
 from loki_py.base.runtime.metrics import TenantSeries
 from loki_py.cluster.protocols import Discard
 from loki_py.distributor.preparation import Received
-from loki_py.distributor.refusal_log import NO_ORIGIN, Origin, RefusalLog
+from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.distributor.refusals import LINE_TOO_LONG
+from loki_py.distributor.sender import Sender
 
 FORMAT = "loki"
 """The default push protocol."""
-
-_NS_PER_HOUR = 3_600_000_000_000
-
-
-class Sender(NamedTuple):
-    """The tenant, protocol and origin of a push, and the tenant's retention period."""
-
-    tenant: str
-    push_format: str
-    retention_ns: int
-    origin: Origin = NO_ORIGIN
-
-    def labels(self) -> tuple[str, str, str]:
-        """Return the labels `tenant`, `retention_hours` and `format`."""
-        return self.tenant, str(self.retention_ns // _NS_PER_HOUR), self.push_format
 
 
 class DistributorMetrics:

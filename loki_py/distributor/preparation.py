@@ -173,14 +173,19 @@ class Preparation:
         Raises: ValidationFailed if structured metadata has no name.
         """
         batch, is_truncated = pushes.batch, None
-        line_bytes, metadata_bytes = batch.line_bytes(), batch.metadata_bytes()
+        line_bytes, metadata_bytes = batch.line_bytes(), pushes.metadata_bytes
+        if may_have_empty := metadata_bytes is None:
+            metadata_bytes = batch.metadata_bytes()
+        assert metadata_bytes is not None
         counts = [end - start for start, end in pairwise(pushes.row_edges)]
         sizes = pushes.sums_of(line_bytes), pushes.sums_of(metadata_bytes)
         if now_ns >= limits.block_ingestion_until_ns:
             batch, is_truncated = with_lines_truncated(batch, line_bytes, limits)
         verdict = self._verdict(tenants[0], batch, metadata_bytes, limits, now_ns)
-        edges = pushes.row_edges, pushes.stream_edges
-        accepted = JoinedBatch(self._enriched(verdict, limits), *edges)
+        if may_have_empty or verdict.refused is not None:
+            verdict = replace(verdict, batch=without_empty_metadata(verdict.batch))
+        enriched = self._enriched(verdict, limits)
+        accepted = JoinedBatch(enriched, pushes.row_edges, pushes.stream_edges)
         accepted_bytes = [*map(add, *sizes)]
         reasons: list[Refusals | None] = [None] * len(pushes)
         if is_truncated is not None or verdict.refused is not None:
@@ -328,7 +333,7 @@ def with_distinct_timestamps(batch: EntryBatch) -> EntryBatch:
     return replace(batch, timestamp_ns=moved)
 
 
-def _without_empty_metadata(batch: EntryBatch) -> EntryBatch:
+def without_empty_metadata(batch: EntryBatch) -> EntryBatch:
     """Return the batch without structured metadata that has an empty value."""
     columns = {name: _with_values(each) for name, each in batch.metadata.items()}
     non_empty = {n: each for n, each in columns.items() if each.null_count < len(each)}
@@ -356,11 +361,10 @@ def with_plain_names(batch: EntryBatch) -> EntryBatch:
     """Return the batch with metadata names normalized to valid label names.
 
     If two names normalize to the same name, each entry keeps the value of the first
-    name that it has. An empty value counts as missing.
+    name that it has. No value may be empty.
 
     Raises: ValidationFailed if a name is empty.
     """
-    batch = _without_empty_metadata(batch)
     if batch.metadata_rest is None and all(map(_is_normal, batch.metadata)):
         return batch
     columns: dict[str, pa.LargeStringArray] = {}

@@ -5,14 +5,13 @@ Used on one event loop.
 
 from collections import Counter
 from collections.abc import Callable
-from ipaddress import ip_address
-from typing import NamedTuple
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.units import DAY_NS, MINUTE_NS, NS_PER_S
 from loki_py.distributor import refusals
 from loki_py.distributor.remedies import REMEDIES, UNKNOWN
+from loki_py.distributor.sender import Origin
 from loki_py.errors import IngestionRateExceeded, LabelsInvalid, RequestRejected
 from loki_py.model.refusals import Refusal, RefusedSender
 
@@ -39,31 +38,6 @@ _REASON_OF_STATUS = {
 }
 
 _log = logger_of("push")
-
-
-class Origin(NamedTuple):
-    """Where a push came from.
-
-    Attributes:
-        address: that of the connection's peer.
-        token: the name of the client's token.
-        forwarded_for: the header X-Forwarded-For, which any client can set.
-    """
-
-    address: str = ""
-    token: str = ""
-    forwarded_for: bytes = b""
-
-    def shown_address(self) -> str:
-        """Return the address, as `client via proxy` if a proxy names its client."""
-        client = self.forwarded_for.partition(b",")[0].partition(b"%")[0]
-        try:
-            return f"{ip_address(client.decode().strip())} via {self.address}"
-        except ValueError:
-            return self.address
-
-
-NO_ORIGIN = Origin()
 
 
 class RefusalLog:

@@ -14,7 +14,8 @@ from dataclasses import replace
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.scheduler import FairThreadPool
-from loki_py.cluster.protocols import TOO_FAR_BEHIND, Discard, PushResult
+from loki_py.base.runtime.tasks import Tasks, settle
+from loki_py.cluster.protocols import STORED, TOO_FAR_BEHIND, Discard, PushResult
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.schema import GROUP_WAIT_NS_MAX
 from loki_py.config.units import NS_PER_S
@@ -25,14 +26,19 @@ from loki_py.distributor.group_work import (
     RawBody,
     TooLargeForGroup,
 )
-from loki_py.distributor.groups import ENOUGH_BYTES, INLINE_BYTES_MAX, PushGroups
-from loki_py.distributor.metrics import FORMAT, DistributorMetrics, Sender
+from loki_py.distributor.groups import (
+    ENOUGH_BYTES,
+    INLINE_BYTES_MAX,
+    PushGroups,
+    Waiting,
+)
+from loki_py.distributor.metrics import FORMAT, DistributorMetrics
 from loki_py.distributor.preparation import Preparation, Prepared, is_large, parts_of
 from loki_py.distributor.rate_limits import BodyKey, RateLimiter
-from loki_py.distributor.refusal_log import NO_ORIGIN, Origin
 from loki_py.distributor.refusals import Refusals
+from loki_py.distributor.sender import NO_ORIGIN, Origin, Sender
 from loki_py.distributor.streams import under_policy
-from loki_py.distributor.writes import GroupedWrites, StoreGroup
+from loki_py.distributor.writes import Stored, StoreGroup, store_pushes
 from loki_py.errors import (
     IngestionRateExceeded,
     RequestRejected,
@@ -65,11 +71,11 @@ class Distributor:
         self._metrics = metrics
         self._clock = clock
         wait_s_max = group_wait_ns_max / NS_PER_S
-        self._groups = PushGroups[QueuedPush, Prepared](
-            GroupWork().run, wait_s_max=wait_s_max
+        self._groups = PushGroups[QueuedPush, Prepared, Stored](
+            GroupWork().run, self._store, wait_s_max=wait_s_max
         )
         self._large = FairThreadPool(LARGE_THREADS, each_max=1, name="large-pushes")
-        self._writes = GroupedWrites(store_group)
+        self._store_group, self._writes = store_group, Tasks()
         self._rate_limiter = rate_limiter or RateLimiter()
         self.pushes_count = 0
 
@@ -102,17 +108,13 @@ class Distributor:
         if policy:
             limits = under_policy(limits, policy)
         sender = Sender(tenant, push_format, limits.retention_period_ns, origin)
-        key = None if isinstance(source, EntryBatch) else source.key
-        if key is not None:
-            self._check_retry(sender, limits, key)
-        parts = await self._prepared(tenant, source, limits)
-        accepted = self._accepted(sender, limits, parts, key)
-        results = []
-        for part in accepted:
-            storing = self._writes.store(part)
-            if part.size_bytes < ENOUGH_BYTES:
-                self._groups.note_storing(storing)
-            if (result := await storing).rejected:
+        if not isinstance(source, EntryBatch):
+            self._check_retry(sender, limits, source.key)
+        push = QueuedPush(sender, source, limits, self._clock.now_ns())
+        parts, results = [], []
+        for part, result in await self._stored(push):
+            parts.append(part)
+            if result.rejected:
                 self._count_rejected(sender, part, result)
                 results.append((part, result))
         is_refused = results or any(part.refusals for part in parts)
@@ -132,26 +134,66 @@ class Distributor:
             self._count_limited(sender, error)
             raise
 
-    async def _prepared(
-        self, tenant: str, source: RawBody | EntryBatch, limits: Limits
-    ) -> list[Prepared]:
-        """Decode and prepare a push; a large push is returned in several parts."""
+    async def _stored(self, push: QueuedPush) -> list[Stored]:
+        """Store a push with its group, or a large one in several parts."""
+        source = push.source
         if not isinstance(source, EntryBatch):
             size_bytes = source.size_bytes(INLINE_BYTES_MAX)
         elif is_large(source):
-            return await self._prepared_in_parts(tenant, source, limits)
+            return await self._stored_in_parts(push, source)
         else:
             size_bytes = source.held_bytes
-        push = QueuedPush(tenant, source, limits, self._clock.now_ns())
         try:
-            return [await self._groups.submit(tenant, push, size_bytes)]
+            return [await self._groups.submit(push.sender.tenant, push, size_bytes)]
         except TooLargeForGroup as large:
             # Its traceback is in a reference cycle with the bodies of the group.
             batch = large.with_traceback(None).batch
         assert not isinstance(source, EntryBatch)
         batch = batch or await source.decoded_separately()
         source.reserve(batch.held_bytes)
-        return await self._prepared_in_parts(tenant, batch, limits)
+        return await self._stored_in_parts(push, batch)
+
+    def _store(
+        self, pushes: Sequence[Waiting[QueuedPush, Stored]], parts: Sequence[Prepared]
+    ) -> "asyncio.Task[None] | None":
+        """Store the pushes of one batch that pass the rate limit; see `PushGroups`."""
+        accepted, size_bytes = [], 0
+        for waiting, part in zip(pushes, parts, strict=True):
+            if waiting.done.cancelled():
+                continue
+            try:
+                self._accept(waiting.push, [part])
+            except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
+                settle(waiting.done, error)
+                continue
+            if part.entries_count:
+                accepted.append((part, waiting.done))
+                size_bytes += part.size_bytes
+            else:
+                settle(waiting.done, (part, STORED))
+        if not accepted:
+            return None
+        storing = self._writes.start(store_pushes(self._store_group, accepted))
+        return storing if size_bytes < ENOUGH_BYTES * len(accepted) else None
+
+    async def _stored_in_parts(
+        self, push: QueuedPush, batch: EntryBatch
+    ) -> list[Stored]:
+        parts = await self._prepared_in_parts(push.sender.tenant, batch, push.limits)
+        self._accept(push, parts)
+        stored: list[Stored] = []
+        for part in parts:
+            result = STORED
+            if part.entries_count:
+                done: asyncio.Future[Stored] = asyncio.Future()
+                self._writes.start(store_pushes(self._store_group, [(part, done)]))
+                _, result = await done
+            stored.append((part, result))
+            if not all(
+                isinstance(e, RequestRejected) for e in result.rejected.values()
+            ):
+                break  # the client will send all of it again
+        return stored
 
     async def _prepared_in_parts(
         self, tenant: str, batch: EntryBatch, limits: Limits
@@ -170,10 +212,10 @@ class Distributor:
             accepted_bytes += parts[-1].size_bytes
         return parts
 
-    def _accepted(
-        self, sender: Sender, limits: Limits, parts: list[Prepared], key: BodyKey | None
-    ) -> list[Prepared]:
-        """Count a push and apply the rate limit; return the parts that have entries."""
+    def _accept(self, push: QueuedPush, parts: Sequence[Prepared]) -> None:
+        """Count a push and apply the rate limit. Raises: IngestionRateExceeded."""
+        sender, source, limits, _ = push
+        key = None if isinstance(source, EntryBatch) else source.key
         accepted, entries_count, size_bytes = [], 0, 0
         discards: list[tuple[Discard, str]] = []
         for part in parts:
@@ -191,7 +233,6 @@ class Distributor:
             self.take_from_rate(
                 sender, limits, entries_count, size_bytes, accepted[0], key=key
             )
-        return accepted
 
     def take_from_rate(
         self,

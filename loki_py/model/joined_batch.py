@@ -11,7 +11,7 @@ from itertools import accumulate
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, joined
+from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, Rows, joined
 from loki_py.model.labels import normalized_name
 
 
@@ -25,11 +25,14 @@ class JoinedBatch:
 
     Attributes:
         row_edges, stream_edges: where each push begins, and where the last one ends.
+        metadata_bytes: `batch.metadata_bytes()`, if the decoder has computed that and
+            has found no empty value.
     """
 
     batch: EntryBatch
     row_edges: Sequence[int]
     stream_edges: Sequence[int]
+    metadata_bytes: Rows | None = None
 
     @classmethod
     def of(cls, batch: EntryBatch) -> "JoinedBatch":

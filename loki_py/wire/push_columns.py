@@ -1,18 +1,25 @@
 """Decode push bodies into columns with the kernels `push_json.c` and `push_proto.c`."""
 
 import struct
-from collections.abc import Sequence
-from itertools import accumulate
-from typing import Literal, NamedTuple
+from collections.abc import Mapping, Sequence
+from itertools import accumulate, repeat
+from typing import Literal, NamedTuple, TypeAlias
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.base.encoding.expansion import OBJECT_BYTES, Reserve, unreserved
 from loki_py.base.encoding.words import Bytes
 from loki_py.base.kernels.sandbox import RETAINED_BYTES_MAX, Output, run
 from loki_py.errors import ValidationFailed
-from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
+from loki_py.model.batch import (
+    METADATA_COLUMNS_MAX,
+    EntryBatch,
+    Rows,
+    StreamIndex,
+    Timestamps,
+)
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import LabelSet
 from loki_py.wire.label_text import LABELS_BYTES_MAX, check_count
@@ -38,7 +45,18 @@ _ITEM_BYTES = 32
 The estimate sizes the output buffers of the first decoding attempt.
 """
 
+LAID_OUT_BYTES_MAX = 256 << 10
+"""Up to this size, the kernel also arranges the metadata as columns (`push_layout.h`).
+
+That saves a small push many calls. The columns share their buffers, which would be
+wasteful for the large bodies that another process decodes.
+"""
+
+_BYTES_PER_CELL = 4
+"""The kernel leaves sparser metadata, with more cells per body byte, to us."""
+
 _MALFORMED, _TIME_OUT_OF_RANGE = 1, 2
+Numbers: TypeAlias = npt.NDArray[np.uint32]
 _NO_TEXTS = pa.array([], pa.large_string())
 
 
@@ -46,24 +64,56 @@ class PushColumns(NamedTuple):
     """The entries of some bodies, and the bytes of each stream's labels.
 
     Attributes:
-        pairs: row, name and value of structured metadata.
-        row_edges, stream_edges: see `JoinedBatch`.
+        metadata, metadata_rest: see `EntryBatch`.
+        row_edges, stream_edges, metadata_bytes: see `JoinedBatch`.
     """
 
     labels: Sequence[bytes]
     stream: StreamIndex
     timestamp_ns: Timestamps
     line: "pa.LargeStringArray"
-    pairs: "tuple[Rows, pa.LargeStringArray, pa.LargeStringArray]"
+    metadata: Mapping[str, "pa.LargeStringArray"]
+    metadata_rest: "pa.MapArray | None"
+    metadata_bytes: Rows | None
     row_edges: Sequence[int]
     stream_edges: Sequence[int]
 
     def pushes(self, streams: Sequence[LabelSet]) -> JoinedBatch:
-        metadata = metadata_columns(*self.pairs, count=len(self.line))
         batch = EntryBatch(
-            streams, self.stream, self.timestamp_ns, self.line, *metadata
+            streams,
+            self.stream,
+            self.timestamp_ns,
+            self.line,
+            self.metadata,
+            self.metadata_rest,
         )
-        return JoinedBatch(batch, self.row_edges, self.stream_edges)
+        return JoinedBatch(
+            batch, self.row_edges, self.stream_edges, self.metadata_bytes
+        )
+
+
+class _Outputs(NamedTuple):
+    """The outputs of `struct decoding`, in its order."""
+
+    counts: Numbers
+    counts_after: Numbers
+    outcome: Numbers
+    stream: Numbers
+    time: Timestamps
+    pair_row: Rows
+    line: Bytes
+    line_offset: Rows
+    name: Bytes
+    name_offset: Rows
+    value: Bytes
+    value_offset: Rows
+    summary: Numbers
+    first_pair: Numbers
+    pair_column: Numbers
+    row_bytes: Rows
+    validity: Bytes
+    cell_offset: Rows
+    cell_text: Bytes
 
 
 def ends_of(bodies: Sequence[bytes]) -> bytes:
@@ -88,38 +138,82 @@ def columns_of(
     size = len(body)
     check_count(size, what="bytes", count_max=BODY_BYTES_MAX)
     capacity = capacity or [min(size // _ITEM_BYTES, n) for n in COUNTS_MAX.values()]
-    streams, rows, pairs = capacity
-    text = Output(np.uint8, size)
-    by_row, by_pair = Output(np.int64, rows + 2), Output(np.int64, pairs + 2)
-    lengths = 3, 3 * len(bodies), 1, 3 * (streams + 1)
-    counts, after, outcome, stream, time, pair_row, *texts = run(
-        f"decode_{form}",
-        *(body, ends_of(bodies), len(bodies), LABELS_BYTES_MAX, *capacity),
-        *(Output(np.uint32, length) for length in lengths),
-        *(by_row, by_pair, text, by_row, text, by_pair, text, by_pair),
-    )
-    if outcome[0] == _MALFORMED:
+    out = _decoded(form, body, ends_of(bodies), capacity)
+    if out.outcome[0] == _MALFORMED:
         return None
-    if outcome[0] == _TIME_OUT_OF_RANGE:
+    if out.outcome[0] == _TIME_OUT_OF_RANGE:
         raise ValidationFailed(f"proto: timestamp out of range; {PROTO_TIMESTAMP}")
-    streams, rows, pairs = found = counts.tolist()
+    streams, rows, pairs = found = out.counts.tolist()
     if streams > capacity[0] or rows > capacity[1] or pairs > capacity[2]:
         for count, (what, limit) in zip(found, COUNTS_MAX.items(), strict=True):
             check_count(count, what=what, count_max=limit)
-        del counts, after, outcome, stream, time, pair_row, texts  # the kernel's memory
+        del out  # the kernel's memory
         return columns_of(bodies, form, reserve, found)
     reserve(OBJECT_BYTES * (2 * streams + pairs))
-    start, end, stream_rows = stream[: 3 * streams].reshape(-1, 3).T
-    line, name, value = map(copied_texts, texts[::2], texts[1::2], (rows, pairs, pairs))
+    spans, after = out.stream[: 3 * streams].tolist(), out.counts_after.tolist()
     return PushColumns(
-        [body[a:b] for a, b in zip(start.tolist(), end.tolist(), strict=True)],
-        np.arange(streams, dtype=np.uint32).repeat(stream_rows),
-        time[:rows].copy(),
-        line,
-        (pair_row[:pairs].copy(), name, value),
-        [0, *after[1::3].tolist()],
-        [0, *after[::3].tolist()],
+        [*map(body.__getitem__, map(slice, spans[::3], spans[1::3]))],
+        np.arange(streams, dtype=np.uint32).repeat(spans[2::3]),
+        out.time[:rows].copy(),
+        copied_texts(out.line, out.line_offset, rows),
+        *(_laid_out(out, rows) or _arranged(out, rows, pairs)),
+        row_edges=[0, *after[1::3]],
+        stream_edges=[0, *after[::3]],
     )
+
+
+def _decoded(form: str, body: bytes, ends: bytes, capacity: Sequence[int]) -> _Outputs:
+    (streams, rows, pairs), size, bodies = capacity, len(body), len(ends) // 4
+    text = Output(np.uint8, size)
+    by_row, by_pair = Output(np.int64, rows + 2), Output(np.int64, pairs + 2)
+    is_small = size <= LAID_OUT_BYTES_MAX
+    cells = size // _BYTES_PER_CELL * is_small
+    outputs = run(
+        f"decode_{form}",
+        *(body, ends, bodies, LABELS_BYTES_MAX, streams, rows, pairs),
+        *(Output(np.uint32, n) for n in (3, 3 * bodies, 1, 3 * (streams + 1))),
+        *(by_row, by_pair, text, by_row, text, by_pair, text, by_pair),
+        cells,
+        *(Output(np.uint32, n) for n in (4, METADATA_COLUMNS_MAX, pairs * is_small)),
+        *(Output(np.int64, rows * is_small), Output(np.uint8, cells // 8 + 1)),
+        *(Output(np.int64, cells + 1), Output(np.uint8, size * is_small)),
+    )
+    return _Outputs._make(outputs)
+
+
+_Metadata: TypeAlias = (
+    "tuple[Mapping[str, pa.LargeStringArray], pa.MapArray | None, Rows | None]"
+)
+
+
+def _laid_out(out: _Outputs, rows: int) -> "_Metadata | None":
+    """Return the kernel's columns; None if it made none, or their UTF-8 is invalid."""
+    is_done, count, has_empty, is_ascii = out.summary.tolist()
+    if not is_done:
+        return None
+    row_bytes = None if has_empty else out.row_bytes[:rows].copy()
+    if not count:
+        return {}, None, row_bytes
+    cells, name, at = count * rows, out.name.data, out.name_offset.data
+    text = out.cell_text[: out.cell_offset[cells]]
+    buffers = out.validity[: cells // 8 + 1], out.cell_offset[: cells + 1], text
+    copies = [pa.py_buffer(each.copy()) for each in buffers]
+    values = pa.Array.from_buffers(pa.large_string(), cells, copies)
+    try:
+        firsts = out.first_pair[:count].tolist()
+        names = [str(name[at[pair] : at[pair + 1]], "utf-8") for pair in firsts]
+        if not is_ascii:
+            values.validate(full=True)
+    except (UnicodeDecodeError, pa.ArrowInvalid):
+        return None
+    columns = map(values.slice, range(0, cells, rows), repeat(rows))
+    return dict(zip(names, columns, strict=True)), None, row_bytes
+
+
+def _arranged(out: _Outputs, rows: int, pairs: int) -> _Metadata:
+    name = copied_texts(out.name, out.name_offset, pairs)
+    value = copied_texts(out.value, out.value_offset, pairs)
+    return *metadata_columns(out.pair_row[:pairs], name, value, count=rows), None
 
 
 def copied_texts(data: Bytes, offsets: Rows, count: int) -> "pa.LargeStringArray":

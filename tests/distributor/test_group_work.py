@@ -23,6 +23,7 @@ from loki_py.distributor.group_work import (
 )
 from loki_py.distributor.preparation import PART_BYTES_MAX, PART_ROWS_MAX, Prepared
 from loki_py.distributor.refusals import Refusals
+from loki_py.distributor.sender import Sender
 from loki_py.model.group_batch import GroupBatch
 from loki_py.wire import otlp_batch
 from loki_py.wire.otlp import OtlpDecoder
@@ -50,6 +51,19 @@ RULES = [
 ]
 LINES = ["", "level=warn x", '{"level":"error"}', "é" * 20, "plain"]
 NAMES = ["user", "level", "a.b", "a_b", "trace_id"]
+
+
+def queued(tenant, *others):
+    return QueuedPush(Sender(tenant, "loki", 0), *others)
+
+
+def run(pushes, work=None):
+    """Return the outcome of each push that was processed."""
+    found = {}
+    for positions, outcome in (work or GroupWork()).run(pushes):
+        each = [outcome] if isinstance(outcome, Exception) else outcome
+        found |= zip(positions, each, strict=True)
+    return [found[position] for position in range(len(found))]
 
 
 def streams_of(rng):
@@ -112,19 +126,19 @@ def test_each_push_gets_the_result_that_it_gets_alone(seed):
     forms = rng.sample(("json", "protobuf", "otlp"), rng.choice((1, 1, 3)))
     limits = dict(zip("tuv", rng.choices(LIMITS, (9, 9, 3, 3, 1), k=3), strict=True))
     pushes = [
-        QueuedPush(tenant, body_of(rng, rng.choice(forms)), limits[tenant], NOW_NS)
+        queued(tenant, body_of(rng, rng.choice(forms)), limits[tenant], NOW_NS)
         for tenant in rng.choices("tuv", k=20)
     ]
     work = GroupWork()
 
-    together = [described(outcome) for outcome in work.run(pushes)]
+    together = [described(outcome) for outcome in run(pushes, work)]
 
-    assert together == [described(work.run([push])[0]) for push in pushes]
+    assert together == [described(run([push], work)[0]) for push in pushes]
 
 
 def json_push(tenant, *entries, limits=DEFAULTS, app="a"):
     data = json_of([({"app": app}, [(NOW_NS, *entry) for entry in entries])])
-    return QueuedPush(tenant, push_body_of(data, LOKI), limits, NOW_NS)
+    return queued(tenant, push_body_of(data, LOKI), limits, NOW_NS)
 
 
 def test_tenants_whose_limits_differ_only_in_rate_share_a_batch():
@@ -134,7 +148,7 @@ def test_tenants_whose_limits_differ_only_in_rate_share_a_batch():
         json_push("u", ("z",), limits=LIMITS[0]),
     ]
 
-    first, second, third = GroupWork().run(pushes)
+    first, second, third = run(pushes)
 
     assert first.joined is second.joined is third.joined
     assert third.position == first.position + 1
@@ -147,7 +161,7 @@ def test_batch_of_a_tenant_contains_no_names_or_bytes_of_another():
         json_push("u", ("secret", {"theirs": "secret", "mine": "secret"})),
     ]
 
-    first, _ = GroupWork().run(pushes)
+    first, _ = run(pushes)
     own = GroupBatch.of_pushes(first.joined, first.tenants).batch_of(0)
 
     assert [*own.metadata] == ["mine", "detected_level"]
@@ -162,7 +176,7 @@ def test_two_pushes_that_each_hold_half_of_a_json_body_are_both_refused(cut):
     ).encode()
     halves = (push_body_of(half, LOKI) for half in (data[:cut], data[cut:]))
 
-    outcomes = GroupWork().run([QueuedPush("t", b, DEFAULTS, NOW_NS) for b in halves])
+    outcomes = run([queued("t", b, DEFAULTS, NOW_NS) for b in halves])
 
     assert outcomes[0].status == 400
     assert outcomes[1].status in {400, 422}  # an object with stray bytes has no entries
@@ -171,16 +185,14 @@ def test_two_pushes_that_each_hold_half_of_a_json_body_are_both_refused(cut):
 def test_group_ends_once_its_decompressed_bodies_are_large():
     pushes = [json_push("t", *[("x" * (PART_BYTES_MAX // 20),)] * 10)] * 5
 
-    assert len(GroupWork().run(pushes)) == 2
+    assert len(run(pushes)) == 2
 
 
 def test_body_that_is_large_once_decompressed_is_not_decoded_in_the_group():
     data = gzip.compress(bytes(2 * PART_BYTES_MAX))
-    large = QueuedPush(
-        "t", push_body_of(data, LOKI, content_encoding="gzip"), DEFAULTS, 0
-    )
+    large = queued("t", push_body_of(data, LOKI, content_encoding="gzip"), DEFAULTS, 0)
 
-    small, apart = GroupWork().run([json_push("u", ("x",)), large, large])
+    small, apart = run([json_push("u", ("x",)), large, large])
 
     assert (type(small), apart.batch) == (Prepared, None)
 
@@ -188,7 +200,7 @@ def test_body_that_is_large_once_decompressed_is_not_decoded_in_the_group():
 def test_group_ends_after_too_many_corrupt_compressed_bodies():
     broken = push_body_of(b"no gzip", LOKI, content_encoding="gzip")
 
-    outcomes = GroupWork().run([QueuedPush("t", broken, DEFAULTS, 0)] * 99)
+    outcomes = run([queued("t", broken, DEFAULTS, 0)] * 99)
 
     assert [outcome.status for outcome in outcomes] == [400] * FAILED_BODIES_MAX
 
@@ -196,15 +208,15 @@ def test_group_ends_after_too_many_corrupt_compressed_bodies():
 def test_body_with_too_many_rows_is_decoded_but_not_validated_in_the_group():
     pushes = [json_push("t", *[("",)] * (PART_ROWS_MAX + 1)), json_push("t", ("x",))]
 
-    many, few = GroupWork().run(pushes)
+    many, few = run(pushes)
 
     assert (len(many.batch), type(few)) == (PART_ROWS_MAX + 1, Prepared)
 
 
 def assert_as_alone(pushes):
     """Assert that grouping does not change any push's result; return the results."""
-    together = [described(outcome) for outcome in GroupWork().run(pushes)]
-    assert together == [described(GroupWork().run([p])[0]) for p in pushes]
+    together = [described(outcome) for outcome in run(pushes)]
+    assert together == [described(run([p])[0]) for p in pushes]
     return together
 
 
@@ -214,7 +226,7 @@ def otlp_push(tenant, *records, rules=RULES[0], attributes=()):
     message = json_format.ParseDict(data, ExportLogsServiceRequest())
     options = {"content_type": PROTO, "rules": rules, "now_ns": NOW_NS}
     body = push_body_of(message.SerializeToString(), OTLP, **options)
-    return QueuedPush(tenant, body, DEFAULTS, NOW_NS)
+    return queued(tenant, body, DEFAULTS, NOW_NS)
 
 
 def attribute(name, value="x"):
@@ -256,7 +268,7 @@ def test_otlp_push_with_many_attributes_adds_no_columns_to_other_pushes(monkeypa
 
     monkeypatch.setattr(otlp_batch, "_shared_columns", counted)
 
-    GroupWork().run([wide, otlp_push("u", {}, {})])
+    run([wide, otlp_push("u", {}, {})])
 
     assert set(rows_counts) == {1, 2}
 
@@ -264,7 +276,7 @@ def test_otlp_push_with_many_attributes_adds_no_columns_to_other_pushes(monkeypa
 def test_large_body_does_not_share_a_batch_with_other_pushes():
     large, small = json_push("t", ("x" * JOINED_BYTES_MAX,)), json_push("t", ("y",))
 
-    results = GroupWork().run([small, large, small])
+    results = run([small, large, small])
 
     assert [len(each.joined) for each in results] == [2, 1, 2]
 
@@ -275,7 +287,7 @@ def test_lines_of_a_blocked_tenant_are_discarded_without_truncation():
         | {"block_ingestion_until": "2100-01-01T00:00:00Z"}
     )
 
-    [result] = GroupWork().run([json_push("t", ("x" * 100,), limits=limits)])
+    [result] = run([json_push("t", ("x" * 100,), limits=limits)])
 
     [(discard, _)] = result.refusals.discards
     assert (result.truncated_count, discard.bytes) == (0, 100)

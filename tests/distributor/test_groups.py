@@ -35,6 +35,11 @@ NOW_NS = 1_795_210_753_000_000_000  # 2026-11-20T21:39:13Z
 A, B = LabelSet.of({"service_name": "a"}), LabelSet.of({"service_name": "b"})
 
 
+def return_parts(pushes, parts):
+    for waiting, part in zip(pushes, parts, strict=True):
+        waiting.done.set_result(part)
+
+
 class Recorder:
     """A `PushGroups` whose worker records its pushes and returns them as results.
 
@@ -43,13 +48,18 @@ class Recorder:
 
     def __init__(self, taken_max=None, wait_s_max=3_600):
         self.seen, self.threads = [], []
-        self.groups = PushGroups(self._run, wait_s_max=wait_s_max)
-        self._taken_max = taken_max
+        self.groups = PushGroups(self._run, self._store, wait_s_max=wait_s_max)
+        self._taken_max, self._storing = taken_max, None
 
     def _run(self, pushes):
         self.threads.append(threading.current_thread())
         self.seen.append(list(pushes[: self._taken_max]))
-        return self.seen[-1]
+        return [(range(len(self.seen[-1])), self.seen[-1])]
+
+    def _store(self, pushes, parts):
+        return_parts(pushes, parts)
+        storing, self._storing = self._storing, None
+        return storing
 
     def submit(self, *pushes, size_bytes=1):
         """Submit pushes; the first letter of each is its tenant."""
@@ -59,8 +69,8 @@ class Recorder:
 
     async def begin_storing(self, push):
         """Prepare a push; it is being stored until the returned future is done."""
+        stored = self._storing = asyncio.Future()
         await self.groups.submit(push[0], push, 1)
-        self.groups.note_storing(stored := asyncio.Future())
         return stored
 
 
@@ -132,7 +142,9 @@ async def test_tenants_are_served_round_robin_even_if_a_group_ends_early():
 
 @pytest.mark.parametrize("size_bytes", [1, ENOUGH_BYTES])
 async def test_error_in_a_group_fails_its_pushes_but_not_later_ones(size_bytes):
-    queue = PushGroups(lambda pushes: [1 / push for push in pushes], wait_s_max=0)
+    queue = PushGroups(
+        lambda pushes: [([0], [1 / pushes[0]])], return_parts, wait_s_max=0
+    )
 
     with pytest.raises(ZeroDivisionError):
         await queue.submit("t", 0, size_bytes)

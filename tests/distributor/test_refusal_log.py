@@ -9,9 +9,9 @@ from loki_py.distributor.refusal_log import (
     LOGGED_PER_S_MAX,
     REFUSALS_MAX,
     TEXT_CHARS_MAX,
-    Origin,
     RefusalLog,
 )
+from loki_py.distributor.sender import Origin
 
 REASON = "rate_limited"
 

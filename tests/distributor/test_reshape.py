@@ -2,7 +2,7 @@
 
 from fakes.entry_batches import batch_of, rows_of
 
-from loki_py.distributor.preparation import with_plain_names
+from loki_py.distributor.preparation import with_plain_names, without_empty_metadata
 
 A = {"app": "a"}
 
@@ -17,7 +17,7 @@ def test_metadata_without_a_value_is_not_stored():
         ]
     )
 
-    stored = with_plain_names(batch)
+    stored = with_plain_names(without_empty_metadata(batch))
 
     assert rows_of(stored) == [
         (A, 1, "x", {"f": "1"}, {"r2": "2"}),
@@ -31,4 +31,6 @@ def test_nonempty_value_wins_when_two_names_normalise_to_the_same():
     """An empty value under one name does not hide the value under the other."""
     batch = batch_of([(A, 1, "x", {"a.b": "", "a_b": "1"})])
 
-    assert rows_of(with_plain_names(batch)) == [(A, 1, "x", {"a_b": "1"}, {})]
+    assert rows_of(with_plain_names(without_empty_metadata(batch))) == [
+        (A, 1, "x", {"a_b": "1"}, {})
+    ]

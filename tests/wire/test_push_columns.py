@@ -1,6 +1,7 @@
 """The JSON kernel decodes a push like the Python fallback, or declines the body."""
 
 import json
+import random
 import re
 
 import pytest
@@ -8,7 +9,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from loki_py.errors import LokiError
-from loki_py.wire import push_json
+from loki_py.model.batch import has_empty
+from loki_py.wire import push_columns, push_json
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.push_columns import columns_of
 from loki_py.wire.push_json import JsonDecoder
@@ -150,3 +152,47 @@ def test_kernel_declines_a_corrupted_body_or_agrees_with_the_fallback(
     body[at % len(body)] = by
 
     assert by_columns(bytes(body)) in (None, by_objects(bytes(body)))
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_kernel_arranges_metadata_as_the_general_code_does(seed, monkeypatch):
+    rng = random.Random(seed)
+    names = [
+        "",
+        "a",
+        "ab",
+        "é",
+        "odd?",
+        *(f"n{n}" for n in range(rng.choice((2, 150)))),
+    ]
+    values = ["x", "y" * 40, "€", "odd?", *[""] * (seed % 3 == 0)]
+    entries = [
+        f'["1","{"line" * 20}",{{'
+        + ",".join(
+            f'"{rng.choice(names)}":"{rng.choice(values)}"'  # names may repeat
+            for _ in range(rng.choice((0, 1, 9)))
+        )
+        + "}]"
+        for _ in range(rng.choice((1, 9, 70)))
+    ]
+    body = f'{{"streams":[{{"stream":{{"a":"b"}},"values":[{",".join(entries)}]}}]}}'
+    data = body.encode().replace(b"?", b"\xff" if seed % 4 == 0 else b"!")
+
+    found = columns_of([data, data], "json")
+    monkeypatch.setattr(push_columns, "LAID_OUT_BYTES_MAX", 0)
+    expected = columns_of([data, data], "json")
+
+    assert [*found.metadata.items()] == [*expected.metadata.items()]
+    assert found.metadata_rest == expected.metadata_rest
+    if found.metadata_bytes is not None:
+        batch = expected.pushes(()).batch
+        assert found.metadata_bytes.tolist() == batch.metadata_bytes().tolist()
+        assert not any(map(has_empty, batch.metadata.values()))
+
+
+def test_small_push_with_any_valid_text_gets_its_sizes_from_the_kernel():
+    body = body_of(
+        [{"stream": {"a": "v"}, "values": [("1", "", {"é": "€"}), ("2", "")]}]
+    )
+
+    assert columns_of([body], "json").metadata_bytes.tolist() == [5, 0]

@@ -17,7 +17,7 @@ from loki_py.api.push.handler import (
     text_of,
 )
 from loki_py.distributor.backfill import FORMAT, Backfill
-from loki_py.distributor.refusal_log import Origin
+from loki_py.distributor.sender import Origin
 from loki_py.model.backfill import BACKFILL_PATH, VERBATIM
 from loki_py.wire.push import PushDecoder
 

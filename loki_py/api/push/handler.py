@@ -21,7 +21,7 @@ from loki_py.api.http.errors import Failure, failure_of
 from loki_py.api.push.bodies import PushBody, PushCaps
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.distributor.metrics import FORMAT
-from loki_py.distributor.refusal_log import NO_ORIGIN, Origin
+from loki_py.distributor.sender import NO_ORIGIN, Origin
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected
 from loki_py.wire.bodies import Decoder

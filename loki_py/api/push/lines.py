@@ -28,9 +28,8 @@ from loki_py.base.encoding.expansion import Expansion
 from loki_py.base.runtime.scheduler import WORKER_NICENESS, FairThreadPool
 from loki_py.cluster.protocols import TOO_FAR_BEHIND
 from loki_py.config.limits import Limits, Overrides
-from loki_py.distributor.metrics import Sender
-from loki_py.distributor.refusal_log import Origin
 from loki_py.distributor.refusals import TOO_NEW, TOO_OLD
+from loki_py.distributor.sender import Origin, Sender
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected
 from loki_py.wire.label_text import check_count

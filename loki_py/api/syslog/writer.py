@@ -12,7 +12,7 @@ from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
-from loki_py.distributor.refusal_log import Origin
+from loki_py.distributor.sender import Origin
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected, Unavailable
 from loki_py.wire.syslog_frames import Segment

@@ -7,6 +7,7 @@
 #define RAW_CONTROLS
 #include "json.h"
 #include "push.h"
+#include "push_layout.h"
 
 enum { DIGITS_MAX = 19 };
 
@@ -109,4 +110,4 @@ static void read_request(struct push *push, struct span body) {
         *push->outcome = MALFORMED;
 }
 
-KERNEL(decode_json, struct push)(struct push *push) { read_bodies(push, read_request); }
+KERNEL(decode_json, struct decoding)(struct decoding *decoding) { decode(decoding, read_request); }

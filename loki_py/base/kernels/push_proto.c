@@ -2,6 +2,7 @@
  *
  * Unknown fields are skipped. If a field occurs twice, the last one wins. */
 #include "proto.h"
+#include "push_layout.h"
 
 static const i64 NS_PER_S = 1000000000, SECONDS_MAX = INT64_MAX / 1000000000 - 1;
 
@@ -56,4 +57,4 @@ static void read_request(struct push *push, struct span request) {
             read_stream(push, field.bytes);
 }
 
-KERNEL(decode_proto, struct push)(struct push *push) { read_bodies(push, read_request); }
+KERNEL(decode_proto, struct decoding)(struct decoding *decoding) { decode(decoding, read_request); }

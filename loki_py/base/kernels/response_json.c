@@ -132,3 +132,31 @@ KERNEL(print_points, struct points)(struct points *given) {
         points.out_end[series] = to - points.out;
     }
 }
+
+struct label_sets {
+    const u8 *key; /* keys as in logql/exec/label_keys.py, each followed by 0xFF */
+    u32 size;
+    u8 *out, *scratch;
+    u32 *out_size;
+};
+
+/* Print each label set as a JSON object, followed by 0xFF. */
+KERNEL(print_labels, struct label_sets)(struct label_sets *sets) {
+    const u8 *at = sets->key, *end = at + sets->size;
+    u8 *to = sets->out;
+    for (; at < end; at++) {
+        *to++ = '{';
+        for (u32 part = 0; *at != 0xFF; part++, at++) {
+            u8 *plain = sets->scratch;
+            for (; *at; at++)
+                *plain++ = *at == 1 ? *++at - 1 : *at;
+            if (part)
+                *to++ = part % 2 ? ':' : ',';
+            *to++ = '"';
+            to = write_text(to, sets->scratch, plain);
+            *to++ = '"';
+        }
+        *to++ = '}', *to++ = 0xFF;
+    }
+    *sets->out_size = to - sets->out;
+}
