@@ -20,6 +20,7 @@ from loki_py.ingester.selection import FIRST_NS, LAST_NS, SelectedStreams
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.scan.range_digests import (
+    NO_DIGESTS,
     SHIFT_MIN,
     RangeDigests,
     added,
@@ -30,7 +31,7 @@ from loki_py.scan.range_digests import (
 from loki_py.scan.spec import Columns
 
 CACHED_DIGESTS_MAX = 2_000_000
-"""The maximum number of digests in the cache; each takes 28 bytes."""
+"""The maximum number of cached digests of files, and of heads; each takes 28 bytes."""
 
 SELECTED_DIGESTS_MAX = 200_000
 """The maximum number of digests that are cached for particular sets of streams.
@@ -53,10 +54,19 @@ BATCH_ROWS_MIN = 4_096
 INLINE_DIGESTS_MAX = 100_000
 """Up to this many digests are searched on the event loop: a thread costs more."""
 
+INLINE_ROWS_MAX = 2_000
+"""Up to this many new entries of a head are hashed on the event loop."""
+
+HEAD_STATES_MAX = 4
+"""Digests are cached for this many sizes of a head: concurrent queries have different
+snapshots, and need their digests in any order."""
+
 FEW_STREAMS_MAX = 64
 """Up to this many streams are looked up one by one; for more, all digests are read."""
 
 _Key = tuple[str, str, int | tuple[int, ...]]
+_States = dict[int, RangeDigests]
+"""The digests of a head's first rows, by their number."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +88,8 @@ class DigestCache:
     """The digests of one ingester."""
 
     def __init__(self) -> None:
-        self._cached = Lru[tuple[int, RangeDigests]](CACHED_DIGESTS_MAX)
+        self._cached = Lru[RangeDigests](CACHED_DIGESTS_MAX)
+        self._heads = Lru[_States](CACHED_DIGESTS_MAX)
         self._selected = Lru[RangeDigests](SELECTED_DIGESTS_MAX)
         self._joined: dict[str, _Key] = {}
 
@@ -97,7 +108,7 @@ class DigestCache:
         except CorruptData:
             return None
         for number, head in snapshot.heads:
-            found.append(self._of_head(("head", snapshot.tenant, number), head))
+            found.append(self._of_head((snapshot.tenant, number), head))
         wanted = snapshot.wanted
         shift = _shift_of(found, wanted, count_max)
         key = _files_key(snapshot), shift, wanted.refs.tobytes()
@@ -110,18 +121,16 @@ class DigestCache:
         return added([_in_time(digests, wanted) for digests in (stored, *recent)])
 
     def has_cached(self, snapshot: Snapshot) -> bool:
-        """Return whether the digests are cached, and few enough for the event loop."""
-        needed: list[tuple[_Key, int | None]] = [(_files_key(snapshot), None)]
+        """Return whether the digests are cheap enough for the event loop."""
+        if (of_files := self._cached.get(_files_key(snapshot))) is None:
+            return False
+        digests_count, new_rows = len(of_files), 0
         for number, head in snapshot.heads:
-            if len(head):
-                needed.append((("head", snapshot.tenant, number), len(head)))
-        digests_count = 0
-        for key, rows in needed:
-            cached = self._cached.get(key)
-            if cached is None or rows not in {None, cached[0]}:
-                return False
-            digests_count += len(cached[1])
-        return digests_count <= INLINE_DIGESTS_MAX
+            states = self._heads.get((snapshot.tenant, number))
+            counted, digests = _latest_up_to(len(head), states or {})
+            digests_count += len(digests)
+            new_rows += len(head) - counted
+        return digests_count <= INLINE_DIGESTS_MAX and new_rows <= INLINE_ROWS_MAX
 
     def _of_files(self, snapshot: Snapshot) -> RangeDigests:
         """Return the combined digests of all files; their `stream` column holds refs.
@@ -129,9 +138,8 @@ class DigestCache:
         Only the latest result is cached for each tenant.
         """
         key = _files_key(snapshot)
-        cached = self._cached.get(key)
-        if cached is not None:
-            return cached[1]
+        if (cached := self._cached.get(key)) is not None:
+            return cached
         parts = []
         for local, part in snapshot.files:
             digests = self._of_file(snapshot.tenant, local)
@@ -139,15 +147,14 @@ class DigestCache:
         digests = _by_stream(added(parts))
         self._cached.drop(self._joined.get(snapshot.tenant))
         self._joined[snapshot.tenant] = key
-        self._store(key, len(digests), digests)
+        self._cached.put(key, digests, _size_of(digests))
         return digests
 
     def _of_file(self, tenant: str, local: LocalFile) -> RangeDigests:
         """Return a tenant's digests of one file, with the file's stream numbers."""
         key = ("file", tenant, local.generation)
-        cached = self._cached.get(key)
-        if cached is not None:
-            return cached[1]
+        if (cached := self._cached.get(key)) is not None:
+            return cached
         parts = local.file.select(tenant, None, start_ns=FIRST_NS, end_ns=LAST_NS)
         rows = sum(part.rows_max for part in parts)
         digests = added(
@@ -155,30 +162,32 @@ class DigestCache:
         )
         streams = local.file.streams_count(tenant)
         digests = at_most(digests, max(rows // ROWS_PER_DIGEST, streams))
-        self._store(key, rows, digests)
+        self._cached.put(key, digests, _size_of(digests))
         return digests
 
-    def _of_head(self, key: _Key, head: HeadRows) -> RangeDigests:
+    def _of_head(self, key: tuple[str, int], head: HeadRows) -> RangeDigests:
         """Return the digests of a head snapshot; their `stream` column holds refs.
 
         A head only grows at its end, so its cached digests stay valid.
         """
-        rows = len(head)
-        cached = self._cached.get(key)
-        if cached is not None and cached[0] > rows:
-            # The cached digests come from a newer snapshot and include rows that ours
-            # lacks, so they cannot be used.
-            return added([range_digests_of(batch) for batch in _after(head, 0)])
-        counted, digests = cached or (0, added([]))
+        rows, states = len(head), self._heads.get(key) or {}
+        counted, digests = _latest_up_to(rows, states)
         if counted == rows:
             return digests
-        added_since = [range_digests_of(batch) for batch in _after(head, counted)]
-        digests = added([digests, *added_since])
-        self._store(key, rows, digests)
+        digests = added([digests, *map(range_digests_of, _after(head, counted))])
+        count = HEAD_STATES_MAX if len(digests) <= INLINE_DIGESTS_MAX else 1
+        states = dict(sorted((states | {rows: digests}).items())[-count:])
+        self._heads.put(key, states, sum(map(_size_of, states.values())))
         return digests
 
-    def _store(self, key: _Key, rows: int, digests: RangeDigests) -> None:
-        self._cached.put(key, (rows, digests), len(digests) + ENTRY_DIGESTS)
+
+def _size_of(digests: RangeDigests) -> int:
+    return len(digests) + ENTRY_DIGESTS
+
+
+def _latest_up_to(rows: int, states: _States) -> tuple[int, RangeDigests]:
+    counted = max((each for each in states if each <= rows), default=0)
+    return counted, states.get(counted, NO_DIGESTS)
 
 
 def _files_key(snapshot: Snapshot) -> _Key:

@@ -7,6 +7,7 @@ the same `KIND` compute the same hashes.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 
 import numpy as np
 import numpy.typing as npt
@@ -18,10 +19,14 @@ from loki_py.model.batch import EntryBatch, Timestamps, null_mask_of
 KIND = f"2-polars-{pl.__version__}"
 """Identifies the hash function, which may change with the version of polars."""
 
-VALUES_AT_ONCE = 20_000
+VALUES_AT_ONCE = 100_000
 """Short metadata columns are hashed together, since each call of Polars is costly."""
 
-_Keys = npt.NDArray[np.uint64]
+NAME_LISTS_MAX = 64
+"""The hashes of this many lists of metadata names are cached."""
+
+Keys = npt.NDArray[np.uint64]
+NO_KEYS: Keys = np.zeros(0, np.uint64)
 _SPREAD = np.uint64(0x9E3779B97F4A7C15)
 _HALF = np.uint64(32)
 
@@ -35,7 +40,7 @@ class Digests:
         timestamp_ns: i64[n].
     """
 
-    keys: _Keys
+    keys: Keys
     timestamp_ns: Timestamps
 
     def __len__(self) -> int:
@@ -64,7 +69,7 @@ def digests_of(batch: EntryBatch) -> Digests:
     return Digests(keys_of(batch), batch.timestamp_ns)
 
 
-def keys_of(batch: EntryBatch) -> _Keys:
+def keys_of(batch: EntryBatch) -> Keys:
     """Return the 64-bit hash of each entry."""
     if not len(batch):
         return np.zeros(0, np.uint64)
@@ -74,7 +79,7 @@ def keys_of(batch: EntryBatch) -> _Keys:
     return _with_content(batch, streams[batch.stream] * _SPREAD)
 
 
-def keys_in_stream(batch: EntryBatch) -> _Keys:
+def keys_in_stream(batch: EntryBatch) -> Keys:
     """Return a 64-bit hash of each entry that does not depend on its stream.
 
     The sum of these hashes is a good hash of a set of entries.
@@ -85,14 +90,14 @@ def keys_in_stream(batch: EntryBatch) -> _Keys:
     return (keys ^ keys >> _HALF) * _SPREAD
 
 
-def _with_content(batch: EntryBatch, keys: _Keys) -> _Keys:
+def _with_content(batch: EntryBatch, keys: Keys) -> Keys:
     keys = (keys ^ batch.timestamp_ns.view(np.uint64)) * _SPREAD
     keys ^= _hashes(pl.Series(pl.from_arrow(batch.line)))
     pairs = _pairs_of(batch)
     return keys if pairs is None else np.where(pairs, keys * _SPREAD ^ pairs, keys)
 
 
-def _pairs_of(batch: EntryBatch) -> "_Keys | None":
+def _pairs_of(batch: EntryBatch) -> "Keys | None":
     """Return a 64-bit hash of each entry's metadata; 0 for an entry without any.
 
     Returns None if the batch has no metadata. The hash is a sum over the name-value
@@ -102,7 +107,7 @@ def _pairs_of(batch: EntryBatch) -> "_Keys | None":
     if not batch.metadata and batch.metadata_rest is None:
         return None
     total = np.zeros(len(batch), np.uint64)
-    name_keys = _hashes(pl.Series([*batch.metadata], dtype=pl.String))
+    name_keys = _name_keys((*batch.metadata,))
     columns, width = [*batch.metadata.values()], 1 + VALUES_AT_ONCE // len(batch)
     for at in range(0, len(columns), width):
         _add_pairs(total, name_keys[at : at + width], columns[at : at + width])
@@ -119,29 +124,33 @@ def _pairs_of(batch: EntryBatch) -> "_Keys | None":
     return total
 
 
+@lru_cache(NAME_LISTS_MAX)
+def _name_keys(names: tuple[str, ...]) -> Keys:
+    return _hashes(pl.Series(names, dtype=pl.String))
+
+
 def _add_pairs(
-    total: _Keys, name_keys: _Keys, columns: "Sequence[pa.LargeStringArray]"
+    total: Keys, name_keys: Keys, columns: "Sequence[pa.LargeStringArray]"
 ) -> None:
     """Add the hashes of some metadata columns to those of their rows."""
-    values = [column.drop_null() for column in columns]  # most columns are sparse
-    joined = pa.concat_arrays(values) if values[1:] else values[0]
-    keys, start = _hashes(pl.Series(pl.from_arrow(joined))), 0
-    for name_key, column, own in zip(name_keys, columns, values, strict=True):
-        rows: slice | npt.NDArray[np.intp] = slice(None)
-        if column.null_count:
-            rows = np.flatnonzero(~null_mask_of(column))
-        total[rows] += _mixed(np.atleast_1d(name_key), keys[start : start + len(own)])
-        start += len(own)
+    cells = pa.concat_arrays(columns) if columns[1:] else columns[0]
+    values = pl.Series(pl.from_arrow(cells.drop_null()))  # most columns are sparse
+    names = name_keys.repeat([len(each) - each.null_count for each in columns])
+    keys = pairs = _mixed(names, _hashes(values))
+    if cells.null_count:
+        keys = np.zeros(len(cells), np.uint64)
+        keys[~null_mask_of(cells)] = pairs
+    total += keys.reshape(len(columns), -1).sum(axis=0)
 
 
-def _mixed(names: _Keys, values: _Keys) -> _Keys:
+def _mixed(names: Keys, values: Keys) -> Keys:
     """Hash each (name, value) pair; different sets of pairs get different sums."""
     found = (names * _SPREAD ^ values) * _SPREAD
     found = (found ^ found >> _HALF) * _SPREAD
-    mixed: _Keys = found ^ found >> _HALF
+    mixed: Keys = found ^ found >> _HALF
     return mixed
 
 
-def _hashes(values: pl.Series) -> _Keys:
-    found: _Keys = values.hash().to_numpy()
+def _hashes(values: pl.Series) -> Keys:
+    found: Keys = values.hash().to_numpy()
     return found

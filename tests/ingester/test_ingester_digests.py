@@ -91,12 +91,13 @@ async def test_digests_reflect_the_time_of_the_selection(tmp_path):
         assert digests_in(late) == expected_digests(ROWS)
 
 
-async def test_digests_count_as_cached_until_the_next_push(tmp_path, monkeypatch):
+async def test_digests_count_as_cached_until_many_rows_are_new(tmp_path, monkeypatch):
     """`are_digests_cached` means that digests can be returned on the event loop.
 
     It is False if there are more than INLINE_DIGESTS_MAX, even if they are cached.
     """
     is_cached = []
+    monkeypatch.setattr(module, "INLINE_ROWS_MAX", 1)
 
     async def record_cache_state(ingester):
         is_cached.append((await ingester.select("t", ALL)).are_digests_cached)
@@ -114,6 +115,25 @@ async def test_digests_count_as_cached_until_the_next_push(tmp_path, monkeypatch
         await record_cache_state(ingester)
 
     assert is_cached == [False, True, False, True, False, True, False, False]
+
+
+async def test_earlier_snapshot_hashes_only_the_rows_after_a_cached_state(
+    tmp_path, monkeypatch
+):
+    async with started(tmp_path) as ingester:
+        await ingester.push(group_of("t", batch_of(ROWS[:10])))
+        await select_digests(ingester)
+        await ingester.push(group_of("t", batch_of(ROWS[10:12])))
+        early = await ingester.select("t", ALL)
+        await ingester.push(group_of("t", batch_of(ROWS[12:])))
+        await select_digests(ingester)
+        hashed, digests_of = [], module.range_digests_of
+        monkeypatch.setattr(
+            module, "range_digests_of", lambda b: hashed.append(len(b)) or digests_of(b)
+        )
+
+        assert digests_in(early) == expected_digests(ROWS[:12])
+        assert hashed == [2]
 
 
 async def test_empty_head_does_not_invalidate_cached_digests(tmp_path):
