@@ -68,6 +68,8 @@ PHASES = (
 )  # fmt: skip
 CLIENTS, OVERLOAD_CLIENTS = 48, 192
 """The number of concurrent connections in the phases `most_pushes` and `overload`."""
+PROBE_S = 0.53
+"""The interval of the lines that time a tail; no multiple of a store's own ticks."""
 REFRESH_S = 5
 """The dashboard's refresh interval.
 
@@ -197,8 +199,13 @@ class Run:
         queries = self._agents.tails(self._args.tails)
         async with tailing(self._readers, queries) as tailed:
             with resources(self._nodes) as figures:
-                figures.update(await self._push_live())
-        return figures | tailed
+                pushed, _ = await asyncio.gather(self._push_live(), self._push_probes())
+        return figures | pushed | tailed
+
+    async def _push_probes(self) -> None:
+        for _ in range(int(self._args.seconds / PROBE_S)):
+            await self._pusher.push_all([self._agents.probe(time.time_ns())], 1)
+            await asyncio.sleep(PROBE_S)
 
     def _panels(self, number: int = 0) -> dict[str, Request]:
         now_ns = time.time_ns()

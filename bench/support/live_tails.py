@@ -23,14 +23,18 @@ _TIMESTAMP = re.compile(rb'\["(\d{19})",')
 async def tailing(
     nodes: Sequence[Store], queries: Sequence[tuple[str, str]]
 ) -> AsyncIterator[dict[str, float]]:
-    """Open a tail for each tenant and query; the dict is filled on exit."""
-    lines, frames, figures = [0] * len(queries), [], {}
+    """Open a tail for each tenant and query; the dict is filled on exit.
+
+    The lines of the first tail must have the time of their push as their timestamp.
+    """
+    lines, delays_ms, figures = [0] * len(queries), [], {}
 
     async def read(number: int, socket: ClientConnection) -> None:
         while True:
-            if times := _TIMESTAMP.findall(await socket.recv(decode=False)):
-                lines[number] += len(times)
-                frames.append((time.time_ns() - int(max(times))) / 1e6)
+            times = _TIMESTAMP.findall(await socket.recv(decode=False))
+            lines[number] += len(times)
+            if not number:
+                delays_ms.extend((time.time_ns() - int(t)) / 1e6 for t in times)
 
     async with contextlib.AsyncExitStack() as stack:
         tasks = []
@@ -53,4 +57,5 @@ async def tailing(
             task.result()  # the store has ended a tail
     figures["tailed_lines"] = sum(lines)
     figures["silent_tails"] = lines.count(0)
-    figures["line_age_ms"] = statistics.median(frames or [0.0])
+    figures["line_delay_ms"] = statistics.median(delays_ms)
+    figures["line_delay_max_ms"] = max(delays_ms)

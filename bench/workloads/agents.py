@@ -154,12 +154,17 @@ class Agents:
         is_otlp = self._form == "otlp"
         return RESOURCE_ATTRIBUTES[name].replace(".", "_") if is_otlp else name
 
+    def probe(self, now_ns: int) -> Request:
+        """Return a push of one line, whose timestamp shows a tail's delay."""
+        streams = [({"service_name": "probe"}, [(now_ns, "probe")])]
+        return _push_of(self.tenants[0], "json", streams, 1)
+
     def tails(self, count: int) -> list[tuple[str, str]]:
-        """Return the tenant and query of tails that each follow one agent's pods."""
+        """Return each tail's tenant and query: the probe, then an agent's pods."""
         agents, pipelines = itertools.cycle(self.all), itertools.cycle(PIPELINES)
-        found = []
+        found = [(self.tenants[0], '{service_name="probe"}')]
         for agent, pipeline in itertools.islice(
-            zip(agents, pipelines, strict=True), count
+            zip(agents, pipelines, strict=True), count - 1
         ):
             pods = "|".join(pod.labels["pod"] for pod in agent.pods)
             found.append(
