@@ -57,7 +57,7 @@ MAY_DO_IO = {
     "ingester.blockstore", "ingester.block_fragments",
     "ingester.cutter", "ingester.range_digests",
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",
-    "ingester.recovery", "ingester.service", "ingester.tails",
+    "ingester.recovery", "ingester.scans", "ingester.service", "ingester.tails",
     "ingester.damaged_files", "ingester.eviction", "ingester.hot_tier",
     "ingester.history_files", "ingester.idle_streams", "ingester.intake",
     "ingester.own_claims", "ingester.claim_keeper",
@@ -72,7 +72,7 @@ MAY_DO_IO = {
     "querier.context", "querier.exec", "querier.export", "querier.memory",
     "querier.metadata.service", "querier.metrics", "querier.result_cache",
     "querier.service", "querier.sources", "querier.tail.replicated_feed",
-    "querier.tail.service",
+    "querier.tail.hub", "querier.tail.service", "querier.tail.ticks",
     "importing.checkpoints", "importing.content", "importing.docker", "importing.files",
     "importing.archives", "importing.pipeline", "importing.pipes",
     "importing.loki_bucket", "importing.loki_catalog", "importing.loki_days",
@@ -253,6 +253,7 @@ def test_tasks_that_nobody_awaits_are_supervised():
         "api.query.tail", "api.route", "app.serve", "base.runtime.shared_calls",
         "base.runtime.tasks", "cluster.replicas.collection", "cluster.replicas.outbox",
         "compaction.service", "importing.feeder.service", "querier.service",
+        "cluster.transport.tail_calls", "querier.tail.hub",
         "querier.tail.replicated_feed", "storage.upload_watch",
     }  # fmt: skip
     found = {

@@ -14,7 +14,7 @@ from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.context import Process
 from loki_py.api.push.bodies import PushCaps
 from loki_py.api.push.grpc_calls import PushMethod
-from loki_py.cluster.protocols import LabelledSource, PatternSources
+from loki_py.cluster.protocols import EntrySource, PatternSources
 from loki_py.cluster.status.service import StatusService
 from loki_py.compaction.service import Compactor
 from loki_py.config.limits import Overrides
@@ -63,7 +63,7 @@ class DistributorBackend:
     routes: Mapping[str, ASGIApp]
 
 
-class PartialSource(LabelledSource, PatternSources, Protocol):
+class PartialSource(EntrySource, PatternSources, Protocol):
     """Reads a ring, and warns of absent ingesters instead of failing."""
 
 

@@ -218,6 +218,7 @@ def _replicas_of(
     claims: ClaimReader,
 ) -> Replicas:
     ring, placement = rings.ingesters, rings.ingesters.settings.placement
+    own_id = base.instance_id if "ingester" in base.roles else ""
     return Replicas(
         sink=ReplicatedSink(
             ring, routing.router, client_of, base.config.ingester_client, base.registry
@@ -229,7 +230,7 @@ def _replicas_of(
             claims=claims,
             replication_factor=placement.replication_factor,
             zone_aware=placement.zone_aware,
-            own_id=base.instance_id if "ingester" in base.roles else "",
+            own_id=own_id,
         ),
         feed=ReplicatedFeed(
             ring,
@@ -237,6 +238,7 @@ def _replicas_of(
             claims=claims,
             replication_factor=placement.replication_factor,
             zone_aware=placement.zone_aware,
+            own_id=own_id,
         ),
         copies=ReplicatedCopies(ring, client_of),
     )

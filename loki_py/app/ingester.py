@@ -23,7 +23,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.cluster.protocols import (
     EntryFeed,
     EntrySink,
-    LabelledSource,
+    EntrySource,
     LocalCopies,
     PatternSources,
 )
@@ -98,7 +98,7 @@ class Ingesters:
     own: Ingester | None
     cluster: "Cluster | None"
     sink: EntrySink
-    source: LabelledSource
+    source: EntrySource
     patterns: PatternSources
     feed: EntryFeed
     copies: LocalCopies

@@ -108,9 +108,13 @@ def querier_component(
     limits = FederatedOverrides(overrides) if own.takes_several_tenants else overrides
     shards, clients = cluster.query_shards() if cluster else (None, None)
     querier = reads.new_querier(limits, results=reads.results, shards=shards)
+    backlogs = reads.new_querier(overrides)
+    if cluster:
+        # A new tail gets no further copy of an entry that its hub has had before.
+        backlogs = backlogs.reading(cluster.replicas.source.waiting_for_all())
     tails = TailQuerier(
         ingesters.feed,
-        reads.new_querier(overrides),
+        backlogs,
         executor,
         overrides,
         clock,

@@ -14,10 +14,13 @@ from loki_py.model.group_batch import GroupBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
 from loki_py.model.pattern_rows import NO_ROWS, PatternRows
+from loki_py.model.selector_index import Followed
 from loki_py.ring.desc import InstanceDesc
+from loki_py.scan.digests import NO_KEYS, Keys
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.range_digests import RangeDigests
 from loki_py.scan.spec import NOTHING_SKIPPED, Scan, Skipped
+from loki_py.scan.versions import Changes
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -29,6 +32,9 @@ GROUPS_VERSION = 4
 
 RESTRICTIONS_VERSION = 5
 """The version that added access by label. Earlier ones would ignore restrictions."""
+
+POLLS_VERSION = 6
+"""The version that added `Follow` and `Poll` for tails, and `Labels`."""
 
 
 def supports_groups(instance: InstanceDesc) -> bool:
@@ -113,6 +119,7 @@ class Selection:
             loop.
         ingesters_count: how many ingesters responded.
         skipped: how many of the ingester's chunks were not selected, by reason.
+        changes: the response to `Scan.since`.
     """
 
     fragments: Sequence[Fragment]
@@ -124,6 +131,7 @@ class Selection:
     are_digests_cached: bool = False
     ingesters_count: int = 1
     skipped: Skipped = NOTHING_SKIPPED
+    changes: Changes = field(default_factory=Changes)
 
 
 class WithWarnings(NamedTuple, Generic[T_co]):
@@ -194,10 +202,6 @@ class EntrySource(Protocol):
         """
         ...
 
-
-class LabelledSource(EntrySource, Protocol):
-    """An `EntrySource` that lists labels without making a label set per stream."""
-
     async def labels(
         self,
         tenant: str,
@@ -228,7 +232,7 @@ class IngesterClient(EntrySink, EntrySource, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Arrivals:
-    """The entries that a tail has received since it last polled.
+    """The entries that a subscription has received since it was last polled.
 
     Attributes:
         batches: entries in the order in which they became durable.
@@ -243,10 +247,14 @@ class Arrivals:
 
 
 class Subscription(Protocol):
-    """Delivers the new entries of some streams until it is closed."""
+    """Delivers the new entries of some streams of a tenant until it is closed."""
+
+    def follow(self, selectors: Sequence[Followed]) -> None:
+        """Replace the selectors, of which a stream must match one."""
+        ...
 
     async def begun(self) -> None:
-        """Wait until the subscription is active.
+        """Wait until the selectors are in effect.
 
         No entry that becomes durable after that is missed.
 
@@ -254,8 +262,11 @@ class Subscription(Protocol):
         """
         ...
 
-    async def arrivals(self) -> Arrivals:
-        """Return the entries received since the last call; wait if there are none.
+    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:
+        """Return the entries received since the last call; wait a while for some.
+
+        Args:
+            known: the hashes of entries that may be left out; see `digests.keys_of`.
 
         Raises: Unavailable if entries could be missed from now on.
         """
@@ -269,13 +280,11 @@ class Subscription(Protocol):
 class EntryFeed(Protocol):
     """One ingester, or all of them, as a tail sees it."""
 
-    def tail(self, tenant: str, matchers: Conditions) -> Subscription:
-        """Subscribe to new entries of matching streams.
+    def tail(self, tenant: str) -> Subscription:
+        """Return a subscription that follows no stream yet.
 
         Every entry that becomes durable after the subscription has begun is delivered
         once, after it is durable, or is counted as dropped if the reader is too slow.
-
-        Raises: Unavailable.
         """
         ...
 

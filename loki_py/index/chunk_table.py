@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from itertools import compress
+from itertools import chain, compress
 
 import numpy as np
 import numpy.typing as npt
@@ -22,6 +22,7 @@ from loki_py.index.postings import SELECTIONS_MAX
 from loki_py.index.series import SeriesMask, SeriesSubset, SeriesTable
 from loki_py.model.matchers import Condition, Conditions
 from loki_py.model.stream_list import StreamList
+from loki_py.scan.versions import PackSpans
 
 BATCHES_MAX = 8
 """Maximum number of chunk batches in a table. Beyond it, some are merged, because a
@@ -94,6 +95,11 @@ class _ChunkBatch:
     def __len__(self) -> int:
         return len(self.series)
 
+    @cached_property
+    def spans(self) -> PackSpans:
+        times = totals_of(self.numbers, self.starts[:-1])[[_FROM, _THROUGH]].tolist()
+        return {ref.key: (a, b) for ref, a, b in zip(self.refs, *times, strict=True)}
+
     def totals(self, matchers: tuple[Condition, ...], wanted: SeriesMask) -> _Rows:
         """Return each pack's totals over the wanted series; cached per selector."""
         totals = self._totals.get(matchers)
@@ -122,12 +128,16 @@ class _ChunkBatch:
         )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class _State:
     """Everything that a look-up needs; series numbers are specific to one state."""
 
     series: SeriesTable
     batches: Sequence[_ChunkBatch]
+
+    @cached_property
+    def spans(self) -> PackSpans:
+        return dict(chain.from_iterable(each.spans.items() for each in self.batches))
 
 
 class ChunkSelection:
@@ -152,7 +162,7 @@ class ChunkSelection:
         times: tuple[int, int],
         skip: Collection[str],
     ) -> None:
-        self._table = state.series
+        self._state, self._table = state, state.series
         self._wanted = state.series.select(matchers)
         self._start_ns, self._end_ns = times
         self.packs: list[PackRef] = []
@@ -174,6 +184,11 @@ class ChunkSelection:
     @property
     def line_bytes(self) -> int:
         return int(self.totals[_BYTES].sum())
+
+    @property
+    def all_spans(self) -> PackSpans:
+        """Those of all packs, selected or not; one object until the table changes."""
+        return self._state.spans
 
     @cached_property
     def streams(self) -> StreamList:

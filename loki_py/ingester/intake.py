@@ -7,8 +7,6 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Protocol
 
-import numpy as np
-
 from loki_py.base.runtime.clock import Clock
 from loki_py.cluster.protocols import PatternCounter, PushResult
 from loki_py.config.schema import IngesterConfig
@@ -80,7 +78,9 @@ class Intake:
         oldest_ns = await self._store(admitted.group, admitted.refs, now_ns)
         unclaimed = await self.claims.cover(oldest_ns) if self.claims else ()
         if group.kind is PushKind.LIVE:
-            self._publish(admitted.group, admitted.refs)
+            self.tails.publish(admitted.group)
+            if self.patterns is not None:
+                self.patterns.offer(admitted.group)
         return _failing(unclaimed, group, admitted.result)
 
     def seal_if_due(self, now_ns: int) -> None:
@@ -107,18 +107,6 @@ class Intake:
         self.seal_if_due(now_ns)
         await durable
         return oldest_ns
-
-    def _publish(self, group: GroupBatch, refs: Refs) -> None:
-        """Offer durable entries to tails and to pattern detection."""
-        for tenant in self.tails.followed_among(group.tenants):
-            part = group.tenants.index(tenant)
-            own = refs[group.row_edges[part] : group.row_edges[part + 1]]
-            entries = group.batch_of(part).with_streams((), own)
-            self.tails.publish(
-                tenant, self.state.tables[tenant], entries, np.unique(own)
-            )
-        if self.patterns is not None:
-            self.patterns.offer(group)
 
 
 def _failing(

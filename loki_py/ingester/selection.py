@@ -49,9 +49,9 @@ class SelectedStreams:
     end_ns: int
 
 
-def wanted_of(table: TenantStreams, scan: Scan) -> SelectedStreams:
-    """Return the streams of `table` that the scan selects."""
-    refs = table.select(scan.matchers, start_ns=scan.start_ns, end_ns=scan.end_ns)
+def wanted_of(table: TenantStreams, refs: Refs, scan: Scan) -> SelectedStreams:
+    """Return the streams among `refs` that may have entries in the scan's range."""
+    refs = table.in_time(refs, start_ns=scan.start_ns, end_ns=scan.end_ns)
     return replace(all_of(refs, table), start_ns=scan.start_ns, end_ns=scan.end_ns)
 
 

@@ -9,10 +9,10 @@ data.
 """
 
 import asyncio
+import secrets
 import shutil
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 
 from loki_py.base.encoding.ulid import created_ns_of
@@ -30,7 +30,6 @@ from loki_py.cluster.protocols import (
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
 from loki_py.ingester.admission import AdmissionRules, OwnershipOf, owns_everything
-from loki_py.ingester.block_fragments import fragment_size_of, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cutter import Cutter, register
 from loki_py.ingester.damaged_files import DamagedFiles
@@ -46,9 +45,9 @@ from loki_py.ingester.hot_tier import HotTier
 from loki_py.ingester.idle_streams import IdleStreams
 from loki_py.ingester.intake import Claimant, Intake
 from loki_py.ingester.metrics import IngesterMetrics
-from loki_py.ingester.range_digests import DigestCache, Snapshot
+from loki_py.ingester.range_digests import DigestCache
 from loki_py.ingester.recovery import Replay, delete_cut_segments
-from loki_py.ingester.selection import select_head, wanted_of
+from loki_py.ingester.scans import select
 from loki_py.ingester.tails import Tails
 from loki_py.ingester.wal.log import Log, LogSettings
 from loki_py.ingester.wal.replay import ReplayStats, quarantined_copies, replay
@@ -56,7 +55,7 @@ from loki_py.ingester.wal.segment_file import Disk
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
-from loki_py.scan.spec import Scan, Skipped
+from loki_py.scan.spec import Scan
 from loki_py.storage.abc import ObjectStore
 
 WAL_WARNINGS_MAX = 10
@@ -123,6 +122,7 @@ class Ingester:
         self._tails = Tails()
         self._blocks = BlockStore(settings.block_folder)
         self._digests = DigestCache()
+        self._run = secrets.token_hex(8)
         wal = LogSettings(
             settings.instance_id, config.wal.sync, config.wal.sync_interval_ns
         )
@@ -334,7 +334,9 @@ class Ingester:
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return the fragments that match a scan; see `IngesterClient.select`."""
-        found = select(tenant, scan, self._state, self._blocks, self._digests)
+        found = select(
+            tenant, scan, self._state, self._blocks, self._digests, self._run
+        )
         return replace(found, missing=self.missing) if self.missing else found
 
     async def series(
@@ -356,7 +358,7 @@ class Ingester:
         start_ns: int,
         end_ns: int,
     ) -> WithWarnings[Collection[str]]:
-        """Return label names, or values of one label; see `LabelledSource.labels`."""
+        """Return label names, or values of one label; see `EntrySource.labels`."""
         table = self._state.indexed_table_of(tenant)
         if table is None:
             return WithWarnings((), self.missing)
@@ -376,9 +378,9 @@ class Ingester:
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
 
-    def tail(self, tenant: str, matchers: Conditions) -> Subscription:
+    def tail(self, tenant: str) -> Subscription:
         """Subscribe to new durable entries; see `cluster.protocols.EntryFeed`."""
-        return self._tails.follow(tenant, matchers, self._state.tables.get(tenant))
+        return self._tails.subscribe(tenant)
 
     async def flush(self, successors: Successors | None = None) -> None:
         """Flush all entries to the object store; `successors` get the small chunks."""
@@ -514,41 +516,3 @@ class Ingester:
                 quarantined_bytes=stats.quarantined_bytes,
             )
         return segment_max
-
-
-def select(
-    tenant: str,
-    scan: Scan,
-    state: IngesterState,
-    blocks: BlockStore,
-    digests: DigestCache,
-) -> Selection:
-    """Return the fragments that match the scan; see `IngesterClient.select`."""
-    table = state.indexed_table_of(tenant)
-    if table is None:
-        return Selection([])
-    wanted = wanted_of(table, scan)
-    files = list(blocks.parts_of(tenant))
-    size = fragment_size_of(scan)
-    fragments, chunks, others = fragments_of_files(blocks, files, tenant, wanted, size)
-    skipped = [others]
-    heads = list(state.heads_of(tenant))
-    for number, head in heads:
-        selected = select_head(
-            head, wanted, tenant, number, newest_first=scan.newest_first
-        )
-        fragments += selected.fragments
-        chunks += selected.chunks_count
-        skipped.append(selected.skipped)
-    snapshot = Snapshot(tenant, wanted, [(n, head.held()) for n, head in heads], files)
-    if scan.newest_first:
-        fragments.reverse()
-    return Selection(
-        fragments,
-        blocks.packs_covered(tenant),
-        chunks,
-        streams=wanted.streams,
-        range_digests=partial(digests.range_digests_of, snapshot),
-        are_digests_cached=digests.has_cached(snapshot),
-        skipped=Skipped.total_of(skipped),
-    )

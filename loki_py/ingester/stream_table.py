@@ -173,6 +173,10 @@ class TenantStreams:
     def select(self, matchers: Conditions, *, start_ns: int, end_ns: int) -> Refs:
         """Return the refs of matching streams that overlap [start_ns, end_ns)."""
         refs = self.index.select(matchers)
+        return self.in_time(refs, start_ns=start_ns, end_ns=end_ns)
+
+    def in_time(self, refs: Refs, *, start_ns: int, end_ns: int) -> Refs:
+        """Return those of the ascending refs that overlap [start_ns, end_ns)."""
         rows = slice(len(refs)) if len(refs) == self.capacity else refs.astype(np.intp)
         touching = (self.newest_ns[rows] >= start_ns) & (self.oldest_ns[rows] < end_ns)
         return refs if touching.all() else refs[touching]

@@ -1,306 +1,151 @@
-"""Send durable entries to the tails that follow their streams.
+"""Queue durable entries for the queriers whose tails follow their streams.
 
-An array says for each stream whether a tail follows it, so a push that no tail matches
-costs one lookup. Each tail has a bounded queue; entries that do not fit are counted and
-dropped, so a slow reader never delays a push.
+A querier has one subscription for all tails of a tenant. A push is only noted; the
+matching rows of all noted pushes are copied together, when the querier fetches them.
+The queue is bounded: entries that do not fit are counted and dropped, so a slow querier
+never delays a push. Used on the event loop.
 """
 
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from itertools import compress
 
 import numpy as np
-import numpy.typing as npt
 
 from loki_py.cluster.protocols import Arrivals
-from loki_py.ingester.stream_table import Refs, TenantStreams
-from loki_py.model.batch import EntryBatch
-from loki_py.model.label_policy import matchers_in
+from loki_py.model.arrow_batch import RowRange, own_rows_of
+from loki_py.model.batch import EntryBatch, StreamIndex
+from loki_py.model.entry_queue import EntryQueue
+from loki_py.model.group_batch import GroupBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.matchers import Condition, Conditions, MatchType, selects
+from loki_py.model.selector_index import Followed, Matches, SelectorIndex
+from loki_py.scan.digests import NO_KEYS, Keys, keys_of
+from loki_py.wire.group_messages import encode_group
 
-QUEUE_BYTES_MAX = 8 << 20
-"""The maximum number of bytes queued for one tail."""
+QUEUE_BYTES_MAX = 16 << 20
+"""The maximum number of bytes queued for one subscription."""
 
 QUEUES_BYTES_MAX = 256 << 20
-"""The maximum number of bytes queued for all tails together."""
+"""The maximum number of bytes queued for all subscriptions together."""
 
-DROPPED_ROWS_MAX = 1_000
-"""The maximum number of dropped entries listed in one update; more are only counted."""
-
-_ROW_OVERHEAD_BYTES = 24
-_UNFOLLOWED, _FOLLOWED, _UNKNOWN = 0, 1, 2
+NOTED_BYTES_MAX = 512 << 10
+"""The rows of noted pushes are copied early if their groups have this size."""
 
 
 @dataclass(slots=True)
-class _QueueBudget:
-    """Counts the bytes in the queues of all tails."""
+class _Noted:
+    """Pushes with rows of followed streams.
 
-    used_bytes: int = 0
+    Attributes:
+        stream: for the rows of each range, their positions in `streams`.
+        matches: for each of `streams`.
+        size_bytes: of the groups that the ranges keep in memory.
+    """
+
+    ranges: list[RowRange] = field(default_factory=list)
+    stream: list[StreamIndex] = field(default_factory=list)
+    streams: list[LabelSet] = field(default_factory=list)
+    matches: list[Matches] = field(default_factory=list)
+    size_bytes: int = 0
+
+    def followed_rows(self) -> EntryBatch:
+        is_followed = np.array([*map(bool, self.matches)])
+        stream = np.concatenate(self.stream)
+        batch = own_rows_of(self.ranges, stream).filter(is_followed.take(stream))
+        position = is_followed.cumsum(dtype=np.uint32) - np.uint32(1)
+        streams = [*compress(self.streams, self.matches)]
+        return batch.with_streams(streams, position.take(batch.stream))
 
 
 class TailQueue:
-    """The queue of new entries for one reader; implements `Subscription`."""
+    """The new entries of one tenant for one querier; implements `Subscription`."""
 
-    def __init__(self, group: "_Group", room: _QueueBudget) -> None:
-        self._group = group
-        self._room = room
+    def __init__(self, tails: "Tails", tenant: str) -> None:
+        self._tails, self._tenant = tails, tenant
+        self._index = SelectorIndex()
         self._arrived = asyncio.Event()
-        self._batches: list[EntryBatch] = []
-        self._bytes = 0
-        self._dropped: list[EntryBatch] = []
-        self._dropped_rows = 0
-        self._dropped_count = 0
-        self._closed = False
+        self._noted = _Noted()
+        self._queue = EntryQueue[EntryBatch]()
+
+    def follow(self, selectors: Sequence[Followed]) -> None:
+        self._index.replace(selectors)
 
     async def begun(self) -> None:
-        """Return at once: the tail starts when it is constructed."""
+        """Return at once: `follow` takes effect immediately."""
 
-    async def arrivals(self) -> Arrivals:
+    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:
         await self._arrived.wait()
         self._arrived.clear()
-        found = Arrivals(self._batches, self._dropped, self._dropped_count)
-        self._room.used_bytes -= self._bytes
-        self._batches, self._bytes = [], 0
-        self._dropped, self._dropped_rows, self._dropped_count = [], 0, 0
-        return found
+        self._copy_noted()
+        queue = self._take_queue()
+        batches = queue.items
+        if len(known):
+            batches = [b.filter(~np.isin(keys_of(b), known)) for b in batches]
+        return Arrivals([*filter(len, batches)], queue.dropped, queue.dropped_count)
 
     def close(self) -> None:
-        if not self._closed:
-            self._closed = True
-            self._room.used_bytes -= self._bytes
-            self._batches, self._bytes = [], 0
-            self._group.remove(self)
+        self._noted = _Noted()
+        self._take_queue()
+        self._tails.remove(self._tenant, self)
 
-    def offer(self, batch: EntryBatch, size_bytes: int) -> None:
-        """Queue a batch, or drop it if there is no room.
-
-        An empty queue accepts a batch of any size.
-        """
-        has_room = (
-            self._bytes + size_bytes <= QUEUE_BYTES_MAX
-            and self._room.used_bytes + size_bytes <= QUEUES_BYTES_MAX
-        )
-        if has_room or not self._batches:
-            self._batches.append(batch)
-            self._bytes += size_bytes
-            self._room.used_bytes += size_bytes
-        else:
-            self._drop(batch)
+    def offer(self, group: GroupBatch, part: int) -> None:
+        """Note the tenant's part of a durable group, if it has a followed stream."""
+        first, last = group.stream_edges[part : part + 2]
+        streams, noted = group.rows.streams[first:last], self._noted
+        if not any(matches := self._index.matches(streams)):
+            return
+        start, end = group.row_edges[part : part + 2]
+        stream = group.rows.stream[start:end] + np.uint32(len(noted.streams))
+        noted.ranges.append((group.rows, start, end))
+        noted.stream.append(stream - np.uint32(first) if first else stream)
+        noted.streams += streams
+        noted.matches += matches
+        noted.size_bytes += sum(map(len, encode_group(group)))
+        if noted.size_bytes >= NOTED_BYTES_MAX:
+            self._copy_noted()
         self._arrived.set()
 
-    def _drop(self, batch: EntryBatch) -> None:
-        self._dropped_count += len(batch)
-        rows = min(len(batch), DROPPED_ROWS_MAX - self._dropped_rows)
-        if rows > 0:
-            self._dropped_rows += rows
-            without_lines = EntryBatch(
-                batch.streams, batch.stream[:rows], batch.timestamp_ns[:rows], None
-            )
-            self._dropped.append(without_lines)
-
-
-class _Group:
-    """The tails of one tenant with the same matchers.
-
-    Attributes:
-        streams: label sets of matching streams that had entries; only grows.
-        local_of_ref: maps each ref to its position in `streams`, or to -1 if the stream
-            is not followed.
-    """
-
-    def __init__(self, tenant: "_TenantTails", matchers: Conditions) -> None:
-        self.matchers = tuple(matchers)
-        self.tails: list[TailQueue] = []
-        self._tenant = tenant
-        self.forget_streams()
-
-    def forget_streams(self) -> None:
-        """Forget the followed streams, because their refs may have been reused."""
-        self.streams: list[LabelSet] = []
-        self.local_of_ref = np.full(0, -1, np.int32)
-
-    def remove(self, tail: TailQueue) -> None:
-        """Remove a tail, and the group too if that was its last tail."""
-        self.tails.remove(tail)
-        if not self.tails:
-            self._tenant.drop(self)
-
-    def follow(self, ref: int, labels: LabelSet, capacity: int) -> None:
-        """Start following a stream."""
-        self.local_of_ref = _grown(self.local_of_ref, capacity, -1)
-        self.local_of_ref[ref] = len(self.streams)
-        self.streams.append(labels)
-
-    def publish(self, entries: EntryBatch, capacity: int) -> None:
-        """Hand the rows of followed streams to every tail."""
-        self.local_of_ref = _grown(self.local_of_ref, capacity, -1)
-        local = self.local_of_ref[entries.stream]
-        rows = np.flatnonzero(local >= 0)
-        found = entries if len(rows) == len(entries) else entries.take(rows)
-        batch = EntryBatch(
-            self.streams,
-            local[rows].astype(np.uint32),
-            found.timestamp_ns,
-            found.line,
-            found.metadata,
-            found.metadata_rest,
-        )
-        size_bytes = (
-            batch.total_line_bytes()
-            + batch.total_metadata_bytes()
-            + _ROW_OVERHEAD_BYTES * len(batch)
-        )
-        for tail in self.tails:
-            tail.offer(batch, size_bytes)
-
-
-@dataclass(slots=True)
-class _TenantTails:
-    """The tails of one tenant.
-
-    Attributes:
-        state: _FOLLOWED, _UNFOLLOWED or _UNKNOWN for each stream, indexed by ref.
-        groups_of: the groups that follow a stream, by ref.
-        groups_by_pair: the groups, keyed by a label pair that their matchers require;
-            the key is None for groups that require no pair.
-        table, removals: the tenant's streams, and how many were removed; if either
-            changes, refs may belong to other streams.
-    """
-
-    groups: dict[tuple[Condition, ...], _Group] = field(default_factory=dict)
-    state: npt.NDArray[np.uint8] = field(default_factory=lambda: np.zeros(0, np.uint8))
-    groups_of: dict[int, list[_Group]] = field(default_factory=dict)
-    groups_by_pair: dict[tuple[str, str] | None, list[_Group]] = field(
-        default_factory=dict
-    )
-    table: TenantStreams | None = None
-    removals: int = 0
-
-    def follow(
-        self,
-        matchers: Conditions,
-        table: TenantStreams | None,
-        room: _QueueBudget,
-    ) -> TailQueue:
-        group = self.groups.get(tuple(matchers))
-        if group is None:
-            group = self.groups[tuple(matchers)] = _Group(self, matchers)
-            self.groups_by_pair.setdefault(_pair_of(matchers), []).append(group)
-            if table is not None:
-                self._sync_with_table(table)
-                refs = table.index.select(matchers)
-                known = refs[self.state[refs] != _UNKNOWN]
-                for ref in known.tolist():
-                    self._add(group, ref, table)
-        tail = TailQueue(group, room)
-        group.tails.append(tail)
-        return tail
-
-    def drop(self, group: _Group) -> None:
-        """Remove a group and its stream subscriptions."""
-        del self.groups[group.matchers]
-        pair = _pair_of(group.matchers)
-        self.groups_by_pair[pair].remove(group)
-        if not self.groups_by_pair[pair]:
-            del self.groups_by_pair[pair]
-        for ref in np.flatnonzero(group.local_of_ref >= 0).tolist():
-            self.groups_of[ref].remove(group)
-            if not self.groups_of[ref]:
-                del self.groups_of[ref]
-                self.state[ref] = _UNFOLLOWED
-
-    def publish(self, table: TenantStreams, entries: EntryBatch, refs: Refs) -> None:
-        self._sync_with_table(table)
-        states = self.state[refs]
-        if not states.any():
+    def _copy_noted(self) -> None:
+        noted, self._noted = self._noted, _Noted()
+        if not (noted.ranges and len(batch := noted.followed_rows())):
             return
-        if states.max() == _UNKNOWN:
-            for ref in np.unique(refs[states == _UNKNOWN]).tolist():
-                self._match_stream(ref, table)
-            states = self.state[refs]
-        touched = {
-            group: None
-            for ref in refs[states == _FOLLOWED].tolist()
-            for group in self.groups_of[ref]
-        }
-        for group in touched:
-            group.publish(entries, table.capacity)
+        queue, tails, size_bytes = self._queue, self._tails, batch.held_bytes
+        room_bytes = min(
+            QUEUE_BYTES_MAX - queue.size_bytes, QUEUES_BYTES_MAX - tails.queued_bytes
+        )
+        if queue.try_put(batch, size_bytes, room_bytes):
+            tails.queued_bytes += size_bytes
+        else:
+            queue.drop(batch)
 
-    def _sync_with_table(self, table: TenantStreams) -> None:
-        if table is not self.table or table.removals != self.removals:
-            self.table, self.removals = table, table.removals
-            self.state = np.zeros(0, np.uint8)
-            self.groups_of.clear()
-            for group in self.groups.values():
-                group.forget_streams()
-        self.state = _grown(self.state, table.capacity, _UNKNOWN)
-
-    def _match_stream(self, ref: int, table: TenantStreams) -> None:
-        """Find the groups that match a stream, the first time it has entries."""
-        labels = table.labels[ref]
-        assert labels is not None
-        self.state[ref] = _UNFOLLOWED
-        for pair in (None, *labels.pairs):
-            for group in self.groups_by_pair.get(pair, ()):
-                if selects(group.matchers, labels):
-                    self._add(group, ref, table)
-
-    def _add(self, group: _Group, ref: int, table: TenantStreams) -> None:
-        labels = table.labels[ref]
-        assert labels is not None
-        group.follow(ref, labels, table.capacity)
-        self.groups_of.setdefault(ref, []).append(group)
-        self.state[ref] = _FOLLOWED
-
-
-def _pair_of(matchers: Conditions) -> tuple[str, str] | None:
-    """Return a label that every matching stream has; None if none is known."""
-    for matcher in matchers_in(matchers):
-        if matcher.type is MatchType.EQUAL and matcher.value:
-            return matcher.name, matcher.value
-    return None
-
-
-def _grown(array: npt.NDArray[Any], capacity: int, fill: int) -> npt.NDArray[Any]:
-    if capacity <= len(array):
-        return array
-    return np.pad(array, (0, 2 * capacity - len(array)), constant_values=fill)
+    def _take_queue(self) -> EntryQueue[EntryBatch]:
+        queue, self._queue = self._queue, EntryQueue()
+        self._tails.queued_bytes -= queue.size_bytes
+        return queue
 
 
 class Tails:
-    """All tails of one ingester; for its event loop only."""
+    """All subscriptions to one ingester."""
 
     def __init__(self) -> None:
-        self._tenants: dict[str, _TenantTails] = {}
-        self._room = _QueueBudget()
+        self.queued_bytes = 0
+        self._queues: dict[str, list[TailQueue]] = {}
 
-    def follow(
-        self, tenant: str, matchers: Conditions, table: TenantStreams | None
-    ) -> TailQueue:
-        """Return a queue that gets the matching entries from now on.
+    def subscribe(self, tenant: str) -> TailQueue:
+        queue = TailQueue(self, tenant)
+        self._queues.setdefault(tenant, []).append(queue)
+        return queue
 
-        Args:
-            table: the tenant's streams; None if it has none yet.
-        """
-        self._tenants = {t: found for t, found in self._tenants.items() if found.groups}
-        tails = self._tenants.setdefault(tenant, _TenantTails())
-        return tails.follow(matchers, table, self._room)
+    def remove(self, tenant: str, queue: TailQueue) -> None:
+        if left := [each for each in self._queues.get(tenant, ()) if each is not queue]:
+            self._queues[tenant] = left
+        else:
+            self._queues.pop(tenant, None)
 
-    def followed_among(self, tenants: Sequence[str]) -> list[str]:
-        """Return those of the tenants that have a tail."""
-        known = filter(self._tenants.__contains__, tenants)
-        return [tenant for tenant in known if self._tenants[tenant].groups]
-
-    def publish(
-        self, tenant: str, table: TenantStreams, entries: EntryBatch, refs: Refs
-    ) -> None:
-        """Publish a batch that has become durable; its `stream` column holds refs.
-
-        Args:
-            refs: the refs in the entries; they may repeat.
-        """
-        tails = self._tenants.get(tenant)
-        if tails is not None and tails.groups:
-            tails.publish(table, entries, refs)
+    def publish(self, group: GroupBatch) -> None:
+        """Offer a group that has become durable."""
+        for tenant in filter(self._queues.__contains__, group.tenants):
+            part = group.tenants.index(tenant)
+            for queue in self._queues[tenant]:
+                queue.offer(group, part)

@@ -18,7 +18,7 @@ from loki_py.model.matchers import Matcher
 QUERY_BYTES_MAX = 131_072
 """The exclusive upper limit on the size of a query's text."""
 
-PARSED_CACHED_MAX = 100
+PARSED_CACHED_MAX = 500
 PARSED_CHARS_MAX = 1_000
 """The maximum length of a query whose tree is cached; dashboards repeat queries."""
 

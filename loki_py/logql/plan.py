@@ -9,14 +9,16 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
+from loki_py.base.runtime.lru import Lru
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
 from loki_py.logql.exec.empty_labels import long_sum_without_empty
 from loki_py.logql.exec.grid import Grid, instant_grid, range_grid
-from loki_py.logql.exec.log_leaf import LogEvaluator
+from loki_py.logql.exec.log_leaf import CompiledLog, LogEvaluator, compiled_log
 from loki_py.logql.exec.range_leaf import RangeEvaluator
 from loki_py.logql.exec.range_plan import (
-    evaluator_of,
+    CompiledRange,
+    compiled_range,
     ranges_of,
     rewritten,
     scan_of,
@@ -25,7 +27,7 @@ from loki_py.logql.exec.range_plan import (
 )
 from loki_py.logql.exec.table import SlicedTable
 from loki_py.logql.exec.tree import data_of, result_range_of
-from loki_py.logql.prefilter import prefilter_of
+from loki_py.logql.parser import PARSED_CACHED_MAX
 from loki_py.logql.stages.search import with_search
 from loki_py.model.results import Result
 from loki_py.scan.evaluators import EarlyStop, Evaluator
@@ -84,12 +86,13 @@ class MetricPlan:
     """The plan of a metric query: a leaf for each distinct range aggregation.
 
     Attributes:
-        ranges: the aggregation of each leaf.
+        ranges, names: the aggregation of each leaf, and a text that identifies it.
         result: computes the expression from the table of each leaf.
         known: the results of leaves that need not be scanned, keyed by leaf index.
     """
 
     ranges: Sequence[ast.RangeAggregation]
+    names: Sequence[str]
     leaves: tuple[Leaf[RangeEvaluator], ...]
     result: Callable[[list[SlicedTable]], Result]
     known: Mapping[int, RangeResult] = field(default_factory=dict)
@@ -117,6 +120,50 @@ Plan: TypeAlias = LogPlan | MetricPlan
 """A query that is ready to be run once. A constant expression has no leaves."""
 
 
+class _CompiledMetric(NamedTuple):
+    """What a metric query needs, whatever its times; for any number of queries.
+
+    Attributes:
+        result: the leaf whose series are those of the result, if there is one.
+    """
+
+    expr: ast.MetricExpr
+    ranges: Sequence[ast.RangeAggregation]
+    names: Sequence[str]
+    leaves: Sequence[CompiledRange]
+    result: int | None
+
+
+_compiled = Lru[tuple[ast.Expr, CompiledLog | _CompiledMetric]](PARSED_CACHED_MAX)
+"""By the identity of a tree, which each value therefore keeps alive."""
+
+
+def _compiled_of(
+    expr: ast.Expr, *, instant: bool, is_repeated: bool
+) -> CompiledLog | _CompiledMetric:
+    key = id(expr), instant
+    if found := _compiled.get(key):
+        return found[1]
+    compiled: CompiledLog | _CompiledMetric
+    if isinstance(expr, ast.LogQuery):
+        compiled = compiled_log(expr)
+    else:
+        grouped = with_pushed_groupings(expr)
+        if instant:
+            grouped = rewritten(grouped, long_sum_without_empty)
+        ranges, result = ranges_of(grouped), result_range_of(grouped)
+        compiled = _CompiledMetric(
+            grouped,
+            ranges,
+            names=[*map(repr, ranges)],
+            leaves=[*map(compiled_range, ranges)],
+            result=ranges.index(result) if result else None,
+        )
+    if is_repeated:
+        _compiled.put(key, (expr, compiled))
+    return compiled
+
+
 def plan_of(
     expr: ast.Expr,
     *,
@@ -130,6 +177,7 @@ def plan_of(
     categorize: bool = False,
     series_max: int = SERIES_MAX_DEFAULT,
     truncates: bool = False,
+    is_repeated: bool = False,
 ) -> Plan:
     """Return the plan of a query.
 
@@ -146,14 +194,18 @@ def plan_of(
             queries only.
         series_max: the most series that a metric query may return; 0 for no limit.
         truncates: beyond `series_max`, return the greatest series and a warning.
+        is_repeated: whether this very `expr` will be planned again.
 
     Raises: QueryInvalid for an instant log query.
     """
-    if isinstance(expr, ast.LogQuery):
+    compiled = _compiled_of(expr, instant=instant, is_repeated=is_repeated)
+    if isinstance(compiled, CompiledLog):
+        assert isinstance(expr, ast.LogQuery)
         if instant:
             raise QueryInvalid(INSTANT_LOG_QUERY)
         return _log_plan(
             expr,
+            compiled,
             start_ns=start_ns,
             end_ns=end_ns,
             limit=limit,
@@ -163,12 +215,13 @@ def plan_of(
         )
     grid = instant_grid(end_ns) if instant else range_grid(start_ns, end_ns, step_ns)
     return _metric_plan(
-        expr, grid, instant=instant, series_max=series_max, truncates=truncates
+        compiled, grid, instant=instant, series_max=series_max, truncates=truncates
     )
 
 
 def _log_plan(
     query: ast.LogQuery,
+    compiled: CompiledLog,
     *,
     start_ns: int,
     end_ns: int,
@@ -178,7 +231,7 @@ def _log_plan(
     categorize: bool,
 ) -> LogPlan:
     evaluator = LogEvaluator(
-        query,
+        compiled,
         limit=limit,
         forward=forward,
         interval_ns=interval_ns,
@@ -190,36 +243,38 @@ def _log_plan(
         end_ns=max(end_ns, start_ns + 1),
         columns=evaluator.columns,
         newest_first=not forward,
-        prefilter=prefilter_of(query.stages),
+        prefilter=compiled.prefilter,
         rows_wanted=limit if evaluator.keeps_all else 0,
     )
     return LogPlan(Leaf(scan, evaluator))
 
 
 def _metric_plan(
-    expr: ast.MetricExpr, grid: Grid, *, instant: bool, series_max: int, truncates: bool
+    compiled: _CompiledMetric,
+    grid: Grid,
+    *,
+    instant: bool,
+    series_max: int,
+    truncates: bool,
 ) -> MetricPlan:
-    grouped = with_pushed_groupings(expr)
-    if instant:
-        grouped = rewritten(grouped, long_sum_without_empty)
-    ranges = ranges_of(grouped)
-    leaves = []
-    for aggregation in ranges:
-        windows = windows_of(aggregation, grid)
-        # If the range's series are the final result, enforce the series limit early.
-        is_result = aggregation == result_range_of(grouped)
-        evaluator = evaluator_of(
-            aggregation,
+    ranges, leaves = compiled.ranges, []
+    for number, leaf in enumerate(compiled.leaves):
+        windows = windows_of(leaf.aggregation, grid)
+        evaluator = RangeEvaluator(
+            leaf.aggregation,
             windows,
-            series_max=series_max if is_result else 0,
+            leaf.pipeline,
+            leaf.samples,
+            # If the range's series are the final result, enforce the limit early.
+            series_max=series_max if number == compiled.result else 0,
             truncates=truncates,
         )
-        leaves.append(Leaf(scan_of(aggregation, windows, evaluator), evaluator))
+        leaves.append(Leaf(scan_of(leaf, windows, evaluator), evaluator))
 
     def result(tables: list[SlicedTable]) -> Result:
         warnings: list[str] = []
         data = data_of(
-            grouped,
+            compiled.expr,
             dict(zip(ranges, tables, strict=True)),
             grid=grid,
             instant=instant,
@@ -228,7 +283,7 @@ def _metric_plan(
         )
         return Result(data, warnings=tuple(warnings))
 
-    return MetricPlan(ranges, tuple(leaves), result)
+    return MetricPlan(ranges, compiled.names, tuple(leaves), result)
 
 
 def run(plan: Plan, fragments_of: Callable[[Scan], Iterable[Fragment]]) -> Result:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from loki_py.logql import ast
-from loki_py.logql.parser import parse
+from loki_py.logql.parser import PARSED_CHARS_MAX, parse
 from loki_py.logql.plan import SERIES_MAX_DEFAULT, Plan, plan_of
 from loki_py.scan.spec import Scan
 
@@ -47,6 +47,7 @@ class QuerySpec:
             categorize=self.categorize,
             series_max=series_max,
             truncates=truncates,
+            is_repeated=len(self.text) <= PARSED_CHARS_MAX and expr is parse(self.text),
         )
 
 

@@ -1,9 +1,9 @@
 """The values that all other packages exchange.
 
 Entries: `tenants`, `labels`, `matchers`, `value_matching`, `label_policy`,
-`stream_list`, `batch`, `joined_batch`, `arrow_batch`, `group_batch`, `runs`,
-`label_maps`, `levels`. Outcomes: `results`, `backfill`, `ui_links`,
-`partial_responses`. Stored data: `object_keys`, `chunk_refs`, `segment_refs`,
-`rollups`, `pattern_rows`, `tombstones`.
+`selector_index`, `stream_list`, `batch`, `joined_batch`, `arrow_batch`, `group_batch`,
+`runs`, `label_maps`, `levels`, `entry_queue`. Outcomes: `results`, `backfill`,
+`ui_links`, `partial_responses`. Stored data: `object_keys`, `chunk_refs`,
+`segment_refs`, `rollups`, `pattern_rows`, `tombstones`.
 For operators: `problems`, `process_status`, `refusals`.
 """

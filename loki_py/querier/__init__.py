@@ -1,8 +1,8 @@
 """Run queries over ingesters and object storage.
 
 Start with `service`: parse, select, plan, execute. It uses `requests`, `limits` (with
-`blocking`), `context` (with `memory`), `result_cache`, `shared_ranges` and `metrics`,
-and these packages: `sources` lists fragments, `plan` turns them into scan tasks,
-`exec` runs the tasks. `metadata` and `tail` serve the other read requests. `export`
-streams a result.
+`blocking`), `context` (with `memory`), `result_cache`, `refreshes`, `shared_ranges` and
+`metrics`, and these packages: `sources` lists fragments, `plan` turns them into scan
+tasks, `exec` runs the tasks. `metadata` and `tail` serve the other read requests.
+`export` streams a result.
 """

@@ -11,9 +11,10 @@ damage to a fragment would never be noticed.
 
 import struct
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import compress
-from typing import Any
+from typing import Any, NamedTuple
 from zlib import crc32
 
 import msgspec
@@ -21,14 +22,16 @@ import numpy as np
 
 from loki_py.base.encoding.typed_json import unpacked
 from loki_py.base.runtime.clock import Clock, SystemClock
+from loki_py.base.runtime.lru import Lru
 from loki_py.cluster.replicas.partials import decode_partials, encode_partial
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import CorruptData
-from loki_py.logql.ast import LogQuery, MetricExpr
 from loki_py.logql.exec.grid import Windows, range_grid
+from loki_py.logql.exec.label_keys import KeyedLabels, keys_of
 from loki_py.logql.exec.range_leaf import RangePartial, joined
-from loki_py.logql.exec.range_plan import ranges_of, windows_of, with_pushed_groupings
+from loki_py.logql.exec.range_plan import windows_of
 from loki_py.logql.exec.summaries import SampleBlock, SampleSummary, summary_of
+from loki_py.logql.plan import LogPlan, Plan
 from loki_py.logql.query_spec import QuerySpec
 from loki_py.querier.plan.tasks import ScanTask
 from loki_py.scan.fragments import Fragment
@@ -43,8 +46,11 @@ from loki_py.storage.cache import (
 )
 from loki_py.wire.messages import MapResponse, SamplesHeader
 
-RESULTS_BYTES_MAX = 64 << 20
-"""The cache size for all tenants; the least recently used results are evicted first."""
+RESULTS_BYTES_MAX = 128 << 20
+"""The cache size for all tenants; the least recently used results are evicted first.
+
+One half is for the results of packs, the other for all that stay in this process.
+"""
 
 RESULT_BYTES_MAX = 1 << 20
 """The size of the largest cached result. For a larger result, reading the fragment
@@ -55,6 +61,9 @@ RESULT_AGE_S_MAX = 86_400
 
 RESULTS_VERSION = 3
 """Increase this if LogQL's results or the stored format change."""
+
+OBJECT_BYTES, KEY_BYTES = 1_024, 48
+"""About how much memory a result takes besides its data, and the key of a series."""
 
 _LENGTH = struct.Struct("<I")
 
@@ -67,12 +76,24 @@ class _Header(msgspec.Struct, array_like=True):
     samples: SamplesHeader | None
 
 
+class _Cached(NamedTuple):
+    """A result and the time range that it covers; `partial` is None without a match."""
+
+    start_ns: int
+    end_ns: int
+    partial: RangePartial | None
+
+
 class ResultCache:
     """The result cache of a process. Thread-safe.
 
     Args:
         far: the cache shared by all processes; None if there is only this one.
         clock: for the age of results.
+
+    Attributes:
+        objects: the results of local fragments, which other processes cannot use, and
+            those of whole queries; see `refreshes`.
     """
 
     def __init__(
@@ -83,25 +104,24 @@ class ResultCache:
         clock: Clock | None = None,
     ) -> None:
         self._clock = clock or SystemClock()
-        self._near = EmbeddedCache(bytes_max)
+        self.objects = Lru[Any](bytes_max // 2)
+        self._near = EmbeddedCache(bytes_max // 2)
         self._all: Cache = self._near if far is None else TieredCache(self._near, far)
 
     @property
     def size_bytes(self) -> int:
         """The size of the results cached in this process."""
-        return self._near.size
+        return self._near.size + self.objects.size
 
-    def of_leaf(
-        self, query: QuerySpec, expr: LogQuery | MetricExpr, leaf: int
-    ) -> "LeafResults | None":
+    def of_leaf(self, query: QuerySpec, plan: Plan, leaf: int) -> "LeafResults | None":
         """Return the cache for one leaf; None if its results are not cached.
 
         Log queries are not cached. Neither are metric queries with a single evaluation
         point, because they are rarely repeated.
         """
-        if query.afresh or query.instant or isinstance(expr, LogQuery):
+        if query.afresh or query.instant or isinstance(plan, LogPlan):
             return None
-        aggregation = ranges_of(with_pushed_groupings(expr))[leaf]
+        aggregation = plan.ranges[leaf]
         grid = range_grid(query.start_ns, query.end_ns, query.step_ns)
         windows = windows_of(aggregation, grid)
         if grid.count == 1:
@@ -112,11 +132,11 @@ class ResultCache:
             edges_ns = np.array([windows.start_ns, windows.end_ns - 1])
             first, last = windows.bucket_of(edges_ns).tolist()
             shift, end = windows.first_bucket, last + 1
-        plan = f"{RESULTS_VERSION} {query.step_ns} {aggregation!r}"
+        name = f"{RESULTS_VERSION} {query.step_ns} {plan.names[leaf]}"
         now_s = self._clock.now_ns() // NS_PER_S
         inside = first, end
-        caches = self._near, self._all
-        return LeafResults(*caches, plan, now_s, windows, shift, inside)
+        caches = self.objects, self._all
+        return LeafResults(*caches, name, now_s, windows, shift, inside)
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,8 +144,7 @@ class LeafResults:
     """The cached results of one leaf for one query; a `plan.planner.LeafCache`.
 
     Attributes:
-        near: the in-process cache. Local fragments use only this cache, because other
-            processes do not share their keys.
+        objects, all: the caches for local fragments, and for packs.
         plan: part of the cache key: the step and the leaf, without its time range.
         now_s: when the query started.
         shift: the offset from this query's bucket numbers to the cached bucket numbers;
@@ -134,7 +153,7 @@ class LeafResults:
             aggregation reads.
     """
 
-    near: Cache
+    objects: Lru[Any]
     all: Cache
     plan: str
     now_s: int
@@ -151,20 +170,26 @@ class LeafResults:
     def find(
         self, fragments: dict[bytes, Fragment], stats: ReadStats
     ) -> dict[bytes, object]:
-        local = [key for key, fragment in fragments.items() if fragment.is_local]
         shared = [key for key, fragment in fragments.items() if not fragment.is_local]
-        values = {
-            **self.near.get_many(local),
-            **(self.all.get_many(shared) if shared else {}),
-        }
+        values = self.all.get_many(shared) if shared else {}
         found: dict[bytes, object] = {}
-        for key, value in values.items():
-            try:
-                header, partial = _decoded(decode_value(key, value) or b"")
-            except (CorruptData, msgspec.MsgspecError, struct.error, ValueError):
-                continue
-            fragment = fragments[key]
-            if header.start_ns <= fragment.min_ns and fragment.max_ns < header.end_ns:
+        for key, fragment in fragments.items():
+            cached: _Cached | None = None
+            if fragment.is_local:
+                cached = self.objects.get(key)
+            elif key in values:
+                with suppress(
+                    CorruptData, msgspec.MsgspecError, struct.error, ValueError
+                ):
+                    cached = _decoded(decode_value(key, values[key]) or b"")
+            if (
+                cached
+                and cached.start_ns
+                <= fragment.min_ns
+                <= fragment.max_ns
+                < cached.end_ns
+            ):
+                partial = cached.partial
                 found[key] = () if partial is None else (self._rebased(partial),)
         stats.results_asked += len(fragments)
         stats.results_found += len(found)
@@ -179,13 +204,17 @@ class LeafResults:
             merged = joined(parts)
             if sum(column.nbytes for column in merged.block.fields) > RESULT_BYTES_MAX:
                 return
-            when = merged.block.when + self.shift
-            merged = replace(merged, block=replace(merged.block, when=when))
-        payload = _encoded(self.windows.start_ns, self.windows.end_ns, merged)
-        if len(payload) <= RESULT_BYTES_MAX:
-            cache = self.near if task.fragment.is_local else self.all
-            cache.put_many({task.cache_key: encode_value(task.cache_key, payload)})
-            stats.results_stored += 1
+            series, when = merged.block.series, merged.block.when + self.shift
+            fields = tuple(map(np.array, merged.block.fields))  # they may be views
+            merged = replace(merged, block=SampleBlock(series, when, fields))
+        cached = _Cached(self.windows.start_ns, self.windows.end_ns, merged)
+        if task.fragment.is_local:
+            self.objects.put(task.cache_key, cached, _size_bytes_of(cached))
+        elif len(payload := _encoded(cached)) <= RESULT_BYTES_MAX:
+            self.all.put_many({task.cache_key: encode_value(task.cache_key, payload)})
+        else:
+            return
+        stats.results_stored += 1
 
     def _rebased(self, partial: RangePartial) -> RangePartial:
         """Return the samples within this query's windows, with its bucket numbers."""
@@ -198,21 +227,30 @@ class LeafResults:
         is_used = np.bincount(series, minlength=len(labels)) > 0
         if not is_used.all():
             series = (is_used.cumsum() - 1)[series]
-            labels = list(compress(labels, is_used))
+            labels = KeyedLabels([*compress(keys_of(labels), is_used)])
         fields = tuple(field[inside] for field in block.fields)
         return replace(
             partial, labels=labels, block=SampleBlock(series, when[inside], fields)
         )
 
 
-def _encoded(start_ns: int, end_ns: int, partial: RangePartial | None) -> bytes:
+def _size_bytes_of(cached: _Cached) -> int:
+    if (partial := cached.partial) is None:
+        return OBJECT_BYTES
+    block, keys = partial.block, keys_of(partial.labels)
+    size_bytes = sum(each.nbytes for each in (block.series, block.when, *block.fields))
+    return OBJECT_BYTES + size_bytes + sum(map(len, keys)) + KEY_BYTES * len(keys)
+
+
+def _encoded(cached: _Cached) -> bytes:
+    start_ns, end_ns, partial = cached
     ((samples, columns),) = encode_partial((partial,)) if partial else [(None, ())]
     assert samples is None or isinstance(samples, SamplesHeader)
     head = msgspec.msgpack.encode(_Header(start_ns, end_ns, samples))
     return b"".join((_LENGTH.pack(len(head)), head, *columns))
 
 
-def _decoded(payload: bytes) -> tuple[_Header, RangePartial | None]:
+def _decoded(payload: bytes) -> _Cached:
     """Return a stored result.
 
     Raises: CorruptData or an error of the decoders if the bytes are invalid.
@@ -221,9 +259,9 @@ def _decoded(payload: bytes) -> tuple[_Header, RangePartial | None]:
     head, columns = payload[_LENGTH.size :][:length], payload[_LENGTH.size + length :]
     header = unpacked(head, _Header)
     if header.samples is None:
-        return header, None
+        return _Cached(header.start_ns, header.end_ns, None)
     response = MapResponse([header.samples])
     (partials,) = decode_partials(response, memoryview(columns), ())
     assert isinstance(partials, tuple)
     (partial,) = partials
-    return header, partial
+    return _Cached(header.start_ns, header.end_ns, partial)

@@ -5,7 +5,14 @@ Owns nothing; the caller that created the executor and the sources closes them.
 
 import asyncio
 import copy
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Mapping,
+    Sequence,
+)
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -15,12 +22,12 @@ from typing import Any, NamedTuple, TypeVar
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.cluster.protocols import LabelledSource, WithWarnings, warnings_of
+from loki_py.cluster.protocols import EntrySource, WithWarnings, warnings_of
 from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
-from loki_py.logql.plan import Leaf, LogPlan, MetricPlan
+from loki_py.logql.plan import Leaf, LogPlan, MetricPlan, Plan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.label_policy import LabelPolicy
 from loki_py.model.matchers import Conditions
@@ -35,6 +42,7 @@ from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.metrics import QueryMetrics
 from loki_py.querier.plan.explain import LeafPlan, steps_of
 from loki_py.querier.plan.planner import LeafScan, Planner
+from loki_py.querier.refreshes import Refresh, refresh_of
 from loki_py.querier.requests import (
     InstantRequest,
     MetadataRequest,
@@ -113,7 +121,7 @@ class Querier:
         view._sources = replace(self._sources, policy=policy)  # noqa: SLF001
         return view
 
-    def reading(self, ingesters: LabelledSource) -> "Querier":
+    def reading(self, ingesters: EntrySource) -> "Querier":
         """Return a view that reads the ingesters through another source."""
         view = copy.copy(self)
         view._sources = replace(self._sources, ingesters=[ingesters])  # noqa: SLF001
@@ -310,6 +318,11 @@ class Querier:
     async def scan(self, context: QueryContext, leaf: LeafScan) -> LeafOutcome:
         """Select, plan and execute one leaf; its evaluator then holds the result."""
         selected = await self._sources.select(context.tenant, leaf.scan)
+        return await self._scan(context, leaf, selected)
+
+    async def _scan(
+        self, context: QueryContext, leaf: LeafScan, selected: Selected
+    ) -> LeafOutcome:
         if selected.missing:
             raise DataUnreadable("; ".join(selected.missing))
         context.expect(
@@ -357,48 +370,92 @@ class Querier:
     async def _evaluate(
         self, query: "_Query", context: QueryContext
     ) -> tuple[Result, Sequence[LeafOutcome]]:
-        """Scan the leaves of the logical plan concurrently, and compute the result."""
-        spec, shared = query.spec, query.shared
-        expr = with_tenants_apart(context.tenant, query.expr)
-        series_max = self._overrides.limits_of(context.tenant).query_series_max
+        """Compute the result; of a repeated query, only what may have changed."""
+        refresh = self._refresh_of(query, context)
+        result, outcomes = await self._evaluate_part(query, context, refresh)
+        if result is None:
+            assert refresh is not None
+            refresh.give_up()
+            result, outcomes = await self._evaluate_part(query, context, refresh)
+            assert result is not None
+        elif refresh and refresh.is_narrowed:
+            outcomes[0].read.refreshes = 1
+        return result, outcomes
+
+    def _refresh_of(
+        self, query: "_Query", context: QueryContext
+    ) -> Refresh[Any] | None:
+        if query.is_too_old or context.explain:
+            return None
+        tenant = context.tenant
+        return refresh_of(
+            query.spec,
+            query.expr,
+            self._results.objects,
+            (tenant, self._sources.policy.get(tenant, ())),
+            series_max=self._overrides.limits_of(tenant).query_series_max,
+            now_ns=self._clock.now_ns(),
+        )
+
+    async def _evaluate_part(
+        self, query: "_Query", context: QueryContext, refresh: Refresh[Any] | None
+    ) -> tuple[Result | None, Sequence[LeafOutcome]]:
+        """Scan the leaves concurrently; the result is that of `Refresh.finish`."""
+        while True:  # see `Refresh.accepts`
+            plan, leaves = self._plan(query, context.tenant, refresh)
+            select = partial(self._sources.select, context.tenant)
+            found = await _all_of([select(leaf.scan) for leaf in leaves])
+            if not refresh or refresh.accepts(plan, [each.version for each in found]):
+                break
+        outcomes = await _all_of([*map(partial(self._scan, context), leaves, found)])
+        is_small = (
+            query.spec.instant and context.memory.taken <= INLINE_FINISH_BYTES_MAX
+        )
+        is_complete = not (query.is_too_old or any(each.gone for each in found))
+        if query.shared and is_small and is_complete and isinstance(plan, MetricPlan):
+            plan = query.shared.remember(plan)
+        finish = partial(refresh.finish, plan) if refresh else plan.finish
+        is_quick = isinstance(plan, LogPlan) and plan.leaf.evaluator.finishes_quickly
+        if is_small or (is_quick and not (refresh and refresh.is_narrowed)):
+            return finish(), outcomes
+        return await self.executor.call(finish), outcomes
+
+    def _plan(
+        self, query: "_Query", tenant: str, refresh: Refresh[Any] | None
+    ) -> tuple[Plan, list[LeafScan]]:
+        """Return the logical plan, and those of its leaves that must be scanned."""
+        spec = refresh.spec if refresh else query.spec
+        expr = with_tenants_apart(tenant, query.expr)
+        series_max = self._overrides.limits_of(tenant).query_series_max
         truncates = query.tags.get("source", "").lower() == DRILLDOWN
         plan = spec.plan(expr, series_max=series_max, truncates=truncates)
-        if shared and isinstance(plan, MetricPlan):
-            plan = shared.with_known(plan)
+        if query.shared and isinstance(plan, MetricPlan):
+            plan = query.shared.with_known(plan)
         known = plan.known if isinstance(plan, MetricPlan) else {}
         planned: Sequence[Leaf[Evaluator[Any]]] = plan.leaves
-        leaves = [
+        return plan, [
             LeafScan(
-                leaf.scan,
+                refresh.scan_of(number, leaf.scan) if refresh else leaf.scan,
                 leaf.evaluator,
                 plan.early_stop,
                 spec=LeafSpec(spec, number),
-                cache=self._results.of_leaf(spec, expr, number),
+                cache=self._results.of_leaf(spec, plan, number),
             )
             for number, leaf in enumerate(planned)
             if number not in known and not query.is_too_old
         ]
-        outcomes = await self._scan_all(context, leaves)
-        is_small = spec.instant and context.memory.taken <= INLINE_FINISH_BYTES_MAX
-        is_complete = not (query.is_too_old or any(o.selected.gone for o in outcomes))
-        if shared and is_small and is_complete and isinstance(plan, MetricPlan):
-            plan = shared.remember(plan)
-        is_quick = isinstance(plan, LogPlan) and plan.leaf.evaluator.finishes_quickly
-        if is_small or is_quick:
-            return plan.finish(), outcomes
-        return await self.executor.call(plan.finish), outcomes
 
-    async def _scan_all(
-        self, context: QueryContext, leaves: Sequence[LeafScan]
-    ) -> list[LeafOutcome]:
-        if len(leaves) == 1:
-            return [await self.scan(context, leaves[0])]
-        try:
-            async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(self.scan(context, leaf)) for leaf in leaves]
-        except BaseExceptionGroup as failures:
-            raise failures.exceptions[0] from None
-        return [task.result() for task in tasks]
+
+async def _all_of(calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
+    """Await all calls; the first that fails cancels the others."""
+    if len(calls) == 1:
+        return [await calls[0]]
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = [*map(group.create_task, calls)]
+    except BaseExceptionGroup as failures:
+        raise failures.exceptions[0] from None
+    return [task.result() for task in tasks]
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 A query describes what it needs as a `Scan` (`spec`), with hints for readers:
 `prefilter`, `line_search` and `line_fields`. Sources respond with `fragments`, which
-`evaluators` turn into results.
+`evaluators` turn into results. `versions` tell a repeated query what has changed.
 
 Duplicates: `scopes`, `stream_numbers`, `overlaps`, `digests`, `duplicates`; between
 replicas, `range_digests`.

@@ -8,6 +8,7 @@ from loki_py.model.matchers import Condition
 from loki_py.scan.line_fields import WantedFields
 from loki_py.scan.line_search import LineSearch
 from loki_py.scan.prefilter import Prefilter
+from loki_py.scan.versions import Since
 
 ALL_METADATA = None
 """Means "every structured-metadata name" in `Columns.metadata`."""
@@ -56,6 +57,7 @@ class Scan:
         fields: promoted fields that a reader may return instead of lines.
         rows_wanted: the entry limit of a log query whose pipeline drops no rows;
             otherwise 0.
+        since: asks the sources what has changed; None if the result is not remembered.
     """
 
     matchers: tuple[Condition, ...]
@@ -66,6 +68,7 @@ class Scan:
     prefilter: Prefilter = field(default_factory=Prefilter)
     fields: WantedFields | None = None
     rows_wanted: int = 0
+    since: Since | None = None
 
 
 @dataclass(slots=True)
@@ -99,6 +102,7 @@ class ReadStats:
         results_asked: scan tasks that were looked up in the result cache.
         results_found: scan tasks that were found in the result cache, and so not read.
         results_stored: partial results that were added to the cache.
+        refreshes: queries that took over a part of their earlier result.
         shards: parts of the query that other queriers evaluated.
     """
 
@@ -128,6 +132,7 @@ class ReadStats:
     results_asked: int = 0
     results_found: int = 0
     results_stored: int = 0
+    refreshes: int = 0
     shards: int = 0
 
     def add(self, other: "ReadStats") -> None:

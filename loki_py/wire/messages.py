@@ -30,6 +30,7 @@ from loki_py.model.process_status import ProcessStatus
 from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.scopes import Spans
 from loki_py.scan.spec import Columns, Scan
+from loki_py.scan.versions import Changes, Since
 
 MAGIC = b"LP"
 VERSION = 1
@@ -153,18 +154,27 @@ class SelectRequest(msgspec.Struct):
     literals: tuple[str, ...] = ()
     cells: bool = False
     restrictions: Restrictions = ()
+    since: Since | None = None
 
     @classmethod
     def of(cls, tenant: str, scan: Scan, *, cells: bool) -> "SelectRequest":
         rows = matchers_in(scan.matchers), scan.start_ns, scan.end_ns
         how = ColumnsDesc.of(scan.columns), scan.newest_first, scan.prefilter.literals
-        return cls(tenant, *rows, *how, cells, restrictions_in(scan.matchers))
+        return cls(
+            tenant, *rows, *how, cells, restrictions_in(scan.matchers), scan.since
+        )
 
     def scan(self) -> Scan:
         matchers: tuple[Condition, ...] = (*self.matchers, *self.restrictions)
         rows = matchers, self.start_ns, self.end_ns
         prefilter = Prefilter.of_literals(*self.literals)
-        return Scan(*rows, self.columns.columns(), self.newest_first, prefilter)
+        return Scan(
+            *rows,
+            self.columns.columns(),
+            self.newest_first,
+            prefilter,
+            since=self.since,
+        )
 
 
 class FragmentDesc(msgspec.Struct):
@@ -196,6 +206,7 @@ class SelectResponse(msgspec.Struct):
         shift: the time slices of the range digests are 2^shift ns long.
         missing: warnings about data that the ingester can no longer read.
         skipped: the counts of skipped chunks, keyed by the field names of `Skipped`.
+        changes: the response to `since`; earlier releases send none.
     """
 
     session: str
@@ -209,6 +220,7 @@ class SelectResponse(msgspec.Struct):
     shift: int = 0
     missing: list[str] = []
     skipped: dict[str, int] = {}
+    changes: Changes = Changes()
 
 
 class ScopeDesc(msgspec.Struct):
@@ -356,8 +368,59 @@ class SeriesResponse(msgspec.Struct):
     missing: list[str] = []
 
 
+class LabelsRequest(SeriesRequest):
+    """Request the label names of some streams, or the values of the label `name`."""
+
+    name: str | None = None
+
+
+class LabelsResponse(msgspec.Struct):
+    """The names or values; `missing` is as in `SeriesResponse`."""
+
+    labels: list[str]
+    missing: list[str] = []
+
+
+class SelectorDesc(msgspec.Struct):
+    """The streams that a tail follows."""
+
+    matchers: tuple[Matcher, ...]
+    restrictions: Restrictions = ()
+
+    @classmethod
+    def of(cls, conditions: Conditions) -> "SelectorDesc":
+        return cls(matchers_in(conditions), restrictions_in(conditions))
+
+    def conditions(self) -> tuple[Condition, ...]:
+        return (*self.matchers, *self.restrictions)
+
+
+class FollowRequest(msgspec.Struct):
+    """Set the selectors of a subscription: "" opens one, and no selector ends it."""
+
+    tenant: str
+    session: str
+    selectors: list[SelectorDesc]
+
+
+class FollowResponse(msgspec.Struct):
+    session: str
+
+
+class PollRequest(msgspec.Struct):
+    """Request a `TailUpdate`. Payload: u64 hashes of entries that the caller has.
+
+    Attributes:
+        digests: how the hashes were computed, see `digests.KIND`.
+    """
+
+    tenant: str
+    session: str
+    digests: str
+
+
 class TailRequest(msgspec.Struct):
-    """Subscribe to new entries."""
+    """Subscribe to the new entries of one selector, as releases up to 0.3.0 do."""
 
     tenant: str
     matchers: tuple[Matcher, ...]
@@ -367,17 +430,19 @@ class TailRequest(msgspec.Struct):
 class TailUpdate(msgspec.Struct):
     """New entries. Payload: the batch, then its label strings.
 
-    The first message of a response has no rows: it signals that the tail has started.
+    The first message of a `Tail` call has no rows: it signals that the tail has begun.
 
     Attributes:
         dropped: how many entries were dropped because the queue was full.
         is_dropped: whether the message reports dropped entries instead of new ones.
+        has_more: whether the next message is ready.
     """
 
     batch_bytes: int
     batch: BatchShape
     dropped: int = 0
     is_dropped: bool = False
+    has_more: bool = False
 
 
 class FlushRequest(msgspec.Struct):
@@ -561,6 +626,9 @@ REQUESTS: Mapping[str, type[Any]] = {
     "Release": ReleaseRequest,
     "Series": SeriesRequest,
     "Patterns": SeriesRequest,
+    "Labels": LabelsRequest,
+    "Follow": FollowRequest,
+    "Poll": PollRequest,
     "Tail": TailRequest,
     "Flush": FlushRequest,
     "Evict": EvictRequest,
@@ -575,7 +643,9 @@ REQUESTS: Mapping[str, type[Any]] = {
 PUSHES = frozenset({"PushGroup", "Push", "PushMany", "Backfill", "Transfer"})
 """The methods that store entries."""
 
-MULTIPLEXED = frozenset({"PushGroup", "Loads", "Select", "Series", "Release"})
+MULTIPLEXED = frozenset(
+    {"PushGroup", "Loads", "Select", "Series", "Labels", "Release", "Follow", "Poll"}
+)
 """The frequent methods, whose calls may share a stream; see `call_streams`."""
 
 STREAMED = frozenset({"Read", "Map", "MapPacks", "Tail"})

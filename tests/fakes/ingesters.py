@@ -11,6 +11,7 @@ from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
+from loki_py.model.stream_list import StreamList
 from loki_py.scan.fragments import BatchFragment
 from loki_py.scan.spec import NOTHING_SKIPPED
 
@@ -21,6 +22,13 @@ def group_of_all(**batches):
     """Return a group with a part for each tenant's batch."""
     joined = JoinedBatch.concat([*map(JoinedBatch.of, batches.values())])
     return GroupBatch.of_pushes(joined, [*batches])
+
+
+def following(feed, *selectors, tenant="t"):
+    """Return a subscription to the selectors; by default to all streams."""
+    subscription = feed.tail(tenant)
+    subscription.follow([*map(tuple, selectors)] or [()])
+    return subscription
 
 
 def batches_of(group):
@@ -72,8 +80,8 @@ class FakeIngester:
         self.flushed = 0
         self.tails = []
 
-    def tail(self, tenant, matchers):
-        tail = FakeTail(self, tenant, matchers)
+    def tail(self, tenant):
+        tail = FakeTail(self, tenant)
         self.tails.append(tail)
         return tail
 
@@ -113,6 +121,10 @@ class FakeIngester:
         ]
         return WithWarnings(found, self.missing)
 
+    async def labels(self, tenant, matchers, *, name, **times):
+        found, missing = await self.series(tenant, matchers, **times)
+        return WithWarnings(StreamList.of(found).listed(name), missing)
+
     async def flush(self):
         await self._inject_fault()
         self.flushed += 1
@@ -131,16 +143,20 @@ class FakeIngester:
 class FakeTail:
     """A tail of a FakeIngester; it delivers the batches passed to `deliver`."""
 
-    def __init__(self, ingester, tenant, matchers):
-        self.request = (tenant, tuple(matchers))
+    def __init__(self, ingester, tenant):
+        self.tenant, self.selectors, self.known = tenant, [], []
         self.closed = False
         self._ingester = ingester
         self._queue = asyncio.Queue()
 
+    def follow(self, selectors):
+        self.selectors = [*selectors]
+
     async def begun(self):
         await self._ingester._inject_fault()
 
-    async def arrivals(self):
+    async def arrivals(self, known=()):
+        self.known.append(known)
         item = await self._queue.get()
         if isinstance(item, Exception):
             raise item

@@ -3,7 +3,7 @@
 import os
 
 import pytest
-from test_ingester_service import IngesterRig
+from fakes.ingester_rig import IngesterRig
 from test_restored_files import crashed_after, stopped_after, stored_lines
 
 from loki_py.app.backups import back_up_store

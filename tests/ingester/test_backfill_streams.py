@@ -3,8 +3,8 @@
 import os
 
 import pytest
+from fakes.ingester_rig import SECOND, IngesterRig
 from fakes.ingesters import group_of
-from test_ingester_service import SECOND, IngesterRig
 
 from loki_py.errors import Overloaded
 from loki_py.ingester import idle_streams

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 from fakes.claims import LAG_NS, SETTINGS, ClaimingProcess, ClaimWorld
 from fakes.format_pages import json_example
+from fakes.ingester_rig import IngesterRig
 from fakes.ingesters import batch_of, group_of
-from ingester.test_ingester_service import IngesterRig
 
 from loki_py.app.ingester import _withdraw_claims
 from loki_py.cluster.claims.cleaner import ClaimSweeper, ClaimWithdrawal

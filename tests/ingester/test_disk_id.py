@@ -5,8 +5,8 @@ restored from a backup can be detected.
 """
 
 import pytest
+from fakes.ingester_rig import SECOND, IngesterRig
 from fakes.ingesters import group_of
-from test_ingester_service import SECOND, IngesterRig
 
 from loki_py.ingester import disk_id
 from loki_py.ingester.disk_id import DiskId

@@ -6,10 +6,11 @@ import threading
 from pathlib import Path
 
 import pytest
+from fakes.ingester_rig import SECOND, IngesterRig
 from fakes.ingesters import group_of
 from test_failing_flushes import AwayStore
 from test_hot_files import entries_flushed
-from test_ingester_service import SECOND, THREE, IngesterRig, expected, rows_of
+from test_ingester_service import THREE, expected, rows_of
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.runtime.tasks import end_task

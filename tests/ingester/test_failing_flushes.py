@@ -7,9 +7,10 @@ import random
 
 import pyarrow.parquet as pq
 import pytest
+from fakes.ingester_rig import A, IngesterRig
 from fakes.ingesters import group_of
 from fakes.memory_store import MemoryStore
-from test_ingester_service import ALL, THREE, A, IngesterRig, expected, rows_of
+from test_ingester_service import ALL, THREE, expected, rows_of
 
 from loki_py.chunks.pack.writer import PackWriter
 from loki_py.errors import Unavailable

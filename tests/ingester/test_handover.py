@@ -2,10 +2,11 @@
 
 import numpy as np
 import pytest
-from fakes.ingesters import batch_of, group_of
+from fakes.ingester_rig import A, B, IngesterRig
+from fakes.ingesters import batch_of, following, group_of
 from prometheus_client import CollectorRegistry
 from test_failing_flushes import AwayStore
-from test_ingester_service import ALL, THREE, A, B, IngesterRig, expected, rows_of
+from test_ingester_service import ALL, THREE, expected, rows_of
 
 from loki_py.cluster.protocols import PushResult
 from loki_py.config.limits import Limits, StaticOverrides
@@ -234,12 +235,12 @@ async def test_tails_do_not_see_taken_over_entries(tmp_path):
     """Tails saw these entries when they were first pushed."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
-        following = ingester.tail("t", ())
-        await following.begun()
+        tail = following(ingester)
+        await tail.begun()
         await ingester.push(group_of("t", rig.batch((0, 1, "old")), PushKind.HANDOVER))
         await ingester.push(group_of("t", rig.batch((0, 2, "new"))))
-        [batch] = (await following.arrivals()).batches
-        following.close()
+        [batch] = (await tail.arrivals()).batches
+        tail.close()
 
     assert batch.line.to_pylist() == ["new"]
 

@@ -49,7 +49,11 @@ class Filled:
 
     def fragments(self, apps=".+", start_ns=0, end_ns=10**9, **options):
         matchers = (Matcher("app", MatchType.REGEXP, apps),)
-        wanted = wanted_of(self.table, Scan(matchers, start_ns, end_ns, Columns()))
+        wanted = wanted_of(
+            self.table,
+            self.table.index.select(matchers),
+            Scan(matchers, start_ns, end_ns, Columns()),
+        )
         return select_head(self.head, wanted, "t", 1, **options).fragments
 
 

@@ -3,17 +3,9 @@
 import os
 
 import pytest
-from fakes.ingesters import group_of
-from test_ingester_service import (
-    ALL,
-    SECOND,
-    THREE,
-    A,
-    B,
-    IngesterRig,
-    expected,
-    rows_of,
-)
+from fakes.ingester_rig import SECOND, A, B, IngesterRig
+from fakes.ingesters import following, group_of
+from test_ingester_service import ALL, THREE, expected, rows_of
 
 from loki_py.errors import DataUnreadable
 from loki_py.index.files import decode_index_file
@@ -88,7 +80,7 @@ async def test_tenant_without_streams_is_forgotten_until_it_pushes_again(tmp_pat
     """Departed tenants use no memory, but their tails keep working."""
     rig = IngesterRig(tmp_path, hot_tier_bytes_max=0)
     async with rig.ingester() as ingester:
-        tail = ingester.tail("t", (Matcher("app", MatchType.EQUAL, A.get("app")),))
+        tail = following(ingester, (Matcher("app", MatchType.EQUAL, A.get("app")),))
         await ingester.push(group_of("t", rig.batch((0, 0, "old"))))
         await tail.arrivals()
         await ingester.flush()

@@ -1,91 +1,28 @@
 """The ingester's public interface: pushes, reads, flushes and restarts."""
 
 import asyncio
-import contextlib
 import dataclasses
 import shutil
 from types import SimpleNamespace
 
-import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.ingester_rig import SECOND, A, B, IngesterRig, with_changes
 from fakes.ingesters import group_of
 from fakes.memory_store import MemoryStore
 from fakes.scans import batches_of
-from prometheus_client import CollectorRegistry
 
-from loki_py.base.runtime.clock import ManualClock
 from loki_py.chunks.pack.reader import Pack
-from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.config.schema import Config
 from loki_py.errors import DataUnreadable, DurabilityFailed, NotReady
 from loki_py.index.files import decode_index_file
 from loki_py.ingester import cutter
-from loki_py.ingester.metrics import IngesterMetrics
-from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.ingester.wal import log
 from loki_py.ingester.wal.segment_file import Disk
-from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch
-from loki_py.model.labels import LabelSet
+from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 
-SECOND = 10**9
-A, B = LabelSet.of({"app": "a"}), LabelSet.of({"app": "b"})
 ALL = Scan((Matcher("app", MatchType.REGEXP, ".+"),), 0, 2**62)
-
-
-class IngesterRig:
-    """One ingester's folders, store and clock, shared across its restarts."""
-
-    def __init__(self, folder, **changes):
-        self.folder = folder
-        self.store = MemoryStore()
-        self.clock = ManualClock()
-        self.config = with_changes(Config().ingester, **changes)
-        self.disk = None
-        self.settings = {}
-        self.flushed = []
-
-    @contextlib.asynccontextmanager
-    async def ingester(self, *, stop=True):
-        ingester = Ingester(
-            IngesterSettings(
-                "ingester-0",
-                self.config,
-                self.folder / "wal",
-                self.folder / "blocks",
-                self.folder / "flush",
-                **self.settings,
-            ),
-            store=self.store,
-            overrides=StaticOverrides(Limits()),
-            clock=self.clock,
-            metrics=IngesterMetrics(CollectorRegistry()),
-            disk=self.disk,
-        )
-        ingester.on_flushed(lambda *args: self.flushed.append(args))
-        await ingester.start()
-        try:
-            yield ingester
-        finally:
-            if stop:
-                await ingester.stop()
-
-    def batch(self, *rows, streams=(A, B), **metadata):
-        """Return a batch of rows given as (stream index, offset in seconds, line)."""
-        stream, seconds, lines = zip(*rows, strict=True)
-        return EntryBatch(
-            streams,
-            np.array(stream, np.uint32),
-            np.array([self.clock.time_ns + s * SECOND for s in seconds], np.int64),
-            pa.array(lines, pa.large_string()),
-            {n: pa.array(v, pa.large_string()) for n, v in metadata.items()},
-        )
-
-
-def with_changes(section, **changes):
-    return section.model_copy(update=changes)
 
 
 async def rows_of(ingester, scan=ALL, tenant="t"):

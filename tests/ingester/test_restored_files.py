@@ -4,8 +4,9 @@ import shutil
 
 import pyarrow as pa
 import pytest
+from fakes.ingester_rig import IngesterRig
 from fakes.ingesters import group_of
-from test_ingester_service import ALL, IngesterRig, rows_of
+from test_ingester_service import ALL, rows_of
 
 from loki_py.chunks.pack.reader import Pack, row_read
 from loki_py.chunks.pack.selection import PackSelection

@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
+from fakes.ingester_rig import SECOND, IngesterRig
 from fakes.ingesters import group_of
 from fakes.served import served
-from test_ingester_service import SECOND, IngesterRig
 
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.logql.query_spec import LeafSpec, QuerySpec

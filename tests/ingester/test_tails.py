@@ -2,20 +2,17 @@
 
 import asyncio
 
-import numpy as np
-import pyarrow as pa
 import pytest
 from fakes.disks import FakeDisk
-from fakes.ingesters import group_of
+from fakes.ingesters import batch_of, following, group_of, group_of_all
 
 from loki_py.errors import DurabilityFailed
 from loki_py.ingester import tails as module
-from loki_py.ingester.stream_slots import StreamSlots
-from loki_py.ingester.stream_table import TenantStreams
 from loki_py.ingester.tails import Tails
-from loki_py.model.batch import EntryBatch
+from loki_py.model import entry_queue
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
+from loki_py.scan.digests import keys_of
 
 A, B, C = (LabelSet.of({"app": name}) for name in "abc")
 APP_A = (Matcher("app", MatchType.EQUAL, "a"),)
@@ -23,27 +20,28 @@ APP_NOT_A = (Matcher("app", MatchType.NOT_EQUAL, "a"),)
 
 
 class TailBench:
-    """The streams of a tenant, and the tails that follow them."""
+    """The subscriptions to an ingester."""
 
     def __init__(self):
         self.tails = Tails()
-        self.table = TenantStreams(StreamSlots())
 
-    def follow(self, matchers, tenant="t"):
-        return self.tails.follow(tenant, matchers, self.table)
+    def tail(self, tenant):
+        return self.tails.subscribe(tenant)
+
+    def follow(self, *selectors):
+        return following(self, *selectors)
 
     def publish(self, *rows, tenant="t"):
         """Publish rows, each given as (labels, timestamp, line)."""
-        labels, times, lines = zip(*rows, strict=True)
-        refs = self.table.refs_of([each.text for each in labels], now_ns=0)
-        batch = EntryBatch(
-            (), refs, np.array(times, np.int64), pa.array(lines, pa.large_string())
-        )
-        self.tails.publish(tenant, self.table, batch, np.unique(refs))
+        self.tails.publish(group_of(tenant, batch_from(*rows)))
 
 
-async def rows_of(tail):
-    arrivals = await asyncio.wait_for(tail.arrivals(), 30)
+def batch_from(*rows):
+    return batch_of([(labels.as_dict, at, line) for labels, at, line in rows])
+
+
+async def rows_of(tail, *known):
+    arrivals = await asyncio.wait_for(tail.arrivals(*known), 30)
     return [
         (batch.streams[stream], timestamp_ns, line)
         for batch in arrivals.batches
@@ -83,13 +81,26 @@ async def test_tail_follows_a_stream_that_existed_before_the_tail_started():
     assert await rows_of(first) == [(B, 2, "two")]
 
 
-async def test_tail_of_a_tenant_without_streams_sees_its_first_entry():
+async def test_selectors_change_without_a_gap_or_a_repetition():
+    bench, only_c = TailBench(), (Matcher("app", MatchType.REGEXP, "c|d"),)
+    tail = bench.follow(APP_A)
+
+    for at, selectors in enumerate(([APP_A, only_c], [APP_NOT_A, only_c], [APP_A], [])):
+        bench.publish((A, at, ""), (B, at, ""), (C, at, ""))
+        tail.follow(selectors)
+
+    found = [(labels, at) for labels, at, _ in await rows_of(tail)]
+    assert found == [(A, 0), (A, 1), (C, 1), (B, 2), (C, 2), (A, 3)]
+
+
+async def test_entries_that_the_reader_knows_are_left_out():
     bench = TailBench()
-    tail = bench.tails.follow("t", APP_A, None)
+    tail = bench.follow(APP_A)
+    bench.publish((A, 1, "known"), (A, 1, "new"))
 
-    bench.publish((A, 1, "one"))
+    known = keys_of(batch_from((B, 1, "new"), (A, 1, "known")))
 
-    assert await rows_of(tail) == [(A, 1, "one")]
+    assert await rows_of(tail, known) == [(A, 1, "new")]
 
 
 @pytest.mark.parametrize(
@@ -97,6 +108,8 @@ async def test_tail_of_a_tenant_without_streams_sees_its_first_entry():
     [
         ([("app", "=", "a")], "a"),
         ([("app", "!=", "a")], "bc"),
+        ([("app", "!~", "a|b")], "c"),
+        ([("other", "=~", "x|")], "abc"),
         ([("app", "=~", "a|b"), ("app", "=", "b")], "b"),
         ([("app", "=", "a"), ("other", "=", "")], "a"),
         ([("app", "=", "a"), ("other", "=", "x")], ""),
@@ -111,7 +124,7 @@ async def test_tail_gets_the_matching_streams_for_every_kind_of_selector(
     selector = [Matcher(name, MatchType(op), value) for name, op, value in matchers]
     early = bench.follow(selector)
     bench.publish((A, 1, "a"), (B, 1, "b"), (C, 1, "c"))
-    late = bench.tails.follow("t", tuple(selector[::-1]), bench.table)
+    late = bench.follow(selector[::-1])
     bench.publish((A, 2, "a"), (B, 2, "b"), (C, 2, "c"))
 
     for tail, times in ((early, 2), (late, 1)):
@@ -130,18 +143,16 @@ async def test_other_tenants_entries_are_not_seen():
     assert is_idle(tail)
 
 
-async def test_tail_does_not_follow_a_ref_that_is_reused_for_another_stream():
-    """A tail follows label sets, whatever refs they have."""
+async def test_only_the_tenants_own_part_of_a_group_is_seen():
     bench = TailBench()
     tail = bench.follow(APP_A)
-    bench.publish((A, 1, "one"))
-    await rows_of(tail)
-    bench.table.remove([0])
+    others = batch_from((B, 1, "other"), (A, 1, "other"))
 
-    bench.publish((C, 2, "two"))
-    bench.publish((A, 3, "three"))
+    for at in (2, 3):
+        own = batch_from((C, at, "c"), (A, at, "own"))
+        bench.tails.publish(group_of_all(s=others, t=own, u=others))
 
-    assert await rows_of(tail) == [(A, 3, "three")]
+    assert await rows_of(tail) == [(A, 2, "own"), (A, 3, "own")]
 
 
 async def test_closing_a_tail_frees_its_memory_and_does_not_affect_other_tails():
@@ -160,14 +171,15 @@ async def test_closing_a_tail_frees_its_memory_and_does_not_affect_other_tails()
 
     assert await rows_of(other) == [(B, 1, "one"), (B, 2, "two")]
     other.close()
-    assert not bench.tails._tenants["t"].groups
-    assert bench.tails._room.used_bytes == 0
+    assert not bench.tails._queues
+    assert bench.tails.queued_bytes == 0
 
 
 async def test_entries_are_dropped_and_counted_when_a_tails_queue_is_full(monkeypatch):
     """Entries that a slow reader misses are counted; the push does not block."""
     monkeypatch.setattr(module, "QUEUE_BYTES_MAX", 100)
-    monkeypatch.setattr(module, "DROPPED_ROWS_MAX", 3)
+    monkeypatch.setattr(module, "NOTED_BYTES_MAX", 0)
+    monkeypatch.setattr(entry_queue, "DROPPED_ROWS_MAX", 3)
     bench = TailBench()
     tail = bench.follow(APP_A)
 
@@ -206,13 +218,13 @@ async def test_tail_can_be_read_again_after_a_wait_timed_out():
 
 async def test_tails_get_only_durable_entries(tmp_path):
     """An entry is published after its fsync, and never if the fsync fails."""
-    from test_ingester_service import IngesterRig as IngesterCell
+    from fakes.ingester_rig import IngesterRig as IngesterCell
 
     bench = IngesterCell(tmp_path)
     disk = FakeDisk()
     bench.disk = disk.calls
     async with bench.ingester() as ingester:
-        tail = ingester.tail("t", APP_A)
+        tail = following(ingester, APP_A)
         await ingester.push(group_of("t", bench.batch((0, 0, "kept"), (1, 0, "other"))))
         received = await rows_of(tail)
         disk.sync_error = OSError("disk is gone")

@@ -10,11 +10,14 @@ from test_querier import API, NOW, WEB, FakeIngester, FakeStore, S, entries
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import Arrivals
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.errors import QueryInvalid, RequestRejected
+from loki_py.errors import QueryInvalid, RequestRejected, Unavailable
+from loki_py.logql.exec.tail_leaf import TailEvaluator
+from loki_py.logql.parser import parse_selector
+from loki_py.model.matchers import AnyOf
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
-from loki_py.querier.tail import service as module
+from loki_py.querier.tail import hub, ticks
 from loki_py.querier.tail.service import (
     TailEnded,
     TailMetrics,
@@ -28,15 +31,18 @@ class FakeFeed:
 
     def __init__(self):
         self.queue = asyncio.Queue()
-        self.matchers = None
-        self.closed = 0
+        self.selectors = None
+        self.opened = self.closed = 0
         self.sent_count = 0
         self.drained = asyncio.Event()
 
-    def tail(self, tenant, matchers):
+    def tail(self, tenant):
         assert tenant == "t"
-        self.matchers = matchers
+        self.opened += 1
         return self
+
+    def follow(self, selectors):
+        self.selectors = selectors
 
     async def begun(self):
         """Return at once, because the fake tail is ready as soon as it is created."""
@@ -44,7 +50,9 @@ class FakeFeed:
     async def arrivals(self):
         if self.sent_count and self.queue.empty():
             self.drained.set()
-        return await self.queue.get()
+        if isinstance(found := await self.queue.get(), Exception):
+            raise found
+        return found
 
     def close(self):
         self.closed += 1
@@ -89,7 +97,7 @@ ALL = '{app=~".+"}'
 
 @pytest.fixture
 def executor(monkeypatch):
-    monkeypatch.setattr(module, "GATHER_S", 0)
+    monkeypatch.setattr(ticks, "TICK_S", 0.003)
     executor = QueryExecutor(threads_count=1, concurrent_max=2, outstanding_max=10)
     yield executor
     executor.close()
@@ -168,7 +176,7 @@ async def test_pipeline_runs_on_live_entries(executor):
 
     assert frame.entries.line.to_pylist() == ["5 of api"]
     assert dict(frame.entries.labels[0])["n"] == "5"
-    assert [str(matcher) for matcher in setup.feed.matchers] == ['app="api"']
+    assert [str(matcher) for matcher in setup.feed.selectors[0]] == ['app="api"']
 
 
 async def test_no_frame_is_sent_if_a_filter_drops_all_its_lines(executor):
@@ -288,3 +296,87 @@ def test_concurrent_tails_are_limited_per_tenant(executor):
 
     setup.tails.check("t", request)
     assert setup.registry.get_sample_value("loki_querier_tail_active") == 0
+
+
+@contextlib.asynccontextmanager
+async def begun(setup, *queries):
+    """Open a tail for each query, and read its backlog."""
+    async with contextlib.AsyncExitStack() as stack:
+        tails = [await stack.enter_async_context(setup.frames(q)) for q in queries]
+        for frames in tails:
+            await rows_of(frames)
+        yield tails
+
+
+async def test_tails_share_a_subscription_and_the_run_of_a_pipeline(
+    executor, monkeypatch
+):
+    runs, entries_of = [], TailEvaluator.entries_of
+    monkeypatch.setattr(
+        TailEvaluator, "entries_of", lambda *a: runs.append(len(a[1])) or entries_of(*a)
+    )
+    setup = Setup(executor, BACKLOG)
+    queries = '{app="api"}', '{app="web"}', '{app="web"}', f'{ALL} |= "o"'
+
+    async with begun(setup, *queries) as tails:
+        setup.feed.send(entries((API, 1, "a"), (WEB, 2, "b"), (WEB, 3, "o")))
+        lines = [[line for *_, line in await rows_of(frames)] for frames in tails]
+
+    assert lines == [["a"], ["b", "o"], ["b", "o"], ["o"]]
+    assert (runs, setup.feed.opened, setup.feed.closed) == ([3, 3], 1, 1)
+
+
+async def test_selector_is_followed_until_its_last_tail_ends(executor):
+    setup = Setup(executor, BACKLOG)
+
+    async with begun(setup, '{app="api"}') as [staying]:
+        async with begun(setup, '{app="api"}', '{app="web"}'):
+            assert len(setup.feed.selectors) == 2
+        setup.feed.send(entries((WEB, 1, "b"), (API, 2, "a")))
+
+        assert await rows_of(staying) == [("api", 2, "a")]
+        assert len(setup.feed.selectors) == 1
+
+
+async def test_slow_reader_loses_only_its_own_entries(executor, monkeypatch):
+    monkeypatch.setattr(hub, "QUEUE_BYTES_MAX", 1)
+    setup = Setup(executor, BACKLOG)
+
+    async with begun(setup, '{app="api"}', ALL) as [slow, quick]:
+        for at in (1, 2):
+            setup.feed.send(entries((API, at, "a"), (WEB, at, "b")))
+            assert len(await rows_of(quick)) == 2
+        frame = await anext(slow)
+
+    assert frame.entries.timestamp_ns.tolist() == [NOW + S]
+    assert [(d.labels, d.timestamp_ns) for d in frame.dropped] == [
+        (API.pairs, NOW + 2 * S)
+    ]
+
+
+async def test_restricted_tail_does_not_get_what_another_tail_may_see(executor):
+    setup = Setup(executor, BACKLOG)
+    only_web = {"t": (AnyOf((parse_selector('{app="web"}'),)),)}
+
+    async with begun(setup, ALL) as [whole]:
+        setup.tails = setup.tails.restricted_to(only_web)
+        async with begun(setup, ALL) as [restricted]:
+            setup.feed.send(entries((API, 1, "secret"), (WEB, 2, "public")))
+
+            assert await rows_of(restricted) == [("web", 2, "public")]
+            assert len(await rows_of(whole)) == 2
+
+
+async def test_lost_feed_ends_all_tails_and_a_new_tail_subscribes_again(executor):
+    setup = Setup(executor, BACKLOG)
+
+    async with begun(setup, ALL, ALL) as [first, second]:
+        setup.feed.queue.put_nowait(Unavailable("lost"))
+        with pytest.raises(Unavailable, match="lost"):
+            await anext(first)
+        async with begun(setup, ALL) as [new]:
+            with pytest.raises(Unavailable, match="lost"):
+                await anext(second)
+            setup.feed.send(entries((API, 1, "a")))
+
+            assert await rows_of(new) == [("api", 1, "a")]

@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from loki_py.api.query.numbers import points_of, seconds_of, strings_of, text_of
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.logql.exec.label_keys import Key, keys_of
 from loki_py.model.batch import Rows, bytes_of, offsets_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import (
@@ -144,26 +145,26 @@ def _as_objects(texts: pl.Series) -> pl.Series:
 def _encoded_streams(data: Streams, batch_rows: int) -> Iterator[bytes]:
     """Yield the JSON objects of the streams with commas between them, in batches."""
     edges: list[int] = data.offsets.tolist()
+    keys = keys_of(data.labels)
     line_start = offsets_of(data.line)
     start = 0
     while start < len(data):
         full = int(line_start.searchsorted(line_start[start] + BATCH_BYTES))
         end = min(start + batch_rows, full, len(data))
-        text, at = _printed(data, slice(start, end))
-        parts: list[bytes | memoryview] = []
         low, high = bisect_right(edges, start) - 1, bisect_right(edges, end - 1)
-        cuts = [at.item(row - start) for row in (start, *edges[low + 1 : high], end)]
+        labels = _objects_of(keys[low:high])
+        text, at = _printed(data, slice(start, end))
+        cuts = at[[0, *(data.offsets[low + 1 : high] - start).tolist(), -1]].tolist()
+        parts: list[bytes | memoryview] = []
         for stream, (a, b) in enumerate(pairwise(cuts), low):
-            first, last, values = edges[stream], edges[stream + 1], text[a:b]
+            first, last = edges[stream], edges[stream + 1]
             if first >= start:
-                labels = encode_json(dict(data.labels[stream]))
-                parts += (
-                    b',{"stream":' if first else b'{"stream":',
-                    labels,
-                    b',"values":[',
-                )
-                values = values[1:]
-            parts += values, b"]}" if last <= end else b""
+                opening = b',{"stream":' if first else b'{"stream":'
+                parts += opening, labels[stream - low], b',"values":[', text[a + 1 : b]
+            else:
+                parts.append(text[a:b])
+            if last <= end:
+                parts.append(b"]}")
         yield b"".join(parts)
         start = end
 
@@ -175,11 +176,10 @@ def _printed(data: Streams, rows: slice) -> tuple[memoryview, Rows]:
     extra = text[:0]
     extra_start = np.zeros(count + 1, np.int64)
     if data.categories is not None:
-        shown, index = shown_categories(data.categories, rows)
-        column = pa.array(
-            [b"," + encode_json(each) for each in shown], pa.large_binary()
+        shown, index = category_objects(data.categories, rows)
+        column = pa.array([b"," + each for each in shown], pa.large_binary()).take(
+            index
         )
-        column = column.take(index)
         extra, extra_start = bytes_of(column), offsets_of(column)
     printed, start = run(
         "print_entries",
@@ -195,10 +195,22 @@ def _printed(data: Streams, rows: slice) -> tuple[memoryview, Rows]:
     return printed.data, start
 
 
-def shown_categories(
+def _objects_of(keys: Sequence[Key]) -> list[bytes]:
+    """Return each label set as a JSON object."""
+    joined = b"\xff".join([*keys, b""])
+    printed, _, (size,) = run(
+        "print_labels",
+        *(joined, len(joined)),
+        *(Output(np.uint8, _ESCAPE_BYTES * len(joined)), Output(np.uint8, len(joined))),
+        Output(np.uint32, 1),
+    )
+    return printed[:size].tobytes().split(b"\xff")[:-1]
+
+
+def category_objects(
     categories: Categories, rows: slice = slice(None)
-) -> tuple[list[dict[str, dict[str, str]]], Rows]:
-    """Return the distinct category objects, and the index of each entry's object.
+) -> tuple[list[bytes], Rows]:
+    """Return the distinct category objects as JSON, and each entry's index in them.
 
     The category object is the third element of an entry in a response. It holds the
     entry's structured metadata and parsed labels.
@@ -209,14 +221,19 @@ def shown_categories(
         + categories.parsed_index[rows]
     )
     used, index = np.unique(code, return_inverse=True)
-    shown = []
-    for each in used.tolist():
-        kinds = {
-            "structuredMetadata": categories.structured_metadata[each // width],
-            "parsed": categories.parsed[each % width],
-        }
-        shown.append({kind: dict(labels) for kind, labels in kinds.items() if labels})
-    return shown, index
+    metadata, parsed = map(keys_of, (categories.structured_metadata, categories.parsed))
+    keys = [*map(metadata.__getitem__, (used // width).tolist())]
+    keys += map(parsed.__getitem__, (used % width).tolist())
+    objects = _objects_of(keys)
+    return [*map(_category_object, objects, objects[len(used) :])], index
+
+
+def _category_object(metadata: bytes, parsed: bytes) -> bytes:
+    if parsed == b"{}":
+        return parsed if metadata == b"{}" else b'{"structuredMetadata":%b}' % metadata
+    if metadata == b"{}":
+        return b'{"parsed":%b}' % parsed
+    return b'{"structuredMetadata":%b,"parsed":%b}' % (metadata, parsed)
 
 
 def _shown_vector(vector: Vector) -> list[dict[str, Any]]:

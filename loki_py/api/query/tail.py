@@ -7,11 +7,10 @@ socket with code 1011 and a reason.
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterator
-from itertools import pairwise
+from itertools import groupby
 from typing import Annotated, Any
 
-import numpy as np
-import pyarrow as pa
+import msgspec
 from fastapi import APIRouter, Depends, Query
 from pydantic import BeforeValidator, WithJsonSchema
 from starlette.responses import Response
@@ -30,7 +29,7 @@ from loki_py.api.http.parameters import (
 )
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.sockets import is_socket
-from loki_py.api.query.encode import CATEGORIZE_LABELS, encode_json, shown_categories
+from loki_py.api.query.encode import CATEGORIZE_LABELS, category_objects, encode_json
 from loki_py.api.query.legacy import labels_text, legacy_streams
 from loki_py.api.query.queries import wants_categories
 from loki_py.api.route import GET_POST, LokiRoute
@@ -265,11 +264,11 @@ def encode_legacy_frame(frame: TailFrame) -> bytes:
 
 
 def _streams(entries: TailEntries) -> list[dict[str, Any]]:
-    times = pa.array(entries.timestamp_ns).cast(pa.string()).to_pylist()
+    times = [*map(str, entries.timestamp_ns.tolist())]
     columns: list[list[Any]] = [times, entries.line.to_pylist()]
     if entries.categories is not None:
-        shown, index = shown_categories(entries.categories)
-        columns.append([shown[each] for each in index.tolist()])
+        shown, index = category_objects(entries.categories)
+        columns.append([msgspec.Raw(shown[each]) for each in index.tolist()])
     values = list(zip(*columns, strict=True))
     return [
         {"stream": dict(labels), "values": values[start:end]}
@@ -279,7 +278,8 @@ def _streams(entries: TailEntries) -> list[dict[str, Any]]:
 
 def _runs(entries: TailEntries) -> Iterator[tuple[Labels, int, int]]:
     """Yield (labels, start, end) of consecutive entries with equal labels."""
-    index = entries.labels_index
-    edges = [0, *(np.flatnonzero(index[1:] != index[:-1]) + 1).tolist(), len(index)]
-    for start, end in pairwise(edges):
-        yield entries.labels[int(index[start])], start, end
+    start = 0
+    for at, run in groupby(entries.labels_index.tolist()):
+        end = start + len([*run])
+        yield entries.labels[at], start, end
+        start = end

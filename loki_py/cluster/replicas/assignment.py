@@ -14,6 +14,7 @@ from itertools import starmap
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.cluster.protocols import Selection
 from loki_py.cluster.replicas.cover import covering
 from loki_py.cluster.replicas.epochs import Epoch, epochs_of
@@ -73,6 +74,24 @@ def assigned_fragments(
     matched = sum(each.chunks_matched for each in selections)
     read = sum(np.count_nonzero(np.bincount(each.runs.stream)) for each in fragments)
     return fragments, max(matched - int(read), 0)
+
+
+def scoped(fragments: Sequence[Fragment]) -> list[Fragment]:
+    """Give a scope to the fragments of peers that have none, as without replicas.
+
+    A peer then evaluates them, instead of sending their rows.
+    """
+    scopes: dict[int, Scope] = {}
+    found = []
+    for fragment in fragments:
+        if isinstance(fragment, PeerFragment) and fragment.call_key is None:
+            streams = fragment.streams
+            if id(streams) not in scopes:
+                scopes[id(streams)] = Scope(np.ones(len(streams), np.bool_), ALWAYS)
+            found += _cut([fragment], scopes[id(streams)])
+        else:
+            found.append(fragment)
+    return found
 
 
 def assigned(

@@ -90,6 +90,7 @@ class RemoteSelection:
             streams=tables[0] if tables else (),
             range_digests=(lambda _: digests) if header.digests == KIND else None,
             skipped=counts_of(Skipped, header.skipped),
+            changes=header.changes,
         )
 
     @contextmanager

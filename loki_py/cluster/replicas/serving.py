@@ -221,11 +221,12 @@ class ReadCalls:
         scan = request.scan()
         found = await self._ingester.select(request.tenant, scan)
         header = wire.SelectResponse(
-            "", found.chunks_matched, sorted(found.packs_covered)
-        )
-        header.missing, header.skipped = (
-            list(found.missing),
-            encode_counts(found.skipped),
+            session="",
+            chunks_matched=found.chunks_matched,
+            packs_covered=sorted(found.packs_covered),
+            missing=list(found.missing),
+            skipped=encode_counts(found.skipped),
+            changes=found.changes,
         )
         if not (fragments := found.fragments):
             return encode_message(header)

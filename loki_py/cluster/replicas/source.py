@@ -18,6 +18,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Generic, NamedTuple, Protocol, TypeVar
+from zlib import crc32
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
@@ -28,7 +29,7 @@ from loki_py.cluster.protocols import (
     Selection,
     WithWarnings,
 )
-from loki_py.cluster.replicas.assignment import are_few, assigned_fragments
+from loki_py.cluster.replicas.assignment import are_few, assigned_fragments, scoped
 from loki_py.cluster.replicas.collection import ClaimSource, Collector
 from loki_py.errors import IngestersAbsent
 from loki_py.model.labels import LabelSet
@@ -38,6 +39,7 @@ from loki_py.ring.affected import WHY_UNKNOWN
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 from loki_py.scan.spec import Scan, Skipped
+from loki_py.scan.versions import joined_changes
 
 TENANTS_MAX = 10_000
 """Maximum number of tenants remembered as having flushed data in a hot tier."""
@@ -110,12 +112,18 @@ class ReplicatedSource:
         self._suspects = Suspects()
         self._flushed = Lru[bool](TENANTS_MAX)
         self._rotation = itertools.count(1)
-        self._allows_partial = False
+        self._allows_partial = self._waits_for_all = False
 
     def allowing_partial(self) -> "ReplicatedSource":
         """Return a view that warns of absent ingesters, where this source fails."""
         view = copy.copy(self)
         view._allows_partial = True  # noqa: SLF001
+        return view
+
+    def waiting_for_all(self) -> "ReplicatedSource":
+        """Return a view that also finds entries which only one replica has so far."""
+        view = copy.copy(self)
+        view._waits_for_all = True  # noqa: SLF001
         return view
 
     def suspect(self, instance_id: str) -> None:
@@ -127,12 +135,15 @@ class ReplicatedSource:
 
         Raises: IngestersAbsent.
         """
-        wait_for_all = bool(self._flushed.get(tenant))
+        wait_for_all = self._waits_for_all or bool(self._flushed.get(tenant))
+        # Only the ingesters that a query has read before know what is new to it.
+        turn = crc32(repr((tenant, scan.matchers)).encode()) if scan.since else None
         responses, read = await self._responses(
             lambda one: one.select(tenant, scan),
             tenant,
             scan.end_ns,
             wait_for_all=wait_for_all,
+            turn=turn,
         )
         own = responses.get(self._own_id)
         names = sorted(responses, key=lambda name: (name != self._own_id, name))
@@ -153,9 +164,11 @@ class ReplicatedSource:
             assign = partial(
                 assigned_fragments, holding, prefers_first=holding[0] is own
             )
+            is_quick = are_few(fragments) and (not own or own.are_digests_cached)
             fragments, left_out = (
-                assign() if are_few(fragments) else await asyncio.to_thread(assign)
+                assign() if is_quick else await asyncio.to_thread(assign)
             )
+        fragments = scoped(fragments)
 
         def per_replica(count: int) -> int:
             """Convert a count summed over all replicas into the count for one copy."""
@@ -176,6 +189,7 @@ class ReplicatedSource:
                 held_locally=per_replica(total.held_locally),
                 other_replicas=left_out,
             ),
+            changes=joined_changes([each.changes for each in found]),
         )
 
     async def series(
@@ -202,14 +216,17 @@ class ReplicatedSource:
         end_ns: int,
     ) -> WithWarnings[Collection[str]]:
         """Return the label names, or values of one label, that any ingester has."""
-        found, warnings = await self.series(
-            tenant, matchers, start_ns=start_ns, end_ns=end_ns
+        found, read = await self._responses(
+            lambda one: one.labels(
+                tenant, matchers, name=name, start_ns=start_ns, end_ns=end_ns
+            ),
+            tenant,
+            end_ns,
         )
-        if name is None:
-            return WithWarnings(
-                {n for labels in found for n, _ in labels.pairs}, warnings
-            )
-        return WithWarnings({labels.get(name) for labels in found} - {""}, warnings)
+        return WithWarnings(
+            set[str]().union(*(each.value for each in found.values())),
+            self._warnings(read, {n: each.warnings for n, each in found.items()}),
+        )
 
     async def patterns(
         self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
@@ -244,11 +261,13 @@ class ReplicatedSource:
         end_ns: int,
         *,
         wait_for_all: bool = False,
+        turn: int | None = None,
     ) -> _Responses[T]:
         """Return the responses of a read of a tenant's entries before `end_ns`.
 
         Args:
             wait_for_all: whether to wait briefly for the remaining responses too.
+            turn: chooses the ingesters that are held back; by default they rotate.
 
         Raises: IngestersAbsent; RequestRejected if an instance refuses the request.
         """
@@ -269,24 +288,23 @@ class ReplicatedSource:
                 end_ns=end_ns,
                 accepts_loss=self._allows_partial and not left_out,
             )
-            spare = [] if wait_for_all else self._spare_of(tracker)
+            spare = [] if wait_for_all else self._spare_of(tracker, turn)
             found = await collector.collect(spare, wait_for_all=wait_for_all)
             if collector.accepts_loss or tracker.outcome is ReadOutcome.COMPLETE:
                 return _Responses(found, collector)
         raise IngestersAbsent(_reason_lost(collector))
 
-    def _spare_of(self, tracker: ReadTracker) -> list[InstanceDesc]:
+    def _spare_of(self, tracker: ReadTracker, turn: int | None) -> list[InstanceDesc]:
         """Return the instances to call only if others fail or are slow.
 
-        One instance or one zone is held back, in rotation. The local ingester and its
-        zone are never held back.
+        One instance or one zone is held back, but never the local ingester or its zone.
         """
         queried = tracker.pending()
         own = {tracker.domain_of(i) for i in queried if i.instance_id == self._own_id}
         domains = sorted(set(map(tracker.domain_of, queried)) - own)
         if not domains:
             return []
-        spared = domains[next(self._rotation) % len(domains)]
+        spared = domains[(turn or next(self._rotation)) % len(domains)]
         others = {i.instance_id for i in queried if tracker.domain_of(i) != spared}
         if replace(tracker, responded=others).outcome is not ReadOutcome.COMPLETE:
             return []

@@ -17,8 +17,8 @@ import msgspec
 from loki_py.base.runtime.tasks import Tasks
 from loki_py.cluster.protocols import (
     CALLS,
+    POLLS_VERSION,
     RESTRICTIONS_VERSION,
-    Arrivals,
     InstanceLost,
     PatternsInMemory,
     PushResult,
@@ -32,6 +32,11 @@ from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport.call_streams import CallStream, shared_bytes_max
 from loki_py.cluster.transport.grpc_calls import decode_result, failures_of
 from loki_py.cluster.transport.old_pushes import push_to_old
+from loki_py.cluster.transport.tail_calls import (
+    POLL_S_MAX,
+    PolledSubscription,
+    StreamedSubscription,
+)
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import BodyTooLarge, LokiError
@@ -39,6 +44,7 @@ from loki_py.model.group_batch import GroupBatch
 from loki_py.model.label_policy import matchers_in, restrictions_in
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
+from loki_py.model.stream_list import StreamList
 from loki_py.ring.desc import InstanceDesc, Placement
 from loki_py.scan.spec import Scan
 from loki_py.wire import messages as wire
@@ -46,7 +52,6 @@ from loki_py.wire.group_messages import encode_group
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import Header, decode_message, encode_message
 from loki_py.wire.payloads import (
-    decode_entries,
     decode_labels,
     decode_patterns,
 )
@@ -57,6 +62,7 @@ LONG_CALLS_S_MAX = {
     "DropCopies": 120.0,
     "Map": MAP_S_MAX,
     "MapPacks": MAP_S_MAX,
+    "Poll": POLL_S_MAX,
 }
 """Deadlines, in seconds, for the methods that may outlast the configured deadline."""
 
@@ -119,6 +125,7 @@ class GrpcIngester:
             self._methods[name] = new(names.method_of(name, version))
         self._supports_groups = supports_groups(instance)
         self.applies_restrictions = version >= RESTRICTIONS_VERSION
+        self._takes_polls = version >= POLLS_VERSION
         self._shared_bytes_max = shared_bytes_max(self._message_bytes_max)
         open_stream = partial(
             channel.stream_stream(names.method_of(names.CALL_STREAM, version)),
@@ -133,15 +140,10 @@ class GrpcIngester:
         self._releases = Tasks()
 
     def _call(self, method: str, data: bytes, timeout_s: float | None = None) -> Any:
-        """Begin a call.
-
-        Pushes carry no ring stamp (the version of our holder keys). Only reads need it,
-        because a read with outdated keys could miss a holder.
-        """
         metadata = [self._callee]
         if method in wire.PUSHES:
             metadata.append(self._placed)
-        elif stamp := self._stamp():
+        elif stamp := self._stamp_of(method):
             metadata.append((names.RING_KEY, stamp))
         return self._methods[method](data, timeout=timeout_s, metadata=metadata)
 
@@ -155,7 +157,14 @@ class GrpcIngester:
             return call
         if method in wire.PUSHES:
             return self._push_stream.call(method, data, None, timeout_s)
-        return self._read_stream.call(method, data, self._stamp(), timeout_s)
+        return self._read_stream.call(method, data, self._stamp_of(method), timeout_s)
+
+    def _stamp_of(self, method: str) -> str | None:
+        """Return the version of our holder keys; old ones may lack a holder.
+
+        A tail that has begun watches the ring by itself.
+        """
+        return None if method == "Poll" else self._stamp()
 
     @property
     def is_connected(self) -> bool:
@@ -249,6 +258,32 @@ class GrpcIngester:
             header, payload = await self._unary("Series", request, wire.SeriesResponse)
             return WithWarnings(decode_labels(payload, self._labels), header.missing)
 
+    async def labels(
+        self,
+        tenant: str,
+        matchers: Conditions,
+        *,
+        name: str | None,
+        start_ns: int,
+        end_ns: int,
+    ) -> WithWarnings[Collection[str]]:
+        if not self._takes_polls:
+            streams, missing = await self.series(
+                tenant, matchers, start_ns=start_ns, end_ns=end_ns
+            )
+            return WithWarnings(StreamList.of(streams).listed(name), missing)
+        request = wire.LabelsRequest(
+            tenant,
+            matchers_in(matchers),
+            start_ns,
+            end_ns,
+            restrictions_in(matchers),
+            name,
+        )
+        with failures_of(self.instance_id):
+            header, _ = await self._unary("Labels", request, wire.LabelsResponse)
+        return WithWarnings(header.labels, header.missing)
+
     async def patterns(
         self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> PatternsInMemory:
@@ -263,14 +298,17 @@ class GrpcIngester:
             rows = await asyncio.to_thread(decode_patterns, payload)
         return PatternsInMemory(header.writer, rows, tuple(header.covered))
 
-    def tail(self, tenant: str, matchers: Conditions) -> Subscription:
-        self._check_applies(matchers)
-        request = wire.TailRequest(
-            tenant, matchers_in(matchers), restrictions_in(matchers)
-        )
-        with failures_of(self.instance_id):
-            call = self._call("Tail", encode_message(request))
-        return RemoteSubscription(self.instance_id, call, self._labels)
+    def tail(self, tenant: str) -> Subscription:
+        if self._takes_polls:
+            return PolledSubscription(self, tenant, self._labels, self._releases)
+
+        def start(selector: Conditions) -> Any:
+            self._check_applies(selector)
+            matchers, restrictions = matchers_in(selector), restrictions_in(selector)
+            request = wire.TailRequest(tenant, matchers, restrictions)
+            return self._call("Tail", encode_message(request))
+
+        return StreamedSubscription(self.instance_id, start, self._labels)
 
     async def flush(self) -> None:
         await self.fetch("Flush", wire.FlushRequest())
@@ -335,32 +373,3 @@ class GrpcIngester:
         (first, *more), self._ended = self._ended, []
         with suppress(LokiError):  # the instance ends unused sessions by itself
             await self.fetch("Release", wire.ReleaseRequest(first, more))
-
-
-@dataclass(frozen=True, slots=True)
-class RemoteSubscription:
-    """The response to a `Tail` call; a `Subscription`."""
-
-    _instance_id: str
-    _call: Any
-    _labels: LabelCache
-
-    async def begun(self) -> None:
-        """Wait for the first message, which is empty."""
-        await self.arrivals()
-
-    async def arrivals(self) -> Arrivals:
-        """Wait for the next batch."""
-        with failures_of(self._instance_id):
-            data = await self._call.read()
-            if data is grpc.aio.EOF:
-                raise InstanceLost(self._instance_id, "the tail ended")
-            header, payload = decode_message(data, wire.TailUpdate)
-            batch = decode_entries(header, payload, self._labels)
-        batches = (batch,) if len(batch) else ()
-        if header.is_dropped:
-            return Arrivals((), batches, header.dropped)
-        return Arrivals(batches)
-
-    def close(self) -> None:
-        self._call.cancel()

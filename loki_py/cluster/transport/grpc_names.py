@@ -2,7 +2,7 @@
 
 from typing import TypeAlias
 
-CALLS_VERSION = 5
+CALLS_VERSION = 6
 """The newest version of this protocol, which a ring entry advertises.
 From version 2 on, the callee checks that a call is addressed to its identity. The
 version is part of the gRPC service name, so a process that lacks this check cannot

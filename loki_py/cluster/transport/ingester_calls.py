@@ -4,22 +4,17 @@ When a push is acknowledged, its accepted entries are on disk.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
-from contextlib import closing
+from collections.abc import Mapping
 from functools import cached_property, partial
-
-import numpy as np
-import pyarrow as pa
 
 from loki_py.cluster.protocols import PushResult
 from loki_py.cluster.replicas.serving import ReadCalls
 from loki_py.cluster.transport.dispatch import Method
 from loki_py.cluster.transport.grpc_calls import encode_result
 from loki_py.cluster.transport.old_pushes import OldPushCalls
+from loki_py.cluster.transport.tail_calls import TailCalls
 from loki_py.errors import Overloaded
-from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch
-from loki_py.model.matchers import Conditions
 from loki_py.model.tenants import check_tenant
 from loki_py.wire import messages as wire
 from loki_py.wire.group_messages import decode_group
@@ -27,17 +22,12 @@ from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import encode_message
 from loki_py.wire.payloads import (
     decode_labels,
-    encode_entries,
     encode_labels,
     encode_patterns,
 )
 
 PUSHES_BYTES_MAX = 512 << 20
 """Maximum total size of the pushes in progress; further pushes are refused."""
-
-_NOTHING = EntryBatch(
-    (), np.zeros(0, np.uint32), np.zeros(0, np.int64), pa.nulls(0, pa.large_string())
-)
 
 
 class IngesterCalls(ReadCalls):
@@ -52,6 +42,7 @@ class IngesterCalls(ReadCalls):
     def methods(self) -> Mapping[str, Method]:
         return {
             **OldPushCalls(self._stored, self._labels).methods(),
+            **TailCalls(self._ingester).methods(),
             "PushGroup": self.push_group,
             "Select": self.select,
             "Read": self.read,
@@ -60,7 +51,7 @@ class IngesterCalls(ReadCalls):
             "Release": self.release,
             "Series": self.series,
             "Patterns": self.patterns,
-            "Tail": self.tail,
+            "Labels": self.labels,
             "Flush": self.flush,
             "Evict": self.evict,
             "DropCopies": self.drop_copies,
@@ -112,27 +103,15 @@ class IngesterCalls(ReadCalls):
         )
         return encode_message(header, [rows])
 
-    async def tail(
-        self, request: wire.TailRequest, _: memoryview
-    ) -> AsyncIterator[bytes]:
-        """Send new entries until the caller ends the call.
-
-        If the caller reads too slowly, the ingester's bounded queue drops entries.
-        """
-        conditions: Conditions = (*request.matchers, *request.restrictions)
-        with closing(self._ingester.tail(request.tenant, conditions)) as subscription:
-            await subscription.begun()
-            yield _tail_update(_NOTHING)
-            while True:
-                new = await subscription.arrivals()
-                for batch in new.batches:
-                    yield _tail_update(batch)
-                if new.dropped_count:
-                    yield _tail_update(
-                        _NOTHING, dropped=new.dropped_count, is_dropped=True
-                    )
-                for batch in new.dropped:
-                    yield _tail_update(batch, is_dropped=True)
+    async def labels(self, request: wire.LabelsRequest, _: memoryview) -> bytes:
+        found, missing = await self._ingester.labels(
+            request.tenant,
+            (*request.matchers, *request.restrictions),
+            name=request.name,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
+        )
+        return encode_message(wire.LabelsResponse([*found], [*missing]))
 
     async def flush(self, _request: wire.FlushRequest, _: memoryview) -> bytes:
         # If the caller disconnects, the flush threads keep running, so the flush must
@@ -162,7 +141,3 @@ class IngesterCalls(ReadCalls):
     ) -> bytes:
         await self._ingester.drop_replaced(request.tenant, request.packs)
         return encode_message(wire.Done())
-
-
-def _tail_update(batch: EntryBatch, **fields: int) -> bytes:
-    return encode_entries(wire.TailUpdate, batch, **fields)[0]

@@ -111,6 +111,9 @@ class KeyedLabels(Sequence[Labels]):
             return KeyedLabels(self.keys[at])
         return labels_of(self.keys[at])
 
+    def take(self, positions: Indices) -> "KeyedLabels":
+        return KeyedLabels([*map(self.keys.__getitem__, positions.tolist())])
+
 
 def keys_of(labels: Sequence[Labels]) -> Sequence[Key]:
     return labels.keys if isinstance(labels, KeyedLabels) else list(map(key_of, labels))

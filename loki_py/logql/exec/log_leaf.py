@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -13,7 +14,13 @@ from loki_py.base.encoding import string_views as views
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, Rows
-from loki_py.logql.exec.label_keys import Hashes, keys_of, labels_of, numbered, ranks_of
+from loki_py.logql.exec.label_keys import (
+    Hashes,
+    KeyedLabels,
+    keys_of,
+    numbered,
+    ranks_of,
+)
 from loki_py.logql.exec.portions import in_portions
 from loki_py.logql.exec.series import (
     all_labels,
@@ -22,6 +29,7 @@ from loki_py.logql.exec.series import (
     stream_labels,
 )
 from loki_py.logql.exec.stream_table import StreamTable, StreamTables
+from loki_py.logql.prefilter import prefilter_of
 from loki_py.logql.stages.pipeline import Pipeline, hints_of, split_line_filters
 from loki_py.logql.stages.registry import effects_of
 from loki_py.logql.stages.stage import Wants
@@ -39,6 +47,7 @@ from loki_py.model.results import Categories, Labels, Streams
 from loki_py.model.stream_list import labels_at
 from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.fragments import no_rows
+from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.spec import Columns
 
 _SLACK = 8
@@ -69,6 +78,23 @@ class LogPartial:
 _NO_ROWS = no_rows((), Columns())
 
 
+class CompiledLog(NamedTuple):
+    """What a log query needs, whatever its times; for any number of queries."""
+
+    filtering: Pipeline
+    whole: Pipeline
+    prefilter: Prefilter
+
+
+def compiled_log(query: ast.LogQuery) -> CompiledLog:
+    _, stages = split_line_filters(query.stages)
+    hints = hints_of(query.stages, grouping=None)
+    # If no stages remain, the pipeline needs no lines: the result then takes them
+    # directly from the batches.
+    whole = Pipeline(stages, Wants(labels=None, line=bool(stages), hints=hints))
+    return CompiledLog(filtering(query.stages), whole, prefilter_of(query.stages))
+
+
 class LogEvaluator:
     """Collect the entries of a log query.
 
@@ -79,7 +105,7 @@ class LogEvaluator:
 
     def __init__(
         self,
-        query: ast.LogQuery,
+        compiled: CompiledLog,
         *,
         limit: int,
         forward: bool,
@@ -91,16 +117,10 @@ class LogEvaluator:
         self._interval_ns = interval_ns
         self._categorize = categorize
         self._tables = StreamTables()
-        self._filtering = filtering(query.stages)
-        _, stages = split_line_filters(query.stages)
-        hints = hints_of(query.stages, grouping=None)
-        # If no stages remain, the pipeline needs no lines: the result then takes them
-        # directly from the batches.
-        self._whole = Pipeline(
-            stages, Wants(labels=None, line=bool(stages), hints=hints)
-        )
+        self._filtering, self._whole = compiled.filtering, compiled.whole
         self.columns = replace(self._whole.columns, line=True)
         self._held: list[EntryBatch] = []
+        self._rows = _NO_ROWS
         self._held_rows = 0
         self._held_bytes = 0
         self._cutoff_ns: int | None = None
@@ -191,18 +211,24 @@ class LogEvaluator:
         matched = [self.rows_matched, *[0] * len(batches)]
         return [LogPartial(*each) for each in zip(batches, matched, strict=False)]
 
-    def finish(self) -> Streams:
+    def rows(self) -> EntryBatch:
+        """Return the first `limit` added rows and their ties, in order of arrival."""
         if self._held_rows > self.limit:
             self._trim_to_limit()
-        # Arrival order breaks timestamp ties. A backward query read the newest fragment
-        # first, so its batches are reversed to restore that order.
-        held = self._held if self._forward else self._held[::-1]
-        if not held:
+        if any(batch is not self._rows for batch in self._held):
+            # Arrival order breaks timestamp ties. A backward query read the newest
+            # fragment first, so its batches are reversed to restore that order.
+            held = self._held if self._forward else self._held[::-1]
+            self._rows = joined([*map(with_used_streams, _joined_batches(held))])
+            self._held = [self._rows]
+        return self._rows
+
+    def finish(self) -> Streams:
+        # One batch, because each pipeline run has a fixed cost.
+        if not len(batch := self.rows()):
             none = _NO_ROWS.timestamp_ns
             categories = categories_of((), none) if self._categorize else None
             return Streams([], np.zeros(1, np.int64), none, _NO_ROWS.line, categories)
-        # Join everything into one batch, because each pipeline run has a fixed cost.
-        batch = joined([with_used_streams(each) for each in _joined_batches(held)])
         table = StreamTable(batch.streams)
         frames = []
         budget = OutputBudget(len(batch))
@@ -232,7 +258,7 @@ class LogEvaluator:
         counts = np.bincount(rank)
         used = counts.nonzero()[0]
         return Streams(
-            labels=[labels[i] for i in used.tolist()],
+            labels=labels.take(used),
             offsets=np.concatenate(([0], counts[used].cumsum())),
             timestamp_ns=times[grouped],
             line=_lines_of(frames, batch, grouped),
@@ -392,7 +418,7 @@ def categories_of(frames: Sequence[Frame], rows: Rows) -> Categories:
 
 def _merged(
     parts: Sequence[tuple[Sequence[Labels], Rows]],
-) -> tuple[list[Labels], Rows]:
+) -> tuple[KeyedLabels, Rows]:
     """Return the sorted distinct label sets of `parts`, and each row's index."""
     keys = [keys_of(labels) for labels, _ in parts]
     every = sorted(set().union(*keys))
@@ -401,9 +427,7 @@ def _merged(
         numbered(own, place_of)[index]
         for own, (_, index) in zip(keys, parts, strict=True)
     ]
-    return list(map(labels_of, every)), joined_arrays(
-        indices or [np.zeros(0, np.int64)]
-    )
+    return KeyedLabels(every), joined_arrays(indices or [np.zeros(0, np.int64)])
 
 
 def _tie_breakers(

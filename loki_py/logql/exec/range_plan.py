@@ -22,6 +22,7 @@ from loki_py.logql.prefilter import prefilter_of
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants, common
 from loki_py.logql.stages.unwrap import unwrapped
+from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.spec import Scan
 
 _SUMMABLE = {
@@ -169,13 +170,16 @@ def windows_of(aggregation: ast.RangeAggregation, grid: Grid) -> Windows:
     return Windows(grid, aggregation.range.range_ns, aggregation.range.offset_ns)
 
 
-def evaluator_of(
-    aggregation: ast.RangeAggregation,
-    windows: Windows,
-    *,
-    series_max: int,
-    truncates: bool,
-) -> RangeEvaluator:
+class CompiledRange(NamedTuple):
+    """What a range aggregation needs, whatever its times; for any number of queries."""
+
+    aggregation: ast.RangeAggregation
+    pipeline: Pipeline
+    samples: Samples
+    prefilter: Prefilter
+
+
+def compiled_range(aggregation: ast.RangeAggregation) -> CompiledRange:
     if aggregation.function is RangeFunction.ABSENT_OVER_TIME:
         # Only the presence of samples matters, so one series is enough.
         aggregation = replace(aggregation, grouping=ONE_GROUP)
@@ -187,15 +191,8 @@ def evaluator_of(
         samples, also = unwrapped(unwrap, value_hashes if is_counted else None)
     elif aggregation.function in _OF_BYTES:
         samples = line_bytes
-    pipeline = _pipeline(aggregation, also)
-    return RangeEvaluator(
-        aggregation,
-        windows,
-        pipeline,
-        samples,
-        series_max=series_max,
-        truncates=truncates,
-    )
+    prefilter = prefilter_of(aggregation.range.query.stages)
+    return CompiledRange(aggregation, _pipeline(aggregation, also), samples, prefilter)
 
 
 def _pipeline(aggregation: ast.RangeAggregation, also: frozenset[str]) -> Pipeline:
@@ -219,18 +216,17 @@ def _pipeline(aggregation: ast.RangeAggregation, also: frozenset[str]) -> Pipeli
 
 
 def scan_of(
-    aggregation: ast.RangeAggregation, windows: Windows, evaluator: RangeEvaluator
+    compiled: CompiledRange, windows: Windows, evaluator: RangeEvaluator
 ) -> Scan:
     """Return what the aggregation reads."""
-    query = aggregation.range.query
     return Scan(
-        matchers=query.matchers,
+        matchers=compiled.aggregation.range.query.matchers,
         start_ns=windows.start_ns,
         end_ns=windows.end_ns,
         columns=evaluator.columns,
         # Of samples with equal timestamps, the one added last counts as later. So
         # functions that depend on that order must scan the oldest fragments first.
         newest_first=not evaluator.is_ordered,
-        prefilter=prefilter_of(query.stages),
+        prefilter=compiled.prefilter,
         fields=evaluator.fields,
     )

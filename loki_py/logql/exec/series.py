@@ -42,8 +42,14 @@ Equal rows are found faster in columns.
 _CELLS_MAX = 500_000
 """The maximum label values hashed per kernel call; each call copies its values."""
 
-_PYTHON_ROWS_MAX = 64
-"""Up to this many keys are cheaper to build in Python than to pass to the kernel."""
+_PYTHON_ROWS_MAX = 128
+"""Up to this many keys are cheaper to build in Python than to pass to the kernel.
+
+So are the keys of all rows of such a frame, without a search for equal rows.
+"""
+
+_PYTHON_CELLS_MAX = 2_048
+"""The same limit for the values of sparse labels."""
 
 _KEY_ROWS_MAX = 8192
 """The maximum number of keys built at once; each key copies its stream's labels."""
@@ -164,13 +170,17 @@ def _distinct(frame: Frame, labels: _LabelSelection) -> tuple[Sequence[Labels], 
 
     The result may include label sets that no row has.
     """
-    if not labels.columns and not labels.sparse:
-        _, count = frame.table.codes(labels.stream_names)
-        if count <= max(len(frame) // _ROWS_PER_GROUP, 1):
-            return frame.table.groups(labels.stream_names, frame.stream)
-    rows, index = _representatives(frame, labels)
+    if len(frame) <= _PYTHON_ROWS_MAX:
+        rows = index = np.arange(len(frame))
+    else:
+        if not labels.columns and not labels.sparse:
+            _, count = frame.table.codes(labels.stream_names)
+            if count <= len(frame) // _ROWS_PER_GROUP:
+                return frame.table.groups(labels.stream_names, frame.stream)
+        rows, index = _representatives(frame, labels)
     keys: list[Key] = []
-    is_small = len(rows) <= _PYTHON_ROWS_MAX and not labels.sparse
+    cells_count = sum(map(len, labels.sparse))
+    is_small = len(rows) <= _PYTHON_ROWS_MAX and cells_count <= _PYTHON_CELLS_MAX
     keys_of = _few_keys_of if is_small else _keys_of
     for start in range(0, len(rows), _KEY_ROWS_MAX):
         keys += keys_of(frame, labels, rows[start : start + _KEY_ROWS_MAX])
@@ -195,15 +205,22 @@ def _representatives(frame: Frame, labels: _LabelSelection) -> tuple[Rows, Rows]
 
 
 def _few_keys_of(frame: Frame, labels: _LabelSelection, rows: Rows) -> list[Key]:
-    at = pl.Series(rows.astype(np.uint32))
-    streams = [e.as_dict for e in labels_at(frame.table.streams, frame.stream[rows])]
-    columns = {name: values[at].to_list() for name, values in labels.columns.items()}
-    columns |= {n: [each.get(n) for each in streams] for n in labels.stream_names}
-    named = sorted(columns.items())
-    return [
-        key_of(tuple((name, of[i]) for name, of in named if of[i] is not None))
-        for i in range(len(rows))
-    ]
+    """Return the keys of `rows`; with sparse labels, these must be all rows."""
+    names = frozenset(labels.stream_names)
+    streams = labels_at(frame.table.streams, frame.stream[rows])
+    found = [[pair for pair in each.pairs if pair[0] in names] for each in streams]
+    at = None if len(rows) == len(frame) <= _PYTHON_ROWS_MAX else pl.Series(rows)
+    for name, values in labels.columns.items():
+        own = values if at is None else values[at]
+        for pairs, value in zip(found, own.to_list(), strict=True):
+            if value is not None:
+                pairs.append((name, value))
+    for cells in labels.sparse:
+        named = map(cells.names.__getitem__, cells.name.tolist())
+        values_of_cells = zip(named, cells.values.to_list(), strict=True)
+        for row, pair in zip(cells.row.tolist(), values_of_cells, strict=True):
+            found[row].append(pair)
+    return [key_of(tuple(sorted(pairs))) for pairs in found]
 
 
 def _keys_of(frame: Frame, labels: _LabelSelection, rows: Rows) -> list[Key]:

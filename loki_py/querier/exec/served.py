@@ -94,7 +94,7 @@ class ServedLeaves:
             expr = parse(spec.query.text)
             plan = spec.query.plan(expr, series_max=0)
             planned = plan.leaves[spec.leaf]
-            cache = self._results.of_leaf(spec.query, expr, spec.leaf)
+            cache = self._results.of_leaf(spec.query, plan, spec.leaf)
             leaf = LeafScan(
                 planned.scan, planned.evaluator, plan.early_stop, cache=cache
             )

@@ -7,8 +7,8 @@ from itertools import chain
 from typing import TypeVar
 
 from loki_py.cluster.protocols import (
+    EntrySource,
     InstanceLost,
-    LabelledSource,
     WithWarnings,
     warnings_of,
 )
@@ -17,12 +17,13 @@ from loki_py.errors import DataUnreadable, PackGone
 from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, restricted
 from loki_py.model.matchers import Conditions
 from loki_py.model.stream_list import StreamList
-from loki_py.model.tombstones import NO_TOMBSTONES, Tombstones
+from loki_py.model.tombstones import FOR_EVER, NO_TOMBSTONES, Tombstones
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.plan.tombstones import live_streams
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
 from loki_py.scan.stream_numbers import distinct_streams
+from loki_py.scan.versions import UNKNOWN_NS, Version, joined_changes
 
 T = TypeVar("T")
 
@@ -48,6 +49,7 @@ class Selected:
             warning, because otherwise every query would fail forever.
         ingesters_count: how many ingesters responded.
         skipped: chunks that the sources hold but that are in no fragment.
+        version: of the entries, if the scan asks for changes and they can be known.
     """
 
     tenants: Sequence[TenantFragments]
@@ -58,6 +60,7 @@ class Selected:
     gone: tuple[str, ...] = ()
     ingesters_count: int = 0
     skipped: Skipped = NOTHING_SKIPPED
+    version: Version | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +83,7 @@ class Sources:
         oldest_ns_of: the oldest timestamp that a tenant may read now; None for any.
     """
 
-    ingesters: Sequence[LabelledSource]
+    ingesters: Sequence[EntrySource]
     store: StoreReader
     on_lost: Callable[[str], None] | None = None
     tombstones: ActiveTombstones | None = None
@@ -126,15 +129,23 @@ class Sources:
         stored = await self.store.select(tenant, scan, skip=covered)
         recent = [fragment for each in selections for fragment in each.fragments]
         streams = max((len(fragment.streams) for fragment in recent), default=0)
+        gone = tuple(warning for each in selections for warning in each.missing)
+        changes, version = joined_changes([each.changes for each in selections]), None
+        if scan.since and changes.from_ns != UNKNOWN_NS and not gone:
+            assert stored.spans is not None
+            version = Version(
+                scan.since, changes, stored.spans, live.tombstones.requests
+            )
         return Selected(
             [replace(live, recent=recent, packs=stored.fragments)],
             sum(each.chunks_matched for each in selections) + stored.chunks_matched,
             max(streams, stored.streams_matched),
             stored.line_bytes,
             stored.missing,
-            tuple(warning for each in selections for warning in each.missing),
+            gone,
             sum(each.ingesters_count for each in selections),
             Skipped.total_of([stored.skipped, *(s.skipped for s in selections)]),
+            version,
         )
 
     async def select_packs(
@@ -156,12 +167,15 @@ class Sources:
 
     async def _live(self, tenant: str, scan: Scan) -> tuple[TenantFragments, Scan]:
         """Return what hides entries, and the scan of only what may be visible."""
-        start_ns = max(scan.start_ns, self.oldest_ns_of(tenant) or scan.start_ns)
+        first_ns = (scan.since or scan).start_ns
+        start_ns = max(first_ns, self.oldest_ns_of(tenant) or first_ns)
         tombstones, start_ns = await self._tombstones_in(tenant, start_ns, scan.end_ns)
+        if scan.since and (start_ns > first_ns or tombstones.retention is not FOR_EVER):
+            scan = replace(scan, since=None)  # entries expire without any notice
         if restrictions := self.policy.get(tenant, ()):
             scan = replace(scan, matchers=(*scan.matchers, *restrictions))
         live = TenantFragments(tombstones=tombstones, restrictions=restrictions)
-        if start_ns == scan.start_ns:
+        if start_ns <= scan.start_ns:
             return live, scan
         return replace(live, live_from_ns=start_ns), replace(scan, start_ns=start_ns)
 

@@ -28,6 +28,7 @@ from loki_py.model.stream_list import StreamList
 from loki_py.querier.plan.pack_fragments import GAP_BYTES_MAX, PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
 from loki_py.scan.spec import NOTHING_SKIPPED, ReadStats, Scan, Skipped
+from loki_py.scan.versions import PackSpans
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import REQUESTS_MAX, Fetch
 from loki_py.storage.packs import open_pack
@@ -61,6 +62,7 @@ class StoreSelection:
         chunks_matched, line_bytes, streams_matched: totals of the matching chunks.
         missing: descriptions of data that could not be read.
         skipped: the numbers of chunks that were left out, by reason.
+        spans: those of all the tenant's packs, if the scan asks for changes.
     """
 
     fragments: Sequence[PackFragment]
@@ -69,6 +71,7 @@ class StoreSelection:
     streams_matched: int = 0
     missing: tuple[str, ...] = ()
     skipped: Skipped = NOTHING_SKIPPED
+    spans: PackSpans | None = None
 
 
 class StoreReader:
@@ -109,7 +112,7 @@ class StoreReader:
 
         Raises: Unavailable if the index cannot be listed.
         """
-        index = await self.index.get(tenant, scan.start_ns)
+        index = await self.index.get(tenant, (scan.since or scan).start_ns)
 
         def select() -> StoreSelection:
             times = {"start_ns": scan.start_ns, "end_ns": scan.end_ns}
@@ -121,6 +124,7 @@ class StoreReader:
                 len(found.streams),
                 index.missing,
                 Skipped(found.outside_time, found.other_streams, found.held),
+                found.all_spans if scan.since else None,
             )
 
         is_small = len(index.table) <= INLINE_CHUNKS_MAX

@@ -1,4 +1,4 @@
 """Follow a log query: its stored entries, then new ones as they arrive.
 
-Reading order: `service`, `entries`, `replicated_feed`.
+Reading order: `service`, `hub`, `entries`, `ticks`, `replicated_feed`.
 """

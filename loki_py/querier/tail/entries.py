@@ -9,7 +9,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.logql.exec.tail_leaf import TailEntries
-from loki_py.model.batch import EntryBatch, Timestamps, concat
+from loki_py.model.batch import Timestamps, total_bytes_of
 from loki_py.model.results import Categories, Indices, Labels, Streams
 
 FRAME_ENTRIES_MAX = 100
@@ -34,18 +34,10 @@ def in_order(streams: Streams) -> TailEntries:
     return entries.take(np.lexsort((-rows, index, streams.timestamp_ns)))
 
 
-def joined(batches: Sequence[EntryBatch]) -> list[EntryBatch]:
-    """Concatenate the batches that share a list of streams."""
-    by_source: dict[int, list[EntryBatch]] = {}
-    for batch in batches:
-        by_source.setdefault(id(batch.streams), []).append(batch)
-    return [concat(found) for found in by_source.values()]
-
-
 def merged(parts: Sequence[TailEntries]) -> TailEntries:
     """Merge several sets of entries, oldest first; a single set is returned as is."""
-    if len(parts) == 1:
-        return parts[0]
+    if len(parts) < 2:
+        return parts[0] if parts else NOTHING
     categories = None
     known = [part.categories for part in parts if part.categories is not None]
     if len(known) == len(parts):
@@ -91,6 +83,9 @@ class BacklogOverlap:
 
     def without_known(self, entries: TailEntries) -> TailEntries:
         """Drop the entries that are in the backlog; each backlog entry matches once."""
+        times = self._timestamp_ns
+        if not (len(entries) and len(times) and entries.timestamp_ns[0] <= times[-1]):
+            return entries
         candidates = np.flatnonzero(np.isin(entries.timestamp_ns, self._timestamp_ns))
         if not len(candidates):
             return entries
@@ -127,26 +122,26 @@ class DelayBuffer:
 
     def __init__(self, delay_ns: int) -> None:
         self._delay_ns = delay_ns
-        self._delayed: list[tuple[EntryBatch, Timestamps]] = []
+        self._delayed: list[tuple[TailEntries, Timestamps]] = []
 
-    def take_due(self, new: Sequence[EntryBatch], now_ns: int) -> Sequence[EntryBatch]:
+    def take_due(self, new: TailEntries, now_ns: int) -> TailEntries:
         """Add new entries; remove and return those that are due."""
         if not self._delay_ns:
             return new
         delayed, self._delayed = self._delayed, []
-        delayed += [
-            (b, np.minimum(b.timestamp_ns, now_ns) + self._delay_ns) for b in new
-        ]
-        if sum(batch.total_line_bytes() for batch, _ in delayed) > DELAYED_BYTES_MAX:
-            return [batch for batch, _ in delayed]
+        if len(new):
+            delayed.append((new, np.minimum(new.timestamp_ns, now_ns) + self._delay_ns))
+        if sum(total_bytes_of(each.line) for each, _ in delayed) > DELAYED_BYTES_MAX:
+            return merged([entries for entries, _ in delayed])
         taken = []
-        for batch, due_ns in delayed:
+        for entries, due_ns in delayed:
             due = due_ns <= now_ns
             if due.any():
-                taken.append(batch.filter(due))
+                taken.append(entries.take(due.nonzero()[0]))
             if not due.all():
-                self._delayed.append((batch.filter(~due), due_ns[~due]))
-        return taken
+                left = (~due).nonzero()[0]
+                self._delayed.append((entries.take(left), due_ns[left]))
+        return merged(taken)
 
     def due_in_ns(self, now_ns: int) -> float:
         """Return how long it is until the next entry is due."""

@@ -5,12 +5,17 @@ those that join later. A tail ends with an error if an acknowledged entry could 
 only on ingesters that the tail does not follow. While it lacks too many of them, their
 claims must show that they have nothing of its tenant.
 
+One ingester is polled first. The others are told which entries it had, and leave those
+out. If it is a replica of every stream, the others only supply the pushes that it has
+missed, and are polled less often.
+
 Owns a task for each instance, and a supervisor task; `close` cancels them all.
 """
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 
@@ -23,11 +28,12 @@ from loki_py.cluster.replicas.collection import ClaimSource
 from loki_py.cluster.replicas.source import ReadRing
 from loki_py.errors import LokiError, QuorumNotReached
 from loki_py.model.batch import EntryBatch
-from loki_py.model.matchers import Conditions
-from loki_py.ring.desc import InstanceDesc
+from loki_py.model.selector_index import Followed
+from loki_py.querier.tail import ticks
+from loki_py.ring.desc import InstanceDesc, InstanceState
 from loki_py.ring.holder_desc import Tenure
 from loki_py.ring.replication import ReadOutcome, ReadTracker
-from loki_py.scan.digests import keys_of
+from loki_py.scan.digests import NO_KEYS, Keys, keys_of
 
 POLL_S = 0.5
 """How often the ring is checked for ingesters that joined or left."""
@@ -38,36 +44,62 @@ CLAIMS_S = 5.0
 BEGIN_S_MAX = 5.0
 """How long a tail waits for its subscriptions to ingesters to start."""
 
-QUEUE_BYTES_MAX = 4 << 20
-"""Maximum line bytes waiting to be read. Beyond it, the tail stops receiving, and
-entries queue up in the ingesters."""
+SPARE_TICKS = 4
+"""A replica that has no streams besides those of the first is polled this rarely."""
 
 RECENT_KEYS_MAX = 50_000
 """Hashes that recognise copies and retried entries, in each of two generations."""
 
-_Keys = npt.NDArray[np.uint64]
+KNOWN_KEYS_MAX = 25_000
+"""The most hashes in a poll; the ingester leaves their entries out."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicatedFeed:
-    """The new entries of all ingesters of a ring."""
+    """The new entries of all ingesters of a ring.
+
+    Attributes:
+        own_id: the ingester of this process, if there is one.
+    """
 
     ring: ReadRing
     feed_of: Callable[[InstanceDesc], EntryFeed]
     claims: ClaimSource
     replication_factor: int
     zone_aware: bool
+    own_id: str = ""
 
-    def tail(self, tenant: str, matchers: Conditions) -> Subscription:
-        return _ReplicatedSubscription(self, tenant, matchers)
+    def tail(self, tenant: str) -> Subscription:
+        return _ReplicatedSubscription(self, tenant)
+
+    def gets_every_push(self, name: str) -> bool:
+        """Return whether an ingester is a replica of all streams."""
+        known = self.ring.read_set()
+        members = (*known.queried, *known.missing)
+        domains = {m.zone if self.zone_aware else m.instance_id for m in members}
+        return len(domains) == len(members) <= self.replication_factor and any(
+            m.instance_id == name and m.state is InstanceState.ACTIVE for m in members
+        )
 
 
 class _RecentEntries:
     """The hashes of recent entries, in two sorted arrays."""
 
     def __init__(self) -> None:
-        self._older: _Keys = np.empty(0, np.uint64)
-        self._newer: _Keys = np.empty(0, np.uint64)
+        self._older: Keys = NO_KEYS
+        self._newer: Keys = NO_KEYS
+        self._latest: deque[tuple[float, Keys]] = deque()
+
+    def latest(self) -> Keys:
+        """Return the hashes of the entries that came since any replica's last poll."""
+        self._expire()
+        keys = np.concatenate([NO_KEYS, *(keys for _, keys in self._latest)])
+        return keys[-KNOWN_KEYS_MAX:]
+
+    def _expire(self) -> None:
+        since_s = asyncio.get_running_loop().time() - (SPARE_TICKS + 1) * ticks.TICK_S
+        while self._latest and self._latest[0][0] < since_s:
+            self._latest.popleft()
 
     def fresh(self, batch: EntryBatch) -> EntryBatch:
         """Return the rows that were not seen before, and remember them."""
@@ -75,13 +107,15 @@ class _RecentEntries:
         is_new = ~(_is_in(keys, self._older) | _is_in(keys, self._newer))
         keys, rows = keys[is_new], rows[is_new]
         if len(keys):
+            self._expire()
+            self._latest.append((asyncio.get_running_loop().time(), keys))
             self._newer = np.insert(self._newer, self._newer.searchsorted(keys), keys)
         if len(self._newer) >= RECENT_KEYS_MAX:
-            self._older, self._newer = self._newer, np.empty(0, np.uint64)
+            self._older, self._newer = self._newer, NO_KEYS
         return batch if len(rows) == len(batch) else batch.take(np.sort(rows))
 
 
-def _is_in(keys: _Keys, ascending: _Keys) -> npt.NDArray[np.bool_]:
+def _is_in(keys: Keys, ascending: Keys) -> npt.NDArray[np.bool_]:
     if not len(ascending):
         return np.zeros(len(keys), bool)
     at = ascending.searchsorted(keys).clip(max=len(ascending) - 1)
@@ -90,14 +124,16 @@ def _is_in(keys: _Keys, ascending: _Keys) -> npt.NDArray[np.bool_]:
 
 
 class _ReplicatedSubscription:
-    """One tail over all ingesters; a `Subscription`."""
+    """The tails of a tenant over all ingesters; a `Subscription`."""
 
-    def __init__(self, feed: ReplicatedFeed, tenant: str, matchers: Conditions) -> None:
+    def __init__(self, feed: ReplicatedFeed, tenant: str) -> None:
         self._feed = feed
         self._tenant = tenant
-        self._matchers = matchers
+        self._selectors: Sequence[Followed] = ()
+        self._version = 0  # of the selectors
+        self._reselected = asyncio.Event()
         self._recent = _RecentEntries()
-        self._live: set[str] = set()
+        self._live: dict[str, int] = {}  # with the version that each follows
         self._failed: dict[str, LokiError] = {}
         # While claims are needed: the ingesters that were not followed at some time
         # since the claims were read, and those of them that had nothing.
@@ -107,44 +143,50 @@ class _ReplicatedSubscription:
         self._checking = asyncio.Lock()
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._batches: list[EntryBatch] = []
-        self._bytes = 0
         self._dropped: list[EntryBatch] = []
         self._dropped_count = 0
         self._error: LokiError | None = None
         self._has_arrivals = asyncio.Event()
-        self._has_room = asyncio.Event()
         self._changed = asyncio.Event()
-        self._has_room.set()
         self._follow_new_instances()
         self._task = supervise(self._watch_ring, "tail", is_essential=False)
 
+    def follow(self, selectors: Sequence[Followed]) -> None:
+        self._selectors, self._version = selectors, self._version + 1
+        self._reselected.set()
+        self._reselected = asyncio.Event()
+
     async def begun(self) -> None:
         deadline_s = asyncio.get_running_loop().time() + BEGIN_S_MAX
+        version = self._version
+
+        def current(tracker: ReadTracker) -> ReadTracker:
+            behind = {name for name, own in self._live.items() if own < version}
+            return replace(tracker, responded=tracker.responded - behind)
+
         while True:  # each further round has cleared another holder
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline_s):
-                    while self._tracker().outcome is ReadOutcome.PENDING:
+                    while current(self._tracker()).outcome is ReadOutcome.PENDING:
                         self._changed.clear()
                         await self._changed.wait()
-            outcome, before = self._tracker().outcome, self._cleared
+            outcome, before = current(self._tracker()).outcome, self._cleared
             if outcome is ReadOutcome.COMPLETE:
                 return
             is_overdue = outcome is ReadOutcome.PENDING
-            tracker = await self._check_claims(with_silent=is_overdue)
+            tracker = current(await self._check_claims(with_silent=is_overdue))
             if tracker.outcome is ReadOutcome.COMPLETE:
                 return
             if tracker.cleared <= before:
                 raise QuorumNotReached(tracker.reason_lost())
 
-    async def arrivals(self) -> Arrivals:
+    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:  # noqa: ARG002
         await self._has_arrivals.wait()
         if self._error is not None:
             raise self._error
         self._has_arrivals.clear()
         found = Arrivals(self._batches, self._dropped, self._dropped_count)
-        self._batches, self._bytes = [], 0
-        self._dropped, self._dropped_count = [], 0
-        self._has_room.set()
+        self._batches, self._dropped, self._dropped_count = [], [], 0
         return found
 
     def close(self) -> None:
@@ -216,15 +258,11 @@ class _ReplicatedSubscription:
         """Follow one instance until it is lost."""
         name = instance.instance_id
         try:
-            feed = self._feed.feed_of(instance)
-            with closing(feed.tail(self._tenant, self._matchers)) as subscription:
-                async with asyncio.timeout(BEGIN_S_MAX):
-                    await subscription.begun()
-                self._failed.pop(name, None)
-                self._live.add(name)
-                self._changed.set()
-                while True:
-                    await self._take(await subscription.arrivals())
+            with closing(
+                self._feed.feed_of(instance).tail(self._tenant)
+            ) as subscription:
+                await self._select(name, subscription)
+                await self._receive_while_reselecting(name, subscription)
         except TimeoutError:
             self._failed[name] = InstanceLost(name, "the tail did not start in time")
         except LokiError as error:
@@ -233,19 +271,52 @@ class _ReplicatedSubscription:
             report_failure("tail", error, ingester=name)
             self._failed[name] = InstanceLost(name, repr(error))
         finally:
-            self._live.discard(name)
+            self._live.pop(name, None)
             self._changed.set()
 
-    async def _take(self, arrivals: Arrivals) -> None:
-        for batch in arrivals.batches:
-            fresh = self._recent.fresh(batch)
-            if len(fresh):
-                self._batches.append(fresh)
-                self._bytes += fresh.total_line_bytes()
+    async def _select(self, name: str, subscription: Subscription) -> None:
+        version = self._version
+        subscription.follow(self._selectors)
+        async with asyncio.timeout(BEGIN_S_MAX):
+            await subscription.begun()
+        self._failed.pop(name, None)
+        self._live[name] = version
+        self._changed.set()
+
+    async def _receive_while_reselecting(
+        self, name: str, subscription: Subscription
+    ) -> None:
+        async def reselect() -> None:
+            while True:
+                if self._live[name] == self._version:
+                    await self._reselected.wait()
+                await self._select(name, subscription)
+
+        async def receive() -> None:
+            while True:
+                known = NO_KEYS if name == self._first() else self._recent.latest()
+                self._take(await subscription.arrivals(known))
+                if name == (first := self._first()):
+                    await ticks.next_turn(ticks.FIRST_REPLICA_S)
+                else:
+                    every = SPARE_TICKS if self._feed.gets_every_push(first) else 1
+                    await ticks.next_turn(ticks.OTHER_REPLICAS_S, every)
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(reselect())
+                group.create_task(receive())
+        except ExceptionGroup as failures:
+            raise failures.exceptions[0] from None
+
+    def _first(self) -> str:
+        own_id = self._feed.own_id
+        return own_id if own_id in self._live else min(self._live)
+
+    def _take(self, arrivals: Arrivals) -> None:
+        """Queue entries; the hub takes them in each tick."""
+        self._batches += filter(len, map(self._recent.fresh, arrivals.batches))
         self._dropped += arrivals.dropped
         self._dropped_count += arrivals.dropped_count
         if self._batches or self._dropped_count:
             self._has_arrivals.set()
-        if self._bytes > QUEUE_BYTES_MAX:
-            self._has_room.clear()
-        await self._has_room.wait()

@@ -1,6 +1,6 @@
 """Tails: the entries that a log query matches from now on, after the stored ones.
 
-Each tail belongs to the caller that opened it. A tail subscribes to new entries before
+Each tail belongs to the caller that opened it. A tail joins its tenant's hub before
 it reads the stored entries (the backlog), so that no entry is missed in between.
 Entries that arrive both ways are shown once.
 """
@@ -16,14 +16,14 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.metrics import Metrics
-from loki_py.cluster.protocols import Arrivals, EntryFeed, Subscription
+from loki_py.cluster.protocols import EntryFeed
 from loki_py.config.limits import Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.logql import ast
 from loki_py.logql.exec.tail_leaf import TailEntries, TailEvaluator
 from loki_py.logql.parser import parse
-from loki_py.model.batch import EntryBatch
+from loki_py.model.entry_queue import EntryQueue
 from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, restricted
 from loki_py.model.results import Labels, Streams
 from loki_py.querier import limits as rules
@@ -37,13 +37,13 @@ from loki_py.querier.tail.entries import (
     DelayBuffer,
     frame_bounds,
     in_order,
-    joined,
     merged,
 )
+from loki_py.querier.tail.hub import Part, Reader, TailHub
+from loki_py.querier.tail.ticks import TICK_S
 
-GATHER_S = 0.05
-"""How long new entries are collected after a frame was sent. The first entry after a
-pause is sent without delay."""
+QUICK_UPDATES_MAX = 2
+"""A tail that is further behind evaluates its updates on a worker."""
 
 OVERLAP_NS = 30_000_000_000
 """For this long after the backlog was read, new entries are checked against the backlog
@@ -123,6 +123,7 @@ class TailQuerier:
     duration_ns_max: int
     policy: LabelPolicy = field(default_factory=lambda: UNRESTRICTED)
     _open: Counter[str] = field(default_factory=Counter)
+    _hubs: dict[str, TailHub] = field(default_factory=dict)
 
     def restricted_to(self, policy: LabelPolicy) -> "TailQuerier":
         """Return a view that sees only some streams; it shares the count of tails."""
@@ -167,6 +168,22 @@ class TailQuerier:
             if not self._open[tenant]:
                 del self._open[tenant]
 
+    @contextmanager
+    def joined(self, tenant: str, reader: Reader) -> Iterator[TailHub]:
+        """Offer the tenant's new entries to a reader, until the end of the context."""
+        hub = self._hubs.get(tenant)
+        if hub is None or hub.is_over:
+            hub = self._hubs[tenant] = TailHub(
+                self.feed.tail(tenant), self.metrics.dropped
+            )
+        hub.add(reader)
+        try:
+            yield hub
+        finally:
+            hub.remove(reader)
+            if hub.is_over and self._hubs.get(tenant) is hub:
+                del self._hubs[tenant]
+
 
 @dataclass(slots=True)
 class TailSession:
@@ -186,11 +203,13 @@ class TailSession:
         query = parse(request.query)
         if not isinstance(query, ast.LogQuery):
             raise TailEnded(ONLY_SELECTORS)
-        evaluator = TailEvaluator(query, categorized=request.categorized)
-        visible = restricted(query.matchers, self._tenant, service.policy)
-        subscription = service.feed.tail(self._tenant, visible)
-        try:
-            await subscription.begun()
+        reader = Reader(
+            tuple(restricted(query.matchers, self._tenant, service.policy)),
+            pipeline=repr((query.stages, request.categorized)),
+            evaluator=TailEvaluator(query, categorized=request.categorized),
+        )
+        with service.joined(self._tenant, reader) as hub:
+            await hub.begun()
             found = await self._backlog()
             overlap = BacklogOverlap(found)
             overlap_end_ns = service.clock.monotonic_ns() + OVERLAP_NS
@@ -198,21 +217,19 @@ class TailSession:
                 yield frame
             delay_buffer = DelayBuffer(request.delay_ns)
             while True:
-                arrivals = await self._next(subscription, delay_buffer, deadline_ns)
-                due = delay_buffer.take_due(arrivals.batches, service.clock.now_ns())
-                entries = await self._evaluated(evaluator, due)
+                await self._wait(reader, delay_buffer, deadline_ns)
+                arrived = reader.take()
+                entries = await self._evaluated(arrived.items)
                 if service.clock.monotonic_ns() < overlap_end_ns:
                     entries = overlap.without_known(entries)
-                for frame in self._framed(entries, self._dropped_of(arrivals)):
+                due = delay_buffer.take_due(entries, service.clock.now_ns())
+                for frame in self._framed(due, self._dropped_of(arrived)):
                     yield frame
-                await asyncio.sleep(GATHER_S)
-        finally:
-            subscription.close()
 
-    async def _next(
-        self, subscription: Subscription, delay_buffer: DelayBuffer, deadline_ns: int
-    ) -> Arrivals:
-        """Return new entries, or nothing if delayed entries are due.
+    async def _wait(
+        self, reader: Reader, delay_buffer: DelayBuffer, deadline_ns: int
+    ) -> None:
+        """Wait for new entries, or until delayed entries are due.
 
         Raises: TailEnded at the deadline.
         """
@@ -220,12 +237,14 @@ class TailSession:
         left_ns = deadline_ns - clock.monotonic_ns()
         if left_ns <= 0:
             raise TailEnded(REACHED_DURATION)
-        wait_ns = min(left_ns, delay_buffer.due_in_ns(clock.now_ns()))
+        due_in_ns = max(delay_buffer.due_in_ns(clock.now_ns()), TICK_S * NS_PER_S)
+        timer = asyncio.get_running_loop().call_later(
+            min(left_ns, due_in_ns) / NS_PER_S, reader.has_news.set
+        )
         try:
-            async with asyncio.timeout(wait_ns / NS_PER_S):
-                return await subscription.arrivals()
-        except TimeoutError:
-            return Arrivals(())
+            await reader.has_news.wait()
+        finally:
+            timer.cancel()
 
     async def _backlog(self) -> TailEntries:
         """Return the newest entries since the start, oldest first."""
@@ -242,22 +261,23 @@ class TailSession:
             step_ns=NS_PER_S,
             limit=request.limit,
             categorized=request.categorized,
+            afresh=True,
         )
         response = await service.querier.query_range(self._tenant, backlog)
         assert isinstance(response.result.data, Streams)
         return in_order(response.result.data)
 
-    async def _evaluated(
-        self, evaluator: TailEvaluator, batches: Sequence[EntryBatch]
-    ) -> TailEntries:
-        if not batches:
-            return NOTHING
-        return await self._service.executor.call(
-            lambda: merged([evaluator.entries_of(each) for each in joined(batches)]),
-            tenant=self._tenant,
-        )
+    async def _evaluated(self, parts: Sequence[Part]) -> TailEntries:
+        def evaluate() -> TailEntries:
+            return merged([update.entries_of(streams) for update, streams in parts])
 
-    def _dropped_of(self, arrivals: Arrivals) -> Sequence[Dropped]:
+        if len(parts) <= QUICK_UPDATES_MAX and all(each.is_quick for each, _ in parts):
+            return evaluate()
+        return await self._service.executor.call(evaluate, tenant=self._tenant)
+
+    def _dropped_of(self, arrivals: EntryQueue[Part]) -> Sequence[Dropped]:
+        if not arrivals.dropped_count:
+            return ()
         self._service.metrics.dropped.inc(arrivals.dropped_count)
         return [
             Dropped(batch.streams[stream].pairs, timestamp_ns)
@@ -277,5 +297,8 @@ class TailSession:
         sizes = entries.line_bytes()
         self._service.metrics.bytes.inc(int(sizes.sum()))
         for start, end in frame_bounds(sizes):
-            yield TailFrame(entries.take(np.arange(start, end)), dropped)
+            is_all = end - start == len(entries)
+            yield TailFrame(
+                entries if is_all else entries.take(np.arange(start, end)), dropped
+            )
             dropped = ()

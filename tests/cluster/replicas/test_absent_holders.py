@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from fakes.claims import FixedClaims, holder_of
-from fakes.ingesters import FakeIngester, batch_of, group_of
+from fakes.ingesters import FakeIngester, batch_of, following, group_of
 from fakes.rings import instance
 
 from loki_py.base.runtime.clock import SystemClock
@@ -207,7 +207,7 @@ async def test_tail_goes_on_until_the_absent_claim_its_tenant(ring, monkeypatch)
     monkeypatch.setattr(replicated_feed, "CLAIMS_S", 0)
     ring.missing, ring.claims.by_name["a"] = "a", {"t": 1 << 62}
     ring.fail("b")
-    tail = ring.feed.tail("t", ())
+    tail = following(ring.feed)
     await tail.begun()
     await lookups(ring, 3)
     ring.ingesters["c"].tails[0].deliver(ENTRY)
@@ -219,7 +219,7 @@ async def test_tail_goes_on_until_the_absent_claim_its_tenant(ring, monkeypatch)
         await tail.arrivals()
     tail.close()
     with pytest.raises(QuorumNotReached):
-        await (tail := ring.feed.tail("t", ())).begun()
+        await (tail := following(ring.feed)).begun()
     tail.close()
 
 
@@ -229,7 +229,7 @@ async def test_tail_checks_the_claims_of_ingesters_that_return(
 ):
     monkeypatch.setattr(replicated_feed, "CLAIMS_S", 600)
     ring.missing = "ab"
-    tail = ring.feed.tail("t", ())
+    tail = following(ring.feed)
     await tail.begun()
 
     ring.missing = ""

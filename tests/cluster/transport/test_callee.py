@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
-from fakes.ingesters import FakeIngester, batch_of, group_of
+from fakes.ingesters import FakeIngester, batch_of, following, group_of
 from fakes.served import served
 
 from loki_py.cluster.protocols import InstanceLost
@@ -44,7 +44,7 @@ class Callee:
 CALLS = {
     "push": lambda client: client.push(group_of("t", BATCH)),
     "series": lambda client: client.series("t", (), start_ns=0, end_ns=1),
-    "tail": lambda client: client.tail("t", ()).begun(),
+    "tail": lambda client: following(client).begun(),
 }
 
 
@@ -119,7 +119,7 @@ RESTRICTED_CALLS = {
     "select": lambda client: client.select("t", Scan(RESTRICTED, 0, 1)),
     "series": lambda client: client.series("t", RESTRICTED, start_ns=0, end_ns=1),
     "patterns": lambda client: client.patterns("t", RESTRICTED, start_ns=0, end_ns=1),
-    "tail": lambda client: client.tail("t", RESTRICTED).begun(),
+    "tail": lambda client: following(client, RESTRICTED).begun(),
 }
 
 

@@ -7,19 +7,28 @@ import shutil
 from pathlib import Path
 
 import grpc
+import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.certificates import Authority
-from fakes.ingesters import FakeIngester, batch_of, group_of, read_all, rows_of
+from fakes.ingesters import (
+    FakeIngester,
+    batch_of,
+    following,
+    group_of,
+    read_all,
+    rows_of,
+)
 from fakes.served import served, served_leaves
 from fakes.wires import Wire
 
 from loki_py.base.runtime.clock import ManualClock, SystemClock
 from loki_py.base.runtime.tasks import end_task
-from loki_py.cluster.protocols import Discard, InstanceLost, PushResult
+from loki_py.cluster.protocols import POLLS_VERSION, Discard, InstanceLost, PushResult
 from loki_py.cluster.replicas.partials import counts_of
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport import pool as pool_module
+from loki_py.cluster.transport import tail_calls
 from loki_py.cluster.transport.grpc_calls import error_of_call
 from loki_py.cluster.transport.grpc_client import CallerIdentity
 from loki_py.cluster.transport.grpc_names import RECONNECT_MS_MIN
@@ -422,38 +431,109 @@ async def test_health_check_reports_serving():
         await channel.close()
 
 
-async def test_tail_delivers_entries_over_grpc():
-    """Entries arrive in order, and dropped entries are reported."""
+RELEASES = pytest.mark.parametrize("version", [POLLS_VERSION - 1, POLLS_VERSION])
+ONLY_A = (Matcher("app", MatchType.EQUAL, "a"),)
+
+
+async def until_closed(tail):
+    async with asyncio.timeout(30):
+        while not tail.closed:  # noqa: ASYNC110  # no event for it
+            await asyncio.sleep(0.001)
+
+
+@RELEASES
+async def test_tail_gets_entries_and_drops_until_it_is_closed(version):
     ingester = FakeIngester()
     one, two = batch_of([(A, 1, "one")]), batch_of([(B, 2, "two"), (A, 3, "three")])
-    async with served(ingester) as (client, _):
-        tail = client.tail("t", EVERY_APP)
+    async with served(ingester, reads={"calls": version}) as (client, _):
+        tail, found = following(client, EVERY_APP), []
         await tail.begun()
-        ingester.tails[0].deliver(one, two)
-        ingester.tails[0].deliver(dropped=(one,), dropped_count=5)
-        arrivals = [await tail.arrivals() for _ in range(4)]
+        [remote] = ingester.tails
+        remote.deliver(one, two)
+        remote.deliver(dropped=(one,), dropped_count=5)
+        while not (found and found[-1].dropped):
+            found.append(await tail.arrivals())
         tail.close()
-        async with asyncio.timeout(30):
-            while not ingester.tails[0].closed:  # noqa: ASYNC110  # no event for it
-                await asyncio.sleep(0.001)
+        await until_closed(remote)
 
-    assert ingester.tails[0].request == ("t", EVERY_APP)
-    assert [rows_of(b) for c in arrivals[:2] for b in c.batches] == [
+    assert remote.tenant == "t"
+    assert [rows_of(b) for each in found for b in each.batches] == [
         rows_of(one),
         rows_of(two),
     ]
-    assert arrivals[2].dropped_count == 5
-    assert rows_of(arrivals[3].dropped[0]) == rows_of(one)
+    assert sum(each.dropped_count for each in found) == 5
+    assert rows_of(found[-1].dropped[0]) == rows_of(one)
 
 
-async def test_tail_of_a_stopped_instance_raises_instance_lost():
+@RELEASES
+async def test_selectors_of_a_tail_can_change(version):
     ingester = FakeIngester()
-    async with served(ingester) as (client, server):
-        tail = client.tail("t", EVERY_APP)
+    async with served(ingester, reads={"calls": version}) as (client, _):
+        tail = following(client, EVERY_APP)
+        await tail.begun()
+        tail.follow([EVERY_APP, ONLY_A])
+        await tail.begun()
+
+        assert [s for each in ingester.tails for s in each.selectors] == [
+            EVERY_APP,
+            ONLY_A,
+        ]
+        tail.close()
+
+
+async def test_poll_brings_the_known_hashes_and_ends_even_without_entries(monkeypatch):
+    monkeypatch.setattr(tail_calls, "POLL_WAIT_S", 0.001)
+    ingester = FakeIngester()
+    async with served(ingester) as (client, _):
+        await (tail := following(client)).begun()
+
+        assert not (await tail.arrivals(np.array([7, 9], np.uint64))).batches
+        assert ingester.tails[0].known[0].tolist() == [7, 9]
+
+
+async def test_subscription_that_is_not_polled_ends_and_is_not_resumed(monkeypatch):
+    monkeypatch.setattr(tail_calls, "IDLE_S_MAX", 0.001)
+    ingester = FakeIngester()
+    async with served(ingester) as (client, _):
+        await (tail := following(client)).begun()
+        await until_closed(ingester.tails[0])
+
+        for call in (tail.arrivals, tail.begun):
+            with pytest.raises(Unavailable, match="has ended"):
+                await call()
+
+
+async def test_subscription_belongs_to_its_tenant():
+    async with served(FakeIngester()) as (client, _):
+        await (tail := following(client)).begun()
+        tail._tenant = "other"
+
+        with pytest.raises(TenantInvalid):
+            await tail.arrivals()
+
+
+@RELEASES
+async def test_tail_of_a_stopped_instance_raises_instance_lost(version):
+    async with served(FakeIngester(), reads={"calls": version}) as (client, server):
+        tail = following(client, EVERY_APP)
         await tail.begun()
         await server._server.stop(0)
         with pytest.raises(InstanceLost):
             await tail.arrivals()
+        tail.close()
+
+
+@RELEASES
+@pytest.mark.parametrize(
+    ("name", "found"), [(None, ["app", "env"]), ("app", ["a", "b"])]
+)
+async def test_labels_are_listed(version, name, found):
+    ingester = FakeIngester()
+    await ingester.push(group_of("t", batch_of([(A, 1, ""), (B, 2, "")])))
+    async with served(ingester, reads={"calls": version}) as (client, _):
+        listed = await client.labels("t", EVERY_APP, name=name, start_ns=0, end_ns=9)
+
+    assert sorted(listed.value) == found
 
 
 @pytest.fixture

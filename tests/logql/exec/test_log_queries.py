@@ -195,5 +195,7 @@ def test_tail_orders_equal_timestamps_as_queries_do():
     (queried,) = lines(run_query(query, batch(rows), forward=True)).values()
 
     for arrived in (rows, rows[::-1]):
-        tail = TailEvaluator(parse(query), categorized=False).entries_of(batch(arrived))
+        tail, _ = TailEvaluator(parse(query), categorized=False).entries_of(
+            batch(arrived)
+        )
         assert tail.line.to_pylist() == [line for _, line in queried]

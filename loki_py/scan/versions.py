@@ -1,0 +1,90 @@
+"""Versions of a tenant's entries, which tell a repeated query what has changed. Pure.
+
+An entry is in an ingester or in a pack. So an earlier result is still right before the
+oldest timestamp among the entries that ingesters have received since, and among the
+packs that have come or gone.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import NamedTuple, TypeAlias
+
+import msgspec
+
+from loki_py.model.tombstones import Tombstone
+from loki_py.scan.scopes import END_NS, FIRST_NS
+
+UNKNOWN_NS = FIRST_NS
+"""The time from which entries have changed, according to a source that cannot tell."""
+
+PackSpans: TypeAlias = Mapping[str, tuple[int, int]]
+"""The first and the last timestamp of each pack, by key."""
+
+
+class Position(msgspec.Struct, frozen=True, array_like=True):
+    """How far an ingester had got with a tenant's entries; a part of messages.
+
+    Attributes:
+        run: random; it changes when the ingester restarts.
+        generation, rows: the open generation, and the tenant's rows in it.
+        held_count: how many generations had entries of the tenant.
+    """
+
+    run: str
+    generation: int
+    rows: int
+    held_count: int
+
+
+class Since(msgspec.Struct, frozen=True):
+    """Asks what has changed after these positions, among entries from `start_ns` on."""
+
+    positions: tuple[Position, ...]
+    start_ns: int
+
+
+class Changes(NamedTuple):
+    """The response of ingesters to `Since`.
+
+    Attributes:
+        positions: where they are now.
+        from_ns: no selected stream has changed before this timestamp.
+    """
+
+    positions: tuple[Position, ...] = ()
+    from_ns: int = UNKNOWN_NS
+
+
+def joined_changes(each: list[Changes]) -> Changes:
+    return Changes(
+        tuple(position for own in each for position in own.positions),
+        min((own.from_ns for own in each), default=END_NS),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Version:
+    """The state of all sources when a scan selected its fragments.
+
+    Attributes:
+        since: what the ingesters were asked.
+        requests: the delete requests that reach the entries from `since.start_ns` on.
+    """
+
+    since: Since
+    changes: Changes
+    packs: PackSpans
+    requests: tuple[Tombstone, ...]
+
+    def changed_from_ns(self, earlier: "Version") -> int:
+        """Return the timestamp before which the entries are those of `earlier`."""
+        start_ns = self.since.start_ns
+        if self.requests != earlier.requests:
+            return start_ns
+        moved = set[tuple[str, tuple[int, int]]]()
+        if self.packs is not earlier.packs:
+            moved = self.packs.items() ^ earlier.packs.items()
+        firsts_ns = [
+            first_ns for _, (first_ns, last_ns) in moved if last_ns >= start_ns
+        ]
+        return max(min([self.changes.from_ns, *firsts_ns]), start_ns)

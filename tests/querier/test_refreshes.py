@@ -1,0 +1,236 @@
+"""A repeated query evaluates only what has changed, and has the result of a new one."""
+
+import contextlib
+import random
+from dataclasses import replace
+
+import pytest
+from fakes.ingester_rig import IngesterRig
+from fakes.ingesters import batch_of, group_of
+
+from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.errors import LimitExceeded
+from loki_py.logql.parser import parse_selector
+from loki_py.model.matchers import AnyOf
+from loki_py.model.results import Matrix
+from loki_py.model.tombstones import NO_TOMBSTONES, Retention, Tombstone, Tombstones
+from loki_py.querier import refreshes
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.requests import RangeRequest
+from loki_py.querier.service import DRILLDOWN, Querier
+from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.packs import StoreReader
+
+S = 1_000_000_000
+ALL = '{app=~".+"}'
+COUNT = f"sum by (app) (count_over_time({ALL}[10s]))"
+QUERIES = (
+    ALL,
+    '{app="a"} |= "n=1" | logfmt',
+    COUNT,
+    f"count_over_time({ALL}[3s])",
+    f"topk(1, sum by (app) (bytes_over_time({ALL}[25s] offset 17s)))",
+    f"quantile_over_time(0.5, {ALL} | logfmt | unwrap n [1m]) by (app)",
+    f"last_over_time({ALL} | logfmt | unwrap n [20s] offset -15s) by (app)",
+    'sum(rate({app="a"}[30s])) / sum(rate({app="b"}[10s] offset 1m)) or vector(0)',
+    'absent_over_time({app="c"}[10s])',
+)
+
+
+class Store:
+    """An ingester with its querier; it is also the querier's `ActiveTombstones`."""
+
+    def __init__(self, rig, ingester, limits):
+        self.clock, self.objects, self.ingester = rig.clock, rig.store, ingester
+        self.tombstones = NO_TOMBSTONES
+        self.reader = StoreReader(rig.store, rig.clock, refresh_ns=0)
+        ingester.on_flushed(self.reader.index.index_added)
+        self.executor = QueryExecutor(
+            threads_count=1, concurrent_max=1, outstanding_max=1
+        )
+        self.querier = Querier(
+            Sources([ingester], self.reader, tombstones=self),
+            self.executor,
+            StaticOverrides(Limits.model_construct(**limits)),
+            rig.clock,
+        )
+
+    def is_prepared(self, _tenant):
+        return True
+
+    def of(self, _tenant):
+        return replace(self.tombstones, now_ns=self.clock.now_ns())
+
+    async def push(self, *rows):
+        """Push rows of (app, age in seconds, line)."""
+        now_ns = self.clock.now_ns()
+        batch = batch_of(
+            [({"app": app}, now_ns - age * S, line) for app, age, line in rows]
+        )
+        assert not (await self.ingester.push(group_of("t", batch))).rejected
+
+    async def query(self, text, *, back_s=0, range_s=300, limit=20, **options):
+        end_ns = self.clock.now_ns() - back_s * S + 1
+        times = end_ns - range_s * S, end_ns
+        request = RangeRequest(text, *times, step_ns=10 * S, limit=limit, **options)
+        return await self.querier.query_range("t", request)
+
+    async def refreshed(self, text, **options):
+        """Check a query's result; return what it has read."""
+        found = await self.query(text, **options)
+        expected = await self.query(text, afresh=True, **options)
+        assert shown(found.result) == shown(expected.result), text
+        return found.cost.read
+
+
+@contextlib.asynccontextmanager
+async def started(folder, limits=(), **settings):
+    rig = IngesterRig(folder, unordered_window_ns=0, **settings)
+    async with rig.ingester() as ingester:
+        store = Store(rig, ingester, dict(limits))
+        with contextlib.closing(store.executor), contextlib.closing(store.reader):
+            yield store
+
+
+@pytest.fixture
+async def store(tmp_path):
+    async with started(tmp_path) as store:
+        await store.push(
+            *((app, age, "n=1") for app in "ab" for age in range(250, 0, -1))
+        )
+        yield store
+
+
+def shown(result):
+    data = result.data
+    columns = [data.step, data.value.round(9)] if isinstance(data, Matrix) else []
+    columns += data.offsets, data.timestamp_ns
+    lines = [] if isinstance(data, Matrix) else data.line.to_pylist()
+    return [*data.labels], [each.tolist() for each in columns], lines, result.warnings
+
+
+def rows_read(read):
+    return read.head_rows + read.block_rows
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_refresh_equals_a_new_query_whatever_happens_in_between(tmp_path, seed):
+    rng, refreshed_count = random.Random(seed), 0
+    settings = {"head_bytes_max": 3_000, "hot_tier_bytes_max": seed * 20_000}
+    async with started(tmp_path, **settings) as store:
+        for _ in range(30):
+            store.clock.advance(rng.choice((0, 1, 4, 10, 45)) * S)
+            ages = rng.choices(
+                (-12, 0, 1, 2, 30, 200, 900), (1, 40, 20, 9, 1, 1, 1), k=9
+            )
+            await store.push(
+                *((rng.choice("aabbc"), a, f"n={rng.randrange(3)}") for a in ages)
+            )
+            if rng.random() < 0.1:
+                await store.ingester.flush()
+            for text in rng.sample(QUERIES, 4):
+                back_s, range_s = (
+                    rng.choice((0, 0, 0, 0, 35)),
+                    rng.choice((300, 300, 400)),
+                )
+                read = await store.refreshed(text, back_s=back_s, range_s=range_s)
+                refreshed_count += read.refreshes
+
+    assert refreshed_count > 30
+
+
+@pytest.mark.parametrize(("text", "rows_max"), [(COUNT, 40), (ALL, 1)])
+async def test_refresh_reads_only_the_newest_rows(store, text, rows_max):
+    assert rows_read(await store.refreshed(text, limit=400)) >= 400
+    store.clock.advance(S)
+    await store.push(("a", 0, "new"))
+
+    assert 0 < rows_read(await store.refreshed(text, limit=400)) <= rows_max
+
+
+@pytest.mark.parametrize(
+    ("app", "age_s", "rows_max"), [("a", 95, 110), ("b", 95, 20), ("a", 999, 20)]
+)
+async def test_late_line_costs_only_the_queries_and_steps_after_it(
+    store, app, age_s, rows_max
+):
+    text = 'count_over_time({app="a"}[10s])'
+    await store.refreshed(text)
+    await store.push((app, age_s, "late"))
+
+    read = await store.refreshed(text)
+
+    assert (read.refreshes, rows_read(read) <= rows_max) == (1, True)
+
+
+@pytest.mark.parametrize("text", [COUNT, ALL])
+async def test_delete_request_and_its_cancellation_take_effect(store, text):
+    request = Tombstone(parse_selector('{app="a"}'), 0, store.clock.now_ns() - 5 * S)
+    await store.refreshed(text)
+
+    for tombstones in (Tombstones((request,)), NO_TOMBSTONES):
+        store.tombstones = tombstones
+        assert [(await store.refreshed(text)).refreshes for _ in range(2)] == [0, 1]
+
+
+async def test_result_is_not_refreshed_once_its_entries_expire(store):
+    await store.refreshed(COUNT)
+    store.tombstones = Tombstones(retention=Retention(100 * S))
+
+    assert [(await store.refreshed(COUNT)).refreshes for _ in range(2)] == [0, 0]
+
+
+@pytest.mark.parametrize("is_seen", [False, True])
+async def test_lines_go_with_their_packs_even_if_no_query_saw_those(store, is_seen):
+    await store.refreshed(COUNT)
+    await store.ingester.flush()
+    assert await store.ingester.drop_copies("t", end_ns=store.clock.now_ns())
+    if is_seen:
+        await store.refreshed(COUNT)
+    for key in [*store.objects.list("t/")]:
+        store.objects.delete(key)
+    store.clock.advance(1)
+
+    assert not (await store.query(COUNT)).result.data.labels
+
+
+async def test_reader_with_a_restriction_has_results_of_its_own(store):
+    await store.query(COUNT)
+    policy = {"t": (AnyOf((parse_selector('{app="b"}'),)),)}
+    store.querier = store.querier.restricted_to(policy)
+
+    assert (await store.query(COUNT)).result.data.labels == [(("app", "b"),)]
+
+
+async def test_limit_on_series_counts_the_earlier_ones_too(tmp_path):
+    async with started(tmp_path, {"query_series_max": 2}) as store:
+        await store.push(("a", 200, ""), ("b", 100, ""))
+        await store.refreshed(COUNT)
+        await store.push(("c", 0, ""))
+
+        await store.refreshed(COUNT, tags={"source": DRILLDOWN})
+        with pytest.raises(LimitExceeded, match="maximum number of series"):
+            await store.query(COUNT)
+
+
+async def test_larger_limit_or_range_is_filled_with_older_lines(store):
+    await store.refreshed(ALL, limit=400, range_s=140)
+
+    await store.refreshed(ALL, limit=400, range_s=250)
+    await store.refreshed(ALL, limit=450, range_s=250)
+
+
+async def test_result_is_computed_in_full_after_a_while(store, monkeypatch):
+    monkeypatch.setattr(refreshes, "AGE_NS_MAX", 2 * S)
+    counts = []
+    for _ in range(5):
+        counts.append((await store.refreshed(COUNT)).refreshes)
+        store.clock.advance(S)
+
+    assert counts == [0, 1, 1, 0, 1]
+
+
+async def test_large_result_is_not_remembered(store, monkeypatch):
+    monkeypatch.setattr(refreshes, "VALUE_BYTES_MAX", 100)
+
+    assert [(await store.refreshed(ALL)).refreshes for _ in range(2)] == [0, 0]
