@@ -19,13 +19,10 @@ from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.distributor.hidden import hidden_counts
-from loki_py.distributor.metrics import (
-    DistributorMetrics,
-    Sender,
-)
+from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.preparation import Preparation, Received, parts_of
 from loki_py.distributor.refusals import Refusals
-from loki_py.distributor.sender import NO_ORIGIN, Origin
+from loki_py.distributor.sender import NO_ORIGIN, Origin, Sender
 from loki_py.errors import RequestRejected
 from loki_py.model.backfill import RETENTION, BackfillResult
 from loki_py.model.batch import EntryBatch

@@ -379,7 +379,7 @@ class Querier:
             result, outcomes = await self._evaluate_part(query, context, refresh)
             assert result is not None
         elif refresh and refresh.is_narrowed:
-            outcomes[0].read.refreshes = 1
+            outcomes[0].read.reused_ns = refresh.spec.start_ns - query.spec.start_ns
         return result, outcomes
 
     def _refresh_of(

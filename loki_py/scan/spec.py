@@ -102,7 +102,7 @@ class ReadStats:
         results_asked: scan tasks that were looked up in the result cache.
         results_found: scan tasks that were found in the result cache, and so not read.
         results_stored: partial results that were added to the cache.
-        refreshes: queries that took over a part of their earlier result.
+        reused_ns: how much of the time range was taken from the query's last result.
         shards: parts of the query that other queriers evaluated.
     """
 
@@ -132,7 +132,7 @@ class ReadStats:
     results_asked: int = 0
     results_found: int = 0
     results_stored: int = 0
-    refreshes: int = 0
+    reused_ns: int = 0
     shards: int = 0
 
     def add(self, other: "ReadStats") -> None:

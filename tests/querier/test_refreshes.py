@@ -75,6 +75,9 @@ class Store:
         request = RangeRequest(text, *times, step_ns=10 * S, limit=limit, **options)
         return await self.querier.query_range("t", request)
 
+    async def reuses(self, text):
+        return (await self.refreshed(text)).reused_ns > 0
+
     async def refreshed(self, text, **options):
         """Check a query's result; return what it has read."""
         found = await self.query(text, **options)
@@ -134,7 +137,7 @@ async def test_refresh_equals_a_new_query_whatever_happens_in_between(tmp_path, 
                     rng.choice((300, 300, 400)),
                 )
                 read = await store.refreshed(text, back_s=back_s, range_s=range_s)
-                refreshed_count += read.refreshes
+                refreshed_count += read.reused_ns > 0
 
     assert refreshed_count > 30
 
@@ -160,7 +163,8 @@ async def test_late_line_costs_only_the_queries_and_steps_after_it(
 
     read = await store.refreshed(text)
 
-    assert (read.refreshes, rows_read(read) <= rows_max) == (1, True)
+    assert read.reused_ns > 0
+    assert rows_read(read) <= rows_max
 
 
 @pytest.mark.parametrize("text", [COUNT, ALL])
@@ -170,14 +174,14 @@ async def test_delete_request_and_its_cancellation_take_effect(store, text):
 
     for tombstones in (Tombstones((request,)), NO_TOMBSTONES):
         store.tombstones = tombstones
-        assert [(await store.refreshed(text)).refreshes for _ in range(2)] == [0, 1]
+        assert [await store.reuses(text) for _ in range(2)] == [False, True]
 
 
 async def test_result_is_not_refreshed_once_its_entries_expire(store):
     await store.refreshed(COUNT)
     store.tombstones = Tombstones(retention=Retention(100 * S))
 
-    assert [(await store.refreshed(COUNT)).refreshes for _ in range(2)] == [0, 0]
+    assert [await store.reuses(COUNT) for _ in range(2)] == [False, False]
 
 
 @pytest.mark.parametrize("is_seen", [False, True])
@@ -224,7 +228,7 @@ async def test_result_is_computed_in_full_after_a_while(store, monkeypatch):
     monkeypatch.setattr(refreshes, "AGE_NS_MAX", 2 * S)
     counts = []
     for _ in range(5):
-        counts.append((await store.refreshed(COUNT)).refreshes)
+        counts.append(await store.reuses(COUNT))
         store.clock.advance(S)
 
     assert counts == [0, 1, 1, 0, 1]
@@ -233,4 +237,4 @@ async def test_result_is_computed_in_full_after_a_while(store, monkeypatch):
 async def test_large_result_is_not_remembered(store, monkeypatch):
     monkeypatch.setattr(refreshes, "VALUE_BYTES_MAX", 100)
 
-    assert [(await store.refreshed(ALL)).refreshes for _ in range(2)] == [0, 0]
+    assert [await store.reuses(ALL) for _ in range(2)] == [False, False]

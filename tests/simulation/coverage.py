@@ -15,7 +15,8 @@ _CRASH_POINTS = (
 )  # fmt: skip
 _CALLS = (
     "PushGroup", "Calls", "Loads", "Select", "Read", "Digests", "Map",
-    "MapPacks", "Release", "Series", "Tail", "Evict", "DropCopies", "DropReplaced",
+    "MapPacks", "Release", "Series", "Follow", "Poll", "Evict", "DropCopies",
+    "DropReplaced",
 )  # fmt: skip
 
 EXPECTED = {

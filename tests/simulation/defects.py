@@ -13,6 +13,7 @@ from loki_py.ingester.own_claims import OwnClaims
 from loki_py.ingester.repair import Repairer
 from loki_py.ingester.selection import HeadFragment
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
+from loki_py.scan.scopes import END_NS
 
 _open_block_file = BlockFile.__init__
 _key_of_head = HeadFragment.cache_key.fget
@@ -104,6 +105,8 @@ DEFECTS: dict[str, dict[str, object]] = {
     },
     # Claims count without their voucher, so also those of a snapshot of etcd.
     "unvouched-claims": {"cluster.claims.reader.has_voucher": lambda *_: True},
+    # A refresh assumes that no line is older than its last run.
+    "no-late-lines": {"scan.versions.Version.changed_from_ns": lambda *_: END_NS},
     "unchecked-store": {"storage.identity.CheckedStore._difference": lambda *_: ""},
     # An ingester trusts etcd, even if that was emptied or the disk was used alone.
     "no-disk-history": {"ingester.history_files.HistoryFiles.read": lambda _: None},

@@ -87,6 +87,8 @@ THRESHOLDS = {
     "ingester.head.SECTION_BYTES": (300, 2_000),
     "ingester.hot_tier.HOT_FILES_MIN": (2,),
     "ingester.range_digests.INLINE_DIGESTS_MAX": (0,),
+    "ingester.range_digests.INLINE_ROWS_MAX": (0,),
+    "querier.tail.hub.SMALL_BYTES_MAX": (500,),
     "querier.exec.leaf_run.INLINE_ROWS_MAX": (0, 20),
     "querier.plan.coalesce.LOCAL_ROWS": (20,),
     "querier.plan.planner.TASK_LINE_BYTES": (16 << 10,),

@@ -4,6 +4,7 @@ import contextlib
 import json
 import random
 from collections import Counter
+from collections.abc import Iterator
 from functools import partial
 
 from simulation.entries import (
@@ -21,11 +22,15 @@ from simulation.nodes import Node
 from simulation.platform.scheduler import SCHEDULER, Signal
 from simulation.queries import (
     EVERYTHING,
+    LIVE_PANELS,
     RESTRICTION,
+    Filter,
     LogQuery,
     Query,
     SeriesQuery,
     dashboard,
+    live_panels,
+    random_filter,
     random_query,
     some_of,
 )
@@ -59,6 +64,7 @@ OPTIMIZATIONS = {
     "hot tier": ("skipped", "chunks", "heldLocally"),
     "equal replicas": ("skipped", "chunks", "otherReplicas"),
     "result cache": ("cache", "result", "entriesFound"),
+    "refreshes": ("cache", "result", "queryLengthServed"),
     "shards": ("summary", "shards"),
 }
 """For each optimization, the path of the query statistic that shows its use."""
@@ -161,6 +167,32 @@ def query(world, rng, *, node, tenant, kind):
     check_query(world, world.serving(node, "querier"), model, chosen)
 
 
+@step(
+    6,
+    share=0.8,
+    node=NODES,
+    tenant=TENANTS,
+    times=(2, 4, 8),
+    every_seconds=(1, 5),
+    step_seconds=(2, 60, 3_600),
+)
+def refresh(world, rng, *, node, tenant, times, every_seconds, step_seconds):
+    """Keep panels open whose range moves with the time, while lines arrive late too."""
+    model, step_ns = world.tenants[tenant], step_seconds * SECOND_NS
+    number = rng.randrange(LIVE_PANELS)
+    for _ in range(times):
+        for panel in live_panels(number, SCHEDULER.true_ns(), step_ns):
+            check_query(world, world.serving(node, "querier"), model, panel)
+        for _ in range(rng.randrange(3)):
+            late_ns = rng.choice((0, 0, 3, 20)) * step_ns
+            end_ns = SCHEDULER.true_ns() - late_ns
+            span = range(end_ns - SECOND_NS, end_ns)
+            entries = random_entries(rng, 2, service=rng.choice(SERVICES), span=span)
+            path = BACKFILL if late_ns > HOUR_NS else PUSH
+            send(world, rng.randrange(len(world.nodes)), model, entries, path, 0)
+        SCHEDULER.sleep(every_seconds)
+
+
 @step(1.5, is_exclusive=True, times=(2, 4), every_seconds=(2, 5))
 def watch(world, rng, *, times, every_seconds):
     """Use all nodes at intervals, while the faults and repairs go on.
@@ -182,30 +214,42 @@ def abandon_query(world, rng, *, node, tenant, after_ms):
 
 
 @step(1.5, node=NODES, tenant=TENANTS, seconds=(5, 20))
-def tail(world, _rng, *, node, tenant, seconds):
-    """Tail a tenant; check that no line is invented, repeated or missing.
+def tail(world, rng, *, node, tenant, seconds):
+    """Tail a tenant, and meanwhile some of its lines; the tails share their work."""
+    (sample,) = random_entries(rng, 1, service=rng.choice(SERVICES), span=range(1))
+    with _checked_tail(world, node, tenant, EVERYTHING):
+        world.last(seconds / 2)
+        with (
+            contextlib.suppress(NotPossible),
+            _checked_tail(world, node, tenant, random_filter(rng, sample)),
+        ):
+            world.last(seconds / 2)
 
-    Lines may be missing only if a fault occurred.
-    """
+
+@contextlib.contextmanager
+def _checked_tail(
+    world: World, node: int, tenant: str, chosen: Filter
+) -> Iterator[None]:
+    """Check that no line is invented or repeated; without a fault, none is missing."""
     model, server = world.tenants[tenant], world.serving(node, "querier").server
-    params = {"query": EVERYTHING.text, "start": SCHEDULER.true_ns(), "limit": 1}
+    params = {"query": chosen.text, "start": SCHEDULER.true_ns(), "limit": 1}
     with (
         world.watching() as was_calm,
         server.websocket("/loki/api/v1/tail", tenant, **params) as socket,
     ):
         world.last(TAIL_LAG_S)
         before = set(model.sent.values())
-        world.last(seconds)
+        yield
         due = {e for e in model.bounds().must - before if e in world.live_entries}
         SCHEDULER.sleep(TAIL_LAG_S)
-        due &= model.bounds().must
+        due = set(filter(chosen.matches, due & model.bounds().must))
         is_complete = was_calm()
     frames = [json.loads(frame) for frame in socket.frames]
     lines = (v[1] for f in frames for stream in f["streams"] for v in stream["values"])
     shown = Counter(ID.search(line.encode())[0].decode() for line in lines)
     world.note(f"  tail of {tenant}: {shown.total()} lines")
     # If the client repeats a push, a tail may show its lines again.
-    allowed = Counter(entry.id for entry in model.sendings.elements())
+    allowed = Counter(e.id for e in model.sendings.elements() if chosen.matches(e))
     if extra := shown - allowed:
         raise Violation(f"a tail has lines too often: {tenant}: {some_of(extra)}")
     if not is_complete:

@@ -284,6 +284,25 @@ def dashboard(start_ns: int, end_ns: int) -> list[Query]:
     ]
 
 
+_LIVE = (
+    (EVERYTHING, "count_over_time", "service_name", 1, 5),
+    (EVERYTHING.where("detected_level", "error"), "bytes_over_time", "host", 3, 1000),
+    (selector("service_name", "api").parsed("json"), "max_over_time", "level", 2, 20),
+)
+LIVE_PANELS, LIVE_POINTS = len(_LIVE), 40
+
+
+def live_panels(number: int, now_ns: int, step_ns: int) -> list[Query]:
+    """Return a graph and the newest lines, over a range that ends now."""
+    chosen, function, label, range_steps, limit = _LIVE[number]
+    end_ns = now_ns // step_ns * step_ns + step_ns
+    start_ns = end_ns - LIVE_POINTS * step_ns
+    return [
+        MetricQuery(chosen, start_ns, end_ns, [label], function, step_ns, range_steps),
+        LogQuery(chosen, now_ns - LIVE_POINTS * step_ns, now_ns, limit),
+    ]
+
+
 def random_query(rng: random.Random, sample: Entry) -> Query:
     """Return a random query whose time range contains `sample`."""
     filter_ = random_filter(rng, sample)

@@ -36,7 +36,9 @@ class Theme:
 THEMES = {
     "clients": Theme(
         nodes=(1, 1, 1, 1, 3),
-        kinds=("use_alike", "push_again", "push_lines", "send_syslog", "tail"),
+        kinds=(
+            "use_alike", "push_again", "push_lines", "send_syslog", "tail", "refresh",
+        ),
     ),
     "volumes": Theme(
         nodes=(1,),
@@ -50,7 +52,7 @@ THEMES = {
         nodes=(1, 1, 1, 1, 2, 3),
         kinds=(
             "flush", "compact", "delete", "cancel", "set_retention",
-            "back_up_objects", "restore_objects", "lose_merged_pack",
+            "back_up_objects", "restore_objects", "lose_merged_pack", "refresh",
         ),
         eager_share=0.5,
         settings={"compactor.delete_request_cancel_period": ("1s", "10s")},

@@ -180,6 +180,7 @@ async def _response_of(found: QueryResponse) -> EncodedResponse:
         "entriesRequested": read.results_asked,
         "entriesFound": read.results_found,
         "entriesStored": read.results_stored,
+        "queryLengthServed": read.reused_ns,
     }
     if isinstance(data, Streams) and len(data) > STREAMED_ROWS_MIN:
         return EncodedResponse(
